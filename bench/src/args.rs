@@ -205,8 +205,8 @@ pub struct ProduceArgs {
     /// Flags that all loads share.
     #[command(flatten)]
     pub load: LoadArgs,
-    /// Records a second to offer, whether replies come or not; latency counts from the intended send [default: as many
-    /// as replies allow]
+    /// Records a second to offer, whether responses come or not; latency counts from the intended send [default: as many
+    /// as responses allow]
     #[arg(long, value_name = "RECORDS", value_parser = parse_rate)]
     pub(crate) rate: Option<f64>,
     /// Batches of one request, each for the partition that comes next
@@ -253,7 +253,7 @@ pub struct EndToEndArgs {
     /// Flags that all loads share.
     #[command(flatten)]
     pub load: LoadArgs,
-    /// Records a second to offer; latency counts from the intended send [default: as many as replies allow]
+    /// Records a second to offer; latency counts from the intended send [default: as many as responses allow]
     #[arg(long, value_name = "RECORDS", value_parser = parse_rate)]
     pub(crate) rate: Option<f64>,
 }

@@ -62,7 +62,8 @@ pub fn run(args: &ConsumeArgs, progress: &Arc<Progress>) -> Result<Report> {
             })
             .collect();
         let cost = run_lanes(&run, session.observed(), tasks).await?;
-        let head = ReportHead { bench: "consume", latency_of: "fetch to reply", connections, rate: None, acks: None };
+        let head =
+            ReportHead { bench: "consume", latency_of: "fetch to response", connections, rate: None, acks: None };
         let report = report(&head, load, &session, &run.finish(), cost, progress);
         session.close().await?;
         Ok(report)

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
-use ouzel_protocol::native::{Api, FetchPartition, FetchReply, FetchRequest, request_frame};
+use ouzel_protocol::native::{Api, FetchPartition, FetchRequest, FetchResponse, request_frame};
 use ouzel_protocol::{CorrelationId, ErrorCode, Offset, PartitionIndex, TopicId};
 
 use crate::load::Run;
@@ -71,7 +71,7 @@ async fn fetch(run: Rc<Run>, lane: Lane, wire: Wire, settings: FetchSettings, mu
         outstanding -= 1;
         run.alive(now);
         let mut is_refused = false;
-        for result in FetchReply::decode(body)?.partitions {
+        for result in FetchResponse::decode(body)?.partitions {
             if result.error != ErrorCode::None {
                 is_refused = true;
                 sink.refused(result.partition, result.error);

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use ouzel_protocol::native::{
-    Api, FRAME_HEADER_BYTES, FetchPartition, FetchRequest, ProducePartition, ProduceReply, ProduceRequest,
+    Api, FRAME_HEADER_BYTES, FetchPartition, FetchRequest, ProducePartition, ProduceRequest, ProduceResponse,
     request_frame,
 };
 use ouzel_protocol::{BatchBuilder, Codec, CorrelationId, Dialect, ErrorCode, Offset, OffsetSpec};
@@ -255,7 +255,7 @@ impl Probe {
 
     async fn produce(&mut self) -> Result<()> {
         let body = self.wire.call(Api::Produce, |out| self.request.encode(out)).await?;
-        match ProduceReply::decode(&body)?.partitions.first() {
+        match ProduceResponse::decode(&body)?.partitions.first() {
             Some(result) if result.error == ErrorCode::None => Ok(()),
             Some(result) => bail!("the broker refused a produce: {}", result.error),
             None => bail!("the broker answered a produce without a row"),

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
-use ouzel_protocol::native::{Api, ProducePartition, ProduceReply, ProduceRequest};
+use ouzel_protocol::native::{Api, ProducePartition, ProduceRequest, ProduceResponse};
 use ouzel_protocol::producer::restamp;
 use ouzel_protocol::{
     CorrelationId, ErrorCode, PartitionIndex, ProducerEpoch, ProducerId, ProducerStamp, Sequence, TopicId,
@@ -405,13 +405,13 @@ async fn receive_acks(
             run.fail(sent.records, || error.to_string());
             continue;
         }
-        let reply = ProduceReply::decode(&body)?;
+        let response = ProduceResponse::decode(&body)?;
         let batches = sent.records.div_ceil(sent.records_per_batch);
-        if reply.partitions.len() as u64 != batches {
-            bail!("the broker answered {} batches to a request of {batches}", reply.partitions.len());
+        if response.partitions.len() as u64 != batches {
+            bail!("the broker answered {} batches to a request of {batches}", response.partitions.len());
         }
         let (mut left, mut done) = (sent.records, 0);
-        for result in &reply.partitions {
+        for result in &response.partitions {
             let records = left.min(sent.records_per_batch);
             left -= records;
             if result.error == ErrorCode::None {

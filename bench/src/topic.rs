@@ -126,14 +126,14 @@ async fn create(admin: &Admin, name: &str, args: &LoadArgs) -> Result<()> {
 type Located = (TopicId, Vec<(PartitionIndex, String)>, u16);
 
 async fn locate(admin: &Admin, name: &str) -> Result<Located> {
-    let reply = admin.metadata(Some(vec![name.to_string()])).await?;
-    let topic = reply.topics.iter().find(|topic| topic.name == name).context("the broker left the topic out")?;
+    let response = admin.metadata(Some(vec![name.to_string()])).await?;
+    let topic = response.topics.iter().find(|topic| topic.name == name).context("the broker left the topic out")?;
     if topic.error != ErrorCode::None {
         bail!("cannot find topic {name}: {}", topic.error);
     }
     let mut partitions = Vec::with_capacity(topic.partitions.len());
     for partition in &topic.partitions {
-        let node = reply
+        let node = response
             .nodes
             .iter()
             .find(|node| Some(node.node) == partition.leader)
@@ -141,7 +141,7 @@ async fn locate(admin: &Admin, name: &str) -> Result<Located> {
         let port = node.shard_ports.get(usize::from(partition.shard.0)).copied().unwrap_or(node.port);
         partitions.push((partition.index, format!("{}:{port}", node.host)));
     }
-    let shards = reply.nodes.iter().map(|node| node.shard_ports.len()).sum::<usize>();
+    let shards = response.nodes.iter().map(|node| node.shard_ports.len()).sum::<usize>();
     Ok((topic.topic_id, partitions, u16::try_from(shards).unwrap_or(u16::MAX).max(1)))
 }
 

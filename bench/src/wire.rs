@@ -5,10 +5,10 @@ use std::io::IoSlice;
 
 use anyhow::{Context, Result, bail};
 use bytes::{Buf, Bytes, BytesMut};
-use ouzel_protocol::kafka::{InitProducerIdReply, InitProducerIdRequest};
+use ouzel_protocol::kafka::{InitProducerIdRequest, InitProducerIdResponse};
 use ouzel_protocol::native::{
-    Api, ErrorReply, FRAME_HEADER_BYTES, FrameHeader, HelloReply, HelloRequest, PROTOCOL_VERSION, decode_control_reply,
-    encode_control, request_frame,
+    Api, ErrorResponse, FRAME_HEADER_BYTES, FrameHeader, HelloRequest, HelloResponse, PROTOCOL_VERSION,
+    decode_control_response, encode_control, request_frame,
 };
 use ouzel_protocol::{CorrelationId, ErrorCode, ProducerId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -64,7 +64,7 @@ impl Wire {
             .call(Api::Hello, |out| request.encode(out))
             .await
             .with_context(|| format!("{address} did not answer as an ouzel broker's native listener does"))?;
-        HelloReply::decode(&body)?;
+        HelloResponse::decode(&body)?;
         Ok(wire)
     }
 
@@ -94,11 +94,11 @@ impl Wire {
         let mut body = Vec::new();
         encode_control(&mut body, INIT_PRODUCER_ID_VERSION, "ouzel-bench", &request)?;
         let body = self.call(Api::Control, |out| out.append(&mut body)).await?;
-        let reply: InitProducerIdReply = decode_control_reply(&body, INIT_PRODUCER_ID_VERSION)?;
-        if !reply.error_code.is_none() {
-            bail!("the broker gave no producer id: {}", reply.error_code);
+        let response: InitProducerIdResponse = decode_control_response(&body, INIT_PRODUCER_ID_VERSION)?;
+        if !response.error_code.is_none() {
+            bail!("the broker gave no producer id: {}", response.error_code);
         }
-        Ok(ProducerId(reply.producer_id.cast_unsigned()))
+        Ok(ProducerId(response.producer_id.cast_unsigned()))
     }
 }
 
@@ -107,7 +107,7 @@ pub(crate) fn check_whole(header: &FrameHeader, body: &[u8]) -> Result<()> {
     if header.error == ErrorCode::None {
         return Ok(());
     }
-    let message = ErrorReply::decode(body).map(|reply| reply.message).unwrap_or_default();
+    let message = ErrorResponse::decode(body).map(|response| response.message).unwrap_or_default();
     if message.is_empty() {
         bail!("the broker refused a {:?} request: {}", header.api, header.error)
     }

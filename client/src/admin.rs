@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use ouzel_protocol::kafka::{
-    CreatableConfig, CreatableTopic, CreatePartitionsReply, CreatePartitionsRequest, CreatePartitionsTopic,
-    CreateTopicsReply, CreateTopicsRequest, DeletableTopic, DeleteTopicsReply, DeleteTopicsRequest,
-    DescribeClusterReply, DescribeClusterRequest, IncrementalAlterConfigsReply, IncrementalAlterConfigsRequest,
+    CreatableConfig, CreatableTopic, CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
+    CreateTopicsRequest, CreateTopicsResponse, DeletableTopic, DeleteTopicsRequest, DeleteTopicsResponse,
+    DescribeClusterRequest, DescribeClusterResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
     IncrementalConfig, IncrementalResource, KafkaError, config_operation, resource_type,
 };
-use ouzel_protocol::native::{Api, DescribeTopicReply, DescribeTopicRequest, MetadataReply, MetadataRequest};
+use ouzel_protocol::native::{Api, DescribeTopicRequest, DescribeTopicResponse, MetadataRequest, MetadataResponse};
 use ouzel_protocol::{ErrorCode, Offset, OffsetSpec, PartitionIndex, TopicId, check_topic_name};
 
 use crate::cluster::Cluster;
@@ -107,8 +107,8 @@ impl Admin {
             ..CreatableTopic::default()
         };
         let request = CreateTopicsRequest { topics: [row].into(), ..CreateTopicsRequest::default() };
-        let reply = self.cluster.ask(version::CREATE_TOPICS, &request).await?;
-        let row = reply.only(&reply.decode::<CreateTopicsReply<'_>>()?.topics)?;
+        let response = self.cluster.ask(version::CREATE_TOPICS, &request).await?;
+        let row = response.only(&response.decode::<CreateTopicsResponse<'_>>()?.topics)?;
         check_topic(&topic.name, row.error_code, row.error_message)?;
         Ok(row.topic_id)
     }
@@ -121,8 +121,8 @@ impl Admin {
         check_topic_name(name)?;
         let row = DeletableTopic { name: Some(name), topic_id: TopicId(0) };
         let request = DeleteTopicsRequest { topics: [row].into(), ..DeleteTopicsRequest::default() };
-        let reply = self.cluster.ask(version::DELETE_TOPICS, &request).await?;
-        let row = reply.only(&reply.decode::<DeleteTopicsReply<'_>>()?.responses)?;
+        let response = self.cluster.ask(version::DELETE_TOPICS, &request).await?;
+        let row = response.only(&response.decode::<DeleteTopicsResponse<'_>>()?.responses)?;
         check_topic(name, row.error_code, row.error_message)
     }
 
@@ -150,8 +150,8 @@ impl Admin {
     async fn add_partitions(&self, name: &str, count: u32, validate_only: bool) -> Result<(), ClientError> {
         let row = CreatePartitionsTopic { name, count: clamped(count), assignments: None };
         let request = CreatePartitionsRequest { topics: [row].into(), validate_only, ..Default::default() };
-        let reply = self.cluster.ask(version::CREATE_PARTITIONS, &request).await?;
-        let row = reply.only(&reply.decode::<CreatePartitionsReply<'_>>()?.results)?;
+        let response = self.cluster.ask(version::CREATE_PARTITIONS, &request).await?;
+        let row = response.only(&response.decode::<CreatePartitionsResponse<'_>>()?.results)?;
         check_topic(name, row.error_code, row.error_message)
     }
 
@@ -164,8 +164,8 @@ impl Admin {
         let (resource_type, resource_name) = (resource_type::TOPIC, name);
         let row = IncrementalResource { resource_type, resource_name, configs: configs.collect() };
         let request = IncrementalAlterConfigsRequest { resources: [row].into(), ..Default::default() };
-        let reply = self.cluster.ask(version::INCREMENTAL_ALTER_CONFIGS, &request).await?;
-        let row = reply.only(&reply.decode::<IncrementalAlterConfigsReply<'_>>()?.responses)?;
+        let response = self.cluster.ask(version::INCREMENTAL_ALTER_CONFIGS, &request).await?;
+        let row = response.only(&response.decode::<IncrementalAlterConfigsResponse<'_>>()?.responses)?;
         check_topic(name, row.error_code, row.error_message)
     }
 
@@ -173,19 +173,19 @@ impl Admin {
     ///
     /// # Errors
     /// If the topic does not exist, or the broker cannot be reached within the operation timeout.
-    pub async fn describe_topic(&self, name: &str) -> Result<DescribeTopicReply, ClientError> {
+    pub async fn describe_topic(&self, name: &str) -> Result<DescribeTopicResponse, ClientError> {
         check_topic_name(name)?;
         self.cluster.retried(|| self.ask_to_describe(name)).await
     }
 
-    async fn ask_to_describe(&self, name: &str) -> Result<DescribeTopicReply, ClientError> {
+    async fn ask_to_describe(&self, name: &str) -> Result<DescribeTopicResponse, ClientError> {
         let connection = self.cluster.any_connection().await?;
         let request = DescribeTopicRequest { name: name.to_owned() };
         let after = self.cluster.config.request_timeout;
         let body = connection.call_with(Api::DescribeTopic, after, |out| request.encode(out)).await?;
-        let mut reply = connection.decoded(DescribeTopicReply::decode(&body))?;
-        refused_topic(name, reply.error, std::mem::take(&mut reply.message))?;
-        Ok(reply)
+        let mut response = connection.decoded(DescribeTopicResponse::decode(&body))?;
+        refused_topic(name, response.error, std::mem::take(&mut response.message))?;
+        Ok(response)
     }
 
     /// Returns the name, id and number of partitions of every topic.
@@ -224,7 +224,7 @@ impl Admin {
     ///
     /// # Errors
     /// If no broker responded within the operation timeout.
-    pub async fn metadata(&self, topics: Option<Vec<String>>) -> Result<MetadataReply, ClientError> {
+    pub async fn metadata(&self, topics: Option<Vec<String>>) -> Result<MetadataResponse, ClientError> {
         for name in topics.iter().flatten() {
             check_topic_name(name)?;
         }
@@ -241,13 +241,13 @@ impl Admin {
     }
 
     async fn ask_for_cluster_id(&self) -> Result<String, ClientError> {
-        let reply = self.cluster.ask(version::DESCRIBE_CLUSTER, &DescribeClusterRequest::default()).await?;
-        let described: DescribeClusterReply<'_> = reply.decode()?;
-        reply.check(described.error_code, described.error_message)?;
+        let response = self.cluster.ask(version::DESCRIBE_CLUSTER, &DescribeClusterRequest::default()).await?;
+        let described: DescribeClusterResponse<'_> = response.decode()?;
+        response.check(described.error_code, described.error_message)?;
         Ok(described.cluster_id.to_owned())
     }
 
-    async fn ask_for_metadata(&self, request: &MetadataRequest) -> Result<MetadataReply, ClientError> {
+    async fn ask_for_metadata(&self, request: &MetadataRequest) -> Result<MetadataResponse, ClientError> {
         let connection = self.cluster.any_connection().await?;
         connection.metadata(request, self.cluster.config.request_timeout).await
     }

@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use ouzel_protocol::kafka::{ListOffsetsPartition, ListOffsetsReply, ListOffsetsRequest, ListOffsetsTopic};
+use ouzel_protocol::kafka::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic};
 use ouzel_protocol::native::MetadataRequest;
 use ouzel_protocol::{ErrorCode, Offset, OffsetSpec, PartitionIndex, check_topic_name};
 use parking_lot::Mutex;
@@ -124,8 +124,8 @@ impl Cluster {
         let topics = self.topics.lock().iter().cloned().collect();
         let connection = self.any_connection().await?;
         let request = MetadataRequest { topics: Some(topics) };
-        let reply = connection.metadata(&request, self.config.request_timeout).await?;
-        let next = Arc::new(image.merged(reply, connection.address()));
+        let response = connection.metadata(&request, self.config.request_timeout).await?;
+        let next = Arc::new(image.merged(response, connection.address()));
         self.drop_strangers(&next);
         self.image.send_replace(Arc::clone(&next));
         Ok(next)
@@ -241,10 +241,10 @@ impl Cluster {
             });
             let of_topic = ListOffsetsTopic { name: &topic.name, partitions: partitions.collect() };
             let request = ListOffsetsRequest { replica_id: -1, topics: [of_topic].into(), ..Default::default() };
-            let reply = self.ask_at(&connection, version::LIST_OFFSETS, &request).await?;
-            let found = reply.only(&reply.decode::<ListOffsetsReply<'_>>()?.topics)?.partitions;
+            let response = self.ask_at(&connection, version::LIST_OFFSETS, &request).await?;
+            let found = response.only(&response.decode::<ListOffsetsResponse<'_>>()?.topics)?.partitions;
             if found.len() != rows.len() {
-                return Err(reply.bad(format!("{} rows for {}", found.len(), rows.len())));
+                return Err(response.bad(format!("{} rows for {}", found.len(), rows.len())));
             }
             // The rows of the response have the order of the request.
             for (row, found) in rows.into_iter().zip(&found) {

@@ -10,8 +10,8 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use ouzel_protocol::CorrelationId;
 use ouzel_protocol::native::{
-    Api, DecodeError, ErrorReply, FRAME_BYTES_MAX, FetchReply, FetchRequest, FrameHeader, HelloReply, HelloRequest,
-    MetadataReply, MetadataRequest, PROTOCOL_VERSION, ProduceReply, ProduceRequest, request_frame,
+    Api, DecodeError, ErrorResponse, FRAME_BYTES_MAX, FetchRequest, FetchResponse, FrameHeader, HelloRequest,
+    HelloResponse, MetadataRequest, MetadataResponse, PROTOCOL_VERSION, ProduceRequest, ProduceResponse, request_frame,
 };
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -46,7 +46,7 @@ pub struct Connection {
 #[derive(Debug)]
 struct Inner {
     address: Address,
-    hello: HelloReply,
+    hello: HelloResponse,
     outgoing: mpsc::Sender<Outgoing>,
     in_flight: Arc<InFlight>,
     reader: AbortHandle,
@@ -66,7 +66,7 @@ struct Outgoing {
     written: Option<oneshot::Sender<()>>,
 }
 
-type Reply = Result<Bytes, ClientError>;
+type Response = Result<Bytes, ClientError>;
 
 /// Requests that wait for their responses.
 #[derive(Debug)]
@@ -80,12 +80,16 @@ struct InFlight {
 struct InFlightState {
     next: u64,
     /// The API and the name of each request.
-    waiting: HashMap<u64, (Api, &'static str, oneshot::Sender<Reply>)>,
+    waiting: HashMap<u64, (Api, &'static str, oneshot::Sender<Response>)>,
     ended: Option<ClientError>,
 }
 
 impl InFlight {
-    fn register(&self, api: Api, what: &'static str) -> Result<(CorrelationId, oneshot::Receiver<Reply>), ClientError> {
+    fn register(
+        &self,
+        api: Api,
+        what: &'static str,
+    ) -> Result<(CorrelationId, oneshot::Receiver<Response>), ClientError> {
         let mut state = self.state.lock();
         if let Some(error) = &state.ended {
             return Err(error.clone());
@@ -105,7 +109,7 @@ impl InFlight {
     fn answer(&self, header: &FrameHeader, body: Bytes) -> Result<(), ClientError> {
         let waiting = {
             let mut state = self.state.lock();
-            if !header.is_reply() || header.correlation.0 >= state.next {
+            if !header.is_response() || header.correlation.0 >= state.next {
                 let problem = format!("no request has correlation id {}", header.correlation);
                 return Err(ClientError::Protocol { address: self.address.clone(), problem });
             }
@@ -154,7 +158,7 @@ impl Drop for Forget<'_> {
 
 fn refusal(what: &'static str, address: &Address, header: &FrameHeader, body: &[u8]) -> ClientError {
     // If the message cannot be decoded, the refusal has an empty one.
-    let message = ErrorReply::decode(body).map(|reply| reply.message).unwrap_or_default();
+    let message = ErrorResponse::decode(body).map(|response| response.message).unwrap_or_default();
     ClientError::Refused { what, address: address.clone(), code: header.error, message }
 }
 
@@ -181,7 +185,7 @@ impl Connection {
 
     /// Returns the broker's response to the Hello.
     #[must_use]
-    pub fn hello(&self) -> &HelloReply {
+    pub fn hello(&self) -> &HelloResponse {
         &self.inner.hello
     }
 
@@ -200,32 +204,32 @@ impl Connection {
         &self,
         request: &ProduceRequest,
         after: Duration,
-    ) -> Result<Option<ProduceReply>, ClientError> {
+    ) -> Result<Option<ProduceResponse>, ClientError> {
         if request.acks == 0 {
             let parts = request.encode_parts(CorrelationId(u64::MAX));
             self.write_unanswered(parts, "produce", after).await?;
             return Ok(None);
         }
         let body = self.call(Api::Produce, "produce", after, |id| request.encode_parts(id)).await?;
-        self.decoded(ProduceReply::decode(&body)).map(Some)
+        self.decoded(ProduceResponse::decode(&body)).map(Some)
     }
 
     /// Reads batches. Their bytes are slices of the response's frame.
     ///
     /// # Errors
     /// As for [`produce`](Self::produce).
-    pub async fn fetch(&self, request: &FetchRequest, after: Duration) -> Result<FetchReply, ClientError> {
+    pub async fn fetch(&self, request: &FetchRequest, after: Duration) -> Result<FetchResponse, ClientError> {
         let body = self.call_with(Api::Fetch, after, |out| request.encode(out)).await?;
-        self.decoded(FetchReply::decode(body))
+        self.decoded(FetchResponse::decode(body))
     }
 
     /// Requests the metadata of nodes and topics.
     ///
     /// # Errors
     /// As for [`produce`](Self::produce).
-    pub async fn metadata(&self, request: &MetadataRequest, after: Duration) -> Result<MetadataReply, ClientError> {
+    pub async fn metadata(&self, request: &MetadataRequest, after: Duration) -> Result<MetadataResponse, ClientError> {
         let body = self.call_with(Api::Metadata, after, |out| request.encode(out)).await?;
-        self.decoded(MetadataReply::decode(&body))
+        self.decoded(MetadataResponse::decode(&body))
     }
 
     /// Sends one of Kafka's requests, named `what`, and waits for the body of the response.
@@ -259,16 +263,16 @@ impl Connection {
         after: Duration,
         encode: impl FnOnce(CorrelationId) -> Vec<Bytes>,
     ) -> Result<Bytes, ClientError> {
-        let (correlation, reply) = self.inner.in_flight.register(api, what)?;
+        let (correlation, response) = self.inner.in_flight.register(api, what)?;
         let _forget = Forget(&self.inner.in_flight, correlation);
         let parts = encode(correlation);
         self.check_size(&parts)?;
         let answered = async {
             self.inner.outgoing.send(Outgoing { parts, written: None }).await.map_err(|_| self.lost())?;
-            reply.await.unwrap_or_else(|_| Err(self.lost()))
+            response.await.unwrap_or_else(|_| Err(self.lost()))
         };
         match timeout(after, answered).await {
-            Ok(reply) => reply,
+            Ok(response) => response,
             Err(_) => Err(self.end_by_timeout(what, after)),
         }
     }
@@ -347,7 +351,7 @@ async fn hello(
     buf: &mut BytesMut,
     address: &Address,
     config: &ClientConfig,
-) -> Result<HelloReply, ClientError> {
+) -> Result<HelloResponse, ClientError> {
     let request = HelloRequest {
         version_min: PROTOCOL_VERSION,
         version_max: PROTOCOL_VERSION,
@@ -366,20 +370,20 @@ async fn hello(
             return Err(lost(address, "closed by the peer during hello"));
         }
     };
-    if !header.is_reply() || header.api != Api::Hello {
+    if !header.is_response() || header.api != Api::Hello {
         let problem = format!("hello answered by {:?}", header.api);
         return Err(ClientError::Protocol { address: address.clone(), problem });
     }
     if !header.error.is_none() {
         return Err(refusal("hello", address, &header, &body));
     }
-    let decoded = HelloReply::decode(&body);
-    let reply = decoded.map_err(|source| ClientError::Decode { address: address.clone(), source })?;
-    if reply.version != PROTOCOL_VERSION {
-        let problem = format!("version {PROTOCOL_VERSION} offered, {} chosen", reply.version);
+    let decoded = HelloResponse::decode(&body);
+    let response = decoded.map_err(|source| ClientError::Decode { address: address.clone(), source })?;
+    if response.version != PROTOCOL_VERSION {
+        let problem = format!("version {PROTOCOL_VERSION} offered, {} chosen", response.version);
         return Err(ClientError::Protocol { address: address.clone(), problem });
     }
-    Ok(reply)
+    Ok(response)
 }
 
 async fn read_frames(mut socket: OwnedReadHalf, mut buf: BytesMut, in_flight: Arc<InFlight>) {

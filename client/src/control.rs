@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use ouzel_protocol::kafka::{Array, Field, KafkaError, Message};
-use ouzel_protocol::native::{decode_control_reply, encode_control};
+use ouzel_protocol::native::{decode_control_response, encode_control};
 use ouzel_protocol::{ErrorCode, PartitionIndex};
 
 use crate::address::Address;
@@ -52,7 +52,7 @@ pub(crate) fn code_of(error: KafkaError) -> ErrorCode {
 
 /// The response to one of Kafka's requests.
 #[derive(Debug)]
-pub(crate) struct ControlReply {
+pub(crate) struct ControlResponse {
     /// The name of the request.
     what: &'static str,
     address: Address,
@@ -60,10 +60,10 @@ pub(crate) struct ControlReply {
     body: Bytes,
 }
 
-impl ControlReply {
+impl ControlResponse {
     /// Decodes the message. Its strings borrow from the response.
     pub(crate) fn decode<'a, M: Message<'a>>(&'a self) -> Result<M, ClientError> {
-        decode_control_reply(&self.body, self.version).map_err(|error| self.bad(error.to_string()))
+        decode_control_response(&self.body, self.version).map_err(|error| self.bad(error.to_string()))
     }
 
     /// Returns the row for the only topic, group or partition of the request.
@@ -87,7 +87,11 @@ impl ControlReply {
 
 impl Cluster {
     /// Sends one of Kafka's requests to any broker.
-    pub(crate) async fn ask<'a, M: Message<'a>>(&self, version: i16, request: &M) -> Result<ControlReply, ClientError> {
+    pub(crate) async fn ask<'a, M: Message<'a>>(
+        &self,
+        version: i16,
+        request: &M,
+    ) -> Result<ControlResponse, ClientError> {
         let connection = self.any_connection().await?;
         self.ask_at(&connection, version, request).await
     }
@@ -98,14 +102,14 @@ impl Cluster {
         connection: &Connection,
         version: i16,
         request: &M,
-    ) -> Result<ControlReply, ClientError> {
+    ) -> Result<ControlResponse, ClientError> {
         let mut body = Vec::new();
         // Only a value from the caller can be too long.
         encode_control(&mut body, version, &self.config.name, request)
             .map_err(|error| invalid("argument", error.to_string()))?;
         let what = M::API.api().name;
         let body = connection.control(what, body, self.config.request_timeout).await?;
-        Ok(ControlReply { what, address: connection.address().clone(), version, body })
+        Ok(ControlResponse { what, address: connection.address().clone(), version, body })
     }
 }
 

@@ -25,10 +25,10 @@ pub enum ClientError {
     #[error("{address} does not speak the native protocol: {source}; check that the port is the native one")]
     Frame { address: Address, source: FrameError },
     /// The body of a response does not have its specified format. This is a bug of the broker.
-    #[error("bad reply from {address}: {source}")]
+    #[error("bad response from {address}: {source}")]
     Decode { address: Address, source: DecodeError },
     /// A response does not fit its request. This is a bug of the broker.
-    #[error("bad reply from {address}: {problem}")]
+    #[error("bad response from {address}: {problem}")]
     Protocol { address: Address, problem: String },
     /// The broker refused a whole request.
     #[error("{what} refused by {address}: {}", refusal(*code, message))]

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ouzel_protocol::native::FetchReply;
+use ouzel_protocol::native::FetchResponse;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -64,21 +64,21 @@ async fn fetch(shared: Arc<Shared>, plan: FetchPlan) {
     let cluster = &shared.cluster;
     let seen = cluster.image().generation;
     let held = Duration::from_millis(plan.request.max_wait_ms.into());
-    let replied = async {
+    let responded = async {
         let connection = cluster.connection_towards(plan.owner.as_ref()).await?;
-        let reply = connection.fetch(&plan.request, cluster.config.request_timeout + held).await?;
-        check_rows(&plan, &reply, &connection)?;
-        Ok::<FetchReply, ClientError>(reply)
+        let response = connection.fetch(&plan.request, cluster.config.request_timeout + held).await?;
+        check_rows(&plan, &response, &connection)?;
+        Ok::<FetchResponse, ClientError>(response)
     };
-    let replied = replied.await;
+    let responded = responded.await;
     let mut wants_metadata = false;
     let mut wake_reader = false;
     {
         let mut state = shared.state.lock();
         let now = Instant::now();
         for (row, asked) in plan.asked.iter().enumerate() {
-            let result = match &replied {
-                Ok(reply) => Ok(&reply.partitions[row]),
+            let result = match &responded {
+                Ok(response) => Ok(&response.partitions[row]),
                 Err(error) => Err(error.clone()),
             };
             let applied = state.apply(asked, result, now, rand::random());
@@ -107,17 +107,17 @@ async fn refresh(shared: Arc<Shared>, seen: u64) {
 }
 
 /// Checks that the rows of a response are those of its request, in the same order.
-fn check_rows(plan: &FetchPlan, reply: &FetchReply, connection: &Connection) -> Result<(), ClientError> {
-    let matches = plan.asked.len() == reply.partitions.len()
+fn check_rows(plan: &FetchPlan, response: &FetchResponse, connection: &Connection) -> Result<(), ClientError> {
+    let matches = plan.asked.len() == response.partitions.len()
         && plan
             .asked
             .iter()
-            .zip(&reply.partitions)
+            .zip(&response.partitions)
             .all(|(asked, row)| asked.topic_id == row.topic_id && asked.partition == row.partition);
     if matches {
         return Ok(());
     }
-    let problem = "rows of a fetch reply are not those of its request".to_owned();
+    let problem = "rows of a fetch response are not those of its request".to_owned();
     Err(ClientError::Protocol { address: connection.address().clone(), problem })
 }
 

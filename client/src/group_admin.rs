@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, HashMap};
 
 use ouzel_protocol::kafka::consumer_protocol::{PROTOCOL_TYPE, assigned_partitions, subscribed_topics};
 use ouzel_protocol::kafka::{
-    ConsumerGroup, ConsumerGroupDescribeReply, ConsumerGroupDescribeRequest, ConsumerGroupMember, DeleteGroupsReply,
-    DeleteGroupsRequest, DescribeGroupsReply, DescribeGroupsRequest, DescribedGroup, DescribedMember, KafkaError,
-    ListGroupsReply, ListGroupsRequest, NamedAssignment, OffsetDeletePartition, OffsetDeleteReply, OffsetDeleteRequest,
-    OffsetDeleteTopic,
+    ConsumerGroup, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupMember,
+    DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup,
+    DescribedMember, KafkaError, ListGroupsRequest, ListGroupsResponse, NamedAssignment, OffsetDeletePartition,
+    OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteTopic,
 };
 use ouzel_protocol::{
     AssignedTopic, ErrorCode, GroupDescription, MemberDescription, MemberEpoch, Offset, OffsetSpec, PartitionIndex,
@@ -74,9 +74,9 @@ impl Admin {
     }
 
     async fn ask_for_groups(&self, request: &ListGroupsRequest<'_>) -> Result<Vec<ListedGroup>, ClientError> {
-        let reply = self.cluster().ask(version::LIST_GROUPS, request).await?;
-        let listed: ListGroupsReply<'_> = reply.decode()?;
-        reply.check(listed.error_code, None)?;
+        let response = self.cluster().ask(version::LIST_GROUPS, request).await?;
+        let listed: ListGroupsResponse<'_> = response.decode()?;
+        response.check(listed.error_code, None)?;
         let groups = listed.groups.iter().map(|group| ListedGroup {
             group_id: group.group_id.to_owned(),
             kind: group.group_type.to_owned(),
@@ -98,16 +98,16 @@ impl Admin {
 
     async fn ask_for_group(&self, group: &str) -> Result<GroupDescription, ClientError> {
         let request = ConsumerGroupDescribeRequest { group_ids: [group].into(), ..Default::default() };
-        let reply = self.cluster().ask(version::CONSUMER_GROUP_DESCRIBE, &request).await?;
-        let row = reply.only(&reply.decode::<ConsumerGroupDescribeReply<'_>>()?.groups)?;
+        let response = self.cluster().ask(version::CONSUMER_GROUP_DESCRIBE, &request).await?;
+        let row = response.only(&response.decode::<ConsumerGroupDescribeResponse<'_>>()?.groups)?;
         if row.error_code != KafkaError::GROUP_ID_NOT_FOUND {
             check_group(group, row.error_code, row.error_message)?;
             return Ok(of_consumer(&row));
         }
         // Kafka has another request for classic groups.
         let request = DescribeGroupsRequest { groups: [group].into(), ..Default::default() };
-        let reply = self.cluster().ask(version::DESCRIBE_GROUPS, &request).await?;
-        let row = reply.only(&reply.decode::<DescribeGroupsReply<'_>>()?.groups)?;
+        let response = self.cluster().ask(version::DESCRIBE_GROUPS, &request).await?;
+        let row = response.only(&response.decode::<DescribeGroupsResponse<'_>>()?.groups)?;
         let is_missing = row.error_code.is_none() && row.group_state == "Dead";
         let error_code = if is_missing { KafkaError::GROUP_ID_NOT_FOUND } else { row.error_code };
         check_group(group, error_code, row.error_message)?;
@@ -121,8 +121,8 @@ impl Admin {
     pub async fn delete_group(&self, group: &str) -> Result<(), ClientError> {
         check_group_id(group)?;
         let request = DeleteGroupsRequest { groups_names: [group].into() };
-        let reply = self.cluster().ask(version::DELETE_GROUPS, &request).await?;
-        let row = reply.only(&reply.decode::<DeleteGroupsReply<'_>>()?.results)?;
+        let response = self.cluster().ask(version::DELETE_GROUPS, &request).await?;
+        let row = response.only(&response.decode::<DeleteGroupsResponse<'_>>()?.results)?;
         check_group(group, row.error_code, None)
     }
 
@@ -239,10 +239,10 @@ impl Admin {
             .chunk_by(|a, b| a.topic == b.topic)
             .map(|rows| OffsetDeleteTopic { name: &rows[0].topic, partitions: rows.iter().map(row).collect() });
         let request = OffsetDeleteRequest { group_id: group, topics: topics.collect() };
-        let reply = self.cluster().ask(version::OFFSET_DELETE, &request).await?;
-        let reply: OffsetDeleteReply<'_> = reply.decode()?;
-        check_group(group, reply.error_code, None)?;
-        let codes = reply.topics.iter().flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>());
+        let response = self.cluster().ask(version::OFFSET_DELETE, &request).await?;
+        let response: OffsetDeleteResponse<'_> = response.decode()?;
+        check_group(group, response.error_code, None)?;
+        let codes = response.topics.iter().flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>());
         let refused = partitions.iter().zip(codes).find(|(_, row)| !row.error_code.is_none());
         match refused {
             Some((at, row)) => {

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ouzel_protocol::kafka::{
-    Array, ConsumerGroupHeartbeatReply, ConsumerGroupHeartbeatRequest, KafkaError, MemberTopic, MetadataReply,
-    MetadataRequest, MetadataRequestTopic, OffsetCommitPartition, OffsetCommitReply, OffsetCommitRequest,
-    OffsetCommitTopic, OffsetFetchGroup, OffsetFetchReply, OffsetFetchRequest, OffsetFetchTopic,
+    Array, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, KafkaError, MemberTopic, MetadataRequest,
+    MetadataRequestTopic, MetadataResponse, OffsetCommitPartition, OffsetCommitRequest, OffsetCommitResponse,
+    OffsetCommitTopic, OffsetFetchGroup, OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopic,
 };
 use ouzel_protocol::{ErrorCode, MemberEpoch, Offset, PartitionIndex, TopicId};
 
 use crate::cluster::Cluster;
 use crate::config::invalid;
-use crate::control::{ControlReply, code_of, index_of, version};
+use crate::control::{ControlResponse, code_of, index_of, version};
 use crate::error::ClientError;
 use crate::group_consumer::{Assignment, GroupMember, Heard, Heartbeat, by_topic};
 
@@ -78,15 +78,15 @@ impl Cluster {
             topic_partitions: heartbeat.owned.as_ref().map(|_| owned.collect()),
             ..ConsumerGroupHeartbeatRequest::default()
         };
-        let reply = self.ask(version::CONSUMER_GROUP_HEARTBEAT, &request).await?;
-        let reply: ConsumerGroupHeartbeatReply<'_> = reply.decode()?;
-        check_group(&heartbeat.group_id, reply.error_code, reply.error_message)?;
-        let assignment = match &reply.assignment {
+        let response = self.ask(version::CONSUMER_GROUP_HEARTBEAT, &request).await?;
+        let response: ConsumerGroupHeartbeatResponse<'_> = response.decode()?;
+        check_group(&heartbeat.group_id, response.error_code, response.error_message)?;
+        let assignment = match &response.assignment {
             Some(assignment) => Some(self.named(&assignment.topic_partitions).await?),
             None => None,
         };
-        let interval = Duration::from_millis(reply.heartbeat_interval_ms.cast_unsigned().into());
-        Ok(Heard { epoch: MemberEpoch(reply.member_epoch), interval, assignment })
+        let interval = Duration::from_millis(response.heartbeat_interval_ms.cast_unsigned().into());
+        Ok(Heard { epoch: MemberEpoch(response.member_epoch), interval, assignment })
     }
 
     /// Returns the assigned partitions with the names of their topics. Leaves out deleted topics.
@@ -97,8 +97,8 @@ impl Cluster {
             unknown.map(|topic| MetadataRequestTopic { topic_id: topic.topic_id, name: None }).collect();
         if !unknown.is_empty() {
             let request = MetadataRequest { topics: Some(unknown.into()), ..MetadataRequest::default() };
-            let reply = self.ask(version::METADATA, &request).await?;
-            let found = reply.decode::<MetadataReply<'_>>()?.topics;
+            let response = self.ask(version::METADATA, &request).await?;
+            let found = response.decode::<MetadataResponse<'_>>()?.topics;
             names.extend(found.iter().filter_map(|topic| Some((topic.topic_id, topic.name?.into()))));
         }
         let mut assignment = Assignment::new();
@@ -113,9 +113,9 @@ impl Cluster {
 
     /// Returns all offsets of a group.
     pub(crate) async fn fetch_offsets(&self, group: &str) -> Result<BTreeMap<TopicPartition, Offset>, ClientError> {
-        let reply = self.ask_for_offsets_of(version::OFFSET_FETCH_BY_NAME, group, None).await?;
+        let response = self.ask_for_offsets_of(version::OFFSET_FETCH_BY_NAME, group, None).await?;
         let mut offsets = BTreeMap::new();
-        for topic in &reply.only(&reply.decode::<OffsetFetchReply<'_>>()?.groups)?.topics {
+        for topic in &response.only(&response.decode::<OffsetFetchResponse<'_>>()?.groups)?.topics {
             let name: Arc<str> = topic.name.into();
             for row in &topic.partitions {
                 if let Ok(offset) = u64::try_from(row.committed_offset) {
@@ -139,9 +139,9 @@ impl Cluster {
             partition_indexes: indexes.into(),
             ..OffsetFetchTopic::default()
         });
-        let reply = self.ask_for_offsets_of(version::OFFSET_FETCH, group, Some(topics.collect())).await?;
+        let response = self.ask_for_offsets_of(version::OFFSET_FETCH, group, Some(topics.collect())).await?;
         let mut offsets = HashMap::new();
-        for topic in &reply.only(&reply.decode::<OffsetFetchReply<'_>>()?.groups)?.topics {
+        for topic in &response.only(&response.decode::<OffsetFetchResponse<'_>>()?.groups)?.topics {
             for row in &topic.partitions {
                 if let Ok(offset) = u64::try_from(row.committed_offset) {
                     offsets.insert((topic.topic_id, partition_at(row.partition_index)), Offset(offset));
@@ -156,13 +156,13 @@ impl Cluster {
         version: i16,
         group: &str,
         topics: Option<Array<'_, OffsetFetchTopic<'_>>>,
-    ) -> Result<ControlReply, ClientError> {
+    ) -> Result<ControlResponse, ClientError> {
         let row = OffsetFetchGroup { group_id: group, topics, ..OffsetFetchGroup::default() };
         let request = OffsetFetchRequest { groups: [row].into(), ..OffsetFetchRequest::default() };
-        let reply = self.ask(version, &request).await?;
-        let error = reply.only(&reply.decode::<OffsetFetchReply<'_>>()?.groups)?.error_code;
+        let response = self.ask(version, &request).await?;
+        let error = response.only(&response.decode::<OffsetFetchResponse<'_>>()?.groups)?.error_code;
         check_group(group, error, None)?;
-        Ok(reply)
+        Ok(response)
     }
 
     /// Returns the topic ids for `partitions`.
@@ -207,9 +207,9 @@ impl Cluster {
             topics: topics.collect(),
             ..OffsetCommitRequest::default()
         };
-        let reply = self.ask(version::OFFSET_COMMIT, &request).await?;
-        let reply: OffsetCommitReply<'_> = reply.decode()?;
-        let codes = reply.topics.iter().flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>());
+        let response = self.ask(version::OFFSET_COMMIT, &request).await?;
+        let response: OffsetCommitResponse<'_> = response.decode()?;
+        let codes = response.topics.iter().flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>());
         let mut codes = codes.map(|row| code_of(row.error_code));
         // The rows of the response have the order of the request.
         let refused = rows.iter().find_map(|(_, at, _)| Some((*at, codes.next().filter(|code| !code.is_none())?)));

@@ -29,7 +29,7 @@ pub(crate) fn next_frame(buf: &mut BytesMut) -> Result<Option<(FrameHeader, Byte
 #[cfg(test)]
 mod tests {
     use ouzel_protocol::CorrelationId;
-    use ouzel_protocol::native::{Api, reply_frame};
+    use ouzel_protocol::native::{Api, response_frame};
 
     use super::*;
 
@@ -39,7 +39,7 @@ mod tests {
         for number in 0..5_u8 {
             let body = vec![number; usize::from(number) * 1000];
             let correlation = CorrelationId(number.into());
-            stream.extend(reply_frame(Api::Fetch, correlation, |out| out.extend(&body)));
+            stream.extend(response_frame(Api::Fetch, correlation, |out| out.extend(&body)));
         }
         for step in [1, 7, 24, 25, 1000, stream.len()] {
             let mut buf = BytesMut::new();

@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ouzel_protocol::native::{MetadataReply, NodeInfo, PartitionInfo, TopicInfo};
+use ouzel_protocol::native::{MetadataResponse, NodeInfo, PartitionInfo, TopicInfo};
 use ouzel_protocol::{ErrorCode, NodeId, PartitionIndex, TopicId};
 
 use crate::address::Address;
@@ -81,12 +81,12 @@ impl MetadataImage {
         self.public_addresses().chain(shards).collect()
     }
 
-    /// Returns this image merged with `reply`, which came from `source`. Topics that are not in `reply` are kept.
-    pub(crate) fn merged(&self, reply: MetadataReply, source: &Address) -> MetadataImage {
+    /// Returns this image merged with `response`, which came from `source`. Topics that are not in `response` are kept.
+    pub(crate) fn merged(&self, response: MetadataResponse, source: &Address) -> MetadataImage {
         let nodes: HashMap<NodeId, NodeAddresses> =
-            reply.nodes.iter().map(|node| (node.node, NodeAddresses::new(node, source))).collect();
+            response.nodes.iter().map(|node| (node.node, NodeAddresses::new(node, source))).collect();
         let mut topics = self.topics.clone();
-        for topic in reply.topics {
+        for topic in response.topics {
             let name: Arc<str> = topic.name.as_str().into();
             let state = if topic.error.is_none() {
                 TopicState::Known(Arc::new(route(&name, &topic, &nodes)))
@@ -138,14 +138,14 @@ mod tests {
 
     use super::*;
 
-    fn reply(host: &str, leaders: &[(Option<u32>, u16)]) -> MetadataReply {
+    fn response(host: &str, leaders: &[(Option<u32>, u16)]) -> MetadataResponse {
         let partition = |(index, (leader, shard)): (usize, &(Option<u32>, u16))| PartitionInfo {
             index: PartitionIndex(index as u32),
             leader: leader.map(NodeId),
             shard: ShardIndex(*shard),
             leader_epoch: LeaderEpoch(1),
         };
-        MetadataReply {
+        MetadataResponse {
             version: MetadataVersion(1),
             nodes: vec![NodeInfo { node: NodeId(1), host: host.into(), port: 9192, shard_ports: vec![9193, 9194] }],
             topics: vec![TopicInfo {
@@ -168,7 +168,7 @@ mod tests {
     fn a_partition_is_routed_to_the_port_of_its_shard() {
         let source = Address::new("10.0.0.1", 1);
         let rows = [(Some(1), 1), (None, 0), (Some(1), 7), (Some(2), 0)];
-        let image = MetadataImage::default().merged(reply("b", &rows), &source);
+        let image = MetadataImage::default().merged(response("b", &rows), &source);
         let topic = known(&image);
         assert_eq!(topic.owner(PartitionIndex(0)), Some(&Address::new("b", 9194)));
         assert_eq!(topic.owner(PartitionIndex(1)), None, "no leader");
@@ -181,7 +181,7 @@ mod tests {
     fn a_broker_that_listens_on_every_address_is_reached_at_the_one_that_responded() {
         let source = Address::new("10.0.0.1", 1);
         for host in ["0.0.0.0", "::", ""] {
-            let image = MetadataImage::default().merged(reply(host, &[(Some(1), 0)]), &source);
+            let image = MetadataImage::default().merged(response(host, &[(Some(1), 0)]), &source);
             let owner = known(&image).owner(PartitionIndex(0)).cloned();
             assert_eq!(owner, Some(Address::new("10.0.0.1", 9193)));
         }
@@ -190,8 +190,8 @@ mod tests {
     #[test]
     fn topics_that_a_response_does_not_contain_are_kept() {
         let source = Address::new("10.0.0.1", 1);
-        let image = MetadataImage::default().merged(reply("b", &[(Some(1), 0)]), &source);
-        let mut other = reply("b", &[]);
+        let image = MetadataImage::default().merged(response("b", &[(Some(1), 0)]), &source);
+        let mut other = response("b", &[]);
         other.topics[0].name = "u".into();
         other.topics[0].error = ErrorCode::UnknownTopicOrPartition;
         let next = image.merged(other, &source);

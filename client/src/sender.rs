@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use ouzel_protocol::kafka::{InitProducerIdReply, InitProducerIdRequest};
-use ouzel_protocol::native::{ProducePartition, ProduceReply, ProduceRequest, ProduceResult};
+use ouzel_protocol::kafka::{InitProducerIdRequest, InitProducerIdResponse};
+use ouzel_protocol::native::{ProducePartition, ProduceRequest, ProduceResponse, ProduceResult};
 use ouzel_protocol::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
@@ -116,9 +116,9 @@ async fn identify(shared: Arc<Shared>) {
 
 async fn ask_for_identity(cluster: &Cluster) -> Result<Identity, ClientError> {
     let request = InitProducerIdRequest { transactional_id: None, ..InitProducerIdRequest::default() };
-    let reply = cluster.ask(version::INIT_PRODUCER_ID, &request).await?;
-    let InitProducerIdReply { error_code, producer_id, producer_epoch, .. } = reply.decode()?;
-    reply.check(error_code, None)?;
+    let response = cluster.ask(version::INIT_PRODUCER_ID, &request).await?;
+    let InitProducerIdResponse { error_code, producer_id, producer_epoch, .. } = response.decode()?;
+    response.check(error_code, None)?;
     Ok(Identity { id: ProducerId(producer_id.cast_unsigned()), epoch: ProducerEpoch(producer_epoch.cast_unsigned()) })
 }
 
@@ -132,12 +132,12 @@ async fn send(shared: Arc<Shared>, dispatch: Dispatch) {
     let mut results = if request.partitions.is_empty() {
         Vec::new()
     } else {
-        let replied = async {
+        let responded = async {
             let connection = shared.cluster.connection_towards(owner.as_ref()).await?;
             connection.produce(&request, timeout).await
         };
-        match replied.await {
-            Ok(reply) => results(&batches, &failed, reply),
+        match responded.await {
+            Ok(response) => results(&batches, &failed, response),
             Err(error) => vec![Err(error); request.partitions.len()],
         }
     };
@@ -207,10 +207,10 @@ fn build(shared: &Shared, batches: &mut [Sending]) -> (ProduceRequest, Vec<Optio
 fn results(
     batches: &[Sending],
     failed: &[Option<ClientError>],
-    reply: Option<ProduceReply>,
+    response: Option<ProduceResponse>,
 ) -> Vec<Result<BatchAck, ClientError>> {
     let sent = batches.iter().zip(failed).filter(|(_, failed)| failed.is_none());
-    let rows = reply.as_ref().map(|reply| &reply.partitions);
+    let rows = response.as_ref().map(|response| &response.partitions);
     sent.enumerate()
         .map(|(index, (sending, _))| {
             let Some(rows) = rows else {

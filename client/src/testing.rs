@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use ouzel_protocol::kafka::{
-    ApiKey, InitProducerIdReply, KafkaError, ListOffsetsPartitionReply, ListOffsetsReply, ListOffsetsRequest,
-    ListOffsetsTopicReply, Message, RequestHeader, encode_reply_header,
+    ApiKey, InitProducerIdResponse, KafkaError, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
+    ListOffsetsTopicResponse, Message, RequestHeader, encode_response_header,
 };
 use ouzel_protocol::native::{
-    Api, FetchReply, FetchRequest, FetchResult, FrameHeader, HelloReply, HelloRequest, MetadataReply, MetadataRequest,
-    NodeInfo, PartitionInfo, ProduceReply, ProduceRequest, ProduceResult, TopicInfo, reply_frame,
+    Api, FetchRequest, FetchResponse, FetchResult, FrameHeader, HelloRequest, HelloResponse, MetadataRequest,
+    MetadataResponse, NodeInfo, PartitionInfo, ProduceRequest, ProduceResponse, ProduceResult, TopicInfo,
+    response_frame,
 };
 use ouzel_protocol::{
     BatchHeader, Durability, ErrorCode, LeaderEpoch, MetadataVersion, NodeId, Offset, OffsetSpec, PartitionIndex,
@@ -48,7 +49,7 @@ impl Peer {
         F: Future<Output = ()> + Send + 'static,
     {
         Peer::start_raw(|mut stream| async move {
-            stream.hello(&hello_reply(1)).await;
+            stream.hello(&hello_response(1)).await;
             script(stream).await;
         })
     }
@@ -78,8 +79,8 @@ fn listen() -> (TcpListener, Address) {
     (TcpListener::from_std(listener).unwrap(), Address::new("127.0.0.1", port))
 }
 
-fn hello_reply(shards: u16) -> HelloReply {
-    HelloReply {
+fn hello_response(shards: u16) -> HelloResponse {
+    HelloResponse {
         version: 1,
         features: 0,
         node: NodeId(1),
@@ -125,11 +126,11 @@ impl PeerStream {
         while self.request().await.is_some() {}
     }
 
-    async fn hello(&mut self, reply: &HelloReply) {
+    async fn hello(&mut self, response: &HelloResponse) {
         let Some((header, body)) = self.request().await else { return };
         assert_eq!(header.api, Api::Hello);
         HelloRequest::decode(&body).unwrap();
-        self.send(reply_frame(Api::Hello, header.correlation, |out| reply.encode(out))).await;
+        self.send(response_frame(Api::Hello, header.correlation, |out| response.encode(out))).await;
     }
 }
 
@@ -324,9 +325,9 @@ async fn serve(
 }
 
 async fn connection(mut stream: PeerStream, shard: u16, state: Arc<Mutex<State>>, appended: Arc<Notify>) {
-    stream.hello(&hello_reply(SHARDS)).await;
+    stream.hello(&hello_response(SHARDS)).await;
     // Long polls must not delay later requests on the same connection.
-    let (replies, mut outgoing) = tokio::sync::mpsc::unbounded_channel::<Vec<u8>>();
+    let (responses, mut outgoing) = tokio::sync::mpsc::unbounded_channel::<Vec<u8>>();
     loop {
         tokio::select! {
             request = stream.request() => {
@@ -335,16 +336,16 @@ async fn connection(mut stream: PeerStream, shard: u16, state: Arc<Mutex<State>>
                 if header.api == Api::Fetch {
                     let request = FetchRequest::decode(&body).unwrap();
                     let (state, appended) = (Arc::clone(&state), Arc::clone(&appended));
-                    let replies = replies.clone();
+                    let responses = responses.clone();
                     tokio::spawn(async move {
-                        let reply = fetch(&request, shard, &state, &appended).await;
-                        let parts = reply.encode_parts(header.correlation);
-                        let _ = replies.send(parts.concat());
+                        let response = fetch(&request, shard, &state, &appended).await;
+                        let parts = response.encode_parts(header.correlation);
+                        let _ = responses.send(parts.concat());
                     });
                     continue;
                 }
                 match answer(&header, body, shard, &mut state.lock().unwrap()) {
-                    Answer::Reply(frame) => drop(replies.send(frame)),
+                    Answer::Response(frame) => drop(responses.send(frame)),
                     Answer::Nothing => {}
                     Answer::Close => return,
                 }
@@ -364,16 +365,16 @@ fn name(header: &FrameHeader, body: &[u8]) -> &'static str {
 }
 
 enum Answer {
-    Reply(Vec<u8>),
+    Response(Vec<u8>),
     Nothing,
     Close,
 }
 
 fn answer(header: &FrameHeader, body: Bytes, shard: u16, state: &mut State) -> Answer {
-    Answer::Reply(match header.api {
+    Answer::Response(match header.api {
         Api::Metadata => {
-            let reply = metadata(&MetadataRequest::decode(&body).unwrap(), state);
-            reply_frame(Api::Metadata, header.correlation, |out| reply.encode(out))
+            let response = metadata(&MetadataRequest::decode(&body).unwrap(), state);
+            response_frame(Api::Metadata, header.correlation, |out| response.encode(out))
         }
         Api::Control => {
             let (kafka, body) = RequestHeader::decode(&body).unwrap();
@@ -385,8 +386,8 @@ fn answer(header: &FrameHeader, body: Bytes, shard: u16, state: &mut State) -> A
                 ApiKey::InitProducerId => {
                     state.next_producer += 1;
                     let producer_id = state.next_producer;
-                    let reply = InitProducerIdReply { producer_id, ..InitProducerIdReply::default() };
-                    control_frame(header, kafka.version, &reply)
+                    let response = InitProducerIdResponse { producer_id, ..InitProducerIdResponse::default() };
+                    control_frame(header, kafka.version, &response)
                 }
                 api => panic!("the small broker does not know {api:?}"),
             }
@@ -397,23 +398,23 @@ fn answer(header: &FrameHeader, body: Bytes, shard: u16, state: &mut State) -> A
             if matches!(fault, Some(Fault::CloseBefore)) {
                 return Answer::Close;
             }
-            let reply = produce(&request, shard, state, fault);
+            let response = produce(&request, shard, state, fault);
             if matches!(fault, Some(Fault::CloseAfter)) {
                 return Answer::Close;
             }
             if request.acks == 0 {
                 return Answer::Nothing;
             }
-            reply_frame(Api::Produce, header.correlation, |out| reply.encode(out))
+            response_frame(Api::Produce, header.correlation, |out| response.encode(out))
         }
         api => panic!("the small broker does not know {api:?}"),
     })
 }
 
-fn control_frame<'a, M: Message<'a>>(header: &FrameHeader, version: i16, reply: &M) -> Vec<u8> {
-    reply_frame(Api::Control, header.correlation, |out| {
-        encode_reply_header(M::API, version, 0, out);
-        reply.encode(version, out).unwrap();
+fn control_frame<'a, M: Message<'a>>(header: &FrameHeader, version: i16, response: &M) -> Vec<u8> {
+    response_frame(Api::Control, header.correlation, |out| {
+        encode_response_header(M::API, version, 0, out);
+        response.encode(version, out).unwrap();
     })
 }
 
@@ -421,7 +422,7 @@ fn owner(partition: PartitionIndex, state: &State) -> u16 {
     state.moved_to.unwrap_or((partition.0 % u32::from(SHARDS)) as u16)
 }
 
-fn metadata(request: &MetadataRequest, state: &State) -> MetadataReply {
+fn metadata(request: &MetadataRequest, state: &State) -> MetadataResponse {
     let node =
         NodeInfo { node: NodeId(1), host: "0.0.0.0".into(), port: state.ports[0], shard_ports: state.ports.clone() };
     let topics = request.topics.iter().flatten().map(|name| match state.topics.get(name) {
@@ -447,7 +448,7 @@ fn metadata(request: &MetadataRequest, state: &State) -> MetadataReply {
             partitions: Vec::new(),
         },
     });
-    MetadataReply { version: MetadataVersion(1), nodes: vec![node], topics: topics.collect() }
+    MetadataResponse { version: MetadataVersion(1), nodes: vec![node], topics: topics.collect() }
 }
 
 fn refusal(topic_id: TopicId, partition: PartitionIndex, shard: u16, state: &State) -> ErrorCode {
@@ -460,7 +461,7 @@ fn refusal(topic_id: TopicId, partition: PartitionIndex, shard: u16, state: &Sta
     }
 }
 
-fn produce(request: &ProduceRequest, shard: u16, state: &mut State, fault: Option<Fault>) -> ProduceReply {
+fn produce(request: &ProduceRequest, shard: u16, state: &mut State, fault: Option<Fault>) -> ProduceResponse {
     let mut partitions = Vec::new();
     for row in &request.partitions {
         let header = check_produced(&row.batch).unwrap();
@@ -487,7 +488,7 @@ fn produce(request: &ProduceRequest, shard: u16, state: &mut State, fault: Optio
             log_start: Offset::ZERO,
         });
     }
-    ProduceReply { partitions, timings: None }
+    ProduceResponse { partitions, timings: None }
 }
 
 fn append(log: &mut Log, header: &BatchHeader, batch: &[u8]) -> Offset {
@@ -502,7 +503,7 @@ fn append(log: &mut Log, header: &BatchHeader, batch: &[u8]) -> Offset {
     base_offset
 }
 
-fn list_offsets<'a>(request: &ListOffsetsRequest<'a>, shard: u16, state: &State) -> ListOffsetsReply<'a> {
+fn list_offsets<'a>(request: &ListOffsetsRequest<'a>, shard: u16, state: &State) -> ListOffsetsResponse<'a> {
     let topics = request.topics.iter().map(|topic| {
         let topic_id = state.topics.get(topic.name).copied().unwrap_or_default();
         let partitions = topic.partitions.iter().map(|row| {
@@ -510,38 +511,38 @@ fn list_offsets<'a>(request: &ListOffsetsRequest<'a>, shard: u16, state: &State)
             let is_earliest = row.timestamp == OffsetSpec::Earliest.to_kafka();
             let log = state.logs.get(&(topic_id, partition));
             let offset = log.map_or(Offset::ZERO, |log| if is_earliest { log.start } else { log.end() });
-            ListOffsetsPartitionReply {
+            ListOffsetsPartitionResponse {
                 partition_index: row.partition_index,
                 error_code: KafkaError(refusal(topic_id, partition, shard, state).to_wire() as i16),
                 offset: offset.0 as i64,
-                ..ListOffsetsPartitionReply::default()
+                ..ListOffsetsPartitionResponse::default()
             }
         });
-        ListOffsetsTopicReply { name: topic.name, partitions: partitions.collect() }
+        ListOffsetsTopicResponse { name: topic.name, partitions: partitions.collect() }
     });
-    ListOffsetsReply { topics: topics.collect(), ..ListOffsetsReply::default() }
+    ListOffsetsResponse { topics: topics.collect(), ..ListOffsetsResponse::default() }
 }
 
-async fn fetch(request: &FetchRequest, shard: u16, state: &Mutex<State>, appended: &Notify) -> FetchReply {
+async fn fetch(request: &FetchRequest, shard: u16, state: &Mutex<State>, appended: &Notify) -> FetchResponse {
     let wait = tokio::time::sleep(Duration::from_millis(request.max_wait_ms.into()));
     tokio::pin!(wait);
     loop {
         let more = appended.notified();
         tokio::pin!(more);
         more.as_mut().enable();
-        let reply = read(request, shard, &state.lock().unwrap());
-        let rows = reply.partitions.iter();
+        let response = read(request, shard, &state.lock().unwrap());
+        let rows = response.partitions.iter();
         if rows.into_iter().any(|row| !row.error.is_none() || !row.records.is_empty()) {
-            return reply;
+            return response;
         }
         tokio::select! {
-            () = &mut wait => return reply,
+            () = &mut wait => return response,
             () = more => {}
         }
     }
 }
 
-fn read(request: &FetchRequest, shard: u16, state: &State) -> FetchReply {
+fn read(request: &FetchRequest, shard: u16, state: &State) -> FetchResponse {
     let mut left = request.max_bytes as usize;
     let mut partitions = Vec::new();
     for row in &request.partitions {
@@ -574,5 +575,5 @@ fn read(request: &FetchRequest, shard: u16, state: &State) -> FetchReply {
         }
         partitions.push(result);
     }
-    FetchReply { partitions }
+    FetchResponse { partitions }
 }

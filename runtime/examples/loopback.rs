@@ -1,4 +1,4 @@
-//! What a bare loopback send costs on this runtime: one shard answers small requests with large replies, as a fetch from the
+//! What a bare loopback send costs on this runtime: one shard answers small requests with large responses, as a fetch from the
 //! tail does but without a broker. The client is a process of its own on plain blocking sockets, so that the CPU time is
 //! the server's alone. Prints one JSON object; bench/bars compares a fetch with it.
 //!
@@ -20,11 +20,11 @@ use ouzel_runtime::{ExecutorKind, RunConfig, Shard, Socket, run};
 
 /// A request: what it says does not matter.
 const REQUEST_BYTES: usize = 16;
-/// A reply is sent as slices of this length, as a fetch sends slices of the tail cache.
+/// A response is sent as slices of this length, as a fetch sends slices of the tail cache.
 const SLICE_BYTES: usize = 64 * 1024;
 
 const KNOWN: &[&str] = &[
-    "bytes-per-reply",
+    "bytes-per-response",
     "connections",
     "in-flight",
     "seconds",
@@ -38,7 +38,7 @@ const KNOWN: &[&str] = &[
 fn main() -> io::Result<()> {
     let flags = Flags::read(KNOWN);
     let load = Load {
-        reply_bytes: flags.get("bytes-per-reply").unwrap_or(1 << 20),
+        response_bytes: flags.get("bytes-per-response").unwrap_or(1 << 20),
         connections: flags.get("connections").unwrap_or(4),
         in_flight: flags.get("in-flight").unwrap_or(4),
         seconds: flags.get("seconds").unwrap_or(3.0),
@@ -52,7 +52,7 @@ fn main() -> io::Result<()> {
 /// What is asked and answered.
 #[derive(Clone, Copy)]
 struct Load {
-    reply_bytes: usize,
+    response_bytes: usize,
     connections: usize,
     in_flight: usize,
     seconds: f64,
@@ -87,7 +87,7 @@ impl Load {
             None => Command::new(own),
         };
         let values = [
-            ("--bytes-per-reply", self.reply_bytes.to_string()),
+            ("--bytes-per-response", self.response_bytes.to_string()),
             ("--connections", self.connections.to_string()),
             ("--in-flight", self.in_flight.to_string()),
             ("--seconds", self.seconds.to_string()),
@@ -99,8 +99,8 @@ impl Load {
     /// Answers every connection until it ends. Returns the bytes sent, and the seconds and CPU seconds that took.
     async fn answer(self, shard: Shard, listener: TcpListener) -> (u64, f64, f64) {
         let listener = shard.adopt_listener(listener);
-        let memory = Bytes::from(vec![7; self.reply_bytes]);
-        let reply: Vec<Bytes> = memory.chunks(SLICE_BYTES).map(|slice| memory.slice_ref(slice)).collect();
+        let memory = Bytes::from(vec![7; self.response_bytes]);
+        let response: Vec<Bytes> = memory.chunks(SLICE_BYTES).map(|slice| memory.slice_ref(slice)).collect();
         let sent = Rc::new(Cell::new(0_u64));
         let mut sockets = Vec::new();
         for _ in 0..self.connections {
@@ -110,8 +110,8 @@ impl Load {
         let tasks: Vec<_> = sockets
             .into_iter()
             .map(|socket| {
-                let (reply, sent) = (reply.clone(), Rc::clone(&sent));
-                shard.spawn(async move { answer_one(&socket, &reply, &sent).await })
+                let (response, sent) = (response.clone(), Rc::clone(&sent));
+                shard.spawn(async move { answer_one(&socket, &response, &sent).await })
             })
             .collect();
         for task in &tasks {
@@ -130,10 +130,10 @@ impl Load {
     }
 
     fn ask_on(self, mut socket: TcpStream, deadline: Instant) -> io::Result<()> {
-        let mut buf = vec![0; self.reply_bytes.min(1 << 20)];
+        let mut buf = vec![0; self.response_bytes.min(1 << 20)];
         socket.write_all(&vec![0; REQUEST_BYTES * self.in_flight])?;
         while Instant::now() < deadline {
-            let mut missing = self.reply_bytes;
+            let mut missing = self.response_bytes;
             while missing > 0 {
                 let wanted = missing.min(buf.len());
                 socket.read_exact(&mut buf[..wanted])?;
@@ -148,8 +148,8 @@ impl Load {
     }
 }
 
-async fn answer_one(socket: &Socket, reply: &[Bytes], sent: &Cell<u64>) {
-    let bytes: usize = reply.iter().map(Bytes::len).sum();
+async fn answer_one(socket: &Socket, response: &[Bytes], sent: &Cell<u64>) {
+    let bytes: usize = response.iter().map(Bytes::len).sum();
     let mut request = BytesMut::new();
     loop {
         request.clear();
@@ -158,7 +158,7 @@ async fn answer_one(socket: &Socket, reply: &[Bytes], sent: &Cell<u64>) {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return,
             Err(error) => panic!("the client went away: {error}"),
         }
-        socket.send_outgoing(reply.iter().cloned().collect()).await.0.expect("the client reads");
+        socket.send_outgoing(response.iter().cloned().collect()).await.0.expect("the client reads");
         sent.set(sent.get() + bytes as u64);
     }
 }

@@ -101,7 +101,7 @@ pub(crate) enum FsOp {
 
 /// The result of an [`FsOp`]. `Unit` if the operation has no result.
 #[derive(Debug)]
-pub(crate) enum FsReply {
+pub(crate) enum FsResponse {
     Unit,
     Opened(std::fs::File),
     OpenedInSim(SimFile),
@@ -140,7 +140,7 @@ pub(crate) trait SimDriver {
     /// Starts an operation on an open file.
     fn file(&self, file: SimFile, op: FileOp, done: oneshot::Sender<FileDone>);
     /// Starts an operation on paths.
-    fn fs(&self, op: FsOp, done: oneshot::Sender<io::Result<FsReply>>);
+    fn fs(&self, op: FsOp, done: oneshot::Sender<io::Result<FsResponse>>);
     /// Closes a file after its last handle was dropped. Operations in flight still complete.
     fn close(&self, file: SimFile);
     /// Returns the number of file operations that were started and have not completed.

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::driver::{DirEntry, Driver, FsOp, FsReply, OpenMode};
+use crate::driver::{DirEntry, Driver, FsOp, FsResponse, OpenMode};
 use crate::executor::Core;
 use crate::file::File;
 use crate::helper;
@@ -33,8 +33,8 @@ impl Fs {
     /// Those of the file system. `InvalidInput` if it has no direct I/O.
     pub async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<File> {
         match (self.call(FsOp::Open { path: path.to_owned(), mode }).await?, &self.core.driver) {
-            (FsReply::Opened(file), Driver::Ring(ring)) => Ok(File::on_ring(&self.core, ring, file)),
-            (FsReply::OpenedInSim(file), Driver::Sim(_)) => Ok(File::in_sim(&self.core, file)),
+            (FsResponse::Opened(file), Driver::Ring(ring)) => Ok(File::on_ring(&self.core, ring, file)),
+            (FsResponse::OpenedInSim(file), Driver::Sim(_)) => Ok(File::in_sim(&self.core, file)),
             (other, _) => unreachable!("an open returned {other:?}"),
         }
     }
@@ -84,7 +84,7 @@ impl Fs {
     /// # Errors
     /// Those of the file system.
     pub async fn read_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
-        let FsReply::Entries(mut entries) = self.call(FsOp::ReadDir(path.to_owned())).await? else {
+        let FsResponse::Entries(mut entries) = self.call(FsOp::ReadDir(path.to_owned())).await? else {
             unreachable!("a listing has entries")
         };
         entries.sort();
@@ -122,13 +122,13 @@ impl Fs {
 
     async fn bytes(&self, op: FsOp) -> io::Result<u64> {
         match self.call(op).await? {
-            FsReply::Bytes(bytes) => Ok(bytes),
+            FsResponse::Bytes(bytes) => Ok(bytes),
             other => unreachable!("{other:?} instead of a number of bytes"),
         }
     }
 
     /// Runs an operation on the helper thread, or in the simulator.
-    async fn call(&self, op: FsOp) -> io::Result<FsReply> {
+    async fn call(&self, op: FsOp) -> io::Result<FsResponse> {
         match &self.core.driver {
             Driver::Ring(ring) => helper::call(ring, move || op.perform()).await,
             Driver::Sim(sim) => {
@@ -142,19 +142,19 @@ impl Fs {
 
 impl FsOp {
     /// Performs the operation on this host. Blocks.
-    fn perform(self) -> io::Result<FsReply> {
-        let unit = |()| FsReply::Unit;
+    fn perform(self) -> io::Result<FsResponse> {
+        let unit = |()| FsResponse::Unit;
         match self {
-            Self::Open { path, mode } => open_direct(&path, mode).map(FsReply::Opened),
+            Self::Open { path, mode } => open_direct(&path, mode).map(FsResponse::Opened),
             Self::CreateDirAll(path) => std::fs::create_dir_all(path).map(unit),
             Self::RemoveFile(path) => std::fs::remove_file(path).map(unit),
             Self::RemoveDirAll(path) => std::fs::remove_dir_all(path).map(unit),
             Self::Rename { from, to } => std::fs::rename(from, to).map(unit),
             Self::SyncDir(path) => std::fs::File::open(path)?.sync_all().map(unit),
             Self::SyncAll => unreachable!("a `FileSystem` syncs through its open directory"),
-            Self::ReadDir(path) => list(&path).map(FsReply::Entries),
-            Self::FreeBytes(path) => sys::free_bytes(&path).map(FsReply::Bytes),
-            Self::TotalBytes(path) => sys::total_bytes(&path).map(FsReply::Bytes),
+            Self::ReadDir(path) => list(&path).map(FsResponse::Entries),
+            Self::FreeBytes(path) => sys::free_bytes(&path).map(FsResponse::Bytes),
+            Self::TotalBytes(path) => sys::total_bytes(&path).map(FsResponse::Bytes),
         }
     }
 }

@@ -206,7 +206,7 @@ impl<T> Drop for Inbox<T> {
             (std::mem::take(&mut state.queue), std::mem::take(&mut state.writers), state.reader.take())
         };
         writers.into_iter().for_each(Waker::wake);
-        // Messages may contain reply channels whose drop wakes other shards, so they must not be dropped under the
+        // Messages may contain response channels whose drop wakes other shards, so they must not be dropped under the
         // lock.
         drop((queue, reader));
     }

@@ -2,8 +2,8 @@
 
 use anyhow::{Result, ensure};
 use ouzel_protocol::kafka::{
-    ApiKey, HeartbeatReply, HeartbeatRequest, JoinGroupReply, JoinGroupRequest, JoinProtocol, KafkaError,
-    SyncGroupReply, SyncGroupRequest,
+    ApiKey, HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, JoinProtocol, KafkaError,
+    SyncGroupRequest, SyncGroupResponse,
 };
 
 use super::connection::Connection;
@@ -38,9 +38,9 @@ impl heartbeats::Member for Member {
         }
         for member in &mut *members {
             member.connection.receive()?;
-            let reply: JoinGroupReply<'_> = member.connection.reply(ApiKey::JoinGroup, 3)?;
-            ensure!(reply.error_code == KafkaError::NONE, "a join was refused: {:?}", reply.error_code);
-            (member.member_id, member.generation) = (reply.member_id.to_owned(), reply.generation_id);
+            let response: JoinGroupResponse<'_> = member.connection.response(ApiKey::JoinGroup, 3)?;
+            ensure!(response.error_code == KafkaError::NONE, "a join was refused: {:?}", response.error_code);
+            (member.member_id, member.generation) = (response.member_id.to_owned(), response.generation_id);
         }
         for member in &mut *members {
             let asked = SyncGroupRequest {
@@ -53,8 +53,8 @@ impl heartbeats::Member for Member {
         }
         for member in &mut *members {
             member.connection.receive()?;
-            let reply: SyncGroupReply<'_> = member.connection.reply(ApiKey::SyncGroup, 2)?;
-            ensure!(reply.error_code == KafkaError::NONE, "a sync was refused: {:?}", reply.error_code);
+            let response: SyncGroupResponse<'_> = member.connection.response(ApiKey::SyncGroup, 2)?;
+            ensure!(response.error_code == KafkaError::NONE, "a sync was refused: {:?}", response.error_code);
         }
         Ok(())
     }
@@ -68,8 +68,8 @@ impl heartbeats::Member for Member {
         };
         self.connection.send(4, &asked)?;
         self.connection.receive()?;
-        let reply: HeartbeatReply = self.connection.reply(ApiKey::Heartbeat, 4)?;
-        ensure!(reply.error_code == KafkaError::NONE, "a heartbeat was refused: {:?}", reply.error_code);
+        let response: HeartbeatResponse = self.connection.response(ApiKey::Heartbeat, 4)?;
+        ensure!(response.error_code == KafkaError::NONE, "a heartbeat was refused: {:?}", response.error_code);
         Ok(())
     }
 }

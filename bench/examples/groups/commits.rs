@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use hdrhistogram::Histogram;
 use ouzel_protocol::kafka::{
-    ApiKey, KafkaError, OffsetCommitPartition, OffsetCommitReply, OffsetCommitRequest, OffsetCommitTopic,
-    OffsetFetchGroup, OffsetFetchReply, OffsetFetchRequest, OffsetFetchTopic,
+    ApiKey, KafkaError, OffsetCommitPartition, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,
+    OffsetFetchGroup, OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopic,
 };
 
 use super::connection::{Connection, on_threads};
@@ -37,8 +37,8 @@ fn commit(connection: &mut Connection, group_id: &str, partitions: std::ops::Ran
     let asked = OffsetCommitRequest { group_id, generation_id_or_member_epoch: -1, topics, ..Default::default() };
     connection.send(8, &asked)?;
     connection.receive()?;
-    let reply: OffsetCommitReply<'_> = connection.reply(ApiKey::OffsetCommit, 8)?;
-    let error = reply.topics.iter().flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>());
+    let response: OffsetCommitResponse<'_> = connection.response(ApiKey::OffsetCommit, 8)?;
+    let error = response.topics.iter().flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>());
     let error = error.map(|row| row.error_code).find(|code| *code != KafkaError::NONE);
     ensure!(error.is_none(), "a commit was refused: {error:?}");
     Ok(())
@@ -50,8 +50,8 @@ pub(super) fn committed(connection: &mut Connection, group_id: &str) -> Result<O
     let group = OffsetFetchGroup { group_id, topics: Some([topic].into_iter().collect()), ..Default::default() };
     connection.send(8, &OffsetFetchRequest { groups: [group].into_iter().collect(), ..Default::default() })?;
     connection.receive()?;
-    let reply: OffsetFetchReply<'_> = connection.reply(ApiKey::OffsetFetch, 8)?;
-    let group = reply.groups.iter().next().context("one group")?;
+    let response: OffsetFetchResponse<'_> = connection.response(ApiKey::OffsetFetch, 8)?;
+    let group = response.groups.iter().next().context("one group")?;
     if group.error_code != KafkaError::NONE {
         return Ok(None);
     }

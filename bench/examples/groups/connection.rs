@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use anyhow::Result;
-use ouzel_protocol::kafka::{ApiKey, Message, append_request, decode_reply_header};
+use ouzel_protocol::kafka::{ApiKey, Message, append_request, decode_response_header};
 
 /// Time limit for every wait.
 pub(super) const PATIENCE: Duration = Duration::from_secs(120);
@@ -37,8 +37,8 @@ impl Connection {
         Ok(self.stream.read_exact(&mut self.frame)?)
     }
 
-    pub(super) fn reply<'a, M: Message<'a>>(&'a self, api: ApiKey, version: i16) -> Result<M> {
-        let (_, body) = decode_reply_header(api, version, &self.frame)?;
+    pub(super) fn response<'a, M: Message<'a>>(&'a self, api: ApiKey, version: i16) -> Result<M> {
+        let (_, body) = decode_response_header(api, version, &self.frame)?;
         Ok(M::decode(body, version)?)
     }
 }

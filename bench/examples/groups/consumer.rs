@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail, ensure};
 use ouzel_bench::embedded::Embedded;
 use ouzel_protocol::TopicId;
 use ouzel_protocol::kafka::{
-    ApiKey, ConsumerGroupHeartbeatReply, ConsumerGroupHeartbeatRequest, KafkaError, MemberTopic,
+    ApiKey, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, KafkaError, MemberTopic,
 };
 
 use super::connection::{Connection, PATIENCE, on_threads};
@@ -67,12 +67,13 @@ impl Member {
         };
         self.connection.send(VERSION, &asked)?;
         self.connection.receive()?;
-        let reply: ConsumerGroupHeartbeatReply<'_> = self.connection.reply(ApiKey::ConsumerGroupHeartbeat, VERSION)?;
-        ensure!(reply.error_code == KafkaError::NONE, "{:?} {:?}", reply.error_code, reply.error_message);
+        let response: ConsumerGroupHeartbeatResponse<'_> =
+            self.connection.response(ApiKey::ConsumerGroupHeartbeat, VERSION)?;
+        ensure!(response.error_code == KafkaError::NONE, "{:?} {:?}", response.error_code, response.error_message);
         self.has_news = false;
-        self.epoch = reply.member_epoch;
-        self.interval = Duration::from_millis(u64::try_from(reply.heartbeat_interval_ms)?);
-        if let Some(assignment) = reply.assignment {
+        self.epoch = response.member_epoch;
+        self.interval = Duration::from_millis(u64::try_from(response.heartbeat_interval_ms)?);
+        if let Some(assignment) = response.assignment {
             let topic = assignment.topic_partitions.iter().next();
             let partitions: Vec<i32> = topic.iter().flat_map(|topic| topic.partitions.iter()).collect();
             self.topic_id = topic.map_or(self.topic_id, |topic| topic.topic_id);

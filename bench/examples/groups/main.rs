@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use ouzel_bench::embedded::{Embedded, EmbeddedOptions};
 use ouzel_protocol::kafka::{
-    ApiKey, CreatableTopic, CreateTopicsReply, CreateTopicsRequest, FindCoordinatorReply, FindCoordinatorRequest,
+    ApiKey, CreatableTopic, CreateTopicsRequest, CreateTopicsResponse, FindCoordinatorRequest, FindCoordinatorResponse,
     KafkaError,
 };
 use serde_json::json;
@@ -48,8 +48,8 @@ fn prepare(address: &str) -> Result<()> {
     let topics = [(TOPIC, PARTITIONS), (NARROW_TOPIC, NARROW_PARTITIONS)].into_iter().map(topic).collect();
     connection.send(5, &CreateTopicsRequest { topics, timeout_ms: 60_000, ..Default::default() })?;
     connection.receive()?;
-    let reply: CreateTopicsReply<'_> = connection.reply(ApiKey::CreateTopics, 5)?;
-    let error = reply.topics.iter().map(|topic| topic.error_code).find(|code| *code != KafkaError::NONE);
+    let response: CreateTopicsResponse<'_> = connection.response(ApiKey::CreateTopics, 5)?;
+    let error = response.topics.iter().map(|topic| topic.error_code).find(|code| *code != KafkaError::NONE);
     ensure!(error.is_none(), "the topic was not created: {error:?}");
     let limit = Instant::now() + PATIENCE;
     loop {
@@ -57,8 +57,8 @@ fn prepare(address: &str) -> Result<()> {
             FindCoordinatorRequest { coordinator_keys: ["group-0"].into_iter().collect(), ..Default::default() };
         connection.send(4, &asked)?;
         connection.receive()?;
-        let reply: FindCoordinatorReply<'_> = connection.reply(ApiKey::FindCoordinator, 4)?;
-        if reply.coordinators.iter().all(|row| row.error_code == KafkaError::NONE) {
+        let response: FindCoordinatorResponse<'_> = connection.response(ApiKey::FindCoordinator, 4)?;
+        if response.coordinators.iter().all(|row| row.error_code == KafkaError::NONE) {
             return Ok(());
         }
         ensure!(Instant::now() < limit, "no coordinator");

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use ouzel_client::{Admin, Client, ClientConfig, NewTopic, OffsetSpec};
-use ouzel_protocol::native::{Api, FetchPartition, FetchReply, FetchRequest};
+use ouzel_protocol::native::{Api, FetchPartition, FetchRequest, FetchResponse};
 use ouzel_protocol::{Durability, LeaderEpoch, Offset, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 
@@ -71,10 +71,10 @@ pub(super) async fn create_topics(bootstrap: &str) -> Result<()> {
 /// Requests the addresses of all partitions. Fails if a topic, a partition or a leader is missing.
 pub(super) async fn discover(bootstrap: &str) -> Result<Layout> {
     let admin = Client::connect(bootstrap, ClientConfig::default()).await?.admin();
-    let reply = admin.metadata(Some(TOPICS.iter().map(|(topic, _)| (*topic).to_owned()).collect())).await?;
+    let response = admin.metadata(Some(TOPICS.iter().map(|(topic, _)| (*topic).to_owned()).collect())).await?;
     let mut partitions = Vec::new();
     for (topic, _) in TOPICS {
-        let info = reply.topics.iter().find(|info| info.name == topic && info.error.is_none());
+        let info = response.topics.iter().find(|info| info.name == topic && info.error.is_none());
         let info = info.ok_or_else(|| Fault(format!("topic {topic} is gone")))?;
         for index in (0..PARTITIONS).map(PartitionIndex) {
             let name = format!("{topic}/{index}");
@@ -82,7 +82,7 @@ pub(super) async fn discover(bootstrap: &str) -> Result<Layout> {
             let row = row.ok_or_else(|| Fault(format!("partition {name} is gone")))?;
             let leader = row.leader.ok_or_else(|| Fault(format!("partition {name} has no leader")))?;
             let node =
-                reply.nodes.iter().find(|node| node.node == leader).context("metadata names an unknown leader")?;
+                response.nodes.iter().find(|node| node.node == leader).context("metadata names an unknown leader")?;
             let port = node.shard_ports.get(usize::from(row.shard.0)).context("metadata names an unknown shard")?;
             partitions.push(Target {
                 name,
@@ -170,7 +170,7 @@ pub(super) async fn read_starts(layout: &Layout, ledger: &Mutex<Ledger>) -> Resu
 async fn list_offset(admin: &Admin, target: &Target, at: OffsetSpec) -> Result<Offset> {
     let (topic, _) = target.name.split_once('/').context("the name of a partition has that of its topic")?;
     match admin.list_offsets(topic, &[(target.partition, at)]).await {
-        Ok(offsets) => offsets.first().copied().context("an empty reply to a question for offsets"),
+        Ok(offsets) => offsets.first().copied().context("an empty response to a question for offsets"),
         Err(error) if error.code().is_some() => bail!(Fault(format!("{}: no offsets: {error}", target.name))),
         Err(error) => Err(error.into()),
     }
@@ -180,8 +180,8 @@ async fn fetch(wire: &mut Wire, target: &Target, offset: Offset) -> Result<(Vec<
     let row =
         FetchPartition { topic_id: target.topic_id, partition: target.partition, offset, max_bytes: PASS_FETCH_BYTES };
     let request = FetchRequest { max_wait_ms: 0, min_bytes: 1, max_bytes: PASS_FETCH_BYTES, partitions: vec![row] };
-    let mut reply = FetchReply::decode(wire.call(Api::Fetch, |out| request.encode(out)).await?)?;
-    let row = reply.partitions.pop().ok_or_else(|| anyhow!("an empty reply to a fetch"))?;
+    let mut response = FetchResponse::decode(wire.call(Api::Fetch, |out| request.encode(out)).await?)?;
+    let row = response.partitions.pop().ok_or_else(|| anyhow!("an empty response to a fetch"))?;
     ensure!(row.error.is_none(), Fault(format!("{}: cannot read at offset {offset}: {}", target.name, row.error)));
     Ok((row.records, row.high_watermark))
 }

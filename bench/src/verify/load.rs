@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use bytes::Bytes;
 use ouzel_protocol::native::{
-    Api, FetchPartition, FetchReply, FetchRequest, FrameHeader, ProducePartition, ProduceReply, ProduceRequest,
+    Api, FetchPartition, FetchRequest, FetchResponse, FrameHeader, ProducePartition, ProduceRequest, ProduceResponse,
 };
 use ouzel_protocol::{
     BatchBuilder, Codec, CorrelationId, DecodeLimits, DecodedBatch, Dialect, ErrorCode, LeaderEpoch, Offset, Record,
@@ -308,14 +308,16 @@ fn enter_answer(shared: &Shared, header: &FrameHeader, body: &[u8], keys: Keys) 
         }
         return Ok(());
     }
-    let reply = ProduceReply::decode(body)?;
+    let response = ProduceResponse::decode(body)?;
     let arrived_at = Instant::now();
     let mut ledger = shared.ledger.lock();
     for (partition_index, key) in keys {
         let target = &shared.layout.partitions[partition_index];
-        let mut rows =
-            reply.partitions.iter().filter(|row| (row.topic_id, row.partition) == (target.topic_id, target.partition));
-        let row = rows.next().ok_or_else(|| anyhow!("a produce reply leaves out partition {}", target.partition))?;
+        let mut rows = response
+            .partitions
+            .iter()
+            .filter(|row| (row.topic_id, row.partition) == (target.topic_id, target.partition));
+        let row = rows.next().ok_or_else(|| anyhow!("a produce response leaves out partition {}", target.partition))?;
         if row.error.is_none() {
             ledger.acked(key, row.base_offset, row.leader_epoch, row.durability, arrived_at)?;
         } else {
@@ -363,8 +365,8 @@ async fn watch(shared: &Shared, mut positions: Vec<Offset>) -> Result<()> {
             max_bytes: FETCH_BYTES,
             partitions: rows.collect(),
         };
-        let reply = FetchReply::decode(wire.call(Api::Fetch, |out| request.encode(out)).await?)?;
-        for (partition_index, row) in reply.partitions.iter().enumerate() {
+        let response = FetchResponse::decode(wire.call(Api::Fetch, |out| request.encode(out)).await?)?;
+        for (partition_index, row) in response.partitions.iter().enumerate() {
             if !row.error.is_none() {
                 bail!("fetch from {} refused: {}", shared.layout.partitions[partition_index].name, row.error);
             }

@@ -39,8 +39,8 @@ pub use coordinator::{
     Group, GroupCoordinator, GroupDescription, GroupKind, GroupListing, SnapshotCursor, partition_for,
 };
 pub use effects::{
-    Effects, JoinOutcome, JoinRefusal, JoinedMember, LeftMember, PartitionOutcome, Reply, SyncOutcome, TopicOutcomes,
-    Waiter,
+    Effects, JoinOutcome, JoinRefusal, JoinedMember, LeftMember, PartitionOutcome, Response, SyncOutcome,
+    TopicOutcomes, Waiter,
 };
 pub use error::{GroupError, StoredGroupError};
 pub use heartbeat_pace::HeartbeatPace;

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use ouzel_broker_core::group::{
     Caller, Effects, Generation, GroupConfig, GroupCoordinator, HeartbeatCaller, JoinRequest, MonotonicMs, Now,
-    PartitionSet, Reply, TopicView, Topics, Waiter, WallMs,
+    PartitionSet, Response, TopicView, Topics, Waiter, WallMs,
 };
 use ouzel_broker_core::group::{ClassicProtocol, GroupRecord, HeartbeatOutcome};
 use ouzel_protocol::kafka::{Array, ConsumerGroupHeartbeatRequest, MemberTopic};
@@ -48,8 +48,8 @@ fn hear(
     let caller = HeartbeatCaller { client_id: "c", client_host: "/h", drawn: 0, makes_its_id: true };
     groups.consumer_heartbeat(at(0), Waiter(0), request, caller, &mut effects);
     log.append(&mut effects.records);
-    match effects.replies.pop() {
-        Some((_, Reply::ConsumerHeartbeat(Ok(outcome)))) => outcome,
+    match effects.responses.pop() {
+        Some((_, Response::ConsumerHeartbeat(Ok(outcome)))) => outcome,
         other => panic!("{other:?}"),
     }
 }
@@ -104,7 +104,7 @@ fn a_group_of_many_settles_and_its_heartbeats_take_no_memory() {
     assert!(told.iter().all(|outcome| outcome.assignment.as_ref().unwrap().len() == PARTITIONS as usize / MEMBERS));
 
     let mut effects = Effects::new();
-    effects.replies.reserve(MEMBERS);
+    effects.responses.reserve(MEMBERS);
     let caller = HeartbeatCaller { client_id: "c", client_host: "/h", drawn: 0, makes_its_id: true };
     let requests: Vec<_> = ids.iter().zip(&told).map(|(id, last)| beat(id, last.epoch.0, None)).collect();
     let start = Instant::now();
@@ -114,7 +114,7 @@ fn a_group_of_many_settles_and_its_heartbeats_take_no_memory() {
         }
     });
     println!("{MEMBERS} steady heartbeats: {:?}", start.elapsed());
-    assert_eq!((taken.count_total, effects.records.len(), effects.replies.len()), (0, 0, MEMBERS));
+    assert_eq!((taken.count_total, effects.records.len(), effects.responses.len()), (0, 0, MEMBERS));
 
     let start = Instant::now();
     let mut loaded = GroupCoordinator::new(GroupConfig::default());
@@ -151,8 +151,8 @@ fn a_heartbeat_of_the_classic_protocol_takes_no_memory_either() {
         skips_assignment: true,
     };
     let mut effects = groups.join(at(0), Waiter(1), "g", request);
-    let generation = match effects.replies.pop() {
-        Some((_, Reply::Join(Ok(outcome)))) => outcome.generation,
+    let generation = match effects.responses.pop() {
+        Some((_, Response::Join(Ok(outcome)))) => outcome.generation,
         other => panic!("{other:?}"),
     };
     let caller = Caller { member_id: "old", instance_id: None, generation };

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ouzel_broker_core::group::{
     Caller, CommitPartition, CommitTopic, DeleteTopicOffsets, Effects, Generation, GroupConfig, GroupRecord,
-    HeartbeatCaller, Leaving, OffsetCommitRequest, Reply, SnapshotCursor, SyncRequest, TopicView, Topics,
+    HeartbeatCaller, Leaving, OffsetCommitRequest, Response, SnapshotCursor, SyncRequest, TopicView, Topics,
 };
 use ouzel_protocol::kafka::{Array, ConsumerGroupHeartbeatRequest, MemberTopic};
 use ouzel_protocol::{MetadataVersion, Offset, PartitionIndex, TopicId};
@@ -176,8 +176,8 @@ impl Schedule {
         let mut effects = Effects::new();
         self.scene.coordinator.consumer_heartbeat(self.scene.now, waiter, &request, caller, &mut effects);
         self.scene.take(effects);
-        match self.scene.replies.remove(&waiter) {
-            Some(Reply::ConsumerHeartbeat(Ok(outcome))) => {
+        match self.scene.responses.remove(&waiter) {
+            Some(Response::ConsumerHeartbeat(Ok(outcome))) => {
                 let rows: Option<Vec<MemberTopic<'static>>> = outcome.assignment.map(|set| {
                     let row = |of: TopicId| MemberTopic {
                         topic_id: of,
@@ -193,7 +193,7 @@ impl Schedule {
                 self.members[at].epoch = outcome.epoch.0;
                 self.members[at].owned = rows.unwrap_or_else(|| self.members[at].owned.clone());
             }
-            Some(Reply::ConsumerHeartbeat(Err(_))) => {
+            Some(Response::ConsumerHeartbeat(Err(_))) => {
                 if let Some(at) = known {
                     self.members.remove(at);
                 }
@@ -243,8 +243,8 @@ impl Schedule {
 
     /// Updates the members with the responses to their joins.
     fn learn(&mut self) {
-        for (_, reply) in std::mem::take(&mut self.scene.replies) {
-            let Reply::Join(Ok(outcome)) = reply else { continue };
+        for (_, response) in std::mem::take(&mut self.scene.responses) {
+            let Response::Join(Ok(outcome)) = response else { continue };
             let group = GROUPS.into_iter().find(|group| {
                 let described = self.scene.coordinator.describe_classic(group);
                 described.is_some_and(|group| group.members.iter().any(|one| one.member_id == outcome.member_id))

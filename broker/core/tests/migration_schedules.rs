@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use ouzel_broker_core::group::{
     Caller, ConsumerGroupDescription, ConsumerMemberDescription, Effects, GroupError, HeartbeatCaller, JoinedMember,
-    Reply, Waiter,
+    Response, Waiter,
 };
 use ouzel_protocol::kafka::{
     Array, ConsumerGroupHeartbeatRequest, ConsumerProtocolAssignment, ConsumerProtocolSubscription,
@@ -208,8 +208,8 @@ impl World {
         let mut effects = Effects::new();
         self.scene.coordinator.consumer_heartbeat(self.scene.now, waiter, request, caller, &mut effects);
         self.scene.take(effects);
-        match self.scene.replies.remove(&waiter) {
-            Some(Reply::ConsumerHeartbeat(outcome)) => outcome,
+        match self.scene.responses.remove(&waiter) {
+            Some(Response::ConsumerHeartbeat(outcome)) => outcome,
             other => panic!("{other:?}"),
         }
     }
@@ -254,38 +254,38 @@ impl World {
     }
 
     fn hear_join(&mut self, client: &mut Client, waiter: Waiter) {
-        match self.scene.replies.remove(&waiter) {
+        match self.scene.responses.remove(&waiter) {
             None => assert!(self.scene.is_parked(waiter)),
             Some(_) if self.is_lost() => client.next = Next::Join(None),
-            Some(Reply::Join(Ok(outcome))) => {
+            Some(Response::Join(Ok(outcome))) => {
                 client.member_id = outcome.member_id.to_string();
                 client.epoch = outcome.generation.0;
                 client.next = Next::Sync(None, share(&outcome.members));
             }
-            Some(Reply::Join(Err(refusal))) if refusal.error == GroupError::MemberIdRequired => {
+            Some(Response::Join(Err(refusal))) if refusal.error == GroupError::MemberIdRequired => {
                 client.member_id = refusal.member_id.expect("an id").to_string();
                 client.next = Next::Join(None);
             }
-            Some(Reply::Join(Err(refusal))) => self.refused(client, &refusal.error),
+            Some(Response::Join(Err(refusal))) => self.refused(client, &refusal.error),
             other => panic!("{other:?}"),
         }
     }
 
     fn hear_sync(&mut self, client: &mut Client, waiter: Waiter) {
-        match self.scene.replies.remove(&waiter) {
+        match self.scene.responses.remove(&waiter) {
             None => assert!(self.scene.is_parked(waiter)),
             Some(_) if self.is_lost() => {
                 if let Next::Sync(asked, _) = &mut client.next {
                     *asked = None;
                 }
             }
-            Some(Reply::Sync(Ok(outcome))) => {
+            Some(Response::Sync(Ok(outcome))) => {
                 let goal = read(&outcome.assignment);
                 let gives_back = !client.owned.is_subset(&goal);
                 client.owned = goal;
                 client.next = if gives_back { Next::Join(None) } else { Next::Heartbeat };
             }
-            Some(Reply::Sync(Err(error))) => self.refused(client, &error),
+            Some(Response::Sync(Err(error))) => self.refused(client, &error),
             other => panic!("{other:?}"),
         }
     }

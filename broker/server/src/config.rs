@@ -64,7 +64,7 @@ pub struct BrokerConfig {
     /// The executor that runs the tasks of the shards.
     pub executor: ExecutorKind,
     /// Limits after which connections are refused or closed.
-    pub peers: PeerLimits,
+    pub peers: ClientLimits,
     /// Defaults for topics that a Kafka client creates without these values.
     pub topic_defaults: TopicDefaults,
     /// Topic settings that apply if neither the topic nor the cluster has set them.
@@ -117,7 +117,7 @@ impl Default for TopicDefaults {
 
 /// Limits after which connections are refused or closed.
 #[derive(Clone, Copy, Debug)]
-pub struct PeerLimits {
+pub struct ClientLimits {
     /// Connections that the node has at once. Further ones are closed when they are accepted.
     pub count_max: usize,
     /// Connections from one address at each shard.
@@ -133,7 +133,7 @@ pub struct PeerLimits {
     pub shortage_ms: u64,
 }
 
-impl Default for PeerLimits {
+impl Default for ClientLimits {
     fn default() -> Self {
         Self {
             count_max: limits::CONNECTION_COUNT_MAX,
@@ -146,7 +146,7 @@ impl Default for PeerLimits {
     }
 }
 
-impl PeerLimits {
+impl ClientLimits {
     /// Returns the time that a client has to send or to take this many bytes.
     pub(crate) fn wait(&self, bytes: usize) -> Duration {
         Duration::from_millis(self.wait_ms + bytes as u64 / limits::PEER_BYTES_PER_MS_MIN)
@@ -196,7 +196,7 @@ impl BrokerConfig {
             cpus: Vec::new(),
             spin_us: 0,
             executor: ExecutorKind::default(),
-            peers: PeerLimits::default(),
+            peers: ClientLimits::default(),
             topic_defaults: TopicDefaults::default(),
             topic_config: TopicConfig::default(),
             groups: GroupConfig::default(),

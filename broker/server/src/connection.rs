@@ -8,8 +8,8 @@
 pub(crate) mod connections;
 pub(crate) mod count;
 pub(crate) mod frame_reader;
-pub(crate) mod reply_queue;
 pub(crate) mod request;
+pub(crate) mod response_queue;
 pub(crate) mod told_host;
 pub(crate) mod watch;
 pub(crate) mod work_queue;
@@ -28,8 +28,8 @@ use ouzel_runtime::sync::{Event, Permit, Semaphore};
 use ouzel_runtime::{Instant, PeerProgress, Socket, TaskHandle, counting};
 
 use crate::connection::frame_reader::FrameReader;
-use crate::connection::reply_queue::ReplyQueue;
-use crate::connection::request::{AnswerBytes, Arrived, BodyPermits, Held};
+use crate::connection::request::{Arrived, BodyPermits, RequestResources, ResponseBytes};
+use crate::connection::response_queue::ResponseQueue;
 use crate::connection::watch::{Receiving, Watch};
 use crate::fault::Fault;
 use crate::limits;
@@ -47,14 +47,14 @@ pub(crate) struct Connection {
     pub(crate) opened: Instant,
     /// Name that a native client gave in its Hello. Empty before that.
     pub(crate) client: OnceCell<String>,
-    pub(crate) replies: ReplyQueue,
+    pub(crate) responses: ResponseQueue,
     /// Set when no client waits for responses any more. Long polls end then.
     pub(crate) ended: Event,
     /// Set when no response can be sent any more.
     closed: Event,
     /// Bytes of records in responses that are not sent yet.
     pub(crate) response_bytes: Semaphore,
-    /// Held by the one fetch of this connection that waits in the shard's queue for memory.
+    /// RequestResources by the one fetch of this connection that waits in the shard's queue for memory.
     pub(crate) response_turn: Semaphore,
     /// Whether the last fetch read from disk.
     pub(crate) reads_disk: Cell<bool>,
@@ -82,7 +82,7 @@ impl Connection {
             protocol,
             opened: state.shard.now(),
             client: OnceCell::new(),
-            replies: ReplyQueue::default(),
+            responses: ResponseQueue::default(),
             ended: Event::new(),
             closed: Event::new(),
             response_bytes: Semaphore::new(limits::CONNECTION_RESPONSE_BYTES_MAX),
@@ -100,8 +100,8 @@ impl Connection {
     pub(crate) fn start_sending(self: &Rc<Self>) -> TaskHandle {
         let connection = Rc::clone(self);
         self.state.shard.spawn(async move {
-            let Self { state, replies, socket, watch, protocol, .. } = &*connection;
-            if let Err(fault) = replies.send(state, *protocol, socket, watch).await {
+            let Self { state, responses, socket, watch, protocol, .. } = &*connection;
+            if let Err(fault) = responses.send(state, *protocol, socket, watch).await {
                 connection.fail(&fault);
             }
         })
@@ -131,30 +131,30 @@ impl Connection {
         &self.state.addresses.listeners[self.came_by]
     }
 
-    pub(crate) fn reply(&self, frame: Vec<u8>, held: Held) {
-        let answer = AnswerBytes::of(&self.state, frame.len());
-        self.replies.push(|out| {
+    pub(crate) fn respond(&self, frame: Vec<u8>, held: RequestResources) {
+        let answer = ResponseBytes::of(&self.state, frame.len());
+        self.responses.push(|out| {
             out.push(Bytes::from(frame));
-            Held { _answer: Some(answer), ..held }
+            RequestResources { _answer: Some(answer), ..held }
         });
     }
 
     /// Queues a response without records. `write` appends it to the bytes that are sent together.
-    pub(crate) fn reply_with(&self, held: Held, write: impl FnOnce(&mut Vec<u8>)) {
-        self.replies.push(|out| {
+    pub(crate) fn respond_with(&self, held: RequestResources, write: impl FnOnce(&mut Vec<u8>)) {
+        self.responses.push(|out| {
             let before = out.len();
             out.write(write);
-            Held { _answer: Some(AnswerBytes::of(&self.state, out.len() - before)), ..held }
+            RequestResources { _answer: Some(ResponseBytes::of(&self.state, out.len() - before)), ..held }
         });
     }
 
-    pub(crate) fn refuse(&self, header: &FrameHeader, error: ErrorCode, message: &str, held: Held) {
-        self.reply(error_frame(header.api, header.correlation, error, message), held);
+    pub(crate) fn refuse(&self, header: &FrameHeader, error: ErrorCode, message: &str, held: RequestResources) {
+        self.respond(error_frame(header.api, header.correlation, error, message), held);
     }
 
-    /// See [`ReplyQueue::rank_task`].
+    /// See [`ResponseQueue::rank_task`].
     pub(crate) fn rank_task(&self) {
-        self.replies.rank_task(&self.state.shard);
+        self.responses.rank_task(&self.state.shard);
     }
 
     /// Waits until another request may be in flight. Fails once the connection is closed, so that requests that still
@@ -256,7 +256,7 @@ impl Connection {
         if let Some(work) = self.at_end.get() {
             work();
         }
-        self.replies.close();
+        self.responses.close();
         self.socket.shutdown();
     }
 }

@@ -43,14 +43,14 @@ use ouzel_protocol::ErrorCode;
 use ouzel_protocol::kafka::{ApiKey, FRAME_LENGTH_BYTES, HeaderError};
 
 use crate::connection::frame_reader::FrameReader;
-use crate::connection::request::{Arrived, Held};
+use crate::connection::request::{Arrived, RequestResources};
 use crate::connection::told_host::address_of;
 use crate::connection::{Connection, read_request};
 use crate::fault::Fault;
 use crate::kafka::connection::KafkaConnection;
 use crate::wire_protocol::{RequestKind, WireProtocol};
 use fetch::Waiting;
-use request::{Answered, Header, KafkaRequest, Ticket};
+use request::{Handled, Header, KafkaRequest, Ticket};
 
 /// Handles requests until the client ends the connection.
 pub(crate) async fn read_requests(connection: &Rc<KafkaConnection>, frames: &mut FrameReader) -> Result<(), Fault> {
@@ -61,7 +61,7 @@ pub(crate) async fn read_requests(connection: &Rc<KafkaConnection>, frames: &mut
         let Some(bytes) = frames.kafka_frame(&state.shard, connection.watch()).await? else { return Ok(()) };
         if bytes > state.budget.frame_bytes_max {
             if let Some(hello) = frames.native_hello(bytes) {
-                let held = Held::new(place, state, state.shard.now());
+                let held = RequestResources::new(place, state, state.shard.now());
                 connection.refuse(&hello, ErrorCode::UnsupportedVersion, &native_port(connection), held);
                 return Ok(());
             }
@@ -69,8 +69,8 @@ pub(crate) async fn read_requests(connection: &Rc<KafkaConnection>, frames: &mut
         }
         state.meter.received(WireProtocol::Kafka, FRAME_LENGTH_BYTES + bytes);
         let started = state.shard.now();
-        let arrived = Arrived { header: None, received: started, held: Held::new(place, state, started) };
-        let at_once = |arrived: Arrived<Option<Header>>, frame: &[u8]| answer_at_once(connection, arrived, frame);
+        let arrived = Arrived { header: None, received: started, held: RequestResources::new(place, state, started) };
+        let at_once = |arrived: Arrived<Option<Header>>, frame: &[u8]| handle_at_once(connection, arrived, frame);
         let Some((arrived, frame)) = read_request(connection, frames, arrived, bytes, at_once).await? else { continue };
         let Arrived { header, received, mut held } = arrived;
         let header = match header.map_or_else(|| Header::parse(connection, &frame), Ok) {
@@ -78,7 +78,7 @@ pub(crate) async fn read_requests(connection: &Rc<KafkaConnection>, frames: &mut
             Err(HeaderError::UnknownVersion { api: ApiKey::ApiVersions, correlation_id, .. }) => {
                 held.asks(RequestKind::Kafka(ApiKey::ApiVersions));
                 // At any unknown version, the response lists the versions that this broker supports (KIP-511).
-                api_versions::answer_unknown(connection, correlation_id, held);
+                api_versions::handle_unknown(connection, correlation_id, held);
                 continue;
             }
             Err(error) => return Err(error.into()),
@@ -95,12 +95,12 @@ pub(crate) async fn read_requests(connection: &Rc<KafkaConnection>, frames: &mut
             continue;
         }
         connection.in_order.turn_of(request.place).await;
-        answer(connection, &request, ticket).await?;
+        handle(connection, &request, ticket).await?;
     }
 }
 
 /// Handles or dispatches a request if that takes no waiting. Otherwise returns the request, and nothing has happened.
-fn answer_at_once(
+fn handle_at_once(
     connection: &Rc<KafkaConnection>,
     arrived: Arrived<Option<Header>>,
     frame: &[u8],
@@ -111,7 +111,7 @@ fn answer_at_once(
     arrived.held.asks(RequestKind::Kafka(header.api));
     match header.api {
         ApiKey::Produce => produce::dispatch_at_once(connection, header, arrived, frame),
-        ApiKey::Fetch => fetch::answer_at_once(connection, header, arrived, frame),
+        ApiKey::Fetch => fetch::handle_at_once(connection, header, arrived, frame),
         _ => Ok(Some(arrived)),
     }
 }
@@ -125,45 +125,45 @@ fn native_port(connection: &Connection) -> String {
 }
 
 /// Handles every request except Produce and Fetch, of a connection of either protocol.
-pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let state = &connection.state;
     if request.api == ApiKey::ApiVersions {
         // Every client begins with this request, and the response has a few hundred bytes, so it does not wait until
         // large responses are sent.
-        return api_versions::answer(connection, request, ticket);
+        return api_versions::handle(connection, request, ticket);
     }
     if groups::is_about_groups(request.api) {
         // A member expires if its requests wait too long, so they do not wait until large responses are sent.
         if !groups::is_of_member(request.api) {
-            state.memory.answers_allowed().await;
+            state.memory.responses_allowed().await;
         }
-        return groups::answer(connection, request, ticket).await;
+        return groups::handle(connection, request, ticket).await;
     }
     // The size of these responses is known only once they are made. So only a few are made at once, and none while many
     // wait to be sent.
-    let _one_of_few = state.answering.acquire(1).await;
-    state.memory.answers_allowed().await;
+    let _one_of_few = state.describing.acquire(1).await;
+    state.memory.responses_allowed().await;
     match request.api {
-        ApiKey::Metadata => metadata::answer(connection, request, ticket).await,
-        ApiKey::ListOffsets => list_offsets::answer(connection, request, ticket).await,
-        ApiKey::InitProducerId => init_producer_id::answer(connection, request, ticket).await,
-        ApiKey::CreateTopics => create_topics::answer(connection, request, ticket).await,
-        ApiKey::DeleteTopics => delete_topics::answer(connection, request, ticket).await,
-        ApiKey::CreatePartitions => create_partitions::answer(connection, request, ticket).await,
-        ApiKey::DescribeConfigs => describe_configs::answer(connection, request, ticket).await,
-        ApiKey::AlterConfigs => alter_configs::answer(connection, request, ticket).await,
+        ApiKey::Metadata => metadata::handle(connection, request, ticket).await,
+        ApiKey::ListOffsets => list_offsets::handle(connection, request, ticket).await,
+        ApiKey::InitProducerId => init_producer_id::handle(connection, request, ticket).await,
+        ApiKey::CreateTopics => create_topics::handle(connection, request, ticket).await,
+        ApiKey::DeleteTopics => delete_topics::handle(connection, request, ticket).await,
+        ApiKey::CreatePartitions => create_partitions::handle(connection, request, ticket).await,
+        ApiKey::DescribeConfigs => describe_configs::handle(connection, request, ticket).await,
+        ApiKey::AlterConfigs => alter_configs::handle(connection, request, ticket).await,
         ApiKey::IncrementalAlterConfigs => alter_configs::incremental(connection, request, ticket).await,
-        ApiKey::DeleteRecords => delete_records::answer(connection, request, ticket).await,
-        ApiKey::OffsetForLeaderEpoch => leader_epoch::answer(connection, request, ticket).await,
-        ApiKey::DescribeProducers => describe_producers::answer(connection, request, ticket).await,
-        ApiKey::ListConfigResources => config_resources::answer(connection, request, ticket).await,
-        ApiKey::DescribeTopicPartitions => topic_partitions::answer(connection, request, ticket).await,
+        ApiKey::DeleteRecords => delete_records::handle(connection, request, ticket).await,
+        ApiKey::OffsetForLeaderEpoch => leader_epoch::handle(connection, request, ticket).await,
+        ApiKey::DescribeProducers => describe_producers::handle(connection, request, ticket).await,
+        ApiKey::ListConfigResources => config_resources::handle(connection, request, ticket).await,
+        ApiKey::DescribeTopicPartitions => topic_partitions::handle(connection, request, ticket).await,
         ApiKey::DescribeAcls => acls::describe(connection, request, ticket),
         ApiKey::CreateAcls => acls::create(connection, request, ticket),
         ApiKey::DeleteAcls => acls::delete(connection, request, ticket),
         ApiKey::UpdateFeatures => features::update(connection, request, ticket),
         ApiKey::DescribeCluster => cluster::describe(connection, request, ticket),
-        ApiKey::DescribeLogDirs => log_dirs::answer(connection, request, ticket).await,
+        ApiKey::DescribeLogDirs => log_dirs::handle(connection, request, ticket).await,
         ApiKey::ListPartitionReassignments => cluster::list_reassignments(connection, request, ticket),
         _ => Err(Fault::Protocol("an api without a handler")),
     }

@@ -44,7 +44,7 @@ mod shard;
 mod wire_protocol;
 
 pub use advertise::{Advertised, ListenerConfig};
-pub use config::{BrokerConfig, ImpossibleSetting, PeerLimits, ShownSetting, TopicDefaults};
+pub use config::{BrokerConfig, ClientLimits, ImpossibleSetting, ShownSetting, TopicDefaults};
 pub use error::{StartError, StopError};
 pub use listeners::{Addresses, BoundListener};
 pub use node::pulse::{NoPulse, Pulse};

@@ -110,7 +110,7 @@ pub(crate) const KEEPALIVE_EVERY_S: u64 = 15;
 pub(crate) const UNACKNOWLEDGED_MS_MAX: u64 = 60_000;
 /// Requests for descriptions that a shard handles at once. The size of their responses is known only once they are
 /// made.
-pub(crate) const ANSWERING_COUNT_MAX: usize = 16;
+pub(crate) const DESCRIBING_COUNT_MAX: usize = 16;
 /// Partitions whose log start one request moves at once.
 pub(crate) const DELETING_COUNT_MAX: usize = 256;
 /// Longest time that a fetch waits for records. Clients cannot ask for more.
@@ -171,7 +171,7 @@ pub(crate) const PRODUCER_ID_BLOCK: u32 = 1000;
 /// Requests of the admin server in the mailbox of one shard. Further ones are refused at the sender.
 pub(crate) const ADMIN_LANE_COUNT_MAX: usize = 32;
 /// Time that the admin server waits for a shard before it reports that the shard does not respond.
-pub(crate) const ADMIN_ANSWER_MS_MAX: u64 = 1_000;
+pub(crate) const ADMIN_RESPONSE_MS_MAX: u64 = 1_000;
 /// Partitions, groups or connections that a shard reads for the admin server before other tasks run. They take a
 /// fraction of a millisecond.
 pub(crate) const ADMIN_SLICE_COUNT: usize = 256;
@@ -223,7 +223,7 @@ pub(crate) const ADMIN_RECORD_COUNT_MAX: usize = 500;
 /// Default for the records in one response.
 pub(crate) const ADMIN_RECORD_COUNT_DEFAULT: usize = 50;
 /// Bytes of JSON at which such a response accepts no further record.
-pub(crate) const ADMIN_REPLY_BYTES_MAX: usize = 1024 * 1024;
+pub(crate) const ADMIN_RESPONSE_BYTES_MAX: usize = 1024 * 1024;
 /// Bytes that the response shows of one record at most: key, headers and value together.
 pub(crate) const ADMIN_RECORD_BYTES_MAX: usize = 448 * 1024;
 /// Default for the bytes that the response shows of one record.
@@ -255,8 +255,8 @@ const _: () = assert!(REQUEST_CREDIT_COUNT >= CONNECTION_REQUEST_COUNT_MAX);
 const _: () = assert!(2 * ADMIN_REQUEST_COUNT_MAX <= ADMIN_LANE_COUNT_MAX);
 // A whole record fits into a response: no byte becomes more than two characters, and the JSON around a header has less
 // than 128.
-const _: () = assert!(2 * ADMIN_RECORD_BYTES_MAX + 128 * ADMIN_RECORD_HEADER_COUNT_MAX < ADMIN_REPLY_BYTES_MAX);
-const _: () = assert!(ADMIN_TASK_MS_MAX + ADMIN_ANSWER_MS_MAX < ADMIN_REQUEST_MS_MAX);
+const _: () = assert!(2 * ADMIN_RECORD_BYTES_MAX + 128 * ADMIN_RECORD_HEADER_COUNT_MAX < ADMIN_RESPONSE_BYTES_MAX);
+const _: () = assert!(ADMIN_TASK_MS_MAX + ADMIN_RESPONSE_MS_MAX < ADMIN_REQUEST_MS_MAX);
 // A request to the admin server asks shards up to three times in a row.
-const _: () = assert!(3 * ADMIN_ANSWER_MS_MAX < ADMIN_REQUEST_MS_MAX);
+const _: () = assert!(3 * ADMIN_RESPONSE_MS_MAX < ADMIN_REQUEST_MS_MAX);
 const _: () = assert!(METRIC_GROUP_PARTITION_COUNT_MAX <= ADMIN_ROW_COUNT_MAX);

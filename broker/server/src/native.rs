@@ -22,7 +22,7 @@ use ouzel_runtime::timeout_at;
 
 use crate::connection::frame_reader::FrameReader;
 use crate::connection::read_request;
-use crate::connection::request::{Arrived, Held, Request};
+use crate::connection::request::{Arrived, Request, RequestResources};
 use crate::fault::Fault;
 use crate::limits;
 use crate::native::connection::NativeConnection;
@@ -30,7 +30,7 @@ use crate::wire_protocol::{RequestKind, WireProtocol};
 
 /// Handles or dispatches a request if that takes no waiting. Its body is read in the receive buffer. Otherwise returns
 /// the request, and nothing has happened.
-pub(crate) fn answer_at_once(
+pub(crate) fn handle_at_once(
     connection: &Rc<NativeConnection>,
     arrived: Arrived<FrameHeader>,
     body: &[u8],
@@ -38,27 +38,27 @@ pub(crate) fn answer_at_once(
     match arrived.header.api {
         _ if arrived.header.version != PROTOCOL_VERSION => Ok(Some(arrived)),
         Api::Produce => produce::dispatch_at_once(connection, arrived, body),
-        Api::Fetch => fetch::answer_at_once(connection, arrived, body),
+        Api::Fetch => fetch::handle_at_once(connection, arrived, body),
         _ => Ok(Some(arrived)),
     }
 }
 
 /// Handles every request except Hello and Produce. The responses of one connection leave in the order in which they
 /// become ready.
-pub(crate) async fn answer(connection: &Rc<NativeConnection>, request: Request) -> Result<(), Fault> {
+pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<(), Fault> {
     match request.header.api {
-        Api::Fetch => return fetch::answer(connection, request).await,
-        Api::Control => return control::answer(connection, request).await,
+        Api::Fetch => return fetch::handle(connection, request).await,
+        Api::Control => return control::handle(connection, request).await,
         _ => {}
     }
     // The size of these responses is known only once they are made. So only a few are made at once, and none while many
     // wait to be sent.
     let state = &connection.state;
-    let _one_of_few = state.answering.acquire(1).await;
-    state.memory.answers_allowed().await;
+    let _one_of_few = state.describing.acquire(1).await;
+    state.memory.responses_allowed().await;
     match request.header.api {
-        Api::Metadata => metadata::answer(connection, request).await,
-        Api::DescribeTopic => describe_topic::answer(connection, request).await,
+        Api::Metadata => metadata::handle(connection, request).await,
+        Api::DescribeTopic => describe_topic::handle(connection, request).await,
         Api::Control | Api::Fetch | Api::Hello | Api::Produce => {
             unreachable!("answered above, or where frames are read")
         }
@@ -74,7 +74,7 @@ pub(crate) async fn read_requests(connection: &Rc<NativeConnection>, frames: &mu
     if request.header.api != Api::Hello {
         return Err(Fault::Protocol("the first request must be a hello"));
     }
-    if !hello::answer(connection, request)? {
+    if !hello::handle(connection, request)? {
         return Ok(());
     }
     while let Some(request) = next_request(connection, frames).await? {
@@ -90,7 +90,7 @@ pub(crate) async fn read_requests(connection: &Rc<NativeConnection>, frames: &mu
             _ => {
                 let connection = Rc::clone(connection);
                 shard.spawn(async move {
-                    if let Err(fault) = answer(&connection, request).await {
+                    if let Err(fault) = handle(&connection, request).await {
                         connection.fail(&fault);
                     }
                 });
@@ -103,7 +103,7 @@ pub(crate) async fn read_requests(connection: &Rc<NativeConnection>, frames: &mu
 /// Returns the next request that needs a task of its own; `None` if the client ended the connection. Simpler requests
 /// are handled here.
 async fn next_request(connection: &Rc<NativeConnection>, frames: &mut FrameReader) -> Result<Option<Request>, Fault> {
-    let at_once = |arrived: Arrived<FrameHeader>, body: &[u8]| answer_at_once(connection, arrived, body);
+    let at_once = |arrived: Arrived<FrameHeader>, body: &[u8]| handle_at_once(connection, arrived, body);
     while let Some((arrived, body_bytes)) =
         read_header(connection, frames, connection.state.budget.frame_bytes_max).await?
     {
@@ -134,13 +134,13 @@ async fn read_header(
     let place = connection.place().await?;
     let Some(header) = frames.header(shard, connection.watch()).await? else { return Ok(None) };
     let started = shard.now();
-    if header.is_reply() {
-        return Err(Fault::Protocol("a reply was sent as a request"));
+    if header.is_response() {
+        return Err(Fault::Protocol("a response was sent as a request"));
     }
     if header.frame_bytes() > frame_bytes_max {
         return Err(Fault::TooLarge { got: header.frame_bytes(), max: frame_bytes_max });
     }
-    let mut held = Held::new(place, &connection.state, started);
+    let mut held = RequestResources::new(place, &connection.state, started);
     if header.api != Api::Control {
         // A Control request is counted as the request of Kafka that it carries.
         held.asks(RequestKind::Native(header.api));

@@ -180,26 +180,30 @@ fn bring_up(
 ) -> Result<(RecoverySummary, Incarnation), StartError> {
     let (_, first) = shards.first().expect("a broker has a shard");
     let NodeRecovered { summary, incarnation, shards: of_shards } =
-        step(first, |reply| Control::Recover { progress, reply })?;
+        step(first, |response| Control::Recover { progress, response })?;
     summary.log(incarnation);
     // The stores open at the same time. Each carries the tails of its partitions into its new journal.
     let mut opening = Vec::with_capacity(shards.len());
     for ((_, shard), partitions) in shards.iter().zip(of_shards) {
-        let (reply, answer) = mpsc::channel();
-        let sent = shard.control.send(Control::OpenStore { incarnation, partitions, reply });
+        let (response, answer) = mpsc::channel();
+        let sent = shard.control.send(Control::OpenStore { incarnation, partitions, response });
         sent.map_err(|_| StartError::ShardEnded { shard: shard.index })?;
         opening.push((shard.index, answer));
     }
     for (shard, answer) in opening {
         answer.recv().map_err(|_| StartError::ShardEnded { shard })??;
     }
-    let image = step(first, |reply| Control::CommitStart { incarnation, reply })?;
-    let peers: Vec<_> = shards.iter().map(|(up, _)| up.mailboxes.lanes.clone()).collect();
+    let image = step(first, |response| Control::CommitStart { incarnation, response })?;
+    let shard_addresses: Vec<_> = shards.iter().map(|(up, _)| up.mailboxes.lanes.clone()).collect();
     let groups: Vec<_> = shards.iter().map(|(up, _)| up.mailboxes.groups.clone()).collect();
     for ((_, shard), listeners) in shards.iter().zip(listeners) {
-        let node = StartedNode { image: Arc::clone(&image), peers: peers.clone(), addresses: Arc::clone(addresses) };
+        let node = StartedNode {
+            image: Arc::clone(&image),
+            shard_addresses: shard_addresses.clone(),
+            addresses: Arc::clone(addresses),
+        };
         let serving = Serving { node, groups: groups.clone(), listeners };
-        step(shard, |reply| Control::Serve { serving: Box::new(serving), reply })?;
+        step(shard, |response| Control::Serve { serving: Box::new(serving), response })?;
     }
     Ok((summary, incarnation))
 }
@@ -253,8 +257,8 @@ impl RunningBroker {
             .shards
             .iter()
             .filter_map(|shard| {
-                let (reply, answer) = mpsc::channel();
-                shard.control.send(Control::Drain { reply }).ok().map(|()| answer)
+                let (response, answer) = mpsc::channel();
+                shard.control.send(Control::Drain { response }).ok().map(|()| answer)
             })
             .collect();
         for answer in draining {
@@ -262,7 +266,7 @@ impl RunningBroker {
             let _ = answer.recv();
         }
         for RunningShard { index, control, thread, .. } in self.shards {
-            let closed = match ask(&control, |reply| Control::Close { reply }) {
+            let closed = match ask(&control, |response| Control::Close { response }) {
                 Some(closed) => closed.map_err(|source| StopError::Storage { shard: index, source }),
                 None => Err(StopError::ShardEnded { shard: index, detail: "its thread does not answer".to_owned() }),
             };

@@ -23,5 +23,5 @@ pub(crate) struct Scratch {
     /// The batches of a produce request.
     pub(crate) targets: produce::TargetScratch,
     /// A response of the Kafka protocol without its records, and the places of the records.
-    pub(crate) reply: RefCell<(Vec<u8>, Vec<Gap>)>,
+    pub(crate) response: RefCell<(Vec<u8>, Vec<Gap>)>,
 }

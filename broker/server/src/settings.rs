@@ -202,7 +202,7 @@ const OF_BROKERS: &[Setting] = &[
         .explain("Core of each shard, in the order of shards; any leaves it to the kernel")
         .why("the kernel places well where the broker shares its host; pin where it is alone"),
     Setting::of_node("memory.bytes.max", Kind::Bytes { least_a_shard: BrokerConfig::MEMORY_BYTES_MIN }, "auto")
-        .explain("Memory for records, requests, replies and the tail cache, of all shards together")
+        .explain("Memory for records, requests, responses and the tail cache, of all shards together")
         .why(
             "auto is 512MiB, or the 16MiB that each shard needs where that is more: small enough for a host that does \
              other things; give a broker that is alone on its host half of the memory: what consumers read soon is \

@@ -9,7 +9,7 @@ use ouzel_broker_core::group::GroupConfig;
 use ouzel_protocol::{NodeId, ShardIndex};
 use ouzel_storage::StoreConfig;
 
-use crate::config::{BrokerConfig, ConnectionBudget, PeerLimits, TopicDefaults};
+use crate::config::{BrokerConfig, ClientLimits, ConnectionBudget, TopicDefaults};
 
 /// The configuration of one shard.
 #[derive(Clone, Debug)]
@@ -22,7 +22,7 @@ pub(crate) struct ShardSetup {
     pub(crate) accept_loss: bool,
     pub(crate) store: StoreConfig,
     pub(crate) budget: ConnectionBudget,
-    pub(crate) limits: PeerLimits,
+    pub(crate) limits: ClientLimits,
     pub(crate) topic_defaults: TopicDefaults,
     pub(crate) topic_config: TopicConfig,
     pub(crate) groups: GroupConfig,

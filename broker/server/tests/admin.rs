@@ -7,10 +7,10 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 
-use ouzel_broker::{BrokerConfig, PeerLimits, RunningBroker, StartError};
+use ouzel_broker::{BrokerConfig, ClientLimits, RunningBroker, StartError};
 use ouzel_protocol::kafka::{
-    FindCoordinatorReply, FindCoordinatorRequest, JoinGroupReply, JoinGroupRequest, JoinProtocol, KafkaError,
-    MetadataRequest, SyncAssignment, SyncGroupReply, SyncGroupRequest,
+    FindCoordinatorRequest, FindCoordinatorResponse, JoinGroupRequest, JoinGroupResponse, JoinProtocol, KafkaError,
+    MetadataRequest, SyncAssignment, SyncGroupRequest, SyncGroupResponse,
 };
 use support::http::{self, Metrics};
 use support::kafka::KafkaClient;
@@ -92,7 +92,7 @@ fn the_health_check_fails_while_clients_wait_for_memory() {
     let directory = directory();
     // These timeouts are never reached, so the shortage lasts until the greedy clients end.
     let never_ms = 3_600_000;
-    let peers = PeerLimits { shortage_ms: never_ms, wait_ms: never_ms, ..PeerLimits::default() };
+    let peers = ClientLimits { shortage_ms: never_ms, wait_ms: never_ms, ..ClientLimits::default() };
     let broker = support::try_start(BrokerConfig { peers, shards: 1, ..with_admin(directory.path()) });
     let broker = broker.expect("the broker starts");
     let admin = broker.addresses().admin.expect("it has an admin server");
@@ -166,8 +166,8 @@ fn join_with(client: &mut KafkaClient, group_id: &str, assignment: &[u8]) {
         coordinator_keys: [group_id].into_iter().collect(),
         ..FindCoordinatorRequest::default()
     };
-    let reply = client.ask(4, &request);
-    let found = reply.decode::<FindCoordinatorReply<'_>>().coordinators;
+    let response = client.ask(4, &request);
+    let found = response.decode::<FindCoordinatorResponse<'_>>().coordinators;
     assert!(found.iter().all(|row| row.error_code == KafkaError::NONE));
     let mut member_id = String::new();
     let mut generation_id = -1;
@@ -182,10 +182,10 @@ fn join_with(client: &mut KafkaClient, group_id: &str, assignment: &[u8]) {
             protocols: [JoinProtocol { name: "range", metadata: b"\0\0\0\0\0\0" }].into_iter().collect(),
             ..JoinGroupRequest::default()
         };
-        let reply = client.ask(9, &request);
-        let reply: JoinGroupReply<'_> = reply.decode();
-        assert_eq!(reply.error_code, error);
-        (member_id, generation_id) = (reply.member_id.to_owned(), reply.generation_id);
+        let response = client.ask(9, &request);
+        let response: JoinGroupResponse<'_> = response.decode();
+        assert_eq!(response.error_code, error);
+        (member_id, generation_id) = (response.member_id.to_owned(), response.generation_id);
     }
     let request = SyncGroupRequest {
         group_id,
@@ -196,8 +196,8 @@ fn join_with(client: &mut KafkaClient, group_id: &str, assignment: &[u8]) {
         assignments: [SyncAssignment { member_id: &member_id, assignment }].into_iter().collect(),
         ..SyncGroupRequest::default()
     };
-    let reply = client.ask(5, &request);
-    assert_eq!(reply.decode::<SyncGroupReply<'_>>().error_code, KafkaError::NONE);
+    let response = client.ask(5, &request);
+    assert_eq!(response.decode::<SyncGroupResponse<'_>>().error_code, KafkaError::NONE);
 }
 
 #[test]

@@ -5,7 +5,7 @@ mod support;
 
 use std::path::Path;
 
-use ouzel_protocol::kafka::{DescribeClusterReply, DescribeClusterRequest, MetadataReply, MetadataRequest};
+use ouzel_protocol::kafka::{DescribeClusterRequest, DescribeClusterResponse, MetadataRequest, MetadataResponse};
 use support::kafka::{KafkaClient, start};
 use support::{Client, directory};
 
@@ -15,14 +15,14 @@ fn named(data_dir: &Path, shards: u16) -> String {
     let broker = start(data_dir, shards);
     let mut kafka = KafkaClient::connect(&broker);
     let described = kafka.ask(1, &DescribeClusterRequest::default());
-    let name = described.decode::<DescribeClusterReply<'_>>().cluster_id.to_owned();
+    let name = described.decode::<DescribeClusterResponse<'_>>().cluster_id.to_owned();
     for version in [2, 12] {
         let metadata = kafka.ask(version, &MetadataRequest::default());
-        assert_eq!(metadata.decode::<MetadataReply<'_>>().cluster_id, Some(name.as_str()));
+        assert_eq!(metadata.decode::<MetadataResponse<'_>>().cluster_id, Some(name.as_str()));
     }
     for address in &broker.addresses().shards {
         let described = Client::connect(*address).control(1, &DescribeClusterRequest::default());
-        assert_eq!(described.decode::<DescribeClusterReply<'_>>().cluster_id, name);
+        assert_eq!(described.decode::<DescribeClusterResponse<'_>>().cluster_id, name);
     }
     broker.stop().expect("a clean stop");
     name

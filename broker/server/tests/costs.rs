@@ -138,9 +138,9 @@ fn the_steady_paths_neither_allocate_for_records_nor_copy_more_than_they_must() 
         });
         let mut session = (0, 0);
         let fetched = by_kafka(wire.len(), || {
-            let reply = kafka::fetched(&client.ask(11, &session_request(session, &[("once", 0, 0)], &[])));
-            assert_eq!(reply.rows[0].records.len(), wire.len());
-            session = (reply.session_id, session.1 + 1);
+            let response = kafka::fetched(&client.ask(11, &session_request(session, &[("once", 0, 0)], &[])));
+            assert_eq!(response.rows[0].records.len(), wire.len());
+            session = (response.session_id, session.1 + 1);
         });
         of_connections.push((produced, fetched));
     }

@@ -5,7 +5,7 @@ mod support;
 use std::io::Write;
 
 use ouzel_protocol::native::{
-    Api, FLAG_REPLY, FRAME_HEADER_BYTES, FrameHeader, HelloRequest, PROTOCOL_VERSION, encode_frame, request_frame,
+    Api, FLAG_RESPONSE, FRAME_HEADER_BYTES, FrameHeader, HelloRequest, PROTOCOL_VERSION, encode_frame, request_frame,
 };
 use ouzel_protocol::{CorrelationId, ErrorCode};
 use support::{Client, batch, directory, ends, raw, start};
@@ -38,7 +38,7 @@ fn malformed_frames_end_their_own_connection_only() {
         state as u8
     };
     let megabyte: Vec<u8> = (0..1024 * 1024).map(|_| random()).collect();
-    let reply = encode_frame(Api::Metadata, 1, FLAG_REPLY, ErrorCode::None, CorrelationId(2), |out| out.push(0));
+    let response = encode_frame(Api::Metadata, 1, FLAG_RESPONSE, ErrorCode::None, CorrelationId(2), |out| out.push(0));
     let cases: Vec<(&str, Vec<u8>)> = vec![
         ("a megabyte of noise", megabyte),
         ("an HTTP request", b"GET / HTTP/1.1\r\nHost: example.com\r\n\r\n".to_vec()),
@@ -49,7 +49,7 @@ fn malformed_frames_end_their_own_connection_only() {
         ("something else than a hello first", request_frame(Api::Metadata, CorrelationId(1), |_| {})),
         ("a hello without its magic", request_frame(Api::Hello, CorrelationId(1), |out| out.extend([0; 18]))),
         ("a second hello", greeted(hello.clone())),
-        ("a reply", greeted(reply)),
+        ("a response", greeted(response)),
         ("a body cut short", greeted(request_frame(Api::Metadata, CorrelationId(2), |_| {}))),
         (
             "a count beyond its body",

@@ -12,9 +12,9 @@ use ouzel_broker::RunningBroker;
 use ouzel_broker_core::group::partition_for;
 use ouzel_protocol::crc;
 use ouzel_protocol::kafka::{
-    CreatableTopic, CreateTopicsRequest, DeleteTopicsRequest, FindCoordinatorReply, FindCoordinatorRequest, KafkaError,
-    OffsetCommitPartition, OffsetCommitReply, OffsetCommitRequest, OffsetCommitTopic, OffsetFetchGroup,
-    OffsetFetchReply, OffsetFetchRequest,
+    CreatableTopic, CreateTopicsRequest, DeleteTopicsRequest, FindCoordinatorRequest, FindCoordinatorResponse,
+    KafkaError, OffsetCommitPartition, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic, OffsetFetchGroup,
+    OffsetFetchRequest, OffsetFetchResponse,
 };
 use support::directory;
 use support::kafka::KafkaClient;
@@ -48,8 +48,8 @@ fn until<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
 fn find(client: &mut KafkaClient, group: &str) {
     until("a coordinator", || {
         let asked = FindCoordinatorRequest { coordinator_keys: [group].into_iter().collect(), ..Default::default() };
-        let reply = client.ask(4, &asked);
-        let row = reply.decode::<FindCoordinatorReply<'_>>().coordinators.iter().next().expect("one row");
+        let response = client.ask(4, &asked);
+        let row = response.decode::<FindCoordinatorResponse<'_>>().coordinators.iter().next().expect("one row");
         (row.error_code == KafkaError::NONE).then_some(())
     });
 }
@@ -70,8 +70,8 @@ fn commit(client: &mut KafkaClient, group_id: &str, offset: i64, note: &str) {
         topics: [topic].into_iter().collect(),
         ..Default::default()
     };
-    let reply = client.ask(8, &asked);
-    let topic = reply.decode::<OffsetCommitReply<'_>>().topics.iter().next().expect("one topic");
+    let response = client.ask(8, &asked);
+    let topic = response.decode::<OffsetCommitResponse<'_>>().topics.iter().next().expect("one topic");
     assert!(topic.partitions.iter().all(|row| row.error_code == KafkaError::NONE));
 }
 
@@ -80,8 +80,8 @@ fn committed(client: &mut KafkaClient, group_id: &str) -> Option<i64> {
     let group = OffsetFetchGroup { group_id, topics: None, ..Default::default() };
     let asked = OffsetFetchRequest { groups: [group].into_iter().collect(), ..Default::default() };
     let rows: Vec<i64> = until("offsets", || {
-        let reply = client.ask(8, &asked);
-        let group = reply.decode::<OffsetFetchReply<'_>>().groups.iter().next().expect("one group");
+        let response = client.ask(8, &asked);
+        let group = response.decode::<OffsetFetchResponse<'_>>().groups.iter().next().expect("one group");
         let is_loading = group.error_code == KafkaError::COORDINATOR_LOAD_IN_PROGRESS;
         assert!(is_loading || group.error_code == KafkaError::NONE, "{:?}", group.error_code);
         let rows = group

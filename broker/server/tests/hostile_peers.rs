@@ -6,7 +6,7 @@ mod support;
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 
-use ouzel_broker::{Broker, BrokerConfig, PeerLimits, RunningBroker};
+use ouzel_broker::{Broker, BrokerConfig, ClientLimits, RunningBroker};
 use ouzel_protocol::native::{Api, FRAME_HEADER_BYTES, FetchRequest, request_frame};
 use ouzel_protocol::{CorrelationId, ErrorCode, TopicId, counters};
 use support::http::Node;
@@ -18,12 +18,12 @@ const NEVER_MS: u64 = 3_600_000;
 /// A timeout that a test waits for.
 const SOON_MS: u64 = 100;
 
-fn patient() -> PeerLimits {
-    PeerLimits { hello_ms: NEVER_MS, idle_ms: NEVER_MS, wait_ms: NEVER_MS, ..PeerLimits::default() }
+fn patient() -> ClientLimits {
+    ClientLimits { hello_ms: NEVER_MS, idle_ms: NEVER_MS, wait_ms: NEVER_MS, ..ClientLimits::default() }
 }
 
 /// Starts a broker with these limits, one shard and 64 MiB of memory.
-fn start(dir: &std::path::Path, peers: PeerLimits) -> RunningBroker {
+fn start(dir: &std::path::Path, peers: ClientLimits) -> RunningBroker {
     Broker::start(BrokerConfig { peers, ..config(dir, 1) }).expect("the broker starts")
 }
 
@@ -67,7 +67,7 @@ fn reads_nothing(address: SocketAddr, topic: TopicId, requests: usize) -> Client
 #[test]
 fn an_idle_connection_is_closed_and_a_long_poll_is_not() {
     let dir = directory();
-    let broker = start(dir.path(), PeerLimits { idle_ms: SOON_MS, ..patient() });
+    let broker = start(dir.path(), ClientLimits { idle_ms: SOON_MS, ..patient() });
     let address = broker.addresses().native;
     let topic = Client::connect(address).created("orders", 1, &[]);
     let mut poller = Client::connect(address);
@@ -82,7 +82,7 @@ fn an_idle_connection_is_closed_and_a_long_poll_is_not() {
 #[test]
 fn a_client_that_stops_before_the_hello_or_within_a_frame_is_closed() {
     let dir = directory();
-    let broker = start(dir.path(), PeerLimits { hello_ms: SOON_MS, wait_ms: SOON_MS, ..patient() });
+    let broker = start(dir.path(), ClientLimits { hello_ms: SOON_MS, wait_ms: SOON_MS, ..patient() });
     let address = broker.addresses().native;
     assert!(ends(&mut raw(address)), "a peer that says nothing");
     for (what, sent) in [
@@ -116,7 +116,7 @@ fn frames_that_stop_after_their_header_hold_up_no_honest_producer() {
 #[test]
 fn frames_that_stop_within_their_body_are_closed_when_others_need_the_memory() {
     let dir = directory();
-    let broker = start(dir.path(), PeerLimits { shortage_ms: SOON_MS, ..patient() });
+    let broker = start(dir.path(), ClientLimits { shortage_ms: SOON_MS, ..patient() });
     let address = broker.addresses().native;
     let mut honest = Client::connect(address);
     let topic = honest.created("orders", 1, &[]);
@@ -130,7 +130,7 @@ fn frames_that_stop_within_their_body_are_closed_when_others_need_the_memory() {
 #[test]
 fn clients_that_read_no_responses_are_closed_and_delay_no_other_reader() {
     let dir = directory();
-    let broker = start(dir.path(), PeerLimits { shortage_ms: SOON_MS, ..patient() });
+    let broker = start(dir.path(), ClientLimits { shortage_ms: SOON_MS, ..patient() });
     let address = broker.addresses().native;
     let mut honest = Client::connect(address);
     let topic = filled(&mut honest, 200);
@@ -145,7 +145,7 @@ fn clients_that_read_no_responses_are_closed_and_delay_no_other_reader() {
 #[test]
 fn a_client_that_reads_no_responses_is_closed_after_the_timeout() {
     let dir = directory();
-    let broker = start(dir.path(), PeerLimits { wait_ms: SOON_MS, ..patient() });
+    let broker = start(dir.path(), ClientLimits { wait_ms: SOON_MS, ..patient() });
     let address = broker.addresses().native;
     let topic = filled(&mut Client::connect(address), 100);
     let mut greedy = reads_nothing(address, topic, 60);
@@ -164,7 +164,7 @@ fn connections(broker: &RunningBroker) -> u64 {
 fn connections_beyond_the_limit_are_closed_until_others_have_ended() {
     for (node, source) in [(2, usize::MAX), (100, 2)] {
         let dir = directory();
-        let limits = PeerLimits { count_max: node, count_per_source_max: source, ..patient() };
+        let limits = ClientLimits { count_max: node, count_per_source_max: source, ..patient() };
         let broker = start(dir.path(), limits);
         let address = broker.addresses().native;
         let _first = Client::connect(address);

@@ -5,19 +5,19 @@ mod support;
 
 use std::collections::BTreeSet;
 
-use ouzel_protocol::kafka::{InitProducerIdReply, InitProducerIdRequest, KafkaError};
+use ouzel_protocol::kafka::{InitProducerIdRequest, InitProducerIdResponse, KafkaError};
 use ouzel_protocol::producer::restamp;
 use ouzel_protocol::{ErrorCode, ProducerEpoch, ProducerId, ProducerStamp, Sequence, TopicId};
 use support::{Client, batch, directory, fetch_one, numbered, start};
 
-fn init(client: &mut Client, transactional_id: Option<&str>) -> InitProducerIdReply {
+fn init(client: &mut Client, transactional_id: Option<&str>) -> InitProducerIdResponse {
     client.control(4, &InitProducerIdRequest { transactional_id, ..InitProducerIdRequest::default() }).decode()
 }
 
 fn producer_id(client: &mut Client) -> u64 {
-    let reply = init(client, None);
-    assert_eq!((reply.error_code, reply.producer_epoch), (KafkaError::NONE, 0));
-    reply.producer_id.cast_unsigned()
+    let response = init(client, None);
+    assert_eq!((response.error_code, response.producer_epoch), (KafkaError::NONE, 0));
+    response.producer_id.cast_unsigned()
 }
 
 /// Returns a batch with these values and the stamp of a producer.
@@ -91,7 +91,8 @@ fn repeated_batches_in_flight_are_appended_once_and_wait_for_the_first() {
             let mut offsets = Vec::new();
             for _ in 0..5 {
                 let (_, body) = client.receive();
-                let result = ouzel_protocol::native::ProduceReply::decode(&body).expect("a reply").partitions.remove(0);
+                let result =
+                    ouzel_protocol::native::ProduceResponse::decode(&body).expect("a response").partitions.remove(0);
                 assert_eq!(result.error, ErrorCode::None);
                 offsets.push(result.base_offset.0);
             }

@@ -5,10 +5,10 @@
 mod support;
 
 use ouzel_protocol::kafka::{
-    Array, ConsumerGroupHeartbeatReply, ConsumerGroupHeartbeatRequest, CreatableConfig, CreatableTopic,
-    CreatePartitionsReply, CreatePartitionsRequest, CreatePartitionsTopic, CreateTopicsReply, CreateTopicsRequest,
-    DeleteRecordsPartition, DeleteRecordsReply, DeleteRecordsRequest, DeleteRecordsTopic, FindCoordinatorReply,
-    FindCoordinatorRequest, KafkaError, MetadataReply, MetadataRequest,
+    Array, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, CreatableConfig, CreatableTopic,
+    CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic, CreateTopicsRequest,
+    CreateTopicsResponse, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
+    FindCoordinatorRequest, FindCoordinatorResponse, KafkaError, MetadataRequest, MetadataResponse,
 };
 use ouzel_protocol::{Codec, ErrorCode};
 use support::kafka::{KafkaClient, batch, start};
@@ -19,8 +19,8 @@ const OFFSETS: &str = "__consumer_offsets";
 /// Finds a coordinator, which creates `__consumer_offsets`.
 fn find(client: &mut KafkaClient) {
     let asked = FindCoordinatorRequest { coordinator_keys: ["any"].into_iter().collect(), ..Default::default() };
-    let reply = client.ask(4, &asked);
-    let row = reply.decode::<FindCoordinatorReply<'_>>().coordinators.iter().next().expect("one coordinator");
+    let response = client.ask(4, &asked);
+    let row = response.decode::<FindCoordinatorResponse<'_>>().coordinators.iter().next().expect("one coordinator");
     assert_eq!(row.error_code, KafkaError::NONE);
 }
 
@@ -32,13 +32,13 @@ fn create(client: &mut KafkaClient, name: &str, partitions: i32, config: Option<
         configs: config.iter().map(|(name, value)| CreatableConfig { name, value: Some(value) }).collect(),
         ..CreatableTopic::default()
     };
-    let reply = client.ask(7, &CreateTopicsRequest { topics: [topic].into_iter().collect(), ..Default::default() });
-    reply.decode::<CreateTopicsReply<'_>>().topics.iter().next().expect("one topic").error_code
+    let response = client.ask(7, &CreateTopicsRequest { topics: [topic].into_iter().collect(), ..Default::default() });
+    response.decode::<CreateTopicsResponse<'_>>().topics.iter().next().expect("one topic").error_code
 }
 
 fn partition_count(client: &mut KafkaClient) -> usize {
-    let reply = client.ask(12, &MetadataRequest { topics: None, ..MetadataRequest::default() });
-    let metadata: MetadataReply<'_> = reply.decode();
+    let response = client.ask(12, &MetadataRequest { topics: None, ..MetadataRequest::default() });
+    let metadata: MetadataResponse<'_> = response.decode();
     metadata.topics.iter().find(|topic| topic.name == Some(OFFSETS)).expect("it is there").partitions.len()
 }
 
@@ -64,8 +64,9 @@ fn clients_cannot_change_its_partitions_or_settings() {
     let mut client = KafkaClient::connect(&broker);
     find(&mut client);
     let row = CreatePartitionsTopic { name: OFFSETS, count: 60, assignments: None };
-    let reply = client.ask(3, &CreatePartitionsRequest { topics: [row].into_iter().collect(), ..Default::default() });
-    let row = reply.decode::<CreatePartitionsReply<'_>>().results.iter().next().expect("one topic");
+    let response =
+        client.ask(3, &CreatePartitionsRequest { topics: [row].into_iter().collect(), ..Default::default() });
+    let row = response.decode::<CreatePartitionsResponse<'_>>().results.iter().next().expect("one topic");
     assert_eq!(row.error_code, KafkaError::INVALID_TOPIC_EXCEPTION);
     assert!(row.error_message.expect("a reason").contains("never change"), "{:?}", row.error_message);
 
@@ -105,8 +106,8 @@ fn clients_cannot_write_to_it_or_delete_its_records() {
         let row = DeleteRecordsPartition { partition_index, offset: -1 };
         let topic = DeleteRecordsTopic { name: OFFSETS, partitions: [row].into_iter().collect() };
         let asked = DeleteRecordsRequest { topics: [topic].into_iter().collect(), timeout_ms: 1000 };
-        let reply = client.ask(2, &asked);
-        let topic = reply.decode::<DeleteRecordsReply<'_>>().topics.iter().next().expect("one topic");
+        let response = client.ask(2, &asked);
+        let topic = response.decode::<DeleteRecordsResponse<'_>>().topics.iter().next().expect("one topic");
         let row = topic.partitions.iter().next().expect("one partition");
         assert_eq!(row.error_code, KafkaError::INVALID_TOPIC_EXCEPTION);
     }
@@ -126,7 +127,7 @@ fn a_subscription_to_a_topic_name_that_is_too_long_for_a_record_is_refused() {
             topic_partitions: Some(Array::EMPTY),
             ..ConsumerGroupHeartbeatRequest::default()
         };
-        client.ask(1, &request).decode::<ConsumerGroupHeartbeatReply<'_>>().error_code
+        client.ask(1, &request).decode::<ConsumerGroupHeartbeatResponse<'_>>().error_code
     };
     for length in [4_097, 32_767] {
         assert_eq!(join(&"t".repeat(length)), KafkaError::INVALID_REQUEST, "{length}");

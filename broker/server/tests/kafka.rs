@@ -5,9 +5,9 @@ mod support;
 use std::io::Write;
 
 use ouzel_protocol::kafka::{
-    ApiKey, ApiVersionsReply, ApiVersionsRequest, InitProducerIdReply, InitProducerIdRequest, KafkaError,
-    ListOffsetsPartition, ListOffsetsReply, ListOffsetsRequest, ListOffsetsTopic, MetadataReply, MetadataRequest,
-    MetadataRequestTopic,
+    ApiKey, ApiVersionsRequest, ApiVersionsResponse, InitProducerIdRequest, InitProducerIdResponse, KafkaError,
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic, MetadataRequest,
+    MetadataRequestTopic, MetadataResponse,
 };
 use ouzel_protocol::{BatchBuilder, Codec, DecodeLimits, DecodedBatch, Dialect, ErrorCode, batches};
 use support::kafka::{
@@ -19,8 +19,8 @@ fn list_offset(client: &mut KafkaClient, version: i16, topic: &str, timestamp: i
     let row = ListOffsetsPartition { partition_index: 0, timestamp, ..ListOffsetsPartition::default() };
     let topic = ListOffsetsTopic { name: topic, partitions: [row].into_iter().collect() };
     let asked = ListOffsetsRequest { replica_id: -1, topics: [topic].into_iter().collect(), ..Default::default() };
-    let reply = client.ask(version, &asked);
-    let topic = reply.decode::<ListOffsetsReply<'_>>().topics.iter().next().expect("one topic");
+    let response = client.ask(version, &asked);
+    let topic = response.decode::<ListOffsetsResponse<'_>>().topics.iter().next().expect("one topic");
     let row = topic.partitions.iter().next().expect("one partition");
     (row.error_code, row.offset, row.timestamp)
 }
@@ -32,8 +32,8 @@ fn every_version_of_api_versions_gets_a_response() {
     let mut client = KafkaClient::connect(&broker);
     for version in 0..=4 {
         let asked = ApiVersionsRequest { client_software_name: "test", client_software_version: "1.0" };
-        let reply = client.ask(version, &asked);
-        let versions: ApiVersionsReply<'_> = reply.decode();
+        let response = client.ask(version, &asked);
+        let versions: ApiVersionsResponse<'_> = response.decode();
         assert_eq!(versions.error_code, KafkaError::NONE);
         let produce = versions.api_keys.iter().find(|row| row.api_key == 0).expect("produce");
         assert_eq!(produce.min_version, 0, "librdkafka before 2.11.1 asks for no less");
@@ -44,11 +44,11 @@ fn every_version_of_api_versions_gets_a_response() {
         assert_eq!(features, if version >= 3 { vec![("group.version", 1)] } else { vec![] });
     }
     let nameless = client.ask(3, &ApiVersionsRequest { client_software_name: "-", client_software_version: "1" });
-    assert_eq!(nameless.decode::<ApiVersionsReply<'_>>().error_code, KafkaError::INVALID_REQUEST);
+    assert_eq!(nameless.decode::<ApiVersionsResponse<'_>>().error_code, KafkaError::INVALID_REQUEST);
     // A request with an unknown version gets a response in the oldest version.
     client.stream.write_all(&[0, 0, 0, 11, 0, 18, 0, 99, 0, 0, 0, 77, 255, 255, 0]).expect("the broker reads");
-    let reply = read_frame(&mut client.stream);
-    assert_eq!(reply[..6], [0, 0, 0, 77, 0, 35]);
+    let response = read_frame(&mut client.stream);
+    assert_eq!(response[..6], [0, 0, 0, 77, 0, 35]);
     // Bytes after the end of a message are ignored, because librdkafka sends some.
     client
         .stream
@@ -117,7 +117,7 @@ fn each_protocol_reads_what_the_other_wrote() {
 }
 
 #[test]
-fn replies_leave_in_the_order_of_the_requests_even_behind_a_long_poll() {
+fn responses_leave_in_the_order_of_the_requests_even_behind_a_long_poll() {
     let dir = directory();
     let broker = start(dir.path(), 2);
     let mut client = KafkaClient::connect(&broker);
@@ -141,9 +141,9 @@ fn a_produce_with_acks_0_gets_no_response_and_an_error_ends_its_connection() {
     let mut client = KafkaClient::connect(&broker);
     client.create("orders");
     client.send(8, &produce_request("orders", 0, &batch(Codec::None, &["silent"]), 0));
-    assert_eq!(client.produce("orders", 0, &batch(Codec::None, &["heard"])).base_offset, 1, "the only reply");
+    assert_eq!(client.produce("orders", 0, &batch(Codec::None, &["heard"])).base_offset, 1, "the only response");
     client.send(8, &produce_request("orders", 0, b"no batch", 0));
-    assert!(ends(&mut client.stream), "an error without a reply ends the connection");
+    assert!(ends(&mut client.stream), "an error without a response ends the connection");
     let mut client = KafkaClient::connect(&broker);
     let refused = row_of_produce(&client.ask(8, &produce_request("orders", 0, &batch(Codec::None, &["x"]), 7)));
     assert_eq!(refused.error_code, KafkaError::INVALID_REQUIRED_ACKS);
@@ -228,8 +228,8 @@ fn topics_are_created_only_if_the_request_allows_it() {
             allow_auto_topic_creation: may_create,
             ..MetadataRequest::default()
         };
-        let reply = client.ask(12, &asked);
-        let topic = reply.decode::<MetadataReply<'_>>().topics.iter().next().expect("one topic");
+        let response = client.ask(12, &asked);
+        let topic = response.decode::<MetadataResponse<'_>>().topics.iter().next().expect("one topic");
         (topic.error_code, topic.partitions.len())
     };
     assert_eq!(ask(&mut client, "orders", false), (KafkaError::UNKNOWN_TOPIC_OR_PARTITION, 0));
@@ -242,8 +242,8 @@ fn topics_are_created_only_if_the_request_allows_it() {
         asking.into_iter().map(|asking| asking.join().expect("answered")).collect()
     });
     assert_eq!(found, vec![(KafkaError::NONE, 1); 8]);
-    let reply = client.ask(12, &MetadataRequest { topics: None, ..MetadataRequest::default() });
-    let metadata: MetadataReply<'_> = reply.decode();
+    let response = client.ask(12, &MetadataRequest { topics: None, ..MetadataRequest::default() });
+    let metadata: MetadataResponse<'_> = response.decode();
     let node = metadata.brokers.iter().next().expect("a broker");
     assert_eq!((node.host, node.port), ("127.0.0.1", i32::from(support::kafka::address(&broker).port())));
     assert_eq!(metadata.controller_id, node.node_id, "clients look for it among the brokers");
@@ -293,8 +293,8 @@ fn an_idempotent_producer_is_judged_by_its_sequence_through_a_restart() {
     let broker = start(dir.path(), 1);
     let mut client = KafkaClient::connect(&broker);
     client.create("orders");
-    let reply = client.ask(4, &InitProducerIdRequest { transactional_id: None, ..InitProducerIdRequest::default() });
-    let InitProducerIdReply { error_code, producer_id: id, producer_epoch, .. } = reply.decode();
+    let response = client.ask(4, &InitProducerIdRequest { transactional_id: None, ..InitProducerIdRequest::default() });
+    let InitProducerIdResponse { error_code, producer_id: id, producer_epoch, .. } = response.decode();
     assert_eq!((error_code, producer_epoch), (KafkaError::NONE, 0));
     assert_eq!(client.produce("orders", 0, &stamped(id, 0, &["a", "b"])).base_offset, 0);
     let gap = client.produce("orders", 0, &stamped(id, 5, &["no"]));

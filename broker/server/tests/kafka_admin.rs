@@ -5,19 +5,20 @@ mod support;
 
 use ouzel_broker::RunningBroker;
 use ouzel_protocol::kafka::{
-    AUTHORIZED_OPERATIONS_NONE, AclCreation, AclFilter, ActiveProducer, AlterConfigsReply, AlterConfigsRequest, ApiKey,
-    Array, CreatableAssignment, CreatableConfig, CreatableTopic, CreateAclsReply, CreateAclsRequest,
-    CreatePartitionsAssignment, CreatePartitionsReply, CreatePartitionsRequest, CreatePartitionsTopic,
-    CreateTopicsReply, CreateTopicsRequest, DeletableTopic, DeleteAclsReply, DeleteAclsRequest, DeleteRecordsPartition,
-    DeleteRecordsReply, DeleteRecordsRequest, DeleteRecordsTopic, DeleteTopicsReply, DeleteTopicsRequest,
-    DescribeAclsReply, DescribeAclsRequest, DescribeClusterReply, DescribeClusterRequest, DescribeConfigsReply,
-    DescribeConfigsRequest, DescribeLogDirsReply, DescribeLogDirsRequest, DescribeProducersReply,
-    DescribeProducersRequest, DescribeTopicPartitionsReply, DescribeTopicPartitionsRequest,
-    IncrementalAlterConfigsReply, IncrementalAlterConfigsRequest, KafkaError, LeaderEpochPartition, LeaderEpochTopic,
-    ListConfigResourcesReply, ListConfigResourcesRequest, ListOffsetsPartition, ListOffsetsReply, ListOffsetsRequest,
-    ListOffsetsTopic, ListPartitionReassignmentsReply, ListPartitionReassignmentsRequest, LogDirsTopic, MetadataReply,
-    MetadataRequest, OffsetForLeaderEpochReply, OffsetForLeaderEpochRequest, ProducersTopic, TopicPartitionsCursor,
-    TopicPartitionsTopic, UpdateFeaturesReply, UpdateFeaturesRequest, config_source, resource_type,
+    AUTHORIZED_OPERATIONS_NONE, AclCreation, AclFilter, ActiveProducer, AlterConfigsRequest, AlterConfigsResponse,
+    ApiKey, Array, CreatableAssignment, CreatableConfig, CreatableTopic, CreateAclsRequest, CreateAclsResponse,
+    CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
+    CreateTopicsRequest, CreateTopicsResponse, DeletableTopic, DeleteAclsRequest, DeleteAclsResponse,
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic, DeleteTopicsRequest,
+    DeleteTopicsResponse, DescribeAclsRequest, DescribeAclsResponse, DescribeClusterRequest, DescribeClusterResponse,
+    DescribeConfigsRequest, DescribeConfigsResponse, DescribeLogDirsRequest, DescribeLogDirsResponse,
+    DescribeProducersRequest, DescribeProducersResponse, DescribeTopicPartitionsRequest,
+    DescribeTopicPartitionsResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, KafkaError,
+    LeaderEpochPartition, LeaderEpochTopic, ListConfigResourcesRequest, ListConfigResourcesResponse,
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic, ListPartitionReassignmentsRequest,
+    ListPartitionReassignmentsResponse, LogDirsTopic, MetadataRequest, MetadataResponse, OffsetForLeaderEpochRequest,
+    OffsetForLeaderEpochResponse, ProducersTopic, TopicPartitionsCursor, TopicPartitionsTopic, UpdateFeaturesRequest,
+    UpdateFeaturesResponse, config_source, resource_type,
 };
 use ouzel_protocol::{BatchBuilder, Codec, Dialect, TopicId};
 use support::directory;
@@ -30,9 +31,9 @@ fn topic(name: &str, partitions: i32) -> CreatableTopic<'_> {
 /// Returns the error and the number of partitions of each row.
 fn create(client: &mut KafkaClient, topics: Vec<CreatableTopic<'_>>, validate_only: bool) -> Vec<(KafkaError, i32)> {
     let asked = CreateTopicsRequest { topics: topics.into(), validate_only, ..CreateTopicsRequest::default() };
-    let reply = client.ask(7, &asked);
-    let reply: CreateTopicsReply<'_> = reply.decode();
-    reply.topics.iter().map(|row| (row.error_code, row.num_partitions)).collect()
+    let response = client.ask(7, &asked);
+    let response: CreateTopicsResponse<'_> = response.decode();
+    response.topics.iter().map(|row| (row.error_code, row.num_partitions)).collect()
 }
 
 #[test]
@@ -91,19 +92,20 @@ fn topics_are_deleted_by_name_and_by_id() {
     let mut client = KafkaClient::connect(&broker);
     create(&mut client, vec![topic("one", 1), topic("two", 1)], false);
     let asked = DeleteTopicsRequest { topic_names: ["one", "none"].into_iter().collect(), ..Default::default() };
-    let reply = client.ask(5, &asked);
-    let errors = |reply: &DeleteTopicsReply<'_>| reply.responses.iter().map(|row| row.error_code).collect::<Vec<_>>();
-    assert_eq!(errors(&reply.decode()), [KafkaError::NONE, KafkaError::UNKNOWN_TOPIC_OR_PARTITION]);
+    let response = client.ask(5, &asked);
+    let errors =
+        |response: &DeleteTopicsResponse<'_>| response.responses.iter().map(|row| row.error_code).collect::<Vec<_>>();
+    assert_eq!(errors(&response.decode()), [KafkaError::NONE, KafkaError::UNKNOWN_TOPIC_OR_PARTITION]);
     let metadata = client.ask(12, &ouzel_protocol::kafka::MetadataRequest { topics: None, ..Default::default() });
-    let metadata: ouzel_protocol::kafka::MetadataReply<'_> = metadata.decode();
+    let metadata: ouzel_protocol::kafka::MetadataResponse<'_> = metadata.decode();
     let two = metadata.topics.iter().next().expect("the other topic");
     assert_eq!(two.name, Some("two"));
     let by_id = |topic_id| DeletableTopic { name: None, topic_id };
     let rows = [by_id(two.topic_id), by_id(TopicId(7))];
-    let reply = client.ask(6, &DeleteTopicsRequest { topics: rows.into_iter().collect(), ..Default::default() });
-    let reply: DeleteTopicsReply<'_> = reply.decode();
-    assert_eq!(errors(&reply), [KafkaError::NONE, KafkaError::UNKNOWN_TOPIC_ID]);
-    assert_eq!(reply.responses.iter().next().and_then(|row| row.name), Some("two"));
+    let response = client.ask(6, &DeleteTopicsRequest { topics: rows.into_iter().collect(), ..Default::default() });
+    let response: DeleteTopicsResponse<'_> = response.decode();
+    assert_eq!(errors(&response), [KafkaError::NONE, KafkaError::UNKNOWN_TOPIC_ID]);
+    assert_eq!(response.responses.iter().next().and_then(|row| row.name), Some("two"));
     assert_eq!(client.fetch("two", 0, 0).0.error_code, KafkaError::UNKNOWN_TOPIC_OR_PARTITION);
 }
 
@@ -118,8 +120,8 @@ fn partitions_are_added_and_never_taken_away() {
         let row = CreatePartitionsTopic { name: "orders", count, assignments: None };
         let asked =
             CreatePartitionsRequest { topics: [row].into_iter().collect(), validate_only, ..Default::default() };
-        let reply = client.ask(3, &asked);
-        reply.decode::<CreatePartitionsReply<'_>>().results.iter().next().expect("one topic").error_code
+        let response = client.ask(3, &asked);
+        response.decode::<CreatePartitionsResponse<'_>>().results.iter().next().expect("one topic").error_code
     };
     assert_eq!(grow(&mut client, 4, true), KafkaError::NONE);
     assert_eq!(
@@ -138,8 +140,8 @@ fn delete_records(client: &mut KafkaClient, partition_index: i32, offset: i64) -
     let row = DeleteRecordsPartition { partition_index, offset };
     let topic = DeleteRecordsTopic { name: "orders", partitions: [row].into_iter().collect() };
     let asked = DeleteRecordsRequest { topics: [topic].into_iter().collect(), timeout_ms: 1000 };
-    let reply = client.ask(2, &asked);
-    let topic = reply.decode::<DeleteRecordsReply<'_>>().topics.iter().next().expect("one topic");
+    let response = client.ask(2, &asked);
+    let topic = response.decode::<DeleteRecordsResponse<'_>>().topics.iter().next().expect("one topic");
     let row = topic.partitions.iter().next().expect("one partition");
     (row.error_code, row.low_watermark)
 }
@@ -181,23 +183,23 @@ fn the_cluster_its_disk_and_its_epochs_are_described() {
     let mut client = KafkaClient::connect(&broker);
     create(&mut client, vec![topic("orders", 2)], false);
     client.produce("orders", 0, &batch(Codec::None, &["a", "b"]));
-    let reply = client.ask(1, &DescribeClusterRequest::default());
-    let cluster: DescribeClusterReply<'_> = reply.decode();
+    let response = client.ask(1, &DescribeClusterRequest::default());
+    let cluster: DescribeClusterResponse<'_> = response.decode();
     let node = cluster.brokers.iter().next().expect("a broker");
     assert_eq!((cluster.error_code, cluster.controller_id), (KafkaError::NONE, node.broker_id));
-    let reply = client.ask(1, &DescribeClusterRequest { endpoint_type: 2, ..DescribeClusterRequest::default() });
-    assert_eq!(reply.decode::<DescribeClusterReply<'_>>().error_code, KafkaError::MISMATCHED_ENDPOINT_TYPE);
-    let reply = client.ask(4, &DescribeLogDirsRequest { topics: None });
-    let directory = reply.decode::<DescribeLogDirsReply<'_>>().results.iter().next().expect("a directory");
+    let response = client.ask(1, &DescribeClusterRequest { endpoint_type: 2, ..DescribeClusterRequest::default() });
+    assert_eq!(response.decode::<DescribeClusterResponse<'_>>().error_code, KafkaError::MISMATCHED_ENDPOINT_TYPE);
+    let response = client.ask(4, &DescribeLogDirsRequest { topics: None });
+    let directory = response.decode::<DescribeLogDirsResponse<'_>>().results.iter().next().expect("a directory");
     let orders = directory.topics.iter().next().expect("a topic");
     let sizes: Vec<_> = orders.partitions.iter().map(|row| row.partition_size).collect();
     assert!(sizes[0] > 0 && sizes[1] == 0, "{sizes:?}");
-    let reply = client.ask(0, &ListPartitionReassignmentsRequest::default());
-    let moving: ListPartitionReassignmentsReply<'_> = reply.decode();
+    let response = client.ask(0, &ListPartitionReassignmentsRequest::default());
+    let moving: ListPartitionReassignmentsResponse<'_> = response.decode();
     assert!(moving.error_code == KafkaError::NONE && moving.topics.is_empty());
     let all = DescribeClusterRequest { include_cluster_authorized_operations: true, ..Default::default() };
     let operations =
-        |reply: &support::kafka::Raw| reply.decode::<DescribeClusterReply<'_>>().cluster_authorized_operations;
+        |response: &support::kafka::Raw| response.decode::<DescribeClusterResponse<'_>>().cluster_authorized_operations;
     assert_eq!(operations(&client.ask(0, &all)), 8096, "what a cluster without authorization allows in Kafka");
     assert_eq!(operations(&client.ask(0, &DescribeClusterRequest::default())), AUTHORIZED_OPERATIONS_NONE);
 }
@@ -217,10 +219,13 @@ fn describe_log_dirs_reports_the_requested_partitions_that_exist() {
     ];
     for version in 1..=4 {
         let asked = DescribeLogDirsRequest { topics: Some(rows.clone().into_iter().collect()) };
-        let reply = client.ask(version, &asked);
-        let reply: DescribeLogDirsReply<'_> = reply.decode();
-        let found = reply.results.iter().next().expect("a directory");
-        assert_eq!((reply.error_code, found.error_code, reply.results.len()), (KafkaError::NONE, KafkaError::NONE, 1));
+        let response = client.ask(version, &asked);
+        let response: DescribeLogDirsResponse<'_> = response.decode();
+        let found = response.results.iter().next().expect("a directory");
+        assert_eq!(
+            (response.error_code, found.error_code, response.results.len()),
+            (KafkaError::NONE, KafkaError::NONE, 1)
+        );
         assert_eq!(std::path::Path::new(found.log_dir), dir.path(), "from the root");
         let topics: Vec<_> = found.topics.iter().map(|topic| topic.name).collect();
         assert_eq!(topics, ["orders"]);
@@ -232,10 +237,10 @@ fn describe_log_dirs_reports_the_requested_partitions_that_exist() {
         assert!(found.total_bytes >= found.usable_bytes);
     }
     let none = client.ask(4, &DescribeLogDirsRequest { topics: Some([].into_iter().collect()) });
-    let none: DescribeLogDirsReply<'_> = none.decode();
+    let none: DescribeLogDirsResponse<'_> = none.decode();
     assert!(none.results.iter().next().expect("a directory").topics.is_empty());
     let all = client.ask(4, &DescribeLogDirsRequest { topics: None });
-    let all: DescribeLogDirsReply<'_> = all.decode();
+    let all: DescribeLogDirsResponse<'_> = all.decode();
     let all = all.results.iter().next().expect("a directory");
     let counts: Vec<_> = all.topics.iter().map(|topic| (topic.name, topic.partitions.len())).collect();
     assert_eq!(counts, [("bills", 1), ("orders", 4)]);
@@ -246,8 +251,8 @@ fn epoch_end(client: &mut KafkaClient, partition: i32, current: i32, epoch: i32)
     let row = LeaderEpochPartition { partition, current_leader_epoch: current, leader_epoch: epoch };
     let topic = LeaderEpochTopic { topic: "orders", partitions: [row].into_iter().collect() };
     let asked = OffsetForLeaderEpochRequest { topics: [topic].into_iter().collect(), ..Default::default() };
-    let reply = client.ask(4, &asked);
-    let topic = reply.decode::<OffsetForLeaderEpochReply<'_>>().topics.iter().next().expect("one topic");
+    let response = client.ask(4, &asked);
+    let topic = response.decode::<OffsetForLeaderEpochResponse<'_>>().topics.iter().next().expect("one topic");
     let row = topic.partitions.iter().next().expect("one partition");
     (row.error_code, row.leader_epoch, row.end_offset)
 }
@@ -307,15 +312,15 @@ fn access_control_is_disabled() {
     let broker = start(dir.path(), 1);
     let mut client = KafkaClient::connect(&broker);
     for version in ApiKey::DescribeAcls.api().offered.clone().expect("offered") {
-        let reply = client.ask(version, &DescribeAclsRequest::default());
-        assert_eq!(reply.decode::<DescribeAclsReply<'_>>().error_code, KafkaError::SECURITY_DISABLED);
+        let response = client.ask(version, &DescribeAclsRequest::default());
+        assert_eq!(response.decode::<DescribeAclsResponse<'_>>().error_code, KafkaError::SECURITY_DISABLED);
         let creations = [AclCreation::default(), AclCreation::default()].into_iter().collect();
-        let reply = client.ask(version, &CreateAclsRequest { creations });
-        let created: CreateAclsReply<'_> = reply.decode();
+        let response = client.ask(version, &CreateAclsRequest { creations });
+        let created: CreateAclsResponse<'_> = response.decode();
         assert_eq!(created.results.iter().filter(|rule| rule.error_code == KafkaError::SECURITY_DISABLED).count(), 2);
         let filters = [AclFilter::default()].into_iter().collect();
-        let reply = client.ask(version, &DeleteAclsRequest { filters });
-        let deleted: DeleteAclsReply<'_> = reply.decode();
+        let response = client.ask(version, &DeleteAclsRequest { filters });
+        let deleted: DeleteAclsResponse<'_> = response.decode();
         assert!(deleted.filter_results.iter().all(|filter| filter.error_code == KafkaError::SECURITY_DISABLED));
         assert_eq!(deleted.filter_results.iter().count(), 1);
     }
@@ -327,38 +332,38 @@ fn every_version_that_is_offered_is_answered_in_it() {
     let broker = start(dir.path(), 1);
     let mut client = KafkaClient::connect(&broker);
     macro_rules! each_version {
-        ($($request:ty => $reply:ty;)*) => {$(
+        ($($request:ty => $response:ty;)*) => {$(
             for version in <$request as ouzel_protocol::kafka::Message<'_>>::API.api().offered.clone().expect("offered") {
-                let reply = client.ask(version, &<$request>::default());
-                let _: $reply = reply.decode();
+                let response = client.ask(version, &<$request>::default());
+                let _: $response = response.decode();
             }
         )*};
     }
     each_version! {
-        CreateTopicsRequest<'_> => CreateTopicsReply<'_>;
-        DeleteTopicsRequest<'_> => DeleteTopicsReply<'_>;
-        DeleteRecordsRequest<'_> => DeleteRecordsReply<'_>;
-        OffsetForLeaderEpochRequest<'_> => OffsetForLeaderEpochReply<'_>;
-        DescribeConfigsRequest<'_> => DescribeConfigsReply<'_>;
-        AlterConfigsRequest<'_> => AlterConfigsReply<'_>;
-        DescribeLogDirsRequest<'_> => DescribeLogDirsReply<'_>;
-        CreatePartitionsRequest<'_> => CreatePartitionsReply<'_>;
-        IncrementalAlterConfigsRequest<'_> => IncrementalAlterConfigsReply<'_>;
-        ListPartitionReassignmentsRequest<'_> => ListPartitionReassignmentsReply<'_>;
-        DescribeClusterRequest => DescribeClusterReply<'_>;
-        UpdateFeaturesRequest<'_> => UpdateFeaturesReply<'_>;
-        DescribeAclsRequest<'_> => DescribeAclsReply<'_>;
-        CreateAclsRequest<'_> => CreateAclsReply<'_>;
-        DeleteAclsRequest<'_> => DeleteAclsReply<'_>;
-        DescribeProducersRequest<'_> => DescribeProducersReply<'_>;
-        ListConfigResourcesRequest<'_> => ListConfigResourcesReply<'_>;
-        DescribeTopicPartitionsRequest<'_> => DescribeTopicPartitionsReply<'_>;
+        CreateTopicsRequest<'_> => CreateTopicsResponse<'_>;
+        DeleteTopicsRequest<'_> => DeleteTopicsResponse<'_>;
+        DeleteRecordsRequest<'_> => DeleteRecordsResponse<'_>;
+        OffsetForLeaderEpochRequest<'_> => OffsetForLeaderEpochResponse<'_>;
+        DescribeConfigsRequest<'_> => DescribeConfigsResponse<'_>;
+        AlterConfigsRequest<'_> => AlterConfigsResponse<'_>;
+        DescribeLogDirsRequest<'_> => DescribeLogDirsResponse<'_>;
+        CreatePartitionsRequest<'_> => CreatePartitionsResponse<'_>;
+        IncrementalAlterConfigsRequest<'_> => IncrementalAlterConfigsResponse<'_>;
+        ListPartitionReassignmentsRequest<'_> => ListPartitionReassignmentsResponse<'_>;
+        DescribeClusterRequest => DescribeClusterResponse<'_>;
+        UpdateFeaturesRequest<'_> => UpdateFeaturesResponse<'_>;
+        DescribeAclsRequest<'_> => DescribeAclsResponse<'_>;
+        CreateAclsRequest<'_> => CreateAclsResponse<'_>;
+        DeleteAclsRequest<'_> => DeleteAclsResponse<'_>;
+        DescribeProducersRequest<'_> => DescribeProducersResponse<'_>;
+        ListConfigResourcesRequest<'_> => ListConfigResourcesResponse<'_>;
+        DescribeTopicPartitionsRequest<'_> => DescribeTopicPartitionsResponse<'_>;
     }
     for version in ApiKey::CreateTopics.api().offered.clone().expect("offered") {
         let name = format!("v{version}");
         let asked = CreateTopicsRequest { topics: [topic(&name, 2)].into_iter().collect(), ..Default::default() };
-        let reply = client.ask(version, &asked);
-        let row = reply.decode::<CreateTopicsReply<'_>>().topics.iter().next().expect("one topic");
+        let response = client.ask(version, &asked);
+        let row = response.decode::<CreateTopicsResponse<'_>>().topics.iter().next().expect("one topic");
         assert_eq!((row.name, row.error_code), (name.as_str(), KafkaError::NONE), "{:?}", row.error_message);
         let counts = if version >= 5 { (2, 1) } else { (-1, -1) };
         assert_eq!((row.num_partitions, row.replication_factor), counts);
@@ -380,8 +385,8 @@ fn topics_are_described_page_by_page() {
     loop {
         let cursor = next.as_ref().map(|(topic_name, at)| TopicPartitionsCursor { topic_name, partition_index: *at });
         let asked = DescribeTopicPartitionsRequest { response_partition_limit: 2, cursor, ..Default::default() };
-        let reply = client.ask(0, &asked);
-        let page: DescribeTopicPartitionsReply<'_> = reply.decode();
+        let response = client.ask(0, &asked);
+        let page: DescribeTopicPartitionsResponse<'_> = response.decode();
         for found in &page.topics {
             assert_eq!((found.error_code, found.topic_id != TopicId(0)), (KafkaError::NONE, true));
             let name = found.name.expect("a name");
@@ -397,16 +402,16 @@ fn topics_are_described_page_by_page() {
     assert_eq!(seen, expected.map(|(name, partition)| (name.to_owned(), partition)));
     let names = ["nowhere", "c", "not legal!"].map(|name| TopicPartitionsTopic { name });
     let asked = DescribeTopicPartitionsRequest { topics: names.into(), ..Default::default() };
-    let reply = client.ask(0, &asked);
-    let found: DescribeTopicPartitionsReply<'_> = reply.decode();
+    let response = client.ask(0, &asked);
+    let found: DescribeTopicPartitionsResponse<'_> = response.decode();
     let errors: Vec<_> = found.topics.iter().map(|row| row.error_code).collect();
     let (unknown, illegal) = (KafkaError::UNKNOWN_TOPIC_OR_PARTITION, KafkaError::INVALID_TOPIC_EXCEPTION);
     assert_eq!(errors, [KafkaError::NONE, illegal, unknown], "by name");
     for (topic_name, partition_index) in [("a", -1), ("b", 0)] {
         let cursor = Some(TopicPartitionsCursor { topic_name, partition_index });
         let topics = [TopicPartitionsTopic { name: "a" }].into();
-        let reply = client.ask(0, &DescribeTopicPartitionsRequest { topics, cursor, ..Default::default() });
-        let row = reply.decode::<DescribeTopicPartitionsReply<'_>>().topics.iter().next().expect("one topic");
+        let response = client.ask(0, &DescribeTopicPartitionsRequest { topics, cursor, ..Default::default() });
+        let row = response.decode::<DescribeTopicPartitionsResponse<'_>>().topics.iter().next().expect("one topic");
         assert_eq!(row.error_code, KafkaError::INVALID_REQUEST);
     }
 }
@@ -419,10 +424,10 @@ fn the_configurable_resources_are_listed() {
     create(&mut client, vec![topic("orders", 1)], false);
     let mut list = |version, types: &[i8]| {
         let asked = ListConfigResourcesRequest { resource_types: types.iter().copied().collect() };
-        let reply = client.ask(version, &asked);
-        let reply: ListConfigResourcesReply<'_> = reply.decode();
-        let rows = reply.config_resources.iter().map(|row| (row.resource_type, row.resource_name.to_owned()));
-        (reply.error_code, rows.collect::<Vec<_>>())
+        let response = client.ask(version, &asked);
+        let response: ListConfigResourcesResponse<'_> = response.decode();
+        let rows = response.config_resources.iter().map(|row| (row.resource_type, row.resource_name.to_owned()));
+        (response.error_code, rows.collect::<Vec<_>>())
     };
     let (orders, node) = ((resource_type::TOPIC, "orders".to_owned()), (resource_type::BROKER, "0".to_owned()));
     assert_eq!(list(0, &[]), (KafkaError::NONE, vec![]), "only telemetry, and there is none");
@@ -444,8 +449,8 @@ fn idempotent_producers_are_described() {
     assert!(client.produce("orders", 1, &builder.build().expect("a batch")).error_code.is_none());
     client.produce("orders", 0, &batch(Codec::None, &["of nobody"]));
     let orders = ProducersTopic { name: "orders", partition_indexes: [0, 1, 2].into() };
-    let reply = client.ask(0, &DescribeProducersRequest { topics: [orders].into() });
-    let found = reply.decode::<DescribeProducersReply<'_>>().topics.iter().next().expect("one topic");
+    let response = client.ask(0, &DescribeProducersRequest { topics: [orders].into() });
+    let found = response.decode::<DescribeProducersResponse<'_>>().topics.iter().next().expect("one topic");
     let rows: Vec<_> = found.partitions.iter().map(|row| (row.error_code, row.active_producers)).collect();
     let producer = ActiveProducer {
         producer_id: 7,
@@ -475,10 +480,10 @@ fn authorized_operations_are_reported_on_request() {
             include_cluster_authorized_operations: is_asked,
             ..Default::default()
         };
-        let reply = client.ask(8, &asked);
-        let reply: MetadataReply<'_> = reply.decode();
-        let row = reply.topics.iter().next().expect("a topic");
-        assert_eq!((row.topic_authorized_operations, reply.cluster_authorized_operations), (of_topic, of_cluster));
+        let response = client.ask(8, &asked);
+        let response: MetadataResponse<'_> = response.decode();
+        let row = response.topics.iter().next().expect("a topic");
+        assert_eq!((row.topic_authorized_operations, response.cluster_authorized_operations), (of_topic, of_cluster));
     }
 }
 
@@ -518,8 +523,8 @@ fn a_refusal_has_a_short_message() {
         // Version 4 is the newest one whose strings have a length of 16 bits.
         for version in [4, 7] {
             let asked = CreateTopicsRequest { topics: [asked.clone()].into_iter().collect(), ..Default::default() };
-            let reply = client.ask(version, &asked);
-            let row = reply.decode::<CreateTopicsReply<'_>>().topics.iter().next().expect("one topic");
+            let response = client.ask(version, &asked);
+            let row = response.decode::<CreateTopicsResponse<'_>>().topics.iter().next().expect("one topic");
             let message = row.error_message.expect("a sentence");
             assert_eq!(row.error_code, error, "{message}");
             assert!(message.contains(words) && (1..=512).contains(&message.len()), "{message}");
@@ -534,7 +539,7 @@ fn topics_that_are_listed_twice_are_not_deleted() {
     let mut client = KafkaClient::connect(&broker);
     create(&mut client, vec![topic("a", 1), topic("b", 1), topic("c", 1)], false);
     let metadata = client.ask(12, &MetadataRequest { topics: None, ..Default::default() });
-    let metadata: MetadataReply<'_> = metadata.decode();
+    let metadata: MetadataResponse<'_> = metadata.decode();
     let ids: Vec<_> = metadata.topics.iter().map(|row| row.topic_id).collect();
     let named = |name| DeletableTopic { name: Some(name), topic_id: TopicId(0) };
     let by_id = |topic_id| DeletableTopic { name: None, topic_id };
@@ -546,9 +551,9 @@ fn topics_that_are_listed_twice_are_not_deleted() {
         by_id(TopicId(0)),
         named("nowhere"),
     ];
-    let reply = client.ask(6, &DeleteTopicsRequest { topics: rows.into_iter().collect(), ..Default::default() });
-    let reply: DeleteTopicsReply<'_> = reply.decode();
-    let rows: Vec<_> = reply.responses.iter().map(|row| (row.name, row.error_code, row.error_message)).collect();
+    let response = client.ask(6, &DeleteTopicsRequest { topics: rows.into_iter().collect(), ..Default::default() });
+    let response: DeleteTopicsResponse<'_> = response.decode();
+    let rows: Vec<_> = response.responses.iter().map(|row| (row.name, row.error_code, row.error_message)).collect();
     let invalid = KafkaError::INVALID_REQUEST;
     assert_eq!(
         rows,
@@ -562,7 +567,7 @@ fn topics_that_are_listed_twice_are_not_deleted() {
         ]
     );
     let metadata = client.ask(12, &MetadataRequest { topics: None, ..Default::default() });
-    let metadata: MetadataReply<'_> = metadata.decode();
+    let metadata: MetadataResponse<'_> = metadata.decode();
     assert_eq!(metadata.topics.iter().filter_map(|row| row.name).collect::<Vec<_>>(), ["a", "c"]);
 }
 
@@ -591,9 +596,9 @@ fn new_partitions_may_be_placed_on_this_node_only() {
             }
         };
         let topics = rows.into_iter().map(|(name, nodes)| row((named(name), nodes))).collect();
-        let reply = client.ask(3, &CreatePartitionsRequest { topics, ..Default::default() });
-        let reply: CreatePartitionsReply<'_> = reply.decode();
-        reply.results.iter().map(|row| row.error_code).collect::<Vec<_>>()
+        let response = client.ask(3, &CreatePartitionsRequest { topics, ..Default::default() });
+        let response: CreatePartitionsResponse<'_> = response.decode();
+        response.results.iter().map(|row| row.error_code).collect::<Vec<_>>()
     };
     assert_eq!(grow(vec![("orders", Some(&[&[0]]))]), [KafkaError::INVALID_REPLICA_ASSIGNMENT], "one of two");
     assert_eq!(grow(vec![("orders", Some(&[&[0], &[7]]))]), [KafkaError::INVALID_REPLICA_ASSIGNMENT]);
@@ -623,10 +628,10 @@ fn of_several_deletions_in_one_partition_the_highest_offset_counts() {
     let topic = DeleteRecordsTopic { name: "orders", partitions: rows.into_iter().collect() };
     let nowhere = DeleteRecordsPartition { partition_index: 0, offset: 0 };
     let nowhere = DeleteRecordsTopic { name: "nowhere", partitions: [nowhere].into_iter().collect() };
-    let reply =
+    let response =
         client.ask(2, &DeleteRecordsRequest { topics: [topic, nowhere].into_iter().collect(), timeout_ms: 1000 });
-    let reply: DeleteRecordsReply<'_> = reply.decode();
-    let rows: Vec<_> = reply
+    let response: DeleteRecordsResponse<'_> = response.decode();
+    let rows: Vec<_> = response
         .topics
         .iter()
         .flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>())
@@ -648,8 +653,9 @@ fn of_several_deletions_in_one_partition_the_highest_offset_counts() {
     for (partition, timestamp, expected) in [(0, -2, 2), (1, -2, 5), (1, 1000, 5), (1, -1, 6)] {
         let row = ListOffsetsPartition { partition_index: partition, timestamp, ..Default::default() };
         let topic = ListOffsetsTopic { name: "orders", partitions: [row].into_iter().collect() };
-        let reply = client.ask(7, &ListOffsetsRequest { topics: [topic].into_iter().collect(), ..Default::default() });
-        let topic = reply.decode::<ListOffsetsReply<'_>>().topics.iter().next().expect("one topic");
+        let response =
+            client.ask(7, &ListOffsetsRequest { topics: [topic].into_iter().collect(), ..Default::default() });
+        let topic = response.decode::<ListOffsetsResponse<'_>>().topics.iter().next().expect("one topic");
         let row = topic.partitions.iter().next().expect("one partition");
         assert_eq!((row.error_code, row.offset), (KafkaError::NONE, expected), "{partition} {timestamp}");
     }

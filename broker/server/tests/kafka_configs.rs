@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use ouzel_broker::{BrokerConfig, TopicDefaults};
 use ouzel_protocol::Codec;
 use ouzel_protocol::kafka::{
-    AlterConfigsReply, AlterConfigsRequest, AlterConfigsResource, AlterableConfig, CreatableConfig, CreatableTopic,
-    CreateTopicsReply, CreateTopicsRequest, DescribeConfigsReply, DescribeConfigsRequest, DescribeConfigsResource,
-    DescribedConfig, IncrementalAlterConfigsReply, IncrementalAlterConfigsRequest, IncrementalConfig,
-    IncrementalResource, KafkaError, config_operation, config_source, config_type, resource_type,
+    AlterConfigsRequest, AlterConfigsResource, AlterConfigsResponse, AlterableConfig, CreatableConfig, CreatableTopic,
+    CreateTopicsRequest, CreateTopicsResponse, DescribeConfigsRequest, DescribeConfigsResource,
+    DescribeConfigsResponse, DescribedConfig, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+    IncrementalConfig, IncrementalResource, KafkaError, config_operation, config_source, config_type, resource_type,
 };
 use support::directory;
 use support::kafka::{KafkaClient, batch, start};
@@ -67,8 +67,8 @@ fn describe_all(
         .collect();
     let asked =
         DescribeConfigsRequest { resources: rows.into(), include_synonyms: details, include_documentation: details };
-    let reply = client.ask(4, &asked);
-    let reply: DescribeConfigsReply<'_> = reply.decode();
+    let response = client.ask(4, &asked);
+    let response: DescribeConfigsResponse<'_> = response.decode();
     let row = |row: ouzel_protocol::kafka::DescribedResource<'_>| match row.error_code {
         KafkaError::NONE => Ok(row.configs.iter().map(|config| Setting::of(&config)).collect()),
         error => {
@@ -76,7 +76,7 @@ fn describe_all(
             Err(error)
         }
     };
-    reply.results.iter().map(row).collect()
+    response.results.iter().map(row).collect()
 }
 
 fn describe(client: &mut KafkaClient, kind: i8, name: &str) -> Described {
@@ -99,8 +99,8 @@ fn create(client: &mut KafkaClient, name: &str, configs: &[(&str, &str)]) -> Kaf
         ..CreatableTopic::default()
     };
     let asked = CreateTopicsRequest { topics: [topic].into_iter().collect(), ..CreateTopicsRequest::default() };
-    let reply = client.ask(7, &asked);
-    reply.decode::<CreateTopicsReply<'_>>().topics.iter().next().expect("one topic").error_code
+    let response = client.ask(7, &asked);
+    response.decode::<CreateTopicsResponse<'_>>().topics.iter().next().expect("one topic").error_code
 }
 
 /// Changes single settings of one resource.
@@ -114,8 +114,8 @@ fn change_of(
     let configs: Vec<IncrementalConfig<'_>> = changes.iter().map(change).collect();
     let resource = IncrementalResource { resource_type, resource_name, configs: configs.into() };
     let asked = IncrementalAlterConfigsRequest { resources: [resource].into_iter().collect(), validate_only };
-    let reply = client.ask(1, &asked);
-    let row = reply.decode::<IncrementalAlterConfigsReply<'_>>().responses.iter().next().expect("one resource");
+    let response = client.ask(1, &asked);
+    let row = response.decode::<IncrementalAlterConfigsResponse<'_>>().responses.iter().next().expect("one resource");
     assert_eq!((row.resource_type, row.resource_name), (resource_type, resource_name));
     assert_eq!(row.error_message.is_some(), row.error_code != KafkaError::NONE);
     row.error_code
@@ -135,8 +135,8 @@ fn replace(client: &mut KafkaClient, rows: &[Whole<'_>], validate_only: bool) ->
             configs: configs.iter().map(|&(name, value)| AlterableConfig { name, value }).collect(),
         })
         .collect();
-    let reply = client.ask(1, &AlterConfigsRequest { resources: rows.into(), validate_only });
-    reply.decode::<AlterConfigsReply<'_>>().responses.iter().map(|row| row.error_code).collect()
+    let response = client.ask(1, &AlterConfigsRequest { resources: rows.into(), validate_only });
+    response.decode::<AlterConfigsResponse<'_>>().responses.iter().map(|row| row.error_code).collect()
 }
 
 #[test]
@@ -328,9 +328,9 @@ fn topics_follow_the_cluster_defaults_before_and_after_a_restart() {
 fn create_default(client: &mut KafkaClient) -> i32 {
     let topic =
         CreatableTopic { name: "defaults", num_partitions: -1, replication_factor: -1, ..CreatableTopic::default() };
-    let reply =
+    let response =
         client.ask(7, &CreateTopicsRequest { topics: [topic].into_iter().collect(), ..CreateTopicsRequest::default() });
-    reply.decode::<CreateTopicsReply<'_>>().topics.iter().next().expect("one topic").num_partitions
+    response.decode::<CreateTopicsResponse<'_>>().topics.iter().next().expect("one topic").num_partitions
 }
 
 #[test]

@@ -10,15 +10,15 @@ use ouzel_broker::RunningBroker;
 use ouzel_protocol::Codec;
 use ouzel_protocol::TopicId;
 use ouzel_protocol::kafka::{
-    ApiKey, Array, ConsumerGroupDescribeReply, ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatReply,
-    ConsumerGroupHeartbeatRequest, CreatableTopic, CreateTopicsRequest, DeleteGroupsReply, DeleteGroupsRequest,
-    DeleteTopicsRequest, DescribeGroupsReply, DescribeGroupsRequest, FindCoordinatorReply, FindCoordinatorRequest,
-    HeartbeatReply, HeartbeatRequest, InitProducerIdReply, InitProducerIdRequest, JoinGroupReply, JoinGroupRequest,
-    JoinProtocol, KafkaError, LeaveGroupReply, LeaveGroupRequest, LeavingMember, ListGroupsReply, ListGroupsRequest,
-    MemberTopic, MetadataReply, MetadataRequest, OffsetCommitPartition, OffsetCommitReply, OffsetCommitRequest,
-    OffsetCommitTopic, OffsetDeletePartition, OffsetDeleteReply, OffsetDeleteRequest, OffsetDeleteTopic,
-    OffsetFetchGroup, OffsetFetchReply, OffsetFetchRequest, OffsetFetchTopic, SyncAssignment, SyncGroupReply,
-    SyncGroupRequest, coordinator_type,
+    ApiKey, Array, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatResponse, CreatableTopic, CreateTopicsRequest, DeleteGroupsRequest, DeleteGroupsResponse,
+    DeleteTopicsRequest, DescribeGroupsRequest, DescribeGroupsResponse, FindCoordinatorRequest,
+    FindCoordinatorResponse, HeartbeatRequest, HeartbeatResponse, InitProducerIdRequest, InitProducerIdResponse,
+    JoinGroupRequest, JoinGroupResponse, JoinProtocol, KafkaError, LeaveGroupRequest, LeaveGroupResponse,
+    LeavingMember, ListGroupsRequest, ListGroupsResponse, MemberTopic, MetadataRequest, MetadataResponse,
+    OffsetCommitPartition, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic, OffsetDeletePartition,
+    OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteTopic, OffsetFetchGroup, OffsetFetchRequest,
+    OffsetFetchResponse, OffsetFetchTopic, SyncAssignment, SyncGroupRequest, SyncGroupResponse, coordinator_type,
 };
 use support::directory;
 use support::kafka::{KafkaClient, batch};
@@ -35,8 +35,8 @@ fn find(client: &mut KafkaClient, groups: &[&str]) -> Vec<KafkaError> {
         coordinator_keys: groups.iter().copied().collect(),
         ..FindCoordinatorRequest::default()
     };
-    let reply = client.ask(4, &asked);
-    let rows = reply.decode::<FindCoordinatorReply<'_>>().coordinators;
+    let response = client.ask(4, &asked);
+    let rows = response.decode::<FindCoordinatorResponse<'_>>().coordinators;
     rows.iter().map(|row| row.error_code).collect()
 }
 
@@ -62,17 +62,17 @@ struct Joined {
 }
 
 fn join(client: &mut KafkaClient, group_id: &str, member_id: &str) -> Joined {
-    let reply = client.ask(9, &join_request(group_id, member_id));
-    joined(&reply.decode())
+    let response = client.ask(9, &join_request(group_id, member_id));
+    joined(&response.decode())
 }
 
-fn joined(reply: &JoinGroupReply<'_>) -> Joined {
+fn joined(response: &JoinGroupResponse<'_>) -> Joined {
     Joined {
-        error: reply.error_code,
-        member_id: reply.member_id.to_owned(),
-        leader: reply.leader.to_owned(),
-        generation: reply.generation_id,
-        members: reply.members.len(),
+        error: response.error_code,
+        member_id: response.member_id.to_owned(),
+        leader: response.leader.to_owned(),
+        generation: response.generation_id,
+        members: response.members.len(),
     }
 }
 
@@ -92,9 +92,9 @@ fn join_alone(client: &mut KafkaClient, group_id: &str) -> Joined {
         assignments: [assignment].into_iter().collect(),
         ..SyncGroupRequest::default()
     };
-    let reply = client.ask(5, &asked);
-    let reply: SyncGroupReply<'_> = reply.decode();
-    assert_eq!((reply.error_code, reply.assignment), (KafkaError::NONE, &b"all of it"[..]));
+    let response = client.ask(5, &asked);
+    let response: SyncGroupResponse<'_> = response.decode();
+    assert_eq!((response.error_code, response.assignment), (KafkaError::NONE, &b"all of it"[..]));
     second
 }
 
@@ -105,7 +105,7 @@ fn heartbeat(client: &mut KafkaClient, group_id: &str, member: &Joined) -> Kafka
         member_id: &member.member_id,
         ..HeartbeatRequest::default()
     };
-    client.ask(4, &asked).decode::<HeartbeatReply>().error_code
+    client.ask(4, &asked).decode::<HeartbeatResponse>().error_code
 }
 
 fn commit(
@@ -142,8 +142,8 @@ fn commit_in<'a>(
         topics: [topics].into_iter().collect(),
         ..OffsetCommitRequest::default()
     };
-    let reply = client.ask(version, &asked);
-    let topic = reply.decode::<OffsetCommitReply<'_>>().topics.iter().next().expect("one topic");
+    let response = client.ask(version, &asked);
+    let topic = response.decode::<OffsetCommitResponse<'_>>().topics.iter().next().expect("one topic");
     topic.partitions.iter().map(|row| row.error_code).collect()
 }
 
@@ -157,13 +157,13 @@ fn fetch(client: &mut KafkaClient, group_id: &str, asked: Option<(&str, &[i32])>
     });
     let group = OffsetFetchGroup { group_id, topics, ..OffsetFetchGroup::default() };
     let asked = OffsetFetchRequest { groups: [group].into_iter().collect(), ..OffsetFetchRequest::default() };
-    let reply = client.ask(8, &asked);
-    let group = reply.decode::<OffsetFetchReply<'_>>().groups.iter().next().expect("one group");
+    let response = client.ask(8, &asked);
+    let group = response.decode::<OffsetFetchResponse<'_>>().groups.iter().next().expect("one group");
     assert_eq!(group.error_code, KafkaError::NONE);
     let topics = group.topics.iter();
     topics
         .flat_map(|topic| {
-            let row = |row: ouzel_protocol::kafka::OffsetFetchPartitionReply<'_>| {
+            let row = |row: ouzel_protocol::kafka::OffsetFetchPartitionResponse<'_>| {
                 let note = row.metadata.unwrap_or("null").to_owned();
                 (row.partition_index, row.committed_offset, row.committed_leader_epoch, note)
             };
@@ -174,18 +174,18 @@ fn fetch(client: &mut KafkaClient, group_id: &str, asked: Option<(&str, &[i32])>
 
 fn describe(client: &mut KafkaClient, group_id: &str) -> (KafkaError, String, usize) {
     let asked = DescribeGroupsRequest { groups: [group_id].into_iter().collect(), ..DescribeGroupsRequest::default() };
-    let reply = client.ask(5, &asked);
-    let row = reply.decode::<DescribeGroupsReply<'_>>().groups.iter().next().expect("one group");
+    let response = client.ask(5, &asked);
+    let row = response.decode::<DescribeGroupsResponse<'_>>().groups.iter().next().expect("one group");
     (row.error_code, row.group_state.to_owned(), row.members.len())
 }
 
 fn list(client: &mut KafkaClient, states: &[&str]) -> Vec<(String, String)> {
     let asked = ListGroupsRequest { states_filter: states.iter().copied().collect(), ..ListGroupsRequest::default() };
-    let reply = client.ask(5, &asked);
-    let reply: ListGroupsReply<'_> = reply.decode();
-    assert_eq!(reply.error_code, KafkaError::NONE);
+    let response = client.ask(5, &asked);
+    let response: ListGroupsResponse<'_> = response.decode();
+    assert_eq!(response.error_code, KafkaError::NONE);
     let mut listed: Vec<_> =
-        reply.groups.iter().map(|group| (group.group_id.to_owned(), group.group_state.to_owned())).collect();
+        response.groups.iter().map(|group| (group.group_id.to_owned(), group.group_state.to_owned())).collect();
     listed.sort();
     listed
 }
@@ -269,8 +269,8 @@ fn offsets_are_committed_and_fetched_by_topic_id() {
         let row = OffsetCommitPartition { committed_offset, ..OffsetCommitPartition::default() };
         let topic = OffsetCommitTopic { topic_id, partitions: [row].into(), ..OffsetCommitTopic::default() };
         let asked = OffsetCommitRequest { group_id: "by-id", topics: [topic].into(), ..Default::default() };
-        let reply = client.ask(10, &asked);
-        let topic = reply.decode::<OffsetCommitReply<'_>>().topics.iter().next().expect("one topic");
+        let response = client.ask(10, &asked);
+        let topic = response.decode::<OffsetCommitResponse<'_>>().topics.iter().next().expect("one topic");
         assert_eq!(topic.topic_id, topic_id);
         topic.partitions.iter().next().expect("one partition").error_code
     };
@@ -278,8 +278,8 @@ fn offsets_are_committed_and_fetched_by_topic_id() {
         let topic = |topic_id| OffsetFetchTopic { topic_id, partition_indexes: [0].into(), ..Default::default() };
         let topics = asked.map(|topic_id| [topic(topic_id)].into());
         let group = OffsetFetchGroup { group_id: "by-id", topics, ..OffsetFetchGroup::default() };
-        let reply = client.ask(10, &OffsetFetchRequest { groups: [group].into(), ..OffsetFetchRequest::default() });
-        let group = reply.decode::<OffsetFetchReply<'_>>().groups.iter().next().expect("one group");
+        let response = client.ask(10, &OffsetFetchRequest { groups: [group].into(), ..OffsetFetchRequest::default() });
+        let group = response.decode::<OffsetFetchResponse<'_>>().groups.iter().next().expect("one group");
         let rows = group.topics.iter().map(|topic| {
             let row = topic.partitions.iter().next().expect("one partition");
             (topic.topic_id, row.committed_offset, row.error_code)
@@ -313,17 +313,17 @@ fn coordinators_for_transactions_and_share_groups_are_refused_with_a_final_error
                 key_type: kind,
                 coordinator_keys: if several { ["x"].into() } else { Array::EMPTY },
             };
-            let reply = client.ask(version, &asked);
-            let reply: FindCoordinatorReply<'_> = reply.decode();
-            let row = reply.coordinators.iter().next().map(|row| (row.error_code, row.error_message));
-            let (error, message) = row.unwrap_or((reply.error_code, reply.error_message));
+            let response = client.ask(version, &asked);
+            let response: FindCoordinatorResponse<'_> = response.decode();
+            let row = response.coordinators.iter().next().map(|row| (row.error_code, row.error_message));
+            let (error, message) = row.unwrap_or((response.error_code, response.error_message));
             assert!(!error.is_none() && !error.is_retriable(), "kind {kind}, version {version}: {error:?}");
             assert!(message.is_some_and(|message| message.starts_with("This broker has no")), "{message:?}");
         }
     }
     for version in 0..=4 {
         let asked = InitProducerIdRequest { transactional_id: Some("x"), ..InitProducerIdRequest::default() };
-        let error = client.ask(version, &asked).decode::<InitProducerIdReply>().error_code;
+        let error = client.ask(version, &asked).decode::<InitProducerIdResponse>().error_code;
         assert_eq!(error, KafkaError::CLUSTER_AUTHORIZATION_FAILED);
     }
 }
@@ -385,15 +385,15 @@ fn two_members_share_the_partitions_and_the_last_one_takes_over() {
         assignments: parts.into_iter().collect(),
         ..follower_asks.clone()
     };
-    assert_eq!(one.ask(5, &leader_assigns).decode::<SyncGroupReply<'_>>().assignment, b"0");
-    assert_eq!(two.receive(ApiKey::SyncGroup, 5).decode::<SyncGroupReply<'_>>().assignment, b"1");
+    assert_eq!(one.ask(5, &leader_assigns).decode::<SyncGroupResponse<'_>>().assignment, b"0");
+    assert_eq!(two.receive(ApiKey::SyncGroup, 5).decode::<SyncGroupResponse<'_>>().assignment, b"1");
     let leaving = LeavingMember { member_id: &leader.member_id, ..LeavingMember::default() };
     let asked =
         LeaveGroupRequest { group_id: "shared", members: [leaving].into_iter().collect(), ..Default::default() };
-    let reply = one.ask(5, &asked);
-    let reply: LeaveGroupReply<'_> = reply.decode();
+    let response = one.ask(5, &asked);
+    let response: LeaveGroupResponse<'_> = response.decode();
     assert_eq!(
-        (reply.error_code, reply.members.iter().next().map(|row| row.error_code)),
+        (response.error_code, response.members.iter().next().map(|row| row.error_code)),
         (KafkaError::NONE, Some(KafkaError::NONE))
     );
     assert_eq!(heartbeat(&mut two, "shared", &follower), KafkaError::REBALANCE_IN_PROGRESS);
@@ -425,16 +425,16 @@ fn offsets_without_members_are_kept_deleted_and_do_not_outlive_their_topic() {
     let row = OffsetDeletePartition { partition_index: 0 };
     let topics = OffsetDeleteTopic { name: "bills", partitions: [row].into_iter().collect() };
     let asked = OffsetDeleteRequest { group_id: "reader", topics: [topics].into_iter().collect() };
-    let reply = client.ask(0, &asked);
-    let reply: OffsetDeleteReply<'_> = reply.decode();
-    let row = reply.topics.iter().next().and_then(|topic| topic.partitions.iter().next()).expect("one row");
-    assert_eq!((reply.error_code, row.error_code), (KafkaError::NONE, KafkaError::NONE));
+    let response = client.ask(0, &asked);
+    let response: OffsetDeleteResponse<'_> = response.decode();
+    let row = response.topics.iter().next().and_then(|topic| topic.partitions.iter().next()).expect("one row");
+    assert_eq!((response.error_code, row.error_code), (KafkaError::NONE, KafkaError::NONE));
     assert_eq!(fetch(&mut client, "reader", None), []);
     assert_eq!(commit(&mut client, "reader", None, "bills", &[(0, 9, "")]), [KafkaError::NONE]);
     let delete = |client: &mut KafkaClient| {
         let asked = DeleteGroupsRequest { groups_names: ["reader", "nobody"].into_iter().collect() };
-        let reply = client.ask(2, &asked);
-        let rows = reply.decode::<DeleteGroupsReply<'_>>().results;
+        let response = client.ask(2, &asked);
+        let rows = response.decode::<DeleteGroupsResponse<'_>>().results;
         rows.iter().map(|row| row.error_code).collect::<Vec<_>>()
     };
     assert_eq!(delete(&mut client), [KafkaError::NONE, KafkaError::GROUP_ID_NOT_FOUND]);
@@ -448,8 +448,8 @@ fn the_topic_of_groups_is_internal_and_takes_nothing_from_clients() {
     let broker = start(dir.path(), 1);
     let mut client = KafkaClient::connect(&broker);
     find(&mut client, &["any"]);
-    let reply = client.ask(12, &MetadataRequest { topics: None, ..MetadataRequest::default() });
-    let topic = reply.decode::<MetadataReply<'_>>().topics.iter().next().expect("one topic");
+    let response = client.ask(12, &MetadataRequest { topics: None, ..MetadataRequest::default() });
+    let topic = response.decode::<MetadataResponse<'_>>().topics.iter().next().expect("one topic");
     assert_eq!((topic.name, topic.is_internal, topic.partitions.len()), (Some("__consumer_offsets"), true, 50));
     assert_ne!(topic.topic_id, TopicId(0));
     let row = client.produce("__consumer_offsets", 0, &batch(Codec::None, &["not yours"]));
@@ -478,17 +478,17 @@ fn beat(client: &mut KafkaClient, member_id: &str, epoch: i32, topic_id: TopicId
         topic_partitions: owned.map(|_| rows.into_iter().collect()),
         ..ConsumerGroupHeartbeatRequest::default()
     };
-    let reply = client.ask(1, &asked);
-    let reply: ConsumerGroupHeartbeatReply<'_> = reply.decode();
-    let partitions = reply.assignment.as_ref().map(|assignment| {
+    let response = client.ask(1, &asked);
+    let response: ConsumerGroupHeartbeatResponse<'_> = response.decode();
+    let partitions = response.assignment.as_ref().map(|assignment| {
         assignment.topic_partitions.iter().flat_map(|row| row.partitions.iter().collect::<Vec<_>>()).collect()
     });
-    Assigned { error: reply.error_code, epoch: reply.member_epoch, partitions }
+    Assigned { error: response.error_code, epoch: response.member_epoch, partitions }
 }
 
 fn topic_id(client: &mut KafkaClient, name: &str) -> TopicId {
-    let reply = client.ask(12, &MetadataRequest { topics: None, ..MetadataRequest::default() });
-    let topics = reply.decode::<MetadataReply<'_>>().topics;
+    let response = client.ask(12, &MetadataRequest { topics: None, ..MetadataRequest::default() });
+    let topics = response.decode::<MetadataResponse<'_>>().topics;
     topics.iter().find(|topic| topic.name == Some(name)).expect("it is there").topic_id
 }
 
@@ -534,8 +534,8 @@ fn the_broker_assigns_and_moves_partitions_and_a_restart_causes_no_rebalance() {
             group_ids: ["assigned", "nobody"].into_iter().collect(),
             ..ConsumerGroupDescribeRequest::default()
         };
-        let reply = client.ask(1, &asked);
-        let groups = reply.decode::<ConsumerGroupDescribeReply<'_>>().groups;
+        let response = client.ask(1, &asked);
+        let groups = response.decode::<ConsumerGroupDescribeResponse<'_>>().groups;
         let rows: Vec<_> =
             groups.iter().map(|group| (group.error_code, group.group_state, group.members.len())).collect();
         assert_eq!(rows, [(KafkaError::NONE, "Stable", 2), (KafkaError::GROUP_ID_NOT_FOUND, "", 0)]);

@@ -8,12 +8,12 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::time::{Duration, Instant};
 
-use ouzel_broker::PeerLimits;
+use ouzel_broker::ClientLimits;
 use ouzel_protocol::Codec;
 use ouzel_protocol::kafka::sample::Sampler;
 use ouzel_protocol::kafka::{
-    ApiKey, ApiVersionsReply, FetchRequest, KafkaError, Message, MetadataReply, MetadataRequest, MetadataRequestTopic,
-    Request, RequestHeader, append_request, decode_reply_header,
+    ApiKey, ApiVersionsResponse, FetchRequest, KafkaError, Message, MetadataRequest, MetadataRequestTopic,
+    MetadataResponse, Request, RequestHeader, append_request, decode_response_header,
 };
 use support::kafka::{KafkaClient, batch, fetch_request, produce_request, read_frame, row_of_fetch, row_of_produce};
 use support::scene::{Scene, TOPIC, patient};
@@ -114,10 +114,10 @@ fn an_unknown_version_of_api_versions_gets_the_list_of_versions() {
         let body = [&[0, 18][..], &version.to_be_bytes(), &[0, 0, 0, 9, 255, 255], &[0xaa; 9]].concat();
         stream.write_all(&framed(&body)).expect("the broker reads");
         let frame = read_frame(&mut stream);
-        let (correlation_id, body) = decode_reply_header(ApiKey::ApiVersions, 0, &frame).expect("a header");
-        let reply = ApiVersionsReply::decode(body, 0).expect("a reply of version 0");
-        assert_eq!((correlation_id, reply.error_code), (9, KafkaError::UNSUPPORTED_VERSION));
-        assert!(reply.api_keys.iter().any(|row| row.api_key == 18 && row.max_version == 4));
+        let (correlation_id, body) = decode_response_header(ApiKey::ApiVersions, 0, &frame).expect("a header");
+        let response = ApiVersionsResponse::decode(body, 0).expect("a response of version 0");
+        assert_eq!((correlation_id, response.error_code), (9, KafkaError::UNSUPPORTED_VERSION));
+        assert!(response.api_keys.iter().any(|row| row.api_key == 18 && row.max_version == 4));
     }
     drop(stream);
     scene.ends();
@@ -142,8 +142,8 @@ fn a_truncated_request_ends_its_connection_and_changes_nothing() {
     scene.recovers();
     // No part of a request has created, changed or deleted anything.
     let everything = MetadataRequest { topics: None, ..MetadataRequest::default() };
-    let reply = scene.honest.ask(9, &everything);
-    let names: Vec<_> = reply.decode::<MetadataReply<'_>>().topics.iter().map(|topic| topic.name).collect();
+    let response = scene.honest.ask(9, &everything);
+    let names: Vec<_> = response.decode::<MetadataResponse<'_>>().topics.iter().map(|topic| topic.name).collect();
     assert_eq!(names, [Some(TOPIC)]);
     scene.ends();
 }
@@ -212,9 +212,9 @@ fn a_topic_that_is_listed_a_hundred_thousand_times_is_described_once() {
     for version in [0, 9] {
         let wide = MetadataRequestTopic { name: Some("wide"), ..MetadataRequestTopic::default() };
         let topics = Some((0..100_000).map(|_| wide.clone()).collect());
-        let reply = scene.honest.ask(version, &MetadataRequest { topics, ..MetadataRequest::default() });
+        let response = scene.honest.ask(version, &MetadataRequest { topics, ..MetadataRequest::default() });
         let topics: Vec<usize> =
-            reply.decode::<MetadataReply<'_>>().topics.iter().map(|topic| topic.partitions.len()).collect();
+            response.decode::<MetadataResponse<'_>>().topics.iter().map(|topic| topic.partitions.len()).collect();
         assert_eq!(topics, [2_000]);
     }
     assert_eq!(scene.witness.metadata(Some(&vec!["wide"; 100_000])).topics.len(), 1);
@@ -265,7 +265,7 @@ fn a_frame_that_arrives_byte_by_byte_is_handled_and_delays_no_other_client() {
 
 #[test]
 fn a_client_that_stops_within_a_frame_is_closed_after_the_timeout() {
-    let mut scene = Scene::start(PeerLimits { wait_ms: SOON_MS, ..patient() });
+    let mut scene = Scene::start(ClientLimits { wait_ms: SOON_MS, ..patient() });
     for (what, sent) in [
         ("within a length", &[0, 0][..]),
         ("after a length", &[0, 0, 1, 0]),
@@ -285,7 +285,7 @@ fn a_client_that_stops_within_a_frame_is_closed_after_the_timeout() {
 
 #[test]
 fn frames_that_stop_within_their_body_are_closed_when_others_need_the_memory() {
-    let mut scene = Scene::start(PeerLimits { shortage_ms: SOON_MS, ..patient() });
+    let mut scene = Scene::start(ClientLimits { shortage_ms: SOON_MS, ..patient() });
     let part = [&[0, 0x40, 0, 0][..], &[0; 100 * 1024]].concat();
     let stalled: Vec<TcpStream> = (0..100)
         .map(|_| {
@@ -304,7 +304,7 @@ fn frames_that_stop_within_their_body_are_closed_when_others_need_the_memory() {
 
 #[test]
 fn a_client_that_reads_no_responses_is_closed_after_the_timeout_and_a_long_poll_is_not() {
-    let mut scene = Scene::start(PeerLimits { wait_ms: SOON_MS, ..patient() });
+    let mut scene = Scene::start(ClientLimits { wait_ms: SOON_MS, ..patient() });
     let value = "x".repeat(500 * 1024);
     scene.honest.create("large");
     for offset in 0..20 {
@@ -320,11 +320,11 @@ fn a_client_that_reads_no_responses_is_closed_after_the_timeout_and_a_long_poll_
     let limit = Instant::now() + PATIENCE;
     // The broker closes the client when its own timeout ends. If memory is short, it may do so earlier, because others
     // wait for the memory.
-    while !["does not take its replies", "replies are hardly taken"]
+    while !["does not take its responses", "responses are hardly taken"]
         .iter()
         .any(|why| log::lines_about(peer).contains(why))
     {
-        assert!(Instant::now() < limit, "it keeps its replies waiting: {:?}", log::lines_about(peer));
+        assert!(Instant::now() < limit, "it keeps its responses waiting: {:?}", log::lines_about(peer));
         scene.serves();
     }
     assert!(ends(&mut greedy.stream));
@@ -336,7 +336,7 @@ fn a_client_that_reads_no_responses_is_closed_after_the_timeout_and_a_long_poll_
 
 #[test]
 fn clients_that_send_ten_thousand_requests_and_read_nothing_delay_no_other_client() {
-    let mut scene = Scene::start(PeerLimits { shortage_ms: SOON_MS, ..patient() });
+    let mut scene = Scene::start(ClientLimits { shortage_ms: SOON_MS, ..patient() });
     let value = "x".repeat(100 * 1024);
     scene.honest.create("large");
     for offset in 0..100 {

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 
 use ouzel_broker::BrokerConfig;
 use ouzel_protocol::batch::{BATCH_HEADER_BYTES, batch_crc};
-use ouzel_protocol::kafka::{ApiKey, KafkaError, ProduceReply};
+use ouzel_protocol::kafka::{ApiKey, KafkaError, ProduceResponse};
 use ouzel_protocol::{Codec, DecodeLimits, DecodedBatch, ErrorCode};
 use support::Client;
 use support::directory;
@@ -129,8 +129,8 @@ fn cases() -> Vec<(&'static str, Vec<u8>, KafkaError)> {
 
 /// Sends one batch. Returns the error code, the base offset and the message of the response.
 fn refusal(client: &mut KafkaClient, batch: &[u8]) -> (KafkaError, i64, String) {
-    let reply = client.ask(8, &produce_request("orders", 0, batch, -1));
-    let topic = reply.decode::<ProduceReply<'_>>().responses.iter().next().expect("one topic");
+    let response = client.ask(8, &produce_request("orders", 0, batch, -1));
+    let topic = response.decode::<ProduceResponse<'_>>().responses.iter().next().expect("one topic");
     let row = topic.partition_responses.iter().next().expect("one partition");
     (row.error_code, row.base_offset, row.error_message.unwrap_or_default().to_owned())
 }

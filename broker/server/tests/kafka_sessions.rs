@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use ouzel_broker::RunningBroker;
 use ouzel_protocol::kafka::{
-    ApiKey, Array, DeleteRecordsPartition, DeleteRecordsReply, DeleteRecordsRequest, DeleteRecordsTopic,
-    FetchPartition, FetchReply, FetchRequest, FetchTopic, KafkaError, Message, append_request,
+    ApiKey, Array, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
+    FetchPartition, FetchRequest, FetchResponse, FetchTopic, KafkaError, Message, append_request,
 };
 use ouzel_protocol::{Codec, TopicId};
 use support::http::Node;
@@ -47,10 +47,10 @@ fn ask(client: &mut KafkaClient, request: &FetchRequest<'_>) -> Fetched {
 
 /// Opens a session with these partitions. Returns its id.
 fn opened(client: &mut KafkaClient, rows: &[(&str, i32, i64)]) -> i32 {
-    let reply = ask(client, &session_request((0, NEW), rows, &[]));
-    assert_eq!((reply.error, reply.rows.len()), (KafkaError::NONE, rows.len()));
-    assert!(reply.session_id > 0);
-    reply.session_id
+    let response = ask(client, &session_request((0, NEW), rows, &[]));
+    assert_eq!((response.error, response.rows.len()), (KafkaError::NONE, rows.len()));
+    assert!(response.session_id > 0);
+    response.session_id
 }
 
 fn refusal(error: KafkaError) -> Fetched {
@@ -93,8 +93,8 @@ fn before_version_7_there_are_no_sessions() {
     let mut client = KafkaClient::connect(&broker);
     let id = opened(&mut client, &[("orders", 0, 0)]);
     for version in 4..7 {
-        let reply = fetched(&client.ask(version, &fetch_request("orders", 0, 0, 0)));
-        assert_eq!((reply.error, reply.session_id, reply.rows.len()), (KafkaError::NONE, 0, 1));
+        let response = fetched(&client.ask(version, &fetch_request("orders", 0, 0, 0)));
+        assert_eq!((response.error, response.session_id, response.rows.len()), (KafkaError::NONE, 0, 1));
     }
     assert_eq!(ask(&mut client, &session_request((id, 1), &[], &[])).session_id, id, "it is not touched by them");
 }
@@ -224,8 +224,8 @@ fn a_new_log_start_is_reported_without_records() {
     let id = opened(&mut client, &[("orders", 0, 0), ("orders", 1, 2)]);
     let partitions = [DeleteRecordsPartition { partition_index: 1, offset: 1 }].into();
     let topics = [DeleteRecordsTopic { name: "orders", partitions }].into();
-    let reply = client.ask(2, &DeleteRecordsRequest { topics, timeout_ms: 1000 });
-    assert_eq!(reply.decode::<DeleteRecordsReply<'_>>().topics.len(), 1);
+    let response = client.ask(2, &DeleteRecordsRequest { topics, timeout_ms: 1000 });
+    assert_eq!(response.decode::<DeleteRecordsResponse<'_>>().topics.len(), 1);
     let news = ask(&mut client, &session_request((id, 1), &[], &[]));
     let rows: Vec<_> = news.rows.iter().map(|row| (row.partition, row.log_start, row.records.len())).collect();
     assert_eq!(rows, [(1, 1, 0)]);
@@ -281,9 +281,10 @@ fn a_fetch_by_id_never_reads_another_topic_of_the_same_name() {
     let old = native.created("orders", 1, &[]);
     client.produce("orders", 0, &batch(Codec::None, &["of the first"]));
     let ask = |client: &mut KafkaClient, version, request: &FetchRequest<'_>| {
-        let reply = client.ask(version, request);
-        let fetched = fetched(&reply);
-        let ids: Vec<TopicId> = reply.decode::<FetchReply<'_>>().responses.iter().map(|topic| topic.topic_id).collect();
+        let response = client.ask(version, request);
+        let fetched = fetched(&response);
+        let ids: Vec<TopicId> =
+            response.decode::<FetchResponse<'_>>().responses.iter().map(|topic| topic.topic_id).collect();
         (fetched, ids)
     };
     let versions = FIRST_WITH_IDS..=*ApiKey::Fetch.api().offered.as_ref().expect("offered").end();
@@ -341,8 +342,8 @@ fn a_session_that_needs_too_much_memory_is_not_opened_or_is_closed() {
         topics: names.iter().map(|name| topic(name)).collect(),
         ..fetch_request("", 0, 0, 0)
     };
-    let reply = ask(&mut client, &all(0, NEW));
-    assert_eq!((reply.error, reply.session_id, reply.rows.len()), (KafkaError::NONE, 0, 10_000));
+    let response = ask(&mut client, &all(0, NEW));
+    assert_eq!((response.error, response.session_id, response.rows.len()), (KafkaError::NONE, 0, 10_000));
     let id = opened(&mut client, &[("orders", 0, 0)]);
     assert_eq!(ask(&mut client, &all(id, 1)), refusal(KafkaError::FETCH_SESSION_ID_NOT_FOUND));
     assert_eq!(ask(&mut client, &session_request((id, 2), &[], &[])).error, KafkaError::FETCH_SESSION_ID_NOT_FOUND);

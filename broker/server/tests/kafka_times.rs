@@ -6,7 +6,7 @@ mod support;
 use ouzel_protocol::batch::{BATCH_HEADER_BYTES, with_max_timestamp};
 use ouzel_protocol::kafka::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic, KafkaError, ListOffsetsPartition,
-    ListOffsetsReply, ListOffsetsRequest, ListOffsetsTopic,
+    ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
 };
 use ouzel_protocol::{BatchBuilder, Codec, Dialect, ErrorCode, parse_header};
 use support::kafka::{KafkaClient, batch, start};
@@ -20,8 +20,8 @@ fn find(client: &mut KafkaClient, topic: &str, timestamp: i64) -> (KafkaError, i
     let row = ListOffsetsPartition { partition_index: 0, timestamp, ..ListOffsetsPartition::default() };
     let topic = ListOffsetsTopic { name: topic, partitions: [row].into_iter().collect() };
     let asked = ListOffsetsRequest { replica_id: -1, topics: [topic].into_iter().collect(), ..Default::default() };
-    let reply = client.ask(7, &asked);
-    let topic = reply.decode::<ListOffsetsReply<'_>>().topics.iter().next().expect("one topic");
+    let response = client.ask(7, &asked);
+    let topic = response.decode::<ListOffsetsResponse<'_>>().topics.iter().next().expect("one topic");
     let row = topic.partitions.iter().next().expect("one partition");
     (row.error_code, row.offset, row.timestamp)
 }

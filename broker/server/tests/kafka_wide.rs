@@ -5,10 +5,10 @@ mod support;
 
 use ouzel_protocol::Codec;
 use ouzel_protocol::kafka::{
-    AlterConfigsReply, AlterConfigsRequest, AlterConfigsResource, Array, CreatableTopic, CreateTopicsReply,
-    CreateTopicsRequest, DescribeConfigsReply, DescribeConfigsRequest, DescribeConfigsResource, FetchPartition,
-    FetchReply, FetchRequest, FetchTopic, ListOffsetsPartition, ListOffsetsReply, ListOffsetsRequest, ListOffsetsTopic,
-    Message, ProducePartition, ProduceReply, ProduceRequest, ProduceTopic, Records, resource_type,
+    AlterConfigsRequest, AlterConfigsResource, AlterConfigsResponse, Array, CreatableTopic, CreateTopicsRequest,
+    CreateTopicsResponse, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse, FetchPartition,
+    FetchRequest, FetchResponse, FetchTopic, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse,
+    ListOffsetsTopic, Message, ProducePartition, ProduceRequest, ProduceResponse, ProduceTopic, Records, resource_type,
 };
 use support::kafka::{KafkaClient, Raw, batch};
 use support::scene::{Scene, patient};
@@ -22,10 +22,10 @@ fn asked<'a, M: Message<'a>>(scene: &mut Scene, version: i16, request: &M) -> Ra
     let mut client = KafkaClient::connect(&scene.broker);
     client.send(version, request);
     scene.serves();
-    let reply = client.receive(M::API, version);
+    let response = client.receive(M::API, version);
     drop(client);
     scene.recovers();
-    reply
+    response
 }
 
 fn rows<'a, T: Clone>(row: &T, count: usize) -> Array<'a, T> {
@@ -47,8 +47,8 @@ fn a_fetch_that_lists_one_partition_many_times_stays_within_its_limit() {
         topics: [topic].into_iter().collect(),
         ..FetchRequest::default()
     };
-    let reply = asked(&mut scene, 11, &request);
-    let topic = reply.decode::<FetchReply<'_>>().responses.iter().next().expect("one topic");
+    let response = asked(&mut scene, 11, &request);
+    let topic = response.decode::<FetchResponse<'_>>().responses.iter().next().expect("one topic");
     let bytes: usize = topic.partitions.iter().map(|row| row.records.bytes().unwrap_or_default().len()).sum();
     assert!(topic.partitions.len() == DATA_ROWS && bytes > 100_000 && bytes < 64 << 20, "{bytes} bytes of records");
     scene.ends();
@@ -61,8 +61,8 @@ fn a_produce_with_empty_rows_has_an_outcome_for_each_row() {
     let row = ProducePartition { index: 0, records: Records::Here(b"") };
     let topic = ProduceTopic { name: "orders", partition_data: rows(&row, DATA_ROWS), ..ProduceTopic::default() };
     let request = ProduceRequest { acks: -1, topic_data: [topic].into_iter().collect(), ..ProduceRequest::default() };
-    let reply = asked(&mut scene, 8, &request);
-    let topic = reply.decode::<ProduceReply<'_>>().responses.iter().next().expect("one topic");
+    let response = asked(&mut scene, 8, &request);
+    let topic = response.decode::<ProduceResponse<'_>>().responses.iter().next().expect("one topic");
     assert_eq!(topic.partition_responses.len(), DATA_ROWS);
     scene.ends();
 }
@@ -76,8 +76,8 @@ fn many_searches_by_time_do_not_delay_other_clients() {
     let topic = ListOffsetsTopic { name: "orders", partitions: rows(&row, DATA_ROWS / 10) };
     let request =
         ListOffsetsRequest { replica_id: -1, topics: [topic].into_iter().collect(), ..ListOffsetsRequest::default() };
-    let reply = asked(&mut scene, 5, &request);
-    let topic = reply.decode::<ListOffsetsReply<'_>>().topics.iter().next().expect("one topic");
+    let response = asked(&mut scene, 5, &request);
+    let topic = response.decode::<ListOffsetsResponse<'_>>().topics.iter().next().expect("one topic");
     assert_eq!(topic.partitions.len(), DATA_ROWS / 10);
     scene.ends();
 }
@@ -87,8 +87,8 @@ fn wide_administrative_requests_have_an_outcome_for_each_row() {
     let mut scene = Scene::start(patient());
     let bad = CreatableTopic { name: "a/b", num_partitions: 1, replication_factor: 1, ..CreatableTopic::default() };
     let request = CreateTopicsRequest { topics: rows(&bad, ADMIN_ROWS), ..CreateTopicsRequest::default() };
-    let reply = asked(&mut scene, 5, &request);
-    assert!(reply.decode::<CreateTopicsReply<'_>>().topics.len() <= ADMIN_ROWS);
+    let response = asked(&mut scene, 5, &request);
+    assert!(response.decode::<CreateTopicsResponse<'_>>().topics.len() <= ADMIN_ROWS);
 
     let row = DescribeConfigsResource {
         resource_type: resource_type::TOPIC,
@@ -100,8 +100,8 @@ fn wide_administrative_requests_have_an_outcome_for_each_row() {
         include_documentation: true,
         include_synonyms: true,
     };
-    let reply = asked(&mut scene, 4, &request);
-    assert_eq!(reply.decode::<DescribeConfigsReply<'_>>().results.len(), ADMIN_ROWS);
+    let response = asked(&mut scene, 4, &request);
+    assert_eq!(response.decode::<DescribeConfigsResponse<'_>>().results.len(), ADMIN_ROWS);
 
     let row = AlterConfigsResource {
         resource_type: resource_type::TOPIC,
@@ -109,7 +109,7 @@ fn wide_administrative_requests_have_an_outcome_for_each_row() {
         ..AlterConfigsResource::default()
     };
     let request = AlterConfigsRequest { resources: rows(&row, ADMIN_ROWS), ..AlterConfigsRequest::default() };
-    let reply = asked(&mut scene, 2, &request);
-    assert_eq!(reply.decode::<AlterConfigsReply<'_>>().responses.len(), ADMIN_ROWS);
+    let response = asked(&mut scene, 2, &request);
+    assert_eq!(response.decode::<AlterConfigsResponse<'_>>().responses.len(), ADMIN_ROWS);
     scene.ends();
 }

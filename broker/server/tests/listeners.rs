@@ -7,11 +7,11 @@ use std::net::SocketAddr;
 
 use ouzel_broker::{Advertised, BrokerConfig, ListenerConfig, ListenerProtocol};
 use ouzel_protocol::kafka::{
-    DescribeClusterReply, DescribeClusterRequest, DescribeConfigsReply, DescribeConfigsRequest,
-    DescribeConfigsResource, FindCoordinatorReply, FindCoordinatorRequest, MetadataReply, MetadataRequest,
+    DescribeClusterRequest, DescribeClusterResponse, DescribeConfigsRequest, DescribeConfigsResource,
+    DescribeConfigsResponse, FindCoordinatorRequest, FindCoordinatorResponse, MetadataRequest, MetadataResponse,
     resource_type,
 };
-use ouzel_protocol::native::{Api, MetadataReply as NativeReply, MetadataRequest as NativeRequest};
+use ouzel_protocol::native::{Api, MetadataRequest as NativeRequest, MetadataResponse as NativeResponse};
 use support::kafka::KafkaClient;
 use support::{Client, directory};
 
@@ -30,22 +30,22 @@ fn told(address: SocketAddr) -> Vec<String> {
     let mut client = KafkaClient::connect_to(address);
     let mut told = Vec::new();
     for version in [1, 9, 12] {
-        let reply = client.ask(version, &MetadataRequest::default());
-        let broker = reply.decode::<MetadataReply<'_>>().brokers.iter().next().expect("one broker");
+        let response = client.ask(version, &MetadataRequest::default());
+        let broker = response.decode::<MetadataResponse<'_>>().brokers.iter().next().expect("one broker");
         told.push(format!("{}:{}", broker.host, broker.port));
     }
-    let reply = client.ask(0, &DescribeClusterRequest::default());
-    let broker = reply.decode::<DescribeClusterReply<'_>>().brokers.iter().next().expect("one broker");
+    let response = client.ask(0, &DescribeClusterRequest::default());
+    let broker = response.decode::<DescribeClusterResponse<'_>>().brokers.iter().next().expect("one broker");
     told.push(format!("{}:{}", broker.host, broker.port));
-    let reply = client.ask(2, &FindCoordinatorRequest { key: "group", ..FindCoordinatorRequest::default() });
-    let found = reply.decode::<FindCoordinatorReply<'_>>();
+    let response = client.ask(2, &FindCoordinatorRequest { key: "group", ..FindCoordinatorRequest::default() });
+    let found = response.decode::<FindCoordinatorResponse<'_>>();
     told.push(format!("{}:{}", found.host, found.port));
     told
 }
 
 fn native_told(address: SocketAddr) -> (String, u16, Vec<u16>) {
     let body = Client::connect(address).call(Api::Metadata, |out| NativeRequest { topics: None }.encode(out));
-    let node = NativeReply::decode(&body).expect("a reply").nodes.remove(0);
+    let node = NativeResponse::decode(&body).expect("a response").nodes.remove(0);
     (node.host, node.port, node.shard_ports)
 }
 
@@ -87,8 +87,8 @@ fn a_client_is_told_the_addresses_of_its_listener() {
     let row =
         DescribeConfigsResource { resource_type: resource_type::BROKER, resource_name: "0", configuration_keys: None };
     let asked = DescribeConfigsRequest { resources: [row].into_iter().collect(), ..DescribeConfigsRequest::default() };
-    let reply = KafkaClient::connect_to(external).ask(4, &asked);
-    let result = reply.decode::<DescribeConfigsReply<'_>>().results.iter().next().expect("one resource");
+    let response = KafkaClient::connect_to(external).ask(4, &asked);
+    let result = response.decode::<DescribeConfigsResponse<'_>>().results.iter().next().expect("one resource");
     let value = |name: &str| {
         result.configs.iter().find(|config| config.name == name).and_then(|config| config.value).expect("a value")
     };

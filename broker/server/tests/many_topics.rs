@@ -7,8 +7,8 @@ use std::path::Path;
 
 use ouzel_protocol::Codec;
 use ouzel_protocol::kafka::{
-    CreatableTopic, CreateTopicsReply, CreateTopicsRequest, DeleteTopicsReply, DeleteTopicsRequest, KafkaError,
-    MetadataReply, MetadataRequest,
+    CreatableTopic, CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest, DeleteTopicsResponse, KafkaError,
+    MetadataRequest, MetadataResponse,
 };
 use support::directory;
 use support::kafka::{KafkaClient, batch, start};
@@ -30,21 +30,21 @@ fn entries(data_dir: &Path) -> usize {
 fn create(client: &mut KafkaClient, names: &[String]) -> Vec<KafkaError> {
     let row = |name| CreatableTopic { name, num_partitions: 2, replication_factor: 1, ..CreatableTopic::default() };
     let topics = names.iter().map(|name| row(name.as_str())).collect();
-    let reply = client.ask(CREATE_VERSION, &CreateTopicsRequest { topics, ..CreateTopicsRequest::default() });
-    reply.decode::<CreateTopicsReply<'_>>().topics.iter().map(|topic| topic.error_code).collect()
+    let response = client.ask(CREATE_VERSION, &CreateTopicsRequest { topics, ..CreateTopicsRequest::default() });
+    response.decode::<CreateTopicsResponse<'_>>().topics.iter().map(|topic| topic.error_code).collect()
 }
 
 fn delete(client: &mut KafkaClient, names: &[String]) -> Vec<KafkaError> {
     let topic_names = names.iter().map(String::as_str).collect();
-    let reply = client.ask(DELETE_VERSION, &DeleteTopicsRequest { topic_names, ..DeleteTopicsRequest::default() });
-    reply.decode::<DeleteTopicsReply<'_>>().responses.iter().map(|topic| topic.error_code).collect()
+    let response = client.ask(DELETE_VERSION, &DeleteTopicsRequest { topic_names, ..DeleteTopicsRequest::default() });
+    response.decode::<DeleteTopicsResponse<'_>>().responses.iter().map(|topic| topic.error_code).collect()
 }
 
 /// Returns every topic with its leader epochs, by name.
 fn epochs(client: &mut KafkaClient) -> Vec<(String, Vec<i32>)> {
-    let reply = client.ask(9, &MetadataRequest { topics: None, ..MetadataRequest::default() });
+    let response = client.ask(9, &MetadataRequest { topics: None, ..MetadataRequest::default() });
     let mut found = Vec::new();
-    for topic in &reply.decode::<MetadataReply<'_>>().topics {
+    for topic in &response.decode::<MetadataResponse<'_>>().topics {
         let epochs = topic.partitions.iter().map(|partition| partition.leader_epoch).collect();
         found.push((topic.name.unwrap_or_default().to_owned(), epochs));
     }

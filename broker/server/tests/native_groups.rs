@@ -9,11 +9,11 @@ use std::path::Path;
 use ouzel_broker::RunningBroker;
 use ouzel_client::{Client as LibraryClient, ClientConfig, ErrorCode, GroupDescription};
 use ouzel_protocol::kafka::{
-    Array, ConsumerGroupHeartbeatReply, ConsumerGroupHeartbeatRequest, DeleteGroupsReply, DeleteGroupsRequest,
-    JoinGroupReply, JoinGroupRequest, JoinProtocol, KafkaError, ListGroupsReply, ListGroupsRequest, MemberTopic,
-    OffsetCommitPartition, OffsetCommitReply, OffsetCommitRequest, OffsetCommitTopic, OffsetDeletePartition,
-    OffsetDeleteReply, OffsetDeleteRequest, OffsetDeleteTopic, OffsetFetchGroup, OffsetFetchReply, OffsetFetchRequest,
-    OffsetFetchTopic, SyncAssignment, SyncGroupReply, SyncGroupRequest,
+    Array, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, DeleteGroupsRequest, DeleteGroupsResponse,
+    JoinGroupRequest, JoinGroupResponse, JoinProtocol, KafkaError, ListGroupsRequest, ListGroupsResponse, MemberTopic,
+    OffsetCommitPartition, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic, OffsetDeletePartition,
+    OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteTopic, OffsetFetchGroup, OffsetFetchRequest,
+    OffsetFetchResponse, OffsetFetchTopic, SyncAssignment, SyncGroupRequest, SyncGroupResponse,
 };
 use ouzel_protocol::{PartitionIndex, TopicId};
 use support::kafka::KafkaClient;
@@ -61,17 +61,21 @@ struct Told {
 }
 
 fn heartbeat(client: &mut Client, request: &ConsumerGroupHeartbeatRequest<'_>) -> Result<Told, KafkaError> {
-    let reply = client.control(1, request);
-    let reply: ConsumerGroupHeartbeatReply<'_> = reply.decode();
-    if !reply.error_code.is_none() {
-        assert!(reply.error_message.is_some_and(|message| !message.is_empty()), "{:?} has no reason", reply.error_code);
-        return Err(reply.error_code);
+    let response = client.control(1, request);
+    let response: ConsumerGroupHeartbeatResponse<'_> = response.decode();
+    if !response.error_code.is_none() {
+        assert!(
+            response.error_message.is_some_and(|message| !message.is_empty()),
+            "{:?} has no reason",
+            response.error_code
+        );
+        return Err(response.error_code);
     }
-    let partitions = reply.assignment.map(|assignment| {
+    let partitions = response.assignment.map(|assignment| {
         let topics = assignment.topic_partitions.iter();
         topics.flat_map(|topic| Vec::from_iter(&topic.partitions)).collect()
     });
-    Ok(Told { epoch: reply.member_epoch, partitions })
+    Ok(Told { epoch: response.member_epoch, partitions })
 }
 
 /// Commits offsets of `(topic id, partition, offset)` as a member, or as a client without a group.
@@ -98,8 +102,8 @@ fn commit(
         topics: rows.iter().map(topic).collect(),
         ..OffsetCommitRequest::default()
     };
-    let reply = client.control(10, &request);
-    let topics = reply.decode::<OffsetCommitReply<'_>>().topics;
+    let response = client.control(10, &request);
+    let topics = response.decode::<OffsetCommitResponse<'_>>().topics;
     topics.iter().map(|topic| topic.partitions.iter().next().expect("one partition").error_code).collect()
 }
 
@@ -112,8 +116,8 @@ fn committed(client: &mut Client, group: &str, asked: Option<&[i32]>) -> Vec<(i3
         [OffsetFetchTopic { name: "orders", partition_indexes: indexes.into(), ..OffsetFetchTopic::default() }].into()
     });
     let row = OffsetFetchGroup { group_id: group, topics, ..OffsetFetchGroup::default() };
-    let reply = client.control(9, &OffsetFetchRequest { groups: [row].into(), ..OffsetFetchRequest::default() });
-    let row = reply.decode::<OffsetFetchReply<'_>>().groups.iter().next().expect("one group");
+    let response = client.control(9, &OffsetFetchRequest { groups: [row].into(), ..OffsetFetchRequest::default() });
+    let row = response.decode::<OffsetFetchResponse<'_>>().groups.iter().next().expect("one group");
     assert_eq!(row.error_code, KafkaError::NONE);
     let rows = row.topics.iter().flat_map(|topic| Vec::from_iter(&topic.partitions));
     rows.filter(|row| row.committed_offset >= 0).map(|row| (row.partition_index, row.committed_offset)).collect()
@@ -131,15 +135,15 @@ fn describe(broker: &RunningBroker, group: &str) -> Result<GroupDescription, Opt
 }
 
 fn list(client: &mut Client, states: &[&str], kinds: &[&str]) -> usize {
-    let reply = client.control(5, &ListGroupsRequest { states_filter: states.into(), types_filter: kinds.into() });
-    let reply: ListGroupsReply<'_> = reply.decode();
-    assert_eq!(reply.error_code, KafkaError::NONE);
-    reply.groups.len()
+    let response = client.control(5, &ListGroupsRequest { states_filter: states.into(), types_filter: kinds.into() });
+    let response: ListGroupsResponse<'_> = response.decode();
+    assert_eq!(response.error_code, KafkaError::NONE);
+    response.groups.len()
 }
 
 fn delete(client: &mut Client, group: &str) -> KafkaError {
-    let reply = client.control(2, &DeleteGroupsRequest { groups_names: [group].into() });
-    reply.decode::<DeleteGroupsReply<'_>>().results.iter().next().expect("one group").error_code
+    let response = client.control(2, &DeleteGroupsRequest { groups_names: [group].into() });
+    response.decode::<DeleteGroupsResponse<'_>>().results.iter().next().expect("one group").error_code
 }
 
 /// Deletes committed offsets of `(topic, partition)`. Returns the error of the group, or the errors of the rows.
@@ -148,12 +152,12 @@ fn delete_offsets(client: &mut Client, group: &str, rows: &[(&str, i32)]) -> Res
         name,
         partitions: [OffsetDeletePartition { partition_index: *partition }].into(),
     });
-    let reply = client.control(0, &OffsetDeleteRequest { group_id: group, topics: topics.collect() });
-    let reply: OffsetDeleteReply<'_> = reply.decode();
-    if !reply.error_code.is_none() {
-        return Err(reply.error_code);
+    let response = client.control(0, &OffsetDeleteRequest { group_id: group, topics: topics.collect() });
+    let response: OffsetDeleteResponse<'_> = response.decode();
+    if !response.error_code.is_none() {
+        return Err(response.error_code);
     }
-    let codes = reply.topics.iter().map(|topic| topic.partitions.iter().next().expect("one partition").error_code);
+    let codes = response.topics.iter().map(|topic| topic.partitions.iter().next().expect("one partition").error_code);
     Ok(codes.collect())
 }
 
@@ -315,10 +319,10 @@ fn a_classic_group_shows_the_partitions_that_its_leader_assigned() {
         protocols: [JoinProtocol { name: "range", metadata: subscription }].into_iter().collect(),
         ..JoinGroupRequest::default()
     };
-    let reply = kafka.ask(9, &asked(""));
-    let member_id = reply.decode::<JoinGroupReply<'_>>().member_id.to_owned();
-    let reply = kafka.ask(9, &asked(&member_id));
-    let joined: JoinGroupReply<'_> = reply.decode();
+    let response = kafka.ask(9, &asked(""));
+    let member_id = response.decode::<JoinGroupResponse<'_>>().member_id.to_owned();
+    let response = kafka.ask(9, &asked(&member_id));
+    let joined: JoinGroupResponse<'_> = response.decode();
     assert_eq!(joined.error_code, KafkaError::NONE);
     let assignment = b"\x00\x01\x00\x00\x00\x01\x00\x06orders\x00\x00\x00\x03\x00\x00\x00\x03\x00\x00\x00\x01\x00\x00\x00\x03\xff\xff\xff\xff";
     let sync = SyncGroupRequest {
@@ -330,7 +334,7 @@ fn a_classic_group_shows_the_partitions_that_its_leader_assigned() {
         assignments: [SyncAssignment { member_id: &member_id, assignment }].into_iter().collect(),
         ..SyncGroupRequest::default()
     };
-    assert_eq!(kafka.ask(5, &sync).decode::<SyncGroupReply<'_>>().error_code, KafkaError::NONE);
+    assert_eq!(kafka.ask(5, &sync).decode::<SyncGroupResponse<'_>>().error_code, KafkaError::NONE);
     let described = describe(&broker, "g").expect("a group");
     assert_eq!((described.kind.as_str(), described.state.as_str()), ("Classic", "Stable"));
     assert_eq!((described.assignor.as_str(), described.epoch), ("range", None));
@@ -370,11 +374,11 @@ fn members_of_both_protocols_are_in_one_group() {
             topic_partitions: rows,
             ..ConsumerGroupHeartbeatRequest::default()
         };
-        let reply = kafka.ask(1, &request);
-        let reply: ConsumerGroupHeartbeatReply<'_> = reply.decode();
-        assert_eq!(reply.error_code, KafkaError::NONE);
-        epoch = reply.member_epoch;
-        let topics = reply.assignment.map(|assignment| assignment.topic_partitions);
+        let response = kafka.ask(1, &request);
+        let response: ConsumerGroupHeartbeatResponse<'_> = response.decode();
+        assert_eq!(response.error_code, KafkaError::NONE);
+        epoch = response.member_epoch;
+        let topics = response.assignment.map(|assignment| assignment.topic_partitions);
         topics.map(|topics| {
             topics.iter().flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>()).collect::<Vec<_>>()
         })

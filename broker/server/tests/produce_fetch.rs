@@ -4,7 +4,7 @@ mod support;
 
 use bytes::Bytes;
 use ouzel_protocol::kafka::KafkaError;
-use ouzel_protocol::native::{Api, FetchPartition, FetchRequest, ProducePartition, ProduceReply, ProduceRequest};
+use ouzel_protocol::native::{Api, FetchPartition, FetchRequest, ProducePartition, ProduceRequest, ProduceResponse};
 use ouzel_protocol::{Durability, ErrorCode, Offset, OffsetSpec, PartitionIndex, TopicId};
 use support::{Client, batch, directory, ends, fetch_one, numbered, start, values};
 
@@ -105,14 +105,14 @@ fn pipelined_produces_keep_their_order_on_the_owner_and_across_shards() {
             let request = ProduceRequest { acks: 1, timeout_ms: 0, timings: false, partitions: rows.collect() };
             let correlation = ouzel_protocol::CorrelationId(1000 + number);
             let frame = ouzel_protocol::native::request_frame(Api::Produce, correlation, |out| request.encode(out));
-            std::io::Write::write_all(&mut writer, &frame).expect("the broker reads on while replies are due");
+            std::io::Write::write_all(&mut writer, &frame).expect("the broker reads on while responses are due");
         }
     });
     for _ in 0..REQUESTS {
         let (header, body) = client.receive();
         let number = header.correlation.0 - 1000;
-        let reply = ProduceReply::decode(&body).expect("a produce reply");
-        for row in reply.partitions {
+        let response = ProduceResponse::decode(&body).expect("a produce response");
+        for row in response.partitions {
             assert_eq!((row.error, row.base_offset.0), (ErrorCode::None, number));
         }
     }
@@ -195,8 +195,8 @@ fn a_fetch_stops_at_max_bytes_but_returns_at_least_one_batch() {
     };
     for (max_bytes, batches_expected) in [(1, 1), (250_000, 2), (10_000_000, 6)] {
         let request = FetchRequest { max_wait_ms: 0, min_bytes: 1, max_bytes, partitions: vec![row(0), row(1)] };
-        let reply = client.fetch(&request);
-        let counts: Vec<usize> = reply.partitions.iter().map(|result| values(&result.records, 0).len()).collect();
+        let response = client.fetch(&request);
+        let counts: Vec<usize> = response.partitions.iter().map(|result| values(&result.records, 0).len()).collect();
         assert_eq!(counts.iter().sum::<usize>(), batches_expected, "max_bytes {max_bytes} gave {counts:?}");
     }
     broker.stop().expect("a clean stop");
@@ -286,14 +286,14 @@ fn a_reader_that_catches_up_from_disk_gets_small_responses_and_all_records() {
     }
     let fetched = client.fetch(&fetch_one(topic, 0, 0, 0, 1)).partitions.remove(0);
     let bytes: usize = fetched.records.iter().map(Bytes::len).sum();
-    assert!((60_000..=256 * 1024).contains(&bytes), "{bytes} bytes in one reply");
-    let (mut at, mut replies) = (0, 0);
+    assert!((60_000..=256 * 1024).contains(&bytes), "{bytes} bytes in one response");
+    let (mut at, mut responses) = (0, 0);
     while at < count {
         let result = client.fetch(&fetch_one(topic, 0, at, 0, 1)).partitions.remove(0);
         let (last, _) = values(&result.records, at).pop().expect("records below the high watermark");
         at = last + 1;
-        replies += 1;
+        responses += 1;
     }
-    assert!(replies > 100, "{replies} replies");
+    assert!(responses > 100, "{responses} responses");
     broker.stop().expect("a clean stop");
 }

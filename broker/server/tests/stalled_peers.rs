@@ -7,8 +7,8 @@ use std::io::Write;
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use ouzel_broker::PeerLimits;
-use ouzel_protocol::kafka::{ApiVersionsReply, ApiVersionsRequest, KafkaError};
+use ouzel_broker::ClientLimits;
+use ouzel_protocol::kafka::{ApiVersionsRequest, ApiVersionsResponse, KafkaError};
 use ouzel_protocol::native::{Api, request_frame};
 use ouzel_protocol::{Codec, CorrelationId, counters};
 use support::Client;
@@ -56,7 +56,7 @@ fn stalled(scene: &Scene, port: Port, body_bytes: usize) -> Vec<TcpStream> {
 fn other_clients_are_served_beside_stalled_requests_although_none_of_those_is_closed() {
     for port in [Port::Kafka, Port::Native] {
         for body_bytes in [1, 3_000, 100 * 1024] {
-            let mut scene = Scene::start(PeerLimits { shortage_ms: NEVER_MS, hello_ms: NEVER_MS, ..patient() });
+            let mut scene = Scene::start(ClientLimits { shortage_ms: NEVER_MS, hello_ms: NEVER_MS, ..patient() });
             let stalled = stalled(&scene, port, body_bytes);
             for _ in 0..3 {
                 scene.serves();
@@ -65,8 +65,8 @@ fn other_clients_are_served_beside_stalled_requests_although_none_of_those_is_cl
             let row = scene.honest.produce(TOPIC, 0, &batch(Codec::None, &[&large]));
             assert_eq!(row.error_code, KafkaError::NONE, "a record of 900 kB beside {body_bytes} bytes on {port:?}");
             scene.records += 1;
-            let reply = scene.honest.ask(0, &ApiVersionsRequest::default());
-            assert_eq!(reply.decode::<ApiVersionsReply<'_>>().error_code, KafkaError::NONE);
+            let response = scene.honest.ask(0, &ApiVersionsRequest::default());
+            assert_eq!(response.decode::<ApiVersionsResponse<'_>>().error_code, KafkaError::NONE);
             let open = Node::of(&scene.broker).shard_total(counters::CONNECTIONS);
             assert_eq!(open, STALLED_COUNT as u64 + OWN_COUNT, "all of them are still there");
             drop(stalled);
@@ -77,7 +77,7 @@ fn other_clients_are_served_beside_stalled_requests_although_none_of_those_is_cl
 
 #[test]
 fn when_memory_is_short_stalled_requests_are_closed_together_and_the_log_says_so_in_a_few_lines() {
-    let mut scene = Scene::start(PeerLimits { shortage_ms: SOON_MS, ..patient() });
+    let mut scene = Scene::start(ClientLimits { shortage_ms: SOON_MS, ..patient() });
     let began = Instant::now();
     let stalled = stalled(&scene, Port::Kafka, 40 * 1024);
     // Some connections may stay open: once no other client waits for memory, the broker closes no more.

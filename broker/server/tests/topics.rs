@@ -31,8 +31,8 @@ fn altering_adds_partitions_and_changes_settings_without_touching_records() {
     let mut client = Client::connect(broker.addresses().native);
     let topic = client.created("orders", 1, &[]);
     client.produced(topic, 0, &["old"]);
-    let reply = client.alter("orders", &[("ouzel.durability", Some("written")), ("segment.bytes", Some("1048576"))]);
-    assert_eq!((reply.error, reply.message.as_str()), (ErrorCode::None, ""));
+    let response = client.alter("orders", &[("ouzel.durability", Some("written")), ("segment.bytes", Some("1048576"))]);
+    assert_eq!((response.error, response.message.as_str()), (ErrorCode::None, ""));
     assert_eq!(client.grow("orders", 3).error, ErrorCode::None);
     client.produced(topic, 2, &["new"]);
     assert_eq!(client.read_all(topic, 0, 0), numbered(0, &["old"]));
@@ -102,9 +102,9 @@ fn illegal_requests_are_refused_with_an_error_code_and_a_message() {
     client.created("orders", 2, &[]);
     let too_long = "x".repeat(250);
     for name in ["", ".", "..", "a b", "a/b", "täglich", &too_long] {
-        let reply = client.create(name, 1, &[]);
-        assert_eq!((reply.error, reply.error.is_retriable()), (ErrorCode::InvalidTopic, false), "{name:?}");
-        assert!(!reply.message.is_empty());
+        let response = client.create(name, 1, &[]);
+        assert_eq!((response.error, response.error.is_retriable()), (ErrorCode::InvalidTopic, false), "{name:?}");
+        assert!(!response.message.is_empty());
     }
     let cases = [
         (client.create("orders", 1, &[]).error, ErrorCode::TopicAlreadyExists),

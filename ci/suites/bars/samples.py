@@ -59,7 +59,7 @@ def fetch_disk(machine, _):
 def loopback(machine, _):
     """Measures plain sends of the runtime: a server on the broker's core, its client on the generator's core."""
     program = machine.example("ouzel-runtime", "loopback")
-    return json.loads(run([program, "--bytes-per-reply", 1 << 20, "--connections", 4, "--in-flight", 4, "--seconds",
+    return json.loads(run([program, "--bytes-per-response", 1 << 20, "--connections", 4, "--in-flight", 4, "--seconds",
                            machine.seconds, "--cpu", BROKER_CORE, "--client-cpu", GENERATOR_CORE]).strip().splitlines()[-1])
 
 

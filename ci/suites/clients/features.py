@@ -31,21 +31,21 @@ class Steps:
         after its response).
         """
         for attempt in range(20):
-            reply = self.client.call(verb, **arguments)
-            outcome = self.outcome(reply, show)
+            response = self.client.call(verb, **arguments)
+            outcome = self.outcome(response, show)
             if until is None or outcome in (until, "no such thing"):
                 break
             time.sleep(0.25)
         if outcome != "no such thing":
             self.can = True
         self.outcomes[title] = outcome
-        return reply.get("ok")
+        return response.get("ok")
 
-    def outcome(self, reply, show):
-        if "unsupported" in reply:
+    def outcome(self, response, show):
+        if "unsupported" in response:
             return "no such thing"
-        if "error" in reply:
-            error = reply["error"]
+        if "error" in response:
+            error = response["error"]
             if error["code"] is not None:
                 return f"error {error['code']}"
             # The client's own message, without the parts that differ from run to run.
@@ -54,14 +54,14 @@ class Steps:
             text = re.sub(r"% ERROR: Failed to produce message \(\d+ bytes\): Local: Unknown topic",
                           "% Delivery failed for message: Broker: Invalid topic", text)
             return "error: " + re.sub(r"0x[0-9a-f]+|\b\d{5,}\b", "N", text.partition("\n")[0])[:160]
-        return show(reply["ok"])
+        return show(response["ok"])
 
     def made(self, topic, partitions=2, **configs):
         """Creates a topic for the next steps. The helper creates it, because the creation is not under test."""
         spelled = {name.replace("_", "."): value for name, value in configs.items()}
-        reply = self.helper.call("create", topic=topic, partitions=partitions, configs=spelled)
-        if "error" in reply:
-            self.outcomes["topic made for it"] = self.outcome(reply, str)
+        response = self.helper.call("create", topic=topic, partitions=partitions, configs=spelled)
+        if "error" in response:
+            self.outcomes["topic made for it"] = self.outcome(response, str)
             return
         for p in range(partitions):
             for _ in range(100):
@@ -72,9 +72,9 @@ class Steps:
 
     def filled(self, topic, count=200, partitions=1):
         self.made(topic, partitions)
-        reply = self.helper.call("produce", topic=topic, count=count, seed=7, base=self.base, partitions=partitions)
-        if "error" in reply:
-            self.outcomes["records made for it"] = self.outcome(reply, str)
+        response = self.helper.call("produce", topic=topic, count=count, seed=7, base=self.base, partitions=partitions)
+        if "error" in response:
+            self.outcomes["records made for it"] = self.outcome(response, str)
 
 
 def done(_):

@@ -28,10 +28,10 @@ def one(producer, codec, topic, readers, helper, results, base, seed, count, log
     if "unsupported" in made:
         made = helper.call("create", topic=topic, partitions=PARTITIONS)
     settle(helper, topic)
-    reply = producer.call("produce", topic=topic, count=count, seed=seed, base=base, partitions=PARTITIONS, codec=codec,
+    response = producer.call("produce", topic=topic, count=count, seed=seed, base=base, partitions=PARTITIONS, codec=codec,
                           profile=producer.profile) if "ok" in made else made
-    if reply.get("ok", {}).get("acked") != count:
-        results.judge(producer.name, codec, f"topic {topic}: {count} records were to be sent, got {reply}")
+    if response.get("ok", {}).get("acked") != count:
+        results.judge(producer.name, codec, f"topic {topic}: {count} records were to be sent, got {response}")
         producer.again()
         return
     wanted = records.expected(seed, count, base, PARTITIONS, producer.profile)["partitions"]
@@ -42,16 +42,16 @@ def one(producer, codec, topic, readers, helper, results, base, seed, count, log
         return reader.call("read", topic=topic, partitions=PARTITIONS)
 
     with ThreadPoolExecutor(2) as pool:
-        replies = list(pool.map(read, readers))
+        responses = list(pool.map(read, readers))
     if not times_known:
         # Such a producer leaves the timestamps to its library, so all readers must only agree on them.
-        first = next((reply["ok"]["partitions"] for reply in replies if "ok" in reply), [])
+        first = next((response["ok"]["partitions"] for response in responses if "ok" in response), [])
         wanted = [{**w, "times": f["times"]} for w, f in zip(wanted, first)] or wanted
     faults = []
-    for reader, reply in zip(readers, replies):
+    for reader, response in zip(readers, responses):
         fault = ""
-        if reply.get("ok", {}).get("partitions") != wanted:
-            fault = difference(reader, topic, reply, producer, codec, seed, count, base, times_known, logs)
+        if response.get("ok", {}).get("partitions") != wanted:
+            fault = difference(reader, topic, response, producer, codec, seed, count, base, times_known, logs)
             faults.append(f"read by {reader.name}")
         results.judge(reader.name, "reads", fault)
         reader.again()
@@ -68,11 +68,11 @@ def settle(helper, topic):
         time.sleep(0.05)
 
 
-def difference(reader, topic, reply, producer, codec, seed, count, base, times_known, logs):
+def difference(reader, topic, response, producer, codec, seed, count, base, times_known, logs):
     """Reads once more, with every record written to a file. Returns a description of the first difference."""
     head = f"topic {topic} (from {producer.name}, {codec})"
-    if "ok" not in reply:
-        return f"{head}: {reply}"
+    if "ok" not in response:
+        return f"{head}: {response}"
     dump, sent = os.path.join(logs, f"{topic}.{reader.name}"), os.path.join(logs, f"{topic}.sent")
     records.expected(seed, count, base, PARTITIONS, producer.profile, sent)
     reader.call("read", topic=topic, partitions=PARTITIONS, dump=dump)
@@ -84,7 +84,7 @@ def difference(reader, topic, reply, producer, codec, seed, count, base, times_k
                 shown = [text if len(text) < 200 else text[:200] + "…" for text in pair]
                 return (f"{head}, partition {partition}, offset {at}: expected `{shown[0]}`, got `{shown[1]}` (timestamp offset key value "
                         f"headers, in hexadecimal); {len(expected)} expected, {len(got)} got; all of it: {sent}.*, {dump}.*")
-    return f"{head}: the first reading differed, the second did not, or only in timestamps: {reply}"
+    return f"{head}: the first reading differed, the second did not, or only in timestamps: {response}"
 
 
 def lines(path, times_known):

@@ -66,9 +66,9 @@ def first_message(broker, client):
         try:
             started = time.monotonic()
             broker.start()
-            reply = waiting.call("send", topic="first")
-            if "ok" not in reply:
-                raise SystemExit(f"the first message was not taken: {reply}; log of the broker: {broker.log}")
+            response = waiting.call("send", topic="first")
+            if "ok" not in response:
+                raise SystemExit(f"the first message was not taken: {response}; log of the broker: {broker.log}")
             return time.monotonic() - started
         finally:
             waiting.stop()

@@ -47,13 +47,13 @@ class Client(Child):
         try:
             self.process.stdin.write(json.dumps({"do": verb, **arguments}).encode() + b"\n")
             self.process.stdin.flush()
-            reply = json.loads(self.line(timeout))
+            response = json.loads(self.line(timeout))
             with open(self.log, "ab") as log:
                 log.write(f"<-- after {time.monotonic() - asked:.2f} s\n".encode())
-            return reply
+            return response
         except (OSError, ValueError, TimeoutError) as error:
             self.kill()
-            return {"error": {"code": None, "text": f"no reply to {verb}: {error!r}; its log: {self.log}"}}
+            return {"error": {"code": None, "text": f"no response to {verb}: {error!r}; its log: {self.log}"}}
 
     def line(self, timeout):
         deadline, descriptor = time.monotonic() + timeout, self.process.stdout.fileno()
@@ -99,16 +99,16 @@ class Tools(Client):
             return {"error": {"code": None, "text": f"the output of the tool for {verb} is not as expected: {error!r}; log: {self.log}"}}
 
     def tool(self, name, *words, input=""):
-        reply = super().call("tool", **{"class": name, "arguments": [str(word) for word in words], "input": input})
+        response = super().call("tool", **{"class": name, "arguments": [str(word) for word in words], "input": input})
         with open(self.log, "ab") as log:
-            log.write((json.dumps(reply)[:2000] + "\n").encode())
-        if "ok" not in reply:
-            raise Refusal(reply["error"]["text"])
-        printed = reply["ok"]["printed"]
-        if reply["ok"]["status"]:
+            log.write((json.dumps(response)[:2000] + "\n").encode())
+        if "ok" not in response:
+            raise Refusal(response["error"]["text"])
+        printed = response["ok"]["printed"]
+        if response["ok"]["status"]:
             # If the tool shows an exception, its name stands for the error code. Messages are the broker's own words.
             found = re.search(r"org\.apache\.kafka\.common\.errors\.(\w+)", printed)
-            raise Refusal(found[1] if found else f"refused with status {reply['ok']['status']}")
+            raise Refusal(found[1] if found else f"refused with status {response['ok']['status']}")
         return printed
 
     def topics(self, *words):

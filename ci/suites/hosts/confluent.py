@@ -111,11 +111,11 @@ class Verbs(Members):
 
     def do_send(self, topic, partition=None, size=10, timestamp=0):
         producer = Producer({"bootstrap.servers": BOOTSTRAP, "message.timeout.ms": 8000, "message.max.bytes": 10_000_000})
-        replies = []
+        responses = []
         extra = {} if partition is None else {"partition": partition}
-        producer.produce(topic, value=b"x" * size, timestamp=timestamp, on_delivery=lambda *reply: replies.append(reply), **extra)
+        producer.produce(topic, value=b"x" * size, timestamp=timestamp, on_delivery=lambda *response: responses.append(response), **extra)
         producer.flush(20)
-        error, message = replies[0]
+        error, message = responses[0]
         if error:
             raise Refused(error.code(), error.str())
         return {"partition": message.partition(), "offset": message.offset()}

@@ -30,13 +30,13 @@ def serve(verbs, refusal):
             method = getattr(verbs, "do_" + verb, None)
             if method is None:
                 raise Unsupported(verb)
-            reply = {"ok": method(**command)}
+            response = {"ok": method(**command)}
         except Unsupported as why:
-            reply = {"unsupported": str(why)}
+            response = {"unsupported": str(why)}
         except Exception as error:
             traceback.print_exc()
             code = error.code if isinstance(error, Refused) else refusal(error)
-            reply = {"error": {"code": code, "text": f"{type(error).__name__}: {error}"}}
-        os.write(1, json.dumps(reply).encode() + b"\n")
+            response = {"error": {"code": code, "text": f"{type(error).__name__}: {error}"}}
+        os.write(1, json.dumps(response).encode() + b"\n")
     # Members end without leaving their groups.
     os._exit(0)

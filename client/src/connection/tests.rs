@@ -1,7 +1,7 @@
 //! Tests of one connection against a scripted peer, over real sockets.
 
 use ouzel_protocol::ErrorCode;
-use ouzel_protocol::native::{DescribeTopicRequest, error_frame, reply_frame};
+use ouzel_protocol::native::{DescribeTopicRequest, error_frame, response_frame};
 
 use super::*;
 use crate::testing::{Peer, config};
@@ -22,7 +22,7 @@ async fn responses_in_reverse_order_reach_their_requests() {
         }
         for (header, body) in requests.into_iter().rev() {
             let request = DescribeTopicRequest::decode(&body).unwrap();
-            stream.send(reply_frame(header.api, header.correlation, |out| out.extend(request.name.bytes()))).await;
+            stream.send(response_frame(header.api, header.correlation, |out| out.extend(request.name.bytes()))).await;
         }
         stream.until_closed().await;
     });
@@ -84,7 +84,7 @@ async fn a_request_that_times_out_ends_the_connection() {
 async fn a_response_without_a_request_ends_the_connection() {
     let peer = Peer::start(|mut stream| async move {
         let (header, _) = stream.request().await.unwrap();
-        stream.send(reply_frame(header.api, CorrelationId(99), |_| {})).await;
+        stream.send(response_frame(header.api, CorrelationId(99), |_| {})).await;
         stream.until_closed().await;
     });
     let connection = Connection::connect(peer.address().await, &config()).await.unwrap();

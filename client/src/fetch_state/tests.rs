@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ouzel_protocol::native::{MetadataReply, NodeInfo, PartitionInfo, TopicInfo};
+use ouzel_protocol::native::{MetadataResponse, NodeInfo, PartitionInfo, TopicInfo};
 use ouzel_protocol::{BatchBuilder, Codec, Dialect, LeaderEpoch, MetadataVersion, NodeId, ShardIndex, patched_prefix};
 
 use super::*;
@@ -23,8 +23,8 @@ fn image(partitions: u32) -> MetadataImage {
         topic_id: TopicId(1),
         partitions: (0..partitions).map(partition).collect(),
     };
-    let reply = MetadataReply { version: MetadataVersion(1), nodes: vec![node], topics: vec![topic] };
-    MetadataImage::default().merged(reply, &Address::new("b", 1))
+    let response = MetadataResponse { version: MetadataVersion(1), nodes: vec![node], topics: vec![topic] };
+    MetadataImage::default().merged(response, &Address::new("b", 1))
 }
 
 fn state(config: ConsumerConfig, partitions: u32) -> FetchState {
@@ -226,7 +226,7 @@ fn a_partition_without_room_shortens_the_long_poll_of_its_owner() {
 #[test]
 fn a_deleted_topic_is_an_error_for_the_reader() {
     let mut state = state(ConsumerConfig::default(), 1);
-    let gone = MetadataReply {
+    let gone = MetadataResponse {
         version: MetadataVersion(2),
         nodes: vec![],
         topics: vec![TopicInfo {

@@ -138,7 +138,7 @@ async fn speak(shared: &Shared) -> Spoken {
         let mut membership = shared.membership();
         let before = (membership.epoch(), membership.wanted());
         let spoken = match outcome {
-            Ok(reply) => Spoken::Heard(membership.heard(reply)),
+            Ok(response) => Spoken::Heard(membership.heard(response)),
             Err(error) => {
                 let next = membership.failed(error.clone());
                 let (group, member_id) = (&request.group_id, membership.member_id());

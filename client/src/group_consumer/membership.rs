@@ -317,7 +317,7 @@ mod tests {
         Membership::new(config, "m".to_owned())
     }
 
-    fn reply(epoch: i32, partitions: Option<&[u32]>) -> Heard {
+    fn response(epoch: i32, partitions: Option<&[u32]>) -> Heard {
         let at = |index: &u32| (TopicPartition::new("orders", PartitionIndex(*index)), TopicId(5));
         let assignment = partitions.map(|indexes| indexes.iter().map(at).collect());
         Heard { epoch: MemberEpoch(epoch), interval: Duration::from_secs(5), assignment }
@@ -337,7 +337,7 @@ mod tests {
         let join = member.heartbeat();
         assert_eq!((join.member_epoch, owned(&join)), (MemberEpoch::JOIN, Some(Vec::new())));
         assert!(join.topics.is_some() && join.rebalance_timeout_ms == Some(300_000));
-        assert_eq!(member.heard(reply(3, Some(&[0, 1]))), Duration::from_secs(5));
+        assert_eq!(member.heard(response(3, Some(&[0, 1]))), Duration::from_secs(5));
         let (life, target) = member.settle();
         assert!(member.acknowledge(life, &target), "the broker must be told");
         let next = member.heartbeat();
@@ -353,9 +353,9 @@ mod tests {
     fn partitions_that_the_program_never_saw_are_given_back() {
         let mut member = member(None);
         member.heartbeat();
-        member.heard(reply(3, Some(&[0, 1])));
+        member.heard(response(3, Some(&[0, 1])));
         assert_eq!(owned(&member.heartbeat()), Some(vec![0, 1]), "the program may begin to read them at any time");
-        member.heard(reply(3, Some(&[1])));
+        member.heard(response(3, Some(&[1])));
         assert_eq!(owned(&member.heartbeat()), Some(vec![1]));
     }
 
@@ -363,9 +363,9 @@ mod tests {
     fn partitions_that_the_program_may_be_reading_are_kept_until_it_says_that_it_is_not() {
         let mut member = member(None);
         member.heartbeat();
-        member.heard(reply(3, Some(&[0])));
+        member.heard(response(3, Some(&[0])));
         let (life, _) = member.settle();
-        member.heard(reply(3, Some(&[])));
+        member.heard(response(3, Some(&[])));
         assert_eq!(owned(&member.heartbeat()), Some(vec![0]));
         assert!(member.acknowledge(life, &Assignment::new()), "the broker waits for this");
         assert_eq!(owned(&member.heartbeat()), Some(Vec::new()));
@@ -375,7 +375,7 @@ mod tests {
     fn after_a_lost_response_the_next_heartbeat_is_complete_and_keeps_the_epoch() {
         let mut member = member(None);
         member.heartbeat();
-        member.heard(reply(3, Some(&[0])));
+        member.heard(response(3, Some(&[0])));
         let (life, target) = member.settle();
         member.acknowledge(life, &target);
         member.heartbeat();
@@ -392,7 +392,7 @@ mod tests {
     fn a_fenced_member_loses_its_partitions_and_can_no_longer_commit_them() {
         let mut member = member(None);
         member.heartbeat();
-        member.heard(reply(3, Some(&[0])));
+        member.heard(response(3, Some(&[0])));
         let (life, target) = member.wanted();
         assert_eq!(member.committer(life).map(|caller| caller.epoch), Some(MemberEpoch(3)));
         assert_eq!(member.failed(refusal(ErrorCode::FencedMemberEpoch)), AfterFailure::Rejoin);
@@ -402,7 +402,7 @@ mod tests {
         assert!(next_life != life && next.is_empty());
         let join = member.heartbeat();
         assert_eq!((join.member_epoch, owned(&join)), (MemberEpoch::JOIN, Some(Vec::new())));
-        member.heard(reply(9, Some(&[])));
+        member.heard(response(9, Some(&[])));
         assert_eq!(member.committer(life), None, "not even once it is a member again");
         assert!(member.committer(next_life).is_some());
     }
@@ -425,7 +425,7 @@ mod tests {
         for (instance_id, epoch) in [(None, MemberEpoch::LEAVE), (Some("i"), MemberEpoch::LEAVE_FOR_A_WHILE)] {
             let mut member = member(instance_id);
             member.heartbeat();
-            member.heard(reply(3, None));
+            member.heard(response(3, None));
             assert_eq!(member.farewell().map(|request| request.member_epoch), Some(epoch));
             member.lapse();
             assert!(member.has_lapsed() && member.farewell().is_none());

@@ -25,7 +25,7 @@ structures! {
     }
 
     /// The rules that match.
-    DescribeAclsReply<'a> {
+    DescribeAclsResponse<'a> {
         throttle_time_ms: i32 => 0..;
         error_code: KafkaError => 0..;
         error_message: Option<&'a str> => 0.., default Some("");
@@ -69,7 +69,7 @@ structures! {
     }
 
     /// The result for each rule.
-    CreateAclsReply<'a> {
+    CreateAclsResponse<'a> {
         throttle_time_ms: i32 => 0..;
         /// One row for each rule, in the order of the request.
         results: Array<'a, CreatedAcl<'a>> => 0..;
@@ -101,7 +101,7 @@ structures! {
     }
 
     /// The deleted rules.
-    DeleteAclsReply<'a> {
+    DeleteAclsResponse<'a> {
         throttle_time_ms: i32 => 0..;
         /// One row for each filter, in the order of the request.
         filter_results: Array<'a, AclFilterResult<'a>> => 0..;

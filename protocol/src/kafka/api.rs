@@ -137,7 +137,7 @@ impl ApiKey {
     /// Returns whether the header of the response has tagged fields. The response to ApiVersions never has them: a
     /// client reads it before it knows the versions of the broker (KIP-511).
     #[must_use]
-    pub fn has_flexible_reply_header(self, version: i16) -> bool {
+    pub fn has_flexible_response_header(self, version: i16) -> bool {
         self != ApiKey::ApiVersions && self.is_flexible(version)
     }
 
@@ -167,8 +167,8 @@ mod tests {
             for version in versions.clone().filter(|version| (known.min..=known.max).contains(version)) {
                 let flexible = key.is_flexible(version);
                 assert_eq!(theirs.request_header_version(version), 1 + i16::from(flexible), "{key:?} {version}");
-                let reply = i16::from(key.has_flexible_reply_header(version));
-                assert_eq!(theirs.response_header_version(version), reply, "{key:?} {version}");
+                let response = i16::from(key.has_flexible_response_header(version));
+                assert_eq!(theirs.response_header_version(version), response, "{key:?} {version}");
             }
         }
     }

@@ -17,7 +17,7 @@ structures! {
     }
 
     /// The APIs and features of the broker.
-    ApiVersionsReply<'a> {
+    ApiVersionsResponse<'a> {
         /// UNSUPPORTED_VERSION if the broker does not support the version of the request.
         error_code: KafkaError => 0..;
         api_keys: Array<'a, ApiVersion> => 0..;
@@ -60,22 +60,22 @@ impl ApiVersion {
     }
 }
 
-impl ApiVersionsReply<'_> {
+impl ApiVersionsResponse<'_> {
     /// Returns a response with every offered API and no feature.
     #[must_use]
-    pub fn offered() -> ApiVersionsReply<'static> {
+    pub fn offered() -> ApiVersionsResponse<'static> {
         let rows = ApiKey::ALL.iter().copied().filter_map(ApiVersion::of);
-        ApiVersionsReply { api_keys: rows.collect(), ..ApiVersionsReply::default() }
+        ApiVersionsResponse { api_keys: rows.collect(), ..ApiVersionsResponse::default() }
     }
 
     /// Returns the response to an ApiVersions request of an unknown version, to be encoded in version 0. It carries
     /// UNSUPPORTED_VERSION and the versions of ApiVersions itself, so that the client can ask again (KIP-511).
     #[must_use]
-    pub fn unsupported_version() -> ApiVersionsReply<'static> {
-        ApiVersionsReply {
+    pub fn unsupported_version() -> ApiVersionsResponse<'static> {
+        ApiVersionsResponse {
             error_code: KafkaError::UNSUPPORTED_VERSION,
             api_keys: ApiVersion::of(ApiKey::ApiVersions).into_iter().collect(),
-            ..ApiVersionsReply::default()
+            ..ApiVersionsResponse::default()
         }
     }
 }
@@ -93,27 +93,27 @@ pub fn is_software_name(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kafka::{Message, append_reply};
+    use crate::kafka::{Message, append_response};
 
     #[test]
     fn an_unknown_version_gets_a_response_in_version_0_with_the_range_to_use() {
         let mut out = Vec::new();
-        append_reply(&mut out, 0, 7, &ApiVersionsReply::unsupported_version()).unwrap();
+        append_response(&mut out, 0, 7, &ApiVersionsResponse::unsupported_version()).unwrap();
         assert_eq!(out, [0, 0, 0, 16, 0, 0, 0, 7, 0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 4]);
     }
 
     #[test]
     fn offered_apis_are_listed_by_key_with_their_ranges() {
-        let reply = ApiVersionsReply::offered();
-        let rows: Vec<_> = reply.api_keys.iter().collect();
+        let response = ApiVersionsResponse::offered();
+        let rows: Vec<_> = response.api_keys.iter().collect();
         assert!(rows.is_sorted_by_key(|row| row.api_key));
         let row =
             |key: ApiKey| rows.iter().find(|row| row.api_key == key.to_wire()).map(|r| (r.min_version, r.max_version));
         assert_eq!(row(ApiKey::Produce), Some((0, 11)));
         assert_eq!(row(ApiKey::Fetch), Some((4, 17)));
         let mut out = Vec::new();
-        reply.encode(3, &mut out).unwrap();
-        assert_eq!(ApiVersionsReply::decode(&out, 3), Ok(reply));
+        response.encode(3, &mut out).unwrap();
+        assert_eq!(ApiVersionsResponse::decode(&out, 3), Ok(response));
     }
 
     #[test]

@@ -19,7 +19,7 @@ structures! {
     }
 
     /// The description of the cluster.
-    DescribeClusterReply<'a> {
+    DescribeClusterResponse<'a> {
         throttle_time_ms: i32 => 0.., ignorable true;
         error_code: KafkaError => 0..;
         error_message: Option<&'a str> => 0.., default None;
@@ -58,7 +58,7 @@ structures! {
     }
 
     /// The log directories of the broker.
-    DescribeLogDirsReply<'a> {
+    DescribeLogDirsResponse<'a> {
         throttle_time_ms: i32 => 0.., ignorable true;
         error_code: KafkaError => 3.., ignorable true;
         results: Array<'a, LogDir<'a>> => 0..;
@@ -110,7 +110,7 @@ structures! {
     }
 
     /// The reassignments in progress.
-    ListPartitionReassignmentsReply<'a> {
+    ListPartitionReassignmentsResponse<'a> {
         throttle_time_ms: i32 => 0.., ignorable true;
         error_code: KafkaError => 0..;
         error_message: Option<&'a str> => 0.., default Some("");

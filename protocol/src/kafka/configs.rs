@@ -94,7 +94,7 @@ structures! {
 
 structures! {
     /// The configurations of the resources.
-    DescribeConfigsReply<'a> {
+    DescribeConfigsResponse<'a> {
         throttle_time_ms: i32 => 0.., ignorable true;
         results: Array<'a, DescribedResource<'a>> => 0..;
     }
@@ -157,7 +157,7 @@ structures! {
     }
 
     /// The result for each resource.
-    AlterConfigsReply<'a> {
+    AlterConfigsResponse<'a> {
         throttle_time_ms: i32 => 0.., ignorable true;
         responses: Array<'a, AlteredResource<'a>> => 0..;
     }
@@ -197,7 +197,7 @@ structures! {
     }
 
     /// The result for each resource.
-    IncrementalAlterConfigsReply<'a> {
+    IncrementalAlterConfigsResponse<'a> {
         throttle_time_ms: i32 => 0.., ignorable true;
         responses: Array<'a, AlteredResource<'a>> => 0..;
     }
@@ -211,7 +211,7 @@ structures! {
     }
 
     /// The resources that can have a configuration.
-    ListConfigResourcesReply<'a> {
+    ListConfigResourcesResponse<'a> {
         throttle_time_ms: i32 => 0.., ignorable true;
         error_code: KafkaError => 0..;
         config_resources: Array<'a, ConfigResource<'a>> => 0..;

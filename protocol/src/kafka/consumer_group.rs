@@ -37,7 +37,7 @@ structures! {
     }
 
     /// The epoch and the assignment of the member.
-    ConsumerGroupHeartbeatReply<'a> {
+    ConsumerGroupHeartbeatResponse<'a> {
         throttle_time_ms: i32 => 0.., ignorable true;
         error_code: KafkaError => 0..;
         error_message: Option<&'a str> => 0.., default None;
@@ -63,7 +63,7 @@ structures! {
     }
 
     /// The descriptions of the groups.
-    ConsumerGroupDescribeReply<'a> {
+    ConsumerGroupDescribeResponse<'a> {
         throttle_time_ms: i32 => 0.., ignorable true;
         groups: Array<'a, ConsumerGroup<'a>> => 0..;
     }

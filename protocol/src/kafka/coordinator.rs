@@ -29,7 +29,7 @@ structures! {
     }
 
     /// The coordinators.
-    FindCoordinatorReply<'a> {
+    FindCoordinatorResponse<'a> {
         throttle_time_ms: i32 => 1.., ignorable true;
         error_code: KafkaError => 0..=3;
         error_message: Option<&'a str> => 1..=3, default Some(""), ignorable true;

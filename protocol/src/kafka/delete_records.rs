@@ -29,19 +29,19 @@ structures! {
 
 structures! {
     /// The result for each partition.
-    DeleteRecordsReply<'a> {
+    DeleteRecordsResponse<'a> {
         throttle_time_ms: i32 => 0.., ignorable true;
-        topics: Array<'a, DeleteRecordsTopicReply<'a>> => 0..;
+        topics: Array<'a, DeleteRecordsTopicResponse<'a>> => 0..;
     }
 
     /// The results for the partitions of one topic.
-    DeleteRecordsTopicReply<'a> {
+    DeleteRecordsTopicResponse<'a> {
         name: &'a str => 0..;
-        partitions: Array<'a, DeleteRecordsPartitionReply> => 0..;
+        partitions: Array<'a, DeleteRecordsPartitionResponse> => 0..;
     }
 
     /// The result for one partition.
-    DeleteRecordsPartitionReply {
+    DeleteRecordsPartitionResponse {
         partition_index: i32 => 0..;
         /// The new log start of the partition; -1 after an error.
         low_watermark: i64 => 0..;

@@ -17,13 +17,13 @@ structures! {
     }
 
     /// The producers of each partition.
-    DescribeProducersReply<'a> {
+    DescribeProducersResponse<'a> {
         throttle_time_ms: i32 => 0.., ignorable true;
-        topics: Array<'a, ProducersTopicReply<'a>> => 0..;
+        topics: Array<'a, ProducersTopicResponse<'a>> => 0..;
     }
 
     /// Producers of one topic.
-    ProducersTopicReply<'a> {
+    ProducersTopicResponse<'a> {
         name: &'a str => 0..;
         partitions: Array<'a, ProducersPartition<'a>> => 0..;
     }

@@ -26,7 +26,7 @@ structures! {
     }
 
     /// The result for each feature.
-    UpdateFeaturesReply<'a> {
+    UpdateFeaturesResponse<'a> {
         throttle_time_ms: i32 => 0.., ignorable true;
         /// Reason why the whole request is refused, or `NONE`.
         error_code: KafkaError => 0..;

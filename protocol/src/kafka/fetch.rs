@@ -80,26 +80,26 @@ structures! {
 
 structures! {
     /// The batches that were read.
-    FetchReply<'a> {
+    FetchResponse<'a> {
         throttle_time_ms: i32 => 1.., ignorable true;
         /// Reason why the fetch session is refused, or `NONE`.
         error_code: KafkaError => 7.., ignorable true;
         /// Id of the fetch session; 0 for none.
         session_id: i32 => 7..;
-        responses: Array<'a, FetchTopicReply<'a>> => 0..;
+        responses: Array<'a, FetchTopicResponse<'a>> => 0..;
         /// Addresses of the leaders that the rows name.
         node_endpoints: Array<'a, NodeEndpoint<'a>> => 16.., tag 0, ignorable true;
     }
 
     /// The batches of one topic.
-    FetchTopicReply<'a> {
+    FetchTopicResponse<'a> {
         topic: &'a str => ..=12, ignorable true;
         topic_id: TopicId => 13.., ignorable true;
-        partitions: Array<'a, FetchPartitionReply<'a>> => 0..;
+        partitions: Array<'a, FetchPartitionResponse<'a>> => 0..;
     }
 
     /// The batches of one partition.
-    FetchPartitionReply<'a> {
+    FetchPartitionResponse<'a> {
         partition_index: i32 => 0..;
         error_code: KafkaError => 0..;
         /// The offset below which all records are committed.

@@ -216,7 +216,7 @@ pub enum Records<'a> {
     /// Bytes of the message. A decoder returns a slice of the frame (see [`range_in`](super::range_in)).
     Here(&'a [u8]),
     /// The size of batches that the caller sends from their own place, in bytes. Only for a message that is written [in
-    /// parts](super::append_reply_parts).
+    /// parts](super::append_response_parts).
     Elsewhere(usize),
 }
 

@@ -17,7 +17,7 @@ structures! {
     }
 
     /// The descriptions of the groups.
-    DescribeGroupsReply<'a> {
+    DescribeGroupsResponse<'a> {
         throttle_time_ms: i32 => 1.., ignorable true;
         groups: Array<'a, DescribedGroup<'a>> => 0..;
     }
@@ -59,7 +59,7 @@ structures! {
     }
 
     /// The groups that match.
-    ListGroupsReply<'a> {
+    ListGroupsResponse<'a> {
         throttle_time_ms: i32 => 1.., ignorable true;
         error_code: KafkaError => 0..;
         groups: Array<'a, ListedGroup<'a>> => 0..;
@@ -82,7 +82,7 @@ structures! {
     }
 
     /// The result for each group.
-    DeleteGroupsReply<'a> {
+    DeleteGroupsResponse<'a> {
         throttle_time_ms: i32 => 0.., ignorable true;
         results: Array<'a, DeletedGroup<'a>> => 0..;
     }

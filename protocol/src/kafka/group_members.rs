@@ -40,7 +40,7 @@ structures! {
 
 structures! {
     /// The generation that the member joined.
-    JoinGroupReply<'a> {
+    JoinGroupResponse<'a> {
         throttle_time_ms: i32 => 2.., ignorable true;
         error_code: KafkaError => 0..;
         /// Number of the generation; -1 after an error.
@@ -75,7 +75,7 @@ structures! {
     }
 
     /// The response to a heartbeat.
-    HeartbeatReply {
+    HeartbeatResponse {
         throttle_time_ms: i32 => 1.., ignorable true;
         /// REBALANCE_IN_PROGRESS if the member must rejoin.
         error_code: KafkaError => 0..;
@@ -99,7 +99,7 @@ structures! {
     }
 
     /// The result for each member.
-    LeaveGroupReply<'a> {
+    LeaveGroupResponse<'a> {
         throttle_time_ms: i32 => 1.., ignorable true;
         /// `NONE` if the request was valid.
         error_code: KafkaError => 0..;
@@ -136,7 +136,7 @@ structures! {
     }
 
     /// The assignment of the member.
-    SyncGroupReply<'a> {
+    SyncGroupResponse<'a> {
         throttle_time_ms: i32 => 1.., ignorable true;
         error_code: KafkaError => 0..;
         protocol_type: Option<&'a str> => 5.., default None, ignorable true;

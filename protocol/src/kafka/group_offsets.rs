@@ -43,20 +43,20 @@ structures! {
     }
 
     /// The result for each partition.
-    OffsetCommitReply<'a> {
+    OffsetCommitResponse<'a> {
         throttle_time_ms: i32 => 3.., ignorable true;
-        topics: Array<'a, OffsetCommitTopicReply<'a>> => 0..;
+        topics: Array<'a, OffsetCommitTopicResponse<'a>> => 0..;
     }
 
     /// The results for one topic.
-    OffsetCommitTopicReply<'a> {
+    OffsetCommitTopicResponse<'a> {
         name: &'a str => 0..=9, ignorable true;
         topic_id: TopicId => 10.., ignorable true;
-        partitions: Array<'a, OffsetCommitPartitionReply> => 0..;
+        partitions: Array<'a, OffsetCommitPartitionResponse> => 0..;
     }
 
     /// The result for one partition.
-    OffsetCommitPartitionReply {
+    OffsetCommitPartitionResponse {
         partition_index: i32 => 0..;
         error_code: KafkaError => 0..;
     }
@@ -94,31 +94,31 @@ structures! {
 
 structures! {
     /// The committed offsets.
-    OffsetFetchReply<'a> {
+    OffsetFetchResponse<'a> {
         throttle_time_ms: i32 => 3.., ignorable true;
-        topics: Array<'a, OffsetFetchTopicReply<'a>> => 0..=7;
+        topics: Array<'a, OffsetFetchTopicResponse<'a>> => 0..=7;
         /// Reason why the whole request is refused, or `NONE`.
         error_code: KafkaError => 2..=7, ignorable true;
-        groups: Array<'a, OffsetFetchGroupReply<'a>> => 8..;
+        groups: Array<'a, OffsetFetchGroupResponse<'a>> => 8..;
     }
 
     /// The offsets of one group.
-    OffsetFetchGroupReply<'a> {
+    OffsetFetchGroupResponse<'a> {
         group_id: &'a str => 8..;
-        topics: Array<'a, OffsetFetchTopicReply<'a>> => 8..;
+        topics: Array<'a, OffsetFetchTopicResponse<'a>> => 8..;
         /// Reason why the whole group is refused, or `NONE`.
         error_code: KafkaError => 8..;
     }
 
     /// The offsets in one topic.
-    OffsetFetchTopicReply<'a> {
+    OffsetFetchTopicResponse<'a> {
         name: &'a str => 0..=9, ignorable true;
         topic_id: TopicId => 10.., ignorable true;
-        partitions: Array<'a, OffsetFetchPartitionReply<'a>> => 0..;
+        partitions: Array<'a, OffsetFetchPartitionResponse<'a>> => 0..;
     }
 
     /// The offset in one partition.
-    OffsetFetchPartitionReply<'a> {
+    OffsetFetchPartitionResponse<'a> {
         partition_index: i32 => 0..;
         /// Next offset to read; -1 for none.
         committed_offset: i64 => 0..;
@@ -148,21 +148,21 @@ structures! {
     }
 
     /// The result for each partition.
-    OffsetDeleteReply<'a> {
+    OffsetDeleteResponse<'a> {
         /// Reason why the whole request is refused, or `NONE`.
         error_code: KafkaError => 0..;
         throttle_time_ms: i32 => 0.., ignorable true;
-        topics: Array<'a, OffsetDeleteTopicReply<'a>> => 0..;
+        topics: Array<'a, OffsetDeleteTopicResponse<'a>> => 0..;
     }
 
     /// The results for one topic.
-    OffsetDeleteTopicReply<'a> {
+    OffsetDeleteTopicResponse<'a> {
         name: &'a str => 0..;
-        partitions: Array<'a, OffsetDeletePartitionReply> => 0..;
+        partitions: Array<'a, OffsetDeletePartitionResponse> => 0..;
     }
 
     /// The result for one partition.
-    OffsetDeletePartitionReply {
+    OffsetDeletePartitionResponse {
         partition_index: i32 => 0..;
         error_code: KafkaError => 0..;
     }
@@ -186,10 +186,10 @@ mod tests {
         let row = [&[0; 4][..], &5_i64.to_be_bytes(), &[255; 4], &[2, b'm']].concat();
         check(&request, &[head, row, tags.to_vec()].concat());
 
-        let row = OffsetCommitPartitionReply { partition_index: 0, error_code: KafkaError::UNKNOWN_TOPIC_ID };
-        let topic = OffsetCommitTopicReply { topic_id: TOPIC, partitions: [row].into(), ..Default::default() };
-        let reply = OffsetCommitReply { topics: [topic].into(), ..Default::default() };
-        check(&reply, &[&[0, 0, 0, 0, 2][..], &id, &[2, 0, 0, 0, 0, 0, 100], &tags].concat());
+        let row = OffsetCommitPartitionResponse { partition_index: 0, error_code: KafkaError::UNKNOWN_TOPIC_ID };
+        let topic = OffsetCommitTopicResponse { topic_id: TOPIC, partitions: [row].into(), ..Default::default() };
+        let response = OffsetCommitResponse { topics: [topic].into(), ..Default::default() };
+        check(&response, &[&[0, 0, 0, 0, 2][..], &id, &[2, 0, 0, 0, 0, 0, 100], &tags].concat());
 
         let topic = OffsetFetchTopic { topic_id: TOPIC, partition_indexes: [0].into(), ..Default::default() };
         let group = OffsetFetchGroup { group_id: "g", topics: Some([topic].into()), ..Default::default() };

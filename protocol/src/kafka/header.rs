@@ -39,7 +39,7 @@ pub enum HeaderError {
     #[error("api key {key} is not known (version {version}, correlation {correlation_id})")]
     UnknownApi { key: i16, version: i16, correlation_id: i32 },
     /// The API has no such version. An ApiVersions request gets a response in version 0 with error 35
-    /// ([`unsupported_version`](super::ApiVersionsReply::unsupported_version)). Any other request closes the
+    /// ([`unsupported_version`](super::ApiVersionsResponse::unsupported_version)). Any other request closes the
     /// connection, since the format of its response is not known.
     #[error("{api:?} has no version {version} here (correlation {correlation_id})")]
     UnknownVersion { api: ApiKey, version: i16, correlation_id: i32 },
@@ -94,20 +94,20 @@ impl<'a> RequestHeader<'a> {
 ///
 /// # Errors
 /// The broker sent a malformed header.
-pub fn decode_reply_header(api: ApiKey, version: i16, frame: &[u8]) -> Result<(i32, &[u8]), DecodeError> {
-    let mut reader = reader("reply header", frame);
+pub fn decode_response_header(api: ApiKey, version: i16, frame: &[u8]) -> Result<(i32, &[u8]), DecodeError> {
+    let mut reader = reader("response header", frame);
     let correlation_id = i32::read(&mut reader, "correlation_id")?;
-    if api.has_flexible_reply_header(version) {
+    if api.has_flexible_response_header(version) {
         reader.tags(&mut |_, _| Ok(false))?;
     }
     Ok((correlation_id, reader.rest()))
 }
 
 /// Appends the header of a response to a request of this API and version.
-pub fn encode_reply_header(api: ApiKey, version: i16, correlation_id: i32, out: &mut Vec<u8>) {
-    let mut writer = writer("reply header", out);
+pub fn encode_response_header(api: ApiKey, version: i16, correlation_id: i32, out: &mut Vec<u8>) {
+    let mut writer = writer("response header", out);
     writer.raw(&correlation_id.to_be_bytes());
-    if api.has_flexible_reply_header(version) {
+    if api.has_flexible_response_header(version) {
         writer.uvarint(0);
     }
 }
@@ -169,16 +169,16 @@ mod tests {
     }
 
     #[test]
-    fn the_reply_header_of_api_versions_is_never_flexible() {
+    fn the_response_header_of_api_versions_is_never_flexible() {
         for (api, version, golden) in [
             (ApiKey::ApiVersions, 4, &[0, 0, 0, 7][..]),
             (ApiKey::Produce, 8, &[0, 0, 0, 7]),
             (ApiKey::Produce, 9, &[0, 0, 0, 7, 0]),
         ] {
             let mut out = Vec::new();
-            encode_reply_header(api, version, 7, &mut out);
+            encode_response_header(api, version, 7, &mut out);
             assert_eq!(out, golden);
-            assert_eq!(decode_reply_header(api, version, &out), Ok((7, &[][..])));
+            assert_eq!(decode_response_header(api, version, &out), Ok((7, &[][..])));
         }
     }
 }

@@ -20,7 +20,7 @@ structures! {
     }
 
     /// The id and epoch of the producer.
-    InitProducerIdReply {
+    InitProducerIdResponse {
         throttle_time_ms: i32 => 0.., ignorable true;
         error_code: KafkaError => 0..;
         /// Id of the producer; -1 after an error.

@@ -32,19 +32,19 @@ structures! {
 
 structures! {
     /// The ends of the epochs.
-    OffsetForLeaderEpochReply<'a> {
+    OffsetForLeaderEpochResponse<'a> {
         throttle_time_ms: i32 => 2.., ignorable true;
-        topics: Array<'a, LeaderEpochTopicReply<'a>> => 0..;
+        topics: Array<'a, LeaderEpochTopicResponse<'a>> => 0..;
     }
 
     /// The ends of epochs in one topic.
-    LeaderEpochTopicReply<'a> {
+    LeaderEpochTopicResponse<'a> {
         topic: &'a str => 0..;
-        partitions: Array<'a, LeaderEpochPartitionReply> => 0..;
+        partitions: Array<'a, LeaderEpochPartitionResponse> => 0..;
     }
 
     /// The end of an epoch in one partition.
-    LeaderEpochPartitionReply {
+    LeaderEpochPartitionResponse {
         /// `NONE` if the end of the epoch is known.
         error_code: KafkaError => 0..;
         partition: i32 => 0..;

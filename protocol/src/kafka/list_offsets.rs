@@ -39,19 +39,19 @@ structures! {
 
 structures! {
     /// The offsets of each partition.
-    ListOffsetsReply<'a> {
+    ListOffsetsResponse<'a> {
         throttle_time_ms: i32 => 2.., ignorable true;
-        topics: Array<'a, ListOffsetsTopicReply<'a>> => 0..;
+        topics: Array<'a, ListOffsetsTopicResponse<'a>> => 0..;
     }
 
     /// Offsets in one topic.
-    ListOffsetsTopicReply<'a> {
+    ListOffsetsTopicResponse<'a> {
         name: &'a str => 0..;
-        partitions: Array<'a, ListOffsetsPartitionReply> => 0..;
+        partitions: Array<'a, ListOffsetsPartitionResponse> => 0..;
     }
 
     /// The offset in one partition.
-    ListOffsetsPartitionReply {
+    ListOffsetsPartitionResponse {
         partition_index: i32 => 0..;
         error_code: KafkaError => 0..;
         /// Timestamp of the record; -1 for none.

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use super::api::ApiKey;
 use super::field::Field;
-use super::header::{RequestHeader, encode_reply_header};
+use super::header::{RequestHeader, encode_response_header};
 use super::reader::{DecodeError, DecodeProblem, Reader, Shape};
 use super::writer::{EncodeError, EncodeProblem, Gap, Writer};
 
@@ -102,38 +102,38 @@ pub fn append_request<'a, M: Message<'a>>(
 ///
 /// # Errors
 /// As [`Message::encode`]; `out` is unchanged.
-pub fn append_reply<'a, M: Message<'a>>(
+pub fn append_response<'a, M: Message<'a>>(
     out: &mut Vec<u8>,
     version: i16,
     correlation_id: i32,
-    reply: &M,
+    response: &M,
 ) -> Result<(), EncodeError> {
     frame(out, |out| {
-        encode_reply_header(M::API, version, correlation_id, out);
-        reply.encode(version, out)?;
+        encode_response_header(M::API, version, correlation_id, out);
+        response.encode(version, out)?;
         Ok(0)
     })
     .map(drop)
 }
 
-/// Appends a whole response as [`append_reply`] does, but without a copy of the records. For each
+/// Appends a whole response as [`append_response`] does, but without a copy of the records. For each
 /// [`Elsewhere`](super::Records::Elsewhere) in the response that is not empty, appends a [`Gap`] to `gaps`, in the
 /// order of the wire. The caller sends `out` up to the first gap, then the records of that gap, and so on, and the rest
 /// of `out` at the end. The length of the frame counts all of these bytes. Returns the size of the whole frame.
 ///
 /// # Errors
 /// As [`Message::encode`]; `out` and `gaps` are unchanged.
-pub fn append_reply_parts<'a, M: Message<'a>>(
+pub fn append_response_parts<'a, M: Message<'a>>(
     out: &mut Vec<u8>,
     gaps: &mut Vec<Gap>,
     version: i16,
     correlation_id: i32,
-    reply: &M,
+    response: &M,
 ) -> Result<usize, EncodeError> {
     let gaps_start = gaps.len();
     let result = frame(out, |out| {
-        encode_reply_header(M::API, version, correlation_id, out);
-        write(reply, version, out, Some(&mut *gaps))?;
+        encode_response_header(M::API, version, correlation_id, out);
+        write(response, version, out, Some(&mut *gaps))?;
         Ok(gaps.iter().skip(gaps_start).map(|gap| gap.bytes).sum())
     });
     if result.is_err() {
@@ -194,19 +194,19 @@ mod tests {
         assert_eq!(range_in(&frame[..2], &frame[1..3]), None);
     }
 
-    fn fetched(records: [Records<'_>; 3]) -> FetchReply<'_> {
-        let row = |(index, records)| FetchPartitionReply {
+    fn fetched(records: [Records<'_>; 3]) -> FetchResponse<'_> {
+        let row = |(index, records)| FetchPartitionResponse {
             partition_index: index,
             high_watermark: 100,
             records,
-            ..FetchPartitionReply::default()
+            ..FetchPartitionResponse::default()
         };
-        let topic = FetchTopicReply {
+        let topic = FetchTopicResponse {
             topic: "orders",
             topic_id: TopicId(7),
             partitions: (0..).zip(records).map(row).collect(),
         };
-        FetchReply { responses: [topic].into_iter().collect(), ..FetchReply::default() }
+        FetchResponse { responses: [topic].into_iter().collect(), ..FetchResponse::default() }
     }
 
     #[test]
@@ -214,11 +214,11 @@ mod tests {
         let records = [&b"a batch"[..], b"", &[9; 300]];
         for version in ApiKey::Fetch.api().versions.clone() {
             let mut whole = b"before".to_vec();
-            append_reply(&mut whole, version, 5, &fetched(records.map(Records::Here))).unwrap();
+            append_response(&mut whole, version, 5, &fetched(records.map(Records::Here))).unwrap();
             let mut out = b"before".to_vec();
             let mut gaps = Vec::new();
             let elsewhere = fetched(records.map(|bytes| Records::Elsewhere(bytes.len())));
-            let bytes = append_reply_parts(&mut out, &mut gaps, version, 5, &elsewhere).unwrap();
+            let bytes = append_response_parts(&mut out, &mut gaps, version, 5, &elsewhere).unwrap();
             assert_eq!(bytes + b"before".len(), whole.len());
             assert_eq!(gaps.iter().map(|gap| gap.bytes).collect::<Vec<_>>(), [7, 300]);
             let (mut sent, mut at) = (Vec::new(), 0);
@@ -235,16 +235,16 @@ mod tests {
     #[test]
     fn a_value_that_a_version_cannot_carry_leaves_the_buffer_unchanged() {
         let mut out = b"before".to_vec();
-        let reply = FetchReply { session_id: 7, ..FetchReply::default() };
-        let error = append_reply(&mut out, 6, 1, &reply).unwrap_err();
+        let response = FetchResponse { session_id: 7, ..FetchResponse::default() };
+        let error = append_response(&mut out, 6, 1, &response).unwrap_err();
         assert_eq!((error.what, error.problem), ("session_id", EncodeProblem::Absent));
-        let error = append_reply(&mut out, 99, 1, &reply).unwrap_err();
+        let error = append_response(&mut out, 99, 1, &response).unwrap_err();
         assert_eq!(error.problem, EncodeProblem::Version);
         let mut gaps = Vec::new();
-        let error = append_reply_parts(&mut out, &mut gaps, 6, 1, &reply).unwrap_err();
+        let error = append_response_parts(&mut out, &mut gaps, 6, 1, &response).unwrap_err();
         assert_eq!((error.what, gaps.len()), ("session_id", 0));
         let elsewhere = fetched([Records::Elsewhere(1), Records::Null, Records::Null]);
-        let error = append_reply(&mut out, 12, 1, &elsewhere).unwrap_err();
+        let error = append_response(&mut out, 12, 1, &elsewhere).unwrap_err();
         assert_eq!((error.what, error.problem), ("records", EncodeProblem::Elsewhere));
         assert_eq!(MetadataRequest::decode(&[0; 4], 99).unwrap_err().problem, DecodeProblem::Version { got: 99 });
         let all = MetadataRequest { topics: None, ..MetadataRequest::default() };
@@ -257,10 +257,10 @@ mod tests {
     fn an_array_of_a_frame_can_be_written_in_another_version() {
         let mut out = Vec::new();
         fetched([Records::Here(b"x"), Records::Null, Records::Null]).encode(12, &mut out).unwrap();
-        let flexible = FetchReply::decode(&out, 12).unwrap();
+        let flexible = FetchResponse::decode(&out, 12).unwrap();
         let mut old = Vec::new();
         flexible.encode(4, &mut old).unwrap();
-        let topic = FetchReply::decode(&old, 4).unwrap().responses.iter().next().unwrap();
+        let topic = FetchResponse::decode(&old, 4).unwrap().responses.iter().next().unwrap();
         assert_eq!(topic.topic, "orders");
         assert_eq!(topic.partitions.iter().next().unwrap().records.bytes(), Some(&b"x"[..]));
     }

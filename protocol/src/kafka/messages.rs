@@ -3,7 +3,7 @@
 use super::*;
 
 macro_rules! messages {
-    ($($api:ident: $request:ty, $reply:ty;)*) => {
+    ($($api:ident: $request:ty, $response:ty;)*) => {
         /// A request of any API.
         #[cfg(any(test, feature = "samples"))]
         #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,10 +17,10 @@ macro_rules! messages {
         /// A response of any API.
         #[cfg(any(test, feature = "samples"))]
         #[derive(Debug, Clone, PartialEq, Eq)]
-        pub enum Reply<'a> {
+        pub enum Response<'a> {
             $(
                 #[doc = concat!("One of ", stringify!($api), ".")]
-                $api($reply),
+                $api($response),
             )*
         }
 
@@ -30,16 +30,16 @@ macro_rules! messages {
                 const NAME: &'static str = concat!(stringify!($api), " request");
             }
 
-            impl<'a> Message<'a> for $reply {
+            impl<'a> Message<'a> for $response {
                 const API: ApiKey = ApiKey::$api;
-                const NAME: &'static str = concat!(stringify!($api), " reply");
+                const NAME: &'static str = concat!(stringify!($api), " response");
             }
         )*
 
         #[cfg(any(test, feature = "samples"))]
         either! { Request: $($api: $request;)* }
         #[cfg(any(test, feature = "samples"))]
-        either! { Reply: $($api: $reply;)* }
+        either! { Response: $($api: $response;)* }
     };
 }
 
@@ -88,41 +88,41 @@ macro_rules! either {
 }
 
 messages! {
-    Produce: ProduceRequest<'a>, ProduceReply<'a>;
-    Fetch: FetchRequest<'a>, FetchReply<'a>;
-    ListOffsets: ListOffsetsRequest<'a>, ListOffsetsReply<'a>;
-    Metadata: MetadataRequest<'a>, MetadataReply<'a>;
-    OffsetCommit: OffsetCommitRequest<'a>, OffsetCommitReply<'a>;
-    OffsetFetch: OffsetFetchRequest<'a>, OffsetFetchReply<'a>;
-    FindCoordinator: FindCoordinatorRequest<'a>, FindCoordinatorReply<'a>;
-    JoinGroup: JoinGroupRequest<'a>, JoinGroupReply<'a>;
-    Heartbeat: HeartbeatRequest<'a>, HeartbeatReply;
-    LeaveGroup: LeaveGroupRequest<'a>, LeaveGroupReply<'a>;
-    SyncGroup: SyncGroupRequest<'a>, SyncGroupReply<'a>;
-    DescribeGroups: DescribeGroupsRequest<'a>, DescribeGroupsReply<'a>;
-    ListGroups: ListGroupsRequest<'a>, ListGroupsReply<'a>;
-    ApiVersions: ApiVersionsRequest<'a>, ApiVersionsReply<'a>;
-    CreateTopics: CreateTopicsRequest<'a>, CreateTopicsReply<'a>;
-    DeleteTopics: DeleteTopicsRequest<'a>, DeleteTopicsReply<'a>;
-    DeleteRecords: DeleteRecordsRequest<'a>, DeleteRecordsReply<'a>;
-    InitProducerId: InitProducerIdRequest<'a>, InitProducerIdReply;
-    OffsetForLeaderEpoch: OffsetForLeaderEpochRequest<'a>, OffsetForLeaderEpochReply<'a>;
-    DescribeAcls: DescribeAclsRequest<'a>, DescribeAclsReply<'a>;
-    CreateAcls: CreateAclsRequest<'a>, CreateAclsReply<'a>;
-    DeleteAcls: DeleteAclsRequest<'a>, DeleteAclsReply<'a>;
-    DescribeConfigs: DescribeConfigsRequest<'a>, DescribeConfigsReply<'a>;
-    AlterConfigs: AlterConfigsRequest<'a>, AlterConfigsReply<'a>;
-    DescribeLogDirs: DescribeLogDirsRequest<'a>, DescribeLogDirsReply<'a>;
-    CreatePartitions: CreatePartitionsRequest<'a>, CreatePartitionsReply<'a>;
-    DeleteGroups: DeleteGroupsRequest<'a>, DeleteGroupsReply<'a>;
-    IncrementalAlterConfigs: IncrementalAlterConfigsRequest<'a>, IncrementalAlterConfigsReply<'a>;
-    ListPartitionReassignments: ListPartitionReassignmentsRequest<'a>, ListPartitionReassignmentsReply<'a>;
-    OffsetDelete: OffsetDeleteRequest<'a>, OffsetDeleteReply<'a>;
-    UpdateFeatures: UpdateFeaturesRequest<'a>, UpdateFeaturesReply<'a>;
-    DescribeCluster: DescribeClusterRequest, DescribeClusterReply<'a>;
-    DescribeProducers: DescribeProducersRequest<'a>, DescribeProducersReply<'a>;
-    ConsumerGroupHeartbeat: ConsumerGroupHeartbeatRequest<'a>, ConsumerGroupHeartbeatReply<'a>;
-    ConsumerGroupDescribe: ConsumerGroupDescribeRequest<'a>, ConsumerGroupDescribeReply<'a>;
-    ListConfigResources: ListConfigResourcesRequest<'a>, ListConfigResourcesReply<'a>;
-    DescribeTopicPartitions: DescribeTopicPartitionsRequest<'a>, DescribeTopicPartitionsReply<'a>;
+    Produce: ProduceRequest<'a>, ProduceResponse<'a>;
+    Fetch: FetchRequest<'a>, FetchResponse<'a>;
+    ListOffsets: ListOffsetsRequest<'a>, ListOffsetsResponse<'a>;
+    Metadata: MetadataRequest<'a>, MetadataResponse<'a>;
+    OffsetCommit: OffsetCommitRequest<'a>, OffsetCommitResponse<'a>;
+    OffsetFetch: OffsetFetchRequest<'a>, OffsetFetchResponse<'a>;
+    FindCoordinator: FindCoordinatorRequest<'a>, FindCoordinatorResponse<'a>;
+    JoinGroup: JoinGroupRequest<'a>, JoinGroupResponse<'a>;
+    Heartbeat: HeartbeatRequest<'a>, HeartbeatResponse;
+    LeaveGroup: LeaveGroupRequest<'a>, LeaveGroupResponse<'a>;
+    SyncGroup: SyncGroupRequest<'a>, SyncGroupResponse<'a>;
+    DescribeGroups: DescribeGroupsRequest<'a>, DescribeGroupsResponse<'a>;
+    ListGroups: ListGroupsRequest<'a>, ListGroupsResponse<'a>;
+    ApiVersions: ApiVersionsRequest<'a>, ApiVersionsResponse<'a>;
+    CreateTopics: CreateTopicsRequest<'a>, CreateTopicsResponse<'a>;
+    DeleteTopics: DeleteTopicsRequest<'a>, DeleteTopicsResponse<'a>;
+    DeleteRecords: DeleteRecordsRequest<'a>, DeleteRecordsResponse<'a>;
+    InitProducerId: InitProducerIdRequest<'a>, InitProducerIdResponse;
+    OffsetForLeaderEpoch: OffsetForLeaderEpochRequest<'a>, OffsetForLeaderEpochResponse<'a>;
+    DescribeAcls: DescribeAclsRequest<'a>, DescribeAclsResponse<'a>;
+    CreateAcls: CreateAclsRequest<'a>, CreateAclsResponse<'a>;
+    DeleteAcls: DeleteAclsRequest<'a>, DeleteAclsResponse<'a>;
+    DescribeConfigs: DescribeConfigsRequest<'a>, DescribeConfigsResponse<'a>;
+    AlterConfigs: AlterConfigsRequest<'a>, AlterConfigsResponse<'a>;
+    DescribeLogDirs: DescribeLogDirsRequest<'a>, DescribeLogDirsResponse<'a>;
+    CreatePartitions: CreatePartitionsRequest<'a>, CreatePartitionsResponse<'a>;
+    DeleteGroups: DeleteGroupsRequest<'a>, DeleteGroupsResponse<'a>;
+    IncrementalAlterConfigs: IncrementalAlterConfigsRequest<'a>, IncrementalAlterConfigsResponse<'a>;
+    ListPartitionReassignments: ListPartitionReassignmentsRequest<'a>, ListPartitionReassignmentsResponse<'a>;
+    OffsetDelete: OffsetDeleteRequest<'a>, OffsetDeleteResponse<'a>;
+    UpdateFeatures: UpdateFeaturesRequest<'a>, UpdateFeaturesResponse<'a>;
+    DescribeCluster: DescribeClusterRequest, DescribeClusterResponse<'a>;
+    DescribeProducers: DescribeProducersRequest<'a>, DescribeProducersResponse<'a>;
+    ConsumerGroupHeartbeat: ConsumerGroupHeartbeatRequest<'a>, ConsumerGroupHeartbeatResponse<'a>;
+    ConsumerGroupDescribe: ConsumerGroupDescribeRequest<'a>, ConsumerGroupDescribeResponse<'a>;
+    ListConfigResources: ListConfigResourcesRequest<'a>, ListConfigResourcesResponse<'a>;
+    DescribeTopicPartitions: DescribeTopicPartitionsRequest<'a>, DescribeTopicPartitionsResponse<'a>;
 }

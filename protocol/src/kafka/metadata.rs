@@ -34,7 +34,7 @@ structures! {
 
 structures! {
     /// The cluster as the broker knows it.
-    MetadataReply<'a> {
+    MetadataResponse<'a> {
         throttle_time_ms: i32 => 3.., ignorable true;
         /// All live brokers. The list must not be empty, since clients replace their own list by it.
         brokers: Array<'a, MetadataBroker<'a>> => 0..;

@@ -82,10 +82,10 @@ pub use array::{Array, Iter};
 pub use consumer_protocol::{ConsumerProtocolAssignment, ConsumerProtocolSubscription, ConsumerProtocolTopic};
 pub use error::KafkaError;
 pub use field::{Field, Records, Structure};
-pub use header::{HeaderError, RequestHeader, decode_reply_header, encode_reply_header};
-pub use message::{FRAME_LENGTH_BYTES, Message, append_reply, append_reply_parts, append_request, range_in};
+pub use header::{HeaderError, RequestHeader, decode_response_header, encode_response_header};
+pub use message::{FRAME_LENGTH_BYTES, Message, append_request, append_response, append_response_parts, range_in};
 #[cfg(any(test, feature = "samples"))]
-pub use messages::{Reply, Request};
+pub use messages::{Request, Response};
 pub use reader::{DecodeError, DecodeProblem, Reader, Shape};
 pub use records::{RecordsError, check_records};
 pub use writer::{EncodeError, EncodeProblem, Gap, Writer};

@@ -246,9 +246,9 @@ fn requests_match_another_implementation() {
 #[test]
 fn responses_match_another_implementation() {
     check(&Side {
-        sample: Reply::sample,
-        encode: Reply::encode,
-        decode: Reply::decode,
+        sample: Response::sample,
+        encode: Response::encode,
+        decode: Response::decode,
         their_decode: |key, bytes, version| ResponseKind::decode(key, bytes, version).expect("they read it"),
         their_encode: |value: &ResponseKind, version| {
             let mut out = BytesMut::new();

@@ -41,24 +41,24 @@ structures! {
 
 structures! {
     /// The result for each batch.
-    ProduceReply<'a> {
+    ProduceResponse<'a> {
         /// One row for each topic of the request, in its order.
-        responses: Array<'a, ProduceTopicReply<'a>> => 0..;
+        responses: Array<'a, ProduceTopicResponse<'a>> => 0..;
         throttle_time_ms: i32 => 1.., ignorable true;
         /// Addresses of the leaders in rows with NOT_LEADER_OR_FOLLOWER.
         node_endpoints: Array<'a, NodeEndpoint<'a>> => 10.., tag 0, ignorable true;
     }
 
     /// The results for the batches of one topic.
-    ProduceTopicReply<'a> {
+    ProduceTopicResponse<'a> {
         name: &'a str => 0..=12, ignorable true;
         topic_id: TopicId => 13.., ignorable true;
         /// One row for each partition of the request, in its order.
-        partition_responses: Array<'a, ProducePartitionReply<'a>> => 0..;
+        partition_responses: Array<'a, ProducePartitionResponse<'a>> => 0..;
     }
 
     /// The result for one batch.
-    ProducePartitionReply<'a> {
+    ProducePartitionResponse<'a> {
         index: i32 => 0..;
         error_code: KafkaError => 0..;
         /// Offset of the batch's first record; -1 after an error.

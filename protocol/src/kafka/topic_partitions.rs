@@ -28,7 +28,7 @@ structures! {
     }
 
     /// One page of topics.
-    DescribeTopicPartitionsReply<'a> {
+    DescribeTopicPartitionsResponse<'a> {
         throttle_time_ms: i32 => 0.., ignorable true;
         topics: Array<'a, DescribedTopic<'a>> => 0..;
         /// Start of the next page; null after the last one.

@@ -45,7 +45,7 @@ structures! {
 
 structures! {
     /// The result for each topic.
-    CreateTopicsReply<'a> {
+    CreateTopicsResponse<'a> {
         throttle_time_ms: i32 => 2.., ignorable true;
         topics: Array<'a, CreatedTopic<'a>> => 0..;
     }
@@ -93,7 +93,7 @@ structures! {
     }
 
     /// The result for each topic.
-    DeleteTopicsReply<'a> {
+    DeleteTopicsResponse<'a> {
         throttle_time_ms: i32 => 1.., ignorable true;
         responses: Array<'a, DeletedTopic<'a>> => 0..;
     }
@@ -131,7 +131,7 @@ structures! {
     }
 
     /// The result for each topic.
-    CreatePartitionsReply<'a> {
+    CreatePartitionsResponse<'a> {
         throttle_time_ms: i32 => 0.., ignorable true;
         results: Array<'a, CreatePartitionsResult<'a>> => 0..;
     }

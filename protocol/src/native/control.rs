@@ -1,7 +1,7 @@
 //! Control: one of Kafka's requests in a native frame. Owns the way in which Kafka's bytes fill the frame: the header and
 //! the message of the request or the response, without Kafka's length before them. Any core.
 
-use crate::kafka::{DecodeError, EncodeError, Message, RequestHeader, decode_reply_header};
+use crate::kafka::{DecodeError, EncodeError, Message, RequestHeader, decode_response_header};
 
 /// Appends the body of a request. The frame has the correlation id, so the one in Kafka's header is 0.
 ///
@@ -21,15 +21,15 @@ pub fn encode_control<'a, M: Message<'a>>(
 ///
 /// # Errors
 /// The broker sent a malformed body.
-pub fn decode_control_reply<'a, M: Message<'a>>(body: &'a [u8], version: i16) -> Result<M, DecodeError> {
-    let (_, body) = decode_reply_header(M::API, version, body)?;
+pub fn decode_control_response<'a, M: Message<'a>>(body: &'a [u8], version: i16) -> Result<M, DecodeError> {
+    let (_, body) = decode_response_header(M::API, version, body)?;
     M::decode(body, version)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kafka::{ApiKey, DeleteGroupsReply, DeleteGroupsRequest, encode_reply_header};
+    use crate::kafka::{ApiKey, DeleteGroupsRequest, DeleteGroupsResponse, encode_response_header};
 
     #[test]
     fn a_request_and_its_response_have_no_length_of_their_own() {
@@ -39,10 +39,10 @@ mod tests {
         let (header, message) = RequestHeader::decode(&body).unwrap();
         assert_eq!((header.api, header.version, header.client_id), (ApiKey::DeleteGroups, 2, Some("me")));
         assert_eq!(DeleteGroupsRequest::decode(message, 2), Ok(request));
-        let (mut body, reply) = (Vec::new(), DeleteGroupsReply { throttle_time_ms: 7, ..Default::default() });
-        encode_reply_header(ApiKey::DeleteGroups, 2, 0, &mut body);
-        reply.encode(2, &mut body).unwrap();
-        assert_eq!(decode_control_reply(&body, 2), Ok(reply));
-        assert!(decode_control_reply::<DeleteGroupsReply<'_>>(&body[..3], 2).is_err());
+        let (mut body, response) = (Vec::new(), DeleteGroupsResponse { throttle_time_ms: 7, ..Default::default() });
+        encode_response_header(ApiKey::DeleteGroups, 2, 0, &mut body);
+        response.encode(2, &mut body).unwrap();
+        assert_eq!(decode_control_response(&body, 2), Ok(response));
+        assert!(decode_control_response::<DeleteGroupsResponse<'_>>(&body[..3], 2).is_err());
     }
 }

@@ -16,7 +16,7 @@ structures! {
     }
 
     /// The description of a topic.
-    DescribeTopicReply = "describe topic reply" {
+    DescribeTopicResponse = "describe topic response" {
         /// `None` if the topic exists.
         error: ErrorCode;
         /// Error message for people.
@@ -57,7 +57,7 @@ structures! {
     }
 }
 
-/// A row of [`DescribeTopicReply::configs`].
+/// A row of [`DescribeTopicResponse::configs`].
 impl Field for (String, String, bool) {
     const BYTES_MIN: usize = 2 * String::BYTES_MIN + bool::BYTES_MIN;
     const LIST_MAX: usize = CONFIGS_MAX;
@@ -85,7 +85,7 @@ mod tests {
     fn describe_has_its_golden_bytes() {
         let request = DescribeTopicRequest { name: "t".into() };
         check_golden(&request, "0100 74", DescribeTopicRequest::encode, DescribeTopicRequest::decode);
-        let reply = DescribeTopicReply {
+        let response = DescribeTopicResponse {
             error: ErrorCode::None,
             message: String::new(),
             name: "t".into(),
@@ -110,7 +110,7 @@ mod tests {
             01000000 0100 6b 0100 76 01
             01000000 02000000 0300 01 04000000 05000000 0600000000000000 0700000000000000 0800000000000000
             09000000 01 0a00000000000000 00 0b00000000000000 0200 6f6e";
-        check_golden(&reply, golden, DescribeTopicReply::encode, DescribeTopicReply::decode);
+        check_golden(&response, golden, DescribeTopicResponse::encode, DescribeTopicResponse::decode);
     }
 
     proptest! {
@@ -122,7 +122,7 @@ mod tests {
             configs in vec(("[a-z.]{0,9}", ".{0,9}", any::<bool>()), 0..5),
             rows in vec((any::<u32>(), any::<Option<u32>>(), 0..=Offset::MAX.0), 0..5),
         ) {
-            let describe = DescribeTopicReply {
+            let describe = DescribeTopicResponse {
                 error: ErrorCode::None,
                 message: name.clone(),
                 name,
@@ -146,7 +146,7 @@ mod tests {
                     })
                     .collect(),
             };
-            check_round_trip(&describe, DescribeTopicReply::encode, DescribeTopicReply::decode);
+            check_round_trip(&describe, DescribeTopicResponse::encode, DescribeTopicResponse::decode);
         }
     }
 }

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use super::field::{Field, write_rows};
-use super::frame::{Api, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, append_reply};
+use super::frame::{Api, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, append_response};
 use super::limits::{FETCH_BYTES_MAX, PARTITIONS_MAX};
 use super::reader::Reader;
 use super::table::structures;
@@ -101,7 +101,7 @@ impl<'a> FetchView<'a> {
 /// broker can therefore send one buffer of its own and then log memory without a copy, and the client reads all rows at
 /// once.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FetchReply {
+pub struct FetchResponse {
     /// One row for each row of the request, in the same order.
     pub partitions: Vec<FetchResult>,
 }
@@ -134,20 +134,20 @@ impl FetchResult {
 }
 
 /// Appends a whole response without its records to `out`. The caller must send the records after it, row by row. Panics
-/// as [`FetchReply::encode_parts`] does.
-pub fn append_fetch_reply(
+/// as [`FetchResponse::encode_parts`] does.
+pub fn append_fetch_response(
     out: &mut Vec<u8>,
     correlation: CorrelationId,
     rows: impl ExactSizeIterator<Item = FetchRow> + Clone,
 ) {
     let records_bytes = rows.clone().map(|row| row.records_bytes).sum();
-    append_reply(out, Api::Fetch, correlation, |out| {
+    append_response(out, Api::Fetch, correlation, |out| {
         write_rows(rows, out);
         records_bytes
     });
 }
 
-impl FetchReply {
+impl FetchResponse {
     /// Appends the body to `out`, with a copy of the records. Panics when a list exceeds its limit.
     pub fn encode(&self, out: &mut Vec<u8>) {
         write_rows(self.partitions.iter().map(FetchResult::row), out);
@@ -162,7 +162,7 @@ impl FetchReply {
     #[must_use]
     pub fn encode_parts(&self, correlation: CorrelationId) -> Vec<Bytes> {
         let mut out = Vec::with_capacity(FRAME_HEADER_BYTES + 4 + self.partitions.len() * FetchRow::BYTES_MIN);
-        append_fetch_reply(&mut out, correlation, self.partitions.iter().map(FetchResult::row));
+        append_fetch_response(&mut out, correlation, self.partitions.iter().map(FetchResult::row));
         let pieces = self.partitions.iter().flat_map(|row| &row.records).filter(|piece| !piece.is_empty());
         std::iter::once(Bytes::from(out)).chain(pieces.cloned()).collect()
     }
@@ -171,8 +171,8 @@ impl FetchReply {
     ///
     /// # Errors
     /// The broker sent a malformed body.
-    pub fn decode(body: Bytes) -> Result<FetchReply, DecodeError> {
-        let mut reader = Reader::new("fetch reply", &body);
+    pub fn decode(body: Bytes) -> Result<FetchResponse, DecodeError> {
+        let mut reader = Reader::new("fetch response", &body);
         let rows: Vec<FetchRow> = reader.read("partitions")?;
         let mut partitions = Vec::with_capacity(rows.len());
         for row in rows {
@@ -187,7 +187,7 @@ impl FetchReply {
             });
         }
         reader.finish()?;
-        Ok(FetchReply { partitions })
+        Ok(FetchResponse { partitions })
     }
 }
 
@@ -199,8 +199,8 @@ mod tests {
     use super::*;
     use crate::native::testing::{check_golden, check_round_trip};
 
-    fn decode_copied(bytes: &[u8]) -> Result<FetchReply, DecodeError> {
-        FetchReply::decode(Bytes::copy_from_slice(bytes))
+    fn decode_copied(bytes: &[u8]) -> Result<FetchResponse, DecodeError> {
+        FetchResponse::decode(Bytes::copy_from_slice(bytes))
     }
 
     #[test]
@@ -221,7 +221,7 @@ mod tests {
         check_golden(&request, golden, FetchRequest::encode, FetchRequest::decode);
     }
 
-    fn reply(first: Vec<Bytes>) -> FetchReply {
+    fn response(first: Vec<Bytes>) -> FetchResponse {
         let row = |partition, error, records| FetchResult {
             topic_id: TopicId(1),
             partition: PartitionIndex(partition),
@@ -230,7 +230,7 @@ mod tests {
             log_start: Offset(2),
             records,
         };
-        FetchReply {
+        FetchResponse {
             partitions: vec![
                 row(0, ErrorCode::None, first),
                 row(1, ErrorCode::OffsetOutOfRange, vec![]),
@@ -240,22 +240,22 @@ mod tests {
     }
 
     #[test]
-    fn the_reply_has_its_golden_bytes() {
+    fn the_response_has_its_golden_bytes() {
         let golden = "03000000
             01000000000000000000000000000000 00000000 0000 0900000000000000 0200000000000000 03000000
             01000000000000000000000000000000 01000000 0100 0900000000000000 0200000000000000 00000000
             01000000000000000000000000000000 02000000 0000 0900000000000000 0200000000000000 01000000
             aabbcc dd";
-        let sample = reply(vec![Bytes::from_static(b"\xaa\xbb\xcc")]);
-        check_golden(&sample, golden, FetchReply::encode, decode_copied);
+        let sample = response(vec![Bytes::from_static(b"\xaa\xbb\xcc")]);
+        check_golden(&sample, golden, FetchResponse::encode, decode_copied);
     }
 
     #[test]
     fn the_parts_in_order_are_the_frame_and_records_are_not_copied() {
         let pieces = vec![Bytes::from_static(b"\xaa\xbb"), Bytes::new(), Bytes::from_static(b"\xcc")];
-        let sample = reply(pieces.clone());
+        let sample = response(pieces.clone());
         let parts = sample.encode_parts(CorrelationId(3));
-        let frame = crate::native::reply_frame(Api::Fetch, CorrelationId(3), |out| sample.encode(out));
+        let frame = crate::native::response_frame(Api::Fetch, CorrelationId(3), |out| sample.encode(out));
         assert_eq!(parts.concat(), frame);
         assert_eq!(parts.len(), 4, "empty pieces are not sent");
         assert_eq!(parts[1].as_ptr(), pieces[0].as_ptr());
@@ -266,16 +266,16 @@ mod tests {
     #[test]
     fn decoded_records_are_slices_of_the_frame() {
         let mut body = Vec::new();
-        reply(vec![Bytes::from_static(b"\xaa")]).encode(&mut body);
+        response(vec![Bytes::from_static(b"\xaa")]).encode(&mut body);
         let body = Bytes::from(body);
-        let decoded = FetchReply::decode(body.clone()).unwrap();
+        let decoded = FetchResponse::decode(body.clone()).unwrap();
         assert_eq!(decoded.partitions[0].records[0].as_ptr(), body[body.len() - 2..].as_ptr());
     }
 
     #[test]
     fn an_offset_above_i64_is_refused() {
         let mut body = Vec::new();
-        reply(vec![]).encode(&mut body);
+        response(vec![]).encode(&mut body);
         body[33] = 0x80;
         assert_eq!(decode_copied(&body).unwrap_err().what, "high_watermark");
     }
@@ -311,7 +311,7 @@ mod tests {
                     records: vec![records.into()],
                 })
                 .collect();
-            check_round_trip(&FetchReply { partitions }, FetchReply::encode, decode_copied);
+            check_round_trip(&FetchResponse { partitions }, FetchResponse::encode, decode_copied);
         }
     }
 }

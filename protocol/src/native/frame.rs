@@ -4,7 +4,7 @@
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::error_reply::ErrorReply;
+use super::error_response::ErrorResponse;
 use crate::error_code::ErrorCode;
 use crate::ids::CorrelationId;
 
@@ -16,11 +16,11 @@ const _: () = assert!(FRAME_BYTES_MAX <= u32::MAX as usize);
 /// The only version of the protocol so far.
 pub const PROTOCOL_VERSION: u16 = 1;
 /// Flag bit 0: the frame is a response.
-pub const FLAG_REPLY: u16 = 1;
+pub const FLAG_RESPONSE: u16 = 1;
 
 /// Bytes of the length field, which does not count itself.
 const LENGTH_BYTES: usize = 4;
-const FLAGS_KNOWN: u16 = FLAG_REPLY;
+const FLAGS_KNOWN: u16 = FLAG_RESPONSE;
 
 const _: () = assert!(size_of::<WireHeader>() == FRAME_HEADER_BYTES);
 const _: () = assert!(std::mem::offset_of!(WireHeader, correlation_id) == 16);
@@ -82,7 +82,7 @@ pub enum FrameError {
 /// | 0 | 4 | `length`: bytes after this field, 20 at least |
 /// | 4 | 2 | `api` |
 /// | 6 | 2 | `version` of the protocol |
-/// | 8 | 2 | `flags`: bit 0 = reply, others 0 |
+/// | 8 | 2 | `flags`: bit 0 = response, others 0 |
 /// | 10 | 2 | `error`: 0 in requests |
 /// | 12 | 4 | `reserved`: 0 |
 /// | 16 | 8 | `correlation_id` |
@@ -107,7 +107,7 @@ pub struct FrameHeader {
     pub api: Api,
     /// Version of the protocol. It is not checked here, since Hello negotiates it.
     pub version: u16,
-    /// Flag bits, see [`FLAG_REPLY`].
+    /// Flag bits, see [`FLAG_RESPONSE`].
     pub flags: u16,
     /// Reason why the whole request was refused; `None` in requests.
     pub error: ErrorCode,
@@ -197,8 +197,8 @@ impl FrameHeader {
 
     /// Returns whether the frame is a response.
     #[must_use]
-    pub const fn is_reply(&self) -> bool {
-        self.flags & FLAG_REPLY != 0
+    pub const fn is_response(&self) -> bool {
+        self.flags & FLAG_RESPONSE != 0
     }
 }
 
@@ -222,11 +222,16 @@ pub fn encode_frame(
 
 /// Appends the frame of a response to `out`. `body` appends the body and returns the number of further bytes that the
 /// caller sends separately. Panics when the frame would exceed [`FRAME_BYTES_MAX`].
-pub fn append_reply(out: &mut Vec<u8>, api: Api, correlation: CorrelationId, body: impl FnOnce(&mut Vec<u8>) -> usize) {
-    append_frame(out, api, PROTOCOL_VERSION, FLAG_REPLY, ErrorCode::None, correlation, body);
+pub fn append_response(
+    out: &mut Vec<u8>,
+    api: Api,
+    correlation: CorrelationId,
+    body: impl FnOnce(&mut Vec<u8>) -> usize,
+) {
+    append_frame(out, api, PROTOCOL_VERSION, FLAG_RESPONSE, ErrorCode::None, correlation, body);
 }
 
-/// Appends any frame, as [`append_reply`] does for a response.
+/// Appends any frame, as [`append_response`] does for a response.
 pub(super) fn append_frame(
     out: &mut Vec<u8>,
     api: Api,
@@ -252,8 +257,8 @@ pub fn request_frame(api: Api, correlation: CorrelationId, body: impl FnOnce(&mu
 
 /// Returns the frame of a response to an accepted request.
 #[must_use]
-pub fn reply_frame(api: Api, correlation: CorrelationId, body: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
-    encode_frame(api, PROTOCOL_VERSION, FLAG_REPLY, ErrorCode::None, correlation, body)
+pub fn response_frame(api: Api, correlation: CorrelationId, body: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+    encode_frame(api, PROTOCOL_VERSION, FLAG_RESPONSE, ErrorCode::None, correlation, body)
 }
 
 /// Returns the response that refuses a whole request, with the code in the header and a sentence for people in the
@@ -261,8 +266,8 @@ pub fn reply_frame(api: Api, correlation: CorrelationId, body: impl FnOnce(&mut 
 #[must_use]
 pub fn error_frame(api: Api, correlation: CorrelationId, error: ErrorCode, message: &str) -> Vec<u8> {
     assert!(!error.is_none(), "a refusal carries an error code");
-    let reply = ErrorReply { message: message.to_owned() };
-    encode_frame(api, PROTOCOL_VERSION, FLAG_REPLY, error, correlation, |out| reply.encode(out))
+    let response = ErrorResponse { message: message.to_owned() };
+    encode_frame(api, PROTOCOL_VERSION, FLAG_RESPONSE, error, correlation, |out| response.encode(out))
 }
 
 #[cfg(test)]
@@ -274,7 +279,7 @@ mod tests {
         FrameHeader::for_body(
             Api::Fetch,
             PROTOCOL_VERSION,
-            FLAG_REPLY,
+            FLAG_RESPONSE,
             ErrorCode::ShuttingDown,
             CorrelationId(0x0102_0304_0506_0708),
             1000,
@@ -342,7 +347,10 @@ mod tests {
     fn a_refusal_carries_its_code_in_the_header_and_its_sentence_in_the_body() {
         let frame = error_frame(Api::Produce, CorrelationId(7), ErrorCode::Overloaded, "later");
         let header = FrameHeader::parse(&frame).unwrap();
-        assert_eq!((header.error, header.is_reply(), header.frame_bytes()), (ErrorCode::Overloaded, true, frame.len()));
-        assert_eq!(ErrorReply::decode(&frame[FRAME_HEADER_BYTES..]).unwrap().message, "later");
+        assert_eq!(
+            (header.error, header.is_response(), header.frame_bytes()),
+            (ErrorCode::Overloaded, true, frame.len())
+        );
+        assert_eq!(ErrorResponse::decode(&frame[FRAME_HEADER_BYTES..]).unwrap().message, "later");
     }
 }

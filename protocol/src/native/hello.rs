@@ -23,7 +23,7 @@ structures! {
     }
 
     /// The broker, and its choices for this connection.
-    HelloReply = "hello reply" {
+    HelloResponse = "hello response" {
         /// The protocol version of this connection.
         version: u16;
         /// Bits of the features that both sides support.
@@ -79,8 +79,8 @@ mod tests {
     }
 
     #[test]
-    fn the_reply_has_its_golden_bytes() {
-        let reply = HelloReply {
+    fn the_response_has_its_golden_bytes() {
+        let response = HelloResponse {
             version: 1,
             features: 2,
             node: NodeId(3),
@@ -90,7 +90,7 @@ mod tests {
             broker: "ouzel".into(),
         };
         let golden = "0100 0200000000000000 03000000 0400 0500 00000008 0500 6f757a656c";
-        check_golden(&reply, golden, HelloReply::encode, HelloReply::decode);
+        check_golden(&response, golden, HelloResponse::encode, HelloResponse::decode);
     }
 
     #[test]
@@ -107,10 +107,10 @@ mod tests {
             let (version, shards, features, node, shard, version_max) = numbers;
             let request = HelloRequest { version_min: version, version_max, features, client: name.clone() };
             check_round_trip(&request, HelloRequest::encode, HelloRequest::decode);
-            let reply = HelloReply {
+            let response = HelloResponse {
                 version, features, node: NodeId(node), shard: ShardIndex(shard), shards, frame_bytes_max: node, broker: name,
             };
-            check_round_trip(&reply, HelloReply::encode, HelloReply::decode);
+            check_round_trip(&response, HelloResponse::encode, HelloResponse::decode);
         }
     }
 }

@@ -13,7 +13,7 @@ structures! {
     }
 
     /// The cluster as one broker knows it. The nodes precede the topics because partitions refer to them.
-    MetadataReply = "metadata reply" {
+    MetadataResponse = "metadata response" {
         version: MetadataVersion;
         nodes: Vec<NodeInfo>;
         /// Topics in the order of the request. Unknown topics have an error.
@@ -71,14 +71,14 @@ mod tests {
     }
 
     #[test]
-    fn the_reply_has_its_golden_bytes() {
+    fn the_response_has_its_golden_bytes() {
         let partition = |index, leader| PartitionInfo {
             index: PartitionIndex(index),
             leader,
             shard: ShardIndex(3),
             leader_epoch: LeaderEpoch(4),
         };
-        let reply = MetadataReply {
+        let response = MetadataResponse {
             version: MetadataVersion(9),
             nodes: vec![NodeInfo { node: NodeId(1), host: "h".into(), port: 9192, shard_ports: vec![9193, 9194] }],
             topics: vec![TopicInfo {
@@ -92,7 +92,7 @@ mod tests {
             01000000  01000000 0100 68 e823 02000000 e923 ea23
             01000000  0000 0100 74 0f000000000000000000000000000000
             02000000  00000000 01 01000000 0300 04000000  01000000 00 0300 04000000";
-        check_golden(&reply, golden, MetadataReply::encode, MetadataReply::decode);
+        check_golden(&response, golden, MetadataResponse::encode, MetadataResponse::decode);
     }
 
     fn node() -> impl Strategy<Value = NodeInfo> {
@@ -125,8 +125,8 @@ mod tests {
             topics in vec(topic(), 0..4),
             names in proptest::option::of(vec("[a-z]{0,9}", 0..5)),
         ) {
-            let reply = MetadataReply { version: MetadataVersion(version), nodes, topics };
-            check_round_trip(&reply, MetadataReply::encode, MetadataReply::decode);
+            let response = MetadataResponse { version: MetadataVersion(version), nodes, topics };
+            check_round_trip(&response, MetadataResponse::encode, MetadataResponse::decode);
             check_round_trip(&MetadataRequest { topics: names }, MetadataRequest::encode, MetadataRequest::decode);
         }
     }

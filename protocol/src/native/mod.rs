@@ -9,12 +9,12 @@
 //! Rules for all bodies: integers are little-endian; a string is a `u16` length and UTF-8; a list is a `u32` count and
 //! its rows; an option is one byte (0 or 1) and, if it is 1, the value; bytes after the last known field are an error.
 //!
-//! A response with an error in its header refuses the whole request: its body is an [`ErrorReply`], for every API.
+//! A response with an error in its header refuses the whole request: its body is an [`ErrorResponse`], for every API.
 //! Errors of single partitions or topics are in their rows, and the header then has no error.
 
 mod control;
 mod describe_topic;
-mod error_reply;
+mod error_response;
 mod fetch;
 mod field;
 mod frame;
@@ -28,18 +28,18 @@ mod table;
 mod testing;
 
 pub use crate::kafka::{DecodeError, DecodeProblem};
-pub use control::{decode_control_reply, encode_control};
-pub use describe_topic::{DescribeTopicReply, DescribeTopicRequest, DescribedPartition};
-pub use error_reply::ErrorReply;
-pub use fetch::{FetchPartition, FetchReply, FetchRequest, FetchResult, FetchRow, FetchView, append_fetch_reply};
+pub use control::{decode_control_response, encode_control};
+pub use describe_topic::{DescribeTopicRequest, DescribeTopicResponse, DescribedPartition};
+pub use error_response::ErrorResponse;
+pub use fetch::{FetchPartition, FetchRequest, FetchResponse, FetchResult, FetchRow, FetchView, append_fetch_response};
 pub use field::{Field, write_text};
 pub use frame::{
-    Api, FLAG_REPLY, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, FrameError, FrameHeader, PROTOCOL_VERSION, append_reply,
-    encode_frame, error_frame, reply_frame, request_frame,
+    Api, FLAG_RESPONSE, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, FrameError, FrameHeader, PROTOCOL_VERSION,
+    append_response, encode_frame, error_frame, request_frame, response_frame,
 };
-pub use hello::{HELLO_MAGIC, HelloReply, HelloRequest};
-pub use metadata::{MetadataReply, MetadataRequest, NodeInfo, PartitionInfo, TopicInfo};
+pub use hello::{HELLO_MAGIC, HelloRequest, HelloResponse};
+pub use metadata::{MetadataRequest, MetadataResponse, NodeInfo, PartitionInfo, TopicInfo};
 pub use produce::{
-    ProducePartition, ProduceReply, ProduceRequest, ProduceResult, ProduceRow, ProduceView, StageTimings,
+    ProducePartition, ProduceRequest, ProduceResponse, ProduceResult, ProduceRow, ProduceView, StageTimings,
 };
 pub use reader::Reader;

@@ -171,7 +171,7 @@ fn table_row(reader: &mut Reader<'_>) -> Result<(TopicId, PartitionIndex, usize)
 
 structures! {
     /// The result for each batch.
-    ProduceReply = "produce reply" {
+    ProduceResponse = "produce response" {
         /// Time spent in each stage, if the request asked for it.
         timings: Option<StageTimings>;
         /// One row for each row of the request, in the same order.
@@ -209,8 +209,8 @@ structures! {
     }
 }
 
-impl ProduceReply {
-    /// Appends the body of a response from single rows, without a [`ProduceReply`]. Panics when there are too many
+impl ProduceResponse {
+    /// Appends the body of a response from single rows, without a [`ProduceResponse`]. Panics when there are too many
     /// rows.
     pub fn encode_rows(
         out: &mut Vec<u8>,
@@ -305,14 +305,14 @@ mod tests {
     }
 
     #[test]
-    fn the_reply_has_its_golden_bytes() {
+    fn the_response_has_its_golden_bytes() {
         let timings = StageTimings { received_us: 1, queued_us: 2, appended_us: 3, committed_us: 4 };
-        let reply = ProduceReply { partitions: vec![result(6)], timings: Some(timings) };
+        let response = ProduceResponse { partitions: vec![result(6)], timings: Some(timings) };
         let golden = "01 01000000 02000000 03000000 04000000  01000000
             02000000000000000000000000000000 06000000 e903 6400000000000000 03000000 01 0a00000000000000";
-        check_golden(&reply, golden, ProduceReply::encode, ProduceReply::decode);
-        let reply = ProduceReply { partitions: vec![], timings: None };
-        check_golden(&reply, "00 00000000", ProduceReply::encode, ProduceReply::decode);
+        check_golden(&response, golden, ProduceResponse::encode, ProduceResponse::decode);
+        let response = ProduceResponse { partitions: vec![], timings: None };
+        check_golden(&response, "00 00000000", ProduceResponse::encode, ProduceResponse::decode);
     }
 
     proptest! {
@@ -325,11 +325,11 @@ mod tests {
             timings: bool,
             rows in vec((any::<u128>(), any::<u32>(), vec(any::<u8>(), 0..50)), 0..5),
         ) {
-            let reply = ProduceReply {
+            let response = ProduceResponse {
                 partitions: rows.iter().map(|row| result(row.1)).collect(),
                 timings: timings.then(StageTimings::default),
             };
-            check_round_trip(&reply, ProduceReply::encode, ProduceReply::decode);
+            check_round_trip(&response, ProduceResponse::encode, ProduceResponse::decode);
             let partitions = rows
                 .into_iter()
                 .map(|(topic_id, partition, batch)| ProducePartition {

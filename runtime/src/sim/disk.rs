@@ -20,7 +20,7 @@ use std::rc::Rc;
 
 use super::contents::Contents;
 use super::names::Listed;
-use super::state::{Reply, Request, State, Ticket, size};
+use super::state::{Request, Response, State, Ticket, size};
 
 /// The way in which an operation fails after [`SimDisk::fail_op`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -262,7 +262,7 @@ impl SimDisk {
     }
 
     /// Completes an operation, with the errors of a real disk.
-    pub(super) fn finish(&self, ticket: Ticket) -> io::Result<Reply> {
+    pub(super) fn finish(&self, ticket: Ticket) -> io::Result<Response> {
         self.state.borrow_mut().finish(ticket)
     }
 
@@ -280,7 +280,7 @@ mod tests {
 
     const FILE: &str = "/d/file";
 
-    fn done(disk: &SimDisk, request: Request) -> Reply {
+    fn done(disk: &SimDisk, request: Request) -> Response {
         let ticket = disk.start(request);
         disk.finish(ticket).unwrap()
     }
@@ -289,7 +289,7 @@ mod tests {
         let disk = SimDisk::new(seed);
         done(&disk, Request::Path(FsOp::CreateDirAll("/d".into())));
         done(&disk, Request::Path(FsOp::SyncDir("/".into())));
-        let Reply::File(file) = done(&disk, Request::Path(FsOp::Open { path: FILE.into(), mode: OpenMode::Create }))
+        let Response::File(file) = done(&disk, Request::Path(FsOp::Open { path: FILE.into(), mode: OpenMode::Create }))
         else {
             panic!("open gives a file")
         };
@@ -364,7 +364,7 @@ mod tests {
         let sync = disk.start(Request::Sync { file });
         assert_eq!(disk.finish(sync).unwrap_err().raw_os_error(), Some(libc::EIO));
         let short = Request::Write { file, offset: 0, bytes: vec![2; 8192] };
-        assert!(matches!(done(&disk, short), Reply::Written(4096)));
+        assert!(matches!(done(&disk, short), Response::Written(4096)));
         let allocate = disk.start(Request::Allocate { file, offset: 0, bytes: 1 << 20 });
         assert_eq!(disk.finish(allocate).unwrap_err().raw_os_error(), Some(libc::ENOSPC));
         done(&disk, Request::Sync { file });
@@ -406,7 +406,7 @@ mod tests {
         disk.set_capacity(4096);
         done(&disk, write(file, 0, 1));
         done(&disk, Request::Path(FsOp::RemoveFile(FILE.into())));
-        assert!(matches!(done(&disk, Request::Path(FsOp::FreeBytes("/d".into()))), Reply::Number(4096)));
+        assert!(matches!(done(&disk, Request::Path(FsOp::FreeBytes("/d".into()))), Response::Number(4096)));
     }
 
     #[test]
@@ -431,8 +431,8 @@ mod tests {
         let ticket = disk.start(write(file, 8192, 1));
         assert_eq!(disk.finish(ticket).unwrap_err().kind(), io::ErrorKind::StorageFull);
         done(&disk, write(file, 0, 2));
-        assert!(matches!(done(&disk, Request::Path(FsOp::FreeBytes("/d".into()))), Reply::Number(0)));
-        assert!(matches!(done(&disk, Request::Path(FsOp::TotalBytes("/d".into()))), Reply::Number(8192)));
+        assert!(matches!(done(&disk, Request::Path(FsOp::FreeBytes("/d".into()))), Response::Number(0)));
+        assert!(matches!(done(&disk, Request::Path(FsOp::TotalBytes("/d".into()))), Response::Number(8192)));
     }
 
     #[test]

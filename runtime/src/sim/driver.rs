@@ -13,8 +13,8 @@ use rand::{Rng, SeedableRng};
 
 use super::disk::{SimDisk, Stop};
 use super::names::FileId;
-use super::state::{Reply, Request, Ticket};
-use crate::driver::{Advance, Driver, FileBuf, FileDone, FileOp, FsOp, FsReply, Halt, OpenMode, SimDriver, SimFile};
+use super::state::{Request, Response, Ticket};
+use crate::driver::{Advance, Driver, FileBuf, FileDone, FileOp, FsOp, FsResponse, Halt, OpenMode, SimDriver, SimFile};
 use crate::shard::Shard;
 use crate::sync::oneshot;
 use crate::time::Instant;
@@ -74,7 +74,7 @@ impl Pace {
 /// one.
 enum Waiter {
     File { buf: FileBuf, done: oneshot::Sender<FileDone> },
-    Path { is_writable: bool, done: oneshot::Sender<io::Result<FsReply>> },
+    Path { is_writable: bool, done: oneshot::Sender<io::Result<FsResponse>> },
 }
 
 struct Pending {
@@ -140,24 +140,24 @@ impl SimMachine {
                 drop(done.send(FileDone { result, buf }));
             }
             Waiter::Path { is_writable, done } => {
-                let reply = result.map(|reply| self.fs_reply(reply, is_writable));
-                drop(done.send(reply));
+                let response = result.map(|response| self.fs_response(response, is_writable));
+                drop(done.send(response));
             }
         }
     }
 
-    fn fs_reply(&self, reply: Reply, is_writable: bool) -> FsReply {
-        match reply {
-            Reply::File(file) => {
+    fn fs_response(&self, response: Response, is_writable: bool) -> FsResponse {
+        match response {
+            Response::File(file) => {
                 let mut machine = self.machine.borrow_mut();
                 let handle = SimFile(machine.next_handle);
                 machine.next_handle += 1;
                 machine.handles.insert(handle, Handle { file, is_writable });
-                FsReply::OpenedInSim(handle)
+                FsResponse::OpenedInSim(handle)
             }
-            Reply::Entries(entries) => FsReply::Entries(entries),
-            Reply::Number(bytes) => FsReply::Bytes(bytes),
-            Reply::Done | Reply::Bytes(_) | Reply::Written(_) => FsReply::Unit,
+            Response::Entries(entries) => FsResponse::Entries(entries),
+            Response::Number(bytes) => FsResponse::Bytes(bytes),
+            Response::Done | Response::Bytes(_) | Response::Written(_) => FsResponse::Unit,
         }
     }
 }
@@ -207,7 +207,7 @@ impl SimDriver for SimMachine {
         machine.schedule(at, Pending { ticket, waiter: Waiter::File { buf, done } });
     }
 
-    fn fs(&self, op: FsOp, done: oneshot::Sender<io::Result<FsReply>>) {
+    fn fs(&self, op: FsOp, done: oneshot::Sender<io::Result<FsResponse>>) {
         let mut machine = self.machine.borrow_mut();
         let is_writable = !matches!(op, FsOp::Open { mode: OpenMode::Read, .. });
         let us = machine.pace.path_us;
@@ -272,14 +272,14 @@ fn file_request(file: FileId, op: FileOp, pace: Pace) -> (Request, FileBuf, u32)
     }
 }
 
-fn file_result(result: io::Result<Reply>, buf: &mut FileBuf) -> io::Result<u64> {
+fn file_result(result: io::Result<Response>, buf: &mut FileBuf) -> io::Result<u64> {
     match (result?, buf) {
-        (Reply::Bytes(bytes), FileBuf::Read(buf)) => {
+        (Response::Bytes(bytes), FileBuf::Read(buf)) => {
             buf.append(&bytes);
             Ok(bytes.len() as u64)
         }
-        (Reply::Written(bytes), _) => Ok(bytes as u64),
-        (Reply::Number(number), _) => Ok(number),
+        (Response::Written(bytes), _) => Ok(bytes as u64),
+        (Response::Number(number), _) => Ok(number),
         _ => Ok(0),
     }
 }

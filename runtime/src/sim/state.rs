@@ -43,7 +43,7 @@ impl Request {
 
 /// The result of a completed operation.
 #[derive(Debug)]
-pub(super) enum Reply {
+pub(super) enum Response {
     Done,
     Bytes(Vec<u8>),
     Written(usize),
@@ -185,18 +185,18 @@ impl State {
         (left == 1).then_some(fault)
     }
 
-    pub(super) fn finish(&mut self, ticket: Ticket) -> io::Result<Reply> {
+    pub(super) fn finish(&mut self, ticket: Ticket) -> io::Result<Response> {
         let Some(op) = self.in_flight.remove(&ticket) else {
             return Err(io::Error::other("the power is off"));
         };
         let result = self.perform(op);
         self.trace.add(ticket.0);
         match &result {
-            Ok(Reply::Bytes(bytes)) => self.trace.add_bytes(bytes),
-            Ok(reply) => self.trace.add(match reply {
-                Reply::Written(bytes) => *bytes as u64,
-                Reply::Number(number) => *number,
-                Reply::File(file) => file.0,
+            Ok(Response::Bytes(bytes)) => self.trace.add_bytes(bytes),
+            Ok(response) => self.trace.add(match response {
+                Response::Written(bytes) => *bytes as u64,
+                Response::Number(number) => *number,
+                Response::File(file) => file.0,
                 _ => 1,
             }),
             Err(error) => self.trace.add(error.kind() as u64 + 1000),
@@ -214,7 +214,7 @@ impl State {
         }
     }
 
-    fn perform(&mut self, op: InFlight) -> io::Result<Reply> {
+    fn perform(&mut self, op: InFlight) -> io::Result<Response> {
         let error = op.fault.and_then(Fault::error);
         match op.request {
             Request::Write { file, offset, bytes } => self.perform_write(file, offset, bytes, op.fault),
@@ -226,7 +226,7 @@ impl State {
                 if op.fault == Some(Fault::Short) {
                     found.truncate(found.len() / 2 / SECTOR_BYTES * SECTOR_BYTES);
                 }
-                Ok(Reply::Bytes(found))
+                Ok(Response::Bytes(found))
             }
             Request::Path(FsOp::SyncAll) => self.perform_sync_all(op.all, error),
             Request::Sync { file } => {
@@ -241,7 +241,7 @@ impl State {
                         contents.sync(op.file_mark);
                         let is_owed = contents.owes_error();
                         contents.forgive();
-                        if is_owed { Err(io::Error::from_raw_os_error(libc::EIO)) } else { Ok(Reply::Done) }
+                        if is_owed { Err(io::Error::from_raw_os_error(libc::EIO)) } else { Ok(Response::Done) }
                     }
                 }
             }
@@ -258,7 +258,7 @@ impl State {
         offset: u64,
         mut bytes: Vec<u8>,
         fault: Option<Fault>,
-    ) -> io::Result<Reply> {
+    ) -> io::Result<Response> {
         let offset = size(offset)?;
         let asked = bytes.len();
         let mut error = fault.and_then(Fault::error);
@@ -282,12 +282,12 @@ impl State {
         }
         match error {
             Some(error) => Err(error),
-            None => Ok(Reply::Written(written)),
+            None => Ok(Response::Written(written)),
         }
     }
 
-    fn perform_sync_all(&mut self, marks: Option<AllMarks>, error: Option<io::Error>) -> io::Result<Reply> {
-        let Some(AllMarks { files, dirs }) = marks else { return Ok(Reply::Done) };
+    fn perform_sync_all(&mut self, marks: Option<AllMarks>, error: Option<io::Error>) -> io::Result<Response> {
+        let Some(AllMarks { files, dirs }) = marks else { return Ok(Response::Done) };
         // If an earlier sync of everything lost changes, every descriptor of the file system reports that, and so does
         // this one. The errors stay owed, because after such an error the caller must not sync again.
         let is_owed = self.files.values().any(Contents::owes_error);
@@ -302,23 +302,23 @@ impl State {
         if error.is_none() {
             dirs.into_iter().for_each(|mark| self.names.sync(mark));
         }
-        error.or(owed).map_or(Ok(Reply::Done), Err)
+        error.or(owed).map_or(Ok(Response::Done), Err)
     }
 
-    fn perform_metadata(&mut self, request: Request, dir_mark: Option<io::Result<DirMark>>) -> io::Result<Reply> {
+    fn perform_metadata(&mut self, request: Request, dir_mark: Option<io::Result<DirMark>>) -> io::Result<Response> {
         match request {
             Request::Truncate { file, bytes } => {
                 self.resize(file, size(bytes)?)?;
-                Ok(Reply::Done)
+                Ok(Response::Done)
             }
             Request::Allocate { file, offset, bytes } => {
                 let end = size(offset)?.saturating_add(size(bytes)?);
                 if end > self.contents(file)?.len() {
                     self.resize(file, end)?;
                 }
-                Ok(Reply::Done)
+                Ok(Response::Done)
             }
-            Request::Length { file } => Ok(Reply::Number(self.contents(file)?.len() as u64)),
+            Request::Length { file } => Ok(Response::Number(self.contents(file)?.len() as u64)),
             Request::Path(op) => self.perform_on_path(op, dir_mark),
             Request::Read { .. } | Request::Write { .. } | Request::Sync { .. } => {
                 unreachable!("data operations are performed by their own functions")
@@ -326,26 +326,26 @@ impl State {
         }
     }
 
-    fn perform_on_path(&mut self, op: FsOp, dir_mark: Option<io::Result<DirMark>>) -> io::Result<Reply> {
+    fn perform_on_path(&mut self, op: FsOp, dir_mark: Option<io::Result<DirMark>>) -> io::Result<Response> {
         match op {
             FsOp::Open { path, mode: OpenMode::Create } => {
                 let file = self.names.create_file(&path)?;
                 self.files.insert(file, Contents::default());
-                Ok(Reply::File(file))
+                Ok(Response::File(file))
             }
-            FsOp::Open { path, .. } => Ok(Reply::File(self.names.file(&path)?)),
+            FsOp::Open { path, .. } => Ok(Response::File(self.names.file(&path)?)),
             // A new directory needs a block, which is not counted. It is refused only if there is no space at all.
             FsOp::CreateDirAll(path) if self.names.list(&path).is_err() && self.lacks_space(1) => {
                 Err(io::Error::from_raw_os_error(libc::ENOSPC))
             }
-            FsOp::CreateDirAll(path) => self.names.create_dir_all(&path).map(|()| Reply::Done),
-            FsOp::RemoveFile(path) => self.names.remove_file(&path).map(|()| Reply::Done),
-            FsOp::RemoveDirAll(path) => self.names.remove_dir_all(&path).map(|()| Reply::Done),
-            FsOp::Rename { from, to } => self.names.rename(&from, &to).map(|()| Reply::Done),
+            FsOp::CreateDirAll(path) => self.names.create_dir_all(&path).map(|()| Response::Done),
+            FsOp::RemoveFile(path) => self.names.remove_file(&path).map(|()| Response::Done),
+            FsOp::RemoveDirAll(path) => self.names.remove_dir_all(&path).map(|()| Response::Done),
+            FsOp::Rename { from, to } => self.names.rename(&from, &to).map(|()| Response::Done),
             FsOp::SyncDir(path) => {
                 let mark = dir_mark.unwrap_or_else(|| self.names.sync_mark(&path))?;
                 self.names.sync(mark);
-                Ok(Reply::Done)
+                Ok(Response::Done)
             }
             FsOp::ReadDir(path) => {
                 let listed = self.names.list(&path)?;
@@ -353,15 +353,15 @@ impl State {
                     Listed::File(name, file) => DirEntry { name, is_dir: false, bytes: self.files[&file].len() as u64 },
                     Listed::Dir(name) => DirEntry { name, is_dir: true, bytes: 0 },
                 });
-                Ok(Reply::Entries(entries.collect()))
+                Ok(Response::Entries(entries.collect()))
             }
             FsOp::FreeBytes(path) => {
                 self.names.list(&path)?;
-                Ok(Reply::Number(self.capacity_bytes.saturating_sub(self.used_bytes())))
+                Ok(Response::Number(self.capacity_bytes.saturating_sub(self.used_bytes())))
             }
             FsOp::TotalBytes(path) => {
                 self.names.list(&path)?;
-                Ok(Reply::Number(self.capacity_bytes))
+                Ok(Response::Number(self.capacity_bytes))
             }
             FsOp::SyncAll => unreachable!("a sync of everything is performed by its own function"),
         }

@@ -171,9 +171,9 @@ fn a_chain_of_shards_passes_a_token_round_and_round() {
     let (mailbox, last) = start(1, 0, 1, |shard, mut inbox: Inbox<(u32, Mailbox<u32>)>| async move {
         let _shard = shard;
         let mut sum = 0_u64;
-        while let Some((number, reply)) = inbox.recv().await {
+        while let Some((number, response)) = inbox.recv().await {
             sum += u64::from(number);
-            reply.send(number + 1).expect("the asker holds room for its reply");
+            response.send(number + 1).expect("the asker holds room for its response");
         }
         sum
     });
@@ -182,7 +182,7 @@ fn a_chain_of_shards_passes_a_token_round_and_round() {
         let mut number = 0;
         for _ in 0..ROUNDS {
             mailbox.send((number, own.clone())).expect("one at a time");
-            number = inbox.recv().await.expect("a reply");
+            number = inbox.recv().await.expect("a response");
         }
         assert_eq!(number, ROUNDS);
     });

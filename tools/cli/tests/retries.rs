@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use common::{Broker, directory};
 use ouzel_client::{Client, ClientConfig, ConsumerConfig, PartitionIndex, Partitions, ProducerConfig, Record, StartAt};
-use ouzel_protocol::native::{Api, FRAME_HEADER_BYTES, FrameHeader, MetadataReply, reply_frame};
+use ouzel_protocol::native::{Api, FRAME_HEADER_BYTES, FrameHeader, MetadataResponse, response_frame};
 
 const PARTITIONS: u32 = 4;
 /// One of this many responses to produce requests is lost.
@@ -75,12 +75,12 @@ fn hand_back(mut broker: &TcpStream, mut client: &TcpStream, port: u16, answers:
         broker.read_exact(&mut body)?;
         match parsed.api {
             Api::Metadata => {
-                let mut reply = MetadataReply::decode(&body).expect("a metadata reply");
-                for node in &mut reply.nodes {
+                let mut response = MetadataResponse::decode(&body).expect("a metadata response");
+                for node in &mut response.nodes {
                     node.port = port;
                     node.shard_ports.fill(port);
                 }
-                client.write_all(&reply_frame(Api::Metadata, parsed.correlation, |out| reply.encode(out)))?;
+                client.write_all(&response_frame(Api::Metadata, parsed.correlation, |out| response.encode(out)))?;
             }
             Api::Produce if (answers.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(LOSE_EVERY) => return Ok(()),
             _ => {

@@ -168,6 +168,6 @@ fn reads_nothing(native: &str, topic_id: TopicId) -> TcpStream {
     }
     stream.write_all(&frames).expect("the broker reads");
     let mut header = [0; 2 * FRAME_HEADER_BYTES];
-    stream.read_exact(&mut header).expect("the replies begin");
+    stream.read_exact(&mut header).expect("the responses begin");
     stream
 }

@@ -91,9 +91,9 @@ fn produce_as_kafka_does(address: &str, stop: &AtomicBool) {
     while !stop.load(Ordering::Relaxed) {
         stream.write_all(&frame).expect("the broker reads");
         let mut length = [0; 4];
-        stream.read_exact(&mut length).expect("a reply");
-        let mut reply = vec![0; usize::try_from(i32::from_be_bytes(length)).expect("a length")];
-        stream.read_exact(&mut reply).expect("a whole reply");
+        stream.read_exact(&mut length).expect("a response");
+        let mut response = vec![0; usize::try_from(i32::from_be_bytes(length)).expect("a length")];
+        stream.read_exact(&mut response).expect("a whole response");
     }
 }
 

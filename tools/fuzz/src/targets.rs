@@ -40,7 +40,7 @@ const RECOVER: u32 = 120;
 pub static TARGETS: LazyLock<Vec<Target>> = LazyLock::new(|| {
     let kafka = ApiKey::ALL.iter().flat_map(|key| {
         let name = |direction| format!("kafka-{}-{direction}", words(key.api().name)).leak();
-        [target(name("request"), kafka::request, PARSE), target(name("reply"), kafka::reply, PARSE)]
+        [target(name("request"), kafka::request, PARSE), target(name("response"), kafka::response, PARSE)]
     });
     OTHERS.iter().copied().chain(kafka).collect()
 });
@@ -49,20 +49,20 @@ const fn target(name: &'static str, run: fn(&[u8]) -> bool, rounds: u32) -> Targ
     Target { name, run, rounds }
 }
 
-/// The targets other than requests and replies of Kafka's protocol.
+/// The targets other than requests and responses of Kafka's protocol.
 const OTHERS: &[Target] = &[
     target("frame", messages::frame, PARSE),
     target("hello-request", messages::hello_request, PARSE),
-    target("hello-reply", messages::hello_reply, PARSE),
+    target("hello-response", messages::hello_response, PARSE),
     target("metadata-request", messages::metadata_request, PARSE),
-    target("metadata-reply", messages::metadata_reply, PARSE),
+    target("metadata-response", messages::metadata_response, PARSE),
     target("produce-request", messages::produce_request, PARSE),
-    target("produce-reply", messages::produce_reply, PARSE),
+    target("produce-response", messages::produce_response, PARSE),
     target("fetch-request", messages::fetch_request, PARSE),
-    target("fetch-reply", messages::fetch_reply, PARSE),
+    target("fetch-response", messages::fetch_response, PARSE),
     target("describe-topic-request", messages::describe_topic_request, PARSE),
-    target("describe-topic-reply", messages::describe_topic_reply, PARSE),
-    target("error-reply", messages::error_reply, PARSE),
+    target("describe-topic-response", messages::describe_topic_response, PARSE),
+    target("error-response", messages::error_response, PARSE),
     target("kafka-records", kafka::records, PARSE),
     target("group-assignment", groups::assignment, PARSE),
     target("group-record", groups::record, PARSE),

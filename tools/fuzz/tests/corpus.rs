@@ -71,7 +71,7 @@ fn every_seed_is_in_the_corpus_and_is_accepted_by_its_parser() {
 fn every_target_of_kafkas_protocol_has_a_seed_of_each_version() {
     for api in ApiKey::ALL {
         let versions = api.api().versions.clone().count();
-        for direction in ["request", "reply"] {
+        for direction in ["request", "response"] {
             let name = format!("kafka-{}-{direction}", words(api.api().name));
             let target = find(&name).unwrap_or_else(|| panic!("there is no target {name}"));
             assert!(seeds::of(target.name).len() >= versions, "{name} has no seed of some version");
@@ -80,10 +80,10 @@ fn every_target_of_kafkas_protocol_has_a_seed_of_each_version() {
 }
 
 #[test]
-fn every_api_of_the_native_protocol_has_targets_for_its_request_and_its_reply() {
+fn every_api_of_the_native_protocol_has_targets_for_its_request_and_its_response() {
     // The body of a Control request is one of Kafka's.
     for api in Api::ALL.iter().filter(|api| **api != Api::Control) {
-        for direction in ["request", "reply"] {
+        for direction in ["request", "response"] {
             let name = format!("{}-{direction}", words(&format!("{api:?}")));
             assert!(find(&name).is_some(), "there is no target {name}");
         }

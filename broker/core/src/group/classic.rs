@@ -25,7 +25,7 @@ use std::sync::Arc;
 use ouzel_protocol::kafka::consumer_protocol::{PROTOCOL_TYPE, subscribed_topics};
 
 use super::config::GroupConfig;
-use super::effects::{Effects, JoinedMember, Reply, Waiter};
+use super::effects::{Effects, JoinedMember, Response, Waiter};
 use super::error::{GroupError, StoredGroupError};
 use super::ids::{Generation, GroupId, InstanceId, MemberId, TopicName};
 use super::now::{MonotonicMs, Now, WallMs};
@@ -201,10 +201,10 @@ impl ClassicGroup {
     pub(crate) fn dissolve(&mut self, effects: &mut Effects) {
         for (member_id, member) in &mut self.members {
             if let Some(waiter) = member.joining.take() {
-                effects.reply(waiter, refusal(Some(member_id.clone()), GroupError::RebalanceInProgress));
+                effects.respond(waiter, refusal(Some(member_id.clone()), GroupError::RebalanceInProgress));
             }
             if let Some(waiter) = member.syncing.take() {
-                effects.reply(waiter, Reply::Sync(Err(GroupError::RebalanceInProgress)));
+                effects.respond(waiter, Response::Sync(Err(GroupError::RebalanceInProgress)));
             }
         }
         if self.is_stored() {
@@ -404,10 +404,10 @@ impl ClassicGroup {
             self.leader = self.members.keys().next().cloned();
         }
         if let Some(waiter) = member.joining {
-            effects.reply(waiter, join::refusal(None, GroupError::UnknownMember));
+            effects.respond(waiter, join::refusal(None, GroupError::UnknownMember));
         }
         if let Some(waiter) = member.syncing {
-            effects.reply(waiter, Reply::Sync(Err(GroupError::UnknownMember)));
+            effects.respond(waiter, Response::Sync(Err(GroupError::UnknownMember)));
         }
     }
 

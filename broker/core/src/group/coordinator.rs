@@ -23,7 +23,7 @@ use ouzel_protocol::PartitionIndex;
 use super::classic::{ClassicGroup, Context, check_join, refuse_join};
 use super::config::GroupConfig;
 use super::consumer::{ConsumerContext, ConsumerGroup};
-use super::effects::{Effects, LeftMember, Reply, Waiter};
+use super::effects::{Effects, LeftMember, Response, Waiter};
 use super::error::GroupError;
 use super::ids::{GroupId, InstanceId, TopicName};
 use super::limits::{GROUP_COUNT_MAX, GROUP_ID_BYTES_MAX};
@@ -249,11 +249,11 @@ impl GroupCoordinator {
         let mut effects = Effects::new();
         let ctx = Context { now, config: &self.config };
         match self.groups.get_mut(group_id).map(|group| &mut group.kind) {
-            None => effects.reply(waiter, Reply::Sync(Err(unknown_to(group_id)))),
+            None => effects.respond(waiter, Response::Sync(Err(unknown_to(group_id)))),
             Some(GroupKind::Classic(group)) => group.sync(ctx, waiter, request, &mut effects),
             Some(GroupKind::Consumer(group)) => {
                 let outcome = group.sync_classic(now, &*self.topics, &request);
-                effects.reply(waiter, Reply::Sync(outcome));
+                effects.respond(waiter, Response::Sync(outcome));
             }
         }
         self.settle(group_id);
@@ -279,11 +279,11 @@ impl GroupCoordinator {
         let mut effects = Effects::new();
         let ctx = Context { now, config: &self.config };
         match self.groups.get_mut(group_id).map(|group| &mut group.kind) {
-            None => effects.reply(waiter, Reply::Leave(nobody_left(group_id, leaving))),
+            None => effects.respond(waiter, Response::Leave(nobody_left(group_id, leaving))),
             Some(GroupKind::Classic(group)) => group.leave(ctx, waiter, leaving, &mut effects),
             Some(GroupKind::Consumer(group)) => {
                 let rows = group.leave_classic(now, leaving, &mut effects);
-                effects.reply(waiter, Reply::Leave(Ok(rows)));
+                effects.respond(waiter, Response::Leave(Ok(rows)));
             }
         }
         self.downgrade(now, group_id, &mut effects);

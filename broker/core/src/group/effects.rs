@@ -16,17 +16,17 @@ pub struct Waiter(pub u64);
 
 /// The records and responses that follow from an event.
 ///
-/// The shard appends `records` as one batch to the group's partition of `__consumer_offsets`, and sends `replies` when
+/// The shard appends `records` as one batch to the group's partition of `__consumer_offsets`, and sends `responses` when
 /// the batch is durable. The effects of one partition complete in their order. A response without records, and a value
 /// that a caller read from the state, must wait for the records before them. Otherwise a client could see a state that
 /// a crash takes back.
 #[derive(Debug, Default, PartialEq, Eq)]
-#[must_use = "every waiter is owed its reply"]
+#[must_use = "every waiter is owed its response"]
 pub struct Effects {
     /// Records to append, all or none.
     pub records: Vec<GroupRecord>,
     /// Responses to send when the records are durable.
-    pub replies: Vec<(Waiter, Reply)>,
+    pub responses: Vec<(Waiter, Response)>,
 }
 
 impl Effects {
@@ -37,7 +37,7 @@ impl Effects {
 
     /// Returns whether there are neither records nor responses.
     pub fn is_empty(&self) -> bool {
-        self.records.is_empty() && self.replies.is_empty()
+        self.records.is_empty() && self.responses.is_empty()
     }
 
     /// Adds a record.
@@ -46,14 +46,14 @@ impl Effects {
     }
 
     /// Adds a response.
-    pub fn reply(&mut self, waiter: Waiter, reply: Reply) {
-        self.replies.push((waiter, reply));
+    pub fn respond(&mut self, waiter: Waiter, response: Response) {
+        self.responses.push((waiter, response));
     }
 }
 
 /// The response to one request. Each kind of request has its own variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reply {
+pub enum Response {
     /// Response to a join.
     Join(Result<JoinOutcome, JoinRefusal>),
     /// Response to a sync.

@@ -1,6 +1,6 @@
 //! Requests of KIP-848 members.
 
-use ouzel_broker_core::group::{GroupError, HeartbeatCaller, HeartbeatOutcome, Reply};
+use ouzel_broker_core::group::{GroupError, HeartbeatCaller, HeartbeatOutcome, Response};
 use ouzel_protocol::kafka::{Array, ConsumerGroupHeartbeatRequest};
 
 use super::{GROUP, Scene};
@@ -29,8 +29,8 @@ pub fn hear(scene: &mut Scene, request: &ConsumerGroupHeartbeatRequest<'_>) -> R
     let mut effects = Default::default();
     scene.coordinator.consumer_heartbeat(scene.now, waiter, request, caller, &mut effects);
     scene.take(effects);
-    match scene.replies.remove(&waiter) {
-        Some(Reply::ConsumerHeartbeat(outcome)) => outcome,
+    match scene.responses.remove(&waiter) {
+        Some(Response::ConsumerHeartbeat(outcome)) => outcome,
         other => panic!("{other:?}"),
     }
 }

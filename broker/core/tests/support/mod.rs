@@ -14,7 +14,7 @@ use std::sync::Arc;
 use ouzel_broker_core::group::{
     Caller, ClassicProtocol, CommitPartition, CommitTopic, DeleteTopicOffsets, Effects, Generation, GroupConfig,
     GroupCoordinator, GroupError, GroupRecord, JoinOutcome, JoinRefusal, JoinRequest, Leaving, LeftMember, MonotonicMs,
-    Now, OffsetCommitRequest, Reply, SyncOutcome, SyncRequest, TopicOutcomes, Waiter, WallMs,
+    Now, OffsetCommitRequest, Response, SyncOutcome, SyncRequest, TopicOutcomes, Waiter, WallMs,
 };
 use ouzel_protocol::{Offset, PartitionIndex, TopicId};
 
@@ -32,7 +32,7 @@ pub struct Scene {
     /// All records that were appended.
     pub log: Vec<GroupRecord>,
     /// Responses that no test has taken yet.
-    pub replies: BTreeMap<Waiter, Reply>,
+    pub responses: BTreeMap<Waiter, Response>,
     asked: BTreeSet<Waiter>,
     answered: BTreeSet<Waiter>,
     config: GroupConfig,
@@ -117,7 +117,7 @@ impl Scene {
             coordinator: GroupCoordinator::new(config),
             now: at(monotonic_ms),
             log: log.clone(),
-            replies: BTreeMap::new(),
+            responses: BTreeMap::new(),
             asked: BTreeSet::new(),
             answered: BTreeSet::new(),
             config,
@@ -144,15 +144,15 @@ impl Scene {
     /// Handles effects as a shard does: appends the records and stores the responses.
     pub fn take(&mut self, effects: Effects) {
         self.log.extend(effects.records);
-        for (waiter, reply) in effects.replies {
+        for (waiter, response) in effects.responses {
             assert!(self.asked.contains(&waiter), "{waiter:?} never asked");
-            assert!(self.answered.insert(waiter), "{waiter:?} is answered twice: {reply:?}");
-            self.replies.insert(waiter, reply);
+            assert!(self.answered.insert(waiter), "{waiter:?} is answered twice: {response:?}");
+            self.responses.insert(waiter, response);
         }
         self.coordinator.assert_invariants();
         let parked: BTreeSet<Waiter> = self.coordinator.parked().collect();
         let owed: BTreeSet<Waiter> = self.asked.difference(&self.answered).copied().collect();
-        assert_eq!(parked, owed, "who is owed a reply is parked, and nobody else");
+        assert_eq!(parked, owed, "who is owed a response is parked, and nobody else");
     }
 
     pub fn waiter(&mut self) -> Waiter {
@@ -205,10 +205,10 @@ impl Scene {
     /// Sends a join as `ask_join` does. If the client is given an id, it joins again with the id.
     pub fn join_twice(&mut self, joining: &Joining<'_>) -> Waiter {
         let waiter = self.ask_join(joining);
-        match self.replies.get(&waiter) {
-            Some(Reply::Join(Err(JoinRefusal { member_id: Some(given), error: GroupError::MemberIdRequired }))) => {
+        match self.responses.get(&waiter) {
+            Some(Response::Join(Err(JoinRefusal { member_id: Some(given), error: GroupError::MemberIdRequired }))) => {
                 let given = given.clone();
-                self.replies.remove(&waiter);
+                self.responses.remove(&waiter);
                 self.ask_join(&Joining { member_id: given.as_str(), ..joining.clone() })
             }
             _ => waiter,
@@ -244,8 +244,8 @@ impl Scene {
             leaving.iter().map(|(member_id, instance_id)| Leaving { member_id, instance_id: *instance_id }).collect();
         let effects = self.coordinator.leave(self.now, waiter, GROUP, &leaving);
         self.take(effects);
-        match self.replies.remove(&waiter) {
-            Some(Reply::Leave(Ok(rows))) => rows,
+        match self.responses.remove(&waiter) {
+            Some(Response::Leave(Ok(rows))) => rows,
             other => panic!("expected rows, got {other:?}"),
         }
     }
@@ -287,9 +287,9 @@ impl Scene {
     }
 
     pub fn committed(&mut self, waiter: Waiter) -> Result<Vec<TopicOutcomes>, GroupError> {
-        match self.replies.remove(&waiter) {
-            Some(Reply::OffsetCommit(outcome)) => outcome,
-            other => panic!("expected the reply to a commit, got {other:?}"),
+        match self.responses.remove(&waiter) {
+            Some(Response::OffsetCommit(outcome)) => outcome,
+            other => panic!("expected the response to a commit, got {other:?}"),
         }
     }
 
@@ -304,9 +304,9 @@ impl Scene {
         let partitions = partitions.iter().map(|partition| PartitionIndex(*partition)).collect();
         let effects = self.coordinator.delete_offsets(waiter, GROUP, &[DeleteTopicOffsets { topic, partitions }]);
         self.take(effects);
-        match self.replies.remove(&waiter) {
-            Some(Reply::OffsetDelete(outcome)) => outcome,
-            other => panic!("expected the reply to a deletion, got {other:?}"),
+        match self.responses.remove(&waiter) {
+            Some(Response::OffsetDelete(outcome)) => outcome,
+            other => panic!("expected the response to a deletion, got {other:?}"),
         }
     }
 
@@ -314,9 +314,9 @@ impl Scene {
         let waiter = self.waiter();
         let effects = self.coordinator.delete_group(waiter, GROUP);
         self.take(effects);
-        match self.replies.remove(&waiter) {
-            Some(Reply::DeleteGroup(outcome)) => outcome,
-            other => panic!("expected the reply to a deletion, got {other:?}"),
+        match self.responses.remove(&waiter) {
+            Some(Response::DeleteGroup(outcome)) => outcome,
+            other => panic!("expected the response to a deletion, got {other:?}"),
         }
     }
 
@@ -328,9 +328,9 @@ impl Scene {
     /// Returns the response to a join.
     #[track_caller]
     pub fn joined(&mut self, waiter: Waiter) -> Result<JoinOutcome, JoinRefusal> {
-        match self.replies.remove(&waiter) {
-            Some(Reply::Join(outcome)) => outcome,
-            other => panic!("expected the reply to a join, got {other:?}"),
+        match self.responses.remove(&waiter) {
+            Some(Response::Join(outcome)) => outcome,
+            other => panic!("expected the response to a join, got {other:?}"),
         }
     }
 
@@ -343,9 +343,9 @@ impl Scene {
     /// Returns the response to a sync.
     #[track_caller]
     pub fn synced(&mut self, waiter: Waiter) -> Result<SyncOutcome, GroupError> {
-        match self.replies.remove(&waiter) {
-            Some(Reply::Sync(outcome)) => outcome,
-            other => panic!("expected the reply to a sync, got {other:?}"),
+        match self.responses.remove(&waiter) {
+            Some(Response::Sync(outcome)) => outcome,
+            other => panic!("expected the response to a sync, got {other:?}"),
         }
     }
 
@@ -366,9 +366,9 @@ impl Scene {
             for (at, id) in ids.clone().iter().enumerate() {
                 waiters[at] = self.ask_join(&Joining { member_id: id, ..members[at].clone() });
             }
-            let outcomes: Vec<_> = waiters.iter().map(|waiter| self.replies.remove(waiter)).collect();
+            let outcomes: Vec<_> = waiters.iter().map(|waiter| self.responses.remove(waiter)).collect();
             let last = outcomes.into_iter().next_back().flatten();
-            let Some(Reply::Join(Ok(outcome))) = last else { panic!("expected a generation, got {last:?}") };
+            let Some(Response::Join(Ok(outcome))) = last else { panic!("expected a generation, got {last:?}") };
             ids.push(outcome.member_id.to_string());
         }
         let generation = self.coordinator.describe_classic(GROUP).expect("it is there").generation.0;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ouzel_broker_core::group::{
     Caller, ClassicProtocol, CommitPartition, CommitTopic, Effects, Generation, GroupConfig, GroupCoordinator,
-    GroupError, GroupKind, GroupRecord, JoinRequest, Leaving, Now, OffsetCommitRequest, Reply, SyncRequest, Waiter,
+    GroupError, GroupKind, GroupRecord, JoinRequest, Leaving, Now, OffsetCommitRequest, Response, SyncRequest, Waiter,
 };
 use ouzel_protocol::{Offset, PartitionIndex};
 use rand::Rng;
@@ -359,17 +359,17 @@ impl Shard {
         for _ in 0..batches {
             let Some(effects) = self.queue.pop_front() else { return };
             self.log.extend(effects.records);
-            for (waiter, reply) in effects.replies {
-                self.deliver(waiter, reply);
+            for (waiter, response) in effects.responses {
+                self.deliver(waiter, response);
             }
         }
     }
 
-    fn deliver(&mut self, waiter: Waiter, reply: Reply) {
+    fn deliver(&mut self, waiter: Waiter, response: Response) {
         let (slot, life, asked) = self.owed.remove(&waiter).expect("a waiter is answered once");
         let is_present = self.clients[slot].life == life;
-        match (asked, reply) {
-            (Asked::Join, Reply::Join(outcome)) if is_present => {
+        match (asked, response) {
+            (Asked::Join, Response::Join(outcome)) if is_present => {
                 let client = &mut self.clients[slot];
                 match outcome {
                     Ok(outcome) => {
@@ -390,7 +390,7 @@ impl Shard {
                     }
                 }
             }
-            (Asked::Sync, Reply::Sync(outcome)) => {
+            (Asked::Sync, Response::Sync(outcome)) => {
                 if let Ok(outcome) = &outcome {
                     // `check_given` ignores members that have crashed since.
                     self.check_given(slot, life, &outcome.assignment);
@@ -405,7 +405,7 @@ impl Shard {
                     Err(error) => client.stumble(&error),
                 }
             }
-            (Asked::Commit { partition, offset }, Reply::OffsetCommit(outcome)) => match outcome {
+            (Asked::Commit { partition, offset }, Response::OffsetCommit(outcome)) => match outcome {
                 Ok(rows) => {
                     assert_eq!(rows[0].partitions[0].outcome, Ok(()));
                     let acknowledged = self.acknowledged.entry(partition).or_default();
@@ -418,9 +418,9 @@ impl Shard {
                 }
                 Err(_) => {}
             },
-            (Asked::Leave, Reply::Leave(_)) => {}
-            (Asked::Join, Reply::Join(_)) => {}
-            (asked, reply) => panic!("{asked:?} is answered by {reply:?}"),
+            (Asked::Leave, Response::Leave(_)) => {}
+            (Asked::Join, Response::Join(_)) => {}
+            (asked, response) => panic!("{asked:?} is answered by {response:?}"),
         }
     }
 
@@ -476,12 +476,12 @@ impl Shard {
 
     pub fn check(&mut self) {
         self.coordinator.assert_invariants();
-        let queued = self.queue.iter().flat_map(|effects| effects.replies.iter().map(|(waiter, _)| *waiter));
+        let queued = self.queue.iter().flat_map(|effects| effects.responses.iter().map(|(waiter, _)| *waiter));
         let mut answered: Vec<Waiter> = queued.chain(self.coordinator.parked()).collect();
         answered.sort_unstable();
         assert!(
             answered.iter().eq(self.owed.keys()),
-            "each waiter has one reply before it: {answered:?}, {:?}",
+            "each waiter has one response before it: {answered:?}, {:?}",
             self.owed
         );
 

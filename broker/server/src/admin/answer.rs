@@ -9,7 +9,7 @@ use ouzel_protocol::ShardIndex;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::shards::NoAnswer;
+use super::shards::NoResponse;
 
 /// An error response: its status, `what` failed, and `why`.
 #[derive(Debug)]
@@ -36,13 +36,13 @@ impl Refusal {
     }
 
     /// Returns a 503 response: the request needs `shard`, which did not respond.
-    pub(super) fn by_shard(shard: ShardIndex, why: NoAnswer) -> Self {
+    pub(super) fn by_shard(shard: ShardIndex, why: NoResponse) -> Self {
         Self::unavailable(format!("shard {shard} does not answer"), why.to_string())
     }
 }
 
-impl From<NoAnswer> for Refusal {
-    fn from(why: NoAnswer) -> Self {
+impl From<NoResponse> for Refusal {
+    fn from(why: NoResponse) -> Self {
         Self::unavailable("no shard answers", why.to_string())
     }
 }

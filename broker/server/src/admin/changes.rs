@@ -57,7 +57,7 @@ pub(super) async fn delete(State(admin): State<Arc<Admin>>, Named(topic): Named<
 /// empty. If the response does not arrive in time, the change may still be made.
 async fn propose(admin: &Admin, command: Command, what: impl Fn() -> String) -> Result<String, Refusal> {
     let within = Duration::from_millis(limits::ADMIN_TASK_MS_MAX);
-    let question = |reply| AdminQuestion::Change { command, reply };
+    let question = |response| AdminQuestion::Change { command, response };
     let answer = admin.shards.ask_within(within, ShardIndex(0), question).await;
     let outcome = answer.map_err(|why| {
         Refusal::unavailable(format!("it is not known whether {}", what()), format!("{why}; look before you try again"))

@@ -22,7 +22,7 @@ use crate::rows::PartitionRef;
 use crate::rows::Unavailable;
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Answer {
-    let question = |reply| AdminQuestion::Groups { count_max: ADMIN_ROW_COUNT_MAX, offset_count_max: 0, reply };
+    let question = |response| AdminQuestion::Groups { count_max: ADMIN_ROW_COUNT_MAX, offset_count_max: 0, response };
     let answers = admin.shards.asking().all(question).await;
     let mut groups = Vec::new();
     let (mut group_count, mut unread_count) = (0, 0);
@@ -46,7 +46,7 @@ pub(super) async fn describe(State(admin): State<Arc<Admin>>, Named(group_id): N
     let topic = image.topic_named(OFFSETS_TOPIC).ok_or_else(unknown)?;
     let shard = topic.partition(partition_of(topic, &group_id).partition).ok_or_else(unknown)?.shard;
     let asked = group_id.clone();
-    let answer = asking.one(shard, |reply| AdminQuestion::Group { group_id: asked, reply }).await;
+    let answer = asking.one(shard, |response| AdminQuestion::Group { group_id: asked, response }).await;
     let looked = answer.map_err(|why| Refusal::by_shard(shard, why))?;
     let unread =
         |why: Unavailable| Refusal::unavailable(format!("group {group_id} cannot be shown now"), why.sentence());

@@ -18,7 +18,7 @@ use super::shards::{Phase, Shards};
 
 /// Returns 200 if every shard responds, else 503. Lists the state of each shard.
 pub(super) async fn health(State(admin): State<Arc<Admin>>) -> Response {
-    let answers = admin.shards.asking().all(|reply| AdminQuestion::Probe { reply }).await;
+    let answers = admin.shards.asking().all(|response| AdminQuestion::Probe { response }).await;
     let is_healthy = answers.iter().all(Result::is_ok);
     let shards: Vec<Value> = (0..)
         .zip(&answers)

@@ -45,26 +45,26 @@ const PROBE_BYTES: usize = 100;
 #[derive(Debug)]
 pub(crate) enum AdminQuestion {
     /// The metadata image that the shard serves from.
-    Image { reply: Sender<Arc<MetadataImage>> },
+    Image { response: Sender<Arc<MetadataImage>> },
     /// The shard's counters.
-    Shard { reply: Sender<Box<ShardSnapshot>> },
+    Shard { response: Sender<Box<ShardSnapshot>> },
     /// The shard's state, on the path of a client's request.
-    Probe { reply: Sender<ShardStatus> },
+    Probe { response: Sender<ShardStatus> },
     /// Traffic and size of the shard's partitions, summed by topic.
-    Topics { kept: Arc<KeptTopics>, reply: Sender<TopicsSnapshot> },
+    Topics { kept: Arc<KeptTopics>, response: Sender<TopicsSnapshot> },
     /// The status of these partitions.
-    Partitions { rows: Vec<PartitionRef>, reply: Sender<Vec<PartitionStatus>> },
+    Partitions { rows: Vec<PartitionRef>, response: Sender<Vec<PartitionStatus>> },
     /// The shard's groups and their committed offsets, up to these numbers.
-    Groups { count_max: usize, offset_count_max: usize, reply: Sender<GroupsSnapshot> },
+    Groups { count_max: usize, offset_count_max: usize, response: Sender<GroupsSnapshot> },
     /// One group; `None` if no group has this name.
-    Group { group_id: String, reply: Sender<Result<Option<Box<GroupDetail>>, Unavailable>> },
+    Group { group_id: String, response: Sender<Result<Option<Box<GroupDetail>>, Unavailable>> },
     /// The shard's connections, up to this number.
-    Connections { count_max: usize, reply: Sender<ConnectionsSnapshot> },
+    Connections { count_max: usize, response: Sender<ConnectionsSnapshot> },
     /// Records of one of the shard's partitions.
     Read(Box<Reading>),
     /// A change of the metadata, for shard 0 only. `Ok` has the part of the change that failed after the commit, as
     /// text for a person.
-    Change { command: Command, reply: Sender<Result<String, (ErrorCode, String)>> },
+    Change { command: Command, response: Sender<Result<String, (ErrorCode, String)>> },
 }
 
 /// The counters of one shard at one moment.
@@ -195,37 +195,37 @@ pub(crate) async fn serve(groups: Rc<Groups>, connections: Rc<Connections>, mut 
 async fn answer(groups: &Rc<Groups>, connections: &Connections, question: AdminQuestion) {
     let state = &groups.state;
     match question {
-        AdminQuestion::Image { reply } => tell(reply, async || state.topics.image()).await,
-        AdminQuestion::Shard { reply } => tell(reply, async || Box::new(shard(state))).await,
-        AdminQuestion::Probe { reply } => {
+        AdminQuestion::Image { response } => tell(response, async || state.topics.image()).await,
+        AdminQuestion::Shard { response } => tell(response, async || Box::new(shard(state))).await,
+        AdminQuestion::Probe { response } => {
             let state = Rc::clone(state);
-            state.shard.clone().spawn(async move { probe(&state, reply).await });
+            state.shard.clone().spawn(async move { probe(&state, response).await });
         }
-        AdminQuestion::Topics { kept, reply } => tell(reply, async || topics(state, &kept).await).await,
-        AdminQuestion::Partitions { rows, reply } => tell(reply, async || partitions(state, &rows).await).await,
-        AdminQuestion::Groups { count_max, offset_count_max, reply } => {
-            tell(reply, async || all_groups(groups, count_max, offset_count_max).await).await;
+        AdminQuestion::Topics { kept, response } => tell(response, async || topics(state, &kept).await).await,
+        AdminQuestion::Partitions { rows, response } => tell(response, async || partitions(state, &rows).await).await,
+        AdminQuestion::Groups { count_max, offset_count_max, response } => {
+            tell(response, async || all_groups(groups, count_max, offset_count_max).await).await;
         }
-        AdminQuestion::Group { group_id, reply } => tell(reply, async || group(groups, &group_id)).await,
-        AdminQuestion::Connections { count_max, reply } => {
-            tell(reply, async || some_connections(connections, count_max).await).await;
+        AdminQuestion::Group { group_id, response } => tell(response, async || group(groups, &group_id)).await,
+        AdminQuestion::Connections { count_max, response } => {
+            tell(response, async || some_connections(connections, count_max).await).await;
         }
         AdminQuestion::Read(reading) => {
             let state = Rc::clone(state);
             state.shard.clone().spawn(async move { reading::read(&state, *reading).await });
         }
-        AdminQuestion::Change { command, reply } => {
+        AdminQuestion::Change { command, response } => {
             let state = Rc::clone(state);
-            state.shard.clone().spawn(async move { tell(reply, async || propose(&state, command).await).await });
+            state.shard.clone().spawn(async move { tell(response, async || propose(&state, command).await).await });
         }
     }
 }
 
 /// Does the work and sends its result, unless the receiver has given up.
-async fn tell<T: Send>(reply: Sender<T>, work: impl AsyncFnOnce() -> T) {
-    if !reply.is_closed() {
+async fn tell<T: Send>(response: Sender<T>, work: impl AsyncFnOnce() -> T) {
+    if !response.is_closed() {
         // The receiver may have given up during the work.
-        let _ = reply.send(work().await);
+        let _ = response.send(work().await);
     }
 }
 
@@ -252,20 +252,20 @@ impl<'a> Steps<'a> {
 /// Responds after the same waits as a small request of a client: for the memory of the request, for one of the few
 /// places among requests for descriptions, for room among unsent responses, and for the shard's queue. Gives up soon
 /// after the admin server does.
-async fn probe(state: &ShardState, reply: Sender<ShardStatus>) {
-    let deadline = state.shard.now() + Duration::from_millis(2 * limits::ADMIN_ANSWER_MS_MAX);
+async fn probe(state: &ShardState, response: Sender<ShardStatus>) {
+    let deadline = state.shard.now() + Duration::from_millis(2 * limits::ADMIN_RESPONSE_MS_MAX);
     let described = timeout_at(&state.shard, deadline, async {
         let _memory = match state.memory.body_at_once(PROBE_BYTES, PROBE_BYTES) {
             Some(permit) => permit,
             None => state.memory.body(PROBE_BYTES, PROBE_BYTES).await,
         };
-        let _one_of_few = state.answering.acquire(1).await;
-        state.memory.answers_allowed().await;
+        let _one_of_few = state.describing.acquire(1).await;
+        state.memory.responses_allowed().await;
         state.link(state.index).requests.call(state.topics.version(), async |here| status::describe(&here)).await
     });
     if let Ok(Ok(described)) = described.await {
         // The admin server may have given up just now.
-        let _ = reply.send(described);
+        let _ = response.send(described);
     }
 }
 

@@ -30,7 +30,7 @@ use ouzel_broker_core::MetadataImage;
 use super::Admin;
 use super::health::unready;
 use super::lane::{AdminQuestion, KeptTopics, ShardSnapshot, TopicsSnapshot};
-use super::shards::NoAnswer;
+use super::shards::NoResponse;
 use crate::admin::Mailboxes;
 use crate::limits;
 use crate::shard::lanes::ShardAddress;
@@ -44,7 +44,7 @@ pub(super) struct LastKnown {
 }
 
 /// Stores the new responses. Returns the last response of each shard.
-fn noted<T>(known: &Mutex<BTreeMap<usize, Arc<T>>>, answers: &[Result<Arc<T>, NoAnswer>]) -> Vec<Arc<T>> {
+fn noted<T>(known: &Mutex<BTreeMap<usize, Arc<T>>>, answers: &[Result<Arc<T>, NoResponse>]) -> Vec<Arc<T>> {
     let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
     for (shard, answer) in answers.iter().enumerate() {
         if let Ok(answer) = answer {
@@ -75,14 +75,14 @@ pub(super) async fn answer(State(admin): State<Arc<Admin>>) -> Response {
     let image = asking.image().await.ok();
     node(&mut text, &admin, image.as_deref());
     host::write(&mut text, admin.started);
-    let asked = asking.all(|reply| AdminQuestion::Shard { reply }).await;
+    let asked = asking.all(|response| AdminQuestion::Shard { response }).await;
     let answers: Vec<_> = asked.into_iter().map(|answer| answer.map(Arc::from)).collect();
     let known = noted(&admin.last_known.shards, &answers);
     shards::write(&mut text, &answers, admin.shards.addresses());
     requests::write(&mut text, &known);
     if let Some(image) = image {
         let kept = Arc::new(kept_topics(&image));
-        let question = |reply| AdminQuestion::Topics { kept: Arc::clone(&kept), reply };
+        let question = |response| AdminQuestion::Topics { kept: Arc::clone(&kept), response };
         let asked = asking.all(question).await;
         let answers: Vec<_> = asked.into_iter().map(|answer| answer.map(Arc::new)).collect();
         topics::write(&mut text, &kept, &noted(&admin.last_known.topics, &answers));

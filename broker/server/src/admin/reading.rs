@@ -29,7 +29,7 @@ pub(crate) struct Reading {
     pub(crate) from: ReadFrom,
     /// The limit for all batches. The first batch is returned even if it is larger.
     pub(crate) bytes_max: usize,
-    pub(crate) reply: Sender<Result<ReadPart, ErrorCode>>,
+    pub(crate) response: Sender<Result<ReadPart, ErrorCode>>,
     /// Closes once the admin server has released the records.
     pub(crate) held: Receiver<()>,
 }
@@ -46,15 +46,15 @@ pub(crate) struct ReadPart {
 
 /// Reads, responds, and counts the memory until the records are released.
 pub(super) async fn read(state: &ShardState, reading: Reading) {
-    let Reading { at, from, bytes_max, reply, held } = reading;
-    if reply.is_closed() {
+    let Reading { at, from, bytes_max, response, held } = reading;
+    if response.is_closed() {
         return;
     }
     let (answer, permit) = match read_part(state, at, from, bytes_max).await {
         Ok((part, permit)) => (Ok(part), Some(permit)),
         Err(refusal) => (Err(refusal), None),
     };
-    if reply.send(answer).is_ok() {
+    if response.send(answer).is_ok() {
         // No message is ever sent: the channel only closes.
         let _ = held.await;
     }

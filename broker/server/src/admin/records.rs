@@ -80,8 +80,8 @@ async fn read(
     })?;
     let at = PartitionRef { topic_id: topic.topic_id, partition };
     let (letting_go, held) = remote_oneshot::channel();
-    let question = |reply| {
-        AdminQuestion::Read(Box::new(Reading { at, from, bytes_max: limits::ADMIN_READ_BYTES_MAX, reply, held }))
+    let question = |response| {
+        AdminQuestion::Read(Box::new(Reading { at, from, bytes_max: limits::ADMIN_READ_BYTES_MAX, response, held }))
     };
     let within = Duration::from_millis(limits::ADMIN_TASK_MS_MAX);
     let answer = admin.shards.ask_within(within, owner.shard, question).await;
@@ -112,7 +112,7 @@ impl Gathered {
 
     fn is_full(&self) -> bool {
         self.rows.len() >= self.limit
-            || self.row_bytes >= limits::ADMIN_REPLY_BYTES_MAX
+            || self.row_bytes >= limits::ADMIN_RESPONSE_BYTES_MAX
             || self.read_bytes >= limits::ADMIN_READ_BYTES_MAX
             || self.opened_bytes >= limits::ADMIN_OPENED_BYTES_MAX
     }
@@ -179,8 +179,8 @@ impl Gathered {
     /// Adds a row. Returns false if the response has no room for it. The first row always fits.
     fn push(&mut self, row: Value) -> bool {
         let bytes = row.to_string().len();
-        if !self.rows.is_empty() && self.row_bytes + bytes > limits::ADMIN_REPLY_BYTES_MAX {
-            self.row_bytes = limits::ADMIN_REPLY_BYTES_MAX;
+        if !self.rows.is_empty() && self.row_bytes + bytes > limits::ADMIN_RESPONSE_BYTES_MAX {
+            self.row_bytes = limits::ADMIN_RESPONSE_BYTES_MAX;
             return false;
         }
         self.row_bytes += bytes;

@@ -21,13 +21,13 @@ use crate::shard::calls::Call;
 use crate::shard::lanes::ShardAddress;
 
 /// The time limit for all questions of one request: twice the limit for one question.
-const ASKING_MS_MAX: u64 = 2 * limits::ADMIN_ANSWER_MS_MAX;
+const ASKING_MS_MAX: u64 = 2 * limits::ADMIN_RESPONSE_MS_MAX;
 
 const _: () = assert!(ASKING_MS_MAX < limits::ADMIN_REQUEST_MS_MAX);
 
 /// The reason why a shard did not respond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum NoAnswer {
+pub(crate) enum NoResponse {
     #[error("the shard does not run")]
     Gone,
     #[error("the shard has {} questions to answer first", limits::ADMIN_LANE_COUNT_MAX)]
@@ -101,8 +101,8 @@ impl Shards {
         within: Duration,
         shard: ShardIndex,
         question: impl FnOnce(Sender<R>) -> AdminQuestion,
-    ) -> Result<R, NoAnswer> {
-        let address = self.addresses().get(usize::from(shard.0)).ok_or(NoAnswer::Gone)?;
+    ) -> Result<R, NoResponse> {
+        let address = self.addresses().get(usize::from(shard.0)).ok_or(NoResponse::Gone)?;
         answered(put(address, question), Instant::now() + within).await
     }
 }
@@ -126,15 +126,15 @@ impl<'a> Asking<'a> {
         &mut self,
         shard: ShardIndex,
         question: impl FnOnce(Sender<R>) -> AdminQuestion,
-    ) -> Result<R, NoAnswer> {
-        self.each([(shard, question)]).await.pop().unwrap_or(Err(NoAnswer::Gone))
+    ) -> Result<R, NoResponse> {
+        self.each([(shard, question)]).await.pop().unwrap_or(Err(NoResponse::Gone))
     }
 
     /// Asks all shards at once. The responses are in the order of the shards.
     pub(crate) async fn all<R: Send>(
         &mut self,
         question: impl Fn(Sender<R>) -> AdminQuestion,
-    ) -> Vec<Result<R, NoAnswer>> {
+    ) -> Vec<Result<R, NoResponse>> {
         let shards = (0..).map(ShardIndex).take(self.shards.addresses().len());
         self.each(shards.map(|shard| (shard, &question))).await
     }
@@ -143,13 +143,13 @@ impl<'a> Asking<'a> {
     pub(crate) async fn each<R: Send, Q: FnOnce(Sender<R>) -> AdminQuestion>(
         &mut self,
         questions: impl IntoIterator<Item = (ShardIndex, Q)>,
-    ) -> Vec<Result<R, NoAnswer>> {
+    ) -> Vec<Result<R, NoResponse>> {
         let asked: Vec<_> = questions.into_iter().map(|(shard, question)| (shard, self.put(shard, question))).collect();
         let deadline = self.deadline();
         let mut answers = Vec::with_capacity(asked.len());
         for (shard, asked) in asked {
             let answer = answered(asked, deadline).await;
-            if matches!(answer, Err(NoAnswer::Late)) {
+            if matches!(answer, Err(NoResponse::Late)) {
                 self.late.insert(shard);
             }
             answers.push(answer);
@@ -159,10 +159,10 @@ impl<'a> Asking<'a> {
 
     /// Returns the metadata image of the first shard that responds. A client learns that its change is made only after
     /// every shard serves from it, so no image lacks a change that a client knows of.
-    pub(crate) async fn image(&mut self) -> Result<Arc<MetadataImage>, NoAnswer> {
-        let (mut asked, mut answers, mut why) = (Vec::new(), Vec::new(), NoAnswer::Gone);
+    pub(crate) async fn image(&mut self) -> Result<Arc<MetadataImage>, NoResponse> {
+        let (mut asked, mut answers, mut why) = (Vec::new(), Vec::new(), NoResponse::Gone);
         for shard in (0..).map(ShardIndex).take(self.shards.addresses().len()) {
-            match self.put(shard, |reply| AdminQuestion::Image { reply }) {
+            match self.put(shard, |response| AdminQuestion::Image { response }) {
                 Ok(answer) => {
                     asked.push(shard);
                     answers.push(answer);
@@ -174,10 +174,10 @@ impl<'a> Asking<'a> {
             return Err(why);
         }
         match timeout_at(self.deadline(), select_ok(answers)).await {
-            Ok(first) => first.map(|(image, _)| image).map_err(|_| NoAnswer::Gone),
+            Ok(first) => first.map(|(image, _)| image).map_err(|_| NoResponse::Gone),
             Err(_) => {
                 self.late.extend(asked);
-                Err(NoAnswer::Late)
+                Err(NoResponse::Late)
             }
         }
     }
@@ -186,35 +186,35 @@ impl<'a> Asking<'a> {
         &self,
         shard: ShardIndex,
         question: impl FnOnce(Sender<R>) -> AdminQuestion,
-    ) -> Result<Receiver<R>, NoAnswer> {
+    ) -> Result<Receiver<R>, NoResponse> {
         if self.late.contains(&shard) {
-            return Err(NoAnswer::Late);
+            return Err(NoResponse::Late);
         }
-        put(self.shards.addresses().get(usize::from(shard.0)).ok_or(NoAnswer::Gone)?, question)
+        put(self.shards.addresses().get(usize::from(shard.0)).ok_or(NoResponse::Gone)?, question)
     }
 
     fn deadline(&self) -> Instant {
-        self.ends.min(Instant::now() + Duration::from_millis(limits::ADMIN_ANSWER_MS_MAX))
+        self.ends.min(Instant::now() + Duration::from_millis(limits::ADMIN_RESPONSE_MS_MAX))
     }
 }
 
 fn put<R: Send>(
     address: &Mailboxes,
     question: impl FnOnce(Sender<R>) -> AdminQuestion,
-) -> Result<Receiver<R>, NoAnswer> {
-    let (reply, answer) = remote_oneshot::channel();
-    match address.admin.send(question(reply)) {
+) -> Result<Receiver<R>, NoResponse> {
+    let (response, answer) = remote_oneshot::channel();
+    match address.admin.send(question(response)) {
         Ok(()) => Ok(answer),
-        Err(SendError::Full(_)) => Err(NoAnswer::Busy),
-        Err(SendError::Closed(_)) => Err(NoAnswer::Gone),
+        Err(SendError::Full(_)) => Err(NoResponse::Busy),
+        Err(SendError::Closed(_)) => Err(NoResponse::Gone),
     }
 }
 
-async fn answered<R: Send>(asked: Result<Receiver<R>, NoAnswer>, deadline: Instant) -> Result<R, NoAnswer> {
+async fn answered<R: Send>(asked: Result<Receiver<R>, NoResponse>, deadline: Instant) -> Result<R, NoResponse> {
     match timeout_at(deadline, asked?).await {
         Ok(Ok(answer)) => Ok(answer),
-        Ok(Err(_)) => Err(NoAnswer::Gone),
-        Err(_) => Err(NoAnswer::Late),
+        Ok(Err(_)) => Err(NoResponse::Gone),
+        Err(_) => Err(NoResponse::Late),
     }
 }
 
@@ -263,19 +263,19 @@ mod tests {
     async fn a_shard_that_does_not_answer_is_late_then_busy_and_then_gone() {
         let (address, shard, end) = stuck();
         let shards = Shards::default();
-        assert_eq!(shards.asking().image().await.expect_err("nobody is there"), NoAnswer::Gone);
+        assert_eq!(shards.asking().image().await.expect_err("nobody is there"), NoResponse::Gone);
         assert_eq!(shards.phase(), Phase::Starting);
         shards.serve(vec![address]);
         assert_eq!(shards.phase(), Phase::Serving);
-        assert_eq!(shards.asking().image().await.expect_err("it is stuck"), NoAnswer::Late);
+        assert_eq!(shards.asking().image().await.expect_err("it is stuck"), NoResponse::Late);
         for _ in 1..limits::ADMIN_LANE_COUNT_MAX {
-            let question = |reply| AdminQuestion::Image { reply };
+            let question = |response| AdminQuestion::Image { response };
             put(shards.addresses().first().expect("a shard"), question).map(drop).expect("there is room");
         }
-        assert_eq!(shards.asking().image().await.expect_err("its lane is full"), NoAnswer::Busy);
+        assert_eq!(shards.asking().image().await.expect_err("its lane is full"), NoResponse::Busy);
         drop(end);
         shard.join().expect("no panic");
-        assert_eq!(shards.asking().image().await.expect_err("it has ended"), NoAnswer::Gone);
+        assert_eq!(shards.asking().image().await.expect_err("it has ended"), NoResponse::Gone);
         shards.stop();
         assert_eq!(shards.phase(), Phase::Stopping);
     }
@@ -285,8 +285,8 @@ mod tests {
         let (silent, silent_thread, end) = stuck();
         let (other, other_thread) = shard(async |mut inbox| {
             while let Some(question) = inbox.recv().await {
-                let AdminQuestion::Image { reply } = question else { panic!("it is asked for its image") };
-                let _ = reply.send(Arc::default());
+                let AdminQuestion::Image { response } = question else { panic!("it is asked for its image") };
+                let _ = response.send(Arc::default());
             }
         });
         let shards = Shards::default();
@@ -296,8 +296,8 @@ mod tests {
         let queued = || shards.addresses().first().expect("a shard").admin.queued();
         assert_eq!(queued(), 1);
         for _ in 0..2 {
-            let answers = asking.all(|reply| AdminQuestion::Image { reply }).await;
-            let [Err(NoAnswer::Late), Ok(_)] = &answers[..] else { panic!("{answers:?}") };
+            let answers = asking.all(|response| AdminQuestion::Image { response }).await;
+            let [Err(NoResponse::Late), Ok(_)] = &answers[..] else { panic!("{answers:?}") };
             assert_eq!(queued(), 2, "once for the first answer of all, and once until it was late");
         }
         drop(end);
@@ -313,14 +313,14 @@ mod tests {
         let (asked, is_asked) = mpsc::channel();
         // The first shard responds only after the second was asked.
         let (first, first_thread) = shard(move |mut inbox| async move {
-            let Some(AdminQuestion::Partitions { reply, .. }) = inbox.recv().await else { panic!("it is asked") };
+            let Some(AdminQuestion::Partitions { response, .. }) = inbox.recv().await else { panic!("it is asked") };
             is_asked.recv().expect("the second is asked before the first has answered");
-            let _ = reply.send(vec![known]);
+            let _ = response.send(vec![known]);
         });
         let (second, second_thread) = shard(async move |mut inbox| {
-            let Some(AdminQuestion::Partitions { reply, .. }) = inbox.recv().await else { panic!("it is asked") };
+            let Some(AdminQuestion::Partitions { response, .. }) = inbox.recv().await else { panic!("it is asked") };
             asked.send(()).expect("the first waits");
-            let _ = reply.send(vec![known; 2]);
+            let _ = response.send(vec![known; 2]);
         });
         let shards = Shards::default();
         shards.serve(vec![first, second]);

@@ -90,7 +90,7 @@ pub(super) async fn statuses(
     for (shard, (indices, rows)) in (0..).map(ShardIndex).zip(of_shards) {
         if !rows.is_empty() {
             indices_of.push(indices);
-            questions.push((shard, |reply| AdminQuestion::Partitions { rows, reply }));
+            questions.push((shard, |response| AdminQuestion::Partitions { rows, response }));
         }
     }
     let answers = asking.each(questions).await;

@@ -7,14 +7,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::config::PeerLimits;
+use crate::config::ClientLimits;
 
 /// The connection counts of one shard.
 #[derive(Debug)]
 pub(crate) struct ConnectionCount {
     of_node: Arc<AtomicUsize>,
     of_sources: RefCell<BTreeMap<IpAddr, usize>>,
-    limits: PeerLimits,
+    limits: ClientLimits,
 }
 
 /// Error: too many connections. Holds the counts without the refused connection.
@@ -27,7 +27,7 @@ pub(crate) struct TooMany {
 }
 
 impl ConnectionCount {
-    pub(crate) fn new(of_node: Arc<AtomicUsize>, limits: PeerLimits) -> Self {
+    pub(crate) fn new(of_node: Arc<AtomicUsize>, limits: ClientLimits) -> Self {
         Self { of_node, of_sources: RefCell::default(), limits }
     }
 
@@ -63,7 +63,7 @@ mod tests {
     #[test]
     fn the_node_and_each_address_have_their_limits() {
         let of_node = Arc::new(AtomicUsize::new(0));
-        let limits = PeerLimits { count_max: 3, count_per_source_max: 2, ..PeerLimits::default() };
+        let limits = ClientLimits { count_max: 3, count_per_source_max: 2, ..ClientLimits::default() };
         let count = ConnectionCount::new(Arc::clone(&of_node), limits);
         let elsewhere = ConnectionCount::new(of_node, limits);
         let (one, two) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));

@@ -65,7 +65,7 @@ impl FrameReader {
         let (length, rest) = header.split_at_mut(FRAME_LENGTH_BYTES);
         length.copy_from_slice(&u32::try_from(kafka_bytes).ok()?.to_be_bytes());
         rest.copy_from_slice(self.whole(rest.len())?);
-        FrameHeader::parse(&header).ok().filter(|header| header.api == Api::Hello && !header.is_reply())
+        FrameHeader::parse(&header).ok().filter(|header| header.api == Api::Hello && !header.is_response())
     }
 
     /// Reads the bytes before the body of the next frame: a native header or a Kafka length.

@@ -12,7 +12,7 @@ use crate::shard::state::{RequestInFlight, ShardState};
 use crate::wire_protocol::RequestKind;
 
 /// The resources of a request until its response is sent. Dropping this releases all of them.
-pub(crate) struct Held {
+pub(crate) struct RequestResources {
     /// The place among the connection's requests in flight. `in_flight` is that among the shard's.
     pub(crate) _place: Permit,
     pub(crate) in_flight: RequestInFlight,
@@ -21,7 +21,7 @@ pub(crate) struct Held {
     /// Permits for the records of the response, from the connection and from the shard.
     pub(crate) records: Option<(Permit, Permit)>,
     /// Counts the bytes of a response without records.
-    pub(crate) _answer: Option<AnswerBytes>,
+    pub(crate) _answer: Option<ResponseBytes>,
     /// The API of the request, once it is known.
     pub(crate) asked: Option<RequestKind>,
     /// Time at which the first bytes were read.
@@ -30,7 +30,7 @@ pub(crate) struct Held {
     pub(crate) committed: Option<Instant>,
 }
 
-impl Held {
+impl RequestResources {
     pub(crate) fn new(place: Permit, state: &Rc<ShardState>, started: Instant) -> Self {
         Self {
             _place: place,
@@ -66,21 +66,21 @@ pub(crate) struct BodyPermits {
 }
 
 /// Bytes of a response without records, counted until it is sent.
-pub(crate) struct AnswerBytes {
+pub(crate) struct ResponseBytes {
     state: Rc<ShardState>,
     bytes: usize,
 }
 
-impl AnswerBytes {
+impl ResponseBytes {
     pub(crate) fn of(state: &Rc<ShardState>, bytes: usize) -> Self {
-        state.memory.answer_changed(0, bytes);
+        state.memory.response_changed(0, bytes);
         Self { state: Rc::clone(state), bytes }
     }
 }
 
-impl Drop for AnswerBytes {
+impl Drop for ResponseBytes {
     fn drop(&mut self) {
-        self.state.memory.answer_changed(self.bytes, 0);
+        self.state.memory.response_changed(self.bytes, 0);
     }
 }
 
@@ -89,7 +89,7 @@ pub(crate) struct Arrived<H> {
     pub(crate) header: H,
     /// Time at which the last byte was read.
     pub(crate) received: Instant,
-    pub(crate) held: Held,
+    pub(crate) held: RequestResources,
 }
 
 /// A complete request of the native protocol.
@@ -98,5 +98,5 @@ pub(crate) struct Request {
     pub(crate) body: Bytes,
     /// Time at which the last byte was read.
     pub(crate) received: Instant,
-    pub(crate) held: Held,
+    pub(crate) held: RequestResources,
 }

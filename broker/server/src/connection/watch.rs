@@ -3,7 +3,7 @@
 //! the notes and the decision, which is a pure function. Never reads or sends. No request needs a timer. Lives on the
 //! connection's shard.
 //!
-//! While there is enough memory, a client has the time of [`PeerLimits::wait`]. While requests wait for memory, every
+//! While there is enough memory, a client has the time of [`ClientLimits::wait`]. While requests wait for memory, every
 //! client in the middle of a frame or of its responses must show progress: bytes that have arrived from it or that it
 //! has acknowledged, as the kernel counts them. Progress is measured from the first byte of a frame, whether the frame
 //! has its memory yet or not. So one check closes all clients that have stopped, however many they are. If a frame
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use ouzel_runtime::{Instant, PeerProgress};
 
-use crate::config::PeerLimits;
+use crate::config::ClientLimits;
 use crate::fault::Fault;
 use crate::limits;
 use crate::shard::memory::Shortage;
@@ -107,7 +107,7 @@ impl Watch {
         &self,
         now: Instant,
         is_asking: bool,
-        limits: &PeerLimits,
+        limits: &ClientLimits,
         shortage: Shortage,
         progress: impl FnOnce() -> PeerProgress,
     ) -> Option<Fault> {
@@ -151,7 +151,7 @@ impl Seen {
     /// socket's buffer.
     fn needs_progress(&self, shortage: Shortage) -> bool {
         let is_moving = matches!(self.receiving, Receiving::Frame(_)) || self.sending.is_some();
-        is_moving || (shortage.replies && self.is_asking)
+        is_moving || (shortage.responses && self.is_asking)
     }
 }
 
@@ -166,7 +166,7 @@ enum Verdict {
     Close(Fault),
 }
 
-fn judge(now: Instant, seen: &Seen, limits: &PeerLimits, shortage: Shortage, progress: PeerProgress) -> Verdict {
+fn judge(now: Instant, seen: &Seen, limits: &ClientLimits, shortage: Shortage, progress: PeerProgress) -> Verdict {
     if let Some(fault) = overdue(now, seen, limits) {
         return Verdict::Close(fault);
     }
@@ -180,8 +180,8 @@ fn judge(now: Instant, seen: &Seen, limits: &PeerLimits, shortage: Shortage, pro
     }
     let is_taking = seen.sending.is_some() || (seen.is_asking && progress.unsent > 0);
     let acked = if is_taking { measure(now, seen.acked, progress.acked, limits) } else { Pace::Open };
-    if acked == Pace::Stalled && shortage.replies {
-        return Verdict::Close(Fault::Slow("replies are hardly taken, and others wait for their memory"));
+    if acked == Pace::Stalled && shortage.responses {
+        return Verdict::Close(Fault::Slow("responses are hardly taken, and others wait for their memory"));
     }
     let marked = |pace, before, count| if pace == Pace::Open { before } else { Some((now, count)) };
     Verdict::Mark {
@@ -191,11 +191,11 @@ fn judge(now: Instant, seen: &Seen, limits: &PeerLimits, shortage: Shortage, pro
 }
 
 /// Returns the reason for closing a connection whose time is over, whether memory is short or not.
-fn overdue(now: Instant, seen: &Seen, limits: &PeerLimits) -> Option<Fault> {
+fn overdue(now: Instant, seen: &Seen, limits: &ClientLimits) -> Option<Fault> {
     if let Some((since, bytes)) = seen.sending
         && now > since + limits.wait(bytes)
     {
-        return Some(Fault::Slow("the peer does not take its replies"));
+        return Some(Fault::Slow("the peer does not take its responses"));
     }
     match seen.receiving {
         Receiving::Frame(Frame { since, bytes, waits_since: None, .. }) if now > since + limits.wait(bytes) => {
@@ -225,7 +225,7 @@ enum Pace {
     Stalled,
 }
 
-fn measure(now: Instant, mark: Mark, count: u64, limits: &PeerLimits) -> Pace {
+fn measure(now: Instant, mark: Mark, count: u64, limits: &ClientLimits) -> Pace {
     let Some((at, before)) = mark else { return Pace::Moving };
     let elapsed = now.saturating_duration_since(at);
     if elapsed < Duration::from_millis(limits.shortage_ms) {
@@ -239,12 +239,12 @@ fn measure(now: Instant, mark: Mark, count: u64, limits: &PeerLimits) -> Pace {
 mod tests {
     use super::*;
 
-    const SHORT: Shortage = Shortage { requests: true, replies: true };
-    const ENOUGH: Shortage = Shortage { requests: false, replies: false };
+    const SHORT: Shortage = Shortage { requests: true, responses: true };
+    const ENOUGH: Shortage = Shortage { requests: false, responses: false };
     const START: Instant = Instant::from_nanos(0);
 
-    fn limits() -> PeerLimits {
-        PeerLimits { idle_ms: 1000, wait_ms: 100, shortage_ms: 10, ..PeerLimits::default() }
+    fn limits() -> ClientLimits {
+        ClientLimits { idle_ms: 1000, wait_ms: 100, shortage_ms: 10, ..ClientLimits::default() }
     }
 
     fn verdict(after_ms: u64, seen: Seen, shortage: Shortage, progress: u64) -> Verdict {

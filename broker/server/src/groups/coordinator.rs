@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ouzel_broker_core::group::{Effects, GroupCoordinator, MonotonicMs, Now, Reply, Waiter};
+use ouzel_broker_core::group::{Effects, GroupCoordinator, MonotonicMs, Now, Response, Waiter};
 use ouzel_broker_core::{MetadataImage, Topic};
 use ouzel_protocol::ErrorCode;
 use ouzel_protocol::batch::check_batch;
@@ -46,7 +46,7 @@ enum Phase {
 
 struct Serving {
     groups: GroupCoordinator,
-    waiting: BTreeMap<Waiter, oneshot::Sender<Reply>>,
+    waiting: BTreeMap<Waiter, oneshot::Sender<Response>>,
     next_waiter: u64,
     queue: VecDeque<Pending>,
     /// Whether a task is appending the queued effects.
@@ -191,7 +191,7 @@ impl CoordinatorRef {
     pub(crate) async fn ask(
         &self,
         event: impl FnOnce(&mut GroupCoordinator, Now, Waiter) -> Effects,
-    ) -> Result<Reply, Unavailable> {
+    ) -> Result<Response, Unavailable> {
         if self.state().stopping.is_set() {
             return Err(Unavailable::Failed);
         }
@@ -200,7 +200,7 @@ impl CoordinatorRef {
             return Err(Unavailable::Failed);
         }
         let now = clock::now(self.state());
-        let reply = self.with(|serving| {
+        let response = self.with(|serving| {
             let (sender, receiver) = oneshot::channel();
             let waiter = Waiter(serving.next_waiter);
             serving.next_waiter += 1;
@@ -209,7 +209,7 @@ impl CoordinatorRef {
             serving.take(effects, None);
             receiver
         })?;
-        reply.await.map_err(|_| Unavailable::Failed)
+        response.await.map_err(|_| Unavailable::Failed)
     }
 
     /// Notes that the log accepts no appends, so that requests are refused and deadlines are postponed. At the next
@@ -364,13 +364,13 @@ impl Coordinator {
 
     fn answer(&self, batch: Vec<Pending>) {
         for Pending { effects, reader } in batch {
-            for (waiter, reply) in effects.replies {
+            for (waiter, response) in effects.responses {
                 let sender = match &mut *self.phase.borrow_mut() {
                     Phase::Serving(serving) => serving.waiting.remove(&waiter),
                     _ => None,
                 };
                 // The request may have been dropped meanwhile.
-                let _ = sender.map(|sender| sender.send(reply));
+                let _ = sender.map(|sender| sender.send(response));
             }
             let _ = reader.map(|reader| reader.send(()));
         }
@@ -381,8 +381,8 @@ impl Serving {
     /// Queues effects. If there is nothing to write or to wait for, sends the responses at once.
     fn take(&mut self, effects: Effects, reader: Option<oneshot::Sender<()>>) {
         if effects.records.is_empty() && !self.is_writing && self.queue.is_empty() {
-            for (waiter, reply) in effects.replies {
-                let _ = self.waiting.remove(&waiter).map(|sender| sender.send(reply));
+            for (waiter, response) in effects.responses {
+                let _ = self.waiting.remove(&waiter).map(|sender| sender.send(response));
             }
             let _ = reader.map(|reader| reader.send(()));
         } else if !effects.is_empty() || reader.is_some() {

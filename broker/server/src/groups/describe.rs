@@ -23,8 +23,8 @@ pub(crate) fn described(
     Some(move |image: &MetadataImage, row_count_max: usize| {
         let mut rows = Rows::at_most(row_count_max);
         let consumer = consumer.map(|group| of_consumer(image, &group, &mut rows));
-        let reply = consumer.or_else(|| classic.map(|group| of_classic(&group, &mut rows)));
-        (reply.expect("it is of one of the two kinds"), rows.left_out())
+        let response = consumer.or_else(|| classic.map(|group| of_classic(&group, &mut rows)));
+        (response.expect("it is of one of the two kinds"), rows.left_out())
     })
 }
 

@@ -4,31 +4,32 @@
 use std::rc::Rc;
 
 use ouzel_protocol::kafka::{
-    AclFilterResult, CreateAclsReply, CreateAclsRequest, CreatedAcl, DeleteAclsReply, DeleteAclsRequest,
-    DescribeAclsReply, DescribeAclsRequest, KafkaError,
+    AclFilterResult, CreateAclsRequest, CreateAclsResponse, CreatedAcl, DeleteAclsRequest, DeleteAclsResponse,
+    DescribeAclsRequest, DescribeAclsResponse, KafkaError,
 };
 
-use super::request::{Answered, KafkaRequest, Ticket};
+use super::request::{Handled, KafkaRequest, Ticket};
 use crate::kafka::connection::KafkaConnection;
 
 const ERROR: KafkaError = KafkaError::SECURITY_DISABLED;
 const MESSAGE: Option<&str> = Some("This broker has no access control: every client may do everything.");
 
-pub(crate) fn describe(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(crate) fn describe(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let _: DescribeAclsRequest<'_> = request.message()?;
-    let reply = DescribeAclsReply { error_code: ERROR, error_message: MESSAGE, ..DescribeAclsReply::default() };
-    ticket.answer(connection, &reply)
+    let response =
+        DescribeAclsResponse { error_code: ERROR, error_message: MESSAGE, ..DescribeAclsResponse::default() };
+    ticket.respond(connection, &response)
 }
 
-pub(crate) fn create(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(crate) fn create(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: CreateAclsRequest<'_> = request.message()?;
     let results = asked.creations.iter().map(|_| CreatedAcl { error_code: ERROR, error_message: MESSAGE });
-    ticket.answer(connection, &CreateAclsReply { results: results.collect(), ..CreateAclsReply::default() })
+    ticket.respond(connection, &CreateAclsResponse { results: results.collect(), ..CreateAclsResponse::default() })
 }
 
-pub(crate) fn delete(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(crate) fn delete(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DeleteAclsRequest<'_> = request.message()?;
     let refused = AclFilterResult { error_code: ERROR, error_message: MESSAGE, ..AclFilterResult::default() };
     let filter_results = asked.filters.iter().map(|_| refused.clone()).collect();
-    ticket.answer(connection, &DeleteAclsReply { filter_results, ..DeleteAclsReply::default() })
+    ticket.respond(connection, &DeleteAclsResponse { filter_results, ..DeleteAclsResponse::default() })
 }

@@ -7,12 +7,13 @@ use std::rc::Rc;
 
 use ouzel_broker_core::{Command, ConfigKind, TopicConfig, TopicSetting};
 use ouzel_protocol::kafka::{
-    AlterConfigsReply, AlterConfigsRequest, AlterConfigsResource, AlteredResource, Array, IncrementalAlterConfigsReply,
-    IncrementalAlterConfigsRequest, IncrementalConfig, KafkaError, config_operation, resource_type,
+    AlterConfigsRequest, AlterConfigsResource, AlterConfigsResponse, AlteredResource, Array,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, IncrementalConfig, KafkaError, config_operation,
+    resource_type,
 };
 
 use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
-use super::request::{Answered, KafkaRequest, Ticket};
+use super::request::{Handled, KafkaRequest, Ticket};
 use super::{metadata, names};
 use crate::kafka::connection::KafkaConnection;
 use crate::shard::metadata_changes::refresh;
@@ -26,7 +27,7 @@ type Resource<'a> = (i8, &'a str);
 
 type Altered<'a> = (Resource<'a>, Result<(), Refusal>);
 
-pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: AlterConfigsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
@@ -38,10 +39,10 @@ pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequ
     let outcomes = change_all(state, commands.collect(), asked.validate_only).await;
     let named = asked.resources.iter().map(|row| (row.resource_type, row.resource_name));
     let outcomes: Vec<_> = named.zip(outcomes).collect();
-    ticket.answer(connection, &AlterConfigsReply { responses: rows(&outcomes), ..AlterConfigsReply::default() })
+    ticket.respond(connection, &AlterConfigsResponse { responses: rows(&outcomes), ..AlterConfigsResponse::default() })
 }
 
-pub(crate) async fn incremental(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(crate) async fn incremental(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: IncrementalAlterConfigsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
@@ -53,8 +54,9 @@ pub(crate) async fn incremental(connection: &Rc<KafkaConnection>, request: &Kafk
     let outcomes = change_all(state, commands.collect(), asked.validate_only).await;
     let named = asked.resources.iter().map(|row| (row.resource_type, row.resource_name));
     let outcomes: Vec<_> = named.zip(outcomes).collect();
-    let reply = IncrementalAlterConfigsReply { responses: rows(&outcomes), ..IncrementalAlterConfigsReply::default() };
-    ticket.answer(connection, &reply)
+    let response =
+        IncrementalAlterConfigsResponse { responses: rows(&outcomes), ..IncrementalAlterConfigsResponse::default() };
+    ticket.respond(connection, &response)
 }
 
 fn rows<'a>(outcomes: &'a [Altered<'a>]) -> Array<'a, AlteredResource<'a>> {

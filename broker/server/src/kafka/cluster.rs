@@ -3,12 +3,12 @@
 use std::rc::Rc;
 
 use ouzel_protocol::kafka::{
-    AUTHORIZED_OPERATIONS_NONE, ClusterBroker, DescribeClusterReply, DescribeClusterRequest, KafkaError,
-    ListPartitionReassignmentsReply, ListPartitionReassignmentsRequest,
+    AUTHORIZED_OPERATIONS_NONE, ClusterBroker, DescribeClusterRequest, DescribeClusterResponse, KafkaError,
+    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
 };
 
 use super::metadata::{self, CLUSTER_OPERATIONS};
-use super::request::{Answered, KafkaRequest, Ticket};
+use super::request::{Handled, KafkaRequest, Ticket};
 use crate::connection::told_host::told_host;
 use crate::kafka::connection::KafkaConnection;
 
@@ -16,7 +16,7 @@ use crate::kafka::connection::KafkaConnection;
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-pub(crate) fn describe(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(crate) fn describe(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DescribeClusterRequest = request.message()?;
     let state = &connection.state;
     let refused = match asked.endpoint_type {
@@ -27,13 +27,13 @@ pub(crate) fn describe(connection: &Rc<KafkaConnection>, request: &KafkaRequest,
         _ => Some((KafkaError::UNSUPPORTED_ENDPOINT_TYPE, "There is no endpoint of this type.")),
     };
     if let Some((error_code, message)) = refused {
-        let reply = DescribeClusterReply {
+        let response = DescribeClusterResponse {
             error_code,
             error_message: Some(message),
             endpoint_type: asked.endpoint_type,
-            ..DescribeClusterReply::default()
+            ..DescribeClusterResponse::default()
         };
-        return ticket.answer(connection, &reply);
+        return ticket.respond(connection, &response);
     }
     let cluster_id = state.cluster_id().to_string();
     let host = told_host(connection);
@@ -45,7 +45,7 @@ pub(crate) fn describe(connection: &Rc<KafkaConnection>, request: &KafkaRequest,
         rack: broker.rack,
         is_fenced: false,
     };
-    let reply = DescribeClusterReply {
+    let response = DescribeClusterResponse {
         cluster_id: &cluster_id,
         controller_id: metadata::node(state.node),
         brokers: [row].into_iter().collect(),
@@ -54,13 +54,14 @@ pub(crate) fn describe(connection: &Rc<KafkaConnection>, request: &KafkaRequest,
         } else {
             AUTHORIZED_OPERATIONS_NONE
         },
-        ..DescribeClusterReply::default()
+        ..DescribeClusterResponse::default()
     };
-    ticket.answer(connection, &reply)
+    ticket.respond(connection, &response)
 }
 
-pub(crate) fn list_reassignments(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(crate) fn list_reassignments(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let _: ListPartitionReassignmentsRequest<'_> = request.message()?;
-    let reply = ListPartitionReassignmentsReply { error_message: None, ..ListPartitionReassignmentsReply::default() };
-    ticket.answer(connection, &reply)
+    let response =
+        ListPartitionReassignmentsResponse { error_message: None, ..ListPartitionReassignmentsResponse::default() };
+    ticket.respond(connection, &response)
 }

@@ -11,7 +11,7 @@ use ouzel_protocol::kafka::config_source;
 use ouzel_protocol::kafka::config_type::{BOOLEAN, DOUBLE, INT, LIST, LONG, STRING};
 
 use super::metadata;
-use crate::config::{PeerLimits, TopicDefaults};
+use crate::config::{ClientLimits, TopicDefaults};
 use crate::connection::told_host::address_of;
 use crate::listeners::BoundListener;
 use crate::settings::Setting;
@@ -120,7 +120,7 @@ pub(super) fn broker_rows(state: &ShardState, peer: SocketAddr) -> Vec<Row> {
     let request_bytes = state.budget.frame_bytes_max;
     let mut rows = vec![
         setting("auto.create.topics.enable", BOOLEAN, topics.auto_create, topic_defaults.auto_create),
-        setting("connections.max.idle.ms", LONG, state.limits.idle_ms, PeerLimits::default().idle_ms),
+        setting("connections.max.idle.ms", LONG, state.limits.idle_ms, ClientLimits::default().idle_ms),
         of_groups("group.consumer.heartbeat.interval.ms", |groups| groups.consumer.heartbeat_interval_ms.to_string()),
         of_groups("group.consumer.session.timeout.ms", |groups| groups.consumer.session_timeout_ms.to_string()),
         of_groups("group.initial.rebalance.delay.ms", |groups| groups.initial_rebalance_delay_ms.to_string()),

@@ -3,11 +3,11 @@
 use std::rc::Rc;
 
 use ouzel_protocol::kafka::{
-    ConfigResource, KafkaError, ListConfigResourcesReply, ListConfigResourcesRequest, resource_type,
+    ConfigResource, KafkaError, ListConfigResourcesRequest, ListConfigResourcesResponse, resource_type,
 };
 
 use super::metadata;
-use super::request::{Answered, KafkaRequest, Ticket};
+use super::request::{Handled, KafkaRequest, Ticket};
 use crate::kafka::connection::KafkaConnection;
 use crate::shard::metadata_changes::refresh;
 
@@ -23,11 +23,11 @@ const TYPES: [i8; 5] = [
     resource_type::GROUP,
 ];
 
-pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: ListConfigResourcesRequest<'_> = request.message()?;
     if asked.resource_types.iter().any(|kind| !TYPES.contains(&kind)) {
         let error_code = KafkaError::UNSUPPORTED_VERSION;
-        return ticket.answer(connection, &ListConfigResourcesReply { error_code, ..Default::default() });
+        return ticket.respond(connection, &ListConfigResourcesResponse { error_code, ..Default::default() });
     }
     let is_wanted = |kind| {
         let types = &asked.resource_types;
@@ -42,5 +42,8 @@ pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequ
     let topics = topics.map(|topic| resource(resource_type::TOPIC, &topic.name));
     let brokers = is_wanted(resource_type::BROKER).then(|| resource(resource_type::BROKER, &node));
     let config_resources = topics.chain(brokers).collect();
-    ticket.answer(connection, &ListConfigResourcesReply { config_resources, ..ListConfigResourcesReply::default() })
+    ticket.respond(
+        connection,
+        &ListConfigResourcesResponse { config_resources, ..ListConfigResourcesResponse::default() },
+    )
 }

@@ -5,17 +5,17 @@ use std::rc::Rc;
 
 use ouzel_broker_core::Command;
 use ouzel_protocol::kafka::{
-    CreatePartitionsReply, CreatePartitionsRequest, CreatePartitionsResult, CreatePartitionsTopic, KafkaError,
+    CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsResult, CreatePartitionsTopic, KafkaError,
 };
 
 use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
-use super::request::{Answered, KafkaRequest, Ticket};
+use super::request::{Handled, KafkaRequest, Ticket};
 use super::{metadata, names, replicas};
 use crate::kafka::connection::KafkaConnection;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 
-pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: CreatePartitionsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
@@ -32,8 +32,8 @@ pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequ
         error_code: error_code(outcome),
         error_message: error_message(outcome),
     });
-    let reply = CreatePartitionsReply { results: results.collect(), ..CreatePartitionsReply::default() };
-    ticket.answer(connection, &reply)
+    let response = CreatePartitionsResponse { results: results.collect(), ..CreatePartitionsResponse::default() };
+    ticket.respond(connection, &response)
 }
 
 fn to_add(state: &ShardState, asked: &CreatePartitionsTopic<'_>) -> Result<Command, Refusal> {

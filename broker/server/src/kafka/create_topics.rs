@@ -5,12 +5,12 @@ use std::rc::Rc;
 
 use ouzel_broker_core::{Command, ConfigEntry, TopicConfig, limits};
 use ouzel_protocol::kafka::{
-    CreatableTopic, CreateTopicsReply, CreateTopicsRequest, CreatedConfig, CreatedTopic, KafkaError,
+    CreatableTopic, CreateTopicsRequest, CreateTopicsResponse, CreatedConfig, CreatedTopic, KafkaError,
 };
 use ouzel_protocol::{TopicId, check_topic_name};
 
 use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
-use super::request::{Answered, KafkaRequest, Ticket};
+use super::request::{Handled, KafkaRequest, Ticket};
 use super::{config_keys, metadata, replicas};
 use crate::kafka::connection::KafkaConnection;
 use crate::shard::metadata_changes::refresh;
@@ -27,7 +27,7 @@ struct Created {
     configs: Vec<ConfigEntry>,
 }
 
-pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: CreateTopicsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
@@ -35,7 +35,7 @@ pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequ
     let rows = asked.topics.iter().map(|topic| to_create(state, &topic, &repeated, asked.validate_only)).collect();
     let outcomes = change_all(state, rows, asked.validate_only).await;
     let topics = asked.topics.iter().zip(&outcomes).map(|(topic, outcome)| row(topic.name, outcome));
-    ticket.answer(connection, &CreateTopicsReply { topics: topics.collect(), ..CreateTopicsReply::default() })
+    ticket.respond(connection, &CreateTopicsResponse { topics: topics.collect(), ..CreateTopicsResponse::default() })
 }
 
 fn to_create(

@@ -5,11 +5,11 @@ use std::rc::Rc;
 
 use ouzel_protocol::Offset;
 use ouzel_protocol::kafka::{
-    DeleteRecordsPartitionReply, DeleteRecordsReply, DeleteRecordsRequest, DeleteRecordsTopicReply, KafkaError,
+    DeleteRecordsPartitionResponse, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopicResponse, KafkaError,
 };
 
 use super::names;
-use super::request::{Answered, KafkaRequest, Ticket};
+use super::request::{Handled, KafkaRequest, Ticket};
 use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::partitions::owner;
@@ -18,7 +18,7 @@ use crate::partitions::owners::of_owners;
 /// Offset that stands for the high watermark, and so for all records.
 const HIGH_WATERMARK: i64 = -1;
 
-pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DeleteRecordsRequest<'_> = request.message()?;
     let state = &connection.state;
     names::look_up(state, asked.topics.iter().map(|topic| topic.name)).await;
@@ -36,19 +36,19 @@ pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequ
     }
     let outcomes = of_owners(state, &rows, Err, owner::delete_records);
     let mut outcomes = outcomes.await.into_iter();
-    let topics = asked.topics.iter().map(|topic| DeleteRecordsTopicReply {
+    let topics = asked.topics.iter().map(|topic| DeleteRecordsTopicResponse {
         name: topic.name,
         partitions: topic
             .partitions
             .iter()
             .zip(&mut outcomes)
-            .map(|(row, outcome)| DeleteRecordsPartitionReply {
+            .map(|(row, outcome)| DeleteRecordsPartitionResponse {
                 partition_index: row.partition_index,
                 low_watermark: outcome.map_or(-1, |start| i64::try_from(start.0).unwrap_or(i64::MAX)),
                 error_code: outcome.err().map_or(KafkaError::NONE, error_map::kafka),
             })
             .collect(),
     });
-    let reply = DeleteRecordsReply { topics: topics.collect(), ..DeleteRecordsReply::default() };
-    ticket.answer(connection, &reply)
+    let response = DeleteRecordsResponse { topics: topics.collect(), ..DeleteRecordsResponse::default() };
+    ticket.respond(connection, &response)
 }

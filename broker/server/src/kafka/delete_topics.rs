@@ -5,10 +5,10 @@ use std::rc::Rc;
 
 use ouzel_broker_core::Command;
 use ouzel_protocol::TopicId;
-use ouzel_protocol::kafka::{DeletableTopic, DeleteTopicsReply, DeleteTopicsRequest, DeletedTopic, KafkaError};
+use ouzel_protocol::kafka::{DeletableTopic, DeleteTopicsRequest, DeleteTopicsResponse, DeletedTopic, KafkaError};
 
 use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
-use super::request::{Answered, KafkaRequest, Ticket};
+use super::request::{Handled, KafkaRequest, Ticket};
 use crate::kafka::connection::KafkaConnection;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
@@ -23,7 +23,7 @@ struct Deleted<'a> {
     outcome: Result<(), Refusal>,
 }
 
-pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DeleteTopicsRequest<'_> = request.message()?;
     let state = &connection.state;
     let topics: Vec<DeletableTopic<'_>> = if request.version >= IN_ROWS {
@@ -48,7 +48,10 @@ pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequ
         error_code: error_code(outcome),
         error_message: error_message(outcome),
     });
-    ticket.answer(connection, &DeleteTopicsReply { responses: responses.collect(), ..DeleteTopicsReply::default() })
+    ticket.respond(
+        connection,
+        &DeleteTopicsResponse { responses: responses.collect(), ..DeleteTopicsResponse::default() },
+    )
 }
 
 /// Finds the topic that a request means. Returns its name and id.

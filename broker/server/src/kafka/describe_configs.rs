@@ -4,19 +4,19 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use ouzel_protocol::kafka::{
-    ConfigSynonym, DescribeConfigsReply, DescribeConfigsRequest, DescribeConfigsResource, DescribedConfig,
+    ConfigSynonym, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse, DescribedConfig,
     DescribedResource, KafkaError, config_source, resource_type,
 };
 
 use super::config_keys::{Row, broker_rows, cluster_rows, topic_rows};
 use super::refusal::{Refusal, error_code, error_message, repeated};
-use super::request::{Answered, KafkaRequest, Ticket};
+use super::request::{Handled, KafkaRequest, Ticket};
 use super::{metadata, names};
 use crate::connection::Connection;
 use crate::kafka::connection::KafkaConnection;
 use crate::shard::metadata_changes::refresh;
 
-pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DescribeConfigsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
@@ -30,8 +30,8 @@ pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequ
         resource_name: resource.resource_name,
         configs: outcome.iter().flatten().map(|row| config(&asked, row)).collect(),
     });
-    let reply = DescribeConfigsReply { results: results.collect(), ..DescribeConfigsReply::default() };
-    ticket.answer(connection, &reply)
+    let response = DescribeConfigsResponse { results: results.collect(), ..DescribeConfigsResponse::default() };
+    ticket.respond(connection, &response)
 }
 
 fn describe(

@@ -5,12 +5,12 @@ use std::rc::Rc;
 
 use ouzel_protocol::ErrorCode;
 use ouzel_protocol::kafka::{
-    ActiveProducer, DescribeProducersReply, DescribeProducersRequest, KafkaError, ProducersPartition,
-    ProducersTopicReply,
+    ActiveProducer, DescribeProducersRequest, DescribeProducersResponse, KafkaError, ProducersPartition,
+    ProducersTopicResponse,
 };
 
 use super::names;
-use super::request::{Answered, KafkaRequest, Ticket};
+use super::request::{Handled, KafkaRequest, Ticket};
 use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::partitions::owner;
@@ -24,7 +24,7 @@ const PRODUCER_COUNT_MAX: usize = 100_000;
 /// Partitions whose producers are looked up together. The last of these groups can take a response over its limit.
 const AT_ONCE_COUNT: usize = 64;
 
-pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DescribeProducersRequest<'_> = request.message()?;
     let state = &connection.state;
     names::look_up(state, asked.topics.iter().map(|topic| topic.name)).await;
@@ -35,7 +35,7 @@ pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequ
     }
     let outcomes = find(state, &rows).await;
     let mut outcomes = outcomes.iter();
-    let topics = asked.topics.iter().map(|topic| ProducersTopicReply {
+    let topics = asked.topics.iter().map(|topic| ProducersTopicResponse {
         name: topic.name,
         partitions: topic
             .partition_indexes
@@ -44,8 +44,8 @@ pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequ
             .map(|(index, row)| partition(index, row))
             .collect(),
     });
-    let reply = DescribeProducersReply { topics: topics.collect(), ..DescribeProducersReply::default() };
-    ticket.answer(connection, &reply)
+    let response = DescribeProducersResponse { topics: topics.collect(), ..DescribeProducersResponse::default() };
+    ticket.respond(connection, &response)
 }
 
 /// Asks the owners for the producers of a few partitions at a time, until the response is full.

@@ -6,11 +6,11 @@
 use std::rc::Rc;
 
 use ouzel_protocol::kafka::{
-    ApiVersionsReply, FinalizedFeature, KafkaError, SupportedFeature, UpdateFeaturesReply, UpdateFeaturesRequest,
+    ApiVersionsResponse, FinalizedFeature, KafkaError, SupportedFeature, UpdateFeaturesRequest, UpdateFeaturesResponse,
     UpdatedFeature,
 };
 
-use super::request::{Answered, KafkaRequest, Ticket};
+use super::request::{Handled, KafkaRequest, Ticket};
 use crate::kafka::connection::KafkaConnection;
 
 /// A feature and the only version that this broker has of it.
@@ -20,7 +20,7 @@ const FEATURES: [(&str, i16); 1] = [
 ];
 
 /// Adds the features to the API versions that are offered. The features never change, so their epoch is always 0.
-pub(super) fn listed(reply: ApiVersionsReply<'static>) -> ApiVersionsReply<'static> {
+pub(super) fn listed(response: ApiVersionsResponse<'static>) -> ApiVersionsResponse<'static> {
     let supported =
         FEATURES.map(|(name, version)| SupportedFeature { name, min_version: version, max_version: version });
     let finalized = FEATURES.map(|(name, version)| FinalizedFeature {
@@ -28,11 +28,11 @@ pub(super) fn listed(reply: ApiVersionsReply<'static>) -> ApiVersionsReply<'stat
         max_version_level: version,
         min_version_level: version,
     });
-    ApiVersionsReply {
+    ApiVersionsResponse {
         supported_features: supported.into_iter().collect(),
         finalized_features_epoch: 0,
         finalized_features: finalized.into_iter().collect(),
-        ..reply
+        ..response
     }
 }
 
@@ -45,7 +45,7 @@ fn refusal(name: &str, version: i16) -> Option<String> {
     }
 }
 
-pub(crate) fn update(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(crate) fn update(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: UpdateFeaturesRequest<'_> = request.message()?;
     // The request changes all features or none, so the first refusal applies to all of them.
     let refused = asked.feature_updates.iter().find_map(|update| refusal(update.feature, update.max_version_level));
@@ -57,9 +57,13 @@ pub(crate) fn update(connection: &Rc<KafkaConnection>, request: &KafkaRequest, t
         error_code: KafkaError::NONE,
         error_message: None,
     });
-    let reply =
-        UpdateFeaturesReply { error_code, error_message, results: results.collect(), ..UpdateFeaturesReply::default() };
-    ticket.answer(connection, &reply)
+    let response = UpdateFeaturesResponse {
+        error_code,
+        error_message,
+        results: results.collect(),
+        ..UpdateFeaturesResponse::default()
+    };
+    ticket.respond(connection, &response)
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ouzel_broker_core::MetadataImage;
-use ouzel_protocol::kafka::{FetchReply, FetchRequest, FetchTopicReply, KafkaError};
+use ouzel_protocol::kafka::{FetchRequest, FetchResponse, FetchTopicResponse, KafkaError};
 use ouzel_runtime::sync::Permit;
 use ouzel_runtime::{Instant, Outgoing, SharedSlice};
 
@@ -88,9 +88,9 @@ pub(crate) fn queue(connection: &Rc<KafkaConnection>, waiting: Waiting) {
             while let Some(waiting) = connection.fetches.next().await {
                 connection.rank_task();
                 let answered = match waiting {
-                    Waiting::Request(request, ticket) => answer(&connection, request, ticket).await,
+                    Waiting::Request(request, ticket) => handle(&connection, request, ticket).await,
                     Waiting::WithinSession(session, wanted, ticket) => {
-                        answer_within(&connection, session, wanted, ticket).await
+                        handle_within(&connection, session, wanted, ticket).await
                     }
                 };
                 if let Err(fault) = answered {
@@ -103,7 +103,7 @@ pub(crate) fn queue(connection: &Rc<KafkaConnection>, waiting: Waiting) {
 
 /// Handles the next request of a session, if it removes no partition and no earlier request is in flight. That is the
 /// steady state of a consumer. Its names are read in the receive buffer. Otherwise returns the request.
-pub(crate) fn answer_at_once(
+pub(crate) fn handle_at_once(
     connection: &Rc<KafkaConnection>,
     header: Header,
     arrived: Arrived<Option<Header>>,
@@ -121,30 +121,30 @@ pub(crate) fn answer_at_once(
     let session = match taken.and_then(|session| session.ok_or(KafkaError::FETCH_SESSION_ID_NOT_FOUND)) {
         Ok(session) => session,
         Err(error_code) => {
-            ticket.answer(connection, &FetchReply { error_code, ..FetchReply::default() })?;
+            ticket.respond(connection, &FetchResponse { error_code, ..FetchResponse::default() })?;
             return Ok(None);
         }
     };
     let wanted = wanted(&fetch, received);
-    if let Some((session, ticket)) = answer_gathered(connection, session, &wanted, ticket)? {
+    if let Some((session, ticket)) = respond_gathered(connection, session, &wanted, ticket)? {
         queue(connection, Waiting::WithinSession(session, wanted, ticket));
     }
     Ok(None)
 }
 
-async fn answer(connection: &Rc<KafkaConnection>, request: KafkaRequest, mut ticket: Ticket) -> Result<(), Fault> {
+async fn handle(connection: &Rc<KafkaConnection>, request: KafkaRequest, mut ticket: Ticket) -> Result<(), Fault> {
     // Requests of other kinds come first. They must not wait for memory that this one holds.
     connection.in_order.turn_of(request.place).await;
     let fetch: FetchRequest<'_> = request.message()?;
     let topics_by = TopicsBy::of(request.version, IDS_FROM);
     let wanted = wanted(&fetch, request.received);
     match connection.fetch_session.take_up(&connection.state, &fetch, topics_by) {
-        Err(error_code) => ticket.answer(connection, &FetchReply { error_code, ..FetchReply::default() }),
-        Ok(None) => answer_outside(connection, &request, topics_by, wanted, ticket).await,
+        Err(error_code) => ticket.respond(connection, &FetchResponse { error_code, ..FetchResponse::default() }),
+        Ok(None) => handle_outside(connection, &request, topics_by, wanted, ticket).await,
         Ok(Some(session)) => {
             drop(request);
             ticket.held.body = None;
-            answer_within(connection, session, wanted, ticket).await
+            handle_within(connection, session, wanted, ticket).await
         }
     }
 }
@@ -160,7 +160,7 @@ fn wanted(fetch: &FetchRequest<'_>, received: Instant) -> Wanted {
 
 /// Handles a request without a session. The response borrows the names of topics from the frame. So the frame is kept
 /// until the response is written, and so are the permits for all of its bytes, including those after the message.
-async fn answer_outside(
+async fn handle_outside(
     connection: &Rc<KafkaConnection>,
     request: &KafkaRequest,
     topics_by: TopicsBy,
@@ -193,23 +193,23 @@ async fn answer_outside(
     }
     ticket.held.records = Some(trim(permits, findings.iter().map(|finding| finding.records_bytes).sum()));
     let mut findings = findings.into_iter();
-    let topics = fetch.topics.iter().map(|topic| FetchTopicReply {
+    let topics = fetch.topics.iter().map(|topic| FetchTopicResponse {
         topic: topic.topic,
         topic_id: topic.topic_id,
         partitions: topic
             .partitions
             .iter()
             .zip(&mut findings)
-            .map(|(asked, finding)| finding.reply(asked.partition))
+            .map(|(asked, finding)| finding.response(asked.partition))
             .collect(),
     });
-    let reply = FetchReply { responses: topics.collect(), ..FetchReply::default() };
-    ticket.answer_with_records(connection, &reply, next_of(records, Outgoing::push))
+    let response = FetchResponse { responses: topics.collect(), ..FetchResponse::default() };
+    ticket.respond_with_records(connection, &response, next_of(records, Outgoing::push))
 }
 
 /// Handles a request in a session, and puts the session back. The response has only partitions with news for the
 /// client.
-async fn answer_within(
+async fn handle_within(
     connection: &Rc<KafkaConnection>,
     mut session: FetchSession,
     wanted: Wanted,
@@ -230,12 +230,12 @@ async fn answer_within(
         }
     }
     ticket.held.records = Some(trim(permits, news.iter().map(|(_, finding)| finding.records_bytes).sum()));
-    answer_news(connection, session, &news, ticket, next_of(records, Outgoing::push))
+    respond_news(connection, session, &news, ticket, next_of(records, Outgoing::push))
 }
 
 /// Handles a request in a session, and puts the session back, if all records are in this shard's memory and they are
 /// enough for a response. Otherwise returns the session.
-fn answer_gathered(
+fn respond_gathered(
     connection: &Rc<KafkaConnection>,
     mut session: FetchSession,
     wanted: &Wanted,
@@ -262,12 +262,12 @@ fn answer_gathered(
     }
     ticket.held.records = Some(permits);
     let records = next_of(gathered.pieces.drain(..), Outgoing::share);
-    answer_news(connection, session, &news, ticket, records)?;
+    respond_news(connection, session, &news, ticket, records)?;
     Ok(None)
 }
 
 /// Sends the findings that are news for the client, and puts the session back.
-fn answer_news(
+fn respond_news(
     connection: &KafkaConnection,
     mut session: FetchSession,
     news: &News,
@@ -275,11 +275,14 @@ fn answer_news(
     records: impl FnMut(&mut Outgoing, usize),
 ) -> Result<(), Fault> {
     let answered = {
-        let rows = session.reply_rows(news);
-        let responses = session.replies(news, &rows);
-        let reply =
-            FetchReply { session_id: session.id(), responses: responses.as_slice().into(), ..FetchReply::default() };
-        ticket.answer_with_records(connection, &reply, records)
+        let rows = session.response_rows(news);
+        let responses = session.responses(news, &rows);
+        let response = FetchResponse {
+            session_id: session.id(),
+            responses: responses.as_slice().into(),
+            ..FetchResponse::default()
+        };
+        ticket.respond_with_records(connection, &response, records)
     };
     session.take_turns();
     connection.fetch_session.put_back(session);

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use ouzel_protocol::kafka::{
-    FetchPartition, FetchPartitionReply, FetchRequest, FetchTopicReply, ForgottenTopic, KafkaError, Records,
+    FetchPartition, FetchPartitionResponse, FetchRequest, FetchTopicResponse, ForgottenTopic, KafkaError, Records,
 };
 use ouzel_protocol::{MetadataVersion, Offset, TopicId};
 use smallvec::SmallVec;
@@ -210,8 +210,8 @@ impl Finding {
         Self { error, high_watermark: signed(high_watermark), log_start: signed(log_start), records_bytes }
     }
 
-    pub(crate) fn reply(self, partition: i32) -> FetchPartitionReply<'static> {
-        FetchPartitionReply {
+    pub(crate) fn response(self, partition: i32) -> FetchPartitionResponse<'static> {
+        FetchPartitionResponse {
             partition_index: partition,
             error_code: self.error,
             high_watermark: self.high_watermark,
@@ -220,7 +220,7 @@ impl Finding {
             aborted_transactions: None,
             preferred_read_replica: -1,
             records: Records::Elsewhere(self.records_bytes),
-            ..FetchPartitionReply::default()
+            ..FetchPartitionResponse::default()
         }
     }
 }
@@ -427,16 +427,16 @@ impl FetchSession {
         row.had_records || !error.is_none() || !is_known
     }
 
-    pub(crate) fn reply_rows(&self, news: &[(usize, Finding)]) -> SmallVec<[FetchPartitionReply<'static>; 4]> {
-        news.iter().map(|(position, finding)| finding.reply(self.row(*position).partition)).collect()
+    pub(crate) fn response_rows(&self, news: &[(usize, Finding)]) -> SmallVec<[FetchPartitionResponse<'static>; 4]> {
+        news.iter().map(|(position, finding)| finding.response(self.row(*position).partition)).collect()
     }
 
-    /// Returns the response rows for these findings by topic. `rows` is the result of [`reply_rows`](Self::reply_rows).
-    pub(crate) fn replies<'s>(
+    /// Returns the response rows for these findings by topic. `rows` is the result of [`response_rows`](Self::response_rows).
+    pub(crate) fn responses<'s>(
         &'s self,
         news: &[(usize, Finding)],
-        mut rows: &'s [FetchPartitionReply<'static>],
-    ) -> SmallVec<[FetchTopicReply<'s>; 2]> {
+        mut rows: &'s [FetchPartitionResponse<'static>],
+    ) -> SmallVec<[FetchTopicResponse<'s>; 2]> {
         let is_same = |(one, _): &(usize, Finding), (next, _): &(usize, Finding)| {
             self.row(*one).is_of_same_topic(self.row(*next))
         };
@@ -444,7 +444,7 @@ impl FetchSession {
             let (first, _) = findings.first().expect("a chunk has findings");
             let NamedTopic { name, topic_id } = self.row(*first).topic();
             let partitions = rows.split_off(..findings.len()).expect("each finding has a row");
-            FetchTopicReply { topic: name, topic_id, partitions: partitions.into() }
+            FetchTopicResponse { topic: name, topic_id, partitions: partitions.into() }
         };
         news.chunk_by(is_same).map(of_topic).collect()
     }

@@ -12,9 +12,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ouzel_protocol::kafka::{ApiKey, KafkaError, Message, RequestHeader, append_reply};
+use ouzel_protocol::kafka::{ApiKey, KafkaError, Message, RequestHeader, append_response};
 
-use super::request::{Answered, KafkaRequest, Ticket, unspeakable};
+use super::request::{Handled, KafkaRequest, Ticket, unspeakable};
 use crate::connection::Connection;
 use crate::error_map;
 use crate::fault::Fault;
@@ -47,9 +47,9 @@ pub(super) fn is_of_member(api: ApiKey) -> bool {
     matches!(api, ApiKey::Heartbeat | ApiKey::ConsumerGroupHeartbeat | ApiKey::OffsetCommit | ApiKey::LeaveGroup)
 }
 
-pub(super) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(super) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     match request.api {
-        ApiKey::FindCoordinator => find::answer(connection, request, ticket).await,
+        ApiKey::FindCoordinator => find::handle(connection, request, ticket).await,
         ApiKey::JoinGroup => members::join(connection, request, ticket).await,
         ApiKey::SyncGroup => members::sync(connection, request, ticket).await,
         ApiKey::Heartbeat => members::heartbeat(connection, request, ticket).await,
@@ -100,9 +100,9 @@ impl Frame {
 
     /// Encodes a response. If the version of the request cannot express the response, the broker has a bug, and the
     /// connection ends.
-    fn reply<'a>(&self, reply: &impl Message<'a>) -> Answer {
+    fn response<'a>(&self, response: &impl Message<'a>) -> Answer {
         let mut out = Vec::new();
-        append_reply(&mut out, self.version, self.correlation_id, reply)
+        append_response(&mut out, self.version, self.correlation_id, response)
             .map_err(|error| unspeakable(self.api, &error))?;
         Ok(out)
     }
@@ -119,7 +119,7 @@ async fn at_group<F: Future<Output = Answer> + 'static>(
     may_create: bool,
     work: impl FnOnce(CoordinatorRef, Arc<Frame>) -> F + Send + 'static,
     refused: impl FnOnce(&Frame, KafkaError) -> Answer,
-) -> Answered {
+) -> Handled {
     let frame = Arc::new(Frame::of(connection, request)?);
     let ready = if may_create { ensure_offsets_topic(&connection.state).await } else { Ok(()) };
     let answered = match ready {
@@ -130,6 +130,6 @@ async fn at_group<F: Future<Output = Answer> + 'static>(
         }
         Err(error) => Err(error_map::without_coordinator(error)),
     };
-    ticket.answer_bytes(connection, answered.unwrap_or_else(|error| refused(&frame, error))?);
+    ticket.respond_bytes(connection, answered.unwrap_or_else(|error| refused(&frame, error))?);
     Ok(())
 }

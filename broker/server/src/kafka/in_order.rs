@@ -9,8 +9,8 @@ use ouzel_protocol::CorrelationId;
 use ouzel_runtime::Outgoing;
 use ouzel_runtime::sync::Notify;
 
-use crate::connection::reply_queue::ReplyQueue;
-use crate::connection::request::Held;
+use crate::connection::request::RequestResources;
+use crate::connection::response_queue::ResponseQueue;
 
 /// The place of a response. A request takes its place when it is read.
 #[derive(Clone, Copy, Debug)]
@@ -22,11 +22,11 @@ pub(crate) enum Place {
 }
 
 /// The state of a place.
-enum Response {
+enum Slot {
     /// It is not ready yet.
     Awaited,
     /// It is ready before an earlier one.
-    Early(Outgoing, Held),
+    Early(Outgoing, RequestResources),
     /// The request wants none.
     Skipped,
 }
@@ -35,7 +35,7 @@ enum Response {
 #[derive(Default)]
 pub(crate) struct InOrder {
     /// The places from number `first` on.
-    waiting: RefCell<VecDeque<Response>>,
+    waiting: RefCell<VecDeque<Slot>>,
     first: Cell<u64>,
     moved: Notify,
     is_closed: Cell<bool>,
@@ -46,7 +46,7 @@ impl InOrder {
     pub(crate) fn take(&self) -> u64 {
         let mut waiting = self.waiting.borrow_mut();
         let place = self.first.get() + waiting.len() as u64;
-        waiting.push_back(Response::Awaited);
+        waiting.push_back(Slot::Awaited);
         place
     }
 
@@ -65,40 +65,45 @@ impl InOrder {
 
     /// Sends the response that `fill` writes once all earlier ones are sent. The resources that `fill` returns are
     /// released when the kernel has accepted the response.
-    pub(crate) fn fill(&self, replies: &ReplyQueue, place: u64, fill: impl FnOnce(&mut Outgoing) -> Held) {
+    pub(crate) fn fill(
+        &self,
+        responses: &ResponseQueue,
+        place: u64,
+        fill: impl FnOnce(&mut Outgoing) -> RequestResources,
+    ) {
         if self.is_closed.get() {
             // `close` has freed all places, and later requests got the same numbers again.
             return;
         }
         if self.first.get() == place {
-            replies.push(fill);
-            self.set(replies, place, Response::Skipped);
+            responses.push(fill);
+            self.set(responses, place, Slot::Skipped);
         } else {
             let mut early = Outgoing::new();
             let held = fill(&mut early);
-            self.set(replies, place, Response::Early(early, held));
+            self.set(responses, place, Slot::Early(early, held));
         }
     }
 
     /// Leaves the place of a request that wants no response.
-    pub(crate) fn skip(&self, replies: &ReplyQueue, place: u64) {
+    pub(crate) fn skip(&self, responses: &ResponseQueue, place: u64) {
         if !self.is_closed.get() {
-            self.set(replies, place, Response::Skipped);
+            self.set(responses, place, Slot::Skipped);
         }
     }
 
     /// Sets the state of a place. Then sends all responses that wait for no earlier one.
-    fn set(&self, replies: &ReplyQueue, place: u64, response: Response) {
+    fn set(&self, responses: &ResponseQueue, place: u64, response: Slot) {
         let mut waiting = self.waiting.borrow_mut();
         let index = usize::try_from(place - self.first.get()).unwrap_or(usize::MAX);
         *waiting.get_mut(index).expect("a place is filled once") = response;
         if index > 0 {
             return;
         }
-        while let Some(response) = waiting.pop_front_if(|response| !matches!(response, Response::Awaited)) {
+        while let Some(response) = waiting.pop_front_if(|response| !matches!(response, Slot::Awaited)) {
             self.first.set(self.first.get() + 1);
-            if let Response::Early(early, held) = response {
-                replies.push(|out| {
+            if let Slot::Early(early, held) = response {
+                responses.push(|out| {
                     out.append(early);
                     held
                 });

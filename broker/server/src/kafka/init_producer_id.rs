@@ -3,14 +3,14 @@
 
 use std::rc::Rc;
 
-use ouzel_protocol::kafka::{InitProducerIdReply, InitProducerIdRequest, KafkaError};
+use ouzel_protocol::kafka::{InitProducerIdRequest, InitProducerIdResponse, KafkaError};
 
-use super::request::{Answered, KafkaRequest, Ticket};
+use super::request::{Handled, KafkaRequest, Ticket};
 use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::shard::metadata_changes::new_producer_id;
 
-pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: InitProducerIdRequest<'_> = request.message()?;
     let state = &connection.state;
     let taken = if asked.transactional_id.is_some() {
@@ -20,12 +20,12 @@ pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequ
     } else {
         new_producer_id(state).await.map_err(|(error, _)| error_map::kafka(error))
     };
-    let reply = match taken {
-        Ok(id) => InitProducerIdReply {
+    let response = match taken {
+        Ok(id) => InitProducerIdResponse {
             producer_id: i64::try_from(id.0).unwrap_or(i64::MAX),
-            ..InitProducerIdReply::default()
+            ..InitProducerIdResponse::default()
         },
-        Err(error_code) => InitProducerIdReply { error_code, ..InitProducerIdReply::default() },
+        Err(error_code) => InitProducerIdResponse { error_code, ..InitProducerIdResponse::default() },
     };
-    ticket.answer(connection, &reply)
+    ticket.respond(connection, &response)
 }

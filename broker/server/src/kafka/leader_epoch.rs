@@ -4,12 +4,12 @@
 use std::rc::Rc;
 
 use ouzel_protocol::kafka::{
-    KafkaError, LeaderEpochPartition, LeaderEpochPartitionReply, LeaderEpochTopicReply, OffsetForLeaderEpochReply,
-    OffsetForLeaderEpochRequest,
+    KafkaError, LeaderEpochPartition, LeaderEpochPartitionResponse, LeaderEpochTopicResponse,
+    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
 };
 use ouzel_protocol::{ErrorCode, LeaderEpoch};
 
-use super::request::{Answered, KafkaRequest, Ticket};
+use super::request::{Handled, KafkaRequest, Ticket};
 use super::{fetch, names};
 use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
@@ -17,7 +17,7 @@ use crate::partitions::epoch_ends;
 use crate::partitions::owners::of_owners;
 use crate::rows::EpochEnd;
 
-pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: OffsetForLeaderEpochRequest<'_> = request.message()?;
     let state = &connection.state;
     names::look_up(state, asked.topics.iter().map(|topic| topic.topic)).await;
@@ -32,15 +32,15 @@ pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequ
     }
     let ends = of_owners(state, &rows, EpochEnd::refused, epoch_ends::ends);
     let mut ends = ends.await.into_iter();
-    let topics = asked.topics.iter().map(|topic| LeaderEpochTopicReply {
+    let topics = asked.topics.iter().map(|topic| LeaderEpochTopicResponse {
         topic: topic.topic,
-        partitions: topic.partitions.iter().zip(&mut ends).map(|(row, end)| reply_row(&row, &end)).collect(),
+        partitions: topic.partitions.iter().zip(&mut ends).map(|(row, end)| response_row(&row, &end)).collect(),
     });
-    let reply = OffsetForLeaderEpochReply { topics: topics.collect(), ..OffsetForLeaderEpochReply::default() };
-    ticket.answer(connection, &reply)
+    let response = OffsetForLeaderEpochResponse { topics: topics.collect(), ..OffsetForLeaderEpochResponse::default() };
+    ticket.respond(connection, &response)
 }
 
-fn reply_row(row: &LeaderEpochPartition, found: &EpochEnd) -> LeaderEpochPartitionReply {
+fn response_row(row: &LeaderEpochPartition, found: &EpochEnd) -> LeaderEpochPartitionResponse {
     let EpochEnd { error, current, end } = *found;
     let signed = |epoch: LeaderEpoch| i32::try_from(epoch.0).unwrap_or(i32::MAX);
     let error_code = match error {
@@ -48,7 +48,7 @@ fn reply_row(row: &LeaderEpochPartition, found: &EpochEnd) -> LeaderEpochPartiti
         error => Some(error_map::kafka(error)),
     };
     let known = end.filter(|_| error_code.is_none());
-    LeaderEpochPartitionReply {
+    LeaderEpochPartitionResponse {
         error_code: error_code.unwrap_or(KafkaError::NONE),
         partition: row.partition,
         leader_epoch: known.map_or(-1, |(epoch, _)| signed(epoch)),

@@ -4,13 +4,13 @@
 use std::rc::Rc;
 
 use ouzel_protocol::kafka::{
-    KafkaError, ListOffsetsPartition, ListOffsetsPartitionReply, ListOffsetsReply, ListOffsetsRequest,
-    ListOffsetsTopicReply,
+    KafkaError, ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
+    ListOffsetsTopicResponse,
 };
 use ouzel_protocol::{ErrorCode, OffsetSpec};
 
 use super::names;
-use super::request::{Answered, KafkaRequest, Ticket};
+use super::request::{Handled, KafkaRequest, Ticket};
 use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::partitions::owners;
@@ -34,7 +34,7 @@ const EARLIEST_PENDING_UPLOAD_FROM: i16 = 11;
 /// First version whose response has the leader epoch (KIP-320).
 const EPOCH_FROM: i16 = 4;
 
-pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: ListOffsetsRequest<'_> = request.message()?;
     let state = &connection.state;
     names::look_up(state, asked.topics.iter().map(|topic| topic.name)).await;
@@ -47,17 +47,17 @@ pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequ
         }));
     }
     let mut outcomes = owners::offsets(state, &rows).await.into_iter();
-    let topics = asked.topics.iter().map(|topic| ListOffsetsTopicReply {
+    let topics = asked.topics.iter().map(|topic| ListOffsetsTopicResponse {
         name: topic.name,
         partitions: topic
             .partitions
             .iter()
             .zip(&mut outcomes)
-            .map(|(row, outcome)| reply_row(&row, &outcome, request.version))
+            .map(|(row, outcome)| response_row(&row, &outcome, request.version))
             .collect(),
     });
-    let reply = ListOffsetsReply { topics: topics.collect(), ..ListOffsetsReply::default() };
-    ticket.answer(connection, &reply)
+    let response = ListOffsetsResponse { topics: topics.collect(), ..ListOffsetsResponse::default() };
+    ticket.respond(connection, &response)
 }
 
 /// A point in a log that a client asks for.
@@ -94,11 +94,11 @@ impl Point {
     }
 }
 
-fn reply_row(row: &ListOffsetsPartition, outcome: &OffsetOutcome, version: i16) -> ListOffsetsPartitionReply {
-    let refused = |error_code| ListOffsetsPartitionReply {
+fn response_row(row: &ListOffsetsPartition, outcome: &OffsetOutcome, version: i16) -> ListOffsetsPartitionResponse {
+    let refused = |error_code| ListOffsetsPartitionResponse {
         partition_index: row.partition_index,
         error_code,
-        ..ListOffsetsPartitionReply::default()
+        ..ListOffsetsPartitionResponse::default()
     };
     let Some(point) = Point::of(row.timestamp, version) else { return refused(KafkaError::UNSUPPORTED_VERSION) };
     if outcome.error != ErrorCode::None {
@@ -114,7 +114,7 @@ fn reply_row(row: &ListOffsetsPartition, outcome: &OffsetOutcome, version: i16) 
         Point::Here(_) => false,
         Point::Remote => true,
     };
-    ListOffsetsPartitionReply {
+    ListOffsetsPartitionResponse {
         partition_index: row.partition_index,
         error_code: KafkaError::NONE,
         timestamp: outcome.timestamp,

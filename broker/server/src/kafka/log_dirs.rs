@@ -8,11 +8,11 @@ use std::sync::Arc;
 use ouzel_broker_core::Topic;
 use ouzel_protocol::PartitionIndex;
 use ouzel_protocol::kafka::{
-    DescribeLogDirsReply, DescribeLogDirsRequest, KafkaError, LogDir, LogDirPartition, LogDirTopic,
+    DescribeLogDirsRequest, DescribeLogDirsResponse, KafkaError, LogDir, LogDirPartition, LogDirTopic,
 };
 
 use super::names;
-use super::request::{Answered, KafkaRequest, Ticket};
+use super::request::{Handled, KafkaRequest, Ticket};
 use crate::kafka::connection::KafkaConnection;
 use crate::partitions::owners::statuses;
 use crate::rows::{PartitionRef, PartitionStatus};
@@ -21,7 +21,7 @@ use crate::shard::metadata_changes::refresh;
 /// First version that describes the volume.
 const WITH_VOLUME: i16 = 4;
 
-pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DescribeLogDirsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
@@ -76,8 +76,9 @@ pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequ
         total_bytes: signed(total_bytes),
         usable_bytes: signed(usable_bytes),
     };
-    let reply = DescribeLogDirsReply { results: [directory].into_iter().collect(), ..DescribeLogDirsReply::default() };
-    ticket.answer(connection, &reply)
+    let response =
+        DescribeLogDirsResponse { results: [directory].into_iter().collect(), ..DescribeLogDirsResponse::default() };
+    ticket.respond(connection, &response)
 }
 
 fn row(at: PartitionRef, status: PartitionStatus) -> Option<LogDirPartition> {

@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use ouzel_broker_core::{Partition, Topic};
 use ouzel_protocol::kafka::{
-    AUTHORIZED_OPERATIONS_NONE, KafkaError, MetadataBroker, MetadataPartition, MetadataReply, MetadataRequest,
-    MetadataRequestTopic, MetadataTopic,
+    AUTHORIZED_OPERATIONS_NONE, KafkaError, MetadataBroker, MetadataPartition, MetadataRequest, MetadataRequestTopic,
+    MetadataResponse, MetadataTopic,
 };
 use ouzel_protocol::{NodeId, PartitionIndex, TopicId, check_topic_name};
 
 use super::names;
-use super::request::{Answered, KafkaRequest, Ticket};
+use super::request::{Handled, KafkaRequest, Ticket};
 use crate::connection::Connection;
 use crate::connection::told_host::told_host;
 use crate::error_map;
@@ -30,7 +30,7 @@ enum Found {
     Refused { error: KafkaError, name: Option<String>, topic_id: TopicId },
 }
 
-pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: MetadataRequest<'_> = request.message()?;
     let state = &connection.state;
     let found = match &asked.topics {
@@ -54,15 +54,15 @@ pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequ
     let host = told_host(connection);
     let topic_operations = asked.include_topic_authorized_operations.then_some(TOPIC_OPERATIONS);
     let cluster_operations = asked.include_cluster_authorized_operations.then_some(CLUSTER_OPERATIONS);
-    let reply = MetadataReply {
+    let response = MetadataResponse {
         brokers: [broker(connection, &host)].into_iter().collect(),
         cluster_id: Some(&cluster_id),
         controller_id: node(state.node),
         topics: found.iter().map(|found| row(state, found, topic_operations)).collect(),
         cluster_authorized_operations: cluster_operations.unwrap_or(AUTHORIZED_OPERATIONS_NONE),
-        ..MetadataReply::default()
+        ..MetadataResponse::default()
     };
-    ticket.answer(connection, &reply)
+    ticket.respond(connection, &response)
 }
 
 /// Operations that every client may do with a topic, as bits of Kafka's `AclOperation`: read (3), write (4), create

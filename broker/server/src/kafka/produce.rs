@@ -6,14 +6,14 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use ouzel_protocol::kafka::{
-    ProducePartitionReply, ProduceReply, ProduceRequest, ProduceTopicReply, check_records, range_in,
+    ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopicResponse, check_records, range_in,
 };
 use ouzel_protocol::{BatchHeader, ErrorCode};
 use smallvec::SmallVec;
 
 use super::names;
 use super::request::{Header, KafkaRequest, Ticket};
-use crate::connection::request::{Arrived, Held};
+use crate::connection::request::{Arrived, RequestResources};
 use crate::error_map;
 use crate::fault::Fault;
 use crate::kafka::connection::KafkaConnection;
@@ -59,18 +59,18 @@ impl ProduceConnection for KafkaConnection {
         let Asked { acks, held, request: Produced { header, topics }, .. } = asked;
         let ticket = Ticket::new(header, held);
         if acks == 0 {
-            ticket.answer_nothing(self);
+            ticket.respond_nothing(self);
         } else {
-            let rows: SmallVec<[ProducePartitionReply<'_>; 4]> = rows.iter().map(reply_row).collect();
+            let rows: SmallVec<[ProducePartitionResponse<'_>; 4]> = rows.iter().map(response_row).collect();
             let (mut name_from, mut rows_from) = (0, 0);
             let of_topic = |&(name_to, rows_to): &(usize, usize)| {
                 let name = &topics.names[std::mem::replace(&mut name_from, name_to)..name_to];
                 let rows = &rows[std::mem::replace(&mut rows_from, rows_to)..rows_to];
-                ProduceTopicReply { name, partition_responses: rows.into(), ..ProduceTopicReply::default() }
+                ProduceTopicResponse { name, partition_responses: rows.into(), ..ProduceTopicResponse::default() }
             };
-            let responses: SmallVec<[ProduceTopicReply<'_>; 2]> = topics.ends.iter().map(of_topic).collect();
-            let reply = ProduceReply { responses: responses.as_slice().into(), ..ProduceReply::default() };
-            if let Err(fault) = ticket.answer(self, &reply) {
+            let responses: SmallVec<[ProduceTopicResponse<'_>; 2]> = topics.ends.iter().map(of_topic).collect();
+            let response = ProduceResponse { responses: responses.as_slice().into(), ..ProduceResponse::default() };
+            if let Err(fault) = ticket.respond(self, &response) {
                 self.fail(&fault);
             }
         }
@@ -126,7 +126,11 @@ pub(crate) fn dispatch_at_once(
 }
 
 /// Dispatches any request.
-pub(crate) async fn dispatch(connection: &Rc<KafkaConnection>, request: KafkaRequest, held: Held) -> Result<(), Fault> {
+pub(crate) async fn dispatch(
+    connection: &Rc<KafkaConnection>,
+    request: KafkaRequest,
+    held: RequestResources,
+) -> Result<(), Fault> {
     let produce: ProduceRequest<'_> = request.message()?;
     let state = &connection.state;
     names::look_up(state, produce.topic_data.iter().map(|topic| topic.name)).await;
@@ -175,23 +179,23 @@ fn parse(version: i16) -> impl Fn(&[u8]) -> Result<BatchHeader, ErrorCode> {
     move |bytes| check_records(Some(bytes), version).map_err(|error| error_map::of_records(&error))
 }
 
-fn reply_row<'a>(row: &Row) -> ProducePartitionReply<'a> {
+fn response_row<'a>(row: &Row) -> ProducePartitionResponse<'a> {
     let (index, outcome) = (row.at.partition.0.cast_signed(), row.outcome());
     if outcome.error.is_none() {
-        ProducePartitionReply {
+        ProducePartitionResponse {
             index,
             base_offset: signed(outcome.base_offset.0),
             log_append_time_ms: outcome.log_append_ms,
             log_start_offset: signed(outcome.log_start.0),
-            ..ProducePartitionReply::default()
+            ..ProducePartitionResponse::default()
         }
     } else {
-        ProducePartitionReply {
+        ProducePartitionResponse {
             index,
             error_code: error_map::kafka(outcome.error),
             base_offset: -1,
             error_message: Some(outcome.error.sentence()),
-            ..ProducePartitionReply::default()
+            ..ProducePartitionResponse::default()
         }
     }
 }

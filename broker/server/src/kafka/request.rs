@@ -5,20 +5,21 @@ use std::ops::Deref;
 
 use bytes::Bytes;
 use ouzel_protocol::kafka::{
-    ApiKey, EncodeError, FRAME_LENGTH_BYTES, Gap, HeaderError, Message, RequestHeader, append_reply, append_reply_parts,
+    ApiKey, EncodeError, FRAME_LENGTH_BYTES, Gap, HeaderError, Message, RequestHeader, append_response,
+    append_response_parts,
 };
-use ouzel_protocol::native::{Api, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, error_frame, reply_frame};
+use ouzel_protocol::native::{Api, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, error_frame, response_frame};
 use ouzel_protocol::{CorrelationId, ErrorCode};
 use ouzel_runtime::{Instant, Outgoing};
 
 use super::in_order::Place;
-use crate::connection::request::{AnswerBytes, Held};
+use crate::connection::request::{RequestResources, ResponseBytes};
 use crate::fault::Fault;
 use crate::kafka::connection::KafkaConnection;
 use crate::wire_protocol::RequestKind;
 
 /// The result of a handler. A fault ends the connection.
-pub(crate) type Answered = Result<(), Fault>;
+pub(crate) type Handled = Result<(), Fault>;
 
 /// The header of a request, and the place of its response.
 #[derive(Clone, Copy)]
@@ -88,66 +89,67 @@ impl KafkaRequest {
 /// The right to respond to a request, with the permits that the request holds until then.
 pub(crate) struct Ticket {
     header: Header,
-    pub(crate) held: Held,
+    pub(crate) held: RequestResources,
 }
 
 impl Ticket {
     /// Returns the ticket to respond with. Counts the request.
-    pub(crate) fn new(header: Header, mut held: Held) -> Self {
+    pub(crate) fn new(header: Header, mut held: RequestResources) -> Self {
         held.asks(RequestKind::Kafka(header.api));
         Self { header, held }
     }
 
     /// Sends a response. If the version of the request cannot express the response, the broker has a bug, and the
     /// connection ends.
-    pub(crate) fn answer<'a>(self, connection: &KafkaConnection, reply: &impl Message<'a>) -> Result<(), Fault> {
+    pub(crate) fn respond<'a>(self, connection: &KafkaConnection, response: &impl Message<'a>) -> Result<(), Fault> {
         let Header { api, version, correlation_id, place, .. } = self.header;
         if let Place::InFrame(correlation) = place {
             let mut bytes = Vec::new();
-            append_reply(&mut bytes, version, correlation_id, reply).map_err(|error| unspeakable(api, &error))?;
-            self.answer_in_frame(connection, correlation, &bytes);
+            append_response(&mut bytes, version, correlation_id, response).map_err(|error| unspeakable(api, &error))?;
+            self.respond_in_frame(connection, correlation, &bytes);
             return Ok(());
         }
         let mut written = Ok(());
         self.fill(connection, 0, |out| {
-            out.write(|out| written = append_reply(out, version, correlation_id, reply));
+            out.write(|out| written = append_response(out, version, correlation_id, response));
         });
         written.map_err(|error| unspeakable(api, &error))
     }
 
     /// Sends a response that was encoded elsewhere.
-    pub(crate) fn answer_bytes(self, connection: &KafkaConnection, reply: Vec<u8>) {
+    pub(crate) fn respond_bytes(self, connection: &KafkaConnection, response: Vec<u8>) {
         match self.header.place {
-            Place::InOrder(_) => self.fill(connection, 0, |out| out.push(Bytes::from(reply))),
-            Place::InFrame(correlation) => self.answer_in_frame(connection, correlation, &reply),
+            Place::InOrder(_) => self.fill(connection, 0, |out| out.push(Bytes::from(response))),
+            Place::InFrame(correlation) => self.respond_in_frame(connection, correlation, &response),
         }
     }
 
     /// Sends a response, which begins with its length, in a native frame. Refuses the request if the response is larger
     /// than any frame.
-    fn answer_in_frame(self, connection: &KafkaConnection, correlation: CorrelationId, reply: &[u8]) {
-        let body = reply.get(FRAME_LENGTH_BYTES..).unwrap_or_default();
+    fn respond_in_frame(self, connection: &KafkaConnection, correlation: CorrelationId, response: &[u8]) {
+        let body = response.get(FRAME_LENGTH_BYTES..).unwrap_or_default();
         let frame = if body.len() <= FRAME_BYTES_MAX - FRAME_HEADER_BYTES {
-            reply_frame(Api::Control, correlation, |out| out.extend_from_slice(body))
+            response_frame(Api::Control, correlation, |out| out.extend_from_slice(body))
         } else {
             let message = format!("the response has {} bytes, more than a frame may: ask for less", body.len());
             error_frame(Api::Control, correlation, ErrorCode::PolicyViolation, &message)
         };
-        connection.reply(frame, self.held);
+        connection.respond(frame, self.held);
     }
 
     /// Sends a response with records, which are not copied. `records` appends the next bytes of them.
-    pub(crate) fn answer_with_records<'a>(
+    pub(crate) fn respond_with_records<'a>(
         self,
         connection: &KafkaConnection,
-        reply: &impl Message<'a>,
+        response: &impl Message<'a>,
         mut records: impl FnMut(&mut Outgoing, usize),
     ) -> Result<(), Fault> {
         let Header { api, version, correlation_id, .. } = self.header;
-        let (own, gaps) = &mut *connection.scratch.reply.borrow_mut();
+        let (own, gaps) = &mut *connection.scratch.response.borrow_mut();
         own.clear();
         gaps.clear();
-        append_reply_parts(own, gaps, version, correlation_id, reply).map_err(|error| unspeakable(api, &error))?;
+        append_response_parts(own, gaps, version, correlation_id, response)
+            .map_err(|error| unspeakable(api, &error))?;
         self.fill(connection, gaps.iter().map(|gap| gap.bytes).sum(), |out| {
             let mut sent = 0;
             for Gap { at, bytes } in gaps.iter() {
@@ -161,9 +163,9 @@ impl Ticket {
     }
 
     /// Ends a request that wants no response.
-    pub(crate) fn answer_nothing(self, connection: &KafkaConnection) {
+    pub(crate) fn respond_nothing(self, connection: &KafkaConnection) {
         if let Place::InOrder(place) = self.header.place {
-            connection.in_order.skip(&connection.replies, place);
+            connection.in_order.skip(&connection.responses, place);
         }
     }
 
@@ -171,16 +173,16 @@ impl Ticket {
     fn fill(self, connection: &KafkaConnection, records_bytes: usize, write: impl FnOnce(&mut Outgoing)) {
         let Self { header, held } = self;
         let Place::InOrder(place) = header.place else { unreachable!("no response in a native frame has records") };
-        connection.in_order.fill(&connection.replies, place, |out| {
+        connection.in_order.fill(&connection.responses, place, |out| {
             let before = out.len();
             write(out);
-            let answer = AnswerBytes::of(&connection.state, out.len() - before - records_bytes);
-            Held { _answer: Some(answer), ..held }
+            let answer = ResponseBytes::of(&connection.state, out.len() - before - records_bytes);
+            RequestResources { _answer: Some(answer), ..held }
         });
     }
 }
 
 pub(super) fn unspeakable(api: ApiKey, error: &EncodeError) -> Fault {
-    tracing::error!(?api, %error, "a reply could not be written");
-    Fault::Protocol("the reply cannot be said in this version")
+    tracing::error!(?api, %error, "a response could not be written");
+    Fault::Protocol("the response cannot be said in this version")
 }

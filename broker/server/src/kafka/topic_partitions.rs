@@ -9,12 +9,12 @@ use std::sync::Arc;
 use ouzel_broker_core::Topic;
 use ouzel_protocol::check_topic_name;
 use ouzel_protocol::kafka::{
-    Array, DescribeTopicPartitionsReply, DescribeTopicPartitionsRequest, DescribedPartition, DescribedTopic,
+    Array, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, DescribedPartition, DescribedTopic,
     KafkaError, MetadataPartition, TopicPartitionsCursor,
 };
 
 use super::metadata::{self, TOPIC_OPERATIONS};
-use super::request::{Answered, KafkaRequest, Ticket};
+use super::request::{Handled, KafkaRequest, Ticket};
 use crate::kafka::connection::KafkaConnection;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
@@ -22,7 +22,7 @@ use crate::shard::state::ShardState;
 /// Most partitions of one page: Kafka's `max.request.partition.size.limit`.
 const PAGE_PARTITION_COUNT_MAX: usize = 2000;
 
-pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DescribeTopicPartitionsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
@@ -32,7 +32,7 @@ pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequ
             let is_asked_for = |name| asked.topics.is_empty() || asked.topics.iter().any(|topic| topic.name == name);
             match usize::try_from(cursor.partition_index) {
                 Ok(partition) if is_asked_for(cursor.topic_name) => (cursor.topic_name, partition),
-                _ => return ticket.answer(connection, &refused(&asked)),
+                _ => return ticket.respond(connection, &refused(&asked)),
             }
         }
     };
@@ -56,9 +56,12 @@ pub(crate) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequ
         topic_name,
         partition_index: i32::try_from(partition).unwrap_or(i32::MAX),
     });
-    let reply =
-        DescribeTopicPartitionsReply { topics: rows.collect(), next_cursor, ..DescribeTopicPartitionsReply::default() };
-    ticket.answer(connection, &reply)
+    let response = DescribeTopicPartitionsResponse {
+        topics: rows.collect(),
+        next_cursor,
+        ..DescribeTopicPartitionsResponse::default()
+    };
+    ticket.respond(connection, &response)
 }
 
 /// A topic's name and the index of one of its partitions.
@@ -125,16 +128,16 @@ fn unknown(name: &str) -> DescribedTopic<'_> {
 
 /// Refuses a cursor with a negative partition index, or with a topic that the request does not name. As in Kafka, the
 /// row of each topic has the error.
-fn refused<'a>(asked: &DescribeTopicPartitionsRequest<'a>) -> DescribeTopicPartitionsReply<'a> {
+fn refused<'a>(asked: &DescribeTopicPartitionsRequest<'a>) -> DescribeTopicPartitionsResponse<'a> {
     let names: BTreeSet<&str> = asked.topics.iter().map(|topic| topic.name).collect();
     let row = |name| DescribedTopic {
         error_code: KafkaError::INVALID_REQUEST,
         name: Some(name),
         ..DescribedTopic::default()
     };
-    DescribeTopicPartitionsReply {
+    DescribeTopicPartitionsResponse {
         topics: names.into_iter().map(row).collect(),
-        ..DescribeTopicPartitionsReply::default()
+        ..DescribeTopicPartitionsResponse::default()
     }
 }
 

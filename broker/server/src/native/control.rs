@@ -12,7 +12,7 @@ use crate::kafka;
 use crate::kafka::request::{Header, KafkaRequest, Ticket};
 use crate::native::connection::NativeConnection;
 
-pub(crate) async fn answer(connection: &Rc<NativeConnection>, request: Request) -> Result<(), Fault> {
+pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<(), Fault> {
     let Request { header, body, received, held } = request;
     let parsed = match Header::in_frame(header.correlation, &body) {
         Ok(parsed) if !matches!(parsed.api, ApiKey::Produce | ApiKey::Fetch) => parsed,
@@ -28,5 +28,5 @@ pub(crate) async fn answer(connection: &Rc<NativeConnection>, request: Request) 
         }
     };
     let request = KafkaRequest { header: parsed, frame: body, received };
-    kafka::answer(connection.kafka(), &request, Ticket::new(parsed, held)).await
+    kafka::handle(connection.kafka(), &request, Ticket::new(parsed, held)).await
 }

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use ouzel_broker_core::{ConfigOrigin, MetadataError, Topic};
-use ouzel_protocol::native::{Api, DescribeTopicReply, DescribeTopicRequest, DescribedPartition, reply_frame};
+use ouzel_protocol::native::{Api, DescribeTopicRequest, DescribeTopicResponse, DescribedPartition, response_frame};
 use ouzel_protocol::{ErrorCode, TopicId};
 
 use crate::connection::request::Request;
@@ -15,18 +15,18 @@ use crate::rows::PartitionRef;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 
-pub(crate) async fn answer(connection: &Rc<NativeConnection>, request: Request) -> Result<(), Fault> {
+pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<(), Fault> {
     let DescribeTopicRequest { name } = DescribeTopicRequest::decode(&request.body)?;
     let state = &connection.state;
     if state.topics.image().topic_named(&name).is_none() {
         refresh(state).await;
     }
     let topic = state.topics.image().topic_named(&name).cloned();
-    let reply = match topic {
+    let response = match topic {
         Some(topic) => described(state, &topic).await,
         None => {
             let refusal = MetadataError::UnknownTopic { name: name.clone() };
-            DescribeTopicReply {
+            DescribeTopicResponse {
                 error: error_map::of_metadata(&refusal),
                 message: refusal.to_string(),
                 name,
@@ -36,12 +36,14 @@ pub(crate) async fn answer(connection: &Rc<NativeConnection>, request: Request) 
             }
         }
     };
-    connection
-        .reply(reply_frame(Api::DescribeTopic, request.header.correlation, |out| reply.encode(out)), request.held);
+    connection.respond(
+        response_frame(Api::DescribeTopic, request.header.correlation, |out| response.encode(out)),
+        request.held,
+    );
     Ok(())
 }
 
-async fn described(state: &ShardState, topic: &Topic) -> DescribeTopicReply {
+async fn described(state: &ShardState, topic: &Topic) -> DescribeTopicResponse {
     let rows: Vec<PartitionRef> =
         topic.indexed().map(|(partition, _)| PartitionRef { topic_id: topic.topic_id, partition }).collect();
     let statuses = statuses(state, &rows).await;
@@ -63,7 +65,7 @@ async fn described(state: &ShardState, topic: &Topic) -> DescribeTopicReply {
         let is_default = entry.origin != ConfigOrigin::Topic;
         (entry.key.to_owned(), entry.value, is_default)
     });
-    DescribeTopicReply {
+    DescribeTopicResponse {
         error: ErrorCode::None,
         message: String::new(),
         name: topic.name.clone(),

@@ -4,10 +4,10 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use ouzel_protocol::native::{FetchRequest, FetchRow, FetchView, FrameHeader, append_fetch_reply};
+use ouzel_protocol::native::{FetchRequest, FetchRow, FetchView, FrameHeader, append_fetch_response};
 use ouzel_runtime::{Instant, Outgoing};
 
-use crate::connection::request::{Arrived, Held, Request};
+use crate::connection::request::{Arrived, Request, RequestResources};
 use crate::fault::Fault;
 use crate::limits;
 use crate::native::connection::NativeConnection;
@@ -17,7 +17,7 @@ use crate::rows::{PartitionRef, ReadOutcome, ReadRow};
 
 /// Handles a fetch if all of its records are in this shard's memory and they are enough for a response. Otherwise
 /// returns the request.
-pub(crate) fn answer_at_once(
+pub(crate) fn handle_at_once(
     connection: &Rc<NativeConnection>,
     arrived: Arrived<FrameHeader>,
     body: &[u8],
@@ -43,7 +43,7 @@ pub(crate) fn answer_at_once(
     Ok(None)
 }
 
-pub(crate) async fn answer(connection: &Rc<NativeConnection>, request: Request) -> Result<(), Fault> {
+pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<(), Fault> {
     let Request { header, body, received, mut held, .. } = request;
     let fetch = FetchRequest::decode(&body)?;
     drop(body);
@@ -84,12 +84,12 @@ fn wanted((bytes_min, bytes_max): (u32, u32), wait_ms: u32, received: Instant) -
 fn respond(
     connection: &NativeConnection,
     header: FrameHeader,
-    held: Held,
+    held: RequestResources,
     rows: impl ExactSizeIterator<Item = FetchRow> + Clone,
     records: impl FnOnce(&mut Outgoing),
 ) {
-    connection.replies.push(|out| {
-        out.write(|out| append_fetch_reply(out, header.correlation, rows));
+    connection.responses.push(|out| {
+        out.write(|out| append_fetch_response(out, header.correlation, rows));
         records(out);
         held
     });

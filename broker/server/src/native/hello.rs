@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use ouzel_protocol::ErrorCode;
-use ouzel_protocol::native::{Api, HelloReply, HelloRequest, PROTOCOL_VERSION, reply_frame};
+use ouzel_protocol::native::{Api, HelloRequest, HelloResponse, PROTOCOL_VERSION, response_frame};
 
 use crate::connection::request::Request;
 use crate::fault::Fault;
@@ -11,7 +11,7 @@ use crate::limits;
 use crate::native::connection::NativeConnection;
 
 /// Handles a Hello. Returns `false` if there is no common version. The connection ends after the response then.
-pub(crate) fn answer(connection: &Rc<NativeConnection>, request: Request) -> Result<bool, Fault> {
+pub(crate) fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<bool, Fault> {
     let hello = HelloRequest::decode(&request.body)?;
     let state = &connection.state;
     if !(hello.version_min..=hello.version_max).contains(&PROTOCOL_VERSION) {
@@ -25,7 +25,7 @@ pub(crate) fn answer(connection: &Rc<NativeConnection>, request: Request) -> Res
     tracing::debug!(shard = state.index.0, peer = %connection.peer, client = %hello.client.escape_debug(), "hello");
     let name = &hello.client[..hello.client.floor_char_boundary(limits::CLIENT_NAME_BYTES_MAX)];
     let _ = connection.client.set(name.to_owned());
-    let reply = HelloReply {
+    let response = HelloResponse {
         version: PROTOCOL_VERSION,
         features: 0,
         node: state.node,
@@ -34,7 +34,7 @@ pub(crate) fn answer(connection: &Rc<NativeConnection>, request: Request) -> Res
         frame_bytes_max: u32::try_from(state.budget.frame_bytes_max).unwrap_or(u32::MAX),
         broker: concat!("ouzel ", env!("CARGO_PKG_VERSION")).to_owned(),
     };
-    let frame = reply_frame(Api::Hello, request.header.correlation, |out| reply.encode(out));
-    connection.reply(frame, request.held);
+    let frame = response_frame(Api::Hello, request.header.correlation, |out| response.encode(out));
+    connection.respond(frame, request.held);
     Ok(true)
 }

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use ouzel_broker_core::{MetadataImage, Topic};
-use ouzel_protocol::native::{Api, MetadataReply, MetadataRequest, NodeInfo, PartitionInfo, TopicInfo, reply_frame};
+use ouzel_protocol::native::{
+    Api, MetadataRequest, MetadataResponse, NodeInfo, PartitionInfo, TopicInfo, response_frame,
+};
 use ouzel_protocol::{ErrorCode, TopicId, check_topic_name};
 
 use crate::connection::request::Request;
@@ -14,7 +16,7 @@ use crate::fault::Fault;
 use crate::native::connection::NativeConnection;
 use crate::shard::metadata_changes::refresh;
 
-pub(crate) async fn answer(connection: &Rc<NativeConnection>, request: Request) -> Result<(), Fault> {
+pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<(), Fault> {
     let asked = MetadataRequest::decode(&request.body)?;
     let state = &connection.state;
     let is_unknown = |name: &String| check_topic_name(name).is_ok() && state.topics.image().topic_named(name).is_none();
@@ -38,8 +40,9 @@ pub(crate) async fn answer(connection: &Rc<NativeConnection>, request: Request) 
         port: endpoint.port,
         shard_ports: endpoint.shard_ports.clone(),
     };
-    let reply = MetadataReply { version: image.version(), nodes: vec![node], topics };
-    connection.reply(reply_frame(Api::Metadata, request.header.correlation, |out| reply.encode(out)), request.held);
+    let response = MetadataResponse { version: image.version(), nodes: vec![node], topics };
+    connection
+        .respond(response_frame(Api::Metadata, request.header.correlation, |out| response.encode(out)), request.held);
     Ok(())
 }
 

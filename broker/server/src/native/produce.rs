@@ -8,7 +8,7 @@
 use std::rc::Rc;
 
 use ouzel_protocol::native::{
-    Api, FrameHeader, ProduceReply, ProduceRequest, ProduceResult, ProduceView, StageTimings, append_reply,
+    Api, FrameHeader, ProduceRequest, ProduceResponse, ProduceResult, ProduceView, StageTimings, append_response,
 };
 use ouzel_protocol::{BatchHeader, ErrorCode, check_produced};
 use ouzel_runtime::Instant;
@@ -40,9 +40,9 @@ impl ProduceConnection for NativeConnection {
         }
         let started = held.started;
         let timings = wants_timings.then(|| stage_timings(started, received, rows.iter().map(Row::outcome)));
-        self.reply_with(held, |out| {
-            append_reply(out, Api::Produce, header.correlation, |out| {
-                ProduceReply::encode_rows(out, timings, rows.iter().map(|row| result(row.at, row.outcome())));
+        self.respond_with(held, |out| {
+            append_response(out, Api::Produce, header.correlation, |out| {
+                ProduceResponse::encode_rows(out, timings, rows.iter().map(|row| result(row.at, row.outcome())));
                 0
             });
         });

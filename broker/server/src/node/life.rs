@@ -41,23 +41,23 @@ use crate::shard::state::{ShardState, StartedNode};
 #[derive(Debug)]
 pub(crate) enum Control {
     /// Shard 0 only: load the metadata and recover every partition.
-    Recover { progress: Arc<RecoveryProgress>, reply: mpsc::Sender<Result<NodeRecovered, StartError>> },
+    Recover { progress: Arc<RecoveryProgress>, response: mpsc::Sender<Result<NodeRecovered, StartError>> },
     /// Create this start's journal with these partitions in it. Nothing of earlier starts is touched.
     OpenStore {
         incarnation: Incarnation,
         partitions: Vec<(RecoveredPartition, PartitionConfig)>,
-        reply: mpsc::Sender<Result<(), StartError>>,
+        response: mpsc::Sender<Result<(), StartError>>,
     },
     /// Shard 0 only: commit `NodeStarted`, the switch from the old journals to the new ones.
-    CommitStart { incarnation: Incarnation, reply: mpsc::Sender<Result<Arc<MetadataImage>, StartError>> },
+    CommitStart { incarnation: Incarnation, response: mpsc::Sender<Result<Arc<MetadataImage>, StartError>> },
     /// Take requests.
-    Serve { serving: Box<Serving>, reply: mpsc::Sender<Result<(), StartError>> },
+    Serve { serving: Box<Serving>, response: mpsc::Sender<Result<(), StartError>> },
     /// Take no more requests and finish those in flight.
-    Drain { reply: mpsc::Sender<()> },
+    Drain { response: mpsc::Sender<()> },
     /// End at once, as a failure would.
     Fail,
     /// Close the log and end.
-    Close { reply: mpsc::Sender<Result<(), StorageError>> },
+    Close { response: mpsc::Sender<Result<(), StorageError>> },
 }
 
 /// The data that a shard needs to serve, known once every shard is up.
@@ -159,23 +159,23 @@ impl Life {
     /// Does one step. Returns true if it was the last.
     async fn step(&mut self, message: Control) -> bool {
         match message {
-            Control::Recover { progress, reply } => report(&reply, self.recover(&progress).await),
-            Control::OpenStore { incarnation, partitions, reply } => {
-                report(&reply, self.open_store(incarnation, partitions).await);
+            Control::Recover { progress, response } => report(&response, self.recover(&progress).await),
+            Control::OpenStore { incarnation, partitions, response } => {
+                report(&response, self.open_store(incarnation, partitions).await);
             }
-            Control::CommitStart { incarnation, reply } => report(&reply, self.commit_start(incarnation).await),
-            Control::Serve { serving, reply } => report(&reply, self.serve(*serving)),
-            Control::Drain { reply } => {
+            Control::CommitStart { incarnation, response } => report(&response, self.commit_start(incarnation).await),
+            Control::Serve { serving, response } => report(&response, self.serve(*serving)),
+            Control::Drain { response } => {
                 self.drain().await;
-                report(&reply, ());
+                report(&response, ());
             }
             Control::Fail => {
                 // Stop accepting first, so that no client connects to a shard that does not respond.
                 self.stop_accepting();
                 return true;
             }
-            Control::Close { reply } => {
-                report(&reply, self.close().await);
+            Control::Close { response } => {
+                report(&response, self.close().await);
                 return true;
             }
         }
@@ -305,21 +305,21 @@ impl Life {
 /// Applies new versions of the metadata, one after another.
 async fn publish_lane(groups: Rc<Groups>, mut inbox: Inbox<Publish>) {
     let state = Rc::clone(&groups.state);
-    while let Some(Publish { image, changed, reply }) = inbox.recv().await {
+    while let Some(Publish { image, changed, response }) = inbox.recv().await {
         let before = state.topics.image();
         let gone = changed.iter().filter(|topic_id| image.topic(**topic_id).is_none());
         let gone: Vec<_> = gone.filter_map(|topic_id| before.topic(*topic_id)).collect();
         let shortfalls = state.topics.act_on(image, &changed, &state.store).await;
         groups::metadata_changed(&groups, &gone);
         gone.iter().for_each(|topic| state.meter.forget_topic(topic.topic_id));
-        drop(reply.send(shortfalls));
+        drop(response.send(shortfalls));
     }
 }
 
 /// Sends a control message and waits for the response. Use it on a thread without a ring, because it blocks.
 pub(crate) fn ask<T>(control: &Mailbox<Control>, question: impl FnOnce(mpsc::Sender<T>) -> Control) -> Option<T> {
-    let (reply, answer) = mpsc::channel();
-    control.send(question(reply)).ok()?;
+    let (response, answer) = mpsc::channel();
+    control.send(question(response)).ok()?;
     answer.recv().ok()
 }
 

@@ -384,12 +384,12 @@ pub(crate) async fn produce_lane(state: Rc<ShardState>, mut inbox: Inbox<Produce
             state.topics.reached(message.version).await;
             for part in message.parts {
                 let mut batches = append(&state, part.rows).await;
-                let (task_state, reply) = (Rc::clone(&state), part.reply);
+                let (task_state, response) = (Rc::clone(&state), part.response);
                 state.shard.spawn(async move {
                     produced(&task_state, &mut batches).await;
                     let outcomes = batches.iter().map(|batch| batch.outcome).collect();
                     // The connection may have ended. The batches are in the log all the same.
-                    drop(reply.send(outcomes));
+                    drop(response.send(outcomes));
                 });
             }
         }

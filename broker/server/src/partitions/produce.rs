@@ -181,9 +181,9 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
         if shard == state.index {
             local = (indices, batches);
         } else {
-            let (reply, outcomes) = remote_oneshot::channel();
+            let (response, outcomes) = remote_oneshot::channel();
             state.meter.hopped();
-            state.link(shard).dispatch(ProducePart { rows: batches, reply });
+            state.link(shard).dispatch(ProducePart { rows: batches, response });
             remote.push(Remote { rows: indices, outcomes });
         }
     }

@@ -15,7 +15,7 @@ use ouzel_runtime::remote_oneshot::Receiver;
 use ouzel_runtime::sync::Permit;
 
 use crate::connection::Connection;
-use crate::connection::request::Held;
+use crate::connection::request::RequestResources;
 use crate::connection::work_queue::WorkQueue;
 use crate::fault::Fault;
 use crate::partitions::owner::{self, Dispatched};
@@ -41,7 +41,7 @@ pub(crate) struct Asked<R> {
     pub(crate) acks: i8,
     /// Time at which the last byte was read.
     pub(crate) received: Instant,
-    pub(crate) held: Held,
+    pub(crate) held: RequestResources,
     pub(crate) request: R,
 }
 

@@ -26,7 +26,7 @@ use crate::shard::state::ShardState;
 #[derive(Debug)]
 pub(crate) struct ProducePart {
     pub(crate) rows: Vec<AppendRow>,
-    pub(crate) reply: Sender<Vec<AppendOutcome>>,
+    pub(crate) response: Sender<Vec<AppendOutcome>>,
 }
 
 /// All parts that one shard had for another in one turn, in the order in which they were dispatched.
@@ -43,7 +43,7 @@ pub(crate) struct Publish {
     /// Topics that were created, altered or deleted since the previous version.
     pub(crate) changed: Arc<[TopicId]>,
     /// Receives the steps that the shard could not do, usually none.
-    pub(crate) reply: Sender<Vec<Shortfall>>,
+    pub(crate) response: Sender<Vec<Shortfall>>,
 }
 
 /// The senders to one shard. Each shard hands them out when it starts.
@@ -69,11 +69,11 @@ pub(crate) struct ShardInboxes {
 
 /// Creates the lanes to `shard`, for a node with this many shards.
 pub(crate) fn open(shard: &Shard, shards: u16) -> (ShardAddress, ShardInboxes) {
-    let peers = usize::from(shards);
+    let shard_count = usize::from(shards);
     let (produce, produce_inbox) = shard.mailbox(limits::PRODUCE_LANE_COUNT_MAX);
     // There is room for every credit of every shard, so a sender that holds a credit never finds the queue full.
-    let (requests, requests_inbox) = shard.mailbox(limits::REQUEST_CREDIT_COUNT * peers);
-    let (parked, parked_inbox) = shard.mailbox(limits::PARKED_CREDIT_COUNT * peers);
+    let (requests, requests_inbox) = shard.mailbox(limits::REQUEST_CREDIT_COUNT * shard_count);
+    let (parked, parked_inbox) = shard.mailbox(limits::PARKED_CREDIT_COUNT * shard_count);
     let (publish, publish_inbox) = shard.mailbox(limits::CONTROL_COUNT_MAX);
     let (plane, plane_inbox) = shard.mailbox(limits::PLANE_COUNT_MAX);
     (
@@ -156,8 +156,8 @@ impl ShardLink {
         image: Arc<MetadataImage>,
         changed: Arc<[TopicId]>,
     ) -> Result<Vec<Shortfall>, ShardGone> {
-        let (reply, answer) = remote_oneshot::channel();
-        self.publish.send_wait(Publish { image, changed, reply }).await.map_err(|_| ShardGone)?;
+        let (response, answer) = remote_oneshot::channel();
+        self.publish.send_wait(Publish { image, changed, response }).await.map_err(|_| ShardGone)?;
         answer.await.map_err(|_| ShardGone)
     }
 
@@ -167,8 +167,8 @@ impl ShardLink {
         &self,
         question: impl FnOnce(Sender<R>) -> PlaneMessage,
     ) -> Result<R, ShardGone> {
-        let (reply, answer) = remote_oneshot::channel();
-        self.plane.send_wait(question(reply)).await.map_err(|_| ShardGone)?;
+        let (response, answer) = remote_oneshot::channel();
+        self.plane.send_wait(question(response)).await.map_err(|_| ShardGone)?;
         answer.await.map_err(|_| ShardGone)
     }
 }

@@ -26,12 +26,12 @@ pub(crate) struct Shortage {
     /// Memory of request bodies.
     pub(crate) requests: bool,
     /// Memory of responses.
-    pub(crate) replies: bool,
+    pub(crate) responses: bool,
 }
 
 impl Shortage {
     pub(crate) fn is_any(self) -> bool {
-        self.requests || self.replies
+        self.requests || self.responses
     }
 }
 
@@ -46,7 +46,7 @@ pub(crate) struct ConnectionMemory {
     sessions: Semaphore,
     /// Bytes of responses without records. They are counted once the responses are made.
     answers: Cell<usize>,
-    answers_fell: Notify,
+    responses_fell: Notify,
     /// Signals that a request has begun to wait for memory.
     pub(crate) short: Notify,
 }
@@ -61,7 +61,7 @@ impl ConnectionMemory {
             new_reader_records: Semaphore::new(budget.new_reader_record_bytes),
             sessions: Semaphore::new(budget.session_bytes),
             answers: Cell::new(0),
-            answers_fell: Notify::new(),
+            responses_fell: Notify::new(),
             short: Notify::new(),
         }
     }
@@ -144,18 +144,18 @@ impl ConnectionMemory {
     }
 
     /// Waits until responses without records take no more than their budget. Cancel-safe.
-    pub(crate) async fn answers_allowed(&self) {
+    pub(crate) async fn responses_allowed(&self) {
         while self.answers.get() > self.budget.answer_bytes {
             self.short.notify_one();
-            self.answers_fell.notified().await;
+            self.responses_fell.notified().await;
         }
     }
 
     /// Counts the bytes of responses without records that were made, and of those that are gone.
-    pub(crate) fn answer_changed(&self, gone: usize, made: usize) {
+    pub(crate) fn response_changed(&self, gone: usize, made: usize) {
         self.answers.set(self.answers.get() + made - gone);
         if gone > 0 && self.answers.get() <= self.budget.answer_bytes {
-            self.answers_fell.notify_all();
+            self.responses_fell.notify_all();
         }
     }
 
@@ -163,7 +163,7 @@ impl ConnectionMemory {
     pub(crate) fn shortage(&self, held: usize) -> Shortage {
         Shortage {
             requests: self.bodies.iter().any(|part| part.waiting() > 0),
-            replies: self.records.waiting() + self.new_reader_records.waiting() > 0
+            responses: self.records.waiting() + self.new_reader_records.waiting() > 0
                 || self.answers.get() > self.budget.answer_bytes
                 || held > self.budget.held_bytes,
         }
@@ -181,8 +181,8 @@ impl ConnectionMemory {
         let of_records = used(self.budget.record_bytes, &self.records)
             + used(self.budget.small_record_bytes, &self.small_records)
             + used(self.budget.new_reader_record_bytes, &self.new_reader_records);
-        let of_replies = of_records + self.answers.get();
-        of_bodies.sum::<usize>() + of_replies + used(self.budget.session_bytes, &self.sessions)
+        let of_responses = of_records + self.answers.get();
+        of_bodies.sum::<usize>() + of_responses + used(self.budget.session_bytes, &self.sessions)
     }
 
     async fn take(&self, part: &Semaphore, bytes: usize) -> Permit {

@@ -35,7 +35,7 @@ pub(crate) async fn propose_all(state: &ShardState, commands: Vec<Command>) -> V
             outcomes.extend((0..count).map(|_| refused(ErrorCode::ShuttingDown)));
             continue;
         }
-        match state.metadata_link().ask_plane(|reply| PlaneMessage::Propose { commands: some, reply }).await {
+        match state.metadata_link().ask_plane(|response| PlaneMessage::Propose { commands: some, response }).await {
             Ok(made) => outcomes.extend(made.into_iter().map(|outcome| outcome.map_err(|error| told(&error)))),
             Err(_) => outcomes.extend((0..count).map(|_| refused(ErrorCode::ShardUnavailable))),
         }
@@ -76,7 +76,7 @@ pub(crate) async fn create_with_defaults(state: &ShardState, name: &str) -> Resu
 /// Waits until this shard has applied the newest committed version.
 pub(crate) async fn refresh(state: &ShardState) {
     let newest: Result<MetadataVersion, _> =
-        state.metadata_link().ask_plane(|reply| PlaneMessage::Newest { reply }).await;
+        state.metadata_link().ask_plane(|response| PlaneMessage::Newest { response }).await;
     if let Ok(version) = newest {
         state.topics.reached(version).await;
     }

@@ -10,9 +10,9 @@ use ouzel_storage::StorageError;
 pub(crate) enum PlaneMessage {
     /// Changes the metadata by at most [`CHANGE_COUNT_MAX`](crate::limits::CHANGE_COUNT_MAX) commands. The outcomes
     /// have the same order.
-    Propose { commands: Vec<Command>, reply: Sender<Vec<Result<Changed, ProposeError>>> },
+    Propose { commands: Vec<Command>, response: Sender<Vec<Result<Changed, ProposeError>>> },
     /// Asks for the newest committed version.
-    Newest { reply: Sender<MetadataVersion> },
+    Newest { response: Sender<MetadataVersion> },
 }
 
 /// A change that every shard has applied.

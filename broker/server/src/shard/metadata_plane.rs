@@ -135,19 +135,19 @@ impl MetadataPlane {
             while let Some(message) = next {
                 match message {
                     // Every change whose response was sent before this request is committed.
-                    PlaneMessage::Newest { reply } => drop(reply.send(self.image.version())),
-                    PlaneMessage::Propose { commands: more, reply } => {
+                    PlaneMessage::Newest { response } => drop(response.send(self.image.version())),
+                    PlaneMessage::Propose { commands: more, response } => {
                         assert!(more.len() <= limits::CHANGE_COUNT_MAX, "{} commands in one proposal", more.len());
-                        waiting.push((more.len(), reply));
+                        waiting.push((more.len(), response));
                         commands.extend(more);
                     }
                 }
                 next = if commands.len() < limits::CHANGE_COUNT_MAX { inbox.try_recv() } else { None };
             }
             let mut outcomes = self.change(commands, &links).await.into_iter();
-            for (count, reply) in waiting {
+            for (count, response) in waiting {
                 // The caller may have stopped waiting.
-                drop(reply.send(outcomes.by_ref().take(count).collect()));
+                drop(response.send(outcomes.by_ref().take(count).collect()));
             }
         }
     }

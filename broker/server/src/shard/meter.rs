@@ -54,18 +54,18 @@ pub(crate) struct Meter {
     /// Bytes of records in responses, by topic. When a topic is deleted, its entry is removed.
     read: RefCell<BTreeMap<TopicId, u64>>,
     /// Sums over the topics without metric series of their own: bytes of batches, records, and bytes read.
-    others: [Carried; 3],
+    others: [MonotonicSum; 3],
 }
 
 /// A counter for a sum of other counters, some of which end. It never falls. The sum is known only when it is read. If
 /// a counter ended since the last reading, the increase since then is too low, by up to the value of that counter.
 #[derive(Debug, Default)]
-struct Carried {
+struct MonotonicSum {
     sum: Cell<u64>,
     counted: Cell<u64>,
 }
 
-impl Carried {
+impl MonotonicSum {
     fn count(&self, sum: u64) -> u64 {
         add(&self.counted, sum.saturating_sub(self.sum.replace(sum)));
         self.counted.get()
@@ -87,7 +87,7 @@ impl Default for Meter {
             connections_refused: Cell::new(0),
             refused: RefCell::default(),
             read: RefCell::default(),
-            others: std::array::from_fn(|_| Carried::default()),
+            others: std::array::from_fn(|_| MonotonicSum::default()),
         }
     }
 }

@@ -15,7 +15,7 @@ use ouzel_runtime::sync::{Event, Notify, Semaphore};
 use ouzel_runtime::{Instant, Shard};
 use ouzel_storage::Store;
 
-use crate::config::{ConnectionBudget, PeerLimits, TopicDefaults};
+use crate::config::{ClientLimits, ConnectionBudget, TopicDefaults};
 use crate::limits;
 use crate::listeners::Addresses;
 use crate::log_limit::ConnectionLines;
@@ -40,7 +40,7 @@ pub(crate) struct ShardState {
     pub(crate) addresses: Arc<Addresses>,
     pub(crate) budget: ConnectionBudget,
     pub(crate) producer_ids: ProducerIds,
-    pub(crate) limits: PeerLimits,
+    pub(crate) limits: ClientLimits,
     pub(crate) topic_defaults: TopicDefaults,
     pub(crate) memory: ConnectionMemory,
     pub(crate) spare_bodies: SpareBodies,
@@ -50,7 +50,7 @@ pub(crate) struct ShardState {
     pub(crate) group_config: GroupConfig,
     pub(crate) inspecting: Inspecting,
     /// Limits the requests for descriptions that are handled at once.
-    pub(crate) answering: Semaphore,
+    pub(crate) describing: Semaphore,
     /// Set when the broker stops. No further records are appended then, and long polls end.
     pub(crate) stopping: Event,
     pub(crate) serving_since: Instant,
@@ -65,14 +65,14 @@ pub(crate) struct ShardState {
 impl ShardState {
     pub(crate) fn new(shard: &Shard, setup: &ShardSetup, store: Store, started: StartedNode) -> Rc<Self> {
         let ShardSetup { index, node, budget, .. } = *setup;
-        let StartedNode { image, peers, addresses } = started;
+        let StartedNode { image, shard_addresses, addresses } = started;
         Rc::new(Self {
             shard: shard.clone(),
             index,
             node,
             store,
             topics: TopicTable::new(node, index, image),
-            links: peers.into_iter().map(ShardLink::new).collect(),
+            links: shard_addresses.into_iter().map(ShardLink::new).collect(),
             addresses,
             budget,
             producer_ids: ProducerIds::new(),
@@ -83,7 +83,7 @@ impl ShardState {
             disk_readers: Semaphore::new(limits::DISK_READER_COUNT_MAX),
             group_config: setup.groups,
             inspecting: Inspecting::new(shard),
-            answering: Semaphore::new(limits::ANSWERING_COUNT_MAX),
+            describing: Semaphore::new(limits::DESCRIBING_COUNT_MAX),
             stopping: Event::new(),
             serving_since: shard.now(),
             meter: Meter::default(),
@@ -192,6 +192,6 @@ impl Drop for RequestInFlight {
 #[derive(Debug)]
 pub(crate) struct StartedNode {
     pub(crate) image: Arc<MetadataImage>,
-    pub(crate) peers: Vec<ShardAddress>,
+    pub(crate) shard_addresses: Vec<ShardAddress>,
     pub(crate) addresses: Arc<Addresses>,
 }

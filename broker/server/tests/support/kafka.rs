@@ -8,9 +8,10 @@ use std::path::Path;
 use ouzel_broker::RunningBroker;
 use ouzel_protocol::batch::parse_header;
 use ouzel_protocol::kafka::{
-    ApiKey, FetchPartition, FetchPartitionReply, FetchReply, FetchRequest, FetchTopic, ForgottenTopic, KafkaError,
-    Message, MetadataReply, MetadataRequest, MetadataRequestTopic, ProducePartition, ProducePartitionReply,
-    ProduceReply, ProduceRequest, ProduceTopic, Records, append_request, decode_reply_header,
+    ApiKey, FetchPartition, FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopic, ForgottenTopic,
+    KafkaError, Message, MetadataRequest, MetadataRequestTopic, MetadataResponse, ProducePartition,
+    ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopic, Records, append_request,
+    decode_response_header,
 };
 use ouzel_protocol::{BatchBuilder, Codec, Dialect};
 
@@ -43,12 +44,12 @@ pub struct Raw {
 
 impl Raw {
     pub fn correlation_id(&self) -> i32 {
-        decode_reply_header(self.api, self.version, &self.frame).expect("a reply header").0
+        decode_response_header(self.api, self.version, &self.frame).expect("a response header").0
     }
 
     pub fn decode<'a, M: Message<'a>>(&'a self) -> M {
-        let (_, body) = decode_reply_header(self.api, self.version, &self.frame).expect("a reply header");
-        M::decode(body, self.version).expect("a reply of the version asked for")
+        let (_, body) = decode_response_header(self.api, self.version, &self.frame).expect("a response header");
+        M::decode(body, self.version).expect("a response of the version asked for")
     }
 }
 
@@ -78,38 +79,38 @@ impl KafkaClient {
     /// Sends a request and returns its response.
     pub fn ask<'a, M: Message<'a>>(&mut self, version: i16, request: &M) -> Raw {
         let correlation_id = self.send(version, request);
-        let reply = self.receive(M::API, version);
-        assert_eq!(reply.correlation_id(), correlation_id);
-        reply
+        let response = self.receive(M::API, version);
+        assert_eq!(response.correlation_id(), correlation_id);
+        response
     }
 
     /// Requests the metadata of a topic, which creates the topic.
     pub fn create(&mut self, topic: &str) {
         let row = MetadataRequestTopic { name: Some(topic), ..MetadataRequestTopic::default() };
         let asked = MetadataRequest { topics: Some([row].into_iter().collect()), ..MetadataRequest::default() };
-        let reply = self.ask(9, &asked);
-        let found = reply.decode::<MetadataReply<'_>>().topics.iter().next().expect("one topic");
+        let response = self.ask(9, &asked);
+        let found = response.decode::<MetadataResponse<'_>>().topics.iter().next().expect("one topic");
         assert_eq!(found.error_code, KafkaError::NONE);
     }
 
     /// Appends one batch and returns the row of the response.
-    pub fn produce(&mut self, topic: &str, partition: i32, batch: &[u8]) -> ProducePartitionReply<'static> {
-        let reply = self.ask(8, &produce_request(topic, partition, batch, -1));
-        row_of_produce(&reply)
+    pub fn produce(&mut self, topic: &str, partition: i32, batch: &[u8]) -> ProducePartitionResponse<'static> {
+        let response = self.ask(8, &produce_request(topic, partition, batch, -1));
+        row_of_produce(&response)
     }
 
     /// Fetches one partition from an offset on. Returns the row without its records, and the records.
-    pub fn fetch(&mut self, topic: &str, partition: i32, offset: i64) -> (FetchPartitionReply<'static>, Vec<u8>) {
-        let reply = self.ask(11, &fetch_request(topic, partition, offset, 0));
-        row_of_fetch(&reply)
+    pub fn fetch(&mut self, topic: &str, partition: i32, offset: i64) -> (FetchPartitionResponse<'static>, Vec<u8>) {
+        let response = self.ask(11, &fetch_request(topic, partition, offset, 0));
+        row_of_fetch(&response)
     }
 }
 
 pub fn read_frame(stream: &mut TcpStream) -> Vec<u8> {
     let mut length = [0; 4];
-    stream.read_exact(&mut length).expect("a reply");
+    stream.read_exact(&mut length).expect("a response");
     let mut frame = vec![0; usize::try_from(i32::from_be_bytes(length)).expect("a length")];
-    stream.read_exact(&mut frame).expect("a whole reply");
+    stream.read_exact(&mut frame).expect("a whole response");
     frame
 }
 
@@ -119,16 +120,16 @@ pub fn produce_request<'a>(topic: &'a str, partition: i32, batch: &'a [u8], acks
     ProduceRequest { acks, timeout_ms: 1000, topic_data: [topic].into_iter().collect(), ..ProduceRequest::default() }
 }
 
-pub fn row_of_produce(reply: &Raw) -> ProducePartitionReply<'static> {
-    let topic = reply.decode::<ProduceReply<'_>>().responses.iter().next().expect("one topic");
+pub fn row_of_produce(response: &Raw) -> ProducePartitionResponse<'static> {
+    let topic = response.decode::<ProduceResponse<'_>>().responses.iter().next().expect("one topic");
     let row = topic.partition_responses.iter().next().expect("one partition");
-    ProducePartitionReply {
+    ProducePartitionResponse {
         index: row.index,
         error_code: row.error_code,
         base_offset: row.base_offset,
         log_append_time_ms: row.log_append_time_ms,
         log_start_offset: row.log_start_offset,
-        ..ProducePartitionReply::default()
+        ..ProducePartitionResponse::default()
     }
 }
 
@@ -145,17 +146,17 @@ pub fn fetch_request(topic: &str, partition: i32, offset: i64, max_wait_ms: i32)
     }
 }
 
-pub fn row_of_fetch(reply: &Raw) -> (FetchPartitionReply<'static>, Vec<u8>) {
-    let topic = reply.decode::<FetchReply<'_>>().responses.iter().next().expect("one topic");
+pub fn row_of_fetch(response: &Raw) -> (FetchPartitionResponse<'static>, Vec<u8>) {
+    let topic = response.decode::<FetchResponse<'_>>().responses.iter().next().expect("one topic");
     let row = topic.partitions.iter().next().expect("one partition");
     let records = row.records.bytes().unwrap_or_default().to_vec();
-    let row = FetchPartitionReply {
+    let row = FetchPartitionResponse {
         partition_index: row.partition_index,
         error_code: row.error_code,
         high_watermark: row.high_watermark,
         last_stable_offset: row.last_stable_offset,
         log_start_offset: row.log_start_offset,
-        ..FetchPartitionReply::default()
+        ..FetchPartitionResponse::default()
     };
     (row, records)
 }
@@ -227,8 +228,8 @@ impl Fetched {
     }
 }
 
-pub fn fetched(reply: &Raw) -> Fetched {
-    let fetched: FetchReply<'_> = reply.decode();
+pub fn fetched(response: &Raw) -> Fetched {
+    let fetched: FetchResponse<'_> = response.decode();
     let mut rows = Vec::new();
     for topic in &fetched.responses {
         rows.extend(topic.partitions.iter().map(|row| FetchedRow {

@@ -15,16 +15,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use ouzel_broker::{Broker, BrokerConfig, RunningBroker, StartError};
 use ouzel_protocol::kafka::{
-    CreatableConfig, CreatableTopic, CreatePartitionsReply, CreatePartitionsRequest, CreatePartitionsTopic,
-    CreateTopicsReply, CreateTopicsRequest, DeletableTopic, DeleteTopicsReply, DeleteTopicsRequest,
-    IncrementalAlterConfigsReply, IncrementalAlterConfigsRequest, IncrementalConfig, IncrementalResource, KafkaError,
-    ListOffsetsPartition, ListOffsetsPartitionReply, ListOffsetsReply, ListOffsetsRequest, ListOffsetsTopic, Message,
-    config_operation, resource_type,
+    CreatableConfig, CreatableTopic, CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
+    CreateTopicsRequest, CreateTopicsResponse, DeletableTopic, DeleteTopicsRequest, DeleteTopicsResponse,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, IncrementalConfig, IncrementalResource,
+    KafkaError, ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
+    ListOffsetsTopic, Message, config_operation, resource_type,
 };
 use ouzel_protocol::native::{
-    Api, DescribeTopicReply, DescribeTopicRequest, FRAME_HEADER_BYTES, FetchPartition, FetchReply, FetchRequest,
-    FrameHeader, HelloReply, HelloRequest, MetadataReply, MetadataRequest, PROTOCOL_VERSION, ProducePartition,
-    ProduceReply, ProduceRequest, ProduceResult, TopicInfo, encode_control, request_frame,
+    Api, DescribeTopicRequest, DescribeTopicResponse, FRAME_HEADER_BYTES, FetchPartition, FetchRequest, FetchResponse,
+    FrameHeader, HelloRequest, HelloResponse, MetadataRequest, MetadataResponse, PROTOCOL_VERSION, ProducePartition,
+    ProduceRequest, ProduceResponse, ProduceResult, TopicInfo, encode_control, request_frame,
 };
 use ouzel_protocol::{
     BatchBuilder, Codec, CorrelationId, DecodeLimits, DecodedBatch, Dialect, ErrorCode, Offset, OffsetSpec,
@@ -103,7 +103,7 @@ impl Client {
         Self::hello(address).0
     }
 
-    pub fn hello(address: SocketAddr) -> (Self, HelloReply) {
+    pub fn hello(address: SocketAddr) -> (Self, HelloResponse) {
         let mut client = Self { stream: raw(address), next: 1 };
         let hello = HelloRequest {
             version_min: PROTOCOL_VERSION,
@@ -112,8 +112,8 @@ impl Client {
             client: "test".to_owned(),
         };
         let body = client.call(Api::Hello, |out| hello.encode(out));
-        let reply = HelloReply::decode(&body).expect("a hello reply");
-        (client, reply)
+        let response = HelloResponse::decode(&body).expect("a hello response");
+        (client, response)
     }
 
     pub fn stream(&mut self) -> &mut TcpStream {
@@ -134,11 +134,11 @@ impl Client {
 
     pub fn receive(&mut self) -> (FrameHeader, Bytes) {
         let mut header = [0; FRAME_HEADER_BYTES];
-        self.stream.read_exact(&mut header).expect("a reply header");
+        self.stream.read_exact(&mut header).expect("a response header");
         let header = FrameHeader::parse(&header).expect("a legal header");
-        assert!(header.is_reply());
+        assert!(header.is_response());
         let mut body = vec![0; header.body_bytes()];
-        self.stream.read_exact(&mut body).expect("a reply body");
+        self.stream.read_exact(&mut body).expect("a response body");
         (header, Bytes::from(body))
     }
 
@@ -165,22 +165,22 @@ impl Client {
             configs,
             ..CreatableTopic::default()
         };
-        let reply = self.control(7, &CreateTopicsRequest { topics: [row].into(), ..CreateTopicsRequest::default() });
-        let row = reply.decode::<CreateTopicsReply<'_>>().topics.iter().next().expect("one topic");
+        let response = self.control(7, &CreateTopicsRequest { topics: [row].into(), ..CreateTopicsRequest::default() });
+        let row = response.decode::<CreateTopicsResponse<'_>>().topics.iter().next().expect("one topic");
         Outcome { topic_id: row.topic_id, ..Outcome::of(row.error_code, row.error_message) }
     }
 
     /// Creates a topic. The request must succeed.
     pub fn created(&mut self, name: &str, partitions: u32, configs: &[(&str, &str)]) -> TopicId {
-        let reply = self.create(name, partitions, configs);
-        assert_eq!((reply.error, reply.message.as_str()), (ErrorCode::None, ""));
-        reply.topic_id
+        let response = self.create(name, partitions, configs);
+        assert_eq!((response.error, response.message.as_str()), (ErrorCode::None, ""));
+        response.topic_id
     }
 
     pub fn delete(&mut self, name: &str) -> Outcome {
         let row = DeletableTopic { name: Some(name), topic_id: TopicId(0) };
-        let reply = self.control(6, &DeleteTopicsRequest { topics: [row].into(), ..DeleteTopicsRequest::default() });
-        let row = reply.decode::<DeleteTopicsReply<'_>>().responses.iter().next().expect("one topic");
+        let response = self.control(6, &DeleteTopicsRequest { topics: [row].into(), ..DeleteTopicsRequest::default() });
+        let row = response.decode::<DeleteTopicsResponse<'_>>().responses.iter().next().expect("one topic");
         Outcome::of(row.error_code, row.error_message)
     }
 
@@ -196,8 +196,9 @@ impl Client {
             resource_name: name,
             configs: configs.collect(),
         };
-        let reply = self.control(1, &IncrementalAlterConfigsRequest { resources: [row].into(), validate_only: false });
-        let row = reply.decode::<IncrementalAlterConfigsReply<'_>>().responses.iter().next().expect("one topic");
+        let response =
+            self.control(1, &IncrementalAlterConfigsRequest { resources: [row].into(), validate_only: false });
+        let row = response.decode::<IncrementalAlterConfigsResponse<'_>>().responses.iter().next().expect("one topic");
         Outcome::of(row.error_code, row.error_message)
     }
 
@@ -205,20 +206,20 @@ impl Client {
     pub fn grow(&mut self, name: &str, count: u32) -> Outcome {
         let row = CreatePartitionsTopic { name, count: count.cast_signed(), assignments: None };
         let request = CreatePartitionsRequest { topics: [row].into(), ..CreatePartitionsRequest::default() };
-        let reply = self.control(3, &request);
-        let row = reply.decode::<CreatePartitionsReply<'_>>().results.iter().next().expect("one topic");
+        let response = self.control(3, &request);
+        let row = response.decode::<CreatePartitionsResponse<'_>>().results.iter().next().expect("one topic");
         Outcome::of(row.error_code, row.error_message)
     }
 
-    pub fn describe(&mut self, name: &str) -> DescribeTopicReply {
+    pub fn describe(&mut self, name: &str) -> DescribeTopicResponse {
         let request = DescribeTopicRequest { name: name.to_owned() };
-        DescribeTopicReply::decode(&self.call(Api::DescribeTopic, |out| request.encode(out))).expect("a reply")
+        DescribeTopicResponse::decode(&self.call(Api::DescribeTopic, |out| request.encode(out))).expect("a response")
     }
 
-    pub fn metadata(&mut self, topics: Option<&[&str]>) -> MetadataReply {
+    pub fn metadata(&mut self, topics: Option<&[&str]>) -> MetadataResponse {
         let topics = topics.map(|names| names.iter().map(|name| (*name).to_owned()).collect());
         let request = MetadataRequest { topics };
-        MetadataReply::decode(&self.call(Api::Metadata, |out| request.encode(out))).expect("a reply")
+        MetadataResponse::decode(&self.call(Api::Metadata, |out| request.encode(out))).expect("a response")
     }
 
     pub fn topic(&mut self, name: &str) -> TopicInfo {
@@ -239,9 +240,9 @@ impl Client {
         let correlation = self.send_produce(acks, rows);
         let (header, body) = self.receive();
         assert_eq!((header.correlation, header.error), (correlation, ErrorCode::None));
-        let reply = ProduceReply::decode(&body).expect("a produce reply");
-        assert!(reply.timings.is_some(), "timings were asked for");
-        reply.partitions
+        let response = ProduceResponse::decode(&body).expect("a produce response");
+        assert!(response.timings.is_some(), "timings were asked for");
+        response.partitions
     }
 
     /// Produces one batch of these values, which must succeed. Returns its base offset.
@@ -268,20 +269,20 @@ impl Client {
         self.stream.read_exact(&mut header).ok()?;
         let mut body = vec![0; FrameHeader::parse(&header).expect("a legal header").body_bytes()];
         self.stream.read_exact(&mut body).ok()?;
-        Some(ProduceReply::decode(&body).expect("a produce reply").partitions.remove(0).error)
+        Some(ProduceResponse::decode(&body).expect("a produce response").partitions.remove(0).error)
     }
 
     pub fn send_fetch(&mut self, fetch: &FetchRequest) -> CorrelationId {
         self.send(Api::Fetch, |out| fetch.encode(out))
     }
 
-    pub fn receive_fetch(&mut self) -> FetchReply {
+    pub fn receive_fetch(&mut self) -> FetchResponse {
         let (header, body) = self.receive();
         assert_eq!((header.api, header.error), (Api::Fetch, ErrorCode::None));
-        FetchReply::decode(body).expect("a fetch reply")
+        FetchResponse::decode(body).expect("a fetch response")
     }
 
-    pub fn fetch(&mut self, fetch: &FetchRequest) -> FetchReply {
+    pub fn fetch(&mut self, fetch: &FetchRequest) -> FetchResponse {
         self.send_fetch(fetch);
         self.receive_fetch()
     }
@@ -303,13 +304,13 @@ impl Client {
         }
     }
 
-    pub fn offset(&mut self, topic: &str, partition: u32, at: OffsetSpec) -> ListOffsetsPartitionReply {
+    pub fn offset(&mut self, topic: &str, partition: u32, at: OffsetSpec) -> ListOffsetsPartitionResponse {
         let timestamp = at.to_kafka();
         let partition_index = partition.cast_signed();
         let row = ListOffsetsPartition { partition_index, timestamp, ..ListOffsetsPartition::default() };
         let topic = ListOffsetsTopic { name: topic, partitions: [row].into() };
-        let reply = self.control(7, &ListOffsetsRequest { topics: [topic].into(), ..ListOffsetsRequest::default() });
-        let topic = reply.decode::<ListOffsetsReply<'_>>().topics.iter().next().expect("one topic");
+        let response = self.control(7, &ListOffsetsRequest { topics: [topic].into(), ..ListOffsetsRequest::default() });
+        let topic = response.decode::<ListOffsetsResponse<'_>>().topics.iter().next().expect("one topic");
         topic.partitions.iter().next().expect("one partition")
     }
 }

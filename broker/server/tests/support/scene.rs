@@ -3,7 +3,7 @@
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use ouzel_broker::{Broker, BrokerConfig, PeerLimits, RunningBroker};
+use ouzel_broker::{Broker, BrokerConfig, ClientLimits, RunningBroker};
 use ouzel_protocol::kafka::KafkaError;
 use ouzel_protocol::{Codec, counters};
 use tempfile::TempDir;
@@ -18,8 +18,8 @@ const NEVER_MS: u64 = 3_600_000;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Returns limits with timeouts that no test reaches.
-pub fn patient() -> PeerLimits {
-    PeerLimits { idle_ms: NEVER_MS, wait_ms: NEVER_MS, ..PeerLimits::default() }
+pub fn patient() -> ClientLimits {
+    ClientLimits { idle_ms: NEVER_MS, wait_ms: NEVER_MS, ..ClientLimits::default() }
 }
 
 /// Number of connections that a [`Scene`] has.
@@ -38,7 +38,7 @@ pub struct Scene {
 }
 
 impl Scene {
-    pub fn start(peers: PeerLimits) -> Self {
+    pub fn start(peers: ClientLimits) -> Self {
         log::keep();
         let directory = directory();
         let kafka = Some(SocketAddr::from(([127, 0, 0, 1], 0)));

@@ -2,8 +2,8 @@
 
 use ouzel_protocol::kafka::sample::Sampler;
 use ouzel_protocol::kafka::{
-    ApiKey, Message, ProducePartition, ProduceRequest, ProduceTopic, Records, Reply, Request, RequestHeader,
-    encode_reply_header,
+    ApiKey, Message, ProducePartition, ProduceRequest, ProduceTopic, Records, Request, RequestHeader, Response,
+    encode_response_header,
 };
 use ouzel_protocol::{BatchBuilder, Codec, Dialect};
 
@@ -24,7 +24,7 @@ pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
         "records" => Some(CODECS.into_iter().map(|codec| [&[9], &batch(codec)[..]].concat()).collect()),
         name => match name.strip_suffix("-request") {
             Some(api) => Some(drawn(find(api)?, request)),
-            None => Some(drawn(find(name.strip_suffix("-reply")?)?, reply)),
+            None => Some(drawn(find(name.strip_suffix("-response")?)?, response)),
         },
     }
 }
@@ -52,10 +52,10 @@ fn request(api: ApiKey, version: i16, sampler: &mut Sampler) -> Vec<u8> {
     out
 }
 
-fn reply(api: ApiKey, version: i16, sampler: &mut Sampler) -> Vec<u8> {
+fn response(api: ApiKey, version: i16, sampler: &mut Sampler) -> Vec<u8> {
     let mut out = [api.to_wire().to_be_bytes(), version.to_be_bytes()].concat();
-    encode_reply_header(api, version, 7, &mut out);
-    Reply::sample(api, version, sampler).encode(version, &mut out).expect("drawn for this version");
+    encode_response_header(api, version, 7, &mut out);
+    Response::sample(api, version, sampler).encode(version, &mut out).expect("drawn for this version");
     out
 }
 

@@ -21,14 +21,14 @@ macro_rules! encoded {
 }
 
 pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
-    requests(target).or_else(|| replies_of_records(target)).or_else(|| replies_of_topics(target))
+    requests(target).or_else(|| responses_of_records(target)).or_else(|| responses_of_topics(target))
 }
 
 fn requests(target: &str) -> Option<Vec<Vec<u8>>> {
     Some(match target {
         "frame" => vec![
             request_frame(Api::Control, CorrelationId(1), |_| {}),
-            reply_frame(Api::Fetch, CorrelationId(u64::MAX), |out| FetchReply { partitions: vec![] }.encode(out)),
+            response_frame(Api::Fetch, CorrelationId(u64::MAX), |out| FetchResponse { partitions: vec![] }.encode(out)),
             error_frame(Api::Produce, CorrelationId(7), ErrorCode::Overloaded, "no room"),
         ],
         "hello-request" => encoded![
@@ -73,9 +73,9 @@ fn requests(target: &str) -> Option<Vec<Vec<u8>>> {
     })
 }
 
-fn replies_of_records(target: &str) -> Option<Vec<Vec<u8>>> {
+fn responses_of_records(target: &str) -> Option<Vec<Vec<u8>>> {
     Some(match target {
-        "produce-reply" => {
+        "produce-response" => {
             let row = ProduceResult {
                 topic_id: TOPIC,
                 partition: PARTITION,
@@ -88,11 +88,11 @@ fn replies_of_records(target: &str) -> Option<Vec<Vec<u8>>> {
             let refused = ProduceResult { error: ErrorCode::DiskFull, durability: Durability::Disk, ..row };
             let timings = StageTimings { received_us: 1, queued_us: 2, appended_us: 3, committed_us: 4 };
             encoded![
-                ProduceReply { partitions: vec![], timings: None },
-                ProduceReply { partitions: vec![row, refused], timings: Some(timings) },
+                ProduceResponse { partitions: vec![], timings: None },
+                ProduceResponse { partitions: vec![row, refused], timings: Some(timings) },
             ]
         }
-        "fetch-reply" => {
+        "fetch-response" => {
             let row = |records: &[&'static [u8]]| FetchResult {
                 topic_id: TOPIC,
                 partition: PARTITION,
@@ -102,21 +102,21 @@ fn replies_of_records(target: &str) -> Option<Vec<Vec<u8>>> {
                 records: records.iter().map(|piece| Bytes::from_static(piece)).collect(),
             };
             encoded![
-                FetchReply { partitions: vec![] },
-                FetchReply { partitions: vec![row(&[b"records in", b" two pieces"]), row(&[]), row(&[b"more"])] },
+                FetchResponse { partitions: vec![] },
+                FetchResponse { partitions: vec![row(&[b"records in", b" two pieces"]), row(&[]), row(&[b"more"])] },
             ]
         }
-        "error-reply" => encoded![
-            ErrorReply { message: String::new() },
-            ErrorReply { message: "the topic orders has 12 partitions, got 13: é".into() },
+        "error-response" => encoded![
+            ErrorResponse { message: String::new() },
+            ErrorResponse { message: "the topic orders has 12 partitions, got 13: é".into() },
         ],
         _ => return None,
     })
 }
 
-fn replies_of_topics(target: &str) -> Option<Vec<Vec<u8>>> {
+fn responses_of_topics(target: &str) -> Option<Vec<Vec<u8>>> {
     Some(match target {
-        "hello-reply" => encoded![HelloReply {
+        "hello-response" => encoded![HelloResponse {
             version: PROTOCOL_VERSION,
             features: 0,
             node: NodeId(1),
@@ -125,22 +125,22 @@ fn replies_of_topics(target: &str) -> Option<Vec<Vec<u8>>> {
             frame_bytes_max: FRAME_BYTES_MAX as u32,
             broker: "ouzel 0.1.0".into(),
         }],
-        "metadata-reply" => {
+        "metadata-response" => {
             let partition =
                 |leader| PartitionInfo { index: PARTITION, leader, shard: ShardIndex(1), leader_epoch: LeaderEpoch(8) };
             let node = NodeInfo { node: NodeId(1), host: "localhost".into(), port: 9092, shard_ports: vec![1, 2] };
             let topic =
                 |partitions| TopicInfo { error: ErrorCode::None, name: "orders".into(), topic_id: TOPIC, partitions };
             encoded![
-                MetadataReply { version: MetadataVersion(0), nodes: vec![], topics: vec![] },
-                MetadataReply {
+                MetadataResponse { version: MetadataVersion(0), nodes: vec![], topics: vec![] },
+                MetadataResponse {
                     version: MetadataVersion(42),
                     nodes: vec![node.clone(), NodeInfo { host: String::new(), shard_ports: vec![], ..node }],
                     topics: vec![topic(vec![partition(Some(NodeId(1))), partition(None)]), topic(vec![])],
                 },
             ]
         }
-        "describe-topic-reply" => {
+        "describe-topic-response" => {
             let partition = |leader| DescribedPartition {
                 index: PARTITION,
                 shard: ShardIndex(1),
@@ -155,7 +155,7 @@ fn replies_of_topics(target: &str) -> Option<Vec<Vec<u8>>> {
                 uncompacted_bytes: 8,
                 state: "online".into(),
             };
-            encoded![DescribeTopicReply {
+            encoded![DescribeTopicResponse {
                 error: ErrorCode::None,
                 message: String::new(),
                 name: "orders".into(),

@@ -5,8 +5,8 @@
 //! tagged fields, and varints that are longer than necessary, are lost.
 
 use ouzel_protocol::kafka::{
-    ApiKey, HeaderError, Records, Reply, Request, RequestHeader, check_records, decode_reply_header,
-    encode_reply_header, range_in,
+    ApiKey, HeaderError, Records, Request, RequestHeader, Response, check_records, decode_response_header,
+    encode_response_header, range_in,
 };
 use ouzel_protocol::{BATCH_HEADER_BYTES, Magic};
 
@@ -53,23 +53,23 @@ pub(super) fn request(bytes: &[u8]) -> bool {
 }
 
 /// Checks a frame of a broker: header and body. Two bytes for the API key and two for the version come first.
-pub(super) fn reply(bytes: &[u8]) -> bool {
+pub(super) fn response(bytes: &[u8]) -> bool {
     let Some((&[key, key_low, version, version_low], frame)) = bytes.split_first_chunk::<4>() else { return false };
     let Some(api) = ApiKey::from_wire(i16::from_be_bytes([key, key_low])) else { return false };
     let version = i16::from_be_bytes([version, version_low]);
     let decoded = bounded(Heap::NONE, bytes.len(), || {
-        let (correlation_id, body) = decode_reply_header(api, version, frame).ok()?;
-        Some((correlation_id, Reply::decode(api, version, body).ok()?))
+        let (correlation_id, body) = decode_response_header(api, version, frame).ok()?;
+        Some((correlation_id, Response::decode(api, version, body).ok()?))
     });
-    let Some((correlation_id, reply)) = decoded else { return false };
+    let Some((correlation_id, response)) = decoded else { return false };
     let mut written = Vec::new();
-    encode_reply_header(api, version, correlation_id, &mut written);
-    reply.encode(version, &mut written).unwrap_or_else(|error| panic!("{reply:?}: {error}"));
-    assert!(written.len() <= frame.len(), "{reply:?} grew from {} to {} bytes", frame.len(), written.len());
-    let (correlation_again, body) = decode_reply_header(api, version, &written).expect("it was written");
+    encode_response_header(api, version, correlation_id, &mut written);
+    response.encode(version, &mut written).unwrap_or_else(|error| panic!("{response:?}: {error}"));
+    assert!(written.len() <= frame.len(), "{response:?} grew from {} to {} bytes", frame.len(), written.len());
+    let (correlation_again, body) = decode_response_header(api, version, &written).expect("it was written");
     assert_eq!(correlation_again, correlation_id);
-    let again = Reply::decode(api, version, body).unwrap_or_else(|error| panic!("{reply:?}: {error}"));
-    assert_eq!(again, reply, "{api:?} {version}");
+    let again = Response::decode(api, version, body).unwrap_or_else(|error| panic!("{response:?}: {error}"));
+    assert_eq!(again, response, "{api:?} {version}");
     true
 }
 

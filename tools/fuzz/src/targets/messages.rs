@@ -33,20 +33,20 @@ macro_rules! bodies {
 
 bodies! {
     hello_request: exact(HelloRequest);
-    hello_reply: exact(HelloReply);
+    hello_response: exact(HelloResponse);
     metadata_request: exact(MetadataRequest);
-    metadata_reply: settles(MetadataReply);
-    produce_reply: settles(ProduceReply);
+    metadata_response: settles(MetadataResponse);
+    produce_response: settles(ProduceResponse);
     fetch_request: exact(FetchRequest);
     describe_topic_request: exact(DescribeTopicRequest);
-    describe_topic_reply: settles(DescribeTopicReply);
-    error_reply: settles(ErrorReply);
+    describe_topic_response: settles(DescribeTopicResponse);
+    error_response: settles(ErrorResponse);
 }
 
 pub(super) fn produce_request(bytes: &[u8]) -> bool {
     exact(Heap::MESSAGE, bytes, |bytes| ProduceRequest::decode(Bytes::copy_from_slice(bytes)), ProduceRequest::encode)
 }
 
-pub(super) fn fetch_reply(bytes: &[u8]) -> bool {
-    settles(Heap::MESSAGE, bytes, |bytes| FetchReply::decode(Bytes::copy_from_slice(bytes)), FetchReply::encode)
+pub(super) fn fetch_response(bytes: &[u8]) -> bool {
+    settles(Heap::MESSAGE, bytes, |bytes| FetchResponse::decode(Bytes::copy_from_slice(bytes)), FetchResponse::encode)
 }

@@ -3,7 +3,7 @@
 
 use super::member::{Member, protocol_bytes};
 use super::{ClassicGroup, Context, Phase};
-use crate::group::effects::{Effects, JoinOutcome, JoinRefusal, Reply, Waiter};
+use crate::group::effects::{Effects, JoinOutcome, JoinRefusal, Response, Waiter};
 use crate::group::error::GroupError;
 use crate::group::ids::{InstanceId, MemberId};
 use crate::group::limits::{
@@ -13,8 +13,8 @@ use crate::group::limits::{
 use crate::group::request::{ClassicProtocol, JoinRequest};
 
 /// Returns the response that refuses a join.
-pub(in crate::group) fn refusal(member_id: Option<MemberId>, error: GroupError) -> Reply {
-    Reply::Join(Err(JoinRefusal { member_id, error }))
+pub(in crate::group) fn refusal(member_id: Option<MemberId>, error: GroupError) -> Response {
+    Response::Join(Err(JoinRefusal { member_id, error }))
 }
 
 /// Refuses a join that reaches no group.
@@ -24,7 +24,7 @@ pub(in crate::group) fn refuse_join(
     error: GroupError,
     effects: &mut Effects,
 ) {
-    effects.reply(waiter, refusal(own_id(request), error));
+    effects.respond(waiter, refusal(own_id(request), error));
 }
 
 /// Returns the member id of the request, if it has one. A refusal repeats it.
@@ -81,13 +81,13 @@ impl ClassicGroup {
         without_repeats(&mut request.protocols);
         if !self.accepts(ctx, request.member_id) {
             self.remove(request.member_id, effects);
-            effects.reply(waiter, refusal(None, GroupError::GroupFull { max: ctx.config.member_count_max }));
+            effects.respond(waiter, refusal(None, GroupError::GroupFull { max: ctx.config.member_count_max }));
             // The group may have waited only for the member that was refused.
             self.complete_join_if_all_are_in(ctx, effects);
             return;
         }
         if let Err(error) = self.check_protocols(&request) {
-            effects.reply(waiter, refusal(own_id(&request), error));
+            effects.respond(waiter, refusal(own_id(&request), error));
         } else if request.member_id.is_empty() {
             self.join_without_id(ctx, waiter, request, effects);
         } else {
@@ -146,14 +146,14 @@ impl ClassicGroup {
             },
             None if request.takes_id_first => {
                 if self.pending.len() >= PENDING_COUNT_MAX {
-                    effects.reply(waiter, refusal(None, GroupError::GroupFull { max: PENDING_COUNT_MAX }));
+                    effects.respond(waiter, refusal(None, GroupError::GroupFull { max: PENDING_COUNT_MAX }));
                     return;
                 }
                 let session_ms = u32::try_from(request.session_timeout_ms).unwrap_or(0);
                 let deadline = ctx.now.monotonic.after(session_ms);
                 self.pending.insert(member_id.clone(), deadline);
                 self.arm(deadline);
-                effects.reply(waiter, refusal(Some(member_id), GroupError::MemberIdRequired));
+                effects.respond(waiter, refusal(Some(member_id), GroupError::MemberIdRequired));
             }
             None => self.add_member(ctx, waiter, member_id, request, effects),
         }
@@ -166,7 +166,7 @@ impl ClassicGroup {
             return;
         }
         if let Err(error) = self.check_member(request.member_id, request.instance_id) {
-            effects.reply(waiter, refusal(own_id(&request), error));
+            effects.respond(waiter, refusal(own_id(&request), error));
             return;
         }
         let is_leader = self.is_leader(request.member_id);
@@ -190,7 +190,7 @@ impl ClassicGroup {
     fn answer_join(&self, waiter: Waiter, member_id: &str, with_members: bool, effects: &mut Effects) {
         let (member_id, _) = self.members.get_key_value(member_id).expect("a member is answered");
         let members = if with_members { self.joined_members() } else { Vec::new() };
-        effects.reply(waiter, Reply::Join(Ok(JoinOutcome { members, ..self.outcome_for(member_id) })));
+        effects.respond(waiter, Response::Join(Ok(JoinOutcome { members, ..self.outcome_for(member_id) })));
     }
 
     /// Returns the present generation as the response for one member, without the list of members.
@@ -236,7 +236,7 @@ impl ClassicGroup {
         let member_id = member_id.clone();
         let mut member = self.take(member_id.as_str()).expect("it was found");
         if let Some(older) = member.joining.replace(waiter) {
-            effects.reply(older, refusal(Some(member_id.clone()), GroupError::RebalanceInProgress));
+            effects.respond(older, refusal(Some(member_id.clone()), GroupError::RebalanceInProgress));
         }
         member.protocols.clone_from(&request.protocols);
         member.set_timeouts(request);
@@ -258,10 +258,10 @@ impl ClassicGroup {
         let was_leader = self.is_leader(old_id.as_str());
         let mut member = self.take(old_id.as_str()).expect("every instance leads to a member");
         if let Some(older) = member.joining.take() {
-            effects.reply(older, refusal(Some(old_id.clone()), GroupError::FencedInstance));
+            effects.respond(older, refusal(Some(old_id.clone()), GroupError::FencedInstance));
         }
         if let Some(older) = member.syncing.take() {
-            effects.reply(older, Reply::Sync(Err(GroupError::FencedInstance)));
+            effects.respond(older, Response::Sync(Err(GroupError::FencedInstance)));
         }
         member.client_id = request.client_id.into();
         member.client_host = request.client_host.into();
@@ -310,7 +310,7 @@ impl ClassicGroup {
         } else if was_leader {
             outcome.leader = old_id.clone();
         }
-        effects.reply(waiter, Reply::Join(Ok(outcome)));
+        effects.respond(waiter, Response::Join(Ok(outcome)));
     }
 
     fn park_join(&mut self, waiter: Waiter, member_id: &MemberId) {

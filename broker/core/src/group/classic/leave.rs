@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::{ClassicGroup, Context};
-use crate::group::effects::{Effects, LeftMember, Reply, Waiter};
+use crate::group::effects::{Effects, LeftMember, Response, Waiter};
 use crate::group::error::GroupError;
 use crate::group::ids::{InstanceId, MemberId};
 use crate::group::record::{ClassicGroupState, ClassicMemberState, GroupRecord};
@@ -26,7 +26,7 @@ impl ClassicGroup {
             let (member_id, instance_id) = (MemberId::from(one.member_id), one.instance_id.map(InstanceId::from));
             rows.push(LeftMember { member_id, instance_id, outcome });
         }
-        effects.reply(waiter, Reply::Leave(Ok(rows)));
+        effects.respond(waiter, Response::Leave(Ok(rows)));
         if self.members.len() < member_count {
             self.rebalance_or_complete(ctx, effects);
             self.store_leave(effects);

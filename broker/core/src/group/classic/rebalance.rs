@@ -4,7 +4,7 @@
 
 use super::member::Member;
 use super::{ClassicGroup, Context, InitialDelay, Phase};
-use crate::group::effects::{Effects, JoinOutcome, Reply};
+use crate::group::effects::{Effects, JoinOutcome, Response};
 use crate::group::error::GroupError;
 use crate::group::ids::MemberId;
 use crate::group::now::MonotonicMs;
@@ -46,7 +46,7 @@ impl ClassicGroup {
         for member in self.members.values_mut() {
             member.assignment = [].into();
             if let Some(waiter) = member.syncing.take() {
-                effects.reply(waiter, Reply::Sync(Err(GroupError::RebalanceInProgress)));
+                effects.respond(waiter, Response::Sync(Err(GroupError::RebalanceInProgress)));
             }
             member.renew(ctx.now.monotonic);
         }
@@ -135,7 +135,7 @@ impl ClassicGroup {
             member.renew(ctx.now.monotonic);
             self.joining_count -= 1;
             let members = if self.is_leader(member_id.as_str()) { self.joined_members() } else { Vec::new() };
-            effects.reply(waiter, Reply::Join(Ok(JoinOutcome { members, ..self.outcome_for(&member_id) })));
+            effects.respond(waiter, Response::Join(Ok(JoinOutcome { members, ..self.outcome_for(&member_id) })));
         }
         let deadline = ctx.now.monotonic.after(self.rebalance_timeout_ms());
         self.enter(Phase::Completing { deadline }, ctx.now);

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::{ClassicGroup, Context, Phase};
-use crate::group::effects::{Effects, Reply, SyncOutcome, Waiter};
+use crate::group::effects::{Effects, Response, SyncOutcome, Waiter};
 use crate::group::error::GroupError;
 use crate::group::limits::GROUP_ASSIGNMENT_BYTES_MAX;
 use crate::group::now::{MonotonicMs, Now};
@@ -21,18 +21,18 @@ impl ClassicGroup {
         effects: &mut Effects,
     ) {
         if let Err(error) = self.check_sync(&request) {
-            effects.reply(waiter, Reply::Sync(Err(error)));
+            effects.respond(waiter, Response::Sync(Err(error)));
             return;
         }
         let member_id = request.caller.member_id;
         match self.phase {
             Phase::Empty => unreachable!("an empty group has no member"),
-            Phase::Preparing { .. } => effects.reply(waiter, Reply::Sync(Err(GroupError::RebalanceInProgress))),
+            Phase::Preparing { .. } => effects.respond(waiter, Response::Sync(Err(GroupError::RebalanceInProgress))),
             Phase::Completing { .. } => {
                 self.mark_synced(member_id);
                 let member = self.members.get_mut(member_id).expect("it was checked to be a member");
                 if let Some(older) = member.syncing.replace(waiter) {
-                    effects.reply(older, Reply::Sync(Err(GroupError::RebalanceInProgress)));
+                    effects.respond(older, Response::Sync(Err(GroupError::RebalanceInProgress)));
                 }
                 if self.is_leader(member_id) {
                     self.assign(ctx, &request.assignments, effects);
@@ -41,7 +41,7 @@ impl ClassicGroup {
             Phase::Stable { .. } => {
                 self.mark_synced(member_id);
                 let outcome = self.part_of(member_id);
-                effects.reply(waiter, Reply::Sync(Ok(outcome)));
+                effects.respond(waiter, Response::Sync(Ok(outcome)));
             }
         }
     }
@@ -97,7 +97,7 @@ impl ClassicGroup {
             let Some(waiter) = member.syncing.take() else { continue };
             let (protocol_type, protocol) = (Arc::clone(&protocol_type), Arc::clone(&protocol));
             let outcome = SyncOutcome { protocol_type, protocol, assignment: Arc::clone(&member.assignment) };
-            effects.reply(waiter, Reply::Sync(Ok(outcome)));
+            effects.respond(waiter, Response::Sync(Ok(outcome)));
         }
         self.arm_sessions();
     }

@@ -14,7 +14,7 @@ use super::member::{Member, sorted};
 use super::record::{ClassicSubscription, Subscription};
 use super::{ConsumerContext, ConsumerGroup, MemberState};
 use crate::group::classic::new_member_id;
-use crate::group::effects::{Effects, JoinOutcome, JoinRefusal, LeftMember, Reply, SyncOutcome, Waiter};
+use crate::group::effects::{Effects, JoinOutcome, JoinRefusal, LeftMember, Response, SyncOutcome, Waiter};
 use crate::group::error::GroupError;
 use crate::group::ids::{InstanceId, MemberId};
 use crate::group::now::{MonotonicMs, Now};
@@ -34,11 +34,11 @@ impl ConsumerGroup {
     ) {
         let own_id = || (!request.member_id.is_empty()).then(|| MemberId::from(request.member_id));
         let refusal = |error| JoinRefusal { member_id: own_id(), error };
-        let reply = match self.classic_speaker(&request) {
+        let response = match self.classic_speaker(&request) {
             Err(refusal) => Err(refusal),
             Ok(speaker) => self.seat_classic(ctx, speaker, &request, effects).map_err(refusal),
         };
-        effects.reply(waiter, Reply::Join(reply));
+        effects.respond(waiter, Response::Join(response));
     }
 
     /// Returns the member that a join comes from, or refuses the join.

@@ -4,7 +4,7 @@
 use ouzel_protocol::PartitionIndex;
 
 use super::{GroupCoordinator, GroupKind, check_group_id, find_or_create};
-use crate::group::effects::{Effects, PartitionOutcome, Reply, TopicOutcomes, Waiter};
+use crate::group::effects::{Effects, PartitionOutcome, Response, TopicOutcomes, Waiter};
 use crate::group::error::GroupError;
 use crate::group::ids::{GroupId, TopicName};
 use crate::group::limits::{OFFSET_COUNT_MAX, OFFSET_METADATA_BYTES_MAX};
@@ -24,7 +24,7 @@ impl GroupCoordinator {
     ) -> Effects {
         let mut effects = Effects::new();
         if let Err(error) = self.check_commit(now, group_id, request.caller) {
-            effects.reply(waiter, Reply::OffsetCommit(Err(error)));
+            effects.respond(waiter, Response::OffsetCommit(Err(error)));
             return effects;
         }
         let key = self.groups.get_key_value(group_id).expect("a commit that may be finds its group").0.clone();
@@ -53,7 +53,7 @@ impl GroupCoordinator {
             }
             rows.push(TopicOutcomes { topic: name, partitions });
         }
-        effects.reply(waiter, Reply::OffsetCommit(Ok(rows)));
+        effects.respond(waiter, Response::OffsetCommit(Ok(rows)));
         self.settle(group_id);
         effects
     }
@@ -126,7 +126,7 @@ impl GroupCoordinator {
         let key = match checked {
             Ok(key) => key,
             Err(error) => {
-                effects.reply(waiter, Reply::OffsetDelete(Err(error)));
+                effects.respond(waiter, Response::OffsetDelete(Err(error)));
                 return effects;
             }
         };
@@ -145,7 +145,7 @@ impl GroupCoordinator {
             }
             rows.push(TopicOutcomes { topic, partitions });
         }
-        effects.reply(waiter, Reply::OffsetDelete(Ok(rows)));
+        effects.respond(waiter, Response::OffsetDelete(Ok(rows)));
         self.settle(group_id);
         effects
     }
@@ -162,7 +162,7 @@ impl GroupCoordinator {
                 Ok(())
             }
         };
-        effects.reply(waiter, Reply::DeleteGroup(outcome));
+        effects.respond(waiter, Response::DeleteGroup(outcome));
         effects
     }
 
@@ -211,8 +211,8 @@ mod tests {
             let request = OffsetCommitRequest { caller, retention_ms: None, topics };
             let mut effects = groups.commit_offsets(Now::default(), Waiter(0), "g", request);
             let found = groups.group("g").and_then(|group| group.offsets().get("orders", partition));
-            match effects.replies.pop() {
-                Some((_, Reply::OffsetCommit(Ok(rows)))) => {
+            match effects.responses.pop() {
+                Some((_, Response::OffsetCommit(Ok(rows)))) => {
                     (rows[0].partitions[0].outcome.clone(), found.map(|commit| commit.offset.0), effects.records.len())
                 }
                 other => panic!("{other:?}"),

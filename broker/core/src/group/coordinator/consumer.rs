@@ -10,7 +10,7 @@ use crate::group::classic::{ClassicGroup, Context};
 use crate::group::consumer::{
     ConsumerContext, ConsumerGroup, ConsumerGroupDescription, ConsumerRecord, HeartbeatCaller, HeartbeatOutcome,
 };
-use crate::group::effects::{Effects, Reply, Waiter};
+use crate::group::effects::{Effects, Response, Waiter};
 use crate::group::error::GroupError;
 use crate::group::ids::{Generation, GroupId};
 use crate::group::now::Now;
@@ -36,7 +36,7 @@ impl GroupCoordinator {
         {
             group.downgrade(Context { now, config: &self.config }, &*self.topics, effects);
         }
-        effects.reply(waiter, Reply::ConsumerHeartbeat(outcome));
+        effects.respond(waiter, Response::ConsumerHeartbeat(outcome));
         self.settle(request.group_id);
     }
 

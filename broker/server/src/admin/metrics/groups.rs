@@ -33,10 +33,10 @@ impl Lagging {
 /// groups of other shards cannot displace its own.
 pub(super) async fn ask(asking: &mut Asking<'_>, image: &MetadataImage) -> Lagging {
     let shard_count = asking.shards().addresses().len().max(1);
-    let question = |reply| AdminQuestion::Groups {
+    let question = |response| AdminQuestion::Groups {
         count_max: METRIC_GROUP_COUNT_MAX.div_ceil(shard_count),
         offset_count_max: METRIC_GROUP_PARTITION_COUNT_MAX.div_ceil(shard_count),
-        reply,
+        response,
     };
     let mut lagging = Lagging::default();
     for of_shard in asking.all(question).await.into_iter().flatten() {

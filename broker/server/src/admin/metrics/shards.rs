@@ -6,7 +6,7 @@ use std::sync::Arc;
 use strum::VariantArray;
 
 use super::super::lane::ShardSnapshot;
-use super::super::shards::NoAnswer;
+use super::super::shards::NoResponse;
 use super::table::{self, Metric};
 use super::text::Text;
 use crate::admin::Mailboxes;
@@ -61,7 +61,7 @@ static BY_PROTOCOL: &[(&Metric, OfProtocol)] = &[
     (&table::SENT_BYTES, |of_protocol| of_protocol.sent_bytes),
 ];
 
-pub(super) fn write(text: &mut Text, answers: &[Result<Arc<ShardSnapshot>, NoAnswer>], addresses: &[Mailboxes]) {
+pub(super) fn write(text: &mut Text, answers: &[Result<Arc<ShardSnapshot>, NoResponse>], addresses: &[Mailboxes]) {
     let mut up = text.family(&table::SHARD_UP);
     for (shard, answer) in answers.iter().enumerate() {
         up.sample(&[&shard.to_string()], u8::from(answer.is_ok()));

@@ -73,12 +73,12 @@ metrics! {
     QUEUE_LENGTH = Gauge "ouzel_queue_length" ["shard", "lane"] "Messages of other shards and of the admin server that the shard has not taken up yet.";
     HOPS = Counter "ouzel_shard_hops_total" ["shard"] "Parts of produce and fetch requests that went to another shard, at the shard of the connection.";
     RECEIVED_BYTES = Counter "ouzel_network_received_bytes_total" ["shard", "protocol"] "Bytes of requests.";
-    SENT_BYTES = Counter "ouzel_network_sent_bytes_total" ["shard", "protocol"] "Bytes of replies that the kernel has taken.";
-    CONNECTION_MEMORY = Gauge "ouzel_connection_memory_bytes" ["shard"] "Memory of requests, replies and fetch sessions.";
+    SENT_BYTES = Counter "ouzel_network_sent_bytes_total" ["shard", "protocol"] "Bytes of responses that the kernel has taken.";
+    CONNECTION_MEMORY = Gauge "ouzel_connection_memory_bytes" ["shard"] "Memory of requests, responses and fetch sessions.";
 
     REQUESTS = Counter "ouzel_requests_total" ["protocol", "api"] "Requests taken.";
-    REQUEST_TIME = SecondsHistogram "ouzel_request_seconds" ["protocol", "api"] "From the first byte of a request until the kernel had taken its reply; long polls wait as long as their clients ask them to.";
-    PRODUCE_STAGE = SecondsHistogram "ouzel_produce_stage_seconds" ["stage"] "Where the time of an acknowledgement went, of the slowest batch of each produce request: receive (its bytes), queue or, where batches went to another shard, hop (until the owner took it up), append (until its place was fixed), commit (until it was at its durability level), reply (until the kernel had taken the reply).";
+    REQUEST_TIME = SecondsHistogram "ouzel_request_seconds" ["protocol", "api"] "From the first byte of a request until the kernel had taken its response; long polls wait as long as their clients ask them to.";
+    PRODUCE_STAGE = SecondsHistogram "ouzel_produce_stage_seconds" ["stage"] "Where the time of an acknowledgement went, of the slowest batch of each produce request: receive (its bytes), queue or, where batches went to another shard, hop (until the owner took it up), append (until its place was fixed), commit (until it was at its durability level), reply (until the kernel had taken the response).";
     PRODUCE_REFUSED = Counter "ouzel_produce_batches_refused_total" ["error"] "Batches that were not acknowledged, by the native protocol's name of the error.";
 
     PAYLOAD_BYTES = Counter "ouzel_payload_bytes_total" ["shard"] "Bytes of batches that became durable.";
@@ -113,7 +113,7 @@ metrics! {
     TOPIC_PARTITIONS = Gauge "ouzel_topic_partitions" ["topic"] "Partitions of the topic that answered.";
     TOPIC_BYTES_IN = Counter "ouzel_topic_bytes_in_total" ["topic"] "Bytes of batches appended.";
     TOPIC_RECORDS_IN = Counter "ouzel_topic_records_in_total" ["topic"] "Records appended.";
-    TOPIC_BYTES_OUT = Counter "ouzel_topic_bytes_out_total" ["topic"] "Bytes of records in replies to fetches, as they are stored.";
+    TOPIC_BYTES_OUT = Counter "ouzel_topic_bytes_out_total" ["topic"] "Bytes of records in responses to fetches, as they are stored.";
     TOPIC_STORED = Gauge "ouzel_topic_stored_bytes" ["topic"] "Bytes stored.";
     TOPIC_SEGMENTS = Gauge "ouzel_topic_segments" ["topic"] "Segments of its partitions.";
     TOPIC_UNCOMPACTED = Gauge "ouzel_topic_uncompacted_bytes" ["topic"] "Bytes that came since the last compaction of their partition; all bytes if there was none.";

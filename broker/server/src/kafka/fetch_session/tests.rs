@@ -172,9 +172,9 @@ fn a_response_lists_partitions_with_news_by_topic() {
     let session = kept(&[("a", 0, 0), ("a", 1, 0), ("b", 4, 0), ("a", 2, 0)]).expect("a session");
     let findings: Vec<_> = [0, 1, 2, 3].map(|position| (position, IDLE)).into();
     let told = |findings: &[(usize, Finding)]| -> Vec<(String, Vec<i32>)> {
-        let numbers = |topic: &FetchTopicReply<'_>| topic.partitions.iter().map(|row| row.partition_index).collect();
-        let rows = session.reply_rows(findings);
-        session.replies(findings, &rows).iter().map(|topic| (topic.topic.to_owned(), numbers(topic))).collect()
+        let numbers = |topic: &FetchTopicResponse<'_>| topic.partitions.iter().map(|row| row.partition_index).collect();
+        let rows = session.response_rows(findings);
+        session.responses(findings, &rows).iter().map(|topic| (topic.topic.to_owned(), numbers(topic))).collect()
     };
     let topic = |name: &str, numbers: &[i32]| (name.to_owned(), numbers.to_vec());
     assert_eq!(told(&findings), [topic("a", &[0, 1]), topic("b", &[4]), topic("a", &[2])]);
@@ -276,8 +276,8 @@ fn a_session_with_topic_ids_refuses_names_and_the_reverse() {
     assert_eq!(reads, [(2, 7), (3, 5)]);
     assert!(session.is_found_at(MetadataVersion(1)) && session.names().next().is_none());
     let findings = [(0, IDLE), (1, IDLE)];
-    let rows = session.reply_rows(&findings);
-    let told: Vec<u128> = session.replies(&findings, &rows).iter().map(|topic| topic.topic_id.0).collect();
+    let rows = session.response_rows(&findings);
+    let told: Vec<u128> = session.responses(&findings, &rows).iter().map(|topic| topic.topic_id.0).collect();
     assert_eq!(told, [2, 3]);
     let mut kept = self::kept(&[("orders", 0, 0)]);
     let refused = take(&mut kept, &request(1, &[]), TopicsBy::Id);

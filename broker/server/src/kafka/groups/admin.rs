@@ -3,17 +3,17 @@
 
 use std::rc::Rc;
 
-use ouzel_broker_core::group::{GroupCoordinator, GroupDescription, InstanceId, Reply};
+use ouzel_broker_core::group::{GroupCoordinator, GroupDescription, InstanceId, Response};
 use ouzel_protocol::kafka::{
-    AUTHORIZED_OPERATIONS_NONE, DeleteGroupsReply, DeleteGroupsRequest, DeletedGroup, DescribeGroupsReply,
-    DescribeGroupsRequest, DescribedGroup, DescribedMember, KafkaError, ListGroupsReply, ListGroupsRequest,
+    AUTHORIZED_OPERATIONS_NONE, DeleteGroupsRequest, DeleteGroupsResponse, DeletedGroup, DescribeGroupsRequest,
+    DescribeGroupsResponse, DescribedGroup, DescribedMember, KafkaError, ListGroupsRequest, ListGroupsResponse,
     ListedGroup,
 };
 
 use crate::error_map;
 use crate::groups::{at_coordinator, list as list_groups, offsets_topic};
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{Answered, KafkaRequest, Ticket};
+use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 use crate::rows::Unavailable;
 
 /// First version in which a missing group is an error (KIP-1043). Earlier versions describe the group as dead.
@@ -22,7 +22,7 @@ const NOT_FOUND_FROM: i16 = 6;
 /// (8).
 pub(super) const GROUP_OPERATIONS: i32 = 0b1_0100_1000;
 
-pub(super) async fn describe(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(super) async fn describe(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DescribeGroupsRequest<'_> = request.message()?;
     let found = describe_each(connection, asked.groups.iter(), GroupCoordinator::describe_classic).await;
     let operations = if asked.include_authorized_operations { GROUP_OPERATIONS } else { AUTHORIZED_OPERATIONS_NONE };
@@ -41,8 +41,8 @@ pub(super) async fn describe(connection: &Rc<KafkaConnection>, request: &KafkaRe
             Err(error) => DescribedGroup { error_code: error_map::of_unavailable(*error), ..blank },
         }
     });
-    let reply = DescribeGroupsReply { groups: groups.collect(), ..DescribeGroupsReply::default() };
-    ticket.answer(connection, &reply)
+    let response = DescribeGroupsResponse { groups: groups.collect(), ..DescribeGroupsResponse::default() };
+    ticket.respond(connection, &response)
 }
 
 /// Describes each group at its coordinator. Returns `None` for a group that does not exist.
@@ -85,7 +85,7 @@ fn described<'a>(group: &'a GroupDescription, blank: DescribedGroup<'a>) -> Desc
     }
 }
 
-pub(super) async fn list(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(super) async fn list(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: ListGroupsRequest<'_> = request.message()?;
     let owned = |filter: Vec<&str>| filter.into_iter().map(str::to_owned).collect::<Vec<_>>();
     let (states, kinds) = (owned(asked.states_filter.iter().collect()), owned(asked.types_filter.iter().collect()));
@@ -97,10 +97,13 @@ pub(super) async fn list(connection: &Rc<KafkaConnection>, request: &KafkaReques
         group_state: group.state,
         group_type: group.kind,
     });
-    ticket.answer(connection, &ListGroupsReply { error_code, groups: groups.collect(), ..ListGroupsReply::default() })
+    ticket.respond(
+        connection,
+        &ListGroupsResponse { error_code, groups: groups.collect(), ..ListGroupsResponse::default() },
+    )
 }
 
-pub(super) async fn delete(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(super) async fn delete(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DeleteGroupsRequest<'_> = request.message()?;
     let mut results = Vec::with_capacity(asked.groups_names.len());
     for group_id in &asked.groups_names {
@@ -109,13 +112,13 @@ pub(super) async fn delete(connection: &Rc<KafkaConnection>, request: &KafkaRequ
             coordinator.ask(|groups, _, waiter| groups.delete_group(waiter, &id)).await
         });
         let error_code = match answered.await.flatten() {
-            Ok(Reply::DeleteGroup(Ok(()))) => KafkaError::NONE,
-            Ok(Reply::DeleteGroup(Err(error))) => error_map::of_group(&error),
+            Ok(Response::DeleteGroup(Ok(()))) => KafkaError::NONE,
+            Ok(Response::DeleteGroup(Err(error))) => error_map::of_group(&error),
             Ok(other) => unreachable!("a deletion was answered with {other:?}"),
             Err(Unavailable::NotHere) if offsets_topic(&connection.state).is_none() => KafkaError::GROUP_ID_NOT_FOUND,
             Err(error) => error_map::of_unavailable(error),
         };
         results.push(DeletedGroup { group_id, error_code });
     }
-    ticket.answer(connection, &DeleteGroupsReply { results: (&results).into(), ..DeleteGroupsReply::default() })
+    ticket.respond(connection, &DeleteGroupsResponse { results: (&results).into(), ..DeleteGroupsResponse::default() })
 }

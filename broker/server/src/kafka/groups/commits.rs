@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use ouzel_broker_core::group::{
     Caller, CommitPartition, CommitTopic, CommittedOffset, DeleteTopicOffsets, Generation, GroupCoordinator,
-    GroupError, OffsetCommitRequest as CommitRequest, Reply, TopicOutcomes,
+    GroupError, OffsetCommitRequest as CommitRequest, Response, TopicOutcomes,
 };
 use ouzel_broker_core::{MetadataImage, Topic};
 use ouzel_protocol::kafka::{
-    Array, KafkaError, OffsetCommitPartition, OffsetCommitPartitionReply, OffsetCommitReply, OffsetCommitRequest,
-    OffsetCommitTopic, OffsetCommitTopicReply, OffsetDeletePartitionReply, OffsetDeleteReply, OffsetDeleteRequest,
-    OffsetDeleteTopicReply, OffsetFetchGroupReply, OffsetFetchPartitionReply, OffsetFetchReply, OffsetFetchRequest,
-    OffsetFetchTopic, OffsetFetchTopicReply,
+    Array, KafkaError, OffsetCommitPartition, OffsetCommitPartitionResponse, OffsetCommitRequest, OffsetCommitResponse,
+    OffsetCommitTopic, OffsetCommitTopicResponse, OffsetDeletePartitionResponse, OffsetDeleteRequest,
+    OffsetDeleteResponse, OffsetDeleteTopicResponse, OffsetFetchGroupResponse, OffsetFetchPartitionResponse,
+    OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopic, OffsetFetchTopicResponse,
 };
 use ouzel_protocol::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 
@@ -21,7 +21,7 @@ use super::{Answer, Frame, at_group};
 use crate::error_map;
 use crate::groups::{CoordinatorRef, at_coordinator, offsets_topic};
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{Answered, KafkaRequest, Ticket};
+use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 use crate::rows::Unavailable;
 use crate::wire_protocol::TopicsBy;
 
@@ -49,9 +49,9 @@ fn unknown_topic(topics_by: TopicsBy) -> KafkaError {
     }
 }
 
-pub(super) async fn commit(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(super) async fn commit(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: OffsetCommitRequest<'_> = request.message()?;
-    let refused = |frame: &Frame, error| commit_reply(frame, |_, _| Some(error), &[]);
+    let refused = |frame: &Frame, error| commit_response(frame, |_, _| Some(error), &[]);
     at_group(connection, request, ticket, asked.group_id, true, commit_here, refused).await
 }
 
@@ -80,24 +80,25 @@ async fn commit_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Answer {
         retention_ms: u64::try_from(asked.retention_time_ms).ok(),
         topics: topics.collect(),
     };
-    let reply = coordinator.ask(|groups, now, waiter| groups.commit_offsets(now, waiter, asked.group_id, wish)).await;
-    let error = match reply {
-        Ok(Reply::OffsetCommit(Ok(outcomes))) => {
-            return commit_reply(&frame, fault, &outcomes);
+    let response =
+        coordinator.ask(|groups, now, waiter| groups.commit_offsets(now, waiter, asked.group_id, wish)).await;
+    let error = match response {
+        Ok(Response::OffsetCommit(Ok(outcomes))) => {
+            return commit_response(&frame, fault, &outcomes);
         }
         // Earlier versions do not have this error. As in Kafka, their clients cannot be members of a group whose broker
         // assigns partitions.
-        Ok(Reply::OffsetCommit(Err(GroupError::StaleMemberEpoch { .. }))) if frame.version < EPOCHS_FROM => {
+        Ok(Response::OffsetCommit(Err(GroupError::StaleMemberEpoch { .. }))) if frame.version < EPOCHS_FROM => {
             KafkaError::UNSUPPORTED_VERSION
         }
-        Ok(Reply::OffsetCommit(Err(GroupError::UnknownGroup))) if frame.version >= EPOCHS_FROM => {
+        Ok(Response::OffsetCommit(Err(GroupError::UnknownGroup))) if frame.version >= EPOCHS_FROM => {
             KafkaError::GROUP_ID_NOT_FOUND
         }
-        Ok(Reply::OffsetCommit(Err(error))) => error_map::of_commit(&error),
+        Ok(Response::OffsetCommit(Err(error))) => error_map::of_commit(&error),
         Ok(other) => unreachable!("a commit was answered with {other:?}"),
         Err(error) => error_map::of_unavailable(error),
     };
-    commit_reply(&frame, |_, _| Some(error), &[])
+    commit_response(&frame, |_, _| Some(error), &[])
 }
 
 /// Returns the error of a row that is refused before the group sees it.
@@ -119,7 +120,7 @@ fn commit_row<'a>(row: &OffsetCommitPartition<'a>) -> Option<CommitPartition<'a>
 
 /// Encodes a response with one row for each row of the request: the error of the row itself, or the group's outcome for
 /// it.
-fn commit_reply(
+fn commit_response(
     frame: &Frame,
     fault: impl Fn(&OffsetCommitTopic<'_>, &OffsetCommitPartition<'_>) -> Option<KafkaError>,
     outcomes: &[TopicOutcomes],
@@ -128,15 +129,15 @@ fn commit_reply(
     let mut outcomes = outcomes.iter();
     let topics = asked.topics.iter().map(|topic| {
         let mut rows = outcomes.next().map(|topic| topic.partitions.iter()).unwrap_or_default();
-        let partitions = topic.partitions.iter().map(|row| OffsetCommitPartitionReply {
+        let partitions = topic.partitions.iter().map(|row| OffsetCommitPartitionResponse {
             partition_index: row.partition_index,
             error_code: fault(&topic, &row).unwrap_or_else(|| {
                 rows.next().map_or(KafkaError::UNKNOWN_SERVER_ERROR, |row| code(row.outcome.as_ref().err()))
             }),
         });
-        OffsetCommitTopicReply { name: topic.name, topic_id: topic.topic_id, partitions: partitions.collect() }
+        OffsetCommitTopicResponse { name: topic.name, topic_id: topic.topic_id, partitions: partitions.collect() }
     });
-    frame.reply(&OffsetCommitReply { topics: topics.collect(), ..OffsetCommitReply::default() })
+    frame.response(&OffsetCommitResponse { topics: topics.collect(), ..OffsetCommitResponse::default() })
 }
 
 fn code(error: Option<&GroupError>) -> KafkaError {
@@ -168,7 +169,7 @@ struct WantedTopic {
 /// The member that fetches offsets, and its epoch. Only members of groups whose broker assigns partitions send them.
 type Asker = (Option<String>, Generation);
 
-pub(super) async fn fetch(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(super) async fn fetch(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: OffsetFetchRequest<'_> = request.message()?;
     let topics_by = TopicsBy::of(request.version, IDS_FROM);
     if request.version < SEVERAL_FROM {
@@ -178,12 +179,12 @@ pub(super) async fn fetch(connection: &Rc<KafkaConnection>, request: &KafkaReque
         let (topics, error) = outcome(found, &wanted);
         // Clients of these versions look for the error in each row.
         let row_error = if request.version < WHOLE_ERROR_FROM { error } else { KafkaError::NONE };
-        let reply = OffsetFetchReply {
+        let response = OffsetFetchResponse {
             topics: topic_rows(&topics, row_error),
             error_code: error,
-            ..OffsetFetchReply::default()
+            ..OffsetFetchResponse::default()
         };
-        return ticket.answer(connection, &reply);
+        return ticket.respond(connection, &response);
     }
     let mut found = Vec::with_capacity(asked.groups.len());
     for group in &asked.groups {
@@ -191,12 +192,12 @@ pub(super) async fn fetch(connection: &Rc<KafkaConnection>, request: &KafkaReque
         let asker = (group.member_id.map(str::to_owned), Generation(group.member_epoch));
         found.push(outcome(fetch_group(connection, group.group_id, asker, topics_by, wanted.clone()).await, &wanted));
     }
-    let groups = asked.groups.iter().zip(&found).map(|(group, (topics, error))| OffsetFetchGroupReply {
+    let groups = asked.groups.iter().zip(&found).map(|(group, (topics, error))| OffsetFetchGroupResponse {
         group_id: group.group_id,
         topics: topic_rows(topics, KafkaError::NONE),
         error_code: *error,
     });
-    ticket.answer(connection, &OffsetFetchReply { groups: groups.collect(), ..OffsetFetchReply::default() })
+    ticket.respond(connection, &OffsetFetchResponse { groups: groups.collect(), ..OffsetFetchResponse::default() })
 }
 
 fn wanted(topics: Option<&Array<'_, OffsetFetchTopic<'_>>>) -> Wanted {
@@ -291,23 +292,23 @@ fn outcome(found: Result<Vec<FetchedTopic>, KafkaError>, wanted: &Wanted) -> (Ve
     }
 }
 
-fn topic_rows(topics: &[FetchedTopic], error_code: KafkaError) -> Array<'_, OffsetFetchTopicReply<'_>> {
+fn topic_rows(topics: &[FetchedTopic], error_code: KafkaError) -> Array<'_, OffsetFetchTopicResponse<'_>> {
     topics.iter().map(|topic| topic_row(topic, error_code)).collect()
 }
 
-fn topic_row(topic: &FetchedTopic, error_code: KafkaError) -> OffsetFetchTopicReply<'_> {
+fn topic_row(topic: &FetchedTopic, error_code: KafkaError) -> OffsetFetchTopicResponse<'_> {
     let rows = topic.rows.iter();
     let error_code = if topic.error.is_none() { error_code } else { topic.error };
-    OffsetFetchTopicReply {
+    OffsetFetchTopicResponse {
         name: &topic.name,
         topic_id: topic.topic_id,
         partitions: rows.map(|(index, commit)| fetch_row(*index, commit.as_ref(), error_code)).collect(),
     }
 }
 
-fn fetch_row(index: i32, commit: Option<&CommittedOffset>, error_code: KafkaError) -> OffsetFetchPartitionReply<'_> {
+fn fetch_row(index: i32, commit: Option<&CommittedOffset>, error_code: KafkaError) -> OffsetFetchPartitionResponse<'_> {
     let epoch = commit.and_then(|commit| commit.leader_epoch).and_then(|epoch| i32::try_from(epoch.0).ok());
-    OffsetFetchPartitionReply {
+    OffsetFetchPartitionResponse {
         partition_index: index,
         committed_offset: commit.map_or(-1, |commit| i64::try_from(commit.offset.0).unwrap_or(i64::MAX)),
         committed_leader_epoch: epoch.unwrap_or(-1),
@@ -316,11 +317,11 @@ fn fetch_row(index: i32, commit: Option<&CommittedOffset>, error_code: KafkaErro
     }
 }
 
-pub(super) async fn delete(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(super) async fn delete(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: OffsetDeleteRequest<'_> = request.message()?;
     if offsets_topic(&connection.state).is_none() {
         let error_code = KafkaError::GROUP_ID_NOT_FOUND;
-        return ticket.answer(connection, &OffsetDeleteReply { error_code, ..OffsetDeleteReply::default() });
+        return ticket.respond(connection, &OffsetDeleteResponse { error_code, ..OffsetDeleteResponse::default() });
     }
     at_group(connection, request, ticket, asked.group_id, false, delete_here, delete_refused).await
 }
@@ -337,10 +338,10 @@ async fn delete_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Answer {
             partitions: topic.partitions.iter().map(|row| number(row.partition_index)).collect(),
         })
         .collect();
-    let reply = coordinator.ask(|groups, _, waiter| groups.delete_offsets(waiter, asked.group_id, &topics)).await;
-    let outcomes = match reply {
-        Ok(Reply::OffsetDelete(Ok(outcomes))) => outcomes,
-        Ok(Reply::OffsetDelete(Err(error))) => return delete_refused(&frame, error_map::of_group(&error)),
+    let response = coordinator.ask(|groups, _, waiter| groups.delete_offsets(waiter, asked.group_id, &topics)).await;
+    let outcomes = match response {
+        Ok(Response::OffsetDelete(Ok(outcomes))) => outcomes,
+        Ok(Response::OffsetDelete(Err(error))) => return delete_refused(&frame, error_map::of_group(&error)),
         Ok(other) => unreachable!("a deletion was answered with {other:?}"),
         Err(error) => return delete_refused(&frame, error_map::of_unavailable(error)),
     };
@@ -348,10 +349,10 @@ async fn delete_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Answer {
     let topics = asked.topics.iter().zip(&outcomes).map(|(topic, outcomes)| {
         let is_known = image.topic_named(topic.name).is_some();
         let rows = topic.partitions.iter().zip(&outcomes.partitions);
-        OffsetDeleteTopicReply {
+        OffsetDeleteTopicResponse {
             name: topic.name,
             partitions: rows
-                .map(|(row, outcome)| OffsetDeletePartitionReply {
+                .map(|(row, outcome)| OffsetDeletePartitionResponse {
                     partition_index: row.partition_index,
                     error_code: match &outcome.outcome {
                         Ok(()) if !is_known => KafkaError::UNKNOWN_TOPIC_OR_PARTITION,
@@ -361,9 +362,9 @@ async fn delete_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Answer {
                 .collect(),
         }
     });
-    frame.reply(&OffsetDeleteReply { topics: topics.collect(), ..OffsetDeleteReply::default() })
+    frame.response(&OffsetDeleteResponse { topics: topics.collect(), ..OffsetDeleteResponse::default() })
 }
 
 fn delete_refused(frame: &Frame, error_code: KafkaError) -> Answer {
-    frame.reply(&OffsetDeleteReply { error_code, ..OffsetDeleteReply::default() })
+    frame.response(&OffsetDeleteResponse { error_code, ..OffsetDeleteResponse::default() })
 }

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use ouzel_broker_core::MetadataImage;
 use ouzel_broker_core::group::{
     ConsumerGroupDescription, ConsumerMemberDescription, Effects, GroupCoordinator, GroupError, HeartbeatCaller,
-    HeartbeatOutcome, InstanceId, PartitionSet, Reply, TopicName,
+    HeartbeatOutcome, InstanceId, PartitionSet, Response, TopicName,
 };
 use ouzel_protocol::MemberEpoch;
 use ouzel_protocol::kafka::{
-    AUTHORIZED_OPERATIONS_NONE, ConsumerGroup, ConsumerGroupDescribeReply, ConsumerGroupDescribeRequest,
-    ConsumerGroupHeartbeatReply, ConsumerGroupHeartbeatRequest, ConsumerGroupMember, KafkaError, MemberAssignment,
+    AUTHORIZED_OPERATIONS_NONE, ConsumerGroup, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, ConsumerGroupMember, KafkaError, MemberAssignment,
     MemberTopic, NamedAssignment, NamedMemberTopic,
 };
 
@@ -21,14 +21,14 @@ use super::{Answer, Frame, at_group};
 use crate::error_map;
 use crate::groups::{CoordinatorRef, heartbeat_interval_ms, numbers};
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{Answered, KafkaRequest, Ticket};
+use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 
 /// First version in which members generate their own ids (KIP-1082).
 const MAKES_ITS_ID_FROM: i16 = 1;
 /// Type of a member that uses this protocol. Members with the classic protocol have type 0.
 const MEMBER_OF_CONSUMER: i8 = 1;
 
-pub(super) async fn heartbeat(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(super) async fn heartbeat(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: ConsumerGroupHeartbeatRequest<'_> = request.message()?;
     let refused = |frame: &Frame, error| refused(frame, error, None);
     let joins = asked.member_epoch == MemberEpoch::JOIN.0;
@@ -43,16 +43,18 @@ async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Answe
         drawn: rand::random(),
         makes_its_id: frame.version >= MAKES_ITS_ID_FROM,
     };
-    let reply = coordinator.ask(|groups, now, waiter| {
+    let response = coordinator.ask(|groups, now, waiter| {
         let mut effects = Effects::new();
         groups.consumer_heartbeat(now, waiter, &asked, caller, &mut effects);
         effects
     });
-    match reply.await {
-        Ok(Reply::ConsumerHeartbeat(Ok(outcome))) => {
+    match response.await {
+        Ok(Response::ConsumerHeartbeat(Ok(outcome))) => {
             heard(&frame, &outcome, heartbeat_interval_ms(&coordinator.groups, &outcome))
         }
-        Ok(Reply::ConsumerHeartbeat(Err(error))) => refused(&frame, error_map::of_consumer_group(&error), Some(&error)),
+        Ok(Response::ConsumerHeartbeat(Err(error))) => {
+            refused(&frame, error_map::of_consumer_group(&error), Some(&error))
+        }
         Ok(other) => unreachable!("a heartbeat was answered with {other:?}"),
         Err(error) => refused(&frame, error_map::of_unavailable(error), None),
     }
@@ -65,26 +67,26 @@ fn heard(frame: &Frame, outcome: &HeartbeatOutcome, interval_ms: u32) -> Answer 
             .map(|(topic_id, rows)| MemberTopic { topic_id, partitions: numbers(rows) })
             .collect(),
     });
-    frame.reply(&ConsumerGroupHeartbeatReply {
+    frame.response(&ConsumerGroupHeartbeatResponse {
         error_code: KafkaError::NONE,
         member_id: Some(outcome.member_id.as_str()),
         member_epoch: outcome.epoch.0,
         heartbeat_interval_ms: i32::try_from(interval_ms).unwrap_or(i32::MAX),
         assignment,
-        ..ConsumerGroupHeartbeatReply::default()
+        ..ConsumerGroupHeartbeatResponse::default()
     })
 }
 
 fn refused(frame: &Frame, error_code: KafkaError, error: Option<&GroupError>) -> Answer {
     let message = error.map(GroupError::to_string);
-    frame.reply(&ConsumerGroupHeartbeatReply {
+    frame.response(&ConsumerGroupHeartbeatResponse {
         error_code,
         error_message: message.as_deref(),
-        ..ConsumerGroupHeartbeatReply::default()
+        ..ConsumerGroupHeartbeatResponse::default()
     })
 }
 
-pub(super) async fn describe(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(super) async fn describe(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: ConsumerGroupDescribeRequest<'_> = request.message()?;
     let state = &connection.state;
     let found = describe_each(connection, asked.group_ids.iter(), GroupCoordinator::describe_consumer).await;
@@ -105,8 +107,9 @@ pub(super) async fn describe(connection: &Rc<KafkaConnection>, request: &KafkaRe
             Err(error) => ConsumerGroup { error_code: error_map::of_unavailable(*error), ..blank },
         }
     });
-    let reply = ConsumerGroupDescribeReply { groups: groups.collect(), ..ConsumerGroupDescribeReply::default() };
-    ticket.answer(connection, &reply)
+    let response =
+        ConsumerGroupDescribeResponse { groups: groups.collect(), ..ConsumerGroupDescribeResponse::default() };
+    ticket.respond(connection, &response)
 }
 
 fn described<'a>(

@@ -3,14 +3,16 @@
 use std::rc::Rc;
 
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
-use ouzel_protocol::kafka::{Coordinator, FindCoordinatorReply, FindCoordinatorRequest, KafkaError, coordinator_type};
+use ouzel_protocol::kafka::{
+    Coordinator, FindCoordinatorRequest, FindCoordinatorResponse, KafkaError, coordinator_type,
+};
 
 use crate::connection::told_host::told_host;
 use crate::error_map;
 use crate::groups::ensure_offsets_topic;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::metadata;
-use crate::kafka::request::{Answered, KafkaRequest, Ticket};
+use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 use crate::shard::state::ShardState;
 
 /// First version that can ask for several coordinators (KIP-699).
@@ -22,7 +24,7 @@ struct Found {
     message: Option<String>,
 }
 
-pub(super) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(super) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: FindCoordinatorRequest<'_> = request.message()?;
     let state = &connection.state;
     let found = find(state, asked.key_type).await;
@@ -30,7 +32,7 @@ pub(super) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequ
     let broker = metadata::broker(connection, &host);
     let is_found = found.error == KafkaError::NONE;
     let (node_id, host, port) = if is_found { (broker.node_id, broker.host, broker.port) } else { (-1, "", -1) };
-    let reply = if request.version >= SEVERAL_FROM {
+    let response = if request.version >= SEVERAL_FROM {
         let coordinators = asked.coordinator_keys.iter().map(|key| Coordinator {
             key,
             node_id,
@@ -39,13 +41,13 @@ pub(super) async fn answer(connection: &Rc<KafkaConnection>, request: &KafkaRequ
             error_code: found.error,
             error_message: found.message.as_deref(),
         });
-        FindCoordinatorReply { coordinators: coordinators.collect(), ..FindCoordinatorReply::default() }
+        FindCoordinatorResponse { coordinators: coordinators.collect(), ..FindCoordinatorResponse::default() }
     } else {
         let error_message = found.message.as_deref();
         let error_code = found.error;
-        FindCoordinatorReply { error_code, error_message, node_id, host, port, ..FindCoordinatorReply::default() }
+        FindCoordinatorResponse { error_code, error_message, node_id, host, port, ..FindCoordinatorResponse::default() }
     };
-    ticket.answer(connection, &reply)
+    ticket.respond(connection, &response)
 }
 
 async fn find(state: &ShardState, kind: i8) -> Found {

@@ -6,18 +6,18 @@ use std::sync::Arc;
 
 use ouzel_broker_core::group::{
     Caller, ClassicProtocol, Generation, GroupError, InstanceId, JoinOutcome, JoinRefusal, JoinRequest, Leaving,
-    MemberId, Reply, SyncOutcome, SyncRequest,
+    MemberId, Response, SyncOutcome, SyncRequest,
 };
 use ouzel_protocol::kafka::{
-    HeartbeatReply, HeartbeatRequest, JoinGroupReply, JoinGroupRequest, JoinedMember, KafkaError, LeaveGroupReply,
-    LeaveGroupRequest, LeftMember, SyncGroupReply, SyncGroupRequest,
+    HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, JoinedMember, KafkaError,
+    LeaveGroupRequest, LeaveGroupResponse, LeftMember, SyncGroupRequest, SyncGroupResponse,
 };
 
 use super::{Answer, Frame, at_group};
 use crate::error_map;
 use crate::groups::CoordinatorRef;
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{Answered, KafkaRequest, Ticket};
+use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 
 /// First version in which a member gets its id before it joins (KIP-394).
 const ID_FIRST_FROM: i16 = 4;
@@ -28,7 +28,7 @@ const NULL_PROTOCOL_FROM: i16 = 7;
 /// First version in which several members can leave in one request.
 const SEVERAL_LEAVE_FROM: i16 = 3;
 
-pub(super) async fn join(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(super) async fn join(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: JoinGroupRequest<'_> = request.message()?;
     at_group(connection, request, ticket, asked.group_id, false, join_here, |frame, error| {
         let asked: JoinGroupRequest<'_> = frame.message()?;
@@ -55,10 +55,10 @@ async fn join_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Answer {
         takes_id_first: frame.version >= ID_FIRST_FROM,
         skips_assignment: frame.version >= SKIPS_ASSIGNMENT_FROM,
     };
-    let reply = coordinator.ask(|groups, now, waiter| groups.join(now, waiter, asked.group_id, wish)).await;
-    match reply {
-        Ok(Reply::Join(Ok(outcome))) => joined(&frame, &outcome),
-        Ok(Reply::Join(Err(JoinRefusal { member_id, error }))) => {
+    let response = coordinator.ask(|groups, now, waiter| groups.join(now, waiter, asked.group_id, wish)).await;
+    match response {
+        Ok(Response::Join(Ok(outcome))) => joined(&frame, &outcome),
+        Ok(Response::Join(Err(JoinRefusal { member_id, error }))) => {
             let member_id = member_id.as_ref().map_or("", MemberId::as_str);
             join_refused(&frame, error_map::of_group(&error), member_id)
         }
@@ -73,7 +73,7 @@ fn joined(frame: &Frame, outcome: &JoinOutcome) -> Answer {
         group_instance_id: member.instance_id.as_ref().map(InstanceId::as_str),
         metadata: &member.metadata,
     });
-    frame.reply(&JoinGroupReply {
+    frame.response(&JoinGroupResponse {
         error_code: KafkaError::NONE,
         generation_id: outcome.generation.0,
         protocol_type: Some(&outcome.protocol_type),
@@ -82,21 +82,21 @@ fn joined(frame: &Frame, outcome: &JoinOutcome) -> Answer {
         skip_assignment: outcome.skip_assignment,
         member_id: outcome.member_id.as_str(),
         members: members.collect(),
-        ..JoinGroupReply::default()
+        ..JoinGroupResponse::default()
     })
 }
 
 fn join_refused(frame: &Frame, error_code: KafkaError, member_id: &str) -> Answer {
-    frame.reply(&JoinGroupReply {
+    frame.response(&JoinGroupResponse {
         error_code,
         generation_id: Generation::NONE.0,
         protocol_name: (frame.version < NULL_PROTOCOL_FROM).then_some(""),
         member_id,
-        ..JoinGroupReply::default()
+        ..JoinGroupResponse::default()
     })
 }
 
-pub(super) async fn sync(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(super) async fn sync(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: SyncGroupRequest<'_> = request.message()?;
     at_group(connection, request, ticket, asked.group_id, false, sync_here, sync_refused).await
 }
@@ -114,26 +114,28 @@ async fn sync_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Answer {
         assignments: asked.assignments.iter().map(|row| (row.member_id, row.assignment.into())).collect(),
     };
     match coordinator.ask(|groups, now, waiter| groups.sync(now, waiter, asked.group_id, wish)).await {
-        Ok(Reply::Sync(Ok(SyncOutcome { protocol_type, protocol, assignment }))) => frame.reply(&SyncGroupReply {
-            error_code: KafkaError::NONE,
-            protocol_type: Some(&protocol_type),
-            protocol_name: Some(&protocol),
-            assignment: &assignment,
-            ..SyncGroupReply::default()
-        }),
-        Ok(Reply::Sync(Err(error))) => sync_refused(&frame, error_map::of_group(&error)),
+        Ok(Response::Sync(Ok(SyncOutcome { protocol_type, protocol, assignment }))) => {
+            frame.response(&SyncGroupResponse {
+                error_code: KafkaError::NONE,
+                protocol_type: Some(&protocol_type),
+                protocol_name: Some(&protocol),
+                assignment: &assignment,
+                ..SyncGroupResponse::default()
+            })
+        }
+        Ok(Response::Sync(Err(error))) => sync_refused(&frame, error_map::of_group(&error)),
         Ok(other) => unreachable!("a sync was answered with {other:?}"),
         Err(error) => sync_refused(&frame, error_map::of_unavailable(error)),
     }
 }
 
 fn sync_refused(frame: &Frame, error_code: KafkaError) -> Answer {
-    frame.reply(&SyncGroupReply { error_code, ..SyncGroupReply::default() })
+    frame.response(&SyncGroupResponse { error_code, ..SyncGroupResponse::default() })
 }
 
-pub(super) async fn heartbeat(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(super) async fn heartbeat(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: HeartbeatRequest<'_> = request.message()?;
-    at_group(connection, request, ticket, asked.group_id, false, heartbeat_here, heartbeat_reply).await
+    at_group(connection, request, ticket, asked.group_id, false, heartbeat_here, heartbeat_response).await
 }
 
 async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Answer {
@@ -148,14 +150,14 @@ async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Answe
         Ok(Err(error)) => error_map::of_group(&error),
         Err(error) => error_map::of_unavailable(error),
     };
-    heartbeat_reply(&frame, error)
+    heartbeat_response(&frame, error)
 }
 
-fn heartbeat_reply(frame: &Frame, error_code: KafkaError) -> Answer {
-    frame.reply(&HeartbeatReply { error_code, ..HeartbeatReply::default() })
+fn heartbeat_response(frame: &Frame, error_code: KafkaError) -> Answer {
+    frame.response(&HeartbeatResponse { error_code, ..HeartbeatResponse::default() })
 }
 
-pub(super) async fn leave(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Answered {
+pub(super) async fn leave(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: LeaveGroupRequest<'_> = request.message()?;
     at_group(connection, request, ticket, asked.group_id, false, leave_here, leave_refused).await
 }
@@ -170,8 +172,8 @@ async fn leave_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Answer {
         members.map(|row| Leaving { member_id: row.member_id, instance_id: row.group_instance_id }).collect()
     };
     let left = match coordinator.ask(|groups, now, waiter| groups.leave(now, waiter, asked.group_id, &leaving)).await {
-        Ok(Reply::Leave(Ok(left))) => left,
-        Ok(Reply::Leave(Err(error))) => return leave_refused(&frame, error_map::of_group(&error)),
+        Ok(Response::Leave(Ok(left))) => left,
+        Ok(Response::Leave(Err(error))) => return leave_refused(&frame, error_map::of_group(&error)),
         Ok(other) => unreachable!("a leave was answered with {other:?}"),
         Err(error) => return leave_refused(&frame, error_map::of_unavailable(error)),
     };
@@ -185,9 +187,9 @@ async fn leave_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Answer {
         group_instance_id: row.instance_id.as_ref().map(InstanceId::as_str),
         error_code: code(&row.outcome),
     });
-    frame.reply(&LeaveGroupReply { members: members.collect(), ..LeaveGroupReply::default() })
+    frame.response(&LeaveGroupResponse { members: members.collect(), ..LeaveGroupResponse::default() })
 }
 
 fn leave_refused(frame: &Frame, error_code: KafkaError) -> Answer {
-    frame.reply(&LeaveGroupReply { error_code, ..LeaveGroupReply::default() })
+    frame.response(&LeaveGroupResponse { error_code, ..LeaveGroupResponse::default() })
 }

@@ -60,7 +60,7 @@ struct Sent {
 
 enum Message {
     Request(Sent),
-    Reply(Sent, Result<HeartbeatOutcome, GroupError>),
+    Response(Sent, Result<HeartbeatOutcome, GroupError>),
 }
 
 struct World {
@@ -115,7 +115,7 @@ impl World {
         for message in std::mem::replace(&mut self.messages, later).into_values() {
             match message {
                 Message::Request(sent) => self.answer(sent),
-                Message::Reply(sent, outcome) => self.hear(sent, outcome),
+                Message::Response(sent, outcome) => self.hear(sent, outcome),
             }
         }
     }
@@ -133,23 +133,23 @@ impl World {
             ..beat(&sent.member_id, sent.epoch)
         };
         let outcome = self.scene.hear(&request);
-        self.keep(before, Some(Message::Reply(sent, outcome)));
+        self.keep(before, Some(Message::Response(sent, outcome)));
     }
 
     /// Holds back records and a response until they are durable. Effects become durable in order.
-    fn keep(&mut self, before: usize, reply: Option<Message>) {
+    fn keep(&mut self, before: usize, response: Option<Message>) {
         let records = self.scene.records.split_off(before);
         let last = self.undurable.last().map_or(0, |(at, ..)| *at);
         let at = last.max(self.scene.now + self.rng.random_range(0..150));
-        self.undurable.push((at, records, reply));
+        self.undurable.push((at, records, response));
     }
 
     fn settle(&mut self) {
         let durable = self.undurable.iter().take_while(|(at, ..)| *at <= self.scene.now).count();
-        for (_, records, reply) in self.undurable.drain(..durable).collect::<Vec<_>>() {
+        for (_, records, response) in self.undurable.drain(..durable).collect::<Vec<_>>() {
             self.scene.records.extend(records);
-            if let Some(reply) = reply {
-                self.send(reply);
+            if let Some(response) = response {
+                self.send(response);
             }
         }
     }

@@ -4,7 +4,7 @@ use super::table::structures;
 
 structures! {
     /// The body of every response with an error in its frame header.
-    ErrorReply = "error reply" {
+    ErrorResponse = "error response" {
         /// The error, its place and the remedy, for people.
         message: String, cut TEXT_BYTES_MAX;
     }
@@ -17,15 +17,15 @@ mod tests {
     use crate::native::testing::check_golden;
 
     #[test]
-    fn an_error_reply_has_its_golden_bytes() {
-        let error = ErrorReply { message: "no".into() };
-        check_golden(&error, "0200 6e6f", ErrorReply::encode, ErrorReply::decode);
+    fn an_error_response_has_its_golden_bytes() {
+        let error = ErrorResponse { message: "no".into() };
+        check_golden(&error, "0200 6e6f", ErrorResponse::encode, ErrorResponse::decode);
     }
 
     #[test]
     fn a_long_text_is_cut_at_a_character_boundary() {
         let mut out = Vec::new();
-        ErrorReply { message: format!("{}é", "a".repeat(TEXT_BYTES_MAX - 1)) }.encode(&mut out);
+        ErrorResponse { message: format!("{}é", "a".repeat(TEXT_BYTES_MAX - 1)) }.encode(&mut out);
         assert_eq!(out.len(), 2 + TEXT_BYTES_MAX - 1);
     }
 }

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use ouzel_runtime::sync::Notify;
 use ouzel_runtime::{Outgoing, Shard, Socket};
 
-use crate::connection::request::Held;
+use crate::connection::request::RequestResources;
 use crate::connection::watch::Watch;
 use crate::fault::Fault;
 use crate::limits::{MESSAGE_BYTES_MAX, MESSAGE_PART_COUNT_MAX, MESSAGE_SPARE_BYTES, PREFERRED_MESSAGE_COUNT};
@@ -20,7 +20,7 @@ use crate::wire_protocol::WireProtocol;
 #[derive(Default)]
 struct Message {
     outgoing: Outgoing,
-    held: Vec<Held>,
+    held: Vec<RequestResources>,
 }
 
 impl Message {
@@ -33,7 +33,7 @@ impl Message {
 
 /// The queue of one connection.
 #[derive(Default)]
-pub(crate) struct ReplyQueue {
+pub(crate) struct ResponseQueue {
     waiting: RefCell<VecDeque<Message>>,
     /// An empty message that was sent, for the next responses.
     spare: RefCell<Option<Message>>,
@@ -43,10 +43,10 @@ pub(crate) struct ReplyQueue {
     is_closed: Cell<bool>,
 }
 
-impl ReplyQueue {
+impl ResponseQueue {
     /// Queues the response that `fill` writes. The resources that `fill` returns are released when the response is
     /// sent. If the queue is closed, `fill` is dropped with its resources.
-    pub(crate) fn push(&self, fill: impl FnOnce(&mut Outgoing) -> Held) {
+    pub(crate) fn push(&self, fill: impl FnOnce(&mut Outgoing) -> RequestResources) {
         if self.is_closed.get() {
             return;
         }
