@@ -15,8 +15,10 @@ use serde_json::json;
 
 use super::Admin;
 use super::answer::{Answer, Named, Refusal, json_of, with_status};
-use super::lane::AdminQuestion;
+use super::lane::Observed;
 use crate::limits;
+use crate::shard::calls::Call;
+use crate::shard::metadata_changes;
 
 /// A topic to create. Absent fields have their defaults.
 #[derive(Debug, Deserialize)]
@@ -57,7 +59,7 @@ pub(super) async fn delete(State(admin): State<Arc<Admin>>, Named(topic): Named<
 /// empty. If the response does not arrive in time, the change may still be made.
 async fn propose(admin: &Admin, command: Command, what: impl Fn() -> String) -> Result<String, Refusal> {
     let within = Duration::from_millis(limits::ADMIN_TASK_MS_MAX);
-    let question = |response| AdminQuestion::Change { command, response };
+    let question = Call::<Observed>::in_task(async |here| metadata_changes::propose(&here.state, command).await);
     let answer = admin.shards.ask_within(within, ShardIndex(0), question).await;
     let outcome = answer.map_err(|why| {
         Refusal::unavailable(format!("it is not known whether {}", what()), format!("{why}; look before you try again"))

@@ -8,19 +8,20 @@ use axum::response::Response;
 use serde_json::{Map, Value, json};
 
 use super::answer::{Answer, json_of};
-use super::lane::{AdminQuestion, ShardSnapshot};
+use super::lane::{self, ShardSnapshot};
 use super::shards::NoResponse;
 use super::{Admin, metrics};
 use crate::admin::Mailboxes;
 use crate::listeners::BoundListener;
 use crate::process;
+use crate::shard::calls::Call;
 
 type Answered = Result<Box<ShardSnapshot>, NoResponse>;
 
 pub(super) async fn cluster(State(admin): State<Arc<Admin>>) -> Answer {
     let mut asking = admin.shards.asking();
     let image = asking.image().await?;
-    let answers = asking.all(|response| AdminQuestion::Shard { response }).await;
+    let answers = asking.all(|| Call::in_turn(lane::shard)).await;
     let uptime_ms = answers.iter().flatten().map(|shard| shard.uptime_ms).max().unwrap_or(0);
     let shards: Vec<Value> = (0u16..).zip(&answers).map(|(shard, answer)| in_short(shard, answer)).collect();
     let addresses = &admin.addresses;
@@ -72,7 +73,7 @@ fn in_short(shard: u16, answer: &Answered) -> Value {
 }
 
 pub(super) async fn shards(State(admin): State<Arc<Admin>>) -> Response {
-    let answers = admin.shards.asking().all(|response| AdminQuestion::Shard { response }).await;
+    let answers = admin.shards.asking().all(|| Call::in_turn(lane::shard)).await;
     let addresses = admin.shards.addresses();
     let rows: Vec<Value> = (0u16..)
         .zip(answers.iter().zip(addresses))

@@ -13,16 +13,17 @@ use serde_json::{Value, json};
 
 use super::Admin;
 use super::answer::{Answer, Named, Refusal, json_of};
-use super::lane::{AdminQuestion, CommittedAt, GroupDetail};
+use super::lane::{self, CommittedAt, GroupDetail};
 use super::shards::Asking;
 use super::topics::statuses;
 use crate::groups::partition_of;
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 use crate::rows::PartitionRef;
 use crate::rows::Unavailable;
+use crate::shard::calls::Call;
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Answer {
-    let question = |response| AdminQuestion::Groups { count_max: ADMIN_ROW_COUNT_MAX, offset_count_max: 0, response };
+    let question = || Call::in_turn(|here| lane::all_groups(here, ADMIN_ROW_COUNT_MAX, 0));
     let answers = admin.shards.asking().all(question).await;
     let mut groups = Vec::new();
     let (mut group_count, mut unread_count) = (0, 0);
@@ -46,7 +47,7 @@ pub(super) async fn describe(State(admin): State<Arc<Admin>>, Named(group_id): N
     let topic = image.topic_named(OFFSETS_TOPIC).ok_or_else(unknown)?;
     let shard = topic.partition(partition_of(topic, &group_id).partition).ok_or_else(unknown)?.shard;
     let asked = group_id.clone();
-    let answer = asking.one(shard, |response| AdminQuestion::Group { group_id: asked, response }).await;
+    let answer = asking.one(shard, Call::in_turn(|here| lane::group(here, asked))).await;
     let looked = answer.map_err(|why| Refusal::by_shard(shard, why))?;
     let unread =
         |why: Unavailable| Refusal::unavailable(format!("group {group_id} cannot be shown now"), why.sentence());

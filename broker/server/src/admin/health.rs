@@ -13,12 +13,14 @@ use serde_json::{Value, json};
 
 use super::Admin;
 use super::answer::with_status;
-use super::lane::AdminQuestion;
-use super::shards::{Phase, Shards};
+use super::lane;
+use super::shards::{NoResponse, Phase, Shards};
+use crate::shard::calls::Call;
 
 /// Returns 200 if every shard responds, else 503. Lists the state of each shard.
 pub(super) async fn health(State(admin): State<Arc<Admin>>) -> Response {
-    let answers = admin.shards.asking().all(|response| AdminQuestion::Probe { response }).await;
+    let answers = admin.shards.asking().all(|| Call::in_task(lane::probe)).await;
+    let answers: Vec<_> = answers.into_iter().map(|probed| probed?.ok_or(NoResponse::Late)).collect();
     let is_healthy = answers.iter().all(Result::is_ok);
     let shards: Vec<Value> = (0..)
         .zip(&answers)

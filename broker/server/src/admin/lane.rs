@@ -1,11 +1,11 @@
-//! Questions of the admin server to a shard, and the lane that handles them. Runs on every shard.
+//! The work of the admin server's calls to a shard. Runs on every shard.
 //!
 //! The shard sends copies of its state, because most of it (partitions, groups, connections) is behind `Rc` and
 //! `RefCell` and cannot be read by the admin thread. A copy that is made in one turn is also consistent. Counters on
 //! the path of a record are plain cells.
 //!
-//! A shard handles one question at a time, about itself alone. It waits only for its turn, so the lane can neither
-//! block nor deadlock, and a question that was given up costs nothing. A question that must wait, for the disk or for
+//! A shard handles one call at a time, about itself alone. It waits only for its turn, so the lane can neither
+//! block nor deadlock, and a call that was given up costs nothing. A call that must wait, for the disk or for
 //! other shards, gets a task of its own. The admin server's limit on concurrent requests bounds the number of these
 //! tasks.
 //!
@@ -14,26 +14,25 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ouzel_broker_core::MetadataImage;
 use ouzel_broker_core::group::{GroupCoordinator, GroupKind, GroupListing, TopicName};
-use ouzel_broker_core::{Command, MetadataImage};
-use ouzel_protocol::{ErrorCode, GroupDescription, Offset, PartitionIndex, TopicId};
-use ouzel_runtime::remote_oneshot::Sender;
-use ouzel_runtime::{Inbox, Shard, timeout_at};
+use ouzel_protocol::{GroupDescription, MetadataVersion, Offset, PartitionIndex, TopicId};
+use ouzel_runtime::{Shard, timeout_at};
 use ouzel_storage::{StoreMeasures, StoreStats};
 use serde::Serialize;
 
-use super::reading::{self, Reading};
 use crate::connection::connections::Connections;
 use crate::groups;
 use crate::groups::Groups;
 use crate::limits;
 use crate::partitions::owner;
 use crate::rows::{PartitionRef, PartitionStatus, Unavailable};
-use crate::shard::metadata_changes::propose;
+use crate::shard::calls::Callee;
 use crate::shard::meter::Measures;
 use crate::shard::state::ShardState;
 use crate::shard::status::{self, ShardStatus};
@@ -41,30 +40,28 @@ use crate::shard::status::{self, ShardStatus};
 /// Bytes of the client's request that a probe imitates.
 const PROBE_BYTES: usize = 100;
 
-/// A question of the admin server to one shard.
-#[derive(Debug)]
-pub(crate) enum AdminQuestion {
-    /// The metadata image that the shard serves from.
-    Image { response: Sender<Arc<MetadataImage>> },
-    /// The shard's counters.
-    Shard { response: Sender<Box<ShardSnapshot>> },
-    /// The shard's state, on the path of a client's request.
-    Probe { response: Sender<ShardStatus> },
-    /// Traffic and size of the shard's partitions, summed by topic.
-    Topics { kept: Arc<KeptTopics>, response: Sender<TopicsSnapshot> },
-    /// The status of these partitions.
-    Partitions { rows: Vec<PartitionRef>, response: Sender<Vec<PartitionStatus>> },
-    /// The shard's groups and their committed offsets, up to these numbers.
-    Groups { count_max: usize, offset_count_max: usize, response: Sender<GroupsSnapshot> },
-    /// One group; `None` if no group has this name.
-    Group { group_id: String, response: Sender<Result<Option<Box<GroupDetail>>, Unavailable>> },
-    /// The shard's connections, up to this number.
-    Connections { count_max: usize, response: Sender<ConnectionsSnapshot> },
-    /// Records of one of the shard's partitions.
-    Read(Box<Reading>),
-    /// A change of the metadata, for shard 0 only. `Ok` has the part of the change that failed after the commit, as
-    /// text for a person.
-    Change { command: Command, response: Sender<Result<String, (ErrorCode, String)>> },
+/// The parts of one shard that the admin server's calls can use.
+#[derive(Clone)]
+pub(crate) struct Observed {
+    pub(crate) state: Rc<ShardState>,
+    pub(crate) groups: Rc<Groups>,
+    pub(crate) connections: Rc<Connections>,
+}
+
+impl fmt::Debug for Observed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Observed").field("shard", &self.state.index).finish_non_exhaustive()
+    }
+}
+
+impl Callee for Observed {
+    fn shard(&self) -> &Shard {
+        self.state.shard()
+    }
+
+    async fn reached(&self, version: MetadataVersion) {
+        self.state.reached(version).await;
+    }
 }
 
 /// The counters of one shard at one moment.
@@ -185,50 +182,6 @@ pub(crate) struct ConnectionsSnapshot {
     pub(crate) left_out: usize,
 }
 
-/// Handles questions one after another.
-pub(crate) async fn serve(groups: Rc<Groups>, connections: Rc<Connections>, mut inbox: Inbox<AdminQuestion>) {
-    while let Some(question) = inbox.recv().await {
-        answer(&groups, &connections, question).await;
-    }
-}
-
-async fn answer(groups: &Rc<Groups>, connections: &Connections, question: AdminQuestion) {
-    let state = &groups.state;
-    match question {
-        AdminQuestion::Image { response } => tell(response, async || state.topics.image()).await,
-        AdminQuestion::Shard { response } => tell(response, async || Box::new(shard(state))).await,
-        AdminQuestion::Probe { response } => {
-            let state = Rc::clone(state);
-            state.shard.clone().spawn(async move { probe(&state, response).await });
-        }
-        AdminQuestion::Topics { kept, response } => tell(response, async || topics(state, &kept).await).await,
-        AdminQuestion::Partitions { rows, response } => tell(response, async || partitions(state, &rows).await).await,
-        AdminQuestion::Groups { count_max, offset_count_max, response } => {
-            tell(response, async || all_groups(groups, count_max, offset_count_max).await).await;
-        }
-        AdminQuestion::Group { group_id, response } => tell(response, async || group(groups, &group_id)).await,
-        AdminQuestion::Connections { count_max, response } => {
-            tell(response, async || some_connections(connections, count_max).await).await;
-        }
-        AdminQuestion::Read(reading) => {
-            let state = Rc::clone(state);
-            state.shard.clone().spawn(async move { reading::read(&state, *reading).await });
-        }
-        AdminQuestion::Change { command, response } => {
-            let state = Rc::clone(state);
-            state.shard.clone().spawn(async move { tell(response, async || propose(&state, command).await).await });
-        }
-    }
-}
-
-/// Does the work and sends its result, unless the receiver has given up.
-async fn tell<T: Send>(response: Sender<T>, work: impl AsyncFnOnce() -> T) {
-    if !response.is_closed() {
-        // The receiver may have given up during the work.
-        let _ = response.send(work().await);
-    }
-}
-
 /// A counter of steps that yields to other tasks after every [`limits::ADMIN_SLICE_COUNT`] steps.
 struct Steps<'a> {
     shard: &'a Shard,
@@ -252,7 +205,8 @@ impl<'a> Steps<'a> {
 /// Responds after the same waits as a small request of a client: for the memory of the request, for one of the few
 /// places among requests for descriptions, for room among unsent responses, and for the shard's queue. Gives up soon
 /// after the admin server does.
-async fn probe(state: &ShardState, response: Sender<ShardStatus>) {
+pub(super) async fn probe(here: Rc<Observed>) -> Option<ShardStatus> {
+    let state = &*here.state;
     let deadline = state.shard.now() + Duration::from_millis(2 * limits::ADMIN_RESPONSE_MS_MAX);
     let described = timeout_at(&state.shard, deadline, async {
         let _memory = match state.memory.body_at_once(PROBE_BYTES, PROBE_BYTES) {
@@ -263,14 +217,13 @@ async fn probe(state: &ShardState, response: Sender<ShardStatus>) {
         state.memory.responses_allowed().await;
         state.link(state.index).requests.call(state.topics.version(), async |here| status::describe(&here)).await
     });
-    if let Ok(Ok(described)) = described.await {
-        // The admin server may have given up just now.
-        let _ = response.send(described);
-    }
+    described.await.ok()?.ok()
 }
 
-fn shard(state: &ShardState) -> ShardSnapshot {
-    ShardSnapshot {
+/// Returns the shard's counters.
+pub(super) async fn shard(here: Rc<Observed>) -> Box<ShardSnapshot> {
+    let state = &*here.state;
+    Box::new(ShardSnapshot {
         described: status::describe(state),
         uptime_ms: status::uptime_ms(state),
         stats: state.store.stats(),
@@ -278,10 +231,12 @@ fn shard(state: &ShardState) -> ShardSnapshot {
         requests: state.meter.measures(),
         requests_in_flight: state.request_in_flight_count() as u64,
         connection_bytes: state.memory.used_bytes() as u64,
-    }
+    })
 }
 
-async fn topics(state: &ShardState, kept: &KeptTopics) -> TopicsSnapshot {
+/// Returns traffic and size of the shard's partitions, summed by topic.
+pub(super) async fn topics(here: Rc<Observed>, kept: Arc<KeptTopics>) -> TopicsSnapshot {
+    let state = &*here.state;
     let image = state.topics.image();
     let steps = Steps::new(state);
     let mut found = TopicsSnapshot::default();
@@ -306,7 +261,7 @@ async fn topics(state: &ShardState, kept: &KeptTopics) -> TopicsSnapshot {
             });
         }
         if totals.partitions > 0 {
-            found.of(kept, topic.topic_id).add(&totals);
+            found.of(&kept, topic.topic_id).add(&totals);
         }
     }
     let mut after = None;
@@ -314,7 +269,7 @@ async fn topics(state: &ShardState, kept: &KeptTopics) -> TopicsSnapshot {
         let page = state.meter.read_bytes(after, limits::ADMIN_SLICE_COUNT);
         let Some((last, _)) = page.last() else { break };
         after = Some(*last);
-        page.into_iter().for_each(|(topic_id, bytes_out)| found.of(kept, topic_id).bytes_out += bytes_out);
+        page.into_iter().for_each(|(topic_id, bytes_out)| found.of(&kept, topic_id).bytes_out += bytes_out);
         state.shard.yield_now().await;
     }
     let others = &mut found.others;
@@ -329,7 +284,8 @@ impl TopicsSnapshot {
     }
 }
 
-async fn partitions(state: &ShardState, rows: &[PartitionRef]) -> Vec<PartitionStatus> {
+pub(super) async fn partitions(here: Rc<Observed>, rows: Vec<PartitionRef>) -> Vec<PartitionStatus> {
+    let state = &*here.state;
     let mut statuses = Vec::with_capacity(rows.len());
     for rows in rows.chunks(limits::ADMIN_SLICE_COUNT) {
         statuses.extend(owner::status(state, rows));
@@ -338,8 +294,9 @@ async fn partitions(state: &ShardState, rows: &[PartitionRef]) -> Vec<PartitionS
     statuses
 }
 
-async fn all_groups(groups: &Rc<Groups>, count_max: usize, offset_count_max: usize) -> GroupsSnapshot {
-    let state = &groups.state;
+/// Returns the shard's groups and their committed offsets, up to these numbers.
+pub(super) async fn all_groups(here: Rc<Observed>, count_max: usize, offset_count_max: usize) -> GroupsSnapshot {
+    let Observed { state, groups, .. } = &*here;
     let mut found = GroupsSnapshot::default();
     let mut offsets_left = offset_count_max;
     for coordinator in groups::coordinators(groups) {
@@ -402,7 +359,9 @@ fn committed(groups: &GroupCoordinator, group_id: &str, count_max: usize) -> Vec
         .collect()
 }
 
-fn group(groups: &Rc<Groups>, group_id: &str) -> Result<Option<Box<GroupDetail>>, Unavailable> {
+/// Returns `None` if no group has this name.
+pub(super) async fn group(here: Rc<Observed>, group_id: String) -> Result<Option<Box<GroupDetail>>, Unavailable> {
+    let (groups, group_id) = (&here.groups, group_id.as_str());
     let Some(topic) = groups::offsets_topic(&groups.state) else { return Ok(None) };
     let at = groups::partition_of(&topic, group_id);
     let coordinator = groups::coordinators(groups).into_iter().find(|coordinator| coordinator.partition() == at);
@@ -414,8 +373,8 @@ fn group(groups: &Rc<Groups>, group_id: &str) -> Result<Option<Box<GroupDetail>>
     })
 }
 
-async fn some_connections(connections: &Connections, count_max: usize) -> ConnectionsSnapshot {
-    let state = connections.state();
+pub(super) async fn some_connections(here: Rc<Observed>, count_max: usize) -> ConnectionsSnapshot {
+    let Observed { state, connections, .. } = &*here;
     let (now, steps) = (state.shard.now(), Steps::new(state));
     let all = connections.all();
     let left_out = all.len().saturating_sub(count_max);

@@ -29,10 +29,11 @@ use ouzel_broker_core::MetadataImage;
 
 use super::Admin;
 use super::health::unready;
-use super::lane::{AdminQuestion, KeptTopics, ShardSnapshot, TopicsSnapshot};
+use super::lane::{self, KeptTopics, ShardSnapshot, TopicsSnapshot};
 use super::shards::NoResponse;
 use crate::admin::Mailboxes;
 use crate::limits;
+use crate::shard::calls::Call;
 use crate::shard::lanes::ShardAddress;
 use text::Text;
 
@@ -75,14 +76,17 @@ pub(super) async fn answer(State(admin): State<Arc<Admin>>) -> Response {
     let image = asking.image().await.ok();
     node(&mut text, &admin, image.as_deref());
     host::write(&mut text, admin.started);
-    let asked = asking.all(|response| AdminQuestion::Shard { response }).await;
+    let asked = asking.all(|| Call::in_turn(lane::shard)).await;
     let answers: Vec<_> = asked.into_iter().map(|answer| answer.map(Arc::from)).collect();
     let known = noted(&admin.last_known.shards, &answers);
     shards::write(&mut text, &answers, admin.shards.addresses());
     requests::write(&mut text, &known);
     if let Some(image) = image {
         let kept = Arc::new(kept_topics(&image));
-        let question = |response| AdminQuestion::Topics { kept: Arc::clone(&kept), response };
+        let question = || {
+            let kept = Arc::clone(&kept);
+            Call::in_turn(|here| lane::topics(here, kept))
+        };
         let asked = asking.all(question).await;
         let answers: Vec<_> = asked.into_iter().map(|answer| answer.map(Arc::new)).collect();
         topics::write(&mut text, &kept, &noted(&admin.last_known.topics, &answers));

@@ -2,11 +2,14 @@
 //! the memory until the admin server has released the records. Never waits for memory and never parks: a shard without
 //! free memory refuses. Runs on every shard, each read in a task of its own.
 
+use std::rc::Rc;
+
 use bytes::Bytes;
 use ouzel_protocol::{ErrorCode, Offset, OffsetSpec};
-use ouzel_runtime::remote_oneshot::{Receiver, Sender};
-use ouzel_runtime::sync::Permit;
+use ouzel_runtime::remote_oneshot::Receiver;
 
+use super::lane::Observed;
+use crate::limits::ADMIN_READ_BYTES_MAX;
 use crate::partitions::owner;
 use crate::rows::{PartitionRef, ReadRow};
 use crate::shard::state::ShardState;
@@ -22,18 +25,6 @@ pub(crate) enum ReadFrom {
     Last(u64),
 }
 
-/// A request to read one partition.
-#[derive(Debug)]
-pub(crate) struct Reading {
-    pub(crate) at: PartitionRef,
-    pub(crate) from: ReadFrom,
-    /// The limit for all batches. The first batch is returned even if it is larger.
-    pub(crate) bytes_max: usize,
-    pub(crate) response: Sender<Result<ReadPart, ErrorCode>>,
-    /// Closes once the admin server has released the records.
-    pub(crate) held: Receiver<()>,
-}
-
 /// Records of one partition, with its offsets.
 #[derive(Debug)]
 pub(crate) struct ReadPart {
@@ -44,29 +35,15 @@ pub(crate) struct ReadPart {
     pub(crate) records: Vec<Bytes>,
 }
 
-/// Reads, responds, and counts the memory until the records are released.
-pub(super) async fn read(state: &ShardState, reading: Reading) {
-    let Reading { at, from, bytes_max, response, held } = reading;
-    if response.is_closed() {
-        return;
-    }
-    let (answer, permit) = match read_part(state, at, from, bytes_max).await {
-        Ok((part, permit)) => (Ok(part), Some(permit)),
-        Err(refusal) => (Err(refusal), None),
-    };
-    if response.send(answer).is_ok() {
-        // No message is ever sent: the channel only closes.
-        let _ = held.await;
-    }
-    drop(permit);
-}
-
-async fn read_part(
-    state: &ShardState,
+/// Reads whole batches, up to [`ADMIN_READ_BYTES_MAX`] unless the first is larger. Counts their memory until the admin
+/// server closes `released`.
+pub(super) async fn read(
+    here: Rc<Observed>,
     at: PartitionRef,
     from: ReadFrom,
-    bytes_max: usize,
-) -> Result<(ReadPart, Permit), ErrorCode> {
+    released: Receiver<()>,
+) -> Result<ReadPart, ErrorCode> {
+    let (state, bytes_max) = (&*here.state, ADMIN_READ_BYTES_MAX);
     if state.stopping.is_set() {
         return Err(ErrorCode::ShuttingDown);
     }
@@ -81,13 +58,17 @@ async fn read_part(
     }
     let unused = permit.count().saturating_sub(outcome.bytes());
     drop(permit.split(unused));
-    let part = ReadPart {
+    state.shard.spawn(async move {
+        // No message is ever sent: the channel only closes.
+        let _ = released.await;
+        drop(permit);
+    });
+    Ok(ReadPart {
         from: offset,
         log_start: outcome.log_start,
         high_watermark: outcome.high_watermark,
         records: outcome.records,
-    };
-    Ok((part, permit))
+    })
 }
 
 async fn begin(state: &ShardState, at: PartitionRef, from: ReadFrom) -> Result<Offset, ErrorCode> {

@@ -17,10 +17,10 @@ use serde_json::{Value, json};
 
 use super::Admin;
 use super::answer::{Answer, Named, Refusal, json_of};
-use super::lane::AdminQuestion;
-use super::reading::{ReadFrom, ReadPart, Reading};
+use super::reading::{self, ReadFrom, ReadPart};
 use crate::limits;
 use crate::rows::PartitionRef;
+use crate::shard::calls::Call;
 use query::Query;
 
 /// The rows of one response, and the counts that its limits apply to.
@@ -80,9 +80,7 @@ async fn read(
     })?;
     let at = PartitionRef { topic_id: topic.topic_id, partition };
     let (letting_go, held) = remote_oneshot::channel();
-    let question = |response| {
-        AdminQuestion::Read(Box::new(Reading { at, from, bytes_max: limits::ADMIN_READ_BYTES_MAX, response, held }))
-    };
+    let question = Call::in_task(move |here| reading::read(here, at, from, held));
     let within = Duration::from_millis(limits::ADMIN_TASK_MS_MAX);
     let answer = admin.shards.ask_within(within, owner.shard, question).await;
     let mut part =

@@ -10,14 +10,14 @@ use std::time::Duration;
 use futures_util::future::select_ok;
 use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::ShardIndex;
-use ouzel_runtime::remote_oneshot::{self, Receiver, Sender};
+use ouzel_runtime::remote_oneshot::Receiver;
 use ouzel_runtime::{Mailbox, SendError};
 use tokio::time::{Instant, timeout_at};
 
-use super::lane::AdminQuestion;
+use super::lane::Observed;
 use crate::groups::Groups;
 use crate::limits;
-use crate::shard::calls::Call;
+use crate::shard::calls::{Call, Prepared};
 use crate::shard::lanes::ShardAddress;
 
 /// The time limit for all questions of one request: twice the limit for one question.
@@ -50,23 +50,29 @@ pub(crate) enum Phase {
 
 /// The senders into one shard.
 #[derive(Clone, Debug)]
-pub(crate) struct Mailboxes {
+pub(crate) struct Mailboxes<S = Observed> {
     pub(crate) lanes: ShardAddress,
     pub(crate) groups: Mailbox<Call<Groups>>,
-    pub(crate) admin: Mailbox<AdminQuestion>,
+    pub(crate) admin: Mailbox<Call<S>>,
 }
 
-/// All shards, once they serve, and the phase of the broker.
-#[derive(Debug, Default)]
-pub(crate) struct Shards {
-    addresses: OnceLock<Vec<Mailboxes>>,
+/// All shards, once they serve, and the phase of the broker. `S` is the state that calls can use.
+#[derive(Debug)]
+pub(crate) struct Shards<S = Observed> {
+    addresses: OnceLock<Vec<Mailboxes<S>>>,
     is_stopping: AtomicBool,
 }
 
-impl Shards {
+impl<S> Default for Shards<S> {
+    fn default() -> Self {
+        Self { addresses: OnceLock::new(), is_stopping: AtomicBool::new(false) }
+    }
+}
+
+impl<S> Shards<S> {
     /// Stores the mailboxes of the shards, which serve from now on. Call it once.
-    pub(crate) fn serve(&self, addresses: Vec<Mailboxes>) {
-        self.addresses.set(addresses).expect("a broker starts once");
+    pub(crate) fn serve(&self, addresses: Vec<Mailboxes<S>>) {
+        assert!(self.addresses.set(addresses).is_ok(), "a broker starts once");
     }
 
     /// Notes that the broker stops.
@@ -85,12 +91,12 @@ impl Shards {
     }
 
     /// Returns the mailboxes of all shards, by index. There are none before the shards serve.
-    pub(crate) fn addresses(&self) -> &[Mailboxes] {
+    pub(crate) fn addresses(&self) -> &[Mailboxes<S>] {
         self.addresses.get().map_or(&[], Vec::as_slice)
     }
 
     /// Starts the time limit for the questions of one request.
-    pub(crate) fn asking(&self) -> Asking<'_> {
+    pub(crate) fn asking(&self) -> Asking<'_, S> {
         let ends = Instant::now() + Duration::from_millis(ASKING_MS_MAX);
         Asking { shards: self, late: BTreeSet::new(), ends }
     }
@@ -100,7 +106,7 @@ impl Shards {
         &self,
         within: Duration,
         shard: ShardIndex,
-        question: impl FnOnce(Sender<R>) -> AdminQuestion,
+        question: Prepared<S, R>,
     ) -> Result<R, NoResponse> {
         let address = self.addresses().get(usize::from(shard.0)).ok_or(NoResponse::Gone)?;
         answered(put(address, question), Instant::now() + within).await
@@ -110,39 +116,40 @@ impl Shards {
 /// The questions of one request to the shards. A silent shard delays the request only once, however many questions
 /// follow.
 #[derive(Debug)]
-pub(crate) struct Asking<'a> {
-    shards: &'a Shards,
+pub(crate) struct Asking<'a, S = Observed> {
+    shards: &'a Shards<S>,
     /// The shards that did not respond in time. They are not asked again.
     late: BTreeSet<ShardIndex>,
     ends: Instant,
 }
 
-impl<'a> Asking<'a> {
-    pub(crate) fn shards(&self) -> &'a Shards {
+impl Asking<'_> {
+    /// Returns the metadata image of the first shard that responds. A client learns that its change is made only after
+    /// every shard serves from it, so no image lacks a change that a client knows of.
+    pub(crate) async fn image(&mut self) -> Result<Arc<MetadataImage>, NoResponse> {
+        self.first(|| Call::<Observed>::in_turn(async |here| here.state.topics.image())).await
+    }
+}
+
+impl<'a, S> Asking<'a, S> {
+    pub(crate) fn shards(&self) -> &'a Shards<S> {
         self.shards
     }
 
-    pub(crate) async fn one<R: Send>(
-        &mut self,
-        shard: ShardIndex,
-        question: impl FnOnce(Sender<R>) -> AdminQuestion,
-    ) -> Result<R, NoResponse> {
+    pub(crate) async fn one<R: Send>(&mut self, shard: ShardIndex, question: Prepared<S, R>) -> Result<R, NoResponse> {
         self.each([(shard, question)]).await.pop().unwrap_or(Err(NoResponse::Gone))
     }
 
     /// Asks all shards at once. The responses are in the order of the shards.
-    pub(crate) async fn all<R: Send>(
-        &mut self,
-        question: impl Fn(Sender<R>) -> AdminQuestion,
-    ) -> Vec<Result<R, NoResponse>> {
+    pub(crate) async fn all<R: Send>(&mut self, question: impl Fn() -> Prepared<S, R>) -> Vec<Result<R, NoResponse>> {
         let shards = (0..).map(ShardIndex).take(self.shards.addresses().len());
-        self.each(shards.map(|shard| (shard, &question))).await
+        self.each(shards.map(|shard| (shard, question()))).await
     }
 
     /// Asks these shards at once, each its own question. The responses are in the order of the questions.
-    pub(crate) async fn each<R: Send, Q: FnOnce(Sender<R>) -> AdminQuestion>(
+    pub(crate) async fn each<R: Send>(
         &mut self,
-        questions: impl IntoIterator<Item = (ShardIndex, Q)>,
+        questions: impl IntoIterator<Item = (ShardIndex, Prepared<S, R>)>,
     ) -> Vec<Result<R, NoResponse>> {
         let asked: Vec<_> = questions.into_iter().map(|(shard, question)| (shard, self.put(shard, question))).collect();
         let deadline = self.deadline();
@@ -157,12 +164,11 @@ impl<'a> Asking<'a> {
         answers
     }
 
-    /// Returns the metadata image of the first shard that responds. A client learns that its change is made only after
-    /// every shard serves from it, so no image lacks a change that a client knows of.
-    pub(crate) async fn image(&mut self) -> Result<Arc<MetadataImage>, NoResponse> {
+    /// Calls all shards, and returns the first response.
+    async fn first<R: Send>(&mut self, question: impl Fn() -> Prepared<S, R>) -> Result<R, NoResponse> {
         let (mut asked, mut answers, mut why) = (Vec::new(), Vec::new(), NoResponse::Gone);
         for shard in (0..).map(ShardIndex).take(self.shards.addresses().len()) {
-            match self.put(shard, |response| AdminQuestion::Image { response }) {
+            match self.put(shard, question()) {
                 Ok(answer) => {
                     asked.push(shard);
                     answers.push(answer);
@@ -174,7 +180,7 @@ impl<'a> Asking<'a> {
             return Err(why);
         }
         match timeout_at(self.deadline(), select_ok(answers)).await {
-            Ok(first) => first.map(|(image, _)| image).map_err(|_| NoResponse::Gone),
+            Ok(first) => first.map(|(response, _)| response).map_err(|_| NoResponse::Gone),
             Err(_) => {
                 self.late.extend(asked);
                 Err(NoResponse::Late)
@@ -182,11 +188,7 @@ impl<'a> Asking<'a> {
         }
     }
 
-    fn put<R: Send>(
-        &self,
-        shard: ShardIndex,
-        question: impl FnOnce(Sender<R>) -> AdminQuestion,
-    ) -> Result<Receiver<R>, NoResponse> {
+    fn put<R: Send>(&self, shard: ShardIndex, question: Prepared<S, R>) -> Result<Receiver<R>, NoResponse> {
         if self.late.contains(&shard) {
             return Err(NoResponse::Late);
         }
@@ -198,12 +200,8 @@ impl<'a> Asking<'a> {
     }
 }
 
-fn put<R: Send>(
-    address: &Mailboxes,
-    question: impl FnOnce(Sender<R>) -> AdminQuestion,
-) -> Result<Receiver<R>, NoResponse> {
-    let (response, answer) = remote_oneshot::channel();
-    match address.admin.send(question(response)) {
+fn put<S, R: Send>(address: &Mailboxes<S>, (call, answer): Prepared<S, R>) -> Result<Receiver<R>, NoResponse> {
+    match address.admin.send(call) {
         Ok(()) => Ok(answer),
         Err(SendError::Full(_)) => Err(NoResponse::Busy),
         Err(SendError::Closed(_)) => Err(NoResponse::Gone),
@@ -223,18 +221,23 @@ mod tests {
     use std::sync::mpsc;
     use std::thread::JoinHandle;
 
-    use ouzel_protocol::{PartitionIndex, TopicId};
     use ouzel_runtime::{Inbox, RunConfig, run};
 
-    use super::super::topics::statuses;
     use super::*;
-    use crate::rows::{PartitionRef, PartitionStatus};
-    use crate::shard::lanes;
+    use crate::shard::{calls, lanes};
+
+    fn ping() -> Prepared<(), ()> {
+        Call::in_turn(async |_| ())
+    }
+
+    fn working() -> (Mailboxes<()>, JoinHandle<()>) {
+        shard(|inbox| calls::serve(std::rc::Rc::new(()), inbox))
+    }
 
     /// Starts a shard that only runs `serve` on its admin lane.
     fn shard<F: Future<Output = ()>>(
-        serve: impl FnOnce(Inbox<AdminQuestion>) -> F + Send + 'static,
-    ) -> (Mailboxes, JoinHandle<()>) {
+        serve: impl FnOnce(Inbox<Call<()>>) -> F + Send + 'static,
+    ) -> (Mailboxes<()>, JoinHandle<()>) {
         let (up, ups) = mpsc::channel();
         let thread = std::thread::spawn(move || {
             let ended = run(RunConfig::default(), |shard| async move {
@@ -250,7 +253,7 @@ mod tests {
     }
 
     /// Starts a shard that hangs: nothing reads its lanes until the sender is dropped.
-    fn stuck() -> (Mailboxes, JoinHandle<()>, mpsc::Sender<()>) {
+    fn stuck() -> (Mailboxes<()>, JoinHandle<()>, mpsc::Sender<()>) {
         let (end, ended) = mpsc::channel();
         let (address, thread) = shard(move |inbox| async move {
             let _ = ended.recv();
@@ -263,19 +266,18 @@ mod tests {
     async fn a_shard_that_does_not_answer_is_late_then_busy_and_then_gone() {
         let (address, shard, end) = stuck();
         let shards = Shards::default();
-        assert_eq!(shards.asking().image().await.expect_err("nobody is there"), NoResponse::Gone);
+        assert_eq!(shards.asking().first(ping).await.expect_err("nobody is there"), NoResponse::Gone);
         assert_eq!(shards.phase(), Phase::Starting);
         shards.serve(vec![address]);
         assert_eq!(shards.phase(), Phase::Serving);
-        assert_eq!(shards.asking().image().await.expect_err("it is stuck"), NoResponse::Late);
+        assert_eq!(shards.asking().first(ping).await.expect_err("it is stuck"), NoResponse::Late);
         for _ in 1..limits::ADMIN_LANE_COUNT_MAX {
-            let question = |response| AdminQuestion::Image { response };
-            put(shards.addresses().first().expect("a shard"), question).map(drop).expect("there is room");
+            put(shards.addresses().first().expect("a shard"), ping()).map(drop).expect("there is room");
         }
-        assert_eq!(shards.asking().image().await.expect_err("its lane is full"), NoResponse::Busy);
+        assert_eq!(shards.asking().first(ping).await.expect_err("its lane is full"), NoResponse::Busy);
         drop(end);
         shard.join().expect("no panic");
-        assert_eq!(shards.asking().image().await.expect_err("it has ended"), NoResponse::Gone);
+        assert_eq!(shards.asking().first(ping).await.expect_err("it has ended"), NoResponse::Gone);
         shards.stop();
         assert_eq!(shards.phase(), Phase::Stopping);
     }
@@ -283,20 +285,15 @@ mod tests {
     #[tokio::test]
     async fn a_shard_that_was_late_is_not_asked_again_by_the_same_request() {
         let (silent, silent_thread, end) = stuck();
-        let (other, other_thread) = shard(async |mut inbox| {
-            while let Some(question) = inbox.recv().await {
-                let AdminQuestion::Image { response } = question else { panic!("it is asked for its image") };
-                let _ = response.send(Arc::default());
-            }
-        });
+        let (other, other_thread) = working();
         let shards = Shards::default();
         shards.serve(vec![silent, other]);
         let mut asking = shards.asking();
-        asking.image().await.expect("one of the two answers");
+        asking.first(ping).await.expect("one of the two answers");
         let queued = || shards.addresses().first().expect("a shard").admin.queued();
         assert_eq!(queued(), 1);
         for _ in 0..2 {
-            let answers = asking.all(|response| AdminQuestion::Image { response }).await;
+            let answers = asking.all(ping).await;
             let [Err(NoResponse::Late), Ok(_)] = &answers[..] else { panic!("{answers:?}") };
             assert_eq!(queued(), 2, "once for the first answer of all, and once until it was late");
         }
@@ -308,26 +305,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_owners_of_partitions_are_asked_at_once() {
-        let known = PartitionStatus { state: "online", ..PartitionStatus::OFFLINE };
-        let (asked, is_asked) = mpsc::channel();
-        // The first shard responds only after the second was asked.
-        let (first, first_thread) = shard(move |mut inbox| async move {
-            let Some(AdminQuestion::Partitions { response, .. }) = inbox.recv().await else { panic!("it is asked") };
-            is_asked.recv().expect("the second is asked before the first has answered");
-            let _ = response.send(vec![known]);
-        });
-        let (second, second_thread) = shard(async move |mut inbox| {
-            let Some(AdminQuestion::Partitions { response, .. }) = inbox.recv().await else { panic!("it is asked") };
-            asked.send(()).expect("the first waits");
-            let _ = response.send(vec![known; 2]);
-        });
+    async fn shards_are_called_at_once() {
+        let ((first, first_thread), (second, second_thread)) = (working(), working());
         let shards = Shards::default();
         shards.serve(vec![first, second]);
-        let at = PartitionRef { topic_id: TopicId(1), partition: PartitionIndex(0) };
-        let rows = [1, 0, 1].map(|shard| (at, ShardIndex(shard)));
-        let statuses = statuses(&mut shards.asking(), rows.into_iter()).await;
-        assert_eq!(statuses.iter().map(|status| status.state).collect::<Vec<_>>(), ["online"; 3]);
+        // The first shard responds only after the second was called.
+        let (called, is_called) = mpsc::channel();
+        let waits = Call::in_turn(async move |_| is_called.recv().is_ok());
+        let wakes = Call::in_turn(async move |_| called.send(()).is_ok());
+        assert_eq!(shards.asking().each([(ShardIndex(0), waits), (ShardIndex(1), wakes)]).await, [Ok(true); 2]);
+        drop(shards);
         first_thread.join().expect("no panic");
         second_thread.join().expect("no panic");
     }

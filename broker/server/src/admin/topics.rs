@@ -9,10 +9,11 @@ use serde_json::{Map, Value, json};
 
 use super::Admin;
 use super::answer::{Answer, Named, Refusal, json_of};
-use super::lane::AdminQuestion;
+use super::lane;
 use super::shards::Asking;
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 use crate::rows::{PartitionRef, PartitionStatus};
+use crate::shard::calls::Call;
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Answer {
     let image = admin.shards.asking().image().await?;
@@ -90,7 +91,7 @@ pub(super) async fn statuses(
     for (shard, (indices, rows)) in (0..).map(ShardIndex).zip(of_shards) {
         if !rows.is_empty() {
             indices_of.push(indices);
-            questions.push((shard, |response| AdminQuestion::Partitions { rows, response }));
+            questions.push((shard, Call::in_turn(|here| lane::partitions(here, rows))));
         }
     }
     let answers = asking.each(questions).await;

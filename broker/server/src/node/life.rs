@@ -13,9 +13,8 @@ use ouzel_runtime::sync::Event;
 use ouzel_runtime::{Inbox, Mailbox, Shard, timeout_at};
 use ouzel_storage::{PartitionConfig, RecoveredPartition, RecoveryProgress, StorageError, Store};
 
-use crate::admin;
 use crate::admin::Mailboxes;
-use crate::admin::lane::AdminQuestion;
+use crate::admin::lane::Observed;
 use crate::connection::connections;
 use crate::connection::connections::Connections;
 use crate::error::StartError;
@@ -118,7 +117,7 @@ pub(crate) async fn run(shard: Shard, setup: ShardSetup, up: mpsc::Sender<ShardU
 struct Inboxes {
     lanes: ShardInboxes,
     groups: Inbox<Call<Groups>>,
-    admin: Inbox<AdminQuestion>,
+    admin: Inbox<Call<Observed>>,
 }
 
 struct Life {
@@ -234,7 +233,9 @@ impl Life {
         self.spawn_vital(&state, "lane of long polls", calls::serve(Rc::clone(&state), parked));
         self.spawn_vital(&state, "group lane", calls::serve(Rc::clone(&groups), calls));
         self.spawn_vital(&state, "clock of groups", groups::clock(Rc::clone(&groups)));
-        self.spawn_vital(&state, "admin lane", admin::lane::serve(Rc::clone(&groups), Rc::clone(&connections), admin));
+        let observed =
+            Observed { state: Rc::clone(&state), groups: Rc::clone(&groups), connections: Rc::clone(&connections) };
+        self.spawn_vital(&state, "admin lane", calls::serve(Rc::new(observed), admin));
         self.spawn_vital(&state, "publish lane", publish_lane(Rc::clone(&groups), publish));
         self.spawn_vital(&state, "watch", connections::watchman(Rc::clone(&connections)));
         self.spawn_vital(&state, "retention", retention::keeper(Rc::clone(&state)));

@@ -1,13 +1,15 @@
-//! Calls from one shard to another: a closure is sent to the other shard and runs there in a task of its own, and its
-//! result is sent back. Owns the limit on unfinished calls. The sender lives on the calling shard, the inbox on the
-//! called one.
+//! Calls to a shard, from another shard or from the admin thread: a closure is sent to the shard and runs there, and
+//! its result is sent back. Owns the limit on unfinished calls. The sender lives on the calling thread, the inbox on
+//! the called shard.
 
 use std::fmt;
 use std::rc::Rc;
 
+use futures_util::future::LocalBoxFuture;
 use ouzel_protocol::MetadataVersion;
+use ouzel_runtime::remote_oneshot::{self, Receiver};
 use ouzel_runtime::sync::Semaphore;
-use ouzel_runtime::{Inbox, Mailbox, Shard, remote_oneshot};
+use ouzel_runtime::{Inbox, Mailbox, Shard};
 
 /// The state that a call can use on the called shard.
 pub(crate) trait Callee: 'static {
@@ -17,11 +19,47 @@ pub(crate) trait Callee: 'static {
     async fn reached(&self, version: MetadataVersion);
 }
 
-/// A closure that starts the work of a call on the called shard.
-type Begin<S> = Box<dyn FnOnce(&Rc<S>) + Send>;
+/// A closure that starts the work of a call on the called shard. It returns the work if the lane must await it.
+type Begin<S> = Box<dyn FnOnce(Rc<S>) -> Option<LocalBoxFuture<'static, ()>> + Send>;
 
 /// A call that was not started yet.
 pub(crate) struct Call<S>(Begin<S>);
+
+/// A call that was not sent yet, and the receiver of its result.
+pub(crate) type Prepared<S, R> = (Call<S>, Receiver<R>);
+
+impl<S: 'static> Call<S> {
+    /// Prepares a call whose work runs in a task of its own, so the work may wait.
+    pub(crate) fn in_task<F>(work: impl FnOnce(Rc<S>) -> F + Send + 'static) -> Prepared<S, F::Output>
+    where
+        S: Callee,
+        F: Future<Output: Send> + 'static,
+    {
+        let (response, result) = remote_oneshot::channel();
+        let begin: Begin<S> = Box::new(move |callee| {
+            // The caller may have stopped waiting.
+            callee.shard().clone().spawn(async move { drop(response.send(work(callee).await)) });
+            None
+        });
+        (Self(begin), result)
+    }
+
+    /// Prepares a call whose work ends before the lane starts the next call. The work may yield, but must not wait. If
+    /// the caller has stopped waiting, the work does not start.
+    pub(crate) fn in_turn<F>(work: impl FnOnce(Rc<S>) -> F + Send + 'static) -> Prepared<S, F::Output>
+    where
+        F: Future<Output: Send> + 'static,
+    {
+        let (response, result) = remote_oneshot::channel();
+        let begin: Begin<S> = Box::new(move |callee| {
+            if response.is_closed() {
+                return None;
+            }
+            Some(Box::pin(async move { drop(response.send(work(callee).await)) }))
+        });
+        (Self(begin), result)
+    }
+}
 
 impl<S> fmt::Debug for Call<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -63,23 +101,20 @@ impl<S: Callee> CallLink<S> {
         F: Future<Output = R> + 'static,
     {
         let _credit = self.credits.acquire(1).await;
-        let (response, result) = remote_oneshot::channel();
-        let call = Call(Box::new(move |callee: &Rc<S>| {
-            let callee = Rc::clone(callee);
-            callee.shard().clone().spawn(async move {
-                callee.reached(version).await;
-                // The caller may have stopped waiting.
-                let _ = response.send(work(callee).await);
-            });
-        }));
+        let (call, result) = Call::in_task(async move |callee: Rc<S>| {
+            callee.reached(version).await;
+            work(callee).await
+        });
         self.mailbox.send(call).map_err(|_| ShardGone)?;
         result.await.map_err(|_| ShardGone)
     }
 }
 
 /// Starts the calls that arrive, until every sender is gone.
-pub(crate) async fn serve<S: Callee>(callee: Rc<S>, mut inbox: Inbox<Call<S>>) {
+pub(crate) async fn serve<S>(callee: Rc<S>, mut inbox: Inbox<Call<S>>) {
     while let Some(Call(begin)) = inbox.recv().await {
-        begin(&callee);
+        if let Some(work) = begin(Rc::clone(&callee)) {
+            work.await;
+        }
     }
 }

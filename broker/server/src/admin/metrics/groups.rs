@@ -6,11 +6,12 @@ use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::Offset;
 
 use super::super::groups::{ends, lag};
-use super::super::lane::{AdminQuestion, CommittedAt, GroupSnapshot};
+use super::super::lane::{self, CommittedAt, GroupSnapshot};
 use super::super::shards::Asking;
 use super::table;
 use super::text::Text;
 use crate::limits::{METRIC_GROUP_COUNT_MAX, METRIC_GROUP_PARTITION_COUNT_MAX};
+use crate::shard::calls::Call;
 
 /// Groups, and the end offsets of the partitions that they have committed.
 #[derive(Debug, Default)]
@@ -33,11 +34,9 @@ impl Lagging {
 /// groups of other shards cannot displace its own.
 pub(super) async fn ask(asking: &mut Asking<'_>, image: &MetadataImage) -> Lagging {
     let shard_count = asking.shards().addresses().len().max(1);
-    let question = |response| AdminQuestion::Groups {
-        count_max: METRIC_GROUP_COUNT_MAX.div_ceil(shard_count),
-        offset_count_max: METRIC_GROUP_PARTITION_COUNT_MAX.div_ceil(shard_count),
-        response,
-    };
+    let count_max = METRIC_GROUP_COUNT_MAX.div_ceil(shard_count);
+    let offset_count_max = METRIC_GROUP_PARTITION_COUNT_MAX.div_ceil(shard_count);
+    let question = || Call::in_turn(move |here| lane::all_groups(here, count_max, offset_count_max));
     let mut lagging = Lagging::default();
     for of_shard in asking.all(question).await.into_iter().flatten() {
         lagging.groups.extend(of_shard.groups);
