@@ -12,6 +12,8 @@ from suites import command, wire
 from suites.bars import bars
 from suites.bars.run import Machine, Missing
 
+HEADER = ("bar", "required", "measured", "verdict")
+
 
 def arguments():
     parser = command.parser("bench/bars", __doc__, keep=False, profile=False)
@@ -23,28 +25,34 @@ def arguments():
     parser.add_argument("--list", action="store_true", help="name the bars")
     parser.add_argument("--dir", type=os.path.abspath, default="/var/tmp", help="where data are kept while it runs; on a real disk (default: /var/tmp)")
     parser.add_argument("--ouzel", type=os.path.abspath, help="measure this binary instead of building one; examples and tests are still built")
+    parser.add_argument("--before", type=os.path.abspath, metavar="OUZEL", help="take each sample with this older binary too, and print both")
     return parser.parse_args()
 
 
-def take(machine, wanted, rounds):
-    """Takes every sample that the wanted bars need, once in each round. A sample that cannot be taken is replaced by
-    the reason."""
-    names = []
-    for bar in wanted:
-        names.extend(name for name in bar.samples if name not in names)
+def take(machine, before, wanted, rounds):
+    """Takes every sample that the wanted bars need, once in each round. The samples of the older binary, if there is
+    one, are under the key `before`. The two binaries take turns at being first."""
+    names = dict.fromkeys(name for bar in wanted for name in bar.samples)
     taken = []
     for number in range(1, rounds + 1):
-        samples = {}
+        samples = {"before": {}} if before else {}
+        sides = [(machine, samples), *([(before, samples["before"])] if before else [])]
         for name in names:
             print(f"round {number} of {rounds}: {name}", file=sys.stderr)
-            try:
-                samples[name] = bars.SAMPLES[name](machine, samples)
-            except Missing as missing:
-                samples[name] = missing
-            except (OSError, wire.Refused) as error:
-                samples[name] = Missing(f"{name}: {error}")
+            for side, found in sides[::1 if number % 2 else -1]:
+                found[name] = sample(name, side, found)
         taken.append(samples)
     return taken
+
+
+def sample(name, machine, earlier):
+    """Returns a sample, or the reason why it cannot be taken."""
+    try:
+        return bars.SAMPLES[name](machine, earlier)
+    except Missing as missing:
+        return missing
+    except (OSError, wire.Refused) as error:
+        return Missing(f"{name}: {error}")
 
 
 def judge(bar, rounds):
@@ -55,9 +63,8 @@ def judge(bar, rounds):
 
 
 def print_table(rows):
-    header = ("bar", "required", "measured", "verdict")
-    widths = [max(len(row[column]) for row in [header, *rows]) for column in range(4)]
-    for row in [header, *rows]:
+    widths = [max(len(row[column]) for row in [HEADER, *rows]) for column in range(4)]
+    for row in [HEADER, *rows]:
         print("  ".join(cell.ljust(width) for cell, width in zip(row, widths)).rstrip())
 
 
@@ -72,17 +79,17 @@ def main():
     command.refuse_memory(args.dir)
     wanted = [bar for bar in bars.BARS if not args.only or bar.name in args.only]
     with tempfile.TemporaryDirectory(prefix="ouzel-bars-", dir=args.dir) as directory:
-        machine = Machine(args.ouzel or command.built("ouzel", "ouzel", "release"), directory, args.quick)
-        rounds = take(machine, wanted, args.rounds)
-    verdicts = [(bar, judge(bar, rounds)) for bar in wanted]
+        machine = Machine(args.ouzel or command.built("ouzel", "ouzel", "dist"), directory, args.quick, {})
+        before = args.before and Machine(args.before, directory, args.quick, machine.examples)
+        rounds = take(machine, before, wanted, args.rounds)
+    rows = []
+    for bar in wanted:
+        verdict = judge(bar, rounds)
+        rows.append((bar.name, bar.required, verdict.measured, verdict.word))
+        if before:
+            rows.append((bar.name, "before", judge(bar, [samples["before"] for samples in rounds]).measured, ""))
     if args.json:
-        print(json.dumps({
-            "bars": [{"bar": bar.name, "required": bar.required, "measured": verdict.measured, "verdict": verdict.word}
-                     for bar, verdict in verdicts],
-            "rounds": [{name: str(value) if isinstance(value, Missing) else value for name, value in samples.items()}
-                       for samples in rounds],
-        }))
+        print(json.dumps({"bars": [dict(zip(HEADER, row)) for row in rows], "rounds": rounds}, default=str))
     else:
-        print_table([(bar.name, bar.required, verdict.measured, verdict.word) for bar, verdict in verdicts])
-    return 1 if any(verdict.word == "falls short" for _, verdict in verdicts) else 0
-
+        print_table(rows)
+    return 1 if any(word == "falls short" for *_, word in rows) else 0

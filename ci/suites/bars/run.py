@@ -58,11 +58,11 @@ def run(program, core=None, **kwargs):
 class Machine:
     """The binaries, the directory, and the length of the measurements."""
 
-    def __init__(self, ouzel, directory, is_quick):
+    def __init__(self, ouzel, directory, is_quick, examples):
         self.binary, self.directory, self.is_quick = ouzel, directory, is_quick
         self.journal_mib = 64 if is_quick else 512
         self.seconds = 1 if is_quick else 5
-        self.examples = {}
+        self.examples = examples
 
     def bench(self, kind, *words):
         """Runs `ouzel bench` and returns its JSON report."""
@@ -166,11 +166,6 @@ class Serve(brokers.Ouzel):
         if not found:
             raise Missing(f"there is no metric {name}")
         return float(found[1])
-
-    def counter(self, name):
-        """Returns a counter, summed over the shards."""
-        node = json.loads(self.run("cluster", "status", "--json"))["nodes"][0]
-        return sum(shard["counters"].get(name, 0) for shard in node["shards"])
 
     def reset_memory_max(self):
         """Resets VmHWM to the resident memory of now."""

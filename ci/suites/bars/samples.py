@@ -110,7 +110,7 @@ def stored(machine, gigabytes):
             topic = ["--topic", "stored", "--partitions", 4]
             broker.bench("produce", *topic, "--records", int(gigabytes * 1e9 / RECORD_BYTES))
             for _ in range(100):
-                used = broker.counter("journal_used_bytes") / broker.counter("journal_bytes_max")
+                used = broker.metric("ouzel_journal_used_bytes") / broker.metric("ouzel_journal_limit_bytes")
                 if 0.15 <= used <= 0.22:
                     break
                 broker.bench("produce", *topic, "--records", 4096)
@@ -184,13 +184,25 @@ def both_wires(machine, _):
         # Three rounds of the journal come first (rule M2).
         broker.bench("produce", "--partitions", 1, "--records", 3 * machine.journal_mib * 1024)
         before = broker.cpu_s()
-        sent = json.loads(run([*program, broker.bootstrap, seconds], core=GENERATOR_CORE))
+        sent = json.loads(run([*program, broker.bootstrap, seconds, 64], core=GENERATOR_CORE))
         kafka_cpu_s = broker.cpu_s() - before
         rate = int(sent["records"] / sent["seconds"])
         native = broker.bench("produce", "--partitions", 1, "--batch-bytes", "64KiB", "--connections", 1, "--in-flight", 5,
                               "--rate", rate, "--seconds", seconds)
     return {"kafka_cpu_s_per_gb": kafka_cpu_s / (sent["records"] * RECORD_BYTES / 1e9), "rate": rate,
             "native_cpu_s_per_gb": native["broker_cpu_s_per_gb"], "native_rate": native["records_per_s"]}
+
+
+def kafka_16k(machine, _):
+    """Produces batches of 16 KiB with librdkafka at full speed, while a consumer of librdkafka follows."""
+    with directory_of(machine) as data_dir, Serve(machine, data_dir, {"journal.bytes.max": f"{machine.journal_mib}MiB"}) as broker:
+        broker.bench("produce", "--partitions", 1, "--records", 3 * machine.journal_mib * 1024)
+        broker.run("topic", "create", "wire")
+        before = broker.cpu_s()
+        program = [machine.confluent(), "-m", "suites.bars.librdkafka", broker.bootstrap, 2 * machine.seconds, 16, "consume"]
+        sent = json.loads(run(program, core=GENERATOR_CORE))
+        gigabytes = sent["records"] * RECORD_BYTES / 1e9
+        return {"cpu_s_per_gb": (broker.cpu_s() - before) / gigabytes, "mb_per_s": 1000 * gigabytes / sent["seconds"]}
 
 
 @contextlib.contextmanager
@@ -371,6 +383,7 @@ SAMPLES = {
     "produce-memory": produce_memory,
     "tail-under-backfill": tail_under_backfill,
     "both-wires": both_wires,
+    "kafka-16k": kafka_16k,
     "topics": topics,
     "many-topics": many_topics,
     "partitions": partitions,

@@ -48,7 +48,7 @@ def main():
     except install.Unavailable as why:
         print(f"skipped: no Kafka jars: {why}")
         return 0
-    binary = None if asked.against_itself else asked.ouzel or command.built("ouzel", "ouzel", "release")
+    binary = None if asked.against_itself else asked.ouzel or command.built("ouzel", "ouzel", "dist")
     client = sample.first_message_client(installed)
     samples = {"Kafka": [], "ouzel": []}
     with tempfile.TemporaryDirectory(prefix="compare-kafka-", dir=asked.dir) as directory:
