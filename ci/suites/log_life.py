@@ -143,6 +143,17 @@ class Life:
             found = json.loads(self.broker.run("topic", "describe", topic, "--json"))["partitions"][0]["bytes"]
         return found < most
 
+    def paced(self):
+        print("a budget for disk work that can wait: 4 MiB a second for each shard")
+        self.broker.run("topic", "create", "paced")
+        self.produce("paced", 160)
+        self.broker.stop()
+        self.broker.settings["background.bytes.per.second.max"] = "8MiB"
+        self.broker.start()
+        started = time.monotonic()
+        self.checks.equal("all old records are read", len(self.kafka.messages("paced")[0]), 160)
+        self.checks.equal("16 MB take more than 3 s", time.monotonic() - started > 3, True)
+
     def inspected(self):
         print("the data directory, beside the running broker")
         done = subprocess.run([self.broker.binary, "inspect", "--verify", self.broker.data], capture_output=True, text=True, timeout=60)
@@ -171,7 +182,7 @@ def main():
         broker.start()
         try:
             life = Life(broker, jars, results)
-            for part in (life.by_size, life.by_age, life.by_hand, life.by_key, life.inspected):
+            for part in (life.by_size, life.by_age, life.by_hand, life.by_key, life.paced, life.inspected):
                 part()
         finally:
             broker.stop()

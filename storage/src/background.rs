@@ -5,8 +5,12 @@
 //! somebody appends, only one operation of this lane is in flight. Writes into segments leave the lane when the journal
 //! fills up (`flush.rs`). Compaction and freeing also pause, in proportion to the time that their work took. So they
 //! get a share of the disk's time, and not a fixed number of bytes a second, which would be wrong for most disks.
+//!
+//! An operator who knows the disk can also limit the lane's bytes per second. Compaction, scrubbing and reads wait for
+//! that budget. Writes into segments use it first and never wait for it, because producers wait for them.
 
 use std::cell::Cell;
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 use ouzel_runtime::sync::{Permit, Semaphore};
@@ -19,6 +23,13 @@ const TAIL_QUIET: Duration = Duration::from_millis(20);
 /// Largest operation while somebody appends, in bytes. Two reads of 256 KiB make the p99 of the tail 1.7 to 2.4 times
 /// as long as it is without them. One read of 128 KiB does not change it.
 const BESIDE_TAIL_BYTES_MAX: usize = 128 * 1024;
+
+/// The longest wait of one operation for the budget. Reads without a turn, as when groups are loaded, would exceed it.
+const DEBT_MAX: Duration = Duration::from_secs(2);
+/// The longest wait for the budget that writes into segments can cause. Other work therefore never stops completely.
+const URGENT_DEBT_MAX: Duration = Duration::from_millis(100);
+/// An operation may start this much ahead of the budget, so that its duration does not count as well as its bytes.
+const CREDIT_MAX: Duration = Duration::from_millis(10);
 
 /// The longest pause after work beside the tail, as a multiple of the duration of that work.
 const PAUSE_FACTOR: f64 = 4.0;
@@ -37,6 +48,7 @@ pub(crate) fn pause_after(worked: Duration, backlog_bytes: u64, backlog_bytes_ma
 #[derive(Debug)]
 pub struct BackgroundTurn {
     _permit: Permit,
+    _budget: Option<Permit>,
     is_beside_tail: bool,
 }
 
@@ -57,11 +69,23 @@ pub(crate) struct Background {
     turns: Semaphore,
     /// Time of the last commit that completed an entry.
     committed_at: Cell<Option<Instant>>,
+    bytes_per_second_max: Option<NonZeroU64>,
+    /// Time at which the budget covers all bytes that were transferred.
+    paid_at: Cell<Instant>,
+    /// Held by the operation that is next to use the budget, until it has ended and its bytes are known.
+    budget: Semaphore,
 }
 
 impl Background {
-    pub(crate) fn new(shard: &Shard) -> Self {
-        Self { shard: shard.clone(), turns: Semaphore::new(TURNS), committed_at: Cell::new(None) }
+    pub(crate) fn new(shard: &Shard, bytes_per_second_max: Option<NonZeroU64>) -> Self {
+        Self {
+            shard: shard.clone(),
+            turns: Semaphore::new(TURNS),
+            committed_at: Cell::new(None),
+            bytes_per_second_max,
+            paid_at: Cell::new(shard.now()),
+            budget: Semaphore::new(1),
+        }
     }
 
     /// Notes that a commit has completed an entry.
@@ -74,9 +98,84 @@ impl Background {
         self.committed_at.get().is_some_and(|at| self.shard.now() <= at + TAIL_QUIET)
     }
 
-    /// Waits for a turn. A task with a turn must not wait for another one.
+    /// Waits for the budget and for a turn. A task with a turn must not wait for another one.
     pub(crate) async fn turn(&self) -> BackgroundTurn {
+        let mut budget = None;
+        if self.bytes_per_second_max.is_some() {
+            budget = Some(self.budget.acquire(1).await);
+            let debt = self.paid_at.get().saturating_duration_since(self.shard.now());
+            if debt > CREDIT_MAX {
+                self.shard.sleep(debt - CREDIT_MAX).await;
+            }
+        }
+        BackgroundTurn { _budget: budget, ..self.urgent_turn().await }
+    }
+
+    /// Waits for a turn, but not for the budget.
+    pub(crate) async fn urgent_turn(&self) -> BackgroundTurn {
         let permit = self.turns.acquire(if self.is_tail_busy() { TURNS } else { 1 }).await;
-        BackgroundTurn { _permit: permit, is_beside_tail: self.is_tail_busy() }
+        BackgroundTurn { _permit: permit, _budget: None, is_beside_tail: self.is_tail_busy() }
+    }
+
+    /// Takes transferred bytes from the budget.
+    pub(crate) fn spend(&self, bytes: u64) {
+        self.spend_within(bytes, DEBT_MAX);
+    }
+
+    /// Takes the bytes of a write into a segment from the budget.
+    pub(crate) fn spend_urgently(&self, bytes: u64) {
+        self.spend_within(bytes, URGENT_DEBT_MAX);
+    }
+
+    fn spend_within(&self, bytes: u64, debt_max: Duration) {
+        let Some(rate) = self.bytes_per_second_max else { return };
+        let (now, before) = (self.shard.now(), self.paid_at.get());
+        let paid_at = before.max(now) + Duration::from_secs_f64(bytes as f64 / rate.get() as f64);
+        self.paid_at.set(paid_at.min(now + debt_max).max(before));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
+
+    use super::*;
+
+    /// Returns the milliseconds that `work` takes on a lane of a megabyte per second.
+    fn duration_ms(work: impl AsyncFnOnce(&Background)) -> u128 {
+        let outcome = run_sim(1, SimDisk::new(1), async |shard| {
+            let begun = shard.now();
+            work(&Background::new(&shard, NonZeroU64::new(1_000_000))).await;
+            (shard.now() - begun).as_millis()
+        });
+        let SimOutcome::Done(ms) = outcome else { panic!("the work did not end") };
+        ms
+    }
+
+    #[test]
+    fn concurrent_operations_share_one_budget() {
+        let ms = duration_ms(async |lane| {
+            let read_a_megabyte = async || {
+                for _ in 0..100 {
+                    let _turn = lane.turn().await;
+                    lane.shard.sleep(Duration::from_millis(2)).await;
+                    lane.spend(10_000);
+                }
+            };
+            crate::both::both(read_a_megabyte(), read_a_megabyte()).await;
+        });
+        assert!((1_950..2_050).contains(&ms), "{ms} ms");
+    }
+
+    #[test]
+    fn segment_writes_never_wait_for_the_budget_and_do_not_starve_other_work() {
+        let ms = duration_ms(async |lane| {
+            for _ in 0..100 {
+                let _turn = lane.urgent_turn().await;
+                lane.spend_urgently(1_000_000);
+            }
+            lane.turn().await;
+        });
+        assert_eq!(ms, (URGENT_DEBT_MAX - CREDIT_MAX).as_millis());
     }
 }

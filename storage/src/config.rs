@@ -3,6 +3,8 @@
 //! Owns no state and reads no file: the broker fills these structs from its own configuration. Every limit of the
 //! engine is defined here, so that the relation between two of them can be asserted in one place.
 
+use std::num::NonZeroU64;
+
 use ouzel_protocol::Durability;
 
 use crate::format::checkpoint::CHECKPOINT_BYTES_MAX;
@@ -85,6 +87,8 @@ pub struct StoreConfig {
     pub cache_bytes_max: usize,
     /// Memory for the keys of the partition that is being compacted.
     pub compaction_bytes_max: usize,
+    /// Budget of the disk operations that can wait (`background.rs`); `None` for no limit.
+    pub background_bytes_per_second_max: Option<NonZeroU64>,
     /// Segments kept open at once, with [`SEGMENT_DESCRIPTORS`] each; at least 2.
     pub segments_open_max: usize,
     /// Largest number of segments that are synced one by one. More are synced by one call for their file system.
@@ -120,6 +124,7 @@ impl StoreConfig {
             dirty_bytes_max: memory_bytes_max / 2,
             cache_bytes_max: memory_bytes_max / 8 * 5,
             compaction_bytes_max: (memory_bytes_max / 4).min(COMPACTION_BYTES_MAX),
+            background_bytes_per_second_max: None,
             segments_open_max: SEGMENTS_OPEN_DEFAULT,
             syncs_apart_max: 32,
             seal_after_ms: 100,

@@ -68,7 +68,7 @@ impl Core {
             segments: SegmentFiles::new(shard, &data_dir, config.segments_open_max),
             cache: Cache::new(config.cache_bytes_max),
             space: Space::new(Reserve::new(shard, &data_dir, shard_index, config.reserve_step_bytes())),
-            background: Background::new(shard),
+            background: Background::new(shard, config.background_bytes_per_second_max),
             freeing: Freeing::default(),
             meter: Meter::default(),
             data_dir,

@@ -106,8 +106,9 @@ async fn write_pieces(core: &Rc<Core>, partition: &SharedPartition) -> Result<u6
             segment.write(piece.position, piece.parts.clone(), &piece.checksums, start, &piece.batches, growth).await
         };
         // While the journal has room, the write waits for its turn among all background work. Later it goes at once.
-        let turn = if allowed(core) == 1 { Some(core.background.turn().await) } else { None };
+        let turn = if allowed(core) == 1 { Some(core.background.urgent_turn().await) } else { None };
         core.settled(core.with_space(write).await)?;
+        core.background.spend_urgently(bytes);
         drop(turn);
         core.life.forget_failures();
         core.meter.count(|stats| stats.segment_bytes += bytes);

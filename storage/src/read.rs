@@ -186,10 +186,12 @@ async fn read_disk(core: &Rc<Core>, plan: &DiskPlan) -> Result<Vec<Bytes>, Stora
         return read_straddle(wanted, Vec::new());
     }
     let open = core.open_segment(plan.segment).await?;
-    match read_ranges(&open, wanted).await {
+    let parts = match read_ranges(&open, wanted).await {
         Err(StorageError::Corrupt { position, .. }) => read_around(&open, wanted, position).await,
         result => result,
-    }
+    }?;
+    core.background.spend(parts.iter().map(|part| part.len() as u64).sum());
+    Ok(parts)
 }
 
 /// Reads near a damaged range at byte `damage`. Returns the sound batches before it, or else checks the batches of the

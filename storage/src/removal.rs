@@ -104,7 +104,8 @@ async fn free(core: &Core, deleted: Deleted) {
     let free_bytes = core.shard.fs().free_bytes(&core.data_dir).await.unwrap_or(0);
     let is_short = free_bytes < core.freeing.bytes();
     while left > STEP_BYTES && !core.life.is_stopping() && !core.space.is_full() {
-        let turn = core.background.turn().await;
+        // Freeing transfers no bytes, and producers may need the space.
+        let turn = core.background.urgent_turn().await;
         let (begun, is_beside_tail) = (core.shard.now(), turn.is_beside_tail());
         let step = left.min(if is_beside_tail { STEP_BYTES } else { QUIET_STEP_BYTES });
         if deleted.file.truncate(left - step).await.is_err() {

@@ -51,6 +51,7 @@ fn config() -> StoreConfig {
         dirty_bytes_max: 64 * 1024,
         cache_bytes_max: 96 * 1024,
         compaction_bytes_max: 0,
+        background_bytes_per_second_max: None,
         segments_open_max: 8,
         syncs_apart_max: 32,
         // Long enough that no scene writes a seal. A seal would prove the last commit.

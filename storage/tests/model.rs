@@ -31,6 +31,7 @@ fn small_config() -> StoreConfig {
         dirty_bytes_max: 384 * 1024,
         cache_bytes_max: 512 * 1024,
         compaction_bytes_max: 0,
+        background_bytes_per_second_max: None,
         segments_open_max: 4,
         syncs_apart_max: 2,
         seal_after_ms: 20,

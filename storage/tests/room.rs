@@ -41,6 +41,7 @@ impl Sizes {
             dirty_bytes_max: 384 * KIB,
             cache_bytes_max: 512 * KIB,
             compaction_bytes_max: 0,
+            background_bytes_per_second_max: None,
             segments_open_max: 64,
             syncs_apart_max: 64,
             seal_after_ms: 20,

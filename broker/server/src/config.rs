@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -57,6 +58,8 @@ pub struct BrokerConfig {
     pub memory_bytes_max: u64,
     /// Size of the journals of all shards together, in bytes.
     pub journal_bytes_max: u64,
+    /// Budget of all shards together for disk operations that can wait; `None` for no limit.
+    pub background_bytes_per_second_max: Option<u64>,
     /// Core of each shard, by index. If it is empty, the kernel places the shards.
     pub cpus: Vec<usize>,
     /// Time that an idle shard polls before it sleeps, in microseconds. 0 never polls.
@@ -163,6 +166,8 @@ impl BrokerConfig {
     pub const JOURNAL_BYTES_MIN: u64 = 8 * MIB;
     /// Smallest memory of one shard, in bytes.
     pub const MEMORY_BYTES_MIN: u64 = 16 * MIB;
+    /// Smallest background budget of one shard.
+    pub const BACKGROUND_BYTES_PER_SECOND_MIN: u64 = MIB;
 
     /// Returns the default size of the journals of this many shards together, in bytes. Most hosts get the same 512
     /// MiB. A host with more cores gets as much as its shards need.
@@ -193,6 +198,7 @@ impl BrokerConfig {
             shards,
             memory_bytes_max: Self::memory_bytes_auto(shards),
             journal_bytes_max: Self::journal_bytes_auto(shards),
+            background_bytes_per_second_max: None,
             cpus: Vec::new(),
             spin_us: 0,
             executor: ExecutorKind::default(),
@@ -231,6 +237,11 @@ impl BrokerConfig {
             let (bytes, needed) = (self.memory_bytes_max, shards * Self::MEMORY_BYTES_MIN);
             let reason = format!("{bytes} bytes of memory are too little for {shards} shards: {needed} are needed");
             return impossible("memory.bytes.max", reason);
+        }
+        let needed = shards * Self::BACKGROUND_BYTES_PER_SECOND_MIN;
+        if let Some(bytes) = self.background_bytes_per_second_max.filter(|bytes| *bytes < needed) {
+            let reason = format!("{bytes} bytes per second are too few for {shards} shards: {needed} are needed");
+            return impossible("background.bytes.per.second.max", reason);
         }
         if !self.cpus.is_empty() && self.cpus.len() != usize::from(self.shards) {
             return impossible("cpus", format!("{} cores were named for {shards} shards", self.cpus.len()));
@@ -313,7 +324,11 @@ impl BrokerConfig {
     pub(crate) fn store_config(&self) -> StoreConfig {
         let shards = u64::from(self.shards);
         let memory_bytes = usize::try_from(self.memory_bytes_max / shards).unwrap_or(usize::MAX);
-        StoreConfig::for_shard(self.journal_bytes_max / shards, memory_bytes)
+        let background = self.background_bytes_per_second_max.and_then(|bytes| NonZeroU64::new(bytes / shards));
+        StoreConfig {
+            background_bytes_per_second_max: background,
+            ..StoreConfig::for_shard(self.journal_bytes_max / shards, memory_bytes)
+        }
     }
 
     /// Returns how many segments a shard may keep open. Half of the file descriptors are for segments, half for

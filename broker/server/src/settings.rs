@@ -124,6 +124,7 @@ const KAFKA_INT_MAX: u64 = i32::MAX as u64;
 const CONNECTION_COUNT_MAX: u64 = 10_000_000;
 /// Longer polling only takes CPU time from the next request.
 const SPIN_US_MAX: u64 = 1_000;
+const BACKGROUND_BYTES: Kind = Kind::Bytes { least_a_shard: BrokerConfig::BACKGROUND_BYTES_PER_SECOND_MIN };
 
 const fn number(unit: &'static str, least: u64, most: u64) -> Kind {
     Kind::Number { unit, least, most }
@@ -214,6 +215,9 @@ const OF_BROKERS: &[Setting] = &[
             "auto is 512MiB, or the 8MiB that each shard needs where that is more: a start after a crash reads it in \
              about a second from flash; more lets bursts run longer before producers are slowed",
         ),
+    Setting::of_node("background.bytes.per.second.max", BACKGROUND_BYTES, "auto")
+        .explain("Disk bytes per second for segment writes, compaction, scrubbing and reads of old records, in all")
+        .why("auto is no limit: this work yields to producers anyway. Set it if the disk has a throughput quota"),
     Setting::of_node("connections.max", number("connections", 1, CONNECTION_COUNT_MAX), "50000")
         .explain("Connections at once; more are closed as they come. Each needs an open file")
         .why(

@@ -77,6 +77,7 @@ impl Output {
         let checksums = block_checksums::of_bytes(&piece);
         let parts: Slices = [piece].into_iter().collect();
         self.open.write(self.written, parts, &checksums, 0, &self.batches, Growth::Exact).await?;
+        self.core.background.spend(chunk.len() as u64);
         self.written += chunk.len() as u64;
         self.batches.clear();
         Ok(())

@@ -76,6 +76,7 @@ impl BatchReader {
         let turn = self.core.background.turn().await;
         let to = (self.position + wanted.max(turn.bytes(WINDOW_BYTES) as u64)).min(self.end);
         let (buf, start, bytes) = self.open.read(self.position, to).await?;
+        self.core.background.spend(bytes as u64);
         (self.window, self.window_at) = (Bytes::from(buf).slice(..bytes), start);
         Ok(())
     }

@@ -182,6 +182,7 @@ fn plan() -> RoundPlan {
         dirty_bytes_max: 128 * KIB,
         cache_bytes_max: 160 * KIB,
         compaction_bytes_max: 0,
+        background_bytes_per_second_max: None,
         segments_open_max: 2,
         syncs_apart_max: 1,
         seal_after_ms: 20,

@@ -58,10 +58,6 @@ impl Connections {
         Some(ConnectionOpen { connections: Rc::clone(self), id, source, protocol })
     }
 
-    pub(crate) fn state(&self) -> &ShardState {
-        &self.state
-    }
-
     /// Returns the connections that are served now.
     pub(crate) fn all(&self) -> Vec<Rc<Connection>> {
         self.open.borrow().values().flatten().cloned().collect()

@@ -26,6 +26,7 @@ impl Effective {
         let (memory, journal) = (self.number("memory.bytes.max"), self.number("journal.bytes.max"));
         config.memory_bytes_max = memory.unwrap_or_else(|| BrokerConfig::memory_bytes_auto(config.shards));
         config.journal_bytes_max = journal.unwrap_or_else(|| BrokerConfig::journal_bytes_auto(config.shards));
+        config.background_bytes_per_second_max = self.number("background.bytes.per.second.max");
         self.set_number("spin.us", &mut config.spin_us);
         config.executor = self.value("executor").text.parse()?;
         self.set_number("connections.max", &mut config.peers.count_max);
@@ -79,7 +80,7 @@ impl Effective {
             "shards" => config.shards.to_string(),
             "memory.bytes.max" => exact_bytes(config.memory_bytes_max),
             "journal.bytes.max" => exact_bytes(config.journal_bytes_max),
-            "connections.per.source.max" => "no limit".to_owned(),
+            "connections.per.source.max" | "background.bytes.per.second.max" => "no limit".to_owned(),
             _ => unreachable!("`{key}` is never auto"),
         }
     }
