@@ -1,12 +1,9 @@
-"""Finds circles of imports between the files of a crate, and imports of a higher layer. Files of a circle all lead to each other
-through `use` and paths, and can only be understood, tested and changed together. Called by ci/deps.
-
-circles.py ROOT [--list]    --list prints the files of every circle
+"""Finds circles of imports between the files of a crate, and imports of a higher layer. The files of a circle all lead
+to each other through `use` and paths, and can only be understood, tested and changed together. Part of ci/deps.
 """
 import collections
 import os
 import re
-import sys
 
 # The largest circle that each crate may have, in files. Numbers may only go down.
 LARGEST = {"broker/core": 3, "broker/server": 5, "client": 4, "protocol": 5, "runtime": 2, "storage": 2}
@@ -151,28 +148,21 @@ def upward(imports, layers):
     return [(module, target) for module in imports for target in imports[module] if height(module) < height(target)]
 
 
-def main():
-    root, lists = sys.argv[1], "--list" in sys.argv[2:]
-    sys.setrecursionlimit(10_000)
-    faults = 0
+def faults(root, lists):
+    """Yields the faults, and prints the size of each crate's largest circle. With `lists`, prints all circles."""
     for name, most in LARGEST.items():
         imports = Crate(os.path.join(root, name, "src")).imports()
         found = [circle for circle in circles(imports) if len(circle) > 1]
         size = max(map(len, found), default=1)
         print(f"{name}: {len(imports)} files, the largest circle of imports has {size}")
         if size > most:
-            faults += 1
-            print(f"ci/deps: {name} may have a circle of at most {most} files; `ci/deps --circles` lists them", file=sys.stderr)
+            yield f"{name} may have a circle of at most {most} files; `ci/deps --circles` lists them"
+        elif size < most:
+            yield f"the largest circle of {name} has shrunk: lower LARGEST in ci/suites/circles.py to {size}"
         for module, target in upward(imports, LAYERS.get(name, [])):
-            faults += 1
-            print(f"ci/deps: {name}: {'/'.join(module)} must not import from {'/'.join(target)}, which is above it", file=sys.stderr)
+            yield f"{name}: {'/'.join(module)} must not import from {'/'.join(target)}, which is above it"
         if lists:
             for circle in found:
                 members = set(circle)
                 counts = collections.Counter(target for module in circle for target in imports[module] & members)
                 print("  " + ", ".join(f"{'/'.join(module)} ({counts[module]})" for module in sorted(circle)))
-    return faults > 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

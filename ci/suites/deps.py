@@ -1,0 +1,134 @@
+"""Checks the structure of the workspace: the dependencies between our crates, the imports between the folders and files
+of a crate (ci/suites/circles.py), that `unsafe` is forbidden in every crate except runtime, and that every path in
+docs/architecture.md exists. Needs cargo.
+"""
+import json
+import re
+import subprocess
+import tempfile
+from pathlib import Path
+
+from suites import circles, command
+from suites.results import Results
+
+# The allowed dependencies, from docs/architecture.md. A crate that is not in this table is refused, so that a new crate
+# is a decision.
+ALLOWED = {
+    "ouzel-protocol": "",
+    "ouzel-runtime": "",
+    "ouzel-storage": "ouzel-runtime ouzel-protocol",
+    "ouzel-broker-core": "ouzel-protocol",
+    "ouzel-broker": "ouzel-protocol ouzel-runtime ouzel-storage ouzel-broker-core",
+    "ouzel-client": "ouzel-protocol",
+    "ouzel-bench": "ouzel-client ouzel-protocol",
+    "ouzel": "ouzel-protocol ouzel-runtime ouzel-storage ouzel-broker-core ouzel-broker ouzel-client ouzel-bench",
+    "ouzel-sim": "ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol",
+    "ouzel-fuzz": "ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol",
+    "ouzel-vdisk": "",
+}
+# Further edges for tests and examples. The broker is tested through the client that its users have.
+ALLOWED_IN_TESTS = {("ouzel-broker", "ouzel-client", "dev")}
+UNSAFE_CRATE = "ouzel-runtime"
+# A word in back quotes that looks like a path of this repository. It may be a glob.
+PATH = re.compile(r"(\.ci|bench|broker|ci|client|docs|protocol|runtime|storage|tools)/|[A-Za-z.-]+\.(md|toml|lock)$")
+
+
+def main():
+    parser = command.parser("ci/deps", __doc__, keep=False, profile=False)
+    parser.add_argument("--root", metavar="DIR", type=Path, default=command.ROOT, help="check the workspace in DIR")
+    parser.add_argument("--circles", action="store_true", help="list the files of each circle, and check imports only")
+    parser.add_argument("--self-test", action="store_true", help="check that faults in a copy of the workspace are found")
+    asked = parser.parse_args()
+    if asked.self_test:
+        return self_test()
+    root = asked.root.resolve()
+    faults = list(circles.faults(root, asked.circles))
+    if not asked.circles:
+        faults += [*crate_faults(root), *path_faults(root)]
+    for line in [*faults, f"{len(faults)} fault(s)"]:
+        print(f"ci/deps: {line}")
+    return int(bool(faults))
+
+
+def crate_faults(root):
+    """Yields the forbidden dependencies between our crates, and the crates that permit `unsafe`."""
+    # The lock file of this repository must be current, unlike that of a copy. `--no-deps` does not read it.
+    if root.samefile(command.ROOT):
+        metadata(root, "--locked", "--filter-platform", "x86_64-unknown-linux-gnu")
+    packages = metadata(root, "--no-deps")["packages"]
+    edges = {(package["name"], used["name"], used["kind"] or "normal")
+             for package in packages for used in package["dependencies"] if used.get("path")}
+    print(f"{len(edges)} edges between {len(packages)} crates")
+    if not edges:
+        yield "no edge between our crates was seen: the output of cargo metadata changed"
+    for name, used, kind in sorted(edges - ALLOWED_IN_TESTS):
+        if name in ALLOWED and used not in ALLOWED[name].split():
+            yield f"{name} must not depend on {used} ({kind} dependency)"
+    for package in packages:
+        if package["name"] not in ALLOWED:
+            yield f"crate {package['name']} is not in the table of allowed edges"
+        for file in () if package["name"] == UNSAFE_CRATE else ("src/lib.rs", "src/main.rs"):
+            source = Path(package["manifest_path"]).parent / file
+            if source.exists() and not re.search(r"(?m)^#!\[forbid\(unsafe_code\)\]", source.read_text()):
+                yield f"{source.relative_to(root)} lacks #![forbid(unsafe_code)]"
+
+
+def metadata(root, *flags):
+    done = subprocess.run(["cargo", "metadata", "--format-version=1", *flags], cwd=root, stdout=subprocess.PIPE)
+    if done.returncode:
+        raise SystemExit("ci/deps: cargo metadata failed")
+    return json.loads(done.stdout)
+
+
+def path_faults(root):
+    """Yields the paths in docs/architecture.md that match no file."""
+    document = root / "docs/architecture.md"
+    if not document.exists():
+        yield "docs/architecture.md is missing"
+        return
+    for path in sorted(set(re.findall(r"`([^`\s]+)`", document.read_text()))):
+        if PATH.match(path) and not any(root.glob(path.rstrip("/"))):
+            yield f"docs/architecture.md names {path}, which does not exist"
+
+
+def edge(directory, section, used):
+    """Returns a command that lists a dependency in this section of a manifest only."""
+    return rf"sed -i -e '/^{used}[ .]/d' -e '/^\[{section}\]/a {used} = {{ workspace = true }}' {directory}/Cargo.toml"
+
+
+# Title, a part of the expected fault (None if the change is allowed), and the command that changes the copy.
+CASES = [
+    ("the workspace as it is", None, "true"),
+    ("storage -> broker/core", "ouzel-storage must not depend on ouzel-broker-core (normal",
+     edge("storage", "dependencies", "ouzel-broker-core")),
+    ("a test of protocol using runtime", "ouzel-protocol must not depend on ouzel-runtime (dev",
+     edge("protocol", "dev-dependencies", "ouzel-runtime")),
+    ("bench -> broker/server", "ouzel-bench must not depend on ouzel-broker (normal",
+     edge("bench", "dependencies", "ouzel-broker")),
+    ("broker/server -> client outside tests", "ouzel-broker must not depend on ouzel-client (normal",
+     edge("broker/server", "dependencies", "ouzel-client")),
+    ("a test of broker/server using client", None, edge("broker/server", "dev-dependencies", "ouzel-client")),
+    ("a crate without forbid(unsafe_code)", "storage/src/lib.rs lacks",
+     "sed -i '/forbid(unsafe_code)/d' storage/src/lib.rs"),
+    ("a path that is gone", "names storage/src/no_such_file.rs",
+     "echo 'See `storage/src/no_such_file.rs`.' >> docs/architecture.md"),
+    ("a lower folder that uses a higher one", "shard/state must not import from admin/lane",
+     "echo 'use crate::admin::lane::AdminQuestion;' >> broker/server/src/shard/state.rs"),
+    ("a larger circle of imports", "client may have a circle of at most",
+     "echo 'use crate::producer::Producer;' >> client/src/error.rs;"
+     "echo 'use crate::error::ClientError;' >> client/src/accumulator.rs"),
+]
+COPY = """tar -C "$0" -cf - --exclude='./target*' --exclude=./.git --exclude='./ouzel-data*' . | tar -xf -"""
+
+
+def self_test():
+    """Applies each case to a copy of the workspace, and checks the verdict and its reason."""
+    results = Results()
+    for title, wanted, change in CASES:
+        with tempfile.TemporaryDirectory() as copy:
+            subprocess.run(["bash", "-eo", "pipefail", "-c", f"{COPY}; {change}", command.ROOT], cwd=copy, check=True)
+            done = subprocess.run([f"{command.ROOT}/ci/deps", "--root", copy], stdout=subprocess.PIPE, text=True)
+        holds = done.returncode != 0 and wanted in done.stdout if wanted else done.returncode == 0
+        if not results.check(holds, f"{title} is {'refused' if wanted else 'allowed'}"):
+            print(f"expected {wanted or 'no fault'}, got:\n{done.stdout}")
+    return results.end()
