@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn uniform_takes_turns() {
+    fn a_uniform_distribution_picks_partitions_in_turn() {
         assert_eq!(counts(Skew::Uniform, 3, 8), [3, 3, 2]);
     }
 

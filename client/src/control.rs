@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_code_that_a_retry_can_help_stays_so() {
+    fn a_retriable_kafka_error_maps_to_a_retriable_code() {
         for error in [
             KafkaError::NOT_ENOUGH_REPLICAS,
             KafkaError::LEADER_NOT_AVAILABLE,

@@ -75,7 +75,7 @@ fn a_batch_cut_at_any_length_and_sealed_again_is_an_error() {
 }
 
 #[test]
-fn a_batch_with_any_byte_flipped_and_sealed_again_is_read_or_refused_but_never_more() {
+fn a_resealed_batch_with_any_byte_flipped_never_panics_the_reader() {
     for batch in samples() {
         for position in 16..batch.len() {
             for flip in [0x01, 0x02, 0x40, 0x80, 0xff] {
@@ -110,7 +110,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 256, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn bytes_nobody_wrote_are_read_or_refused_but_never_more(
+    fn arbitrary_bytes_never_panic_the_reader(
         body in proptest::collection::vec(any::<u8>(), 0..400),
         native in any::<bool>(),
         codec in 0_u8..6,

@@ -211,7 +211,7 @@ fn a_patched_batch_keeps_its_checksum_and_moves_its_offsets() {
 }
 
 #[test]
-fn batches_one_behind_the_other_are_walked_and_a_cut_one_ends_it() {
+fn iteration_over_consecutive_batches_ends_at_a_truncated_batch() {
     let first = build(Dialect::Kafka2, Codec::None, &odd_records());
     let second = build(Dialect::Native, Codec::None, &odd_records());
     let both = [first.clone(), second.clone()].concat();

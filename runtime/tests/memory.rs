@@ -108,6 +108,6 @@ fn an_append_beyond_the_capacity_panics() {
 
 #[test]
 #[should_panic(expected = "slice 0..1 of a chunk of 0 bytes")]
-fn a_slice_beyond_what_was_appended_panics() {
+fn a_slice_beyond_the_appended_bytes_panics() {
     drop(TailChunk::with_capacity(ALIGN).slice(0..1));
 }

@@ -92,7 +92,7 @@ mod tests {
     const KIB: u64 = 1024;
 
     #[test]
-    fn the_biggest_come_first_and_among_equals_the_oldest() {
+    fn partitions_are_ranked_by_size_and_then_by_age() {
         let ranks = FlushRanks::default();
         let mut ranked = [Ranked::default(); 4];
         for (index, kib) in [(0, 40), (1, 4), (2, 33), (3, 500)] {

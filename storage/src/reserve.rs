@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn work_of_a_start_gets_the_reserves_of_the_previous_start() {
+    fn a_start_can_use_the_reserves_of_the_previous_start() {
         let disk = SimDisk::new(1);
         disk.set_capacity(4 * START_STEP_BYTES);
         let outcome = run_sim(1, disk, |shard| async move {

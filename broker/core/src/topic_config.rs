@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_says_what_to_write_instead() {
+    fn a_refusal_suggests_a_valid_alternative() {
         let refusal = |key, value| TopicConfig::default().set(key, Some(value)).expect_err("illegal").to_string();
         assert_eq!(
             refusal("remote.storage.enable", "true"),

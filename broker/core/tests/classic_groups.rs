@@ -30,7 +30,7 @@ fn a_new_member_is_given_its_id_before_it_joins() {
 }
 
 #[test]
-fn an_id_that_nobody_joins_with_is_forgotten_and_the_group_with_it() {
+fn an_unused_member_id_expires_together_with_its_group() {
     let mut scene = Scene::new(hasty());
     let waiter = scene.ask_join(&Joining::default());
     let given = scene.joined(waiter).expect_err("it has no id").member_id.expect("an id is given").to_string();
@@ -44,7 +44,7 @@ fn an_id_that_nobody_joins_with_is_forgotten_and_the_group_with_it() {
 }
 
 #[test]
-fn the_first_members_wait_for_others_as_long_as_others_come() {
+fn each_new_member_extends_the_initial_rebalance_delay() {
     let mut scene = Scene::new(GroupConfig::default());
     let joining = Joining { rebalance_ms: 8_000, version: 3, ..Joining::default() };
     let first = scene.ask_join(&joining);
@@ -96,7 +96,7 @@ fn members_get_their_assignments_once_the_leader_has_assigned_and_the_record_is_
 }
 
 #[test]
-fn members_must_be_known_and_of_the_generation() {
+fn requests_need_a_known_member_id_and_the_current_generation() {
     let mut scene = Scene::new(hasty());
     assert_eq!(scene.heartbeat(caller("a", 1)), Err(GroupError::UnknownMember), "no such group");
     let ids = scene.stable(&[Joining::default()]);
@@ -145,7 +145,7 @@ fn a_stable_group_rebalances_for_its_leader_and_for_changes_only() {
 }
 
 #[test]
-fn while_the_leader_assigns_only_changes_begin_a_rebalance() {
+fn a_rejoin_during_assignment_starts_a_rebalance_only_if_the_member_changed() {
     let mut scene = Scene::new(GroupConfig::default());
     let waiters = [0, 1].map(|_| scene.join_twice(&Joining::default()));
     scene.pass(6_000);
@@ -163,7 +163,7 @@ fn while_the_leader_assigns_only_changes_begin_a_rebalance() {
 }
 
 #[test]
-fn the_protocol_that_all_have_and_most_like_best_is_taken() {
+fn the_group_picks_the_common_protocol_with_the_most_votes() {
     let offers = |names: &[&'static str]| Joining {
         protocols: names.iter().map(|name| (*name, name.as_bytes().to_vec())).collect(),
         version: 3,
@@ -190,7 +190,7 @@ fn the_protocol_that_all_have_and_most_like_best_is_taken() {
 }
 
 #[test]
-fn bytes_of_members_are_their_own() {
+fn subscriptions_and_assignments_are_stored_as_opaque_bytes() {
     let joining =
         Joining { protocol_type: "connect", protocols: vec![("sessioned", vec![0xff, 0, 0x80])], ..Joining::default() };
     let mut scene = Scene::new(hasty());
@@ -297,7 +297,7 @@ fn the_first_join_of_a_client_that_is_gone_ends() {
 }
 
 #[test]
-fn an_id_that_was_given_is_waited_for() {
+fn a_rebalance_waits_for_a_pending_member() {
     let mut scene = Scene::new(hasty());
     let ids = scene.stable(&[Joining::default()]);
     let waiter = scene.ask_join(&Joining { session_ms: 8_000, ..Joining::default() });
@@ -316,7 +316,7 @@ fn an_id_that_was_given_is_waited_for() {
 }
 
 #[test]
-fn a_join_or_sync_that_another_replaces_is_answered() {
+fn a_replaced_join_or_sync_gets_a_response() {
     let mut scene = Scene::new(hasty());
     let ids = scene.stable(&[Joining::default(), Joining::default()]);
     let older = scene.ask_join(&again(&ids[0], &Joining::default()));
@@ -331,7 +331,7 @@ fn a_join_or_sync_that_another_replaces_is_answered() {
 }
 
 #[test]
-fn members_leave_each_for_itself() {
+fn each_member_of_a_leave_request_has_its_own_outcome() {
     let mut scene = Scene::new(hasty());
     assert_eq!(scene.leave(&[("a", None)])[0].outcome, Err(GroupError::UnknownMember), "no such group");
     let ids = scene.stable(&[Joining::default(), fixed("b"), fixed("c"), fixed("d")]);
@@ -417,7 +417,7 @@ fn a_pending_join_or_sync_is_refused_when_its_member_leaves() {
 }
 
 #[test]
-fn a_full_group_takes_nobody_and_a_lowered_limit_turns_the_last_ones_away() {
+fn a_full_group_refuses_joins_and_a_lowered_limit_removes_the_last_members() {
     let config = GroupConfig { member_count_max: 2, ..hasty() };
     let mut scene = Scene::new(config);
     let ids = scene.stable(&[Joining::default(), Joining::default()]);

@@ -49,7 +49,7 @@ fn a_commit_needs_the_current_generation_and_counts_as_a_heartbeat() {
 }
 
 #[test]
-fn each_partition_is_committed_for_itself_and_all_of_it_is_kept() {
+fn each_partition_of_a_commit_has_its_own_outcome_and_keeps_all_fields() {
     let mut scene = Scene::new(hasty());
     let long = "x".repeat(4_097);
     let fits = "y".repeat(4_096);
@@ -204,7 +204,7 @@ fn offsets_of_topics_that_nobody_subscribes_to_expire_under_a_live_group() {
 }
 
 #[test]
-fn a_deleted_topic_takes_its_offsets_with_it() {
+fn deleting_a_topic_deletes_its_offsets() {
     let mut scene = Scene::new(hasty());
     for (topic_id, partition) in [(1, 0), (1, 1), (2, 2)] {
         let waiter = scene.ask_commit(caller("", NOBODY), &[("orders", Some(topic_id), &[(partition, 7, "")])]);

@@ -68,7 +68,7 @@ fn beat<'a>(member_id: &'a str, epoch: i32, owned: Option<&PartitionSet>) -> Con
 }
 
 #[test]
-fn a_group_of_many_settles_and_its_heartbeats_take_no_memory() {
+fn a_large_group_settles_and_its_heartbeats_do_not_allocate() {
     const MEMBERS: usize = 200;
     let mut groups = GroupCoordinator::new(GroupConfig::default());
     groups.set_topics(Arc::new(OneTopic));
@@ -126,7 +126,7 @@ fn a_group_of_many_settles_and_its_heartbeats_take_no_memory() {
 }
 
 #[test]
-fn a_heartbeat_of_the_classic_protocol_takes_no_memory_either() {
+fn a_classic_heartbeat_does_not_allocate() {
     let mut groups = GroupCoordinator::new(GroupConfig::default());
     groups.set_topics(Arc::new(OneTopic));
     let first = ConsumerGroupHeartbeatRequest {

@@ -31,7 +31,7 @@ fn stay(scene: &mut Scene, member_id: &str, epoch: i32, hours: u64) {
 }
 
 #[test]
-fn offsets_are_kept_from_when_the_last_member_left_however_old_they_are() {
+fn the_retention_of_old_offsets_begins_when_the_last_member_leaves() {
     let mut scene = scene(brief());
     hear(&mut scene, &first("one")).unwrap();
     scene.commit(caller("one", 1), "orders", 0, 7).unwrap();
@@ -95,7 +95,7 @@ fn members_whose_requests_were_refused_by_the_broker_do_not_expire() {
 }
 
 #[test]
-fn a_rebalance_of_a_classic_group_waits_for_members_that_were_turned_away() {
+fn a_classic_rebalance_waits_for_members_whose_requests_were_refused() {
     let mut scene = scene(hasty());
     let ids = scene.stable(&[Joining::default(), Joining::default()]);
     let waiter = scene.ask_join(&again(&ids[0], &Joining::default()));

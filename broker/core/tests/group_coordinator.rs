@@ -55,7 +55,7 @@ fn the_stored_metadata_of_a_group_has_a_limit() {
 }
 
 #[test]
-fn a_restarted_coordinator_goes_on_with_what_was_written() {
+fn a_restarted_coordinator_continues_from_its_log() {
     let mut scene = Scene::new(hasty());
     let ids = scene.stable(&[Joining::default(), fixed("b")]);
     scene.commit(caller(&ids[0], 2), "orders", 3, 77).expect("a member commits");

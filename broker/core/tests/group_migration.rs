@@ -135,7 +135,7 @@ fn a_live_group_is_upgraded_and_its_members_read_on() {
 }
 
 #[test]
-fn the_group_goes_back_when_the_last_member_of_the_new_protocol_leaves_or_dies() {
+fn a_group_is_downgraded_when_its_last_consumer_protocol_member_leaves_or_expires() {
     for leaves in [true, false] {
         let mut scene = scene(hasty());
         let old = classic_group(&mut scene);
@@ -168,7 +168,7 @@ fn the_group_goes_back_when_the_last_member_of_the_new_protocol_leaves_or_dies()
 }
 
 #[test]
-fn the_group_goes_back_when_one_of_the_classic_protocol_takes_the_place_of_the_last_of_the_new() {
+fn a_group_is_downgraded_when_a_classic_member_replaces_its_last_consumer_protocol_member() {
     let mut scene = scene(hasty());
     let old = classic_group(&mut scene);
     hear(&mut scene, &ConsumerGroupHeartbeatRequest { instance_id: Some("instance"), ..first("new") }).unwrap();
@@ -264,7 +264,7 @@ fn members_of_the_classic_protocol_follow_its_rules() {
 }
 
 #[test]
-fn a_member_that_is_told_to_join_again_and_does_not_is_taken_out() {
+fn a_member_that_ignores_a_request_to_rejoin_is_removed() {
     let mut scene = scene(hasty());
     let old = classic_group(&mut scene);
     hear(&mut scene, &first("new")).unwrap();
@@ -278,7 +278,7 @@ fn a_member_that_is_told_to_join_again_and_does_not_is_taken_out() {
 }
 
 #[test]
-fn a_static_member_of_the_classic_protocol_is_replaced_by_one_of_the_new() {
+fn a_consumer_protocol_member_replaces_a_static_classic_member() {
     let mut scene = scene(hasty());
     hear(&mut scene, &first("new")).unwrap();
     let waiter = scene.ask_join(&Joining { protocols: having(&[]), ..fixed("instance") });
@@ -319,7 +319,7 @@ fn a_static_member_of_the_classic_protocol_that_joins_again_without_its_instance
 }
 
 #[test]
-fn an_upgrade_reassigns_no_partition_that_its_reader_was_not_told_to_give_back() {
+fn an_upgrade_reassigns_no_partition_before_its_owner_is_asked_to_revoke_it() {
     let mut scene = scene(hasty());
     let old = classic_group(&mut scene);
     // The member is its own leader and assigns itself only three partitions, so three have no owner in the new

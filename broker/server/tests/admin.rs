@@ -201,7 +201,7 @@ fn join_with(client: &mut KafkaClient, group_id: &str, assignment: &[u8]) {
 }
 
 #[test]
-fn a_member_that_claims_very_many_partitions_is_shown_with_some_of_them_and_holds_up_nobody() {
+fn a_member_with_very_many_partitions_is_shown_truncated_and_delays_no_request() {
     const TOPICS: u16 = 4;
     const PARTITIONS: u32 = 65_536;
     let directory = directory();

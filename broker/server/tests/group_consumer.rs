@@ -172,7 +172,7 @@ async fn a_second_member_takes_its_share_and_gives_it_back_when_it_leaves() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_committed_by_hand_is_where_the_next_one_begins() {
+async fn the_next_member_starts_at_a_manually_committed_offset() {
     let dir = directory();
     let broker = start(dir.path());
     let client = connect(&broker).await;
@@ -226,7 +226,7 @@ impl RebalanceListener for Slow {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_partition_is_nobody_elses_before_the_program_has_let_go_of_it() {
+async fn a_partition_is_not_reassigned_before_the_application_releases_it() {
     let dir = directory();
     let broker = start(dir.path());
     let client = connect(&broker).await;
@@ -271,7 +271,7 @@ async fn throw_out(broker: &RunningBroker, group: &str, member_id: String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_that_was_shut_out_has_lost_its_partitions_and_joins_again() {
+async fn a_fenced_member_loses_its_partitions_and_rejoins() {
     let dir = directory();
     let broker = start(dir.path());
     let client = connect(&broker).await;
@@ -295,7 +295,7 @@ async fn one_that_was_shut_out_has_lost_its_partitions_and_joins_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_read_of_a_topic_is_not_committed_to_a_later_one_of_its_name() {
+async fn offsets_of_a_deleted_topic_are_not_committed_to_a_new_topic_of_the_same_name() {
     let dir = directory();
     let broker = start(dir.path());
     let client = connect(&broker).await;
@@ -324,7 +324,7 @@ async fn what_was_read_of_a_topic_is_not_committed_to_a_later_one_of_its_name() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_that_asks_for_nothing_leaves_until_it_does() {
+async fn a_member_that_stops_polling_leaves_and_rejoins_on_its_next_poll() {
     let dir = directory();
     let broker = start(dir.path());
     let client = connect(&broker).await;
@@ -347,7 +347,7 @@ async fn one_that_asks_for_nothing_leaves_until_it_does() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_static_member_that_is_back_in_time_has_what_it_had() {
+async fn a_static_member_that_returns_in_time_keeps_its_partitions() {
     let dir = directory();
     let broker = start(dir.path());
     let client = connect(&broker).await;
@@ -368,7 +368,7 @@ async fn a_static_member_that_is_back_in_time_has_what_it_had() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restart_of_the_broker_is_a_wait() {
+async fn a_member_waits_for_a_restarting_broker_and_continues() {
     let dir = directory();
     let broker = start(dir.path());
     let native = broker.addresses().native;
@@ -394,7 +394,7 @@ async fn a_restart_of_the_broker_is_a_wait() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pattern_finds_topics_that_come_later_and_one_that_is_none_is_an_error() {
+async fn a_pattern_matches_new_topics_and_an_invalid_pattern_is_an_error() {
     let dir = directory();
     let broker = start(dir.path());
     let client = connect(&broker).await;

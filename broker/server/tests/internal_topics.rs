@@ -43,7 +43,7 @@ fn partition_count(client: &mut KafkaClient) -> usize {
 }
 
 #[test]
-fn clients_cannot_create_it_themselves() {
+fn clients_cannot_create_the_offsets_topic() {
     let dir = directory();
     let broker = start(dir.path(), 2);
     let mut client = KafkaClient::connect(&broker);
@@ -58,7 +58,7 @@ fn clients_cannot_create_it_themselves() {
 }
 
 #[test]
-fn clients_cannot_change_its_partitions_or_settings() {
+fn clients_cannot_change_partitions_or_settings_of_the_offsets_topic() {
     let dir = directory();
     let broker = start(dir.path(), 2);
     let mut client = KafkaClient::connect(&broker);
@@ -82,7 +82,7 @@ fn clients_cannot_change_its_partitions_or_settings() {
 }
 
 #[test]
-fn clients_cannot_write_to_it_or_delete_its_records() {
+fn clients_cannot_write_to_the_offsets_topic_or_delete_its_records() {
     let dir = directory();
     let broker = start(dir.path(), 2);
     let mut client = KafkaClient::connect(&broker);

@@ -90,7 +90,7 @@ fn a_batch_comes_back_byte_for_byte_in_every_codec_and_after_a_restart() {
 }
 
 #[test]
-fn each_protocol_reads_what_the_other_wrote() {
+fn each_protocol_reads_the_records_of_the_other() {
     let dir = directory();
     let broker = start(dir.path(), 2);
     let mut native = Client::connect(broker.addresses().native);

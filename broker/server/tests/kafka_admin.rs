@@ -327,7 +327,7 @@ fn access_control_is_disabled() {
 }
 
 #[test]
-fn every_version_that_is_offered_is_answered_in_it() {
+fn every_offered_version_gets_a_response_in_that_version() {
     let dir = directory();
     let broker = start(dir.path(), 1);
     let mut client = KafkaClient::connect(&broker);

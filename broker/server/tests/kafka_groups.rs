@@ -443,7 +443,7 @@ fn offsets_without_members_are_kept_deleted_and_do_not_outlive_their_topic() {
 }
 
 #[test]
-fn the_topic_of_groups_is_internal_and_takes_nothing_from_clients() {
+fn the_offsets_topic_is_internal_and_refuses_writes_from_clients() {
     let dir = directory();
     let broker = start(dir.path(), 1);
     let mut client = KafkaClient::connect(&broker);
@@ -567,7 +567,7 @@ fn wait_for_the_first(broker: &RunningBroker) -> (KafkaClient, KafkaClient, Join
 }
 
 #[test]
-fn a_member_that_waits_for_others_is_told_that_the_broker_stops() {
+fn a_waiting_member_gets_an_error_when_the_broker_stops() {
     let dir = directory();
     let broker = start(dir.path(), 2);
     let (_one, mut two, _) = wait_for_the_first(&broker);
@@ -578,7 +578,7 @@ fn a_member_that_waits_for_others_is_told_that_the_broker_stops() {
 }
 
 #[test]
-fn groups_end_with_the_topic_that_they_are_kept_in() {
+fn deleting_the_offsets_topic_deletes_its_groups() {
     let dir = directory();
     let broker = start(dir.path(), 2);
     let (mut one, mut two, first) = wait_for_the_first(&broker);

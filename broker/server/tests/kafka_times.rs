@@ -92,7 +92,7 @@ fn a_record_is_found_by_its_time_inside_a_dense_batch_of_every_codec() {
 }
 
 #[test]
-fn the_newest_record_is_one_that_was_not_deleted() {
+fn a_search_for_the_newest_record_skips_deleted_records() {
     let dir = directory();
     let broker = start(dir.path(), 1);
     let mut client = KafkaClient::connect(&broker);

@@ -50,7 +50,7 @@ fn native_told(address: SocketAddr) -> (String, u16, Vec<u16>) {
 }
 
 #[test]
-fn a_client_is_told_the_addresses_of_its_listener() {
+fn a_client_gets_the_addresses_of_its_listener() {
     let dir = directory();
     let config = BrokerConfig {
         kafka: Some(SocketAddr::from(FREE)),

@@ -135,7 +135,7 @@ fn requests_over_the_kafka_protocol_have_kafkas_names() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_lags_by_what_it_has_not_committed() {
+async fn the_lag_of_a_group_counts_its_uncommitted_records() {
     let directory = directory();
     let (broker, admin) = start(directory.path());
     let address = broker.addresses().native.to_string();

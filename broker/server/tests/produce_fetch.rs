@@ -9,7 +9,7 @@ use ouzel_protocol::{Durability, ErrorCode, Offset, OffsetSpec, PartitionIndex, 
 use support::{Client, batch, directory, ends, fetch_one, numbered, start, values};
 
 #[test]
-fn records_come_back_from_every_partition_whichever_shard_is_asked() {
+fn every_shard_serves_the_records_of_every_partition() {
     let dir = directory();
     let broker = start(dir.path(), 2);
     let ports: Vec<_> = broker.addresses().shards.clone();

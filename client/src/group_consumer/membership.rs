@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_that_the_program_may_be_reading_are_kept_until_it_says_that_it_is_not() {
+    fn partitions_in_use_are_kept_until_the_application_releases_them() {
         let mut member = member(None);
         member.heartbeat();
         member.heard(response(3, Some(&[0])));

@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tagged_field_ends_where_it_says() {
+    fn a_tagged_field_ends_at_its_declared_length() {
         let read = |bytes| {
             let mut seen = Vec::new();
             let result = reader(bytes, FLEXIBLE).tags(&mut |tag, value| {

@@ -257,7 +257,7 @@ fn a_small_ring_carries_far_more_operations_than_it_has_entries() {
 }
 
 #[test]
-fn a_file_that_outlives_its_run_fails_politely() {
+fn a_file_that_outlives_its_run_returns_an_error() {
     let dir = scratch();
     let path = dir.path().join("a");
     let file = run(config(), |shard| async move { shard.fs().open(&path, OpenMode::Create).await.expect("created") })

@@ -334,7 +334,7 @@ fn a_task_that_holds_two_buffers_gets_more_after_it_releases_them() {
 }
 
 #[test]
-fn an_exhausted_pool_recovers_without_losing_or_starving_anyone() {
+fn an_exhausted_pool_recovers_without_losing_bytes_or_starving_a_connection() {
     // The pool has eight buffers. There are more connections than that, and each one holds two buffers for a while.
     const CONNECTIONS: usize = 24;
     on_shard(|shard| async move {

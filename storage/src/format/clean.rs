@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn no_flipped_bit_and_no_other_length_is_a_mark() {
+    fn a_mark_with_a_flipped_bit_or_a_wrong_length_is_refused() {
         let bytes = encode(Incarnation(7));
         for_every_flipped_bit(&bytes, |_, damaged| assert!(decode(damaged).is_err()));
         assert!(decode(&bytes[..23]).is_err() && decode(&[]).is_err());

@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flipped_bit_a_cut_and_padding_never_panic_and_never_read_as_the_same() {
+    fn a_damaged_snapshot_never_panics_and_never_decodes_as_the_original() {
         let bytes = sample().encode();
         for at in 0..bytes.len() {
             assert!(ProducerSnapshot::decode(&bytes[..at]).is_err(), "cut at {at}");

@@ -323,7 +323,7 @@ fn a_cut_keeps_the_known_batches_of_deleted_segments() {
 }
 
 #[test]
-fn a_full_shard_makes_a_partition_forget_one_of_its_own_but_never_its_first() {
+fn a_partition_on_a_full_shard_evicts_its_own_producer_but_always_admits_one() {
     let mut state = ProducerState::default();
     for id in 0..3 {
         let stamp = ProducerStamp { id: ProducerId(id), epoch: ProducerEpoch(0), base_sequence: Sequence(0) };

@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_broken_stdout_is_a_quiet_end() {
+    fn only_a_broken_pipe_on_stdout_ends_a_command_quietly() {
         let broken = || std::io::Error::from(ErrorKind::BrokenPipe);
         assert!(is_broken_pipe(&Err::<(), _>(broken()).context(StdoutClosed).expect_err("error")));
         assert!(!is_broken_pipe(&Err::<(), _>(broken()).context("cannot send to 127.0.0.1:9192").expect_err("error")));

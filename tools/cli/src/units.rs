@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_shown_in_the_unit_a_person_would_pick() {
+    fn bytes_are_shown_in_a_readable_unit() {
         assert_eq!(human_bytes(0), "0 B");
         assert_eq!(human_bytes(1023), "1023 B");
         assert_eq!(human_bytes(1536), "1.5 KiB");
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn ages_and_rates_are_as_exact_as_a_person_wants_them() {
+    fn ages_and_rates_are_rounded_for_display() {
         let ages = [999, 59_999, 60_000, 3_723_000, 90_000_000].map(human_age);
         assert_eq!(ages, ["0s", "59s", "1m 00s", "1h 02m", "1d 01h"]);
         assert_eq!([0.0, 0.25, 9.94, 10.4, 12_345.6].map(human_rate), ["0", "0.2", "9.9", "10", "12346"]);

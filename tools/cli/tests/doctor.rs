@@ -59,7 +59,7 @@ fn a_directory_that_a_broker_uses_can_be_examined() {
 }
 
 #[test]
-fn people_get_a_table_and_one_sentence() {
+fn the_text_output_is_a_table_and_a_verdict() {
     let root = directory();
     let output = run(&[&["doctor", "--data-dir", root.path().to_str().expect("text")], SMALL].concat());
     let text = common::stdout_of(&output);

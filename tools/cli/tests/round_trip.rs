@@ -70,7 +70,7 @@ fn produced_records_are_consumed_and_described() {
 }
 
 #[test]
-fn keys_formats_codecs_and_positions() {
+fn produce_and_consume_support_keys_formats_codecs_and_positions() {
     let directory = directory();
     let broker = Broker::start(directory.path(), &["--shards", "1"]);
     broker.stdout(&["topic", "create", "t", "--partitions", "3"]);

@@ -39,7 +39,7 @@ fn row<'a>(picture: &'a Value, list: &str, name: &str, is: &str) -> &'a Value {
 }
 
 #[test]
-fn once_shows_the_activity_of_a_broker_under_load() {
+fn top_once_shows_the_activity_of_a_broker_under_load() {
     let directory = directory();
     let broker = Broker::start(directory.path(), &["--shards", "2"]);
     broker.let_billing_read_four_of_six_orders();
@@ -119,7 +119,7 @@ fn produce_times_of_kafka_clients_are_measured() {
 }
 
 #[test]
-fn once_without_a_broker_names_the_address() {
+fn top_once_without_a_broker_names_the_address() {
     let output = run(&["top", "--once", "--admin", "127.0.0.1:1"]);
     assert_eq!(output.status.code(), Some(1));
     let said = stderr_of(&output);

@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_acknowledged_is_lost_whichever_operation_fails() {
+    fn no_failed_operation_loses_an_acknowledged_batch() {
         for failure in Failure::value_variants() {
             let tally = play(*failure, Steps { seed: 2, only: None, stride: 13 }).unwrap();
             println!("{failure:?}: {tally:?}");

@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_round_is_the_same_round_every_time() {
+    fn a_round_is_deterministic() {
         for seed in 0..3 {
             let (first, second) = (play(seed, false).unwrap(), play(seed, false).unwrap());
             assert_eq!(first.trace, second.trace, "seed {seed}");

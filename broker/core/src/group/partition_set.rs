@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn the_algebra_is_that_of_sets() {
+    fn partition_sets_follow_set_algebra() {
         let (a, b) = (set(&[(1, 0), (1, 1), (2, 0)]), set(&[(1, 1), (3, 0)]));
         assert_eq!(a.and(&b), set(&[(1, 1)]));
         assert_eq!(a.minus(&b), set(&[(1, 0), (2, 0)]));

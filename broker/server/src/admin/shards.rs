@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_shard_that_does_not_answer_is_late_then_busy_and_then_gone() {
+    async fn an_unresponsive_shard_is_reported_as_late_then_busy_then_gone() {
         let (address, shard, end) = stuck();
         let shards = Shards::default();
         assert_eq!(shards.asking().first(ping).await.expect_err("nobody is there"), NoResponse::Gone);

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_is_told_the_address_that_it_has_connected_to() {
+    fn the_advertised_address_is_the_address_that_the_client_connected_to() {
         let address = |text: &str| text.parse::<IpAddr>().expect("an address");
         for (bound, client, expected) in [
             ("127.0.0.1", "127.0.0.1", "127.0.0.1"),

@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_carried_sum_never_falls_when_topics_leave() {
+    fn a_sum_never_falls_when_topics_are_removed() {
         let meter = Meter::default();
         assert_eq!(meter.others([10, 1, 0]), [10, 1, 0]);
         assert_eq!(meter.others([30, 3, 5]), [30, 3, 5]);

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shard_opens_configures_and_drops_only_what_it_owns() {
+    fn a_shard_opens_configures_and_drops_only_its_own_partitions() {
         let name = || "orders".to_owned();
         let node = NodeId(0);
         let start = Command::NodeStarted { node, incarnation: Incarnation(1), shards: 2 };

@@ -106,7 +106,7 @@ fn slots_with_absurd_lengths_are_refused() {
 }
 
 #[test]
-fn ranges_cover_what_is_asked_and_no_more() {
+fn only_ranges_that_overlap_the_requested_bytes_are_returned() {
     let map = sample();
     let positions = |from, to| map.ranges_covering(from, to).iter().map(|slot| slot.position).collect::<Vec<_>>();
     assert_eq!(positions(0, 1), [0]);

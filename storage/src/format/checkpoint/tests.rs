@@ -152,7 +152,7 @@ fn every_rule_behind_the_checksum_is_checked() {
 }
 
 #[test]
-fn an_error_carries_what_was_expected_and_what_was_found() {
+fn an_error_has_the_expected_and_the_found_value() {
     let mut bytes = sample().encode().unwrap();
     bytes[4] = 3;
     reseal(&mut bytes);

@@ -128,7 +128,7 @@ fn bytes_after_a_commit_are_ignored() {
 }
 
 #[test]
-fn blank_and_foreign_blocks_are_told_apart() {
+fn blank_and_foreign_blocks_are_distinguished() {
     assert_eq!(parse_commit(&[0; BLOCK]).unwrap_err(), CommitError::Blank);
     let mut foreign = [0; BLOCK];
     foreign[..4].copy_from_slice(b"OZML");
@@ -187,7 +187,7 @@ fn every_rule_behind_the_checksum_is_checked() {
 }
 
 #[test]
-fn room_is_exactly_what_fits() {
+fn the_reported_room_is_the_largest_payload_that_fits() {
     let mut buf = vec![0; BLOCK];
     let mut writer = CommitWriter::new(&mut buf, fields());
     assert_eq!(writer.room(), BLOCK - 64 - 56);

@@ -106,7 +106,7 @@ fn a_search_by_offset_finds_the_last_slot_at_or_below_it() {
 }
 
 #[test]
-fn a_search_by_timestamp_skips_only_what_is_older() {
+fn a_search_by_timestamp_skips_only_older_records() {
     let map = sample();
     let position = |timestamp| map.floor_by_timestamp(timestamp).map(|slot| slot.position);
     assert_eq!(position(i64::MIN), None);

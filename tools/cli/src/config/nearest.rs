@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slip_finds_its_word_and_nonsense_finds_none() {
+    fn a_typo_gets_a_suggestion_and_nonsense_gets_none() {
         let known = ["shards", "journal.bytes.max", "connections.max"];
         for (word, near) in
             [("shard", "shards"), ("journal_bytes_max", "journal.bytes.max"), ("CONECTIONS.MAX", "connections.max")]

@@ -49,7 +49,7 @@ mod tests {
     use crate::doctor::finding::State;
 
     #[test]
-    fn an_unsynchronised_or_slow_clock_is_wanting() {
+    fn an_unsynchronised_or_slow_clock_gets_a_warning() {
         let state = |is_synchronised| Ok(ClockState { is_synchronised, error_max: Duration::from_millis(3) });
         assert_eq!(judge(state(true), Some("tsc")).state, State::Good);
         assert_eq!(judge(state(false), Some("tsc")).state, State::Wanting);

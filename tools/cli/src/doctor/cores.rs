@@ -92,7 +92,7 @@ mod tests {
     use crate::doctor::finding::State;
 
     #[test]
-    fn shards_without_a_core_of_their_own_are_wanting() {
+    fn shards_without_a_core_of_their_own_get_a_warning() {
         let cores = |quota| Cores { allowed: vec![0, 1, 5], quota };
         for (quota, shards, pinned, state, words) in [
             (None, 3, &[][..], State::Good, "3 shards on 3 cores"),

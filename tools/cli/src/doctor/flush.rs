@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_flushes_are_wanting() {
+    fn slow_flushes_get_a_warning() {
         assert_eq!(look(&times(800), None).state, State::Good);
         assert_eq!(look(&times(30_000), None).state, State::Wanting);
     }

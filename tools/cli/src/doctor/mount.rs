@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_wanting_and_read_only_is_blocking() {
+    fn a_mount_in_memory_gets_a_warning_and_a_read_only_mount_blocks_the_start() {
         for (dir, state) in [("/home", State::Good), ("/dev/shm", State::Wanting), ("/mnt", State::Blocking)] {
             assert_eq!(look(&mount(dir), Path::new(dir)).state, state, "{dir}");
         }

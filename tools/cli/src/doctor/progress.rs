@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seconds_are_counted_down_to_none() {
+    fn the_countdown_stops_at_zero() {
         let left = |ms| left_of(Some(Duration::from_secs(30)), Duration::from_millis(ms));
         assert_eq!(
             [0, 1, 1_000, 29_900, 30_000, 31_000].map(left),

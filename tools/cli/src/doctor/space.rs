@@ -67,7 +67,7 @@ mod tests {
     use crate::doctor::finding::State;
 
     #[test]
-    fn a_first_start_needs_room_for_its_journals_and_later_ones_have_it() {
+    fn lack_of_space_for_journals_blocks_only_the_first_start() {
         let gib = 1 << 30;
         assert_eq!(judge(50 * gib, 100 * gib, gib, MIB, true).state, State::Good);
         let tight = judge(gib / 2, 100 * gib, gib, MIB, true);

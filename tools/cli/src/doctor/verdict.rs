@@ -74,7 +74,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn the_sentence_promises_no_more_than_was_found() {
+    fn the_verdict_promises_no_more_than_the_findings_support() {
         let times = FlushTimes {
             writes: vec![Duration::from_micros(100)],
             flushes: vec![Duration::from_micros(900)],

@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_has_the_unit_a_person_would_pick() {
+    fn a_time_is_shown_in_a_readable_unit() {
         let shown = [0.0426, 0.85, 1.25, 99.9, 150.4, 2_500.0].map(human_ms);
         assert_eq!(shown, ["43 us", "850 us", "1.2 ms", "99.9 ms", "150 ms", "2.5 s"]);
     }

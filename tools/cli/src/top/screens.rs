@@ -52,7 +52,7 @@ fn end_of(line: &str, word: &str) -> usize {
 }
 
 #[test]
-fn eighty_by_twenty_four_has_the_node_and_the_main_columns_of_each_shard() {
+fn a_screen_of_80_by_24_shows_the_node_and_the_main_columns_of_each_shard() {
     let lines = screen(&mut view(), 80, 24, &[]);
     assert_eq!(lines.len(), 24);
     assert_eq!(lines[0], "ouzel 0.1.0   node 1   serving   up 1h 02m   127.0.0.1:9191");

@@ -140,7 +140,7 @@ fn small_groups_have_the_expected_loads() {
 }
 
 #[test]
-fn a_member_that_joins_takes_from_those_that_have_most() {
+fn a_new_member_gets_partitions_from_the_most_loaded_members() {
     let mut question = question(&[9], &[&[0], &[0]]);
     question.previous = Assignor::Uniform.assign(&question);
     question.members.push(topics([0]));
@@ -150,7 +150,7 @@ fn a_member_that_joins_takes_from_those_that_have_most() {
 }
 
 #[test]
-fn a_range_is_cut_alike_in_topics_of_equal_size() {
+fn the_range_assignor_splits_topics_of_equal_size_alike() {
     let question = question(&[5, 5, 2], &[&[0, 1, 2], &[0, 1, 2], &[0, 1, 2]]);
     let owners = Assignor::Range.assign(&question);
     assert_eq!(owned(&owners, 0), [0, 1, 5, 6, 10]);
@@ -159,7 +159,7 @@ fn a_range_is_cut_alike_in_topics_of_equal_size() {
 }
 
 #[test]
-fn a_range_is_cut_among_the_readers_of_the_topic() {
+fn the_range_assignor_splits_a_topic_among_its_subscribers() {
     let question = question(&[3, 2], &[&[0], &[0, 1], &[1]]);
     let owners = Assignor::Range.assign(&question);
     assert_eq!(owned(&owners, 0), [0, 1]);
@@ -178,7 +178,7 @@ fn a_chain_of_moves_evens_out_loads_that_single_moves_cannot() {
 }
 
 #[test]
-fn names_are_those_of_the_wire() {
+fn assignor_names_match_the_wire_protocol() {
     assert_eq!(Assignor::find("uniform"), Some(Assignor::Uniform));
     assert_eq!(Assignor::find("range"), Some(Assignor::Range));
     assert_eq!(Assignor::find("Range"), None);
@@ -187,7 +187,7 @@ fn names_are_those_of_the_wire() {
 
 /// Prints the time that large assignments take, and checks their results.
 #[test]
-fn ten_thousand_partitions_of_a_thousand_members() {
+fn ten_thousand_partitions_are_assigned_to_a_thousand_members() {
     let everything = topics(0..100);
     let alike = Question {
         topics: vec![100; 100],

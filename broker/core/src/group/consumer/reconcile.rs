@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn codes_are_kafkas() {
+    fn member_state_codes_match_kafka() {
         for (code, state) in [MemberState::Stable, MemberState::Unrevoked, MemberState::Unreleased].iter().enumerate() {
             assert_eq!(MemberState::from_repr(code as i8), Some(*state));
             assert_eq!(*state as i8, code as i8);

@@ -347,7 +347,7 @@ fn known_patterns_are_matched_against_new_topics_when_there_is_time() {
 }
 
 #[test]
-fn the_assignor_that_most_members_want_assigns() {
+fn the_group_uses_the_assignor_that_most_members_prefer() {
     use ouzel_protocol::kafka::ConsumerGroupHeartbeatRequest as Request;
     let mut scene = Scene::new(&[("orders", 4)]);
     scene.hear(&join("one", &["orders"])).unwrap();

@@ -140,7 +140,7 @@ fn every_name_is_legal_once_and_says_its_unit_and_type() {
 }
 
 #[test]
-fn the_document_says_what_the_table_says() {
+fn the_metrics_document_matches_the_metrics_table() {
     if std::env::var_os(WRITE).is_some() {
         fs::write(path("metrics.md"), document()).expect("docs/metrics.md can be written");
     }
@@ -168,7 +168,7 @@ fn the_groups_have_the_labels_that_kafka_exporter_gives_them() {
 }
 
 #[test]
-fn the_dashboard_asks_for_series_and_labels_that_are_there() {
+fn the_dashboard_queries_only_existing_series_and_labels() {
     let dashboard: Value = serde_json::from_str(&read("grafana/ouzel.json")).expect("the dashboard is JSON");
     let targets = targets(&dashboard);
     assert!(targets.len() > 40, "the queries of the dashboard are found");
@@ -190,7 +190,7 @@ fn the_dashboard_asks_for_series_and_labels_that_are_there() {
 }
 
 #[test]
-fn the_alerts_ask_for_series_and_labels_that_are_there() {
+fn the_alerts_query_only_existing_series_and_labels() {
     let text = read("grafana/alerts.yml");
     let alerts = alerts(&text);
     assert!(alerts.len() > 10, "the alerts are found");
