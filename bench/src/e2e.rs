@@ -2,8 +2,8 @@
 //! checks that every acknowledged record arrives exactly once and in the order of its partition. The check uses numbers
 //! inside the records, and offsets that it has counted itself. Runs on the generator's thread.
 //!
-//! A record's value starts with two little-endian u64: its number in its partition, from 0, and the nanoseconds from the
-//! start of the run to its intended send. The rest is payload.
+//! A record's value starts with two little-endian u64: its number in its partition, from 0, and the nanoseconds from
+//! the start of the run to its intended send. The rest is payload.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

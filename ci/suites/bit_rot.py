@@ -154,10 +154,10 @@ def judge(sound, found, log_text):
     for (topic, partition), missing in lost.items():
         clients_told = any((topic, partition, base) in told for base in missing)
         if not clients_told and not is_told:
-            wrong.append(f"{topic}-{partition}: {len(missing)} batches are missing, and nobody is told")
+            wrong.append(f"{topic}-{partition}: {len(missing)} batches are missing without a report")
     commits = [group for group, offset in groups.items() if groups_now[group] != offset]
     if commits and not is_told:
-        wrong.append(f"the commits of {len(commits)} groups are lost, and nobody is told")
+        wrong.append(f"the commits of {len(commits)} groups are lost without a report")
     cost = [f"{len(missing)} batch of {topic}-{partition}" for (topic, partition), missing in lost.items()]
     cost += [f"the last commits of {len(commits)} groups"] if commits else []
     noted = "logged" if NOTED.search(log_text) else "not noticed"

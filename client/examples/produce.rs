@@ -1,7 +1,7 @@
 //! Produces a thousand records and prints where the last one went.
 //!
-//! `cargo run --example produce -- [HOST:PORT] [TOPIC]`, by default 127.0.0.1:9192 and `example`, which is created when it
-//! does not exist.
+//! `cargo run --example produce -- [HOST:PORT] [TOPIC]`, by default 127.0.0.1:9192 and `example`, which is created when
+//! it does not exist.
 
 use ouzel_client::{Client, ClientConfig, ClientError, ErrorCode, NewTopic, ProducerConfig, Record};
 

@@ -1,9 +1,9 @@
 //! Names of the counters in the cluster status of the admin API, which tools and benchmarks read. Owns the names; never
 //! counts. Any core.
 //!
-//! Counters of bytes and events grow from the start of the process. Those with "now" in their description can also fall.
-//! Counters appear and disappear with the code that they count. A reader must ignore unknown names, and must not expect
-//! any name to be present.
+//! Counters of bytes and events grow from the start of the process. Those with "now" in their description can also
+//! fall. Counters appear and disappear with the code that they count. A reader must ignore unknown names, and must not
+//! expect any name to be present.
 
 /// User CPU time of the node in microseconds, kernel workers included.
 pub const CPU_USER_US: &str = "cpu_user_us";

@@ -1,5 +1,6 @@
-//! An echo server on as many shards as asked: `cargo run --release -p ouzel-runtime --example echo -- 127.0.0.1:7007 2`.
-//! Every shard accepts from the one listening socket; beyond that they share nothing. Ctrl-C stops it.
+//! An echo server on as many shards as asked:
+//! `cargo run --release -p ouzel-runtime --example echo -- 127.0.0.1:7007 2`. Every shard accepts from the one
+//! listening socket; beyond that they share nothing. Ctrl-C stops it.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};

@@ -1,6 +1,6 @@
-//! What a bare loopback send costs on this runtime: one shard answers small requests with large responses, as a fetch from the
-//! tail does but without a broker. The client is a process of its own on plain blocking sockets, so that the CPU time is
-//! the server's alone. Prints one JSON object; bench/bars compares a fetch with it.
+//! Measures a bare loopback send on this runtime: one shard sends large responses to small requests, as a fetch from
+//! the tail does but without a broker. The client is a process of its own on plain blocking sockets, so that the CPU
+//! time is the server's alone. Prints one JSON object; bench/bars compares a fetch with it.
 //!
 //! `cargo run --release -p ouzel-runtime --example loopback -- --seconds 3 --cpu 0 --client-cpu 1`
 
@@ -49,7 +49,7 @@ fn main() -> io::Result<()> {
     }
 }
 
-/// What is asked and answered.
+/// The size, concurrency and duration of the load.
 #[derive(Clone, Copy)]
 struct Load {
     response_bytes: usize,
@@ -142,7 +142,7 @@ impl Load {
             socket.write_all(&[0; REQUEST_BYTES])?;
         }
         socket.shutdown(std::net::Shutdown::Write)?;
-        // What is still in flight counts as sent.
+        // Responses in flight count as sent.
         while socket.read(&mut buf)? > 0 {}
         Ok(())
     }

@@ -386,9 +386,9 @@ impl RingDriver {
         }
     }
 
-    /// Frees buffers of an empty pool by copying unread bytes to the heap. Only buffers with few bytes are freed, so that
-    /// connections that nobody reads from use little memory outside the pool. If this frees nothing, the next attempt
-    /// waits: thousands of connections may hold full buffers for long.
+    /// Frees buffers of an empty pool by copying unread bytes to the heap. Only buffers with few bytes are freed, so
+    /// that connections that nobody reads from use little memory outside the pool. If this frees nothing, the next
+    /// attempt waits: thousands of connections may hold full buffers for long.
     pub(crate) fn relieve(&self) {
         let now = Instant::monotonic();
         if now < self.relief_due.get() {

@@ -103,7 +103,8 @@ pub(crate) fn pin_to_cpu(cpu: usize) -> io::Result<()> {
     if cpu >= usize::try_from(libc::CPU_SETSIZE).unwrap_or(0) {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, format!("there is no CPU {cpu}")));
     }
-    // SAFETY: a cpu_set_t is plain bits; `cpu` is within it (checked above); the pointer and size describe the local set.
+    // SAFETY: a cpu_set_t is plain bits; `cpu` is within it (checked above); the pointer and size describe the local
+    // set.
     checked(unsafe {
         let mut set: libc::cpu_set_t = mem::zeroed();
         libc::CPU_SET(cpu, &mut set);

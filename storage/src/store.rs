@@ -115,8 +115,8 @@ impl Store {
 
     /// Appends one checked batch. Its offset and its order are fixed when this returns (*dispatched*). The returned
     /// future resolves when the batch is acknowledged (*produced*). The stored batch has `header` in place of its own
-    /// one; they may differ in timestamps, and the CRC must be right. If an idempotent producer sends a batch that is in
-    /// the log already, it is not appended again: the result is the place of the first copy, and the future of its
+    /// one; they may differ in timestamps, and the CRC must be right. If an idempotent producer sends a batch that is
+    /// in the log already, it is not appended again: the result is the place of the first copy, and the future of its
     /// acknowledgement.
     ///
     /// # Errors

@@ -500,7 +500,7 @@ fn every_flipped_bit_is_refused_reported_or_without_effect() {
     assert!(
         tally.keys().all(|(name, kind)| *kind != Kind::Refused && (*kind != Kind::Unreadable || name == "segment"))
     );
-    assert_eq!(of("journal", Kind::Nothing), 0, "whatever is in a journal that never came round is told");
+    assert_eq!(of("journal", Kind::Nothing), 0, "all damage to a journal that never wrapped is reported");
     assert_eq!(
         of("index", Kind::Nothing),
         tally.iter().filter(|(key, _)| key.0 == "index").map(|(_, n)| n).sum::<u64>()

@@ -1,6 +1,7 @@
 //! Measures the costs of the steady paths in both protocols: allocations and system calls for each request, allocations
-//! for each record, and how often user space copies a byte of payload. The client's thread is not counted. All other threads of the process belong to the broker, with its
-//! background work. The test always uses our own executor, because glommio allocates about twenty times for each sleep.
+//! for each record, and how often user space copies a byte of payload. The client's thread is not counted. All other
+//! threads of the process belong to the broker, with its background work. The test always uses our own executor,
+//! because glommio allocates about twenty times for each sleep.
 
 mod support;
 
@@ -123,8 +124,8 @@ fn the_steady_paths_neither_allocate_for_records_nor_copy_more_than_they_must() 
     let fetch_bytes = whole.len();
     let fetched = fetch(&mut owner, read, 0, fetch_bytes);
     let across = fetch(&mut other, read, 0, fetch_bytes);
-    // Either shard may accept a connection of Kafka's protocol. The owner reads a batch where it was received, and sends
-    // from its own memory.
+    // Either shard may accept a connection of Kafka's protocol. The owner reads a batch where it was received, and
+    // sends from its own memory.
     let wire = kafka::batch(Codec::None, &["v".repeat(15 * 1024).as_str()]);
     let mut first = KafkaClient::connect(&broker);
     first.create("wire");

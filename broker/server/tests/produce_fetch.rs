@@ -18,7 +18,7 @@ fn every_shard_serves_the_records_of_every_partition() {
     for partition in 0..4 {
         for (which, client) in clients.iter_mut().enumerate() {
             let base = client.produced(topic, partition, &["a", "b"]);
-            assert_eq!(base, 2 * which as u64, "the owner numbers, whoever asks");
+            assert_eq!(base, 2 * which as u64, "the owner assigns offsets for all shards");
         }
     }
     for client in &mut clients {
@@ -171,7 +171,7 @@ fn a_long_poll_waits_for_min_bytes_and_returns_fewer_at_its_deadline() {
     assert_eq!(values(&both.records, 0), numbered(0, &["x", "y"]));
 
     let late = client.fetch(&fetch_one(topic, 0, 0, 20, 1_000_000)).partitions.remove(0);
-    assert_eq!(values(&late.records, 0).len(), 2, "the deadline answers with what there is");
+    assert_eq!(values(&late.records, 0).len(), 2, "the available records are returned at the deadline");
     broker.stop().expect("a clean stop");
 }
 

@@ -91,7 +91,7 @@ def run(asked, installed, broker, results, logs):
             clients.append(client)
     print(f"{len(clients)} clients at hand after {time.monotonic() - started:.0f} s")
     if not any(client.profile == "full" for client in clients):
-        results.skip("nobody is left who can make topics", len(clients))
+        results.skip("no remaining client can create topics", len(clients))
         return
     # The helper creates topics for clients that cannot, and reads the results of the others.
     helper = helper_of(clients, logs, "matrix")

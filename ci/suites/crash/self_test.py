@@ -9,7 +9,7 @@ def altered(**fields):
     return lambda read: read._replace(**fields)
 
 
-# What is read: offsets, and changes to the records read. Then a word of the fault.
+# Each case has the offsets read, and changes to the records read. Then a word of the fault.
 CASES = [
     ("everything", range(10), {}, None),
     ("the latest records", [5, 6, 9], {}, None),

@@ -164,7 +164,8 @@ impl Membership {
     }
 
     /// Sets the partitions that the program reads. It begins to read others only after the next
-    /// [`settle`](Self::settle). Has no effect if the membership `life` is over. Returns whether the broker must be told.
+    /// [`settle`](Self::settle). Has no effect if the membership `life` is over. Returns whether the broker must be
+    /// told.
     pub(crate) fn acknowledge(&mut self, life: Life, owned: &Assignment) -> bool {
         if self.life != life {
             return false;

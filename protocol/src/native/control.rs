@@ -1,5 +1,5 @@
-//! Control: one of Kafka's requests in a native frame. Owns the way in which Kafka's bytes fill the frame: the header and
-//! the message of the request or the response, without Kafka's length before them. Any core.
+//! Control: one of Kafka's requests in a native frame. Owns the way in which Kafka's bytes fill the frame: the header
+//! and the message of the request or the response, without Kafka's length before them. Any core.
 
 use crate::kafka::{DecodeError, EncodeError, Message, RequestHeader, decode_response_header};
 

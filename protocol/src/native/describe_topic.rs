@@ -1,5 +1,5 @@
-//! DescribeTopic: the settings and the partitions of a topic, with sizes and ages that no message of Kafka has. Owns the
-//! layouts. Any core.
+//! DescribeTopic: the settings and the partitions of a topic, with sizes and ages that no message of Kafka has. Owns
+//! the layouts. Any core.
 
 use super::field::Field;
 use super::limits::CONFIGS_MAX;

@@ -23,7 +23,7 @@ pub(crate) enum Failure {
     Write,
     /// A write is short.
     ShortWrite,
-    /// An fdatasync, or the sync of a directory, fails and drops some of what it covered.
+    /// An fdatasync, or the sync of a directory, fails and drops some of the changes that it covered.
     Sync,
     /// A read fails with EIO.
     Read,

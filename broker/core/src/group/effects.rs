@@ -16,10 +16,10 @@ pub struct Waiter(pub u64);
 
 /// The records and responses that follow from an event.
 ///
-/// The shard appends `records` as one batch to the group's partition of `__consumer_offsets`, and sends `responses` when
-/// the batch is durable. The effects of one partition complete in their order. A response without records, and a value
-/// that a caller read from the state, must wait for the records before them. Otherwise a client could see a state that
-/// a crash takes back.
+/// The shard appends `records` as one batch to the group's partition of `__consumer_offsets`, and sends `responses`
+/// when the batch is durable. The effects of one partition complete in their order. A response without records, and a
+/// value that a caller read from the state, must wait for the records before them. Otherwise a client could see a state
+/// that a crash takes back.
 #[derive(Debug, Default, PartialEq, Eq)]
 #[must_use = "every waiter is owed its response"]
 pub struct Effects {

@@ -19,8 +19,8 @@ pub enum Command {
     DeleteTopic { name: String },
     /// Deletes the topic with this id and its partitions. The name of the topic does not matter.
     DeleteTopicById { topic_id: TopicId },
-    /// Adds partitions to a topic or changes its settings. `partitions` is the new number in all, above the present one;
-    /// `None` adds none.
+    /// Adds partitions to a topic or changes its settings. `partitions` is the new number in all, above the present
+    /// one; `None` adds none.
     AlterTopic { name: String, partitions: Option<u32>, configs: Vec<(String, Option<String>)> },
     /// Changes settings of the cluster: `num.partitions` and the defaults of topic settings, by the names that Kafka's
     /// brokers have for them.

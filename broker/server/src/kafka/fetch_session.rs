@@ -431,7 +431,8 @@ impl FetchSession {
         news.iter().map(|(position, finding)| finding.response(self.row(*position).partition)).collect()
     }
 
-    /// Returns the response rows for these findings by topic. `rows` is the result of [`response_rows`](Self::response_rows).
+    /// Returns the response rows for these findings by topic. `rows` is the result of
+    /// [`response_rows`](Self::response_rows).
     pub(crate) fn responses<'s>(
         &'s self,
         news: &[(usize, Finding)],

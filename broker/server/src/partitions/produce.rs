@@ -78,8 +78,8 @@ impl<'s> Targets<'s> {
         true
     }
 
-    /// Inspects the records of all batches. Returns false if that takes longer than a slice, if a batch is malformed, or
-    /// if it must be compressed again.
+    /// Inspects the records of all batches. Returns false if that takes longer than a slice, if a batch is malformed,
+    /// or if it must be compressed again.
     fn inspect(&mut self, state: &ShardState, body: &[u8]) -> bool {
         let mut inspecting = state.inspecting.at_once();
         self.list.iter_mut().all(|target| {

@@ -81,9 +81,9 @@ pub(crate) struct AtOnce<'s> {
 }
 
 impl AtOnce<'_> {
-    /// Inspects the next batch, which may be unchecked bytes. If it is a native batch that needs no inspection, its keys
-    /// are looked at only with `needs_keys`. `None` means that only [`Inspecting::inspect`] can tell: the slice is over,
-    /// or the batch is malformed. A compressed batch that may take longer than a slice is not begun here, because
+    /// Inspects the next batch, which may be unchecked bytes. If it is a native batch that needs no inspection, its
+    /// keys are looked at only with `needs_keys`. `None` means that only [`Inspecting::inspect`] can tell: the slice is
+    /// over, or the batch is malformed. A compressed batch that may take longer than a slice is not begun here, because
     /// `inspect` would begin it again.
     pub(crate) fn inspect(&mut self, header: &BatchHeader, batch: &[u8], needs_keys: bool) -> Option<Inspected> {
         if !needs_keys && !Inspector::is_needed(header) {

@@ -178,7 +178,7 @@ fn version_bytes(version: i16) -> Vec<u8> {
 #[test]
 fn an_unknown_kind_is_skipped_and_a_future_version_is_an_error() {
     for kind in [9_i16, 11, 15, 17, 24, 100, -1] {
-        let key = [&kind.to_be_bytes()[..], b"whatever"].concat();
+        let key = [&kind.to_be_bytes()[..], b"anything"].concat();
         assert_eq!(StoredGroupRecord::decode(&key, Some(b"else")), Ok(None));
     }
     let (key, value) = encoded(&StoredGroupRecord::sample(3, &mut Sampler::new(1)));

@@ -146,7 +146,7 @@ pub(super) fn codec(codec: Codec, bytes: &[u8]) -> bool {
         assert!(codec.decompress(bytes, less).is_err(), "{} bytes passed the cap of {less}", plain.len());
     }
     let mut compressed = Vec::new();
-    codec.compress_into(&plain, None, &mut compressed).expect("whatever was read can be compressed");
+    codec.compress_into(&plain, None, &mut compressed).expect("decompressed bytes can be compressed");
     assert!(codec.decompress(&compressed, plain.len()).as_ref() == Ok(&plain), "other bytes came back");
     true
 }

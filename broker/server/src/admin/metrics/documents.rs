@@ -198,7 +198,7 @@ fn the_alerts_query_only_existing_series_and_labels() {
     for (name, query, rule) in alerts {
         let labels = queries::labels_of(&query).unwrap_or_else(|error| panic!("{name}: {query}: {error}"));
         let named = labels_named(rule, "$labels.", " ");
-        assert!(!named.is_empty(), "{name} says of what it speaks");
+        assert!(!named.is_empty(), "{name} names a label in its texts");
         queries::check_names(named, &labels).unwrap_or_else(|error| panic!("the texts of {name}: {error}"));
     }
 }
