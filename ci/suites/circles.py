@@ -7,9 +7,14 @@ import re
 
 # The largest circle that each crate may have, in files. Numbers may only go down.
 LARGEST = {"broker/core": 3, "broker/server": 5, "client": 4, "protocol": 5, "runtime": 2, "storage": 2}
-# The folders of a crate, from the lowest to the highest. A folder imports only from the folders before it. Files
-# outside of folders are the lowest.
-LAYERS = {"broker/server": ["shard", "connection", "partitions", "groups", "kafka", "native", "admin", "node"]}
+# The folders of a crate, from the lowest to the highest. A folder imports only from the folders before it. `*` stands
+# for the files outside of folders. Without it, such files lie between the folders, and only circles limit them.
+LAYERS = {
+    "broker/server": ["*", "shard", "connection", "partitions", "groups", "kafka", "native", "admin", "node"],
+    "protocol": ["codec", "records", "kafka", "native"],
+    "runtime": ["sync", "tail", "ring", "executor", "socket", "host", "sim"],
+    "storage": ["format", "metadata_log", "partition", "segment", "journal", "replay", "compaction"],
+}
 
 COMMENTS_AND_STRINGS = re.compile(r'//[^\n]*|/\*.*?\*/|"(?:[^"\\]|\\.)*"|r#".*?"#', re.DOTALL)
 USE = re.compile(r"\buse\s+([^;]+);")
@@ -142,10 +147,9 @@ def circles(imports):
 
 def upward(imports, layers):
     """Returns the imports of a higher layer, as pairs of modules."""
-    def height(module):
-        return layers.index(module[0]) if module[0] in layers else -1
-
-    return [(module, target) for module in imports for target in imports[module] if height(module) < height(target)]
+    names = {module: module[0] if module[0] in layers else "*" for module in imports}
+    height = {module: layers.index(name) for module, name in names.items() if name in layers}
+    return [(module, target) for module in height for target in imports[module] if height[module] < height.get(target, 0)]
 
 
 def faults(root, lists):

@@ -113,7 +113,7 @@ CASES = [
     ("a path that is gone", "names storage/src/no_such_file.rs",
      "echo 'See `storage/src/no_such_file.rs`.' >> docs/architecture.md"),
     ("a lower folder that uses a higher one", "shard/state must not import from admin/lane",
-     "echo 'use crate::admin::lane::AdminQuestion;' >> broker/server/src/shard/state.rs"),
+     "echo 'use crate::admin::lane::Observed;' >> broker/server/src/shard/state.rs"),
     ("a larger circle of imports", "client may have a circle of at most",
      "echo 'use crate::producer::Producer;' >> client/src/error.rs;"
      "echo 'use crate::error::ClientError;' >> client/src/accumulator.rs"),
