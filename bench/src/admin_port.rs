@@ -27,10 +27,10 @@ pub enum HttpError {
     #[error("cannot reach the admin port of a broker at {address}")]
     Connect { address: String, source: std::io::Error },
     /// The server accepts the connection, but does not respond in time.
-    #[error("{address} did not answer within {} s", ANSWER_MS_MAX / 1_000)]
+    #[error("{address} did not respond within {} s", ANSWER_MS_MAX / 1_000)]
     Late { address: String },
     /// The connection ended, or the response is not HTTP.
-    #[error("{address} broke off ({source}); check that it is the admin port")]
+    #[error("{address} closed the connection ({source}); check that it is the admin port")]
     Broken { address: String, source: Box<dyn std::error::Error + Send + Sync> },
     /// The broker refuses the request, or the server is no broker. `said` is the reason in the response.
     #[error("{address} refuses {path} ({status}): {said}")]
@@ -128,7 +128,7 @@ impl Http {
         let status = serde_json::from_slice::<ClusterStatus>(&body);
         let broken = |source| HttpError::Broken { address: self.address.clone(), source };
         let nodes = status.map_err(|error| broken(error.into()))?.nodes;
-        nodes.into_iter().next().ok_or_else(|| broken("it names no node".into()))
+        nodes.into_iter().next().ok_or_else(|| broken("the response lists no node".into()))
     }
 
     async fn answer(&self, kept: &mut Option<Connection>, path: &str) -> Result<(StatusCode, Bytes), HttpError> {
@@ -178,7 +178,7 @@ impl Http {
 
     fn refusal(&self, path: &str, status: StatusCode, body: &[u8]) -> HttpError {
         let said = serde_json::from_slice(body).map_or_else(
-            |_| "it is no admin port of this version".to_string(),
+            |_| "it is not an admin port of this version".to_string(),
             |Refusal { what, why }| format!("{what}: {why}"),
         );
         HttpError::Refused { address: self.address.clone(), path: path.to_string(), status, said }
@@ -237,10 +237,10 @@ mod tests {
     #[tokio::test]
     async fn a_response_that_is_too_large_or_invalid_or_a_refusal_is_an_error_with_the_address() {
         for (answer, said) in [
-            ("HTTP/1.1 200 OK\r\nContent-Length: 9999999999\r\n\r\nhi", "broke off"),
-            ("SSH-2.0-OpenSSH_9.2\r\n", "broke off"),
+            ("HTTP/1.1 200 OK\r\nContent-Length: 9999999999\r\n\r\nhi", "closed the connection"),
+            ("SSH-2.0-OpenSSH_9.2\r\n", "closed the connection"),
             ("HTTP/1.1 503 No\r\nContent-Length: 31\r\n\r\n{\"what\":\"no\",\"why\":\"it starts\"}", "no: it starts"),
-            ("HTTP/1.1 404 No\r\nContent-Length: 2\r\n\r\nhi", "no admin port"),
+            ("HTTP/1.1 404 No\r\nContent-Length: 2\r\n\r\nhi", "not an admin port"),
         ] {
             let address = server(answer).await;
             let error = Http::new(&address).get("/metrics").await.expect_err(answer).to_string();

@@ -23,7 +23,7 @@ const IN_FLIGHT_PER_CONNECTION: usize = 64;
 /// `ouzel bench ...`.
 #[derive(Debug, Subcommand)]
 pub enum BenchCommand {
-    /// Send batches as fast as asked, measure until they are acknowledged
+    /// Send batches at the requested rate and measure the time until they are acknowledged
     #[command(after_help = "Examples:\n  ouzel bench produce --embedded --seconds 5\n  \
                             ouzel bench produce --embedded --durability disk --partitions 1024 --seconds 5 --json\n  \
                             ouzel bench produce --embedded --shards 1 --wraps 2 --broker-cpu 0 --cpu 1\n  \
@@ -31,7 +31,7 @@ pub enum BenchCommand {
     Produce(ProduceArgs),
     /// Read a topic from its start, measure each fetch
     #[command(after_help = "Examples:\n  ouzel bench consume --embedded --records 1000000\n  \
-                            ouzel bench consume --embedded --records 60000 --seconds 10   round and round\n  \
+                            ouzel bench consume --embedded --records 60000 --seconds 10   read them repeatedly\n  \
                             ouzel bench consume --topic orders")]
     Consume(ConsumeArgs),
     /// Produce and consume at once; latency from intended send to receipt; every record exactly once and in order
@@ -40,11 +40,11 @@ pub enum BenchCommand {
                             ouzel bench e2e --embedded --records 1000000 --record-bytes 1024 --partitions 16\n  \
                             ouzel bench e2e --embedded --rate 50000 --seconds 30")]
     EndToEnd(EndToEndArgs),
-    /// Hold connections that stay idle, stop within a frame, or read a byte a second; report what they cost the broker
+    /// Hold connections that stay idle, stop within a frame, or read a byte a second; report their cost to the broker
     #[command(after_help = "Examples:\n  ouzel bench hold --embedded --kind idle --connections 10000 --seconds 10\n  \
                             ouzel bench hold --embedded --kind header-only --connections 1000 --json")]
     Hold(HoldArgs),
-    /// Kill a loaded broker with -9, round after round, and hold what it stores against what was acknowledged
+    /// Kill a loaded broker with -9, round after round, and compare stored records with acknowledged ones
     #[command(
         after_help = "Starts its own brokers. The last line is `N passed, N failed, N skipped`, in rounds.\n\nExamples:\n  \
                             ouzel bench verify --rounds 20\n  \
@@ -60,22 +60,22 @@ pub struct VerifyArgs {
     /// Rounds: load, kill, start again, read everything
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) rounds: u32,
-    /// Shard counts of consecutive starts, round and round
+    /// Shard counts of consecutive starts, repeated in a cycle
     #[arg(long, value_name = "LIST", default_value = "4,1,3", value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) shards: Vec<u16>,
     /// Seed of an earlier run: the load and the moments of the kills follow from it
     #[arg(long, value_name = "N")]
     pub(crate) seed: Option<u64>,
-    /// Directory in which the run makes its own
+    /// Parent directory for the data of the run
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
     /// The ouzel-vdisk program: put the data on its disk and cut the power; needs root
     #[arg(long, value_name = "PROGRAM")]
     pub(crate) vdisk: Option<PathBuf>,
-    /// Let that disk fail a flush, and get full, instead of cutting its power: one scenario a round, in turn
+    /// Inject a failed flush or a full disk instead of a power cut: one scenario per round, in turn
     #[arg(long, requires = "vdisk")]
     pub(crate) faults: bool,
-    /// Keep the data and the logs of a run that passed as well
+    /// Keep the data and the logs even if the run passes
     #[arg(long)]
     pub(crate) keep: bool,
 }
@@ -83,7 +83,7 @@ pub struct VerifyArgs {
 /// Flags all loads share.
 #[derive(Clone, Debug, Args)]
 pub struct LoadArgs {
-    /// Brokers to ask first, by their native port [env: OUZEL_BOOTSTRAP] [default: 127.0.0.1:9192]
+    /// Bootstrap brokers with their native ports [env: OUZEL_BOOTSTRAP] [default: 127.0.0.1:9192]
     // clap does not read `OUZEL_BOOTSTRAP`: the variable may be set together with `--embedded`, but the flag may not.
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "embedded")]
     pub(crate) bootstrap: Option<String>,
@@ -96,13 +96,13 @@ pub struct LoadArgs {
     /// Shards of the embedded broker [default: the broker's]
     #[arg(long, value_name = "N", requires = "embedded", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) shards: Option<u16>,
-    /// Directory in which the embedded broker gets its own one
+    /// Parent directory for the data of the embedded broker
     #[arg(long, value_name = "DIR", requires = "embedded")]
     pub(crate) dir: Option<PathBuf>,
     /// Setting of the embedded broker, may be repeated
     #[arg(long = "set", value_name = "KEY=VALUE", requires = "embedded", value_parser = parse_pair)]
     pub(crate) set: Vec<(String, String)>,
-    /// Process whose CPU and memory to report, where the broker runs here but was not started by --embedded
+    /// Process whose CPU and memory to report, if the broker runs locally but was not started by --embedded
     #[arg(long, value_name = "PID", conflicts_with = "embedded")]
     pub(crate) broker_pid: Option<u32>,
     /// Topic to use [default: a new one that is deleted afterwards]
@@ -126,23 +126,23 @@ pub struct LoadArgs {
     /// Dialect of the batches
     #[arg(long, value_name = "DIALECT", default_value = "native", value_parser = dialect())]
     pub(crate) dialect: Dialect,
-    /// Connections of the generator in all [default: enough for --in-flight, at least one a shard]
+    /// Total connections of the generator [default: enough for --in-flight, at least one per shard]
     #[arg(long, value_name = "N")]
     pub(crate) connections: Option<usize>,
-    /// Requests outstanding at most, in all, however many partitions there are
+    /// Maximum number of outstanding requests over all partitions
     #[arg(long, value_name = "N", default_value_t = 256)]
     pub(crate) in_flight: usize,
-    /// Core the generator is kept on
+    /// Core to pin the generator to
     #[arg(long, value_name = "CORE")]
     pub(crate) cpu: Option<usize>,
-    /// Core the embedded broker is kept on
+    /// Core to pin the embedded broker to
     #[arg(long, value_name = "CORE", requires = "embedded")]
     pub(crate) broker_cpu: Option<usize>,
-    /// Send batches of no idempotent producer
+    /// Send batches without idempotence
     #[arg(long)]
     pub(crate) no_idempotence: bool,
-    /// Records to send or read [default: none, --seconds decides]; with --seconds, consume writes so many first where
-    /// there are none, and reads them again and again
+    /// Records to send or read [default: none, --seconds decides]; with --seconds, consume first writes this many if
+    /// there are none, and reads them repeatedly
     #[arg(long, value_name = "N")]
     pub records: Option<u64>,
     /// Seconds to measure [default: 10, without --records]
@@ -209,19 +209,19 @@ pub struct ProduceArgs {
     /// as responses allow]
     #[arg(long, value_name = "RECORDS", value_parser = parse_rate)]
     pub(crate) rate: Option<f64>,
-    /// Batches of one request, each for the partition that comes next
+    /// Batches per request, each for the next partition
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=65_536))]
     pub(crate) batches_per_request: u32,
     /// How batches spread over the partitions
     #[arg(long, value_enum, value_name = "SKEW", default_value = "uniform")]
     pub(crate) skew: Skew,
-    /// Measure over this many rounds of the journal instead of --seconds
+    /// Measure over this many journal wraps instead of --seconds
     #[arg(long, value_name = "ROUNDS", value_parser = parse_seconds, conflicts_with_all = ["seconds", "warmup", "records"])]
     pub(crate) wraps: Option<f64>,
-    /// Rounds of the journal before measuring starts
+    /// Journal wraps before measuring starts
     #[arg(long, value_name = "ROUNDS", default_value = "3", value_parser = parse_seconds, requires = "wraps")]
     pub(crate) warmup_wraps: f64,
-    /// Most seconds that warming up and measuring take each, however far the journal came
+    /// Time limit in seconds for the warm-up and for the measurement, even if the wraps are not reached
     #[arg(long, value_name = "S", default_value = "120", value_parser = parse_seconds, requires = "wraps")]
     pub(crate) wrap_seconds_max: f64,
     /// Which acknowledgement to wait for
@@ -236,7 +236,7 @@ pub struct ConsumeArgs {
     /// Flags that all loads share.
     #[command(flatten)]
     pub load: LoadArgs,
-    /// Most bytes one fetch asks for
+    /// Maximum bytes per fetch
     #[arg(long, value_name = "BYTES", default_value = "1MiB", value_parser = parse_size)]
     pub(crate) fetch_bytes: usize,
     /// Check the CRC of every batch
@@ -267,7 +267,7 @@ pub struct HoldArgs {
     /// Behaviour of the connections
     #[arg(long, value_enum, default_value_t, value_name = "KIND")]
     pub(crate) kind: HoldKind,
-    /// Bytes of the frames that are begun and not finished
+    /// Size in bytes of the frames that are left unfinished
     #[arg(long, value_name = "BYTES", default_value = "8MiB", value_parser = parse_size)]
     pub(crate) frame_bytes: usize,
 }
@@ -282,7 +282,7 @@ pub fn acks() -> PossibleValuesParser {
     PossibleValuesParser::new([
         PossibleValue::new("all").alias("-1").help("From all in-sync replicas, at the topic's durability level"),
         PossibleValue::new("1").help("From the leader, at the topic's durability level"),
-        PossibleValue::new("0").help("None: fastest, and nobody knows what arrived"),
+        PossibleValue::new("0").help("None: fastest, but lost batches are not detected"),
     ])
 }
 
@@ -325,7 +325,7 @@ fn parse_seconds(text: &str) -> Result<f64, String> {
     if seconds.is_finite() && (0.0..=86_400.0).contains(&seconds) {
         Ok(seconds)
     } else {
-        Err(format!("`{text}` seconds are not between 0 and a day"))
+        Err(format!("`{text}` is out of range: expected seconds between 0 and one day"))
     }
 }
 

@@ -108,7 +108,7 @@ impl Embedded {
         let directory = tempfile::Builder::new()
             .prefix("ouzel-bench-")
             .tempdir_in(&parent)
-            .with_context(|| format!("no directory for the embedded broker in {}", parent.display()))?;
+            .with_context(|| format!("cannot create a directory for the embedded broker in {}", parent.display()))?;
         let mut embedded = Embedded { options, directory, running: None };
         embedded.start_process()?;
         Ok(embedded)

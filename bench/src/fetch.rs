@@ -64,10 +64,10 @@ async fn fetch(run: Rc<Run>, lane: Lane, wire: Wire, settings: FetchSettings, mu
         let now = Instant::now();
         check_whole(&header, &body)?;
         if header.api != Api::Fetch {
-            bail!("the broker answered {:?} to a fetch", header.api);
+            bail!("the broker responded to a fetch with {:?}", header.api);
         }
         let index = usize::try_from(header.correlation.0).unwrap_or(usize::MAX);
-        let Some(group) = groups.get(index) else { bail!("the broker answered an unknown request") };
+        let Some(group) = groups.get(index) else { bail!("the broker responded to an unknown request") };
         outstanding -= 1;
         run.alive(now);
         let mut is_refused = false;

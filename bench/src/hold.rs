@@ -42,10 +42,10 @@ const LONG_POLL_MS: u32 = 3_600_000;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum HoldKind {
-    /// Say hello and nothing more
+    /// Send a hello request, then stay idle
     #[default]
     Idle,
-    /// Connect and say nothing at all
+    /// Connect and send nothing
     Silent,
     /// Park a fetch at the end of a partition
     LongPoll,
@@ -53,7 +53,7 @@ pub enum HoldKind {
     HeaderOnly,
     /// Send a large frame, a byte a second
     ByteASecond,
-    /// Ask for everything and read it a byte a second
+    /// Fetch all records and read the response at one byte per second
     SlowReader,
 }
 
@@ -99,7 +99,7 @@ async fn hold(args: &HoldArgs) -> Result<HoldReport> {
     let pid = session.broker_pid;
     let usage = || pid.and_then(|pid| Usage::of(pid).ok()).unwrap_or_default();
     let mut probe = Probe::open(&session.topic).await?;
-    probe.produce().await.context("the honest connection's first produce")?;
+    probe.produce().await.context("the well-behaved connection's first produce")?;
     tokio::time::sleep(SETTLE).await;
     let before = usage();
     let (end, ended) = watch::channel(false);
@@ -116,7 +116,7 @@ async fn hold(args: &HoldArgs) -> Result<HoldReport> {
         held.spawn_local(keep(args.kind, stream, Rc::clone(&begin), ended.clone()));
     }
     if opened == 0 {
-        bail!("the broker at {address} took none of {connections} connections");
+        bail!("the broker at {address} accepted none of {connections} connections");
     }
     tokio::time::sleep(SETTLE).await;
     let (started, cpu) = (Instant::now(), usage().cpu_s);
@@ -258,7 +258,7 @@ impl Probe {
         match ProduceResponse::decode(&body)?.partitions.first() {
             Some(result) if result.error == ErrorCode::None => Ok(()),
             Some(result) => bail!("the broker refused a produce: {}", result.error),
-            None => bail!("the broker answered a produce without a row"),
+            None => bail!("the broker sent a produce response without a row"),
         }
     }
 

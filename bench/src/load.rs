@@ -199,7 +199,7 @@ impl Run {
         loop {
             tokio::time::sleep(Duration::from_secs(1)).await;
             if self.last_alive.get().elapsed() > SILENCE_MAX {
-                bail!("the broker has answered nothing for {} s", SILENCE_MAX.as_secs());
+                bail!("the broker has not responded for {} s", SILENCE_MAX.as_secs());
             }
         }
     }
@@ -396,10 +396,10 @@ async fn receive_acks(
         };
         let now = Instant::now();
         if header.api != Api::Produce {
-            bail!("the broker answered {:?} to a produce request", header.api);
+            bail!("the broker responded to a produce request with {:?}", header.api);
         }
         let slot = usize::try_from(header.correlation.0).ok().and_then(|slot| slots.complete(slot));
-        let Some(sent) = slot else { bail!("the broker answered request {} twice", header.correlation) };
+        let Some(sent) = slot else { bail!("the broker responded to request {} twice", header.correlation) };
         slots.freed.notify_one();
         if let Err(error) = check_whole(&header, &body) {
             run.fail(sent.records, || error.to_string());
@@ -408,7 +408,7 @@ async fn receive_acks(
         let response = ProduceResponse::decode(&body)?;
         let batches = sent.records.div_ceil(sent.records_per_batch);
         if response.partitions.len() as u64 != batches {
-            bail!("the broker answered {} batches to a request of {batches}", response.partitions.len());
+            bail!("the broker returned {} results for a request with {batches} batches", response.partitions.len());
         }
         let (mut left, mut done) = (sent.records, 0);
         for result in &response.partitions {

@@ -49,7 +49,7 @@ impl Observed<'_> {
         match self.node().await? {
             Some(node) => Ok(wraps(&node)),
             None => {
-                bail!("rounds of the journal are read from the broker's admin port; name it with --admin HOST:PORT")
+                bail!("journal wraps are read from the broker's admin port; name it with --admin HOST:PORT")
             }
         }
     }

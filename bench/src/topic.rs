@@ -127,7 +127,7 @@ type Located = (TopicId, Vec<(PartitionIndex, String)>, u16);
 
 async fn locate(admin: &Admin, name: &str) -> Result<Located> {
     let response = admin.metadata(Some(vec![name.to_string()])).await?;
-    let topic = response.topics.iter().find(|topic| topic.name == name).context("the broker left the topic out")?;
+    let topic = response.topics.iter().find(|topic| topic.name == name).context("the response omits the topic")?;
     if topic.error != ErrorCode::None {
         bail!("cannot find topic {name}: {}", topic.error);
     }

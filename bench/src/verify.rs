@@ -111,7 +111,7 @@ pub fn run(args: &VerifyArgs, say: &mut dyn FnMut(&str)) -> Result<VerifyReport>
             }
             if stage.as_ref().is_some_and(|stage| stage.stored_bytes() > args.sizes().stored_max) {
                 stage.take().into_iter().for_each(|done| report.add(&done));
-                say("enough is stored; going on in an empty directory");
+                say("enough is stored; continuing in an empty directory");
             }
             let stage = match &mut stage {
                 Some(stage) => stage,
@@ -187,7 +187,8 @@ impl VerifyReport {
             lines.push(format!("power cuts: {}; unsynced writes kept {kept}, torn {torn}, lost {lost}", self.cuts));
             let promised_ms = layout::FLUSH_INTERVAL.as_millis() as u64;
             lines.push(format!(
-                "acked records of level written that a cut took: {}, the oldest {} ms after its answer; {} were older than the flush interval of {promised_ms} ms",
+                "acked records of level written lost in a power cut: {}, the oldest {} ms after its response; {} were \
+                 older than the flush interval of {promised_ms} ms",
                 self.lost.records(),
                 self.lost.age_ms_max(),
                 self.lost.records_older_than(promised_ms),

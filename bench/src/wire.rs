@@ -63,7 +63,7 @@ impl Wire {
         let body = wire
             .call(Api::Hello, |out| request.encode(out))
             .await
-            .with_context(|| format!("{address} did not answer as an ouzel broker's native listener does"))?;
+            .with_context(|| format!("{address} did not respond like the native listener of an ouzel broker"))?;
         HelloResponse::decode(&body)?;
         Ok(wire)
     }
@@ -79,10 +79,10 @@ impl Wire {
         self.next_correlation += 1;
         self.writer.send(vec![Bytes::from(request_frame(api, correlation, body))]).await?;
         let Some((header, body)) = self.reader.next().await? else {
-            bail!("the broker closed the connection instead of answering");
+            bail!("the broker closed the connection instead of responding");
         };
         if header.correlation != correlation {
-            bail!("the broker answered request {} instead of {correlation}", header.correlation);
+            bail!("the broker responded to request {} instead of {correlation}", header.correlation);
         }
         check_whole(&header, &body)?;
         Ok(body)
@@ -154,7 +154,7 @@ impl FrameWriter {
                 .collect();
             let mut written = self.half.write_vectored(&slices).await.context("the connection broke")?;
             if written == 0 {
-                bail!("the broker takes no more bytes");
+                bail!("the broker accepts no more bytes");
             }
             while first < parts.len() && written >= parts[first].len() - offset {
                 written -= parts[first].len() - offset;

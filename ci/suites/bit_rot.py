@@ -20,8 +20,8 @@ CODECS = ["none", "zstd", "lz4", "snappy", "gzip"]
 GROUPS = [f"group-{number}" for number in range(12)]
 SETTINGS = {"journal.bytes.max": "32MiB", "memory.bytes.max": "128MiB"}
 # Log lines about lost records or commits, and about losses that only the broker can notice.
-TOLD = re.compile(r"damaged records|damaged log of groups|torn tail cut|given up")
-NOTED = re.compile(r"damaged|put right|torn tail|second copy|passed over|not sound")
+TOLD = re.compile(r"damaged records|damaged log of groups|torn tail cut|commit discarded|records are discarded")
+NOTED = re.compile(r"damaged|repaired|corrected|torn tail|second copy|was skipped|clean stop is invalid")
 
 
 def fill(broker, is_short):

@@ -152,7 +152,7 @@ impl ProducerConfig {
             return Err(invalid("requests_in_flight", "expected at least 1"));
         }
         if self.delivery_timeout.is_zero() {
-            return Err(invalid("delivery_timeout", "expected more than nothing"));
+            return Err(invalid("delivery_timeout", "expected more than zero"));
         }
         Ok(())
     }
@@ -226,7 +226,7 @@ impl Default for ConsumerConfig {
 impl ConsumerConfig {
     pub(crate) fn check(&self) -> Result<(), ClientError> {
         if self.fetch_bytes_max == 0 || self.partition_bytes_max == 0 || self.prefetch_bytes == 0 {
-            let problem = "fetch_bytes_max, partition_bytes_max and prefetch_bytes take at least 1";
+            let problem = "fetch_bytes_max, partition_bytes_max and prefetch_bytes must be at least 1";
             return Err(invalid("consumer bytes", problem));
         }
         if self.fetch_wait > Duration::from_secs(3600) {

@@ -117,7 +117,7 @@ impl InFlight {
         };
         let Some((api, what, sender)) = waiting else { return Ok(()) };
         if header.api != api {
-            let problem = format!("{:?} answered by {:?}", api, header.api);
+            let problem = format!("{:?} request got a {:?} response", api, header.api);
             let error = ClientError::Protocol { address: self.address.clone(), problem };
             let _ = sender.send(Err(error.clone()));
             return Err(error);
@@ -310,7 +310,7 @@ impl Connection {
 
     fn end_by_timeout(&self, what: &'static str, after: Duration) -> ClientError {
         let address = self.inner.address.clone();
-        let reason = format!("{what} not answered within {after:?}");
+        let reason = format!("no response to {what} within {after:?}");
         self.inner.in_flight.end(ClientError::ConnectionLost { address: address.clone(), reason });
         ClientError::Timeout { what, address, after }
     }
@@ -367,11 +367,11 @@ async fn hello(
             break frame;
         }
         if stream.read_buf(buf).await.map_err(|error| lost(address, error))? == 0 {
-            return Err(lost(address, "closed by the peer during hello"));
+            return Err(lost(address, "closed by the broker during hello"));
         }
     };
     if !header.is_response() || header.api != Api::Hello {
-        let problem = format!("hello answered by {:?}", header.api);
+        let problem = format!("hello request got a {:?} response", header.api);
         return Err(ClientError::Protocol { address: address.clone(), problem });
     }
     if !header.error.is_none() {
@@ -399,7 +399,7 @@ async fn read_frames(mut socket: OwnedReadHalf, mut buf: BytesMut, in_flight: Ar
         }
         tokio::select! {
             read = socket.read_buf(&mut buf) => match read {
-                Ok(0) => break lost(&address, "closed by the peer"),
+                Ok(0) => break lost(&address, "closed by the broker"),
                 Ok(_) => {}
                 Err(error) => break lost(&address, error),
             },

@@ -358,12 +358,12 @@ impl GroupConsumer {
         if self.config.auto_commit_interval.is_some() {
             if let Err(error) = committer.commit(&self.revoking_offsets).await {
                 // The next owner starts at the last committed offset. Some records are read twice, but none is lost.
-                tracing::warn!(group = %self.group, %error, "offsets of partitions that are given back were not committed");
+                tracing::warn!(group = %self.group, %error, "offsets of revoked partitions were not committed");
             }
             self.revoking_offsets.clear();
         }
         let partitions: Vec<TopicPartition> = self.revoking.keys().cloned().collect();
-        tracing::debug!(group = %self.group, partitions = partitions.len(), "partitions are given back");
+        tracing::debug!(group = %self.group, partitions = partitions.len(), "partitions are revoked");
         if let Some(listener) = &mut self.listener {
             listener.revoked(&partitions, &committer).await;
         }

@@ -1,5 +1,5 @@
-# Alerts for Prometheus (`rule_files`). What each metric means stands in docs/metrics.md, what to do in docs/operations.md.
-# A test parses every expression here, and holds series and labels against the metrics that there are.
+# Alerts for Prometheus (`rule_files`). See docs/metrics.md for the metrics and docs/operations.md for the remedies.
+# A test parses every expression here and checks that its series and labels exist.
 groups:
   - name: ouzel
     rules:
@@ -8,28 +8,28 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: The broker {{ $labels.instance }} is not there
-          description: Prometheus has had no answer from its admin port for a minute.
+          summary: The broker {{ $labels.instance }} is down
+          description: Prometheus has had no response from its admin port for a minute.
       - alert: OuzelNotReady
         expr: ouzel_ready == 0
         for: 10m
         labels: { severity: critical }
         annotations:
           summary: The broker {{ $labels.instance }} does not serve clients
-          description: It has been recovering, or stopping, for ten minutes. Recovery reads the journals; its log says how far it is.
+          description: It has been recovering, or stopping, for ten minutes. Recovery reads the journals; the log shows progress.
       - alert: OuzelShardSilent
         expr: ouzel_shard_up == 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: Shard {{ $labels.shard }} of {{ $labels.instance }} does not answer
+          summary: Shard {{ $labels.shard }} of {{ $labels.instance }} does not respond
           description: Its partitions are neither read nor written. The log of the broker says why; restart it.
       - alert: OuzelLogPoisoned
         expr: ouzel_log_state{state="poisoned"} == 1
         labels: { severity: critical }
         annotations:
-          summary: Shard {{ $labels.shard }} of {{ $labels.instance }} acknowledges nothing after a failed write or flush
-          description: Look at the disk, then restart the broker. Reading goes on until then.
+          summary: Shard {{ $labels.shard }} of {{ $labels.instance }} acknowledges nothing after a failed write or fsync
+          description: Check the disk, then restart the broker. Reads continue until then.
       - alert: OuzelDiskFull
         expr: ouzel_log_state{state="disk-full"} == 1
         labels: { severity: critical }
@@ -49,7 +49,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Flushes of {{ $labels.instance }} take {{ $value | humanizeDuration }} at the 99th percentile
-          description: Each acknowledgement at level disk waits for one. Look at the disk and who else uses it.
+          description: Each acknowledgement at level disk waits for one. Check the disk and its other users.
       - alert: OuzelBatchesRefused
         expr: sum by (job, instance, error) (rate(ouzel_produce_batches_refused_total[5m])) > 0
         for: 10m
@@ -63,13 +63,13 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The thread {{ $labels.thread }} of {{ $labels.instance }} uses its whole core
-          description: More shards, or partitions that are spread better over those there are, would take the load.
+          description: Add shards, or spread the partitions more evenly over the existing shards.
       - alert: OuzelOpenFilesNearlyUsedUp
         expr: process_open_fds{job=~".*ouzel.*"} / process_max_fds{job=~".*ouzel.*"} > 0.9
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: '{{ $labels.instance }} has nine tenths of the files open that it may'
+          summary: '{{ $labels.instance }} uses over 90% of its open file limit'
           description: Raise the limit of open files (ulimit -n, LimitNOFILE).
       - alert: OuzelConnectionsRefused
         expr: rate(ouzel_connections_refused_total[5m]) > 0
@@ -77,7 +77,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Shard {{ $labels.shard }} of {{ $labels.instance }} refuses connections
-          description: There are as many as connections.max or connections.per.source.max allow.
+          description: The limit connections.max or connections.per.source.max is reached.
       - alert: OuzelGroupFallsBehind
         expr: >-
           ouzel_consumergroup_lag_sum > 10000
@@ -86,7 +86,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The group {{ $labels.consumergroup }} falls behind on {{ $labels.instance }}
-          description: It is {{ $value | humanize }} records behind, and that has grown for a quarter of an hour.
+          description: It is {{ $value | humanize }} records behind, and the lag has grown for 15 minutes.
       - alert: OuzelGroupsUnreadable
         expr: ouzel_consumergroup_logs_unread > 0
         for: 10m

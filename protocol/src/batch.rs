@@ -75,7 +75,7 @@ pub enum BatchError {
     #[error("a batch of {count} records must end at offset delta count - 1, got {last_offset_delta}")]
     SparseOffsets { count: u32, last_offset_delta: u32 },
     /// A control batch from a client, or a control batch that is not magic 2.
-    #[error("clients do not write control batches, and no native batch is one")]
+    #[error("clients must not write control batches, and a native batch cannot be a control batch")]
     Control,
     #[error("this version reads native layout {expected}, got {got}")]
     UnknownLayout { expected: u8, got: u8 },

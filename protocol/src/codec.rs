@@ -51,7 +51,7 @@ pub enum CodecError {
     #[error("the blob should have {expected} bytes, has {got}")]
     Length { expected: usize, got: usize },
     /// The encoder refused its input, for example an unknown level. The caller is at fault.
-    #[error("{codec} does not compress: {reason}")]
+    #[error("{codec} compression failed: {reason}")]
     Compress { codec: Codec, reason: String },
 }
 

@@ -10,11 +10,11 @@ use crate::limits::TOPIC_NAME_BYTES_MAX;
 pub enum TopicNameError {
     #[error("a topic name is empty")]
     Empty,
-    #[error("a topic name has at most {TOPIC_NAME_BYTES_MAX} bytes, got {got}")]
+    #[error("a topic name may have at most {TOPIC_NAME_BYTES_MAX} bytes, got {got}")]
     TooLong { got: usize },
     #[error("a topic cannot be named `.` or `..`")]
     Dots,
-    #[error("a topic name has only letters, digits, `.`, `_` and `-`, got {got:?} at byte {position}")]
+    #[error("a topic name may contain only letters, digits, `.`, `_` and `-`, got {got:?} at byte {position}")]
     Character { got: char, position: usize },
 }
 

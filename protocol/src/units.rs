@@ -25,7 +25,7 @@ const MILLISECONDS: &[(&str, u64)] =
 pub fn parse_bytes(text: &str) -> Result<u64, String> {
     parse(text, BYTES)
         .ok_or_else(|| format!("`{text}` is not a number of bytes; write it like 65536, 64KiB or 1GiB"))?
-        .ok_or_else(|| format!("`{text}` is more bytes than there can be"))
+        .ok_or_else(|| format!("`{text}` is too large a number of bytes"))
 }
 
 /// Parses a span of time with an optional unit into milliseconds: `1500`, `90s`, `12h`, `7d`. The error is a sentence
@@ -33,7 +33,7 @@ pub fn parse_bytes(text: &str) -> Result<u64, String> {
 pub fn parse_ms(text: &str) -> Result<u64, String> {
     parse(text, MILLISECONDS)
         .ok_or_else(|| format!("`{text}` is not a time; write it like 1500 (milliseconds), 90s, 12h or 7d"))?
-        .ok_or_else(|| format!("`{text}` is longer than a time can be"))
+        .ok_or_else(|| format!("`{text}` is too long a time"))
 }
 
 /// Returns `None` for a text that is not a number with a unit, and `Some(None)` for a number that is too large.

@@ -61,7 +61,7 @@ impl fmt::Display for ExecutorKind {
 
 /// The error for a name that no executor has.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("no executor is called \"{name}\"; there are \"own\" and \"glommio\"")]
+#[error("no executor is called \"{name}\"; valid names are \"own\" and \"glommio\"")]
 pub struct UnknownExecutor {
     /// The unknown name.
     pub name: String,

@@ -148,7 +148,7 @@ impl Core {
         if error.is_disk_full() {
             self.set_disk_full(true);
         } else if error.is_read_failure() && self.life.may_read_again() {
-            tracing::warn!(shard = self.shard_index, %error, "moving records into segments is tried again");
+            tracing::warn!(shard = self.shard_index, %error, "retrying the flush of records into segments");
         } else {
             return self.poison(error);
         }

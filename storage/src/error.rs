@@ -38,10 +38,10 @@ pub enum StorageError {
     #[error("metadata generation of {bytes} bytes has no room below the limit of {limit} bytes: compact first")]
     Full { bytes: u64, limit: u64 },
     /// The producer made an error, or its earlier batches are lost.
-    #[error("producer {producer} of partition {partition} is due to go on at sequence {expected}, got {got}")]
+    #[error("producer {producer} of partition {partition}: expected sequence {expected}, got {got}")]
     OutOfOrderSequence { partition: PartitionId, producer: ProducerId, expected: Sequence, got: Sequence },
     /// The batch is in the log, but so old that its offset is not remembered.
-    #[error("producer {producer} of partition {partition} is past sequence {got}, {expected} is due")]
+    #[error("producer {producer} of partition {partition} is past sequence {got}, expected {expected}")]
     DuplicateSequence { partition: PartitionId, producer: ProducerId, expected: Sequence, got: Sequence },
     /// The producer has appended with a higher epoch.
     #[error("epoch {got} of producer {producer} of partition {partition} was replaced by epoch {current}")]

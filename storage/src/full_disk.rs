@@ -41,7 +41,7 @@ impl Core {
             return;
         }
         if is_full {
-            tracing::error!(shard = self.shard_index, path = %self.data_dir.display(), "disk full: appends are refused, reads go on");
+            tracing::error!(shard = self.shard_index, path = %self.data_dir.display(), "disk full: appends are refused, reads continue");
         } else {
             tracing::info!(shard = self.shard_index, "disk has space again: appends are accepted");
         }
@@ -119,7 +119,7 @@ pub(crate) async fn space_watch(core: Rc<Core>) {
             Ok(()) if !core.space.is_full() && !core.lacks_reserve() => core.space.work.notified().await,
             Ok(()) => {}
             // By now the disk counts as full, or the log is poisoned.
-            Err(error) => tracing::debug!(shard = core.shard_index, %error, "the reserve is not whole"),
+            Err(error) => tracing::debug!(shard = core.shard_index, %error, "the reserve is incomplete"),
         }
     }
 }

@@ -259,7 +259,7 @@ impl MetadataLog {
     fn check_usable(&mut self) -> Result<(), StorageError> {
         if self.in_flight && self.poison.is_none() {
             let dropped = io::Error::other("dropped before it ended");
-            self.poison(StorageError::io("an operation before this one", &self.path, dropped));
+            self.poison(StorageError::io("an earlier operation", &self.path, dropped));
         }
         self.poison.clone().map_or(Ok(()), Err)
     }

@@ -46,7 +46,7 @@ impl Meter {
         if told.insert((*partition, *from)) {
             self.count(|stats| stats.damages_found += 1);
             let (partition, from, end) = (partition.0, from.0, end.0);
-            tracing::error!(shard, partition, from, end, path = %path.display(), position, %detail, "damaged records: readers are told so, and can read on from `end`");
+            tracing::error!(shard, partition, from, end, path = %path.display(), position, %detail, "damaged records: consumers get an error and can continue from `end`");
         }
     }
 

@@ -125,7 +125,7 @@ pub async fn recover_watched(
             report.lost.extend(replay.lost());
             for (id, recovered) in replay.finish().await? {
                 if partitions.insert(id, recovered).is_some() {
-                    let detail = format!("partition {id} stands in two journals of one start");
+                    let detail = format!("partition {id} appears in two journals of one start");
                     return Err(StorageError::corrupt("journal", &directory, 0, detail));
                 }
             }
@@ -146,10 +146,10 @@ fn note_scan(report: &mut RecoveryReport, scan: &JournalScan) {
     report.unsealed += usize::from(scan.unsealed);
     report.wraps += scan.wraps;
     for CutReport { path, position, sequence, detail } in &scan.mended {
-        tracing::error!(path = %path.display(), position, sequence, %detail, "damaged journal commit: nothing is lost; look at disk and memory");
+        tracing::error!(path = %path.display(), position, sequence, %detail, "damaged journal commit: nothing is lost; check disk and memory");
     }
     for CutReport { path, position, sequence, detail } in &scan.given_up {
-        tracing::error!(path = %path.display(), position, sequence, %detail, "damaged journal commit given up: acknowledged records are lost");
+        tracing::error!(path = %path.display(), position, sequence, %detail, "damaged journal commit discarded: acknowledged records are lost");
     }
     report.mended.extend(scan.mended.iter().cloned());
     report.given_up.extend(scan.given_up.iter().cloned());

@@ -255,7 +255,7 @@ async fn apply_data(
     header: &EntryHeader,
     payload: &[u8],
 ) -> Result<Option<&'static str>, StorageError> {
-    let Ok(batch) = parse_header(payload) else { return Ok(Some("payload is no batch")) };
+    let Ok(batch) = parse_header(payload) else { return Ok(Some("payload is not a batch")) };
     if batch.base_offset != header.base_offset
         || batch.end_offset() != header.end_offset
         || batch.total_bytes() != payload.len()
@@ -306,7 +306,7 @@ fn replace_tail(partition: &mut Replayed, position: u64, first_batch: usize, byt
     partition.state.tail.extend_from_slice(new);
     let mut at = position + first_batch as u64;
     for batch in batches(bytes.get(first_batch..).unwrap_or(&[])) {
-        let Ok((batch, stored)) = batch else { return Some("carried bytes are no batches") };
+        let Ok((batch, stored)) = batch else { return Some("carried bytes are not batches") };
         if at >= valid && partition.batches.back().is_none_or(|last| last.position < at) {
             partition.batches.push_back(BatchRef::of(&batch, at));
         }

@@ -228,7 +228,8 @@ impl Chain {
     ) -> StorageError {
         let CutReport { path, position, sequence, detail } = self.report(files, found, remains);
         let mut detail = format!(
-            "commit {sequence} is damaged or missing, yet the journal vouches for everything up to {vouched}: {detail}"
+            "commit {sequence} is damaged or missing, but the journal proves that all commits up to {vouched} were \
+             durable: {detail}"
         );
         for problem in problems {
             detail = format!("{detail}; {problem}");
@@ -262,7 +263,7 @@ async fn mend_next(
     if (reference.sequence, reference.previous_checksum) != (chain.next, chain.previous_checksum) {
         return Ok(None);
     }
-    let detail = format!("one flipped bit in byte {} was put right", position + mended.byte as u64);
+    let detail = format!("one flipped bit in byte {} was corrected", position + mended.byte as u64);
     let report = CutReport { path: file.path.clone(), position: *position, sequence: chain.next, detail };
     Ok(Some((CommitRef { mended: Some(Rc::new(mended.commit)), ..reference }, report)))
 }
@@ -285,7 +286,7 @@ async fn read_checkpoint(
         file.fdatasync().await.during("fdatasync checkpoint", &path)?;
         match Checkpoint::decode_either(&read_all(&file, &path).await?) {
             Ok((checkpoint, _)) if checkpoint.incarnation != incarnation => {
-                problems.push(format!("{} is of start {}", path.display(), checkpoint.incarnation));
+                problems.push(format!("{} belongs to start {}", path.display(), checkpoint.incarnation));
             }
             Ok((checkpoint, damage)) => {
                 if let Some(error) = damage {

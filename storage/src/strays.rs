@@ -27,10 +27,10 @@ pub(crate) async fn remove_strays(core: Rc<Core>) {
     }
     let shard = core.shard_index;
     if segments > 0 {
-        tracing::info!(shard, segments, bytes, "removed segment files that no log knows: the power was lost before");
+        tracing::info!(shard, segments, bytes, "removed orphaned segment files left by a power loss");
     }
     if let Some(error) = failure {
-        tracing::warn!(shard, %error, "segment files that no log knows were not removed; the next start tries again");
+        tracing::warn!(shard, %error, "orphaned segment files were not removed; the next start tries again");
     }
 }
 

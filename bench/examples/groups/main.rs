@@ -76,7 +76,7 @@ fn restart(broker: &mut Embedded, expected: i64) -> Result<(f64, f64)> {
     let mut connection = Connection::open(broker.kafka())?;
     for group in 0..GROUPS {
         while committed(&mut connection, &group_name(group))? != Some(expected) {
-            ensure!(begun.elapsed() < PATIENCE, "group {group} does not answer what it committed");
+            ensure!(begun.elapsed() < PATIENCE, "group {group} does not return its committed offsets");
             std::thread::sleep(Duration::from_millis(1));
         }
     }

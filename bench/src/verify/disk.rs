@@ -56,7 +56,7 @@ impl Disk {
         let directory = tempfile::Builder::new()
             .prefix("ouzel-vdisk-")
             .tempdir_in(parent)
-            .with_context(|| format!("no directory for the disk in {}", parent.display()))?;
+            .with_context(|| format!("cannot create a directory for the disk in {}", parent.display()))?;
         let mut command = Command::new(program);
         command.arg("run").arg("--stop-with-stdin").arg("--dir").arg(directory.path());
         command.args(["--size", &size_bytes.to_string(), "--seed", &seed.to_string()]);
@@ -69,7 +69,7 @@ impl Disk {
         BufReader::new(child.stdout.take().context("the child has no stdout")?).read_line(&mut ready)?;
         let disk = Disk { child, stdin, directory };
         if !ready.starts_with("ouzel-vdisk ready ") {
-            bail!("{} did not make a disk; its reason stands above", program.display());
+            bail!("{} did not create a disk; see its error above", program.display());
         }
         Ok(disk)
     }

@@ -52,22 +52,22 @@ fn failed_flush(stage: &mut Stage<'_>, seed: u64, lasting: Duration) -> Result<S
     load.disk_dying();
     let failed_at = Instant::now();
     stage.disk()?.send("fail flushes 1")?;
-    wait_for(stage, &load, "a producer is told that storage failed", |totals| totals.batches_storage_failed > 0)?;
+    wait_for(stage, &load, "a producer receives a storage error", |totals| totals.batches_storage_failed > 0)?;
     std::thread::sleep(AFTER_FAULT);
-    ensure!(stage.embedded.ended().is_none(), "the broker ended, though reading could go on");
+    ensure!(stage.embedded.ended().is_none(), "the broker exited instead of continuing to serve reads");
     let described = describe(stage)?;
     let failed_count = (0..stage.layout.partitions.len()).filter(|&at| stage.ledger.lock().has_failed(at)).count();
-    ensure!(described.contains("poisoned"), "`topic describe` shows nothing of the failed flush:\n{described}");
+    ensure!(described.contains("poisoned"), "`topic describe` does not show the failed flush:\n{described}");
     let log = stage.embedded.log();
-    ensure!(log.contains("fdatasync") || log.contains("poison"), "the log says nothing of the failed flush");
-    read_starts(stage).context("reading must go on after a failed flush")?;
+    ensure!(log.contains("fdatasync") || log.contains("poison"), "the log does not mention the failed flush");
+    read_starts(stage).context("reads must continue after a failed flush")?;
     let refused = stage.ledger.lock().totals().batches_storage_failed;
     // The power cut removes the data that the failed flush did not make safe. None of it may have been acknowledged.
     end_load(stage, load, true)?;
     let lost = stage.read_everything(written_loss(failed_at))?;
     Ok(format!(
-        "a flush failed: {failed_count} of {} partitions refused {refused} batches and acknowledged none, describe says `poisoned`; \
-         after a power cut and a restart all as it should be; {} of level written lost",
+        "a flush failed: {failed_count} of {} partitions refused {refused} batches and acknowledged none, describe \
+         says `poisoned`; after a power cut and a restart all checks passed; {} of level written lost",
         stage.layout.partitions.len(),
         lost.records()
     ))
@@ -76,17 +76,17 @@ fn failed_flush(stage: &mut Stage<'_>, seed: u64, lasting: Duration) -> Result<S
 /// Fills the disk under load, reads while it is full, and frees space without a restart.
 fn disk_full(stage: &mut Stage<'_>, seed: u64) -> Result<String> {
     let ballast = stage.disk()?.mount().join("ballast");
-    ensure!(reset_group(stage, "--to-earliest")?, "a group cannot be reset before anything has happened");
+    ensure!(reset_group(stage, "--to-earliest")?, "a group cannot be reset before the fault is injected");
     write_ballast(&ballast).context("cannot write the ballast")?;
     let load = stage.start_load(seed, true);
-    wait_for(stage, &load, "a producer is told that the disk is full", |totals| totals.batches_disk_full > 0)?;
+    wait_for(stage, &load, "a producer receives a disk-full error", |totals| totals.batches_disk_full > 0)?;
     std::thread::sleep(AFTER_FAULT);
-    read_starts(stage).context("reading must go on while the disk is full")?;
+    read_starts(stage).context("reads must continue while the disk is full")?;
     let described = describe(stage)?;
-    ensure!(described.contains("disk-full"), "`topic describe` shows nothing of the full disk:\n{described}");
+    ensure!(described.contains("disk-full"), "`topic describe` does not show the full disk:\n{described}");
     ensure!(!reset_group(stage, "--to-latest")?, "a group's offset is acknowledged while the disk is full");
-    ensure!(committed(stage)? == 0, "what was refused is shown of a group");
-    let loads = stage.embedded.log().matches("they are loaded again").count();
+    ensure!(committed(stage)? == 0, "a group shows an offset whose commit was refused");
+    let loads = stage.embedded.log().matches("reloading the groups").count();
     ensure!(loads <= 1, "groups were loaded again {loads} times while the disk was full");
     std::fs::remove_file(&ballast)?;
     let acked_before = stage.ledger.lock().totals().records_acked;
@@ -100,11 +100,11 @@ fn disk_full(stage: &mut Stage<'_>, seed: u64) -> Result<String> {
     ensure!(at > 0, "the group's offset did not move");
     let refused = stage.ledger.lock().totals().batches_disk_full;
     end_load(stage, load, false)?;
-    ensure!(committed(stage)? == at, "an acknowledged offset of a group is another after a restart");
+    ensure!(committed(stage)? == at, "an acknowledged offset of a group changed after a restart");
     stage.read_everything(Loss::None)?;
     Ok(format!(
-        "the disk got full: {refused} batches refused, reads went on; {RECORDS_AGAIN} more records acknowledged {again_ms} ms after \
-         there was room; after a restart all as it should be"
+        "the disk filled up: {refused} batches refused, reads continued; {RECORDS_AGAIN} more records acknowledged \
+         {again_ms} ms after space was freed; after a restart all checks passed"
     ))
 }
 
@@ -143,7 +143,7 @@ fn wait_for(stage: &mut Stage<'_>, load: &Load, what: &str, mut seen: impl FnMut
             load.ending();
             return Err(error.context(format!("before {what}")));
         }
-        ensure!(Instant::now() < deadline, "in {} s it did not come to this: {what}", EFFECT_WAIT.as_secs());
+        ensure!(Instant::now() < deadline, "timed out after {} s of waiting until {what}", EFFECT_WAIT.as_secs());
         std::thread::sleep(POLL);
     }
     Ok(())

@@ -170,7 +170,7 @@ pub(super) async fn read_starts(layout: &Layout, ledger: &Mutex<Ledger>) -> Resu
 async fn list_offset(admin: &Admin, target: &Target, at: OffsetSpec) -> Result<Offset> {
     let (topic, _) = target.name.split_once('/').context("the name of a partition has that of its topic")?;
     match admin.list_offsets(topic, &[(target.partition, at)]).await {
-        Ok(offsets) => offsets.first().copied().context("an empty response to a question for offsets"),
+        Ok(offsets) => offsets.first().copied().context("an empty response to a request for offsets"),
         Err(error) if error.code().is_some() => bail!(Fault(format!("{}: no offsets: {error}", target.name))),
         Err(error) => Err(error.into()),
     }

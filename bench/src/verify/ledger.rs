@@ -266,12 +266,10 @@ impl Ledger {
         let partition = &self.partitions[sent.partition_index];
         let name = &partition.name;
         if sent.answer != Answer::Unknown {
-            fault!("{name}: the batch at offset {base} was answered twice: {:?} before", sent.answer);
+            fault!("{name}: the batch at offset {base} was acknowledged twice: {:?} before", sent.answer);
         }
         if sent.is_sent_to_failed {
-            fault!(
-                "{name}: the batch at offset {base} was acknowledged after the partition had been said to have failed"
-            );
+            fault!("{name}: the batch at offset {base} was acknowledged after the partition had reported a failure");
         }
         if partition.durability == Durability::Disk && durability != Durability::Disk {
             fault!(
@@ -327,7 +325,7 @@ impl Ledger {
             fault!("{name}: offset {offset} holds {identity:?}, record {in_batch} of its batch");
         };
         if *sent.found.get_or_insert(base) != base {
-            fault!("{name}: the batch of {identity:?} lies at offset {base} and at {:?}", sent.found);
+            fault!("{name}: the batch of {identity:?} is at offset {base} and at {:?}", sent.found);
         }
         if epoch != partition.epochs[sent.run_index] {
             fault!(
@@ -338,7 +336,7 @@ impl Ledger {
         if let Answer::Acked { base: acked, .. } = sent.answer
             && acked != base
         {
-            fault!("{name}: the batch of {identity:?} was acknowledged at offset {acked} and lies at {base}");
+            fault!("{name}: the batch of {identity:?} was acknowledged at offset {acked} but is stored at {base}");
         }
         let place = offset.0 as usize;
         if partition.fingerprints.len() <= place {
@@ -370,7 +368,7 @@ impl Ledger {
     ) -> Result<(), Fault> {
         let partition = &mut self.partitions[partition_index];
         if record.offset != partition.next_in_pass {
-            fault!("{}: offset {} follows where {} is due", partition.name, record.offset, partition.next_in_pass);
+            fault!("{}: got offset {}, expected {}", partition.name, record.offset, partition.next_in_pass);
         }
         partition.next_in_pass = record.offset.next();
         self.observed(partition_index, epoch, record)
@@ -448,7 +446,7 @@ impl Ledger {
             }
             let base = sent.found.map_or(0, |offset| offset.0);
             if base < place.end {
-                fault!("{} lies at offset {base}, in front of an earlier batch that ends at {}", what(), place.end);
+                fault!("{} is at offset {base}, in front of an earlier batch that ends at {}", what(), place.end);
             }
             if let Some(missing) = place.missing {
                 fault!("{} is there, but the batch in front of it that begins with sequence {missing} is not", what());
@@ -469,11 +467,11 @@ impl Sent {
             fault!("{acked}");
         }
         if base < end {
-            fault!("{acked}, and the log goes on behind it, to {end}");
+            fault!("{acked}, and the log continues after it, to {end}");
         }
         let age = ended_at.saturating_duration_since(at);
         if age > age_max {
-            fault!("{acked}, {} ms after the answer; {} ms are allowed", age.as_millis(), age_max.as_millis());
+            fault!("{acked}, {} ms after the response; {} ms are allowed", age.as_millis(), age_max.as_millis());
         }
         lost.note(age, u64::from(self.record_count));
         Ok(())

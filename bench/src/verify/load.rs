@@ -293,7 +293,7 @@ impl Producer {
 async fn read_answers(shared: &Shared, mut reader: FrameReader, pending: &Pending, permits: &Semaphore) -> Result<()> {
     while let Some((header, body)) = reader.next().await? {
         let Some(keys) = pending.lock().remove(&header.correlation.0) else {
-            bail!("the broker answered a request that nobody made, or twice: {header:?}");
+            bail!("the broker sent an unexpected or duplicate response: {header:?}");
         };
         permits.add_permits(1);
         enter_answer(shared, &header, &body, keys)?;
@@ -341,7 +341,7 @@ fn refuse(shared: &Shared, key: BatchKey, error: ErrorCode) -> Result<()> {
         ErrorCode::StorageError => shared.disk_dying.load(Ordering::SeqCst),
         _ => false,
     };
-    ensure!(is_allowed, Fault(format!("the broker refused a sound batch: {} ({error})", error.name())));
+    ensure!(is_allowed, Fault(format!("the broker refused a valid batch: {} ({error})", error.name())));
     shared.ledger.lock().refused(key, error);
     Ok(())
 }
@@ -387,7 +387,7 @@ pub(super) fn for_each_record(
     pieces: &[Bytes],
     mut visit: impl FnMut(LeaderEpoch, &Record<'_>) -> Result<(), Fault>,
 ) -> Result<()> {
-    let unsound = |error| Fault(format!("the broker served a batch that is not sound: {error}"));
+    let unsound = |error| Fault(format!("the broker served an invalid batch: {error}"));
     for piece in pieces {
         for batch in batches(piece) {
             let (header, bytes) = batch.map_err(unsound)?;

@@ -106,7 +106,7 @@ impl<'a> Stage<'a> {
     /// Waits for requests to the broker. Fails after a time limit instead of waiting for ever.
     pub(super) fn within<T>(&self, conversation: impl Future<Output = Result<T>>) -> Result<T> {
         let bounded = async { tokio::time::timeout(CONVERSATION_WAIT, conversation).await };
-        self.runtime.block_on(bounded).context("the broker does not answer")?
+        self.runtime.block_on(bounded).context("the broker does not respond")?
     }
 
     fn note_start(&self) -> Result<()> {
@@ -160,7 +160,8 @@ impl<'a> Stage<'a> {
         }
         let stored: u64 = self.ends.iter().map(|end| end.0).sum();
         let mut line = format!(
-            "{shards} -> {shards_next} shards, {ending} after {load_ms} ms, ready again in {start_ms} ms; {} records sent, {} acked, {stored} stored, all as they should be",
+            "{shards} -> {shards_next} shards, {ending} after {load_ms} ms, ready again in {start_ms} ms; {} records \
+             sent, {} acked, {stored} stored, all checks passed",
             acked_and_sent.records_sent - before.records_sent,
             acked_and_sent.records_acked - before.records_acked,
         );

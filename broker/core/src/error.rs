@@ -8,7 +8,7 @@ use ouzel_protocol::{ClusterId, Incarnation, NodeId, TopicId};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants and their fields")]
 pub enum MetadataError {
-    #[error("topic {name} exists already")]
+    #[error("topic {name} already exists")]
     TopicExists { name: String },
     #[error("topic {name} does not exist")]
     UnknownTopic { name: String },
@@ -19,19 +19,20 @@ pub enum MetadataError {
     /// The caller wants to change an internal topic, or to create one with other partitions or settings than the
     /// broker's.
     #[error(
-        "topic {name} is the broker's own: it is made when it is first needed, and its partitions and settings never change"
+        "topic {name} is internal: the broker creates it on first use, and its partitions and settings cannot be \
+         changed"
     )]
     InternalTopic { name: String },
-    #[error("{got} partitions are not possible for this topic: from {min} to {max} are")]
+    #[error("invalid partition count {got} for this topic: expected {min} to {max}")]
     InvalidPartitions { got: u32, min: u32, max: u32 },
     /// The requested replication factor is not 1. There is no replication yet.
     #[error("replication factor {got} is not possible: the cluster has {nodes} node(s)")]
     InvalidReplicationFactor { got: u16, nodes: usize },
     /// There is no such topic setting. `known` has the settings that share a word with the requested name, or all
     /// settings if none does.
-    #[error("unknown topic config {key:?}: known are {known}")]
+    #[error("unknown topic config {key:?}: known keys are {known}")]
     UnknownConfig { key: String, known: String },
-    #[error("{key} cannot be set while the cluster runs: it is in the configuration of a node, or unknown")]
+    #[error("{key} cannot be set while the cluster runs: it is a node setting or an unknown key")]
     FixedSetting { key: String },
     #[error("illegal value {value:?} of topic config {key}: expected {expected}")]
     InvalidConfig { key: &'static str, value: String, expected: String },
@@ -43,13 +44,13 @@ pub enum MetadataError {
     /// A node reported an incarnation that is not above the recorded one.
     #[error("node {node} started as incarnation {got}, but {known} is already recorded")]
     StaleIncarnation { node: NodeId, got: Incarnation, known: Incarnation },
-    #[error("{got} shards are not possible: from 1 to {max} are")]
+    #[error("invalid shard count {got}: expected 1 to {max}")]
     InvalidShards { got: u16, max: u16 },
     /// The id that was drawn for a new topic is taken. The caller can draw another one.
     #[error("topic id {topic_id} is taken")]
     TopicIdTaken { topic_id: TopicId },
     /// The cluster has an id already, and the id never changes.
-    #[error("the cluster is named {cluster_id} already")]
+    #[error("the cluster already has the id {cluster_id}")]
     ClusterNamed { cluster_id: ClusterId },
     /// Bytes of a record or snapshot cannot be decoded: they are damaged, or a newer version wrote them.
     #[error("malformed {what} at byte {at}: {detail}")]

@@ -391,7 +391,7 @@ mod tests {
         );
         assert_eq!(
             refusal("retention.hours", "1"),
-            "unknown topic config \"retention.hours\": known are delete.retention.ms, local.retention.bytes, \
+            "unknown topic config \"retention.hours\": known keys are delete.retention.ms, local.retention.bytes, \
              local.retention.ms, retention.bytes, retention.ms"
         );
     }

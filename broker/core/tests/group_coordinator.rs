@@ -16,15 +16,15 @@ fn an_illegal_join_is_refused_and_creates_no_group() {
     let cases = [
         (Joining { group: "", ..Joining::default() }, "illegal group id"),
         (Joining { group: &long[..1_025], ..Joining::default() }, "illegal group id"),
-        (Joining { session_ms: 5_999, ..Joining::default() }, "from 6000 to 1800000 ms"),
-        (Joining { session_ms: 1_800_001, ..Joining::default() }, "from 6000 to 1800000 ms"),
-        (Joining { session_ms: -1, ..Joining::default() }, "from 6000 to 1800000 ms"),
+        (Joining { session_ms: 5_999, ..Joining::default() }, "expected 6000 to 1800000 ms"),
+        (Joining { session_ms: 1_800_001, ..Joining::default() }, "expected 6000 to 1800000 ms"),
+        (Joining { session_ms: -1, ..Joining::default() }, "expected 6000 to 1800000 ms"),
         (Joining { member_id: &long, ..Joining::default() }, "a member id of 4097 bytes"),
         (Joining { instance_id: Some(&long), ..Joining::default() }, "a group instance id of 4097 bytes"),
         (Joining { protocol_type: &long, ..Joining::default() }, "a protocol type of 4097 bytes"),
         (Joining { protocols: vec![(&long, Vec::new())], ..Joining::default() }, "a protocol name of 4097 bytes"),
         (Joining { protocols: big, ..Joining::default() }, "a member's metadata of 4194309 bytes"),
-        (Joining { protocols: many, ..Joining::default() }, "do not go with"),
+        (Joining { protocols: many, ..Joining::default() }, "are incompatible with"),
         (Joining { member_id: "a", ..Joining::default() }, "no such member"),
     ];
     let mut scene = Scene::new(hasty());

@@ -90,12 +90,15 @@ impl BrokerConfig {
         for listener in &self.listeners {
             let (key, name) = (listener.protocol.name(), listener.name.as_str());
             if listener.protocol == ListenerProtocol::Admin {
-                return impossible(key, format!("there is one admin listener; `{name}` would be another"));
+                return impossible(key, format!("only one admin listener is allowed; remove `{name}`"));
             }
             if name.is_empty()
                 || !name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b"-_".contains(&b))
             {
-                return impossible(key, format!("`{name}` is no name: use lower-case letters, digits, `-` and `_`"));
+                return impossible(
+                    key,
+                    format!("`{name}` is not a valid name: use lower-case letters, digits, `-` and `_`"),
+                );
             }
             if names.contains(&name) {
                 return impossible(key, format!("the name `{name}` is taken: choose another one for this listener"));
@@ -125,7 +128,10 @@ impl BrokerConfig {
         let Advertised { listener, host, port } = advertised;
         if let Some(name) = listener.as_ref().filter(|name| planned.iter().all(|planned| planned.name != **name)) {
             let names: Vec<String> = planned.iter().map(|planned| format!("`{}`", planned.name)).collect();
-            return impossible("advertise", format!("there is no listener `{name}`, but {}", names.join(", ")));
+            return impossible(
+                "advertise",
+                format!("there is no listener `{name}`; the listeners are {}", names.join(", ")),
+            );
         }
         if host.parse::<IpAddr>().is_ok_and(|address| address.to_canonical().is_unspecified()) {
             let reason =
@@ -144,9 +150,8 @@ impl BrokerConfig {
         }
         let of_kafka = planned.iter().filter(|planned| planned.protocol == ListenerProtocol::Kafka).count();
         if let (None, Some(port), true) = (listener, port, of_kafka != 1) {
-            let reason = format!(
-                "port {port} is one listener's, and there are {of_kafka} of Kafka; say which: NAME={host}:{port}"
-            );
+            let reason =
+                format!("port {port} is ambiguous with {of_kafka} Kafka listeners; name one: NAME={host}:{port}");
             return impossible("advertise", reason);
         }
         Ok(())
@@ -199,15 +204,15 @@ mod tests {
             (
                 none(),
                 vec![advertised(Some("extern"), "h", None)],
-                "there is no listener `extern`, but `native`, `kafka`",
+                "there is no listener `extern`; the listeners are `native`, `kafka`",
             ),
             (none(), vec![advertised(None, "h", None), advertised(None, "i", None)], "every listener has two"),
             (none(), vec![advertised(Some("native"), "h", Some(65_534))], "no room for 2 shard ports"),
-            (vec![external("e", kafka)], vec![advertised(None, "h", Some(1))], "say which: NAME=h:1"),
+            (vec![external("e", kafka)], vec![advertised(None, "h", Some(1))], "name one: NAME=h:1"),
             (vec![external("kafka", kafka)], none(), "the name `kafka` is taken"),
             (vec![external("e", kafka), external("e", kafka)], none(), "the name `e` is taken"),
-            (vec![external("E E", kafka)], none(), "is no name"),
-            (vec![external("e", admin)], none(), "there is one admin listener"),
+            (vec![external("E E", kafka)], none(), "is not a valid name"),
+            (vec![external("e", admin)], none(), "only one admin listener"),
         ] {
             let refusal = config(listeners, told).check().expect_err(reason).to_string();
             assert!(refusal.contains(reason), "{refusal}");

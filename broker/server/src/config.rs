@@ -223,7 +223,7 @@ impl BrokerConfig {
         let shards = u64::from(self.shards);
         let shards_max = ouzel_broker_core::limits::SHARD_COUNT_MAX;
         if self.shards == 0 || self.shards > shards_max {
-            return impossible("shards", format!("{shards} shards are not possible: from 1 to {shards_max} are"));
+            return impossible("shards", format!("invalid shard count {shards}: expected 1 to {shards_max}"));
         }
         if let Err(error) = self.executor.require() {
             return impossible("executor", error.to_string());
@@ -248,7 +248,7 @@ impl BrokerConfig {
         }
         let mut named = BTreeSet::new();
         if let Some(twice) = self.cpus.iter().find(|cpu| !named.insert(**cpu)) {
-            return impossible("cpus", format!("core {twice} is named twice: two shards would take turns on it"));
+            return impossible("cpus", format!("core {twice} is named twice: two shards would share it"));
         }
         Ok(())
     }
@@ -260,12 +260,12 @@ impl BrokerConfig {
             ("connections.max.idle.ms", self.peers.idle_ms == 0),
         ];
         if let Some((key, _)) = peers.into_iter().find(|(_, is_zero)| *is_zero) {
-            return impossible(key, "0 serves nobody: at least 1 is needed".to_owned());
+            return impossible(key, "0 is invalid: at least 1 is needed".to_owned());
         }
         let partitions_max = ouzel_broker_core::limits::TOPIC_PARTITION_COUNT_MAX;
         let partitions = self.topic_defaults.partitions;
         if partitions == 0 || partitions > partitions_max {
-            let reason = format!("a topic of {partitions} partitions is not possible: from 1 to {partitions_max} are");
+            let reason = format!("invalid partition count {partitions}: expected 1 to {partitions_max}");
             return impossible("num.partitions", reason);
         }
         let (shortest_ms, longest_ms) = (self.groups.session_timeout_ms_min, self.groups.session_timeout_ms_max);
@@ -308,10 +308,11 @@ impl BrokerConfig {
                 let reason = match other.protocol {
                     ListenerProtocol::Native => {
                         format!(
-                            "port {first} is one of the listener `{name}` and its shards, {other_first} to {other_last}"
+                            "port {first} is used by the listener `{name}` and its shards, {other_first} to \
+                             {other_last}"
                         )
                     }
-                    _ => format!("port {other_first} is the listener `{name}`'s"),
+                    _ => format!("port {other_first} is used by the listener `{name}`"),
                 };
                 return impossible(key, reason);
             }
@@ -426,7 +427,7 @@ mod tests {
         let good = BrokerConfig { shards: 2, ..BrokerConfig::new("d") };
         assert!(good.check().is_ok());
         let cases = [
-            (BrokerConfig { shards: 0, ..good.clone() }, "from 1 to"),
+            (BrokerConfig { shards: 0, ..good.clone() }, "expected 1 to"),
             (BrokerConfig { journal_bytes_max: 1, ..good.clone() }, "16777216 are needed"),
             (BrokerConfig { memory_bytes_max: 1, ..good.clone() }, "33554432 are needed"),
             (BrokerConfig { cpus: vec![0], ..good.clone() }, "1 cores were named for 2"),

@@ -24,7 +24,7 @@ pub enum StartError {
     #[error("this host cannot run the broker: {0}")]
     Probe(#[from] ProbeError),
     /// The address of a listener is in use. `what` is the name of the listener.
-    #[error("{what} address {address} is in use: stop what listens there, or choose another port")]
+    #[error("{what} address {address} is in use: stop the process that listens there, or choose another port")]
     PortInUse { what: String, address: SocketAddr },
     #[error("cannot listen on {what} address {address}: {source}")]
     Bind { what: String, address: SocketAddr, source: io::Error },
@@ -47,7 +47,7 @@ pub enum StartError {
     #[error("shard {shard} cannot run: {source}")]
     Shard { shard: u16, source: io::Error },
     /// A shard ended while the broker started. The shard has logged its own error.
-    #[error("shard {shard} ended while the broker started")]
+    #[error("shard {shard} exited during startup")]
     ShardEnded { shard: u16 },
     #[error("cannot receive signals: {0}")]
     Signals(#[source] io::Error),
@@ -61,7 +61,8 @@ pub enum StopError {
     Storage { shard: u16, source: StorageError },
     /// The broker did not wait for the end of the stop, because of a second signal or because it took too long.
     #[error(
-        "the broker was ended before it had stopped: {why}; what was acknowledged is durable, the next start recovers"
+        "the broker exited before its shutdown was complete: {why}; acknowledged records are durable, and the next \
+         start runs recovery"
     )]
     Forced { why: &'static str },
     #[error("shard {shard} ended before it was stopped: {detail}")]

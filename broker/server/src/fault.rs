@@ -10,7 +10,7 @@ use ouzel_protocol::native::FrameError;
 pub(crate) enum Fault {
     #[error("not a frame: {0}")]
     Frame(#[from] FrameError),
-    #[error("a frame of {got} bytes exceeds the {max} bytes taken here")]
+    #[error("a frame of {got} bytes exceeds the limit of {max} bytes")]
     TooLarge { got: usize, max: usize },
     /// The client ended the connection within the header or the body of a frame.
     #[error("the connection ended within a frame: expected {expected} bytes, got {got}")]
@@ -33,7 +33,7 @@ pub(crate) enum Fault {
     #[error("closed meanwhile")]
     Closed,
     /// A produce request without a response (`acks=0`) failed. Closing the connection is the only way to report that.
-    #[error("an unacknowledged produce failed: {0}")]
+    #[error("a produce request with acks=0 failed: {0}")]
     Unacknowledged(ouzel_protocol::ErrorCode),
     #[error("{0}")]
     Socket(#[from] io::Error),

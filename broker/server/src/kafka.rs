@@ -121,7 +121,7 @@ fn native_port(connection: &Connection) -> String {
     let listeners = &connection.state.addresses.listeners;
     let native = listeners.iter().find(|listener| listener.endpoint.protocol == ListenerProtocol::Native);
     let native = native.map(|listener| address_of(listener, connection.peer)).unwrap_or_default();
-    format!("this port is for Kafka's clients; the native protocol is spoken at {native}")
+    format!("this port is for Kafka's clients; the native protocol is served at {native}")
 }
 
 /// Handles every request except Produce and Fetch, of a connection of either protocol.

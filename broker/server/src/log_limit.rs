@@ -56,7 +56,7 @@ impl ConnectionLines {
     /// Reports the number of lines that were left out. Call it from time to time.
     pub(crate) fn report_left_out(&self, shard: u16, now: Instant) {
         for (limit, what) in [
-            (&self.closed, "more connections were closed; level debug names each"),
+            (&self.closed, "more connections were closed; log level debug shows each one"),
             (&self.refused, "more connections were refused: there are too many"),
             (&self.not_accepted, "more connections were not accepted"),
         ] {

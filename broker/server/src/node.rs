@@ -268,7 +268,7 @@ impl RunningBroker {
         for RunningShard { index, control, thread, .. } in self.shards {
             let closed = match ask(&control, |response| Control::Close { response }) {
                 Some(closed) => closed.map_err(|source| StopError::Storage { shard: index, source }),
-                None => Err(StopError::ShardEnded { shard: index, detail: "its thread does not answer".to_owned() }),
+                None => Err(StopError::ShardEnded { shard: index, detail: "its thread does not respond".to_owned() }),
             };
             let ended = match thread.join() {
                 Ok(Ok(())) => Ok(()),
@@ -279,7 +279,7 @@ impl RunningBroker {
         }
         outcome?;
         if let Err(error) = clean_mark::write(self.data_dir.path(), self.incarnation) {
-            tracing::warn!(%error, "the clean stop was not noted: the next start will speak of a crash");
+            tracing::warn!(%error, "the clean stop was not recorded: the next start will report a crash");
         }
         Ok(())
     }
@@ -303,8 +303,8 @@ impl RunningBroker {
         let exits = std::mem::replace(&mut self.exits, none);
         let supervised = ouzel_runtime::run(small, |shard| supervise::supervise(shard, signals, exits, stopping, self));
         supervised.unwrap_or_else(|error| {
-            tracing::error!(%error, "signals cannot be waited for");
-            Err(StopError::Forced { why: "signals cannot be waited for" })
+            tracing::error!(%error, "cannot wait for signals");
+            Err(StopError::Forced { why: "cannot wait for signals" })
         })
     }
 }
@@ -338,7 +338,7 @@ pub fn serve(
             Ok(broker.stop_on(signals, stopping)?)
         }
         Started::Signalled(signal) => {
-            tracing::info!(?signal, "received before the broker serves: the start is given up");
+            tracing::info!(?signal, "signal received during startup: aborting the start");
             stopping();
             Ok(())
         }

@@ -190,7 +190,7 @@ impl Unavailable {
     /// Returns the reason as a sentence for people.
     pub(crate) fn sentence(self) -> &'static str {
         match self {
-            Self::NotHere => "its coordinator is on another shard now, or begins to be",
+            Self::NotHere => "its coordinator has moved or is moving to another shard",
             Self::Loading => "its coordinator is reading its log",
             Self::Failed => "its coordinator cannot read or write its log",
         }

@@ -132,56 +132,54 @@ const fn number(unit: &'static str, least: u64, most: u64) -> Kind {
 
 const OF_BROKERS: &[Setting] = &[
     Setting::of_cluster("auto.create.topics.enable", Kind::Switch, "true")
-        .explain("Whether a topic that a Kafka client asks for is created; the native protocol never does")
-        .why("Kafka's default: programs that rely on it are many"),
+        .explain("Whether a missing topic is created when a Kafka client requests it; never for native clients")
+        .why("Kafka's default: many programs rely on it"),
     Setting::of_cluster("num.partitions", number("partitions", 1, TOPIC_PARTITION_COUNT_MAX as u64), "1")
-        .explain("Partitions of a topic that a Kafka client creates without saying how many")
+        .explain("Partitions of a topic that a Kafka client creates without a partition count")
         .why("Kafka's default; one partition keeps all records in order, and more can be added"),
     Setting::of_cluster("log.retention.check.interval.ms", number("ms", 1, KAFKA_INT_MAX), "300000")
-        .explain("How often old records are looked for that a topic does not keep; every second while the disk is full")
-        .why(
-            "Kafka's default, five minutes: a look costs next to nothing, and nobody's records go at a moment's notice",
-        ),
+        .explain("How often retention checks for old records to delete; every second while the disk is full")
+        .why("Kafka's default, five minutes: a check is cheap, and records are not deleted immediately"),
     Setting::of_cluster("group.initial.rebalance.delay.ms", number("ms", 0, SESSION_TIMEOUT_MS_MAX as u64), "3000")
         .explain("How long the first members of an empty group wait for others; 0 suits single consumers")
         .why("Kafka's default: a fleet that starts together then has one rebalance instead of one for each member"),
     Setting::of_cluster("group.min.session.timeout.ms", number("ms", 1, KAFKA_INT_MAX), "6000")
         .explain("Shortest session timeout that a member of a classic group may ask for")
-        .why("Kafka's default: a shorter pause than that is no sign that a consumer died"),
+        .why("Kafka's default: a shorter pause does not indicate that a consumer died"),
     Setting::of_cluster("group.max.session.timeout.ms", number("ms", 1, KAFKA_INT_MAX), "1800000")
-        .explain("Longest session timeout that such a member may ask for; at least the shortest")
-        .why("Kafka's default, half an hour: for as long nobody reads the partitions of a consumer that died"),
+        .explain("Longest session timeout that a member of a classic group may ask for; not below the shortest")
+        .why("Kafka's default, half an hour: the partitions of a dead consumer stay unread for that long"),
     Setting::of_cluster("group.max.size", number("members", 1, MEMBER_COUNT_MAX as u64), "1000")
-        .explain("Members of one group; more are refused")
+        .explain("Maximum number of members in one group; more are refused")
         .why(
-            "more than any topic of a usual size keeps busy; Kafka has no bound, and a loop that joins again and \
-             again fills its memory",
+            "more than a typical topic can keep busy; Kafka has no limit, so a client that joins in a loop fills its \
+             memory",
         ),
     Setting::of_cluster("group.consumer.session.timeout.ms", number("ms", 1, SESSION_TIMEOUT_MS_MAX as u64), "45000")
-        .explain("Time without a sign of life after which a member of a group whose broker assigns is taken for dead")
+        .explain("Time without a heartbeat after which a member of a consumer-protocol group expires")
         .why("Kafka's default: nine missed heartbeats, longer than a pause for garbage collection or a restart"),
     Setting::of_cluster("group.consumer.heartbeat.interval.ms", number("ms", 1, SESSION_TIMEOUT_MS_MAX as u64), "5000")
         .explain(
-            "Longest time between the signs of life of such a member, which is asked for one a second while there are \
-             few; less than its session",
+            "Longest heartbeat interval in a consumer-protocol group; one second while there are few members; must be \
+             less than the session timeout",
         )
         .why("Kafka's default: however many members there are, each learns of its new partitions within five seconds"),
     Setting::of_cluster("offsets.retention.minutes", number("minutes", 1, KAFKA_INT_MAX), "10080")
         .explain("How long committed offsets outlive the last member of their group")
-        .why("Kafka's default, seven days: a consumer that was stopped over a weekend goes on where it was"),
+        .why("Kafka's default, seven days: a consumer that was stopped over a weekend resumes where it stopped"),
     Setting::of_node("data_dir", Kind::Path, "./ouzel-data")
         .explain("Directory of journals, segments and metadata; one broker at a time")
-        .why("beside where it was started, so that a first try needs no rights; the package sets /var/lib/ouzel"),
+        .why("in the working directory, so that a first try needs no privileges; the package sets /var/lib/ouzel"),
     Setting::of_node("kafka", Kind::Listeners, "127.0.0.1:9092")
         .explain("Address of the Kafka listener; more listeners follow with names, like external=0.0.0.0:9094")
         .why(
-            "Kafka's port; this host only, as nothing is encrypted or asked for a password yet. Where `advertise` \
-             names another host, it is every address of this one",
+            "Kafka's port; this host only, because there is no encryption or authentication yet. If `advertise` names \
+             another host, the default is every address of this host",
         ),
     Setting::of_node("native", Kind::Listeners, "127.0.0.1:9192")
         .explain(
-            "Address of the native listener, more with names; shards listen on the ports after it, on free ones if it \
-             is 0",
+            "Address of the native listener; more listeners need names; shards listen on the following ports, or on \
+             free ports if the port is 0",
         )
         .why("a hundred above Kafka's port, with room for shards above it; this host only, as for kafka"),
     Setting::of_node("admin", Kind::Address, "127.0.0.1:9191")
@@ -189,54 +187,44 @@ const OF_BROKERS: &[Setting] = &[
         .why("below the native port, out of the way of the shards' ports; this host only"),
     Setting::of_node("advertise", Kind::Advertised, "auto")
         .explain(
-            "Host that clients are told to connect to, behind a published port, NAT or a load balancer; a port beside \
-             it is Kafka's",
+            "Host advertised to clients, for use behind a published port, NAT or a load balancer; an optional port \
+             applies to the Kafka listener",
         )
-        .why(
-            "auto is the address by which a client came, which is right wherever nothing stands between clients and \
-             this host",
-        ),
+        .why("auto is the address that the client connected to, which is correct if clients reach this host directly"),
     Setting::of_node("shards", number("shards", 1, SHARD_COUNT_MAX as u64), "auto")
         .explain("Number of shards, one thread and one core each; may change between starts")
-        .why("auto is the number of cores that this process may use: fewer leave cores idle, more take turns on one"),
+        .why("auto is the number of cores that this process may use: fewer leave cores idle, more must share cores"),
     Setting::of_node("cpus", Kind::Cores, "any")
         .explain("Core of each shard, in the order of shards; any leaves it to the kernel")
-        .why("the kernel places well where the broker shares its host; pin where it is alone"),
+        .why("the kernel schedules well on a shared host; pin the shards on a dedicated host"),
     Setting::of_node("memory.bytes.max", Kind::Bytes { least_a_shard: BrokerConfig::MEMORY_BYTES_MIN }, "auto")
         .explain("Memory for records, requests, responses and the tail cache, of all shards together")
         .why(
-            "auto is 512MiB, or the 16MiB that each shard needs where that is more: small enough for a host that does \
-             other things; give a broker that is alone on its host half of the memory: what consumers read soon is \
-             read from it",
+            "auto is 512MiB, or 16MiB for each shard if that is more: small enough for a shared host; on a dedicated \
+             host use half of the memory, because recent records are served from it",
         ),
     Setting::of_node("journal.bytes.max", Kind::Bytes { least_a_shard: BrokerConfig::JOURNAL_BYTES_MIN }, "auto")
-        .explain("Size of all journals together, on disk; recovery time depends on it, and bursts need it")
+        .explain("Total size of all journals on disk; a larger size absorbs longer bursts but lengthens recovery")
         .why(
-            "auto is 512MiB, or the 8MiB that each shard needs where that is more: a start after a crash reads it in \
-             about a second from flash; more lets bursts run longer before producers are slowed",
+            "auto is 512MiB, or 8MiB for each shard if that is more: a start after a crash reads it in about a second \
+             from flash; more lets bursts run longer before producers are slowed",
         ),
     Setting::of_node("background.bytes.per.second.max", BACKGROUND_BYTES, "auto")
         .explain("Disk bytes per second for segment writes, compaction, scrubbing and reads of old records, in all")
         .why("auto is no limit: this work yields to producers anyway. Set it if the disk has a throughput quota"),
     Setting::of_node("connections.max", number("connections", 1, CONNECTION_COUNT_MAX), "50000")
-        .explain("Connections at once; more are closed as they come. Each needs an open file")
-        .why(
-            "more than most clusters ever see, and a bound all the same: a client in a loop cannot take every open \
-             file",
-        ),
+        .explain("Maximum number of open connections; more are refused. Each needs a file descriptor")
+        .why("more than most clusters need, but still a limit: a client in a loop cannot use up all file descriptors"),
     Setting::of_node("connections.per.source.max", number("connections", 1, CONNECTION_COUNT_MAX), "auto")
-        .explain("Connections of one address at each shard")
+        .explain("Maximum number of connections from one address to each shard")
         .why("auto is no limit: behind a proxy or a NAT all clients have one address"),
     Setting::of_node("connections.max.idle.ms", number("ms", 1, KAFKA_INT_MAX), "600000")
-        .explain("Time after which a connection that asks nothing is closed")
+        .explain("Time after which an idle connection is closed")
         .why("Kafka's default, ten minutes: its clients close their idle connections after nine"),
     Setting::of_node("spin.us", number("us", 0, SPIN_US_MAX), "0")
         .explain("Time that a shard polls before it sleeps; never while a disk operation is in flight")
-        .why(
-            "an idle broker uses no CPU; 50 saves the wake-up of requests that come one after another, on a core of \
-             its own",
-        ),
+        .why("an idle broker uses no CPU; on a dedicated core, 50 avoids the wake-up between consecutive requests"),
     Setting::of_node("executor", Kind::Executor, ExecutorKind::COMPILED[0].name())
-        .explain("Who runs the tasks of a shard: own, or glommio in a build with the cargo feature of that name")
-        .why("the faster one here, see docs/decisions/0007"),
+        .explain("Executor for the tasks of a shard: own, or glommio in a build with the cargo feature of that name")
+        .why("the faster one in our benchmarks, see docs/decisions/0007"),
 ];

@@ -47,7 +47,11 @@ fn the_broker_is_ready_only_between_its_recovery_and_its_stop() {
         match first {
             Some(first) => {
                 assert_eq!(first.status, 503, "the first thing it says is that it starts: {}", first.body);
-                assert!(first.json()["why"].as_str().is_some_and(|why| why.contains("recovers")), "{}", first.body);
+                assert!(
+                    first.json()["why"].as_str().is_some_and(|why| why.contains("is recovering")),
+                    "{}",
+                    first.body
+                );
                 break (starting, free);
             }
             None => match starting.join().expect("no panic") {
@@ -74,7 +78,7 @@ fn an_ended_shard_is_reported_and_the_other_one_is_still_shown() {
     broker.fail_shard(1);
     while http::get(admin, "/ready").status == 200 {}
     let ready = http::get(admin, "/ready");
-    assert_eq!((ready.status, ready.json()["why"].clone()), (503, "shard 1 does not run".into()));
+    assert_eq!((ready.status, ready.json()["why"].clone()), (503, "shard 1 is not running".into()));
     let health = http::get(admin, "/health");
     assert_eq!((health.status, health.json()["shards"][1]["state"].clone()), (503, "silent".into()));
     let after = Metrics::scrape(admin);
@@ -260,7 +264,10 @@ fn a_body_that_breaks_off_is_not_called_too_large() {
         stream.shutdown(std::net::Shutdown::Write).expect("a socket");
         let mut answer = String::new();
         stream.read_to_string(&mut answer).expect("an answer");
-        assert!(answer.starts_with("HTTP/1.1 400 ") && answer.contains("\"what\":\"the body broke off\""), "{answer}");
+        assert!(
+            answer.starts_with("HTTP/1.1 400 ") && answer.contains("\"what\":\"the request body is incomplete\""),
+            "{answer}"
+        );
     }
 }
 

@@ -98,8 +98,8 @@ fn a_topic_is_created_and_deleted_as_with_the_native_protocol() {
         ("POST", "/api/v1/topics", r#"{"topic":"no good"}"#, 400, "was not created"),
         ("POST", "/api/v1/topics", r#"{"topic":"a","configs":{"segment.bites":"1"}}"#, 400, "segment.bites"),
         ("POST", "/api/v1/topics", r#"{"topic":"a","replicas":1}"#, 400, "replicas"),
-        ("POST", "/api/v1/topics", "topic=a", 400, "not understood"),
-        ("POST", "/api/v1/topics", "", 400, "not understood"),
+        ("POST", "/api/v1/topics", "topic=a", 400, "is invalid"),
+        ("POST", "/api/v1/topics", "", 400, "is invalid"),
         ("DELETE", "/api/v1/topics/order", "{}", 404, "order"),
     ] {
         let refused = http::own_page(admin, method, path, body);

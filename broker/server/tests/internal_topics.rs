@@ -68,7 +68,7 @@ fn clients_cannot_change_partitions_or_settings_of_the_offsets_topic() {
         client.ask(3, &CreatePartitionsRequest { topics: [row].into_iter().collect(), ..Default::default() });
     let row = response.decode::<CreatePartitionsResponse<'_>>().results.iter().next().expect("one topic");
     assert_eq!(row.error_code, KafkaError::INVALID_TOPIC_EXCEPTION);
-    assert!(row.error_message.expect("a reason").contains("never change"), "{:?}", row.error_message);
+    assert!(row.error_message.expect("a reason").contains("cannot be changed"), "{:?}", row.error_message);
 
     let mut native = Client::connect(broker.addresses().native);
     for config in

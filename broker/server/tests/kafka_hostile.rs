@@ -99,7 +99,7 @@ fn unknown_apis_and_versions_end_their_connection() {
         let versions =
             api.api().offered.clone().map_or(vec![0], |offered| vec![offered.start() - 1, offered.end() + 1]);
         for version in versions.into_iter().chain([-2, i16::MAX, i16::MIN]) {
-            let why = format!("{api:?} has no version {version} here");
+            let why = format!("{api:?} version {version} is not supported");
             is_refused(&scene, &why, &request(api.to_wire(), version), false, &why);
         }
     }
@@ -277,7 +277,7 @@ fn a_client_that_stops_within_a_frame_is_closed_after_the_timeout() {
         stream.write_all(sent).expect("the broker reads this much");
         assert!(ends(&mut stream), "a peer that stops {what}");
         let line = log::lines_about(peer);
-        assert!(line.contains("a frame did not arrive whole"), "{what}: {line:?}");
+        assert!(line.contains("a frame did not arrive completely"), "{what}: {line:?}");
     }
     scene.serves();
     scene.ends();
@@ -320,7 +320,7 @@ fn a_client_that_reads_no_responses_is_closed_after_the_timeout_and_a_long_poll_
     let limit = Instant::now() + PATIENCE;
     // The broker closes the client when its own timeout ends. If memory is short, it may do so earlier, because others
     // wait for the memory.
-    while !["does not take its responses", "responses are hardly taken"]
+    while !["does not read its responses", "reads responses too slowly"]
         .iter()
         .any(|why| log::lines_about(peer).contains(why))
     {

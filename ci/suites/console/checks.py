@@ -145,7 +145,7 @@ class Checks:
         browser.choose("#field-from", "offset")
         browser.type("#field-offset", "1000")
         browser.click("form button.main")
-        browser.see("lies outside")
+        browser.see("is outside")
 
     def lag(self):
         """A group's lag falls when it reads and rises when others write."""
@@ -154,7 +154,7 @@ class Checks:
         self.broker.run(*consume, "--count", str(before))
         self.page("groups", GROUP)
         self.browser.click("tbody a")
-        self.browser.see("Nobody reads now")
+        self.browser.see("The group has no members")
         total_lag(self.browser, "0")
         self.broker.run("produce", TOPIC, lines="".join(f"more {n}\n" for n in range(40)))
         total_lag(self.browser, "40")
@@ -245,7 +245,7 @@ class Checks:
         self.page("overview", "Throughput")
         self.browser.listen()
         self.broker.stop()
-        self.browser.see("The broker does not answer")
+        self.browser.see("The broker does not respond")
         self.browser.screenshot(f"{self.pictures}/gone.png")
 
 

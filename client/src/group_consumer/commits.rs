@@ -103,7 +103,7 @@ impl OffsetCommitter {
         let mut last = self.order.last.lock().await;
         let given_back = offsets.iter().find(|(at, _)| self.order.given_back().contains(at)).map(|(at, _)| at);
         if let Some(at) = given_back {
-            return Err(self.refused(format!("{at} was given back")));
+            return Err(self.refused(format!("{at} was revoked")));
         }
         let is_newest = |at: &TopicPartition| last.get(at).is_none_or(|other| *other < number);
         let offsets: Vec<_> = offsets.iter().filter(|(at, _)| is_newest(at)).cloned().collect();
@@ -127,7 +127,7 @@ impl OffsetCommitter {
         loop {
             news.mark_unchanged();
             let Some(member) = self.shared.membership().committer(self.life) else {
-                return Err(self.refused("the member was shut out and has lost its partitions".to_owned()));
+                return Err(self.refused("the member was fenced and has lost its partitions".to_owned()));
             };
             let error = match cluster.commit_offsets(&self.group, Some(member), offsets, &assigned).await {
                 Ok(()) => return Ok(()),

@@ -158,7 +158,7 @@ async fn speak(shared: &Shared) -> Spoken {
 
 /// Leaves the group because the program is stuck, so that other members get its partitions.
 async fn lapse(shared: &Shared, after: Duration) {
-    tracing::warn!(?after, "no records were asked for: the member leaves its group until they are");
+    tracing::warn!(?after, "the poll interval expired: the member leaves its group until the next poll");
     say_farewell(shared).await;
     shared.membership().lapse();
     shared.tell();
@@ -168,7 +168,7 @@ async fn say_farewell(shared: &Shared) {
     let Some(farewell) = shared.membership().farewell() else { return };
     if let Err(error) = shared.cluster.group_heartbeat(&farewell).await {
         // The broker then ends the membership after the session timeout.
-        tracing::debug!(%error, "a member could not say that it leaves");
+        tracing::debug!(%error, "a member's leave request failed");
     }
 }
 

@@ -22,7 +22,7 @@ const FLAG_EXTRA: u8 = 0x04;
 const FLAG_NAME: u8 = 0x08;
 const FLAG_COMMENT: u8 = 0x10;
 
-const CUT: &str = "a member is cut";
+const CUT: &str = "a member is truncated";
 
 pub(super) fn compress(bytes: &[u8], level: Option<i32>, out: &mut Vec<u8>) -> Result<(), CodecError> {
     let level = match level {
@@ -85,7 +85,7 @@ impl Stream {
                 let expected = u64::from_le_bytes(*trailer.ok_or_else(|| malformed(CUT))?);
                 let got = (member.finalize() & 0xffff_ffff) | (inflate.total_out() << 32);
                 if got != expected {
-                    return Err(malformed("a member has another checksum or length than its trailer says"));
+                    return Err(malformed("a member's checksum or length does not match its trailer"));
                 }
                 taken += TRAILER_BYTES;
                 self.member = None;
@@ -121,7 +121,7 @@ fn header_bytes(member: &[u8]) -> Result<usize, &'static str> {
         let covered = member.get(..member.len() - rest.len()).unwrap_or_default();
         let (expected, behind) = rest.split_first_chunk::<2>().ok_or(CUT)?;
         if checksum(CrcAlgorithm::Crc32IsoHdlc, covered) & 0xffff != u64::from(u16::from_le_bytes(*expected)) {
-            return Err("a header has another checksum than it says");
+            return Err("a header's checksum does not match");
         }
         rest = behind;
     }

@@ -30,7 +30,7 @@ const BLOCK_STORED: u32 = 0x8000_0000;
 /// The distance to which a dependent block refers back.
 const HISTORY_BYTES: usize = 64 * 1024;
 
-const CUT: &str = "the frame is cut";
+const CUT: &str = "the frame is truncated";
 
 pub(super) fn compress(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), CodecError> {
     let info = FrameInfo::new().block_size(BlockSize::Max64KB).block_mode(BlockMode::Independent);
@@ -152,11 +152,11 @@ impl Frame {
         }
         let (&[flags, block_size], mut behind) = descriptor.split_first_chunk::<2>().ok_or(CUT)?;
         if flags & FLAG_VERSION_MASK != FLAG_VERSION || flags & FLAG_DICTIONARY != 0 {
-            return Err("the frame is of another version or needs a dictionary");
+            return Err("the frame has an unsupported version or needs a dictionary");
         }
         let block_bytes_max = match block_size >> 4 {
             size @ 4..=7 => 1 << (8 + 2 * size),
-            _ => return Err("the frame's block size is none"),
+            _ => return Err("the frame's block size is invalid"),
         };
         let mut content_bytes = None;
         if flags & FLAG_CONTENT_SIZE != 0 {
@@ -167,7 +167,7 @@ impl Frame {
         let covered = descriptor.get(..descriptor.len() - behind.len()).unwrap_or_default();
         let (&checksum, behind) = behind.split_first().ok_or(CUT)?;
         if XxHash32::oneshot(0, covered).to_le_bytes()[1] != checksum {
-            return Err("the frame's header has another checksum than it says");
+            return Err("the frame header's checksum does not match");
         }
         *rest = behind;
         Ok(Self { flags, block_bytes_max, content_bytes, given: 0, content_hash: XxHash32::with_seed(0) })
@@ -180,18 +180,18 @@ impl Frame {
             if self.flags & FLAG_CONTENT_CHECKSUM != 0
                 && u32::from_le_bytes(take(rest)?) != self.content_hash.finish_32()
             {
-                return Err("the content has another checksum than the frame says");
+                return Err("the content checksum does not match");
             }
             return match self.content_bytes.is_none_or(|bytes| bytes == self.given) {
                 true => Ok(None),
-                false => Err("the content has another length than the frame says"),
+                false => Err("the content length does not match the frame header"),
             };
         }
         let is_stored = length & BLOCK_STORED != 0;
         let (bytes, behind) = rest.split_at_checked((length & !BLOCK_STORED) as usize).ok_or(CUT)?;
         *rest = behind;
         if self.flags & FLAG_BLOCK_CHECKSUM != 0 && u32::from_le_bytes(take(rest)?) != XxHash32::oneshot(0, bytes) {
-            return Err("a block has another checksum than it says");
+            return Err("a block's checksum does not match");
         }
         Ok(Some(Block { bytes, is_stored }))
     }

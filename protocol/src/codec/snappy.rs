@@ -79,14 +79,15 @@ impl Blocks {
         // Consecutive streams repeat the header. Its versions are not checked: `snappy-java` reads every version that
         // is compatible with its own, and there has only been one.
         while rest.get(..MAGIC_BYTES) == STREAM_HEADER.get(..MAGIC_BYTES) {
-            *rest = rest.get(STREAM_HEADER.len()..).ok_or("the stream header is cut")?;
+            *rest = rest.get(STREAM_HEADER.len()..).ok_or("the stream header is truncated")?;
         }
         if rest.is_empty() {
             return Ok(None);
         }
-        let (length, behind) = rest.split_first_chunk::<4>().ok_or("a block length is cut")?;
+        let (length, behind) = rest.split_first_chunk::<4>().ok_or("a block length is truncated")?;
         let length = usize::try_from(i32::from_be_bytes(*length)).ok();
-        let (block, behind) = length.and_then(|length| behind.split_at_checked(length)).ok_or("a block is cut")?;
+        let (block, behind) =
+            length.and_then(|length| behind.split_at_checked(length)).ok_or("a block is truncated")?;
         *rest = behind;
         Ok(Some(block))
     }
@@ -183,7 +184,7 @@ impl LargeBlock {
 
     /// Decompresses the next bytes to their position in `out`.
     fn next(&mut self, bytes: &[u8], out: &mut [u8]) -> Result<Step, &'static str> {
-        const CUT: &str = "a block is cut";
+        const CUT: &str = "a block is truncated";
         let from = self.given;
         let until = self.claimed.min(from + STEP_BYTES_MAX);
         let mut rest = bytes.get(..self.left).ok_or(CUT)?;

@@ -52,7 +52,7 @@ pub(super) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Code
     // The size that the first frame claims, if it does. The Java client streams, so it claims none. A claim above the
     // cap is refused before memory is allocated.
     let claimed = zstd_safe::get_frame_content_size(bytes)
-        .map_err(|_| Codec::Zstd.malformed("the frame header is cut or not one"))?;
+        .map_err(|_| Codec::Zstd.malformed("the frame header is truncated or invalid"))?;
     let mut capacity = match claimed.map(usize::try_from) {
         Some(Ok(claimed)) if claimed <= bytes_max => claimed.max(1),
         Some(_) => return Err(Codec::Zstd.too_large(bytes_max)),
@@ -143,7 +143,7 @@ impl Stream {
                 return Ok(Step::Piece { taken, given: 0..given });
             }
             if self.is_in_frame && taken == bytes.len() {
-                return Err(Codec::Zstd.malformed("a frame is cut"));
+                return Err(Codec::Zstd.malformed("a frame is truncated"));
             }
         }
     }

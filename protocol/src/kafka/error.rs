@@ -36,7 +36,7 @@ macro_rules! numbers {
             pub const fn sentence(self) -> &'static str {
                 match self.0 {
                     $($number => $sentence,)*
-                    _ => "an error this side does not know",
+                    _ => "an unknown error code",
                 }
             }
         }
@@ -45,31 +45,31 @@ macro_rules! numbers {
 
 numbers! {
     NONE = 0, false, "no error";
-    OFFSET_OUT_OF_RANGE = 1, false, "the offset lies outside the partition's log";
+    OFFSET_OUT_OF_RANGE = 1, false, "the offset is outside the partition's log";
     CORRUPT_MESSAGE = 2, true, "the batch does not match its checksum or its own layout";
     UNKNOWN_TOPIC_OR_PARTITION = 3, true, "the broker does not know the topic or the partition";
     LEADER_NOT_AVAILABLE = 5, true, "the partition has no leader now";
     NOT_LEADER_OR_FOLLOWER = 6, true, "this broker does not hold the partition";
-    REQUEST_TIMED_OUT = 7, true, "the request was not done within its time";
-    REPLICA_NOT_AVAILABLE = 9, true, "the replica is not there";
-    MESSAGE_TOO_LARGE = 10, false, "the batch is larger than the topic takes";
-    OFFSET_METADATA_TOO_LARGE = 12, false, "the note of a committed offset is too long";
+    REQUEST_TIMED_OUT = 7, true, "the request timed out";
+    REPLICA_NOT_AVAILABLE = 9, true, "the replica is not available";
+    MESSAGE_TOO_LARGE = 10, false, "the batch is larger than the topic allows";
+    OFFSET_METADATA_TOO_LARGE = 12, false, "the metadata of a committed offset is too long";
     COORDINATOR_LOAD_IN_PROGRESS = 14, true, "the coordinator is still reading its state";
     COORDINATOR_NOT_AVAILABLE = 15, true, "there is no coordinator now";
-    NOT_COORDINATOR = 16, true, "another broker coordinates this";
+    NOT_COORDINATOR = 16, true, "this broker is not the coordinator";
     INVALID_TOPIC_EXCEPTION = 17, false, "the topic cannot be named or used like this";
-    NOT_ENOUGH_REPLICAS = 19, true, "too few replicas are in sync to take the batch";
+    NOT_ENOUGH_REPLICAS = 19, true, "too few replicas are in sync to accept the batch";
     NOT_ENOUGH_REPLICAS_AFTER_APPEND = 20, true, "the batch was written to too few replicas";
-    INVALID_REQUIRED_ACKS = 21, false, "acks is 0, 1 or -1";
+    INVALID_REQUIRED_ACKS = 21, false, "acks must be 0, 1 or -1";
     ILLEGAL_GENERATION = 22, false, "the generation is not the group's";
     INCONSISTENT_GROUP_PROTOCOL = 23, false, "the member has no protocol in common with the group";
-    INVALID_GROUP_ID = 24, false, "the group id cannot be one";
+    INVALID_GROUP_ID = 24, false, "the group id is invalid";
     UNKNOWN_MEMBER_ID = 25, false, "the group has no such member";
     INVALID_SESSION_TIMEOUT = 26, false, "the session timeout is outside the broker's range";
     REBALANCE_IN_PROGRESS = 27, false, "the group is rebalancing, the member has to join again";
     CLUSTER_AUTHORIZATION_FAILED = 31, false, "not allowed on this cluster";
-    INVALID_TIMESTAMP = 32, false, "a record's timestamp is outside what the topic takes";
-    UNSUPPORTED_VERSION = 35, false, "the broker does not speak this version of the request";
+    INVALID_TIMESTAMP = 32, false, "a record's timestamp is outside the range that the topic allows";
+    UNSUPPORTED_VERSION = 35, false, "the broker does not support this version of the request";
     TOPIC_ALREADY_EXISTS = 36, false, "a topic of this name exists";
     INVALID_PARTITIONS = 37, false, "the partition count is not legal";
     INVALID_REPLICATION_FACTOR = 38, false, "the replication factor is not legal here";
@@ -77,54 +77,54 @@ numbers! {
     INVALID_CONFIG = 40, false, "a configuration is not known or its value not legal";
     NOT_CONTROLLER = 41, true, "another broker is the controller";
     INVALID_REQUEST = 42, false, "the request contradicts itself or the protocol";
-    POLICY_VIOLATION = 44, false, "the request is against a limit of this cluster";
+    POLICY_VIOLATION = 44, false, "the request exceeds a limit of this cluster";
     OUT_OF_ORDER_SEQUENCE_NUMBER = 45, false, "the batch does not follow the last one of its producer";
-    DUPLICATE_SEQUENCE_NUMBER = 46, false, "the batch is in the log already, too far back to say at which offset";
+    DUPLICATE_SEQUENCE_NUMBER = 46, false, "the batch is a duplicate, and its offset is no longer known";
     INVALID_PRODUCER_EPOCH = 47, false, "the producer was replaced by one with a higher epoch";
-    INVALID_TXN_STATE = 48, false, "the transaction is not in a state for this";
+    INVALID_TXN_STATE = 48, false, "the transaction's state does not allow this operation";
     CONCURRENT_TRANSACTIONS = 51, true, "the producer's last transaction is not yet ended";
-    SECURITY_DISABLED = 54, false, "the broker has no security switched on";
+    SECURITY_DISABLED = 54, false, "security is disabled on the broker";
     KAFKA_STORAGE_ERROR = 56, true, "the broker cannot write to or read from its disk";
-    UNKNOWN_PRODUCER_ID = 59, false, "the broker knows nothing of the producer";
+    UNKNOWN_PRODUCER_ID = 59, false, "the broker has no state for the producer";
     REASSIGNMENT_IN_PROGRESS = 60, false, "the partition is being moved";
     NON_EMPTY_GROUP = 68, false, "the group has members";
     GROUP_ID_NOT_FOUND = 69, false, "there is no such group";
     FETCH_SESSION_ID_NOT_FOUND = 70, true, "the broker has no such fetch session";
-    INVALID_FETCH_SESSION_EPOCH = 71, true, "the fetch session is at another epoch";
+    INVALID_FETCH_SESSION_EPOCH = 71, true, "the fetch session epoch is invalid";
     FENCED_LEADER_EPOCH = 74, true, "the leader epoch is older than the partition's";
     UNKNOWN_LEADER_EPOCH = 75, true, "the leader epoch is newer than the broker knows";
     UNSUPPORTED_COMPRESSION_TYPE = 76, false, "this version of the request cannot carry the compression";
-    STALE_BROKER_EPOCH = 77, false, "the broker has started again since";
+    STALE_BROKER_EPOCH = 77, false, "the broker epoch is stale";
     OFFSET_NOT_AVAILABLE = 78, true, "a new leader does not yet know how far the log is committed";
-    MEMBER_ID_REQUIRED = 79, false, "the member joins again with the id it was given";
-    PREFERRED_LEADER_NOT_AVAILABLE = 80, true, "the preferred leader is not there";
-    GROUP_MAX_SIZE_REACHED = 81, false, "the group has as many members as it may";
+    MEMBER_ID_REQUIRED = 79, false, "the member must rejoin with the assigned id";
+    PREFERRED_LEADER_NOT_AVAILABLE = 80, true, "the preferred leader is not available";
+    GROUP_MAX_SIZE_REACHED = 81, false, "the group has reached its maximum size";
     FENCED_INSTANCE_ID = 82, false, "another member has taken over the instance id";
     ELIGIBLE_LEADERS_NOT_AVAILABLE = 83, true, "no replica may become leader";
-    ELECTION_NOT_NEEDED = 84, true, "the leader is the right one already";
+    ELECTION_NOT_NEEDED = 84, true, "no leader election is needed";
     NO_REASSIGNMENT_IN_PROGRESS = 85, false, "the partition is not being moved";
     GROUP_SUBSCRIBED_TO_TOPIC = 86, false, "the group still reads the topic";
-    INVALID_RECORD = 87, false, "the batch breaks a rule a broker demands of a client";
-    PRODUCER_FENCED = 90, false, "the producer was shut out by a newer one";
+    INVALID_RECORD = 87, false, "the batch failed the broker's validation";
+    PRODUCER_FENCED = 90, false, "the producer was fenced by a newer one";
     INVALID_UPDATE_VERSION = 95, false, "the feature cannot have this version";
     SNAPSHOT_NOT_FOUND = 98, false, "there is no such snapshot";
-    POSITION_OUT_OF_RANGE = 99, false, "the position lies outside the snapshot";
+    POSITION_OUT_OF_RANGE = 99, false, "the position is outside the snapshot";
     UNKNOWN_TOPIC_ID = 100, true, "the broker does not know the topic id";
     BROKER_ID_NOT_REGISTERED = 102, false, "there is no such broker";
     INCONSISTENT_TOPIC_ID = 103, true, "the topic was deleted and created again";
-    INCONSISTENT_CLUSTER_ID = 104, false, "this is another cluster";
+    INCONSISTENT_CLUSTER_ID = 104, false, "the cluster id does not match";
     FETCH_SESSION_TOPIC_ID_ERROR = 106, true, "the fetch session mixes topic ids and names";
-    INELIGIBLE_REPLICA = 107, false, "a replica cannot be in sync";
-    NEW_LEADER_ELECTED = 108, false, "the partition has a new leader by this";
-    FENCED_MEMBER_EPOCH = 110, false, "the member was shut out and has to join again";
+    INELIGIBLE_REPLICA = 107, false, "a replica is not eligible for the in-sync set";
+    NEW_LEADER_ELECTED = 108, false, "a new leader was elected for the partition";
+    FENCED_MEMBER_EPOCH = 110, false, "the member was fenced and must rejoin";
     UNRELEASED_INSTANCE_ID = 111, false, "another member still has the instance id";
     UNSUPPORTED_ASSIGNOR = 112, false, "the group does not have this assignor";
-    STALE_MEMBER_EPOCH = 113, false, "the member's epoch is old";
-    MISMATCHED_ENDPOINT_TYPE = 114, false, "the request came to an endpoint of another kind";
+    STALE_MEMBER_EPOCH = 113, false, "the member's epoch is stale";
+    MISMATCHED_ENDPOINT_TYPE = 114, false, "the request was sent to an endpoint of the wrong type";
     UNSUPPORTED_ENDPOINT_TYPE = 115, false, "there is no endpoint of this kind";
     UNKNOWN_CONTROLLER_ID = 116, false, "there is no such controller";
-    INVALID_REGULAR_EXPRESSION = 128, false, "the regular expression cannot be read";
-    UNKNOWN_SERVER_ERROR = -1, false, "the broker failed in a way it did not expect";
+    INVALID_REGULAR_EXPRESSION = 128, false, "the regular expression is invalid";
+    UNKNOWN_SERVER_ERROR = -1, false, "an unexpected error occurred on the broker";
 }
 
 impl KafkaError {
@@ -172,6 +172,6 @@ mod tests {
     fn a_number_without_a_name_is_an_error() {
         let error = KafkaError(9999);
         assert!(!error.is_none() && !error.is_retriable());
-        assert_eq!(error.to_string(), "an error this side does not know");
+        assert_eq!(error.to_string(), "an unknown error code");
     }
 }

@@ -41,7 +41,7 @@ pub enum HeaderError {
     /// The API has no such version. An ApiVersions request gets a response in version 0 with error 35
     /// ([`unsupported_version`](super::ApiVersionsResponse::unsupported_version)). Any other request closes the
     /// connection, since the format of its response is not known.
-    #[error("{api:?} has no version {version} here (correlation {correlation_id})")]
+    #[error("{api:?} version {version} is not supported (correlation {correlation_id})")]
     UnknownVersion { api: ApiKey, version: i16, correlation_id: i32 },
     /// The header is cut or malformed.
     #[error(transparent)]

@@ -30,7 +30,7 @@ pub enum EncodeProblem {
     #[error("expected at most {max}, got {got}")]
     TooLong { max: usize, got: usize },
     /// The records are in another place, but the message must be written as a whole.
-    #[error("the records are not here")]
+    #[error("the records are not available")]
     Elsewhere,
     #[error("the version is not known")]
     Version,

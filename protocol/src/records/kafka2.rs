@@ -59,10 +59,10 @@ impl<'a> Records<'a> {
 
     #[inline]
     fn read(&mut self) -> Result<Record<'a>, &'static str> {
-        let length = self.cursor.varint().ok_or("its length is cut")?;
+        let length = self.cursor.varint().ok_or("its length is truncated")?;
         let body = usize::try_from(length).ok().and_then(|length| self.cursor.bytes(length));
         let mut body = Cursor::new(body.ok_or("it is longer than its batch")?);
-        const CUT: &str = "it is cut";
+        const CUT: &str = "it is truncated";
         body.byte().ok_or(CUT)?;
         let timestamp_delta = body.varlong().ok_or(CUT)?;
         let offset_delta = i64::from(body.varint().ok_or(CUT)?);
@@ -75,7 +75,7 @@ impl<'a> Records<'a> {
         let header_count = u32::try_from(header_count).map_err(|_| "its header count is negative")?;
         let headers = Headers { cursor: body.clone(), remaining: header_count };
         for _ in 0..header_count {
-            read_header(&mut body).ok_or("a header is cut or has no key")?;
+            read_header(&mut body).ok_or("a header is truncated or has no key")?;
         }
         if !body.rest.is_empty() {
             return Err("bytes follow its headers");

@@ -227,12 +227,12 @@ impl ArchivedColumns {
 /// checked.
 pub(crate) fn blob(batch: &[u8]) -> Result<(&[u8], usize), BatchError> {
     let bytes = root_field(batch, 4).map(|bytes| bytes as usize);
-    column(batch, 96).zip(bytes).ok_or_else(|| archive("its blob lies outside it"))
+    column(batch, 96).zip(bytes).ok_or_else(|| archive("its blob is out of bounds"))
 }
 
 /// Returns whether a record of a native batch has no key. The archive must have been checked.
 pub(crate) fn has_null_key(batch: &[u8]) -> Result<bool, BatchError> {
-    let key_nulls = column(batch, 48).ok_or_else(|| archive("its null keys lie outside it"))?;
+    let key_nulls = column(batch, 48).ok_or_else(|| archive("its null keys are out of bounds"))?;
     Ok(key_nulls.iter().any(|bits| *bits != 0))
 }
 
@@ -328,7 +328,7 @@ impl<'a> Iterator for Records<'a> {
         let (Some(key), Some(value)) = (self.blob.get(self.start..key_end), self.blob.get(key_end..value_end)) else {
             // The checks rule this out. If it happens, the iteration ends, not the process.
             self.index = self.key_ends.len();
-            return Some(Err(archive("an end lies outside the blob")));
+            return Some(Err(archive("an end is outside the blob")));
         };
         let delta = self.columns.timestamp_delta(index);
         let offset_delta = self.columns.offset_delta(index);

@@ -22,7 +22,7 @@ pub enum DirectIoLack {
     Create { dir: PathBuf, source: io::Error },
     #[error("a direct write of {ALIGN} bytes in {} failed ({source})", .dir.display())]
     Write { dir: PathBuf, source: io::Error },
-    #[error("direct I/O in {} needs blocks of {align} bytes, and ours have {ALIGN}", .dir.display())]
+    #[error("direct I/O in {} needs blocks of {align} bytes, but ouzel uses {ALIGN}", .dir.display())]
     Blocks { dir: PathBuf, align: usize },
 }
 
@@ -82,7 +82,7 @@ fn write_and_read(file: &File) -> io::Result<()> {
     block.fill(0);
     file.read_exact_at(&mut block, 0)?;
     if block.iter().any(|byte| *byte != 0xA5) {
-        return Err(io::Error::other("other bytes were read than written"));
+        return Err(io::Error::other("the bytes read differ from the bytes written"));
     }
     Ok(())
 }

@@ -34,13 +34,13 @@ impl RingLack {
     pub fn remedy(&self) -> &'static str {
         match self {
             Self::SwitchedOff { value: 1 } => {
-                "run `sysctl -w kernel.io_uring_disabled=0` and, for the boots after this one, \
-                 `echo kernel.io_uring_disabled=0 > /etc/sysctl.d/90-ouzel.conf`, or add this user to the group whose number \
-                 `sysctl kernel.io_uring_group` prints"
+                "run `sysctl -w kernel.io_uring_disabled=0` and, to make it permanent, `echo \
+                 kernel.io_uring_disabled=0 > /etc/sysctl.d/90-ouzel.conf`, or add this user to the group whose \
+                 number `sysctl kernel.io_uring_group` prints"
             }
             Self::SwitchedOff { .. } => {
-                "run `sysctl -w kernel.io_uring_disabled=0` and, for the boots after this one, \
-                 `echo kernel.io_uring_disabled=0 > /etc/sysctl.d/90-ouzel.conf`"
+                "run `sysctl -w kernel.io_uring_disabled=0` and, to make it permanent, `echo \
+                 kernel.io_uring_disabled=0 > /etc/sysctl.d/90-ouzel.conf`"
             }
             Self::Seccomp => {
                 "allow io_uring_setup, io_uring_enter and io_uring_register (docker: `--security-opt seccomp=<profile that allows them>`; \

@@ -308,5 +308,5 @@ impl AsFd for SocketState {
 }
 
 fn ended_early(missing: usize) -> io::Error {
-    io::Error::new(io::ErrorKind::UnexpectedEof, format!("the peer ended the stream {missing} bytes early"))
+    io::Error::new(io::ErrorKind::UnexpectedEof, format!("the remote side ended the stream {missing} bytes early"))
 }

@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Waker};
 
 /// The error of a receiver whose sender was dropped without a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the sender went away without a value")]
+#[error("the sender was dropped without a value")]
 pub struct Canceled;
 
 /// The state that both ends of a channel share.

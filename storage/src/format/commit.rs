@@ -106,7 +106,7 @@ pub enum CommitError {
     #[error("not a commit: magic {got:#010x}")]
     NotACommit { got: u32 },
     /// Call again with this many bytes: the whole padded commit, or one block if not even the header is complete.
-    #[error("the commit has {bytes} bytes, fewer are at hand")]
+    #[error("the commit has {bytes} bytes, fewer are available")]
     NeedMore { bytes: usize },
     /// The checksum matches, but this code cannot read the version. Such a commit must not be cut.
     #[error("commit of version {got} is not known to this version of ouzel")]

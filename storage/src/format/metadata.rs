@@ -76,7 +76,7 @@ pub enum MetadataEntryError {
     #[error("blank block")]
     Blank,
     /// Call again with this many bytes: the whole padded entry, or one block if not even the header is complete.
-    #[error("the entry has {bytes} bytes, fewer are at hand")]
+    #[error("the entry has {bytes} bytes, fewer are available")]
     NeedMore { bytes: usize },
     /// The checksum matches, but this code cannot read the version. Such an entry must not be cut.
     #[error("metadata entry of version {got} is not known to this version of ouzel")]

@@ -143,7 +143,7 @@ async fn load(
     let file = fs.open(&path, OpenMode::ReadWrite).await.during("open", &path)?;
     let file_bytes = file.len().await.during("stat", &path)?;
     if file_bytes > METADATA_GENERATION_BYTES_MAX {
-        let detail = format!("{file_bytes} bytes, more than a generation ever has");
+        let detail = format!("{file_bytes} bytes, above the size limit of a generation");
         return Err(StorageError::corrupt(WHAT, &path, METADATA_GENERATION_BYTES_MAX, detail));
     }
     let mut contents = match read(&mut Reader::new(&file, &path, file_bytes), generation).await? {

@@ -68,7 +68,7 @@ impl OpenSegment {
                 start,
                 from,
                 end_offset,
-                "too much lies behind the damage to look for the next batch",
+                "too much data follows the damage to search for the next batch",
             ));
         }
         let stored = self.read_as_is(start, end).await?;
@@ -190,7 +190,7 @@ impl OpenSegment {
                 position,
                 first.from,
                 first.end.min(wanted.end_offset),
-                "a checksum does not hold",
+                "a checksum does not match",
             ));
         }
         let mut end_at = first.at;

@@ -18,14 +18,15 @@ Examples:
   ouzel topic create orders --partitions 6                create a topic
   seq 1 1000 | ouzel produce orders                       a record for each line
   ouzel consume orders --from earliest --count 1000       a line for each record
-  ouzel group describe billing                            who reads what, and how far behind
-  ouzel top                                               what the broker does, live
-  ouzel bench e2e --embedded --records 1000000            measure, on a broker of its own
+  ouzel group describe billing                            show members, assignment and lag
+  ouzel top                                               watch the broker live
+  ouzel bench e2e --embedded --records 1000000            benchmark a temporary broker
   ouzel inspect --verify ./ouzel-data                     read a data directory offline
-  ouzel doctor --data-dir ./ouzel-data                    what this host can really give
-  ouzel config --explain                                  every setting, and why its default is what it is
+  ouzel doctor --data-dir ./ouzel-data                    check this host
+  ouzel config --explain                                  explain every setting and its default
 
-Every command takes --json; what goes on, like `consume`, prints an object a line. Exit code 0 means that all that was asked for happened.";
+Every command takes --json; streaming commands, like `consume`, print one object per line.
+Exit code 0 means that the whole command succeeded.";
 
 /// The whole command line.
 #[derive(Debug, Parser)]
@@ -45,18 +46,18 @@ pub(crate) struct Cli {
 /// The brokers that a command asks.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct BrokerArgs {
-    /// Brokers to ask first, by their native port, more than one separated by commas
+    /// Bootstrap brokers with their native ports, separated by commas
     #[arg(long, global = true, env = "OUZEL_BOOTSTRAP", default_value = "127.0.0.1:9192", value_name = "HOST:PORT")]
     pub(crate) bootstrap: String,
 }
 
-/// Flags that stand after any subcommand.
+/// Flags that are valid after any subcommand.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct GlobalArgs {
     /// Print JSON instead of text
     #[arg(long, global = true)]
     pub(crate) json: bool,
-    /// What to log on stderr: error, warn, info, debug, trace, or per module like `info,ouzel_storage=debug`
+    /// Log level for stderr: error, warn, info, debug, trace, or per module like `info,ouzel_storage=debug`
     #[arg(long, global = true, env = "OUZEL_LOG", value_name = "LEVEL")]
     pub(crate) log_level: Option<String>,
 }
@@ -82,7 +83,7 @@ pub(crate) fn bootstrap_behind_command(words: impl IntoIterator<Item = OsString>
     line
 }
 
-/// What to do.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Run a broker
@@ -90,10 +91,10 @@ pub(crate) enum Command {
     /// Create, list, describe, alter and delete topics
     #[command(after_help = "Examples:\n  ouzel topic create orders --partitions 6\n  ouzel topic list")]
     Topic(Asking<TopicCommand>),
-    /// List, describe, reset and delete groups of consumers
+    /// List, describe, reset and delete consumer groups
     #[command(after_help = "Examples:\n  ouzel group list\n  ouzel group describe billing")]
     Group(Asking<GroupCommand>),
-    /// Show how the nodes and their shards are
+    /// Show the status of the nodes and their shards
     #[command(subcommand, after_help = "Example:\n  ouzel cluster status")]
     Cluster(ClusterCommand),
     /// Watch shards, topics, groups and connections, live
@@ -112,7 +113,7 @@ pub(crate) enum Command {
     Inspect(InspectArgs),
     /// Print the configuration that `serve` would run with
     Config(ConfigArgs),
-    /// Look at this host: what a broker can really give here, and what changes what is wanting
+    /// Check this host: the durability and speed that a broker can reach, and how to fix problems
     Doctor(DoctorArgs),
     /// Print the completions of a shell
     Completions(CompletionsArgs),
@@ -144,7 +145,7 @@ Examples:
 pub(crate) struct ServeArgs {
     #[command(flatten)]
     pub(crate) settings: SettingArgs,
-    /// Start without acknowledged records that are damaged in the journal; the log names each range that is given up
+    /// Start without acknowledged records that are damaged in the journal; the log names each lost range
     #[arg(long)]
     pub(crate) accept_loss: bool,
     /// Stop when stdin is closed: for programs that start a broker and must not leave it behind
@@ -167,13 +168,13 @@ pub(crate) struct SettingArgs {
     /// Address of the admin listener [default: 127.0.0.1:9191]
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) admin: Option<String>,
-    /// Host that clients are told to connect to, behind a published port, NAT or a load balancer; a port is Kafka's
+    /// Host advertised to clients, behind a published port, NAT or a load balancer; a port applies to Kafka clients
     #[arg(long, value_name = "HOST[:PORT]")]
     pub(crate) advertise: Option<String>,
     /// Number of shards, one thread and one core each [default: the number of cores]
     #[arg(long, value_name = "N")]
     pub(crate) shards: Option<String>,
-    /// Who runs the tasks of a shard: own, or glommio where it is built in [default: own]
+    /// Executor for the tasks of a shard: own, or glommio if it is built in [default: own]
     #[arg(long, value_name = "NAME")]
     pub(crate) executor: Option<String>,
     /// TOML file with settings
@@ -227,7 +228,7 @@ pub(crate) struct AdminArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Keys: 1-4 or Tab choose a list, arrows and PgUp/PgDn move, s sorts by the next column, / filters, p pauses, ? explains, q quits.
-Where stdout is no terminal, or with --json, it prints once and ends. NO_COLOR turns colours off.
+If stdout is not a terminal, or with --json, it prints once and exits. NO_COLOR turns colours off.
 
 Examples:
   ouzel top
@@ -236,10 +237,10 @@ Examples:
 pub(crate) struct TopArgs {
     #[command(flatten)]
     pub(crate) port: AdminArgs,
-    /// Time between two samples; rates are of this time
+    /// Time between two samples; rates are computed over this interval
     #[arg(long, default_value_t = 1_000, value_name = "MS", value_parser = clap::value_parser!(u64).range(100..))]
     pub(crate) interval_ms: u64,
-    /// Take two samples, print everything as text, and end
+    /// Take two samples, print everything as text, and exit
     #[arg(long)]
     pub(crate) once: bool,
 }
@@ -258,7 +259,7 @@ pub(crate) struct TopicDeleteArgs {
     /// Name of the topic
     #[arg(value_name = "TOPIC")]
     pub(crate) topic: String,
-    /// Delete even a topic of the broker's own, with all groups and offsets that are in it
+    /// Delete even an internal topic, with all groups and offsets in it
     #[arg(long)]
     pub(crate) force: bool,
 }
@@ -276,11 +277,11 @@ pub(crate) struct TopicCreateArgs {
     #[arg(long, value_name = "R", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) replication_factor: Option<u16>,
     /// Configuration of the topic, may be repeated: ouzel.durability (disk, written), ouzel.flush.interval.ms,
-    /// segment.bytes, max.message.bytes, message.timestamp.type (CreateTime, LogAppendTime), and what Kafka's tools set;
+    /// segment.bytes, max.message.bytes, message.timestamp.type (CreateTime, LogAppendTime), and Kafka's other keys;
     /// `ouzel topic describe` shows every key
     #[arg(long = "config", value_name = "KEY=VALUE", value_parser = parse_pair)]
     pub(crate) configs: Vec<(String, String)>,
-    /// Succeed if the topic is already there
+    /// Succeed if the topic already exists
     #[arg(long)]
     pub(crate) if_not_exists: bool,
 }
@@ -295,7 +296,7 @@ pub(crate) struct TopicAlterArgs {
     /// New number of partitions; it can only grow
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) partitions: Option<u32>,
-    /// Configuration to change, may be repeated; an empty value goes back to the default
+    /// Configuration to change, may be repeated; an empty value restores the default
     #[arg(long = "config", value_name = "KEY=VALUE", value_parser = parse_pair)]
     pub(crate) configs: Vec<(String, String)>,
 }
@@ -310,7 +311,7 @@ pub(crate) struct ProduceArgs {
     /// Name of the topic
     #[arg(value_name = "TOPIC")]
     pub(crate) topic: String,
-    /// A line is KEY, this text, VALUE; without it the whole line is the value
+    /// Text that separates key and value in a line; without it the whole line is the value
     #[arg(long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub(crate) key_separator: Option<String>,
     /// Codec of the batches
@@ -322,7 +323,7 @@ pub(crate) struct ProduceArgs {
     /// Send everything to this partition
     #[arg(long, value_name = "P")]
     pub(crate) partition: Option<u32>,
-    /// Let a line whose answer was lost be stored twice
+    /// Disable idempotence: a line may be stored twice if its response is lost
     #[arg(long)]
     pub(crate) no_idempotence: bool,
     #[command(flatten)]
@@ -356,7 +357,7 @@ pub(crate) enum FormatArg {
 
 /// `ouzel consume`.
 #[derive(Debug, Args)]
-#[command(after_help = "Starts at the latest record and follows until Ctrl-C, unless told otherwise.\n\nExamples:\n  \
+#[command(after_help = "By default, starts at the latest record and follows until Ctrl-C.\n\nExamples:\n  \
                         ouzel consume orders --from earliest --count 100\n  \
                         ouzel consume orders --partition 2 --from 4711 --format json\n  \
                         ouzel consume orders --from 2026-01-01T00:00:00Z --timeout-ms 5000\n  \
@@ -372,13 +373,13 @@ pub(crate) struct ConsumeArgs {
     #[arg(long, value_name = "P", conflicts_with = "group")]
     pub(crate) partition: Option<u32>,
     /// Read as a member of this group: partitions are shared with its other members, and offsets are committed. --from,
-    /// earliest or latest, is for partitions that the group has no offset of
+    /// earliest or latest, applies to partitions without a committed offset
     #[arg(long, value_name = "GROUP")]
     pub(crate) group: Option<String>,
-    /// End after this many records
+    /// Exit after this many records
     #[arg(long, value_name = "N")]
     pub(crate) count: Option<u64>,
-    /// End when no record came for this long; exits 1 if --count was not reached
+    /// Exit when no record arrives for this long; exits 1 if --count was not reached
     #[arg(long, value_name = "MS")]
     pub(crate) timeout_ms: Option<u64>,
     /// How to print a record
@@ -411,7 +412,7 @@ pub(crate) struct InspectArgs {
 pub(crate) struct ConfigArgs {
     #[command(flatten)]
     pub(crate) settings: SettingArgs,
-    /// Say what every setting does, its unit, range and default, and why that is the default
+    /// Explain every setting: meaning, unit, range, default and the reason for the default
     #[arg(long)]
     pub(crate) explain: bool,
 }
@@ -419,8 +420,8 @@ pub(crate) struct ConfigArgs {
 /// `ouzel doctor`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Takes about a second and leaves nothing behind; the data directory need not exist yet. Takes the flags of `serve`, and judges
-for that broker. Exit code 0 when a broker can start here, 1 when something stands in the way.
+Takes about a second and leaves nothing behind; the data directory need not exist yet. Takes the flags of `serve`, and
+checks the host for that broker. Exit code 0 if a broker can start here, 1 if a finding is blocking.
 
 Examples:
   ouzel doctor --data-dir /var/lib/ouzel
@@ -429,32 +430,30 @@ Examples:
 pub(crate) struct DoctorArgs {
     #[command(flatten)]
     pub(crate) settings: SettingArgs,
-    /// Measure for half a minute, in a file of 512 MiB: past the caches that make a device look faster than it is
+    /// Measure for half a minute, in a file of 512 MiB, to exceed caches that make a device look faster than it is
     #[arg(long)]
     pub(crate) long: bool,
 }
 
 /// `ouzel completions`.
 #[derive(Debug, Args)]
-#[command(after_help = "The Debian package brings them along.\n\nExamples:\n  \
+#[command(after_help = "The Debian package includes them.\n\nExamples:\n  \
                         ouzel completions bash > ~/.local/share/bash-completion/completions/ouzel\n  \
                         ouzel completions zsh > ~/.zfunc/_ouzel\n  \
                         ouzel completions fish > ~/.config/fish/completions/ouzel.fish")]
 pub(crate) struct CompletionsArgs {
-    /// Which shell
+    /// Shell to print completions for
     #[arg(value_enum, value_name = "SHELL")]
     pub(crate) shell: clap_complete::Shell,
 }
 
 /// `ouzel man`.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "One page for each command, in section 1. The Debian package brings them along.\n\nExamples:\n  \
+#[command(after_help = "One page for each command, in section 1. The Debian package includes them.\n\nExamples:\n  \
                         ouzel man ~/.local/share/man/man1\n  \
-                        ouzel man /tmp/man && man -l /tmp/man/ouzel-serve.1"
-)]
+                        ouzel man /tmp/man && man -l /tmp/man/ouzel-serve.1")]
 pub(crate) struct ManArgs {
-    /// Where to write them; made if it is missing
+    /// Output directory; created if it is missing
     #[arg(value_name = "DIR")]
     pub(crate) dir: PathBuf,
 }

@@ -17,7 +17,7 @@ pub(crate) fn status(admin: &str, json: bool) -> Result<()> {
         if json {
             return print_json(&serde_json::from_slice::<Value>(&body)?);
         }
-        print_line(&as_text(&serde_json::from_slice(&body).context("the broker is of another version")?))
+        print_line(&as_text(&serde_json::from_slice(&body).context("the broker has a different version")?))
     })
 }
 

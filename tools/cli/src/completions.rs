@@ -12,7 +12,7 @@ pub(crate) fn run(args: &CompletionsArgs, json: bool) -> Result<()> {
     let mut script = Vec::new();
     generate(args.shell, &mut Cli::command(), "ouzel", &mut script);
     if json {
-        let script = String::from_utf8(script).context("the completions are no text")?;
+        let script = String::from_utf8(script).context("the completions are not UTF-8")?;
         return print_json(&json!({ "shell": args.shell.to_string(), "script": script }));
     }
     let mut output = Output::new();

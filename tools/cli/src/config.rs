@@ -248,7 +248,7 @@ mod tests {
     fn a_value_of_the_wrong_kind_is_an_error_that_names_key_and_source() {
         for (file, word) in [
             ("shards = \"many\"", "`shards` from file"),
-            ("\n\nspin.us = 2000", "ouzel.toml:3: 2000 us cannot be: 0 to 1000 can"),
+            ("\n\nspin.us = 2000", "ouzel.toml:3: 2000 us is out of range: expected 0 to 1000"),
             ("native = \"here\"", "host:port"),
             ("journal.bytes.max = true", "journal.bytes.max"),
             ("num.partitions = []", "array"),
@@ -258,7 +258,7 @@ mod tests {
             ("executor = \"tokio\"", "no executor is called \"tokio\""),
             ("shards = ", "not TOML"),
             ("log.retention.ms = \"a week\"", "`log.retention.ms` from file"),
-            ("unclean.leader.election.enable = true", "acknowledged records are never given up"),
+            ("unclean.leader.election.enable = true", "acknowledged records are never discarded"),
         ] {
             let text = format!("{:#}", load(Some(file), &[], SettingArgs::default()).expect_err("wrong"));
             assert!(text.contains(word), "{text}");

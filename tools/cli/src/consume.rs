@@ -28,8 +28,8 @@ pub(crate) fn run(mut args: ConsumeArgs, json: bool) -> Result<()> {
     check_topic_name(&args.topic)?;
     if args.group.is_some() && !matches!(args.from, FromArg::Earliest | FromArg::Latest) {
         bail!(
-            "a group goes on where it has committed: --from earliest or latest is for what it has not, and \
-               `ouzel group reset-offsets` moves it"
+            "a group resumes at its committed offsets: --from earliest or latest applies to partitions without one, \
+             and `ouzel group reset-offsets` moves the offsets"
         );
     }
     if matches!(args.from, FromArg::Offset(_)) && args.partition.is_none() {

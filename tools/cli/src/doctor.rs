@@ -62,9 +62,11 @@ pub(crate) fn run(args: &DoctorArgs, json: bool) -> Result<()> {
     report::print(&examination, json)?;
     match examination.findings.iter().filter(|finding| finding.state == State::Blocking).count() {
         0 => Ok(()),
-        1 => bail!("a broker cannot start here: one of the findings is blocking, and the line above changes it"),
+        1 => bail!("a broker cannot start here: one of the findings is blocking, and the line above shows the fix"),
         count => {
-            bail!("a broker cannot start here: {count} of the findings are blocking, and the lines above change them")
+            bail!(
+                "a broker cannot start here: {count} of the findings are blocking, and the lines above show the fixes"
+            )
         }
     }
 }

@@ -240,7 +240,7 @@ async fn reset(admin: &Admin, args: &GroupResetArgs, json: bool) -> Result<()> {
     let done = match (resets.is_empty(), args.execute) {
         (true, _) => format!("group {} has no offsets; name the topics with --topic", args.group),
         (false, true) => format!("reset offsets of group {}", args.group),
-        (false, false) => "nothing was changed; add --execute to do it".to_string(),
+        (false, false) => "nothing was changed; add --execute to apply the reset".to_string(),
     };
     print_line(&format!("{rows}\n\n{done}"))
 }

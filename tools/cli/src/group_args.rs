@@ -14,7 +14,7 @@ pub(crate) enum GroupCommand {
     /// Show members, assignment, committed offsets and lag of a group
     #[command(after_help = "Example:\n  ouzel group describe billing --json")]
     Describe(GroupNameArgs),
-    /// Move the committed offsets of a group without members; shows what would happen unless --execute
+    /// Move the committed offsets of a group without members; a dry run without --execute
     #[command(after_help = "Examples:\n  \
                             ouzel group reset-offsets billing --to-earliest --topic orders\n  \
                             ouzel group reset-offsets billing --to-time 2026-01-01T00:00:00Z --execute\n  \
@@ -52,7 +52,7 @@ pub(crate) struct GroupResetArgs {
     /// Name of the group
     #[arg(value_name = "GROUP")]
     pub(crate) group: String,
-    /// Only this topic, may be repeated [default: all topics that the group has offsets of]
+    /// Only this topic, may be repeated [default: all topics with committed offsets]
     #[arg(long = "topic", value_name = "TOPIC")]
     pub(crate) topics: Vec<String>,
     /// To the first record that is kept
@@ -67,10 +67,10 @@ pub(crate) struct GroupResetArgs {
     /// To the first record at or after this time, like 2026-01-01T00:00:00Z
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     pub(crate) to_time: Option<i64>,
-    /// By so many records, back where it is below 0
+    /// By this many records; a negative number moves back
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     pub(crate) shift_by: Option<i64>,
-    /// Do it
+    /// Apply the reset instead of only showing it
     #[arg(long)]
     pub(crate) execute: bool,
 }

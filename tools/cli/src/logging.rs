@@ -18,5 +18,5 @@ pub(crate) fn install(level: Option<&str>, is_server: bool) -> Result<()> {
         .with_ansi(std::io::stderr().is_terminal())
         .with_target(false)
         .try_init()
-        .map_err(|error| anyhow::anyhow!("cannot install the log: {error}"))
+        .map_err(|error| anyhow::anyhow!("cannot set up logging: {error}"))
 }

@@ -160,7 +160,7 @@ async fn tell_of_obstacles(producer: &Producer, bar: &ProgressBar) {
         match producer.status().obstacle {
             None => (since, is_told) = (None, false),
             Some(obstacle) if !is_told && since.get_or_insert_with(Instant::now).elapsed() >= SILENCE => {
-                bar.suspend(|| eprintln!("waiting, and going on when it passes: {}", printable(&obstacle.to_string())));
+                bar.suspend(|| eprintln!("waiting until this error clears: {}", printable(&obstacle.to_string())));
                 is_told = true;
             }
             Some(_) => {}

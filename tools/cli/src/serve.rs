@@ -74,8 +74,8 @@ fn warn_of_unreachable_addresses(config: &BrokerConfig) {
         if bound.ip().is_unspecified() && config.advertised.is_empty() && is_in_container {
             tracing::warn!(
                 listener, %bound,
-                "clients are told the address of this container: those outside need `--advertise HOST`, with the host that \
-                 publishes its ports"
+                "the broker advertises the address of this container: clients outside it need `--advertise HOST`, \
+                 with the host that publishes its ports"
             );
         }
     }
@@ -127,7 +127,7 @@ fn with_next_step(error: ServeError, data_dir: &Path) -> anyhow::Error {
     if is_host {
         let said = error.to_string();
         let said = said.trim_end_matches('.');
-        anyhow!("{said}; `ouzel doctor --data-dir {}` looks at all that a start needs", data_dir.display())
+        anyhow!("{said}; `ouzel doctor --data-dir {}` checks all requirements for a start", data_dir.display())
     } else if matches!(
         error,
         ServeError::Start(StartError::Storage(StorageError::Corrupt { what: "journal commit", .. }))

@@ -42,7 +42,7 @@ fn check_delete(args: &TopicDeleteArgs) -> Result<()> {
     if is_internal(&args.topic) && !args.force {
         let topic = &args.topic;
         bail!(
-            "topic {topic} is the broker's own, and what it holds of all groups goes with it; if that is what you want: \
+            "topic {topic} is internal, and deleting it deletes all groups and their offsets; to delete it anyway: \
              `ouzel topic delete {topic} --force`"
         );
     }
@@ -86,7 +86,7 @@ async fn create(admin: &Admin, args: TopicCreateArgs, json: bool) -> Result<()> 
             if json {
                 return print_json(&json!({ "topic": args.topic, "created": false }));
             }
-            print_line(&format!("topic {} is there already", args.topic))
+            print_line(&format!("topic {} already exists", args.topic))
         }
         Err(error) => Err(error.into()),
     }

@@ -41,7 +41,7 @@ fn a_missing_directory_is_measured_in_its_nearest_ancestor_and_not_created() {
         finding(&report, check);
     }
     assert!(report["measured"]["commits"].as_u64().expect("a count") > 0);
-    assert!(report["verdict"].as_str().expect("a sentence").contains("This host can give"));
+    assert!(report["verdict"].as_str().expect("a sentence").contains("This host can provide"));
     for finding in report["findings"].as_array().expect("a list") {
         assert_eq!(finding["state"] == "good", finding["remedy"].is_null(), "{finding}");
     }
@@ -64,7 +64,7 @@ fn the_text_output_is_a_table_and_a_verdict() {
     let output = run(&[&["doctor", "--data-dir", root.path().to_str().expect("text")], SMALL].concat());
     let text = common::stdout_of(&output);
     assert!(text.contains("check") && text.contains("flush time") && text.contains("io_uring"), "{text}");
-    assert!(text.trim_end().lines().last().expect("a line").starts_with("This host can give"), "{text}");
+    assert!(text.trim_end().lines().last().expect("a line").starts_with("This host can provide"), "{text}");
     assert_eq!(stderr_of(&output), "", "nothing is drawn where nobody looks");
 }
 
@@ -73,7 +73,7 @@ fn the_long_measurement_counts_down_on_a_terminal() {
     let root = directory();
     let data_dir = root.path().to_str().expect("text");
     let mut terminal = Terminal::start(ouzel(&[&["doctor", "--long", "--data-dir", data_dir], SMALL].concat()));
-    terminal.wait_for("to measure in");
+    terminal.wait_for("writing a test file");
     terminal.wait_for("measuring small commits");
     terminal.wait_for(" s left");
 }

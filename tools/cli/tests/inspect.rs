@@ -53,7 +53,7 @@ fn a_directory_is_whole_while_running_after_a_kill_and_after_a_stop() {
     let end: u64 = partitions.iter().map(|partition| partition["end_offset"].as_u64().expect("end")).sum();
     assert_eq!(end, 30_000);
     let text = stdout_of(&run(&["inspect", "--verify", path.to_str().expect("path")]));
-    assert!(text.contains("orders-2") && text.contains("every checksum holds"), "{text}");
+    assert!(text.contains("orders-2") && text.contains("every checksum matches"), "{text}");
 
     // Every file can also be inspected alone.
     for file in files(path).iter().filter(|file| !file.ends_with("lock")) {

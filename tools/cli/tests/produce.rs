@@ -59,7 +59,7 @@ fn an_unreachable_broker_is_waited_for_and_reported_once() {
     stdin.write_all(b"meanwhile\n").expect("it reads");
     let mut errors = BufReader::new(child.stderr.take().expect("stderr")).lines();
     let said = errors.next().expect("a line").expect("text");
-    assert!(said.starts_with("waiting, ") && said.contains(&native), "{said}");
+    assert!(said.starts_with("waiting until ") && said.contains(&native), "{said}");
     let broker = Broker::start_at(&native, directory.path(), &["--shards", "1"]);
     wait_for_records(&broker, "orders", 2);
     stdin.write_all(b"after\n").expect("it reads");

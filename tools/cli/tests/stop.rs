@@ -118,7 +118,7 @@ fn a_signal_before_the_broker_serves_ends_the_start_in_good_order() {
         child.stderr.take().expect("stderr").read_to_string(&mut log).expect("text");
         let status = child.wait().expect("it ends");
         assert_eq!(status.code(), Some(0), "{log}");
-        assert!(log.contains("the start is given up") && !log.contains("in use"), "{log}");
+        assert!(log.contains("aborting the start") && !log.contains("in use"), "{log}");
     }
     drop(other);
     let mut broker = Logged::start(directory.path());
@@ -139,7 +139,7 @@ fn a_second_signal_ends_a_stop_that_waits_for_a_reader() {
     broker.signal(Signal::TERM);
     let (status, log) = broker.end();
     assert_eq!(status.code(), Some(1), "{log}");
-    assert!(log.contains("a second signal came"), "{log}");
+    assert!(log.contains("a second signal was received"), "{log}");
     let mut broker = Logged::start(directory.path());
     assert!(broker.line_with("recovered").contains("after=\"crash\""));
     broker.signal(Signal::TERM);

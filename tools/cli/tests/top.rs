@@ -193,7 +193,7 @@ fn an_unreachable_broker_is_reported_and_found_again() {
     // Nobody listens on port 1.
     *target.lock().expect("no panic") = "127.0.0.1:1".to_string();
     let broker = broker.kill_and_restart(&[]);
-    terminal.wait_for("no answer for");
+    terminal.wait_for("no response for");
     *target.lock().expect("no panic") = broker.admin.clone();
     terminal.wait_for("Shards");
     terminal.press("q");

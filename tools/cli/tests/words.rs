@@ -116,7 +116,7 @@ fn every_setting_is_shown_with_its_source_and_the_line() {
     }
     assert!(stdout_of(&run(&["config", "--shards", "2"])).contains("auto (512MiB)"));
     let explained = stdout_of(&run(&["config", "--explain"]));
-    assert!(explained.contains("Of the whole cluster") && explained.contains("16.0 MiB for each shard"), "{explained}");
+    assert!(explained.contains("Cluster settings") && explained.contains("16.0 MiB for each shard"), "{explained}");
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn invalid_settings_are_refused_with_key_source_and_reason_before_anything_start
     }
     std::fs::write(&file, "shards = 4\n\nspin.us = 5000\n").expect("file");
     let place = format!("`spin.us` from file {path}:3");
-    assert_refused(&run(&["config", "--config", path]), &[&place, "0 to 1000 can"]);
+    assert_refused(&run(&["config", "--config", path]), &[&place, "expected 0 to 1000"]);
     assert_refused(
         &run(&["config", "--set", "cpus=0,1", "--shards", "3"]),
         &["`cpus` from flag --set cpus", "2 cores"],

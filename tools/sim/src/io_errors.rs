@@ -23,7 +23,7 @@ pub(crate) enum Failure {
     Write,
     /// A write is short.
     ShortWrite,
-    /// An fdatasync, or the sync of a directory, fails and drops some of the changes that it covered.
+    /// An fdatasync, or the sync of a directory, fails and drops some of the writes that it covered.
     Sync,
     /// A read fails with EIO.
     Read,
@@ -116,7 +116,7 @@ async fn life_of(shard: &Shard, world: &Rc<World>, life: LifePlan, failure: Fail
         }
         match store.reserve(100).await {
             Err(StorageError::Poisoned { .. }) => {}
-            other => return Err(format!("a poisoned log answers a producer with {other:?}")),
+            other => return Err(format!("a poisoned log responds to a producer with {other:?}")),
         }
     }
     read_all(&node).await?;
@@ -129,7 +129,7 @@ async fn life_of(shard: &Shard, world: &Rc<World>, life: LifePlan, failure: Fail
             }
         }
     } else if failure == Failure::Full && ended == Ended::Well {
-        return Err("the disk has space again and the store does not know".to_owned());
+        return Err("the disk has space again but the store has not noticed".to_owned());
     }
     Ok(ended)
 }
@@ -149,7 +149,7 @@ pub(crate) async fn read_all(node: &Node) -> Result<(), String> {
         if read.as_ref().is_err_and(|what| !what.contains("corrupt")) {
             read = node.read_visible(&open).await;
         }
-        let Visible { seen, .. } = read.map_err(|what| format!("what was durable cannot be read: {what}"))?;
+        let Visible { seen, .. } = read.map_err(|what| format!("durable records cannot be read: {what}"))?;
         node.world.ledger.borrow_mut().shown(open.partition, from, &expected, &seen);
     }
     Ok(())

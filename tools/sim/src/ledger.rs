@@ -420,7 +420,7 @@ fn describe(entry: &Entry) -> String {
         (_, true) => "shown to a reader",
         (Must::Always, _) => "acked at disk",
         (Must::UntilPowerCut, _) => "acked at written, and the power stayed on",
-        (Must::No, _) => "promised to nobody",
+        (Must::No, _) => "with no guarantee",
     };
     let Seen { base, end, epoch, id, .. } = entry.seen;
     format!("batch {} at {base}..{end} of epoch {epoch}, {promise}", id.0)
@@ -436,10 +436,10 @@ fn check_read(from: Offset, expected: &Expected, seen: &[Seen], newer: Option<&L
         match expected.batches.get(&batch.base) {
             Some(wanted) if wanted == batch => {}
             _ if now == Some(*batch) => {}
-            Some(wanted) => return Err(format!("got {batch:?} where {wanted:?} stands")),
+            Some(wanted) => return Err(format!("got {batch:?}, expected {wanted:?}")),
             None => {
                 let end = expected.visible_end;
-                return Err(format!("got {batch:?}, which is no visible batch (readers see up to {end})"));
+                return Err(format!("got {batch:?}, which is not a visible batch (readers see up to {end})"));
             }
         }
         next = Some(batch.end);

@@ -163,7 +163,7 @@ impl Load {
             Ok(level) => {
                 if asked == Durability::Disk && level == Durability::Written && open.config.borrow().durability == asked
                 {
-                    self.violate(format!("partition {}: asked for disk, answered at written", open.partition));
+                    self.violate(format!("partition {}: asked for disk, acknowledged at written", open.partition));
                 }
                 let visible = open.visible();
                 let mut ledger = self.node.world.ledger.borrow_mut();

@@ -36,17 +36,17 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Random loads on a disk that drops, tears and reorders what was not synced; everything promised is checked.
+    /// Random loads on a disk that drops, tears and reorders unsynced writes; every guarantee is checked.
     PowerCut(PowerCut),
     /// The Nth write, sync, read or allocation of a recorded run fails, for N = 1, 2, 3, ...
     IoErrors(IoErrors),
-    /// The disk has no space left from the Nth operation on that needs some, for N = 1, 2, 3, ...
+    /// The disk is full from the Nth operation that needs space, for N = 1, 2, 3, ...
     FullDisk(Steps),
 }
 
 #[derive(Args, Clone)]
 struct IoErrors {
-    /// What fails; every kind in turn by default.
+    /// The kind of failure; every kind in turn by default.
     #[arg(long, value_enum)]
     kind: Option<Failure>,
     #[command(flatten)]
@@ -70,13 +70,13 @@ pub(crate) struct PowerCut {
     /// Cut the power at every step of one recorded run instead of at random events of many.
     #[arg(long, conflicts_with_all = ["mutation", "mutations", "rounds"])]
     pub(crate) steps: bool,
-    /// With --steps: every so many steps.
+    /// With --steps: cut only at every Nth step.
     #[arg(long, default_value_t = 1, requires = "steps")]
     pub(crate) stride: usize,
     /// With --steps: this step alone.
     #[arg(long, value_name = "N", requires = "steps")]
     pub(crate) only: Option<u64>,
-    /// Tell the story of each round, event by event.
+    /// Print every event of each round.
     #[arg(long, conflicts_with = "json")]
     pub(crate) verbose: bool,
     /// Print nothing but the last line.

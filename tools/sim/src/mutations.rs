@@ -25,7 +25,9 @@ pub(crate) fn select(name: &str) -> anyhow::Result<()> {
         return Ok(());
     }
     let known = ouzel_storage::mutation::Mutation::ALL.iter().find(|(known, _)| *known == name);
-    let Some((_, mutation)) = known else { bail!("no mutation is called {name}; there are {}", names().join(", ")) };
+    let Some((_, mutation)) = known else {
+        bail!("no mutation is called {name}; valid names are {}", names().join(", "))
+    };
     ouzel_storage::mutation::set(Some(*mutation));
     Ok(())
 }
@@ -113,5 +115,5 @@ fn run(args: &PowerCut, rounds: u64, mutation: Option<&str>) -> anyhow::Result<O
         bail!("{}", String::from_utf8_lossy(&output.stderr).trim());
     }
     let stdout = String::from_utf8_lossy(&output.stdout);
-    Ok(Some(stdout.lines().last().unwrap_or("the process ended without a word").to_owned()))
+    Ok(Some(stdout.lines().last().unwrap_or("the process exited without output").to_owned()))
 }

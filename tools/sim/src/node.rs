@@ -285,7 +285,7 @@ impl Node {
                 }
                 looks += 1;
                 if looks == LOOKS {
-                    return Err(format!("partition {}: no log knows the files {strays:?}", open.partition));
+                    return Err(format!("partition {}: orphaned files {strays:?}", open.partition));
                 }
                 self.shard.sleep(Duration::from_secs(1)).await;
             }

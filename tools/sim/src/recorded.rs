@@ -28,10 +28,10 @@ pub(crate) struct Steps {
     /// Seed of the recorded run.
     #[arg(long, default_value_t = 1)]
     pub(crate) seed: u64,
-    /// This operation alone.
+    /// Inject the fault only at this operation.
     #[arg(long, value_name = "N")]
     pub(crate) only: Option<u64>,
-    /// Every so many operations.
+    /// Inject the fault only at every Nth operation.
     #[arg(long, default_value_t = 1)]
     pub(crate) stride: usize,
 }

@@ -27,14 +27,14 @@ Commands:
                           the same at the next write or flush, or after MS milliseconds if none comes
   power-on                unmount, attach and mount again, with a replay of ext4's journal; clears all faults
   fail reads|writes|flushes N|forever|never
-                          answer the next N operations of that kind with EIO
-  fail all                answer everything with EIO until `power-on`, or `fail none`
+                          fail the next N operations of that kind with EIO
+  fail all                fail everything with EIO until `power-on`, or `fail none`
   fail none               no faults
   latency writes|flushes MS
-                          let each operation of that kind take so much longer
+                          delay each operation of that kind by MS milliseconds
   flip OFFSET [BIT]       flip a bit of the disk, at a byte offset (`filefrag -b1 -e -v FILE` shows a file's)
-  stats                   counters, and what is unsynced now
-  stop                    unmount, take everything away, and end";
+  stats                   print counters, including unsynced writes
+  stop                    unmount, clean up, and exit";
 
 /// Serves commands until one of them is `stop`.
 pub(crate) fn serve(listener: &UnixListener, disk: &Arc<Mutex<Disk>>, places: &Places) -> Result<()> {
@@ -77,7 +77,7 @@ fn execute(words: &[&str], disk: &Mutex<Disk>, places: &Places) -> Result<String
             match *kind {
                 "writes" => faults.write_latency = latency,
                 "flushes" => faults.flush_latency = latency,
-                other => bail!("latency of what? `{other}` is neither writes nor flushes"),
+                other => bail!("invalid latency target: `{other}` is neither writes nor flushes"),
             }
             Ok(String::new())
         }
@@ -105,7 +105,7 @@ fn cut(words: &[&str], disk: &Mutex<Disk>) -> Result<String> {
             let trigger = match *trigger {
                 "write" => Trigger::Write,
                 "flush" => Trigger::Flush,
-                other => bail!("cut on what? `{other}` is neither write nor flush"),
+                other => bail!("invalid cut trigger: `{other}` is neither write nor flush"),
             };
             let deadline = Instant::now() + Duration::from_millis(number(ms)?);
             disk.lock().prepare_cut(trigger, style);
@@ -113,14 +113,14 @@ fn cut(words: &[&str], disk: &Mutex<Disk>) -> Result<String> {
                 std::thread::sleep(PREPARED_CUT_POLL);
             }
         }
-        _ => bail!("cut when? `on write MS` or `on flush MS`"),
+        _ => bail!("invalid cut trigger: expected `on write MS` or `on flush MS`"),
     }
     let (report, at) = disk.lock().cut(style)?;
     Ok(format!("{report} ago_us={}", at.elapsed().as_micros()))
 }
 
 fn number(word: &str) -> Result<u64> {
-    word.parse().with_context(|| format!("`{word}` is no number"))
+    word.parse().with_context(|| format!("`{word}` is not a number"))
 }
 
 fn fail(words: &[&str], disk: &Mutex<Disk>) -> Result<String> {
@@ -138,7 +138,9 @@ fn fail(words: &[&str], disk: &Mutex<Disk>) -> Result<String> {
             (faults.reads, faults.writes, faults.flushes) = (Failing::Forever, Failing::Forever, Failing::Forever)
         }
         ["none"] => (faults.reads, faults.writes, faults.flushes) = (Failing::None, Failing::None, Failing::None),
-        _ => bail!("fail what? reads, writes or flushes with a number, `forever` or `never`; or all; or none"),
+        _ => bail!(
+            "invalid fault: expected reads, writes or flushes with a number, `forever` or `never`; or all; or none"
+        ),
     }
     Ok(String::new())
 }
@@ -167,7 +169,7 @@ fn stats(disk: &Mutex<Disk>) -> String {
 /// Sends one command to the disk at `socket`, and returns the response without `ok`.
 pub(crate) fn send(socket: &Path, command: &str) -> Result<String> {
     let connection = UnixStream::connect(socket)
-        .with_context(|| format!("no disk answers at {}; is `ouzel-vdisk run` there?", socket.display()))?;
+        .with_context(|| format!("no disk responds at {}; is `ouzel-vdisk run` running?", socket.display()))?;
     writeln!(&connection, "{command}")?;
     let mut answer = String::new();
     BufReader::new(&connection).read_line(&mut answer)?;
@@ -175,6 +177,6 @@ pub(crate) fn send(socket: &Path, command: &str) -> Result<String> {
     match answer.split_once(' ').unwrap_or((answer, "")) {
         ("ok", rest) => Ok(rest.to_string()),
         ("error", rest) => bail!("{rest}"),
-        _ => bail!("the disk went away without an answer"),
+        _ => bail!("the disk closed the connection without a response"),
     }
 }

@@ -270,7 +270,7 @@ impl Disk {
     /// Flips one bit on the disk, as bit rot does. This is not a write, so a cut cannot undo it.
     pub(crate) fn flip(&mut self, offset: u64, bit: u8) -> io::Result<()> {
         if offset >= self.size {
-            return Err(io::Error::other(format!("offset {offset} is behind the end of the disk, {}", self.size)));
+            return Err(io::Error::other(format!("offset {offset} is beyond the end of the disk, {}", self.size)));
         }
         let mask = 1u8 << (bit % 8);
         let mut byte = [0];

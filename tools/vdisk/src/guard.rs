@@ -15,7 +15,7 @@ pub(crate) const SUBCOMMAND: &str = "guard";
 
 /// Starts the guard of the disk at `root`. The guard ends when the returned value is dropped, or with this process.
 pub(crate) fn start(root: &std::path::Path) -> Result<Child> {
-    let mut command = Command::new(std::env::current_exe().context("this program has no name")?);
+    let mut command = Command::new(std::env::current_exe().context("cannot find the path of this program")?);
     command.arg(SUBCOMMAND).arg(root);
     // The guard has a process group of its own, so that neither Ctrl-C nor the kill of a process group reaches it.
     command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::null());

@@ -45,11 +45,11 @@ Examples:
   ouzel-vdisk send /tmp/disk fail flushes 1           # the next fdatasync returns EIO
   ouzel-vdisk send /tmp/disk latency flushes 200      # a disk that has grown slow
   ouzel-vdisk send /tmp/disk stats
-  ouzel-vdisk send /tmp/disk stop                     # unmounts and takes the loop device away
+  ouzel-vdisk send /tmp/disk stop                     # unmounts and detaches the loop device
 
-Writes count as safe only when the device was flushed: what a program did not sync may be lost, torn at a 512 byte
+Writes count as safe only when the device was flushed: unsynced writes may be lost, torn at a 512 byte
 sector, or survive while older writes do not. The first 4 KiB of the disk, ext4's superblock, are never torn.
-A killed `run` leaves nothing behind: a guard process unmounts what it had mounted.";
+A killed `run` leaves nothing behind: a guard process unmounts its file systems.";
 
 #[derive(Parser)]
 #[command(
@@ -77,7 +77,7 @@ enum Command {
         #[arg(required = true)]
         command: Vec<String>,
     },
-    /// Take away what a `run` in that directory left, once it has ended
+    /// Clean up after a `run` in that directory once it has exited
     #[command(name = guard::SUBCOMMAND, hide = true)]
     Guard { dir: PathBuf },
 }
@@ -90,7 +90,7 @@ struct Run {
     /// Size of the disk
     #[arg(long, value_name = "BYTES", default_value = "1GiB", value_parser = parse_size)]
     size: u64,
-    /// Decides what each cut keeps, tears and loses; picked and printed if not given
+    /// Seed that decides which writes each cut keeps, tears and loses; picked and printed if not given
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
     /// Keep the disk in memory instead of in DIR/image
@@ -99,7 +99,7 @@ struct Run {
     /// Use DIR/image as it is instead of making an empty file system: a disk that was kept
     #[arg(long, conflicts_with = "memory")]
     existing: bool,
-    /// End when standard input ends, so that the disk goes with whoever started it
+    /// Exit when stdin is closed, so that the disk does not outlive its parent process
     #[arg(long)]
     stop_with_stdin: bool,
 }
@@ -117,7 +117,7 @@ fn parse_size(text: &str) -> Result<u64, String> {
     };
     let bytes = digits.parse::<u64>().ok().and_then(|count| count.checked_mul(unit));
     // Rounds down to whole pages, so that every block of the file system is on the disk.
-    bytes.map(|bytes| bytes / 4096 * 4096).ok_or_else(|| format!("`{text}` is no size"))
+    bytes.map(|bytes| bytes / 4096 * 4096).ok_or_else(|| format!("`{text}` is not a size"))
 }
 
 fn main() -> ExitCode {
@@ -210,7 +210,8 @@ fn serve(options: &Run, places: &Places, listener: &UnixListener, seed: u64) -> 
 /// Opens the image, and returns it with its size.
 fn open_image(options: &Run, places: &Places) -> Result<(File, u64)> {
     if options.existing {
-        let image = File::options().read(true).write(true).open(places.image()).context("no image to go on with")?;
+        let image =
+            File::options().read(true).write(true).open(places.image()).context("cannot open the existing image")?;
         let size = image.metadata()?.len() / 4096 * 4096;
         return Ok((image, size));
     }

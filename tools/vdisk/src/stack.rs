@@ -88,7 +88,7 @@ pub(crate) fn attach(places: &Places) -> Result<PathBuf> {
     let name = device.file_name().context("losetup printed no device")?;
     let direct = fs::read_to_string(Path::new("/sys/block").join(name).join("loop/dio")).unwrap_or_default();
     // With a page cache, the kernel would write out the disk's data after a cut, and nothing would ever be lost.
-    ensure!(direct.trim() == "1", "{} does no direct I/O on {disk}", device.display());
+    ensure!(direct.trim() == "1", "{} does not use direct I/O on {disk}", device.display());
     Ok(device)
 }
 
@@ -124,7 +124,7 @@ pub(crate) fn detach(places: &Places) -> Result<()> {
     }
     // The kernel releases the device when its last user has closed it.
     while !loop_devices(places).is_empty() {
-        ensure!(Instant::now() < deadline, "the loop device on {} does not go away", places.disk().display());
+        ensure!(Instant::now() < deadline, "the loop device on {} cannot be detached", places.disk().display());
         std::thread::sleep(BUSY_POLL);
     }
     Ok(())

@@ -75,7 +75,7 @@ fn an_acknowledged_batch_at_another_offset_is_a_fault() {
     let (key, first) = ledger.sending(0, 0, Size::Small, 3);
     ledger.acked(key, Offset(0), EPOCH, Durability::Disk, Instant::now()).expect("a true answer");
     let batches = [stored(before, 1, 0, EPOCH), stored(first, 3, 1, EPOCH)];
-    assert!(sentence(pass(&mut ledger, &batches, 4)).contains("acknowledged at offset 0 and lies at 1"));
+    assert!(sentence(pass(&mut ledger, &batches, 4)).contains("acknowledged at offset 0 but is stored at 1"));
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn a_batch_that_was_not_sent_or_is_there_twice_or_in_part_is_a_fault() {
     let foreign = Identity { producer: 1, sequence: 0 };
     assert!(sentence(pass(&mut ledger, &[stored(foreign, 1, 0, EPOCH)], 1)).contains("never sent"));
     let twice = [stored(first, 2, 0, EPOCH), stored(first, 2, 2, EPOCH)];
-    assert!(sentence(pass(&mut ledger, &twice, 4)).contains("lies at offset 2 and at"));
+    assert!(sentence(pass(&mut ledger, &twice, 4)).contains("is at offset 2 and at"));
     let mut ledger = self::ledger();
     ledger.sending(0, 0, Size::Small, 2);
     assert!(sentence(pass(&mut ledger, &[stored(first, 1, 0, EPOCH)], 1)).contains("only 1 of its 2 records"));
@@ -138,7 +138,7 @@ fn a_record_that_was_read_may_neither_change_nor_vanish() {
 fn offsets_have_no_gap_and_reach_the_high_watermark() {
     let mut ledger = ledger();
     let (_, first) = ledger.sending(0, 0, Size::Small, 1);
-    assert!(sentence(pass(&mut ledger, &[stored(first, 1, 4, EPOCH)], 5)).contains("offset 4 follows where 0 is due"));
+    assert!(sentence(pass(&mut ledger, &[stored(first, 1, 4, EPOCH)], 5)).contains("got offset 4, expected 0"));
     assert!(sentence(pass(&mut ledger, &[stored(first, 1, 0, EPOCH)], 2)).contains("the high watermark is 2"));
 }
 
@@ -165,7 +165,9 @@ fn wrong_acknowledgements_are_faults() {
             .contains("metadata has 1")
     );
     ledger.acked(key, Offset(0), EPOCH, Durability::Disk, Instant::now()).expect("a true answer");
-    assert!(sentence(ledger.acked(key, Offset(0), EPOCH, Durability::Disk, Instant::now())).contains("answered twice"));
+    assert!(
+        sentence(ledger.acked(key, Offset(0), EPOCH, Durability::Disk, Instant::now())).contains("acknowledged twice")
+    );
 }
 
 #[test]
@@ -202,7 +204,7 @@ fn after_a_partition_has_failed_only_earlier_batches_may_be_acknowledged() {
     let (late, _) = ledger.sending(0, 0, Size::Small, 1);
     ledger.acked(early, Offset(0), EPOCH, Durability::Disk, Instant::now()).expect("sent before the failure");
     let error = ledger.acked(late, Offset(1), EPOCH, Durability::Disk, Instant::now());
-    assert!(sentence(error).contains("said to have failed"));
+    assert!(sentence(error).contains("reported a failure"));
 }
 
 /// Loses a batch that was acknowledged `age` before the power cut, in the partition with level `written`. The pass ends
@@ -230,5 +232,5 @@ fn a_power_cut_may_lose_only_recent_records_of_level_written_at_the_end() {
     let fault = |result: Result<Lost, Fault>| result.expect_err("a fault").to_string();
     assert!(fault(written_loss(Durability::Disk, young, 3)).contains("level disk"));
     assert!(fault(written_loss(Durability::Written, Duration::from_millis(21), 3)).contains("20 ms are allowed"));
-    assert!(fault(written_loss(Durability::Written, young, 4)).contains("the log goes on behind it"));
+    assert!(fault(written_loss(Durability::Written, young, 4)).contains("the log continues after it"));
 }

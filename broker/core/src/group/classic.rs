@@ -90,10 +90,10 @@ fn contradiction(state: &ClassicGroupState) -> Option<&'static str> {
     let ids: BTreeSet<&MemberId> = state.members.iter().map(|member| &member.member_id).collect();
     let instances: Vec<_> = state.members.iter().filter_map(|member| member.instance_id.as_ref()).collect();
     if ids.len() < state.members.len() {
-        return Some("two members have one id");
+        return Some("two members have the same id");
     }
     if instances.iter().collect::<BTreeSet<_>>().len() < instances.len() {
-        return Some("two members have one instance id");
+        return Some("two members have the same instance id");
     }
     if ids.is_empty() {
         return None;
@@ -102,7 +102,7 @@ fn contradiction(state: &ClassicGroupState) -> Option<&'static str> {
         return Some("members without a protocol");
     }
     let is_led = state.leader.as_ref().is_none_or(|leader| ids.contains(leader));
-    (!is_led).then_some("a leader that is no member")
+    (!is_led).then_some("the leader is not a member")
 }
 
 /// One classic group, without its offsets.

@@ -7,7 +7,7 @@ use super::ids::{Generation, GroupId, MemberId};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants and their fields")]
 pub enum GroupError {
-    #[error("illegal group id: from 1 to {max} bytes are possible, got {got}")]
+    #[error("illegal group id: expected 1 to {max} bytes, got {got}")]
     InvalidGroupId { got: usize, max: usize },
     /// The group does not exist, or it is of another kind.
     #[error("no such group")]
@@ -16,29 +16,29 @@ pub enum GroupError {
     #[error("the group has no such member")]
     UnknownMember,
     /// The generation of the request is not the group's: the caller has missed a rebalance.
-    #[error("generation {got} is not the group's: that is {expected}")]
+    #[error("wrong group generation {got}: expected {expected}")]
     IllegalGeneration { expected: Generation, got: Generation },
     /// The group is rebalancing: the caller must rejoin.
-    #[error("the group rebalances")]
+    #[error("the group is rebalancing")]
     RebalanceInProgress,
     /// Another member has taken over the caller's instance id. One of the two must stop.
     #[error("the instance id is in use by another member")]
     FencedInstance,
     /// The caller must join again with the member id from the response (KIP-394).
-    #[error("a member id was given: join with it")]
+    #[error("a member id was assigned: rejoin with it")]
     MemberIdRequired,
-    #[error("the group has {max} members, as many as it may")]
+    #[error("the group has reached its limit of {max} members")]
     GroupFull { max: usize },
     /// The caller's protocol type or protocols do not match those of the members, or the group is of another kind.
-    #[error("the member's protocols do not go with the group's")]
+    #[error("the member's protocols are incompatible with the group's")]
     InconsistentProtocol,
-    #[error("a session timeout of {got} ms is not possible: from {min} to {max} ms are")]
+    #[error("invalid session timeout of {got} ms: expected {min} to {max} ms")]
     InvalidSessionTimeout { got: i32, min: u32, max: u32 },
     /// A part of the request, such as `a member id`, is larger than the group stores. For a set of patterns, `got` and
     /// `max` are numbers of patterns.
-    #[error("{what} of {got} bytes is too large: {max} are possible")]
+    #[error("{what} of {got} bytes is too large: the limit is {max}")]
     TooLarge { what: &'static str, got: usize, max: usize },
-    #[error("offset metadata of {got} bytes is too large: {max} are possible")]
+    #[error("offset metadata of {got} bytes is too large: the limit is {max}")]
     OffsetMetadataTooLarge { got: usize, max: usize },
     /// The group has members, but the request needs a group without members.
     #[error("the group is not empty")]
@@ -50,13 +50,13 @@ pub enum GroupError {
     InvalidPattern { reason: String },
     /// The caller wants a new pattern of topic names, but the coordinator has spent its time for patterns. The caller
     /// must try again later.
-    #[error("too many new patterns of topic names at once: come back in a second")]
+    #[error("too many new patterns of topic names at once: retry in a second")]
     PatternsBusy,
     /// The request contradicts itself.
     #[error("{reason}")]
     InvalidRequest { reason: &'static str },
     /// The epoch of a heartbeat is not the member's. The caller must give up all partitions and join again.
-    #[error("epoch {got} is not the member's: that is {expected}")]
+    #[error("wrong member epoch {got}: expected {expected}")]
     FencedMemberEpoch { expected: Generation, got: Generation },
     /// The caller commits or fetches offsets with an epoch that is not its own. It must first learn its assignment from
     /// a heartbeat.
@@ -66,7 +66,7 @@ pub enum GroupError {
     #[error("the instance id is in use by member {member_id}")]
     UnreleasedInstance { member_id: MemberId },
     /// The broker does not have the requested assignor.
-    #[error("no such way to assign")]
+    #[error("unsupported assignor")]
     UnsupportedAssignor,
     /// The request would exceed a limit of the coordinator. `what` is a plural, such as `groups`.
     #[error("limit of {limit} {what} reached")]
@@ -75,7 +75,7 @@ pub enum GroupError {
 
 /// A stored record that no coordinator can have written: the disk has damaged it, or another program has written it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the stored state of group {group_id} contradicts itself: {detail}")]
+#[error("the stored state of group {group_id} is inconsistent: {detail}")]
 #[expect(missing_docs, reason = "the message explains the fields")]
 pub struct StoredGroupError {
     pub group_id: GroupId,

@@ -29,7 +29,7 @@ impl SubscriptionPattern {
     pub fn parse(text: &str) -> Result<SubscriptionPattern, GroupError> {
         let invalid = |reason: String| GroupError::InvalidPattern { reason };
         if text.len() > PATTERN_BYTES_MAX {
-            return Err(invalid(format!("{} bytes, {PATTERN_BYTES_MAX} are possible", text.len())));
+            return Err(invalid(format!("{} bytes, the limit is {PATTERN_BYTES_MAX}", text.len())));
         }
         let mut parser = ParserBuilder::new().nest_limit(PATTERN_DEPTH_MAX).unicode(false).utf8(false).build();
         let pattern = parser.parse(text).map_err(|error| invalid(short(&error)))?;
@@ -41,7 +41,7 @@ impl SubscriptionPattern {
             .utf8_empty(false);
         let built = Regex::builder().configure(config).build_from_hir(&whole);
         let regex = built.map_err(|error| match error.size_limit() {
-            Some(limit) => invalid(format!("compiled it would have more than {limit} bytes")),
+            Some(limit) => invalid(format!("the compiled pattern exceeds {limit} bytes")),
             None => invalid(error.to_string()),
         })?;
         Ok(SubscriptionPattern { text: Arc::from(text), regex })
@@ -131,7 +131,7 @@ mod tests {
         assert!(reason(&"a".repeat(PATTERN_BYTES_MAX + 1)).contains("4097 bytes"));
         assert!(SubscriptionPattern::parse(&"a".repeat(PATTERN_BYTES_MAX)).is_ok());
         assert!(reason(&format!("{}a{}", "(".repeat(100), ")".repeat(100))).contains("nest"));
-        assert_eq!(reason("((a{1000}){1000}){1000}"), "compiled it would have more than 262144 bytes");
+        assert_eq!(reason("((a{1000}){1000}){1000}"), "the compiled pattern exceeds 262144 bytes");
     }
 
     #[test]

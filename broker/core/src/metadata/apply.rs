@@ -54,7 +54,7 @@ impl MetadataImage {
             }
             Record::ClusterNamed { cluster_id } => match self.cluster_id {
                 None => self.cluster_id = Some(*cluster_id),
-                Some(known) => return Err(self.does_not_fit(format!("the cluster is named {known} already"))),
+                Some(known) => return Err(self.does_not_fit(format!("the cluster already has the id {known}"))),
             },
             Record::ClusterConfigured { topic_defaults, partition_count } => {
                 self.set_topic_defaults(topic_defaults.clone());
@@ -64,7 +64,7 @@ impl MetadataImage {
                 let next = first.0.checked_add(u64::from(*count)).filter(|next| *next <= limits::PRODUCER_ID_MAX);
                 let next = next.filter(|_| first.0 == self.next_producer_id && *count > 0);
                 let Some(next) = next else {
-                    return Err(self.does_not_fit(format!("{count} producer ids from {first} on cannot be taken")));
+                    return Err(self.does_not_fit(format!("cannot allocate {count} producer ids starting at {first}")));
                 };
                 self.next_producer_id = next;
             }
@@ -139,7 +139,7 @@ impl MetadataImage {
             partition.shard = shard;
         }
         if partition.shard.0 >= shards {
-            return Err(self.does_not_fit(format!("partition {} would lie on no shard", partition.partition_id)));
+            return Err(self.does_not_fit(format!("partition {} would have no shard", partition.partition_id)));
         }
         #[cfg(ouzel_mutations)]
         if crate::mutation::epoch_not_raised() {

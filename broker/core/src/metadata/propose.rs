@@ -405,26 +405,26 @@ mod tests {
         let text = |text: &str| text.to_owned();
         let settings = |key, value| Command::AlterCluster { configs: vec![(text(key), Some(text(value)))] };
         let cases = [
-            (create("orders", 8, 1), "topic orders exists already"),
+            (create("orders", 8, 1), "topic orders already exists"),
             (create("new", 7, 1), "is taken"),
             (create("a/b", 8, 1), "illegal topic name"),
             (create("..", 8, 1), "illegal topic name"),
             (create("", 8, 1), "illegal topic name"),
-            (create("new", 8, 10_001), "10001 partitions are not possible"),
+            (create("new", 8, 10_001), "invalid partition count 10001"),
             (with(2, Vec::new()), "replication factor 2"),
             (with(0, vec![(text("colour"), text("red"))]), "unknown topic config"),
             (with(0, vec![(text("segment.bytes"), text("12"))]), "illegal value"),
             (Command::DeleteTopic { name: text("bills") }, "topic bills does not exist"),
             (Command::DeleteTopicById { topic_id: TopicId(8) }, "has the id"),
-            (alter(Some(3), Vec::new()), "from 4 to 10000 are"),
-            (alter(Some(0), Vec::new()), "0 partitions"),
+            (alter(Some(3), Vec::new()), "expected 4 to 10000"),
+            (alter(Some(0), Vec::new()), "partition count 0"),
             (alter(None, vec![(text("colour"), Some(text("red")))]), "unknown topic config"),
             (settings("log.dirs", "/tmp"), "cannot be set while the cluster runs"),
             (settings("num.partitions", "0"), "from 1 to 10000"),
             (settings("log.retention.ms", "soon"), "a time like"),
             (Command::NodeStarted { node: NODE, incarnation: Incarnation(1), shards: 1 }, "already recorded"),
-            (Command::NodeStarted { node: NODE, incarnation: Incarnation(2), shards: 0 }, "0 shards"),
-            (Command::NodeStarted { node: NODE, incarnation: Incarnation(2), shards: 257 }, "257 shards"),
+            (Command::NodeStarted { node: NODE, incarnation: Incarnation(2), shards: 0 }, "shard count 0"),
+            (Command::NodeStarted { node: NODE, incarnation: Incarnation(2), shards: 257 }, "shard count 257"),
         ];
         for (command, expected) in cases {
             let refusal = image.propose(command.clone()).expect_err(expected).to_string();

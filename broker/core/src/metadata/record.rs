@@ -190,7 +190,7 @@ impl Record {
                     moves.push(ShardMove { partition_id: reader.read("partition id")?, shard: reader.read("shard")? });
                 }
                 if node.0 == NO_NODE || shards > limits::SHARD_COUNT_MAX {
-                    return Err(malformed(&reader, format!("node {node} with {shards} shards cannot be")));
+                    return Err(malformed(&reader, format!("node {node} with {shards} shards is invalid")));
                 }
                 Self::NodeStarted { node, incarnation, shards, moves }
             }
@@ -214,7 +214,7 @@ impl Record {
             }
             CLUSTER_NAMED => match read_cluster_id(&mut reader)? {
                 Some(cluster_id) => Self::ClusterNamed { cluster_id },
-                None => return Err(malformed(&reader, "a cluster cannot be named nothing")),
+                None => return Err(malformed(&reader, "the cluster id is empty")),
             },
             CLUSTER_CONFIGURED => Self::ClusterConfigured {
                 topic_defaults: read_config(&mut reader)?,

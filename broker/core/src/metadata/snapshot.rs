@@ -122,7 +122,7 @@ impl MetadataImage {
                 return Err(malformed(&reader, format!("topic {} is out of order", topic.topic_id)));
             }
             if image.names.insert(Arc::from(&*topic.name), topic.topic_id).is_some() {
-                return Err(malformed(&reader, format!("topic name {} stands twice", topic.name)));
+                return Err(malformed(&reader, format!("topic name {} appears twice", topic.name)));
             }
             image.partition_count += topic.partitions.len();
             image.count_in(&topic.partitions);
@@ -181,7 +181,7 @@ fn read_topic(
         let is_placed = is_placed && partition.leader_epoch.0 <= limits::LEADER_EPOCH_MAX;
         let is_new = partition_ids.insert(partition.partition_id);
         if !is_placed || !is_new || partition.partition_id.0 >= image.next_partition_id {
-            return Err(malformed(reader, format!("partition {} of topic {name} cannot be", partition.partition_id)));
+            return Err(malformed(reader, format!("partition {} of topic {name} is invalid", partition.partition_id)));
         }
         partitions.push(partition);
     }

@@ -83,9 +83,7 @@ const NO_TIERS: &str = "this version has no remote storage";
 /// All settings, ordered by name.
 pub(super) static SETTINGS: &[TopicSetting] = &[
     TopicSetting::new("cleanup.policy", "delete", Domain::List(&["delete", "compact"]))
-        .about(
-            "What happens to old records: delete removes them by age and size, compact keeps the latest of each key.",
-        )
+        .about("Policy for old records: delete removes them by age and size, compact keeps the latest of each key.")
         .of_broker("log.cleanup.policy")
         .does(|rules, value| {
             let has = |policy| value.text.split(',').any(|part| part == policy);
@@ -93,11 +91,11 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
             rules.compaction = has("compact").then_some(rules.compaction_rules);
         }),
     TopicSetting::new("compression.gzip.level", "-1", Domain::Number(-1, 9))
-        .about("Level of gzip where compression.type is gzip.")
+        .about("Level of gzip if compression.type is gzip.")
         .of_broker("compression.gzip.level")
         .does(|rules, value| rules.gzip_level = value.number as i32),
     TopicSetting::new("compression.lz4.level", "9", Domain::Number(1, 17))
-        .about("Level of lz4 where compression.type is lz4. The lz4 here has one level.")
+        .about("Level of lz4 if compression.type is lz4. Has no effect: ouzel's lz4 has only one level.")
         .of_broker("compression.lz4.level"),
     TopicSetting::new(
         "compression.type",
@@ -117,7 +115,7 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         };
     }),
     TopicSetting::new("compression.zstd.level", "3", Domain::Number(-131_072, 22))
-        .about("Level of zstd where compression.type is zstd.")
+        .about("Level of zstd if compression.type is zstd.")
         .of_broker("compression.zstd.level")
         .does(|rules, value| rules.zstd_level = value.number as i32),
     TopicSetting::new("delete.retention.ms", "86400000", Domain::Time(0, LONG_MAX))
@@ -125,27 +123,21 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         .of_broker("log.cleaner.delete.retention.ms")
         .does(|rules, value| rules.change_compaction(|rules| rules.tombstone_ms = value.count())),
     TopicSetting::new("file.delete.delay.ms", "60000", Domain::Time(0, LONG_MAX))
-        .about("How long the files of deleted records may stay. Here they go at once; reads that have begun still end.")
+        .about("Delay before segment files are deleted. ouzel deletes them at once; reads in progress still complete.")
         .of_broker("log.segment.delete.delay.ms"),
     TopicSetting::new("flush.messages", FOR_EVER, Domain::Number(1, LONG_MAX))
-        .about(
-            "Records after which the log is flushed. Here it is flushed before each acknowledgement, see \
-             ouzel.durability.",
-        )
+        .about("Number of records between two fsyncs. Has no effect: ouzel.durability decides when the log is synced.")
         .of_broker("log.flush.interval.messages"),
     TopicSetting::new("flush.ms", FOR_EVER, Domain::Time(0, LONG_MAX))
-        .about(
-            "Time after which the log is flushed. Here it is flushed before each acknowledgement, see \
-             ouzel.durability.",
-        )
+        .about("Time between two fsyncs. Has no effect: ouzel.durability decides when the log is synced.")
         .of_broker("log.flush.interval.ms"),
     TopicSetting::new("follower.replication.throttled.replicas", "", Domain::Text)
-        .about("Replicas whose replication is slowed down on followers; without a rate, none is."),
+        .about("Replicas whose replication is throttled on followers. Has no effect without a throttle rate."),
     TopicSetting::new("index.interval.bytes", "4096", Domain::Bytes(0, INT_MAX))
-        .about("Bytes between two entries of Kafka's index. The index here has a distance of its own.")
+        .about("Bytes between two entries of Kafka's index. ouzel's index uses its own interval.")
         .of_broker("log.index.interval.bytes"),
     TopicSetting::new("leader.replication.throttled.replicas", "", Domain::Text)
-        .about("Replicas whose replication is slowed down on leaders; without a rate, none is."),
+        .about("Replicas whose replication is throttled on leaders. Has no effect without a throttle rate."),
     TopicSetting::new("local.retention.bytes", "-2", Domain::Bytes(-2, LONG_MAX))
         .about("Size of the local log of a topic with remote storage, in bytes.")
         .of_broker("log.local.retention.bytes"),
@@ -161,26 +153,26 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         "1048588",
         Domain::Bytes(limits::MESSAGE_BYTES_MAX_MIN as i64, limits::MESSAGE_BYTES_MAX_MAX as i64),
     )
-    .about("The largest batch that is taken, in bytes.")
+    .about("The largest batch that is accepted, in bytes.")
     .of_broker("message.max.bytes")
     .does(|rules, value| rules.message_bytes_max = value.number as u32),
     TopicSetting::new("message.downconversion.enable", "true", Domain::Switch)
-        .about("Has no effect, as in Kafka since 4.0: records of older formats are not made.")
+        .about("Has no effect, as in Kafka since 4.0: records are not converted to older formats.")
         .of_broker("log.message.downconversion.enable"),
     TopicSetting::new("message.timestamp.after.max.ms", "3600000", Domain::Time(0, LONG_MAX))
-        .about("How far the time of a Kafka client's record may lie in the future, in milliseconds.")
+        .about("How far the timestamp of a Kafka client's record may be in the future, in milliseconds.")
         .of_broker("log.message.timestamp.after.max.ms")
         .does(|rules, value| rules.timestamp_after_ms_max = value.number),
     TopicSetting::new("message.timestamp.before.max.ms", FOR_EVER, Domain::Time(0, LONG_MAX))
-        .about("How far the time of a Kafka client's record may lie in the past, in milliseconds.")
+        .about("How far the timestamp of a Kafka client's record may be in the past, in milliseconds.")
         .of_broker("log.message.timestamp.before.max.ms")
         .does(|rules, value| rules.timestamp_before_ms_max = value.number),
     TopicSetting::new("message.timestamp.type", "CreateTime", Domain::Word(&["CreateTime", "LogAppendTime"]))
-        .about("Whose time records have: their producer's (CreateTime) or the broker's (LogAppendTime).")
+        .about("Source of record timestamps: the producer (CreateTime) or the broker (LogAppendTime).")
         .of_broker("log.message.timestamp.type")
         .does(|rules, value| rules.is_log_append_time = value.text == "LogAppendTime"),
     TopicSetting::new("min.cleanable.dirty.ratio", "0.5", Domain::Ratio)
-        .about("Share of a compacted log that is not compacted yet, from which on it is worth compacting.")
+        .about("Minimum uncompacted share of a log at which compaction starts.")
         .of_broker("log.cleaner.min.cleanable.ratio")
         .does(|rules, value| rules.change_compaction(|rules| rules.dirty_ratio_min_ppm = value.number as u32)),
     TopicSetting::new("min.compaction.lag.ms", "0", Domain::Time(0, LONG_MAX))
@@ -192,18 +184,15 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         .of_broker("min.insync.replicas")
         .keeps_only(&["1"], "a partition of this version has one replica"),
     TopicSetting::new("ouzel.durability", "disk", Domain::Word(&["disk", "written"]))
-        .about("When a producer is answered: once its batch is on disk, or once it is written.")
+        .about("When a batch is acknowledged: after the fsync (disk) or after the write (written).")
         .does(|rules, value| {
             rules.durability = if value.text == "written" { Durability::Written } else { Durability::Disk };
         }),
     TopicSetting::new("ouzel.flush.interval.ms", "10", Domain::Time(1, limits::FLUSH_INTERVAL_MS_MAX as i64))
-        .about(
-            "Where producers are answered at written: the longest time between the answer and the flush, in \
-             milliseconds.",
-        )
+        .about("With ouzel.durability=written: the longest time from the response to the fsync, in milliseconds.")
         .does(|rules, value| rules.flush_interval_ms = value.number as u32),
     TopicSetting::new("preallocate", "false", Domain::Switch)
-        .about("Whether segment files get their space at once. Here they get it in steps, ahead of the records.")
+        .about("Whether segment files are allocated in full. ouzel allocates them in steps, ahead of the records.")
         .of_broker("log.preallocate"),
     TopicSetting::new("remote.copy.lag.bytes", "0", Domain::Bytes(-1, LONG_MAX))
         .about("Bytes that stay local before they are copied to remote storage.")
@@ -212,18 +201,18 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         .about("Time that records stay local before they are copied to remote storage, in milliseconds.")
         .of_broker("log.remote.copy.lag.ms"),
     TopicSetting::new("remote.log.copy.disable", "false", Domain::Switch)
-        .about("Whether nothing more is copied to remote storage."),
+        .about("Whether copying to remote storage is disabled."),
     TopicSetting::new("remote.log.delete.on.disable", "false", Domain::Switch)
-        .about("Whether remote records go when remote storage is switched off."),
+        .about("Whether remote records are deleted when remote storage is disabled."),
     TopicSetting::new("remote.storage.enable", "false", Domain::Switch)
         .about("Whether old records move to remote storage.")
         .keeps_only(&["false"], NO_TIERS),
     TopicSetting::new("retention.bytes", "-1", Domain::Bytes(-1, LONG_MAX))
-        .about("Size of a partition beyond which its oldest segments are deleted, in bytes; -1 for no bound.")
+        .about("Size of a partition beyond which its oldest segments are deleted, in bytes; -1 for no limit.")
         .of_broker("log.retention.bytes")
         .does(|rules, value| rules.retention_bytes = value.bound()),
     TopicSetting::new("retention.ms", "604800000", Domain::Time(-1, LONG_MAX))
-        .about("Age of records beyond which their segment is deleted, in milliseconds; -1 for no bound.")
+        .about("Age of records beyond which their segment is deleted, in milliseconds; -1 for no limit.")
         .of_broker("log.retention.ms")
         .does(|rules, value| rules.retention_ms = value.bound()),
     TopicSetting::new(
@@ -231,25 +220,22 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         "1073741824",
         Domain::Bytes(limits::SEGMENT_BYTES_MIN as i64, limits::SEGMENT_BYTES_MAX as i64),
     )
-    .about("Size at which a new segment file is begun, in bytes. Retention deletes whole segments.")
+    .about("Size at which a new segment file is started, in bytes. Retention deletes whole segments.")
     .of_broker("log.segment.bytes")
     .does(|rules, value| rules.segment_bytes = value.count()),
     TopicSetting::new("segment.index.bytes", "10485760", Domain::Bytes(4, INT_MAX))
-        .about("Size of Kafka's index file. The index here grows with its segment.")
+        .about("Size of Kafka's index file. ouzel's index grows with its segment.")
         .of_broker("log.index.size.max.bytes"),
     TopicSetting::new("segment.jitter.ms", "0", Domain::Time(0, LONG_MAX))
-        .about(
-            "Time by which partitions may begin a new segment before segment.ms, so that not all do at once, in \
-             milliseconds.",
-        )
+        .about("Maximum jitter subtracted from segment.ms so that segments do not all roll at once, in milliseconds.")
         .of_broker("log.roll.jitter.ms")
         .does(|rules, value| rules.segment_jitter_ms = value.count()),
     TopicSetting::new("segment.ms", "604800000", Domain::Time(1, LONG_MAX))
-        .about("Age at which a segment is ended, full or not, so that retention reaches its records, in milliseconds.")
+        .about("Age at which a segment is rolled, full or not, so that retention can delete it, in milliseconds.")
         .of_broker("log.roll.ms")
         .does(|rules, value| rules.segment_ms = value.count()),
     TopicSetting::new("unclean.leader.election.enable", "false", Domain::Switch)
         .about("Whether a replica that lacks acknowledged records may lead.")
         .of_broker("unclean.leader.election.enable")
-        .keeps_only(&["false"], "acknowledged records are never given up"),
+        .keeps_only(&["false"], "acknowledged records are never discarded"),
 ];

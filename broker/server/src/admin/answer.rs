@@ -37,13 +37,13 @@ impl Refusal {
 
     /// Returns a 503 response: the request needs `shard`, which did not respond.
     pub(super) fn by_shard(shard: ShardIndex, why: NoResponse) -> Self {
-        Self::unavailable(format!("shard {shard} does not answer"), why.to_string())
+        Self::unavailable(format!("shard {shard} does not respond"), why.to_string())
     }
 }
 
 impl From<NoResponse> for Refusal {
     fn from(why: NoResponse) -> Self {
-        Self::unavailable("no shard answers", why.to_string())
+        Self::unavailable("no shard responds", why.to_string())
     }
 }
 
@@ -63,7 +63,7 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Named<T
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Refusal> {
         let named = Path::<T>::from_request_parts(parts, state).await;
         named.map(|Path(named)| Self(named)).map_err(|rejection| {
-            Refusal::of(rejection.status(), format!("{} is not understood", parts.uri.path()), rejection.body_text())
+            Refusal::of(rejection.status(), format!("{} is invalid", parts.uri.path()), rejection.body_text())
         })
     }
 }

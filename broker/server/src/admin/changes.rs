@@ -33,8 +33,8 @@ struct NewTopic {
 
 pub(super) async fn create(State(admin): State<Arc<Admin>>, body: Bytes) -> Answer {
     let NewTopic { topic, partitions, configs } = serde_json::from_slice(&body).map_err(|error| {
-        let what = "the topic to create is not understood";
-        Refusal::of(StatusCode::BAD_REQUEST, what, format!("{error}; topic, partitions and configs are possible"))
+        let what = "the request to create a topic is invalid";
+        Refusal::of(StatusCode::BAD_REQUEST, what, format!("{error}; valid fields are topic, partitions and configs"))
     })?;
     let topic_id = TopicId(rand::random::<u128>().max(1));
     let command = Command::CreateTopic {
@@ -44,27 +44,30 @@ pub(super) async fn create(State(admin): State<Arc<Admin>>, body: Bytes) -> Answ
         replication_factor: 0,
         configs: configs.into_iter().collect(),
     };
-    let shortfall = propose(&admin, command, || format!("topic {topic} was not created")).await?;
+    let shortfall = propose(&admin, command, &topic, "created").await?;
     let created = json!({ "topic": topic, "topic_id": topic_id.to_string(), "created": true, "shortfall": shortfall });
     Ok(with_status(StatusCode::CREATED, &created))
 }
 
 pub(super) async fn delete(State(admin): State<Arc<Admin>>, Named(topic): Named<String>) -> Answer {
     let command = Command::DeleteTopic { name: topic.clone() };
-    let shortfall = propose(&admin, command, || format!("topic {topic} was not deleted")).await?;
+    let shortfall = propose(&admin, command, &topic, "deleted").await?;
     Ok(json_of(&json!({ "topic": topic, "deleted": true, "shortfall": shortfall })))
 }
 
 /// Proposes a command. Returns the part of the change that failed after the commit, as text for a person, usually
 /// empty. If the response does not arrive in time, the change may still be made.
-async fn propose(admin: &Admin, command: Command, what: impl Fn() -> String) -> Result<String, Refusal> {
+async fn propose(admin: &Admin, command: Command, topic: &str, done: &str) -> Result<String, Refusal> {
     let within = Duration::from_millis(limits::ADMIN_TASK_MS_MAX);
     let question = Call::<Observed>::in_task(async |here| metadata_changes::propose(&here.state, command).await);
     let answer = admin.shards.ask_within(within, ShardIndex(0), question).await;
     let outcome = answer.map_err(|why| {
-        Refusal::unavailable(format!("it is not known whether {}", what()), format!("{why}; look before you try again"))
+        Refusal::unavailable(
+            format!("it is not known whether topic {topic} was {done}"),
+            format!("{why}; check the topic before you retry"),
+        )
     })?;
-    outcome.map_err(|(error, why)| Refusal::of(status(error), what(), why))
+    outcome.map_err(|(error, why)| Refusal::of(status(error), format!("topic {topic} was not {done}"), why))
 }
 
 fn status(error: ErrorCode) -> StatusCode {

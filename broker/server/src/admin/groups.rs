@@ -43,7 +43,7 @@ pub(super) async fn describe(State(admin): State<Arc<Admin>>, Named(group_id): N
     let mut asking = admin.shards.asking();
     let image = asking.image().await?;
     let unknown =
-        || Refusal::not_found(format!("there is no group {group_id}"), "its coordinator has none of this name");
+        || Refusal::not_found(format!("there is no group {group_id}"), "its coordinator has no group with this name");
     let topic = image.topic_named(OFFSETS_TOPIC).ok_or_else(unknown)?;
     let shard = topic.partition(partition_of(topic, &group_id).partition).ok_or_else(unknown)?.shard;
     let asked = group_id.clone();

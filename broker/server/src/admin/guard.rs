@@ -33,9 +33,9 @@ pub(super) fn warn_of_others(listens: SocketAddr) {
     if is_reached_by_others(listens) {
         tracing::warn!(
             admin = %listens,
-            "the admin port is not on the loopback interface and asks nobody who they are: whoever reaches it can read every \
-             record and delete every topic; set `admin` to 127.0.0.1 and use a tunnel, `ssh -L {port}:127.0.0.1:{port} HOST`, or \
-             see to it that only those who run the broker reach it",
+            "the admin port is not on the loopback interface and has no authentication: anyone who reaches it can \
+             read every record and delete every topic; set `admin` to 127.0.0.1 and use a tunnel, `ssh -L \
+             {port}:127.0.0.1:{port} HOST`, or restrict access to the broker's operators",
             port = listens.port(),
         );
     }
@@ -71,11 +71,11 @@ fn check_site(headers: &HeaderMap) -> Result<(), Refusal> {
     let origin = headers.get(header::ORIGIN).map(|_| text(headers, &header::ORIGIN).unwrap_or_default());
     let is_own = |origin: &str| origin.split_once("://").is_some_and(|(_, origin)| origin.eq_ignore_ascii_case(host));
     if let Some(origin) = origin.filter(|origin| !is_own(origin)) {
-        return Err(forbidden(format!("a page of {origin} is not answered here"), "it is not this broker's own"));
+        return Err(forbidden(format!("requests from {origin} are refused"), "the origin is not this broker"));
     }
     if text(headers, &FETCH_SITE) == Some("cross-site") {
-        let why = "it is not this broker's own; open the address itself, and not a link to it";
-        return Err(forbidden("a page of another site is not answered here", why));
+        let why = "the origin is not this broker; enter the address directly instead of following a link";
+        return Err(forbidden("requests from another site are refused", why));
     }
     Ok(())
 }
@@ -84,8 +84,8 @@ fn check(method: &Method, headers: &HeaderMap, names: &[&str]) -> Result<(), Ref
     let host = text(headers, &header::HOST).unwrap_or_default();
     let is_configured = names.iter().any(|known| known.eq_ignore_ascii_case(name(host)));
     if !(is_address(name(host)) || name(host).eq_ignore_ascii_case("localhost") || is_configured) {
-        let why = "use an IP address, localhost, or the name that the setting `admin` or `advertise` has: another site's name may \
-                   have been pointed at this broker";
+        let why = "use an IP address, localhost, or the name in the setting `admin` or `advertise`: another site's \
+             name may have been pointed at this broker";
         return Err(forbidden(format!("only metrics and the console's files are shown under the name {host}"), why));
     }
     check_site(headers)?;

@@ -37,9 +37,9 @@ pub(super) async fn health(State(admin): State<Arc<Admin>>) -> Response {
 pub(super) fn unready(shards: &Shards) -> Option<String> {
     let gone = shards.addresses().iter().position(|address| address.admin.is_closed());
     match (shards.phase(), gone) {
-        (Phase::Starting, _) => Some("the broker recovers and has not opened its listeners yet".to_owned()),
-        (Phase::Stopping, _) => Some("the broker stops".to_owned()),
-        (Phase::Serving, Some(shard)) => Some(format!("shard {shard} does not run")),
+        (Phase::Starting, _) => Some("the broker is recovering and has not opened its listeners yet".to_owned()),
+        (Phase::Stopping, _) => Some("the broker is stopping".to_owned()),
+        (Phase::Serving, Some(shard)) => Some(format!("shard {shard} is not running")),
         (Phase::Serving, None) => None,
     }
 }

@@ -56,15 +56,15 @@ async fn as_it_says(mut response: Response) -> Response {
 async fn unknown(uri: Uri) -> Refusal {
     Refusal::not_found(
         format!("nothing is served at {}", uri.path()),
-        "there are the console at /, /metrics, /health, /ready and, under /api/v1, cluster, shards, topics, groups, connections \
-         and configuration",
+        "valid paths are the console at /, /metrics, /health, /ready and, under /api/v1, cluster, shards, topics, \
+         groups, connections and configuration",
     )
 }
 
 async fn not_allowed(method: Method, uri: Uri) -> Refusal {
     Refusal::of(
         StatusCode::METHOD_NOT_ALLOWED,
-        format!("{method} is not possible at {}", uri.path()),
-        "what is only shown is asked for with GET; topics are made with POST and deleted with DELETE",
+        format!("{method} is not allowed at {}", uri.path()),
+        "use GET to read, POST to create a topic and DELETE to delete one",
     )
 }

@@ -140,7 +140,7 @@ impl Server {
             (response, held)
         });
         answered.await.unwrap_or_else(|_| {
-            let why = format!("there was no answer within {} ms", limits::ADMIN_REQUEST_MS_MAX);
+            let why = format!("there was no response within {} ms", limits::ADMIN_REQUEST_MS_MAX);
             (Refusal::unavailable(format!("{path} takes too long"), why).into_response(), (None, in_request.begin()))
         })
     }
@@ -150,12 +150,13 @@ impl Server {
 async fn taken(mut body: Incoming) -> Result<Bytes, Refusal> {
     let mut whole = BytesMut::new();
     while let Some(frame) = poll_fn(|ctx| Pin::new(&mut body).poll_frame(ctx)).await {
-        let frame =
-            frame.map_err(|error| Refusal::of(StatusCode::BAD_REQUEST, "the body broke off", error.to_string()))?;
+        let frame = frame.map_err(|error| {
+            Refusal::of(StatusCode::BAD_REQUEST, "the request body is incomplete", error.to_string())
+        })?;
         let part = frame.into_data().unwrap_or_default();
         if whole.len() + part.len() > limits::ADMIN_BODY_BYTES_MAX {
-            let why = format!("a body has at most {} bytes", limits::ADMIN_BODY_BYTES_MAX);
-            return Err(Refusal::of(StatusCode::PAYLOAD_TOO_LARGE, "the body was not taken", why));
+            let why = format!("a request body may have at most {} bytes", limits::ADMIN_BODY_BYTES_MAX);
+            return Err(Refusal::of(StatusCode::PAYLOAD_TOO_LARGE, "the request body was refused", why));
         }
         whole.extend_from_slice(&part);
     }

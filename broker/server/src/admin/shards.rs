@@ -28,11 +28,11 @@ const _: () = assert!(ASKING_MS_MAX < limits::ADMIN_REQUEST_MS_MAX);
 /// The reason why a shard did not respond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NoResponse {
-    #[error("the shard does not run")]
+    #[error("the shard is not running")]
     Gone,
-    #[error("the shard has {} questions to answer first", limits::ADMIN_LANE_COUNT_MAX)]
+    #[error("the shard already has {} admin requests queued", limits::ADMIN_LANE_COUNT_MAX)]
     Busy,
-    #[error("the shard did not answer in time")]
+    #[error("the shard did not respond in time")]
     Late,
 }
 

@@ -34,7 +34,7 @@ fn reached_at(bound: IpAddr, peer: SocketAddr) -> IpAddr {
     match towards(SocketAddr::new(client, peer.port())) {
         Ok(address) => address.to_canonical(),
         Err(error) => {
-            tracing::warn!(%peer, %error, "the address towards a client is not known; the bound one is given");
+            tracing::warn!(%peer, %error, "the local address of a client connection is unknown; advertising the bound address");
             bound
         }
     }

@@ -176,12 +176,14 @@ fn judge(now: Instant, seen: &Seen, limits: &ClientLimits, shortage: Shortage, p
         _ => Pace::Open,
     };
     if received == Pace::Stalled && shortage.requests {
-        return Verdict::Close(Fault::Slow("a frame hardly moves, and others wait for memory"));
+        return Verdict::Close(Fault::Slow("a frame arrives too slowly while other connections wait for memory"));
     }
     let is_taking = seen.sending.is_some() || (seen.is_asking && progress.unsent > 0);
     let acked = if is_taking { measure(now, seen.acked, progress.acked, limits) } else { Pace::Open };
     if acked == Pace::Stalled && shortage.responses {
-        return Verdict::Close(Fault::Slow("responses are hardly taken, and others wait for their memory"));
+        return Verdict::Close(Fault::Slow(
+            "the client reads responses too slowly while other connections wait for memory",
+        ));
     }
     let marked = |pace, before, count| if pace == Pace::Open { before } else { Some((now, count)) };
     Verdict::Mark {
@@ -195,11 +197,11 @@ fn overdue(now: Instant, seen: &Seen, limits: &ClientLimits) -> Option<Fault> {
     if let Some((since, bytes)) = seen.sending
         && now > since + limits.wait(bytes)
     {
-        return Some(Fault::Slow("the peer does not take its responses"));
+        return Some(Fault::Slow("the client does not read its responses"));
     }
     match seen.receiving {
         Receiving::Frame(Frame { since, bytes, waits_since: None, .. }) if now > since + limits.wait(bytes) => {
-            Some(Fault::Slow("a frame did not arrive whole"))
+            Some(Fault::Slow("a frame did not arrive completely"))
         }
         Receiving::Next { since }
             if seen.sending.is_none() && !seen.is_asking && now > since + Duration::from_millis(limits.idle_ms) =>

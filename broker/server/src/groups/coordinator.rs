@@ -309,7 +309,7 @@ impl CoordinatorRef {
             }
             if let Err(error) = self.append(&batch).await {
                 let (shard, partition) = (self.state().index.0, self.coordinator.at.partition.0);
-                tracing::warn!(shard, partition, ?error, "what groups wrote was not stored: they are loaded again");
+                tracing::warn!(shard, partition, ?error, "group records could not be stored: reloading the groups");
                 self.coordinator.give_up();
                 return;
             }

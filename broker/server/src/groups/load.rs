@@ -18,7 +18,7 @@ use crate::shard::state::ShardState;
 /// The reason why the groups of a partition could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LoadError {
-    #[error("the partition is not here: {0:?}")]
+    #[error("the partition is not on this shard: {0:?}")]
     NotHere(ErrorCode),
     #[error(transparent)]
     Storage(#[from] StorageError),
@@ -53,7 +53,7 @@ pub(super) async fn groups(state: &ShardState, at: PartitionRef, config: GroupCo
         Ok(None) => (Loaded::new(config), start),
         Err(error) => {
             let (shard, partition) = (state.index.0, at.partition.0);
-            tracing::warn!(shard, partition, %error, "a snapshot of groups is removed: the whole log is read");
+            tracing::warn!(shard, partition, %error, "removing a group snapshot: reading the whole log instead");
             // Otherwise a later start might accept the snapshot, after the log has grown beyond its offset.
             snapshot::remove(state, vec![partition_id]).await;
             (Loaded::new(config), start)
@@ -174,7 +174,8 @@ impl Loaded {
     ) {
         self.damaged_count += 1;
         let (shard, partition, from, end) = (state.index.0, partition_id.0, from.0, end.0);
-        tracing::error!(shard, partition, from, end, %error, "damaged log of groups: commits and members that these records told of are given up; groups stand where the records around them say");
+        tracing::error!(shard, partition, from, end, %error, "damaged log of groups: the commits and members in these \
+             records are lost; groups are rebuilt from the remaining records");
     }
 
     /// Applies the records of a batch whose checksum is correct. Lets other tasks run in between.
@@ -199,14 +200,14 @@ fn apply(groups: &mut GroupCoordinator, key: Option<&[u8]>, value: Option<&[u8]>
         Ok(Some(stored)) => match records::meaning(stored).map(|record| groups.apply(record)) {
             Some(Ok(())) => true,
             Some(Err(error)) => {
-                tracing::warn!(%error, "a record of a group was passed over");
+                tracing::warn!(%error, "a record of a group was skipped");
                 false
             }
             None => false,
         },
         Ok(None) => false,
         Err(error) => {
-            tracing::warn!(%error, "a record of a group was passed over");
+            tracing::warn!(%error, "a record of a group was skipped");
             false
         }
     }

@@ -103,7 +103,7 @@ async fn take_all(groups: &Rc<Groups>) {
                 snapshots.retry_at.set(tail_bytes(groups) + limits::GROUP_TAIL_BYTES);
                 let is_known = error.is_full() && snapshots.is_full.replace(true);
                 if !is_known && !state.stopping.is_set() {
-                    tracing::warn!(shard, partition, %error, "no snapshot of groups was taken: it is tried again later");
+                    tracing::warn!(shard, partition, %error, "a group snapshot failed: retrying later");
                 }
                 return;
             }

@@ -131,7 +131,7 @@ impl Ticket {
         let frame = if body.len() <= FRAME_BYTES_MAX - FRAME_HEADER_BYTES {
             response_frame(Api::Control, correlation, |out| out.extend_from_slice(body))
         } else {
-            let message = format!("the response has {} bytes, more than a frame may: ask for less", body.len());
+            let message = format!("the response of {} bytes exceeds the frame limit: request less data", body.len());
             error_frame(Api::Control, correlation, ErrorCode::PolicyViolation, &message)
         };
         connection.respond(frame, self.held);
@@ -184,5 +184,5 @@ impl Ticket {
 
 pub(super) fn unspeakable(api: ApiKey, error: &EncodeError) -> Fault {
     tracing::error!(?api, %error, "a response could not be written");
-    Fault::Protocol("the response cannot be said in this version")
+    Fault::Protocol("the response cannot be encoded in this version")
 }

@@ -27,6 +27,6 @@ pub(crate) fn read(data_dir: &Path) -> Option<Incarnation> {
     let path = data_dir.join(NAME);
     let bytes = fs::read(&path).ok()?;
     clean::decode(&bytes)
-        .inspect_err(|error| tracing::warn!(path = %path.display(), %error, "the mark of a clean stop is not sound"))
+        .inspect_err(|error| tracing::warn!(path = %path.display(), %error, "the mark of a clean stop is invalid"))
         .ok()
 }

@@ -143,7 +143,7 @@ impl Life {
         self.tasks.push(self.shard.spawn(async move {
             task.await;
             if !state.stopping.is_set() {
-                tracing::error!(shard = state.index.0, task = name, "a task ended that must not: the shard ends");
+                tracing::error!(shard = state.index.0, task = name, "an essential task ended: stopping the shard");
                 failed.set();
             }
         }));
@@ -272,7 +272,7 @@ impl Life {
         let deadline = self.shard.now() + Duration::from_millis(limits::DRAIN_WAIT_MS_MAX);
         if timeout_at(&self.shard, deadline, state.until_no_requests()).await.is_err() {
             let left = state.request_in_flight_count();
-            tracing::warn!(shard = state.index.0, requests = left, "requests still in flight were given up");
+            tracing::warn!(shard = state.index.0, requests = left, "requests still in flight were abandoned");
         }
     }
 
@@ -282,7 +282,7 @@ impl Life {
             connections.all().iter().for_each(|connection| connection.shut());
             let deadline = self.shard.now() + Duration::from_millis(limits::DRAIN_WAIT_MS_MAX);
             if timeout_at(&self.shard, deadline, connections.until_none()).await.is_err() {
-                tracing::warn!(shard, "connections still open were given up");
+                tracing::warn!(shard, "connections still open were dropped");
             }
         }
         self.tasks.drain(..).for_each(|task| task.cancel());
@@ -327,6 +327,6 @@ pub(crate) fn ask<T>(control: &Mailbox<Control>, question: impl FnOnce(mpsc::Sen
 /// Sends a result to the thread that drives the broker, which may have given up.
 fn report<T>(to: &mpsc::Sender<T>, result: T) {
     if to.send(result).is_err() {
-        tracing::debug!("nobody waits for this shard's report any more");
+        tracing::debug!("the receiver of this shard's report is gone");
     }
 }

@@ -18,7 +18,7 @@ pub(crate) type Question = mpsc::Sender<()>;
 #[expect(missing_docs, reason = "the messages explain the fields")]
 pub enum NoPulse {
     /// These shards have not responded yet. They are not asked again until they do.
-    #[error("no answer from shard(s) {shards:?}")]
+    #[error("no response from shard(s) {shards:?}")]
     Silent { shards: Vec<u16> },
     /// A shard has ended, and the broker ends with it.
     #[error("shard {shard} has ended")]

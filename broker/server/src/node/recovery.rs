@@ -121,7 +121,7 @@ pub(crate) async fn recover(
             partition,
             from,
             end,
-            "acknowledged records are given up: the next record gets offset `from`"
+            "acknowledged records are discarded: the next record gets offset `from`"
         );
     }
     let after = match &committed {
@@ -130,7 +130,7 @@ pub(crate) async fn recover(
         Some(_) => StartedAfter::Crash,
     };
     if after == StartedAfter::CleanStop && (report.torn_tails() > 0 || report.unsealed > 0) {
-        tracing::warn!("the broker had stopped in good order, and its journals do not end as they should");
+        tracing::warn!("the broker had stopped cleanly, but its journals do not end as expected");
     }
     let summary = RecoverySummary {
         after,

@@ -94,8 +94,8 @@ pub(crate) async fn supervise(
     });
     let failed = match next(&shard, &mut signals, &mut inbox, None).await {
         Event::ShardEnded(index) => {
-            tracing::error!(shard = index, "a shard has ended: the broker stops");
-            Some(StopError::ShardEnded { shard: index, detail: "the broker could not go on without it".to_owned() })
+            tracing::error!(shard = index, "a shard has ended: stopping the broker");
+            Some(StopError::ShardEnded { shard: index, detail: "the broker could not continue without it".to_owned() })
         }
         _ => {
             tracing::info!("stopping");
@@ -110,7 +110,7 @@ pub(crate) async fn supervise(
     loop {
         match next(&shard, &mut signals, &mut inbox, Some(deadline)).await {
             Event::Stopped(outcome) => return failed.map_or(outcome, Err),
-            Event::Signal => return Err(StopError::Forced { why: "a second signal came" }),
+            Event::Signal => return Err(StopError::Forced { why: "a second signal was received" }),
             Event::TimeIsUp => return Err(StopError::Forced { why: "the stop took too long" }),
             // During a stop, the shards end one after another.
             Event::ShardEnded(_) | Event::SignalsFailed => {}
@@ -144,7 +144,7 @@ async fn next(
                     Event::Signal
                 }
                 Err(error) => {
-                    tracing::error!(%error, "signals cannot be waited for");
+                    tracing::error!(%error, "cannot wait for signals");
                     Event::SignalsFailed
                 }
             }

@@ -99,6 +99,6 @@ fn tell(state: &ShardState, due: &Due, took: Duration, outcome: Result<Compacted
         }
         // The partition was dropped, or retention deleted segments meanwhile.
         Err(StorageError::UnknownPartition { .. } | StorageError::Closing) => {}
-        Err(error) => tracing::error!(shard, %topic, partition, %error, "not compacted; the log is as it was"),
+        Err(error) => tracing::error!(shard, %topic, partition, %error, "compaction failed; the log is unchanged"),
     }
 }

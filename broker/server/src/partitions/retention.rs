@@ -55,7 +55,7 @@ async fn look(state: &ShardState) {
     }
     changed += expire(state, expired).await;
     if changed > 0 {
-        tracing::info!(shard = state.index.0, partitions = changed, "old segments ended or deleted");
+        tracing::info!(shard = state.index.0, partitions = changed, "old segments rolled or deleted");
     }
 }
 

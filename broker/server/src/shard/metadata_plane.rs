@@ -68,11 +68,12 @@ impl MetadataPlane {
         let (log, loaded) = opened.map_err(StartError::MetadataLog)?;
         for cut in loaded.cut.iter().chain(&loaded.discarded) {
             tracing::warn!(path = %cut.path.display(), position = cut.position, index = cut.index, detail = %cut.detail,
-                "torn tail of the metadata log left out: this change was never answered");
+                "torn tail of the metadata log discarded: this change was never acknowledged");
         }
         if let Some(place) = &loaded.repaired {
             tracing::error!(path = %place.path.display(), position = place.position, index = place.index, detail = %place.detail,
-                "metadata log put right from its copy: nothing is lost; unless the machine has just crashed, look at the disk");
+                "metadata log repaired from its copy: nothing is lost; unless the machine has just crashed, check the \
+                 disk");
         }
         let mut image = replay(&loaded)?;
         image.set_node_defaults(node_defaults);
@@ -188,7 +189,7 @@ async fn publish(image: &Arc<MetadataImage>, changed: &Arc<[TopicId]>, links: &[
         match outcome {
             Ok(of_shard) => shortfalls.extend(of_shard),
             // A shard that has ended opens no partitions. The process is about to end.
-            Err(_) => shortfalls.push(Shortfall { topic_id: None, detail: "a shard does not run".to_owned() }),
+            Err(_) => shortfalls.push(Shortfall { topic_id: None, detail: "a shard is not running".to_owned() }),
         }
     }
     shortfalls
@@ -239,8 +240,8 @@ fn record_in_words(record: &Record) -> String {
             format!("topic {name} ({topic_id}) created with {} partitions", partitions.len())
         }
         Record::TopicDeleted { topic_id } => format!("topic {topic_id} deleted"),
-        Record::ProducerIdBlock { first, count } => format!("{count} producer ids taken from {first} on"),
-        Record::ClusterNamed { cluster_id } => format!("the cluster is named {cluster_id}"),
+        Record::ProducerIdBlock { first, count } => format!("{count} producer ids allocated, starting at {first}"),
+        Record::ClusterNamed { cluster_id } => format!("the cluster id is {cluster_id}"),
         Record::ClusterConfigured { .. } => "settings of the cluster changed".to_owned(),
         Record::TopicAltered { topic_id, added, .. } => {
             format!("topic {topic_id} altered, {} partitions added", added.len())

@@ -10,7 +10,7 @@ use crate::records::{Inspected, Sought};
 /// The largest number of bytes that one step reads: length, attributes, timestamp delta, offset delta and key length.
 const STEP_BYTES_MAX: usize = 5 + 1 + 10 + 5 + 5;
 
-const CUT: &str = "it is cut";
+const CUT: &str = "it is truncated";
 
 /// The field to read next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -164,7 +164,7 @@ impl RecordsCheck {
         if self.index == self.count {
             return Err("the header counts fewer records");
         }
-        let length = cursor.varint().ok_or("its length is cut")?;
+        let length = cursor.varint().ok_or("its length is truncated")?;
         self.left = usize::try_from(length).map_err(|_| "its length is negative")?;
         let (timestamp_delta, offset_delta) = self.within(cursor, |cursor| {
             cursor.byte()?;

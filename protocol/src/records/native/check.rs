@@ -35,7 +35,7 @@ pub(crate) fn check_archive<'a>(
     }
     let body = bytes.get(ARCHIVE_START..).unwrap_or_default();
     let columns = rkyv::api::low::access::<ArchivedColumns, Failure>(body)
-        .map_err(|_| archive("a column lies outside it or over another"))?;
+        .map_err(|_| archive("a column is out of bounds or overlaps another"))?;
     columns.check_lengths(header, body.len())?;
     columns.check_ends()?;
     columns.check_offsets(header)?;
@@ -47,7 +47,7 @@ pub(crate) fn check_archive<'a>(
     };
     match capped {
         true => Ok(columns),
-        false => Err(archive("its blob has another size or grows past the caps")),
+        false => Err(archive("its blob has the wrong size or exceeds the limits")),
     }
 }
 
@@ -95,7 +95,7 @@ impl ArchivedColumns {
             && self.header_value_ends.len() == h
             && self.header_nulls.len() == when(self.has(present::HEADER_NULLS), h.div_ceil(8));
         if !sound {
-            return Err(archive("a column has not the length the record count gives it"));
+            return Err(archive("a column's length does not match the record count"));
         }
         let words = self.key_ends.len()
             + self.value_ends.len()
@@ -108,7 +108,7 @@ impl ArchivedColumns {
             self.key_nulls.len() + self.value_nulls.len() + self.header_nulls.len() + self.blob.len() + ROOT_BYTES;
         match 4 * words + bytes == archive_bytes {
             true => Ok(()),
-            false => Err(archive("bytes of it belong to no column")),
+            false => Err(archive("some bytes belong to no column")),
         }
     }
 
@@ -204,7 +204,7 @@ fn check_nulls(bits: &[u8], count: usize, is_empty: impl Fn(usize) -> bool) -> R
         while byte != 0 {
             let index = position * 8 + byte.trailing_zeros() as usize;
             if index >= count || !is_empty(index) {
-                return Err(archive("a null has bytes or no record"));
+                return Err(archive("a null flag marks a non-empty field or a missing record"));
             }
             byte &= byte - 1;
         }

@@ -27,7 +27,7 @@ pub(super) fn check_listeners(list: &str) -> Result<(), String> {
         check_address(address)?;
         match name {
             Some(name) if index == 0 => {
-                return Err(format!("the first address has no name of its own; leave out `{name}=`"));
+                return Err(format!("the first address must not have a name; leave out `{name}=`"));
             }
             None if index > 0 => return Err(format!("{address} needs a name: NAME={address}")),
             _ => {}

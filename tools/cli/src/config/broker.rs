@@ -76,7 +76,7 @@ impl Effective {
             };
         }
         match key {
-            "advertise" => "the address by which a client came".to_owned(),
+            "advertise" => "the address that the client connected to".to_owned(),
             "shards" => config.shards.to_string(),
             "memory.bytes.max" => exact_bytes(config.memory_bytes_max),
             "journal.bytes.max" => exact_bytes(config.journal_bytes_max),
@@ -141,7 +141,7 @@ impl Effective {
             .with_context(|| format!("`{key}` from {source}: cannot find the address {address}"))?;
         match addresses.next() {
             Some(address) => Ok(address),
-            None => bail!("`{key}` from {source}: {address} names no address"),
+            None => bail!("`{key}` from {source}: {address} resolves to no address"),
         }
     }
 }

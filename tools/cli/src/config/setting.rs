@@ -13,9 +13,9 @@ pub(super) const ENVIRONMENT_PREFIX: &str = "OUZEL_";
 
 pub(crate) fn heading(scope: Scope) -> &'static str {
     match scope {
-        Scope::Cluster => "Of the whole cluster: give every node the same value",
-        Scope::Topics => "Of topics without a value of their own: kafka-configs changes them while the cluster runs",
-        Scope::Node => "Of this node: addresses, paths, and what this host can give",
+        Scope::Cluster => "Cluster settings: give every node the same value",
+        Scope::Topics => "Topic defaults: kafka-configs changes them while the cluster runs",
+        Scope::Node => "Node settings: addresses, paths and resources of this host",
     }
 }
 
@@ -48,7 +48,7 @@ pub(crate) fn unit(setting: &Setting) -> &'static str {
 /// Returns the legal values of a setting, in words.
 pub(crate) fn range(setting: &Setting) -> String {
     let range = match setting.kind {
-        Kind::Path => "a directory that can be made or written".to_owned(),
+        Kind::Path => "a directory that can be created or written".to_owned(),
         Kind::Address | Kind::Listeners => {
             "a name or address of this host, port 0 to 65535; 0 picks a free one".to_owned()
         }
@@ -82,7 +82,7 @@ pub(crate) fn check(setting: &Setting, text: &str) -> Result<(), String> {
         Kind::Advertised => addresses::advertised(text).map(drop),
         Kind::Number { unit, least, most } => match text.parse::<u64>() {
             Ok(number) if (least..=most).contains(&number) => Ok(()),
-            Ok(number) => Err(format!("{number} {unit} cannot be: {least} to {most} can")),
+            Ok(number) => Err(format!("{number} {unit} is out of range: expected {least} to {most}")),
             Err(_) => Err(format!("`{text}` is not a number of {unit} from {least} to {most}")),
         },
         Kind::Bytes { least_a_shard } => match parse_bytes(text)? {
@@ -94,7 +94,7 @@ pub(crate) fn check(setting: &Setting, text: &str) -> Result<(), String> {
         Kind::Cores => parse_cores(text).map(drop),
         Kind::Switch => text.parse::<bool>().map(drop).map_err(|_| format!("`{text}` is neither true nor false")),
         Kind::Topic(setting) => {
-            setting.check(text).map_err(|expected| format!("`{text}` is not possible: expected {expected}"))
+            setting.check(text).map_err(|expected| format!("`{text}` is invalid: expected {expected}"))
         }
         Kind::Executor => text
             .parse::<ExecutorKind>()

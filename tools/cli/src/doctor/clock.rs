@@ -19,24 +19,25 @@ fn judge(state: io::Result<ClockState>, source: Option<&str>) -> Finding {
     if let Some(source) = source.filter(|source| !CHEAP.contains(source)) {
         return Finding::wanting(
             check,
-            format!("{source}: every look at it asks the kernel or a chip"),
-            "where `dmesg | grep -i tsc` does not call it unstable, add clocksource=tsc tsc=reliable to GRUB_CMDLINE_LINUX in /etc/default/grub, then: update-grub && reboot",
+            format!("{source}: every clock read needs a system call or a hardware access"),
+            "if `dmesg | grep -i tsc` does not call it unstable, add clocksource=tsc tsc=reliable to \
+             GRUB_CMDLINE_LINUX in /etc/default/grub, then: update-grub && reboot",
         );
     }
     let source = source.unwrap_or("of unknown source");
     match state {
         Ok(state) if state.is_synchronised => {
-            Finding::good(check, format!("{source}, kept right within {} ms", state.error_max.as_millis()))
+            Finding::good(check, format!("{source}, synchronized within {} ms", state.error_max.as_millis()))
         }
         Ok(_) => Finding::wanting(
             check,
-            format!("{source}, and nobody keeps it right: records carry its time, and reading by time goes by it"),
+            format!("{source}, not synchronized: record timestamps and lookups by time depend on this clock"),
             "apt install chrony, or: timedatectl set-ntp true",
         ),
         Err(error) => Finding::wanting(
             check,
-            format!("{source}; whether it is kept right the kernel does not say: {error}"),
-            "allow adjtimex in the seccomp profile, or look with `timedatectl`",
+            format!("{source}; the kernel does not report whether the clock is synchronized: {error}"),
+            "allow adjtimex in the seccomp profile, or check with `timedatectl`",
         ),
     }
 }

@@ -37,7 +37,7 @@ fn judge(cores: &Cores, shards: usize, pinned: &[usize]) -> Finding {
     if shards > allowed {
         return Finding::wanting(
             check,
-            format!("{shards} shards take turns on {allowed} cores"),
+            format!("{shards} shards share {allowed} cores"),
             format!(
                 "set shards = {allowed}, or allow more cores (`systemctl edit ouzel`, below [Service]: AllowedCPUs=0-{})",
                 shards - 1
@@ -48,7 +48,8 @@ fn judge(cores: &Cores, shards: usize, pinned: &[usize]) -> Finding {
         return Finding::wanting(
             check,
             format!(
-                "a control group gives {quota} cores' worth of time to {shards} shards: they stand still for the rest of each period"
+                "a control group gives {quota} cores' worth of time to {shards} shards: they are throttled for the \
+                 rest of each period"
             ),
             format!(
                 "set shards = {}, or raise the quota (`systemctl edit ouzel`, below [Service]: CPUQuota={}%; docker: --cpus={shards})",
@@ -98,7 +99,7 @@ mod tests {
             (None, 3, &[][..], State::Good, "3 shards on 3 cores"),
             (None, 2, &[1, 5], State::Good, "pinned to 1,5"),
             (None, 2, &[1, 2], State::Wanting, "[2]"),
-            (None, 4, &[], State::Wanting, "take turns"),
+            (None, 4, &[], State::Wanting, "shards share"),
             (Some(1.5), 3, &[], State::Wanting, "1.5 cores' worth"),
             (Some(3.0), 3, &[], State::Good, "3 shards"),
         ] {

@@ -89,7 +89,8 @@ impl Honesty {
                         "mounted with {option}: the kernel sends {name} no flush, and a loss of power loses acknowledged records"
                     ),
                     format!(
-                        "mount -o remount,{cure} {point}; for the boots after this one take {option} out of its line in /etc/fstab"
+                        "mount -o remount,{cure} {point}; to make it permanent, remove {option} from its line in \
+                         /etc/fstab"
                     ),
                 )
             }
@@ -102,7 +103,8 @@ impl Honesty {
                 Finding::wanting(
                     check,
                     format!(
-                        "{name} has a volatile cache and empties it faster than any medium takes it: it seems to lie, or the cache is protected against loss of power and it does not say so"
+                        "{name} has a volatile cache and flushes it implausibly fast: either it ignores flushes, or \
+                         the cache has unreported power-loss protection"
                     ),
                     remedy,
                 )
@@ -110,18 +112,19 @@ impl Honesty {
             Honesty::OfHost => Finding::good(
                 check,
                 format!(
-                    "{name} is a virtual disk and takes the time of a real one; what a flush is worth, its host decides"
+                    "{name} is a virtual disk with plausible flush times; only its host knows whether data reached \
+                     the medium"
                 ),
             ),
             Honesty::NoCache => {
-                Finding::good(check, format!("{name} says that it has no volatile cache: what is written is durable"))
+                Finding::good(check, format!("{name} reports no volatile cache: completed writes are durable"))
             }
             Honesty::Plausible => {
-                Finding::good(check, format!("{name} empties its volatile cache, and takes as long as that does"))
+                Finding::good(check, format!("{name} flushes its volatile cache, and the flush times are plausible"))
             }
             Honesty::Unknown => Finding::wanting(
                 check,
-                "there is no one block device to ask what its flushes are worth",
+                "flushes cannot be checked: the file system is not on a single block device",
                 "choose a --data-dir on ext4 or XFS on a disk of this host",
             ),
         }
@@ -145,7 +148,8 @@ fn without_cache(device: &Device) -> String {
         .map(|leaf| format!("ACTION==\"add\", KERNEL==\"{}\", RUN+=\"/usr/sbin/{}\"", leaf.name, command(leaf)))
         .collect();
     format!(
-        "{}, unless the cache is protected against loss of power; for the boots after this one, in /etc/udev/rules.d/90-ouzel.rules: {}",
+        "{}, unless the cache is protected against loss of power; to make it permanent, in \
+         /etc/udev/rules.d/90-ouzel.rules: {}",
         commands.join(" && "),
         rules.join(" and on a line of its own ")
     )
@@ -155,7 +159,7 @@ pub(super) fn look(times: &FlushTimes, device: Option<&Device>) -> Finding {
     let check = "flush time";
     let at = |sorted: &[Duration], share| milliseconds(FlushTimes::percentile(sorted, share));
     let seen = format!(
-        "{} ms half of the time, {} ms at p99, {} ms at most, of {} (each after a direct write of 4 KiB, {} ms)",
+        "{} ms at p50, {} ms at p99, {} ms at most, over {} flushes (each after a direct write of 4 KiB, {} ms)",
         at(&times.flushes, 0.5),
         at(&times.flushes, 0.99),
         at(&times.flushes, 1.0),
@@ -168,7 +172,7 @@ pub(super) fn look(times: &FlushTimes, device: Option<&Device>) -> Finding {
     let remedy = if device.is_some_and(|device| device.is_rotational) {
         "put the data directory on flash, or on a controller with a protected write cache"
     } else {
-        "put the data directory on a device with power-loss protection, or on one that nobody else writes to"
+        "put the data directory on a device with power-loss protection, or on one that no other program writes to"
     };
     Finding::wanting(check, format!("{seen}: every acknowledgement waits that long"), remedy)
 }
@@ -183,7 +187,7 @@ pub(super) fn not_measured(error: &io::Error, dir: &Path, device: Option<&Device
         _ => {
             let leaves = device.map(Device::leaves).unwrap_or_default();
             let asked: String = leaves.iter().map(|leaf| format!(", `smartctl -a /dev/{}`", leaf.name)).collect();
-            Finding::blocking("flush time", seen, format!("look at the device: `dmesg`{asked}"))
+            Finding::blocking("flush time", seen, format!("check the device: `dmesg`{asked}"))
         }
     }
 }
@@ -280,7 +284,7 @@ mod tests {
             let mount = Mount::with("/srv/a b", kind, &[option]);
             let remedy = Honesty::Suppressed.look(Some(&mount), None).remedy.expect("a remedy");
             assert!(remedy.contains(&format!("mount -o {cure}'/srv/a b';")), "{remedy}");
-            assert!(remedy.ends_with(&format!("take {option} out of its line in /etc/fstab")), "{remedy}");
+            assert!(remedy.ends_with(&format!("remove {option} from its line in /etc/fstab")), "{remedy}");
         }
     }
 }

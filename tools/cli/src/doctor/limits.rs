@@ -47,7 +47,7 @@ fn judge_memory(limit: Option<u64>, user: &str) -> Finding {
             let seen = of_login(&format!("{} KiB", bytes / 1024));
             Finding::wanting(
                 check,
-                format!("{seen}: rings may be refused, or go without registered buffers"),
+                format!("{seen}: rings may be refused, or run without registered buffers"),
                 raise(user, "memlock", "unlimited", "LimitMEMLOCK=infinity"),
             )
         }
@@ -79,7 +79,8 @@ fn of_login(limit: &str) -> String {
 /// Returns the line that raises a limit for logins, and the one for a service unit of the user's own.
 fn raise(user: &str, item: &str, value: &str, unit: &str) -> String {
     format!(
-        "in /etc/security/limits.conf, for logins from then on: {user} - {item} {value}; the package's unit has {unit} already, one of your own takes it below [Service] (`systemctl edit UNIT`)"
+        "in /etc/security/limits.conf, for future logins: {user} - {item} {value}; the package's unit has {unit} \
+         already, in your own unit add it below [Service] (`systemctl edit UNIT`)"
     )
 }
 

@@ -78,7 +78,7 @@ pub(super) fn look(mount: &Mount, data_dir: &Path) -> Finding {
     if mount.is_read_only() {
         let point = shell_word(&point.to_string());
         let remedy =
-            format!("mount -o remount,rw {point}; for the boots after this one take ro out of its line in /etc/fstab");
+            format!("mount -o remount,rw {point}; to make it permanent, remove ro from its line in /etc/fstab");
         return Finding::blocking(check, format!("{seen}, read-only"), remedy);
     }
     if mount.is_in_memory() {
@@ -95,7 +95,8 @@ pub(super) fn look(mount: &Mount, data_dir: &Path) -> Finding {
             check,
             format!("{seen}: the broker is tested on ext4 and XFS"),
             format!(
-                "give the data an empty disk, here /dev/DISK: mkfs.xfs /dev/DISK && mkdir -p {dir} && mount /dev/DISK {dir}; for the boots after this one, in /etc/fstab: /dev/DISK {} xfs defaults 0 2",
+                "give the data an empty disk, here /dev/DISK: mkfs.xfs /dev/DISK && mkdir -p {dir} && mount /dev/DISK \
+                 {dir}; to make it permanent, in /etc/fstab: /dev/DISK {} xfs defaults 0 2",
                 data_dir.replace(' ', "\\040")
             ),
         );

@@ -57,11 +57,11 @@ impl Place {
         let (shown, measured) = (self.data_dir.display(), self.measured.display());
         match &self.fault {
             Some(Fault::NotADirectory(path)) => {
-                let seen = format!("{} is no directory", path.display());
+                let seen = format!("{} is not a directory", path.display());
                 return Some(Finding::blocking(check, seen, "choose another --data-dir, or move that file away"));
             }
             Some(Fault::Unreachable(path, error)) => {
-                let seen = format!("{} cannot be looked at: {error}", path.display());
+                let seen = format!("{} cannot be accessed: {error}", path.display());
                 let above = path.parent().unwrap_or(path).display().to_string();
                 let remedy = format!("sudo chmod a+x {}", shell_word(&above));
                 return Some(Finding::blocking(check, seen, remedy));
@@ -77,14 +77,14 @@ impl Place {
                 format!("sudo install -d -m 0750 -o \"$(id -un)\" -g \"$(id -gn)\" {}", shell_word(&shown.to_string())),
             )),
             _ if self.exists() => Some(Finding::good(check, format!("{shown} is there"))),
-            _ => Some(Finding::good(check, format!("{shown} will be made; measured in {measured}"))),
+            _ => Some(Finding::good(check, format!("{shown} will be created; measured in {measured}"))),
         }
     }
 
     /// Reports whether direct I/O works there.
     pub(super) fn look_at_direct_io(&self) -> Finding {
         match direct_io(&self.measured) {
-            Ok(align) => Finding::good("direct I/O", format!("works, in blocks of {align} bytes; ours have 4096")),
+            Ok(align) => Finding::good("direct I/O", format!("works, in blocks of {align} bytes; ouzel uses 4096")),
             Err(lack) => {
                 let check = match lack {
                     DirectIoLack::Blocks { .. } => "alignment",
@@ -111,7 +111,7 @@ mod tests {
         let below = Place::find(&root.path().join("file/data"));
         let finding = below.look().expect("a finding");
         assert_eq!(finding.state, State::Blocking);
-        assert!(finding.seen.contains("file is no directory"), "{finding:?}");
+        assert!(finding.seen.contains("file is not a directory"), "{finding:?}");
         assert!(Place::find(root.path()).exists());
     }
 }

@@ -30,7 +30,7 @@ impl Progress {
     /// Shows the stage that begins now.
     pub(super) fn begins(&self, stage: FlushStage, plan: FlushPlan) {
         let (words, left) = match stage {
-            FlushStage::Writing => (format!("writing {} to measure in", human_bytes(plan.file_bytes)), None),
+            FlushStage::Writing => (format!("writing a test file of {}", human_bytes(plan.file_bytes)), None),
             FlushStage::Small(time) => ("measuring small commits".to_owned(), Some(time + plan.large)),
             FlushStage::Large(time) => ("measuring large commits".to_owned(), Some(time)),
         };

@@ -29,29 +29,33 @@ impl Verdict {
         let name = device.map_or("the device", |device| device.name.as_str());
         let durability = match honesty {
             Honesty::Plausible | Honesty::NoCache => "acknowledged records that survive a loss of power".to_owned(),
-            Honesty::OfHost => format!(
-                "acknowledged records that survive a loss of power if the host of {name} keeps what it says it has flushed"
-            ),
-            Honesty::Unknown => {
-                "acknowledged records that survive kill -9, and a loss of power if what is below keeps them".to_owned()
+            Honesty::OfHost => {
+                format!("acknowledged records that survive a loss of power if the host of {name} honors flushes")
             }
-            Honesty::Memory => "acknowledged records that survive kill -9, and no restart of the host".to_owned(),
+            Honesty::Unknown => {
+                "acknowledged records that survive kill -9, and a loss of power if the underlying storage keeps them"
+                    .to_owned()
+            }
+            Honesty::Memory => "acknowledged records that survive kill -9, but not a restart of the host".to_owned(),
             Honesty::Suppressed => {
                 format!(
-                    "acknowledged records that survive kill -9, but no loss of power as long as {name} is sent no flush"
+                    "acknowledged records that survive kill -9, but not a loss of power as long as {name} is sent no \
+                     flush"
                 )
             }
             Honesty::TooFast => format!(
-                "acknowledged records that survive kill -9, but no loss of power unless what {name} writes to is protected against it"
+                "acknowledged records that survive kill -9, but not a loss of power unless the storage behind {name} \
+                 is protected against it"
             ),
         };
         let sentence = match times {
-            _ if !starts => "This host gives no broker a start: see what is blocking.".to_owned(),
-            None => format!("This host can give {durability}; how many, it did not let us measure."),
+            _ if !starts => "A broker cannot start on this host: see the blocking findings.".to_owned(),
+            None => format!("This host can provide {durability}; throughput could not be measured."),
             Some(times) => {
                 let commit = FlushTimes::percentile(&times.commits, 0.5);
                 format!(
-                    "This host can give {durability}, each about {} ms after it is written; one after another that is {} commits or {} a second, for all shards together.",
+                    "This host can provide {durability}, each about {} ms after it is written; sequential writes \
+                     reach {} commits or {} a second, for all shards together.",
                     milliseconds(commit),
                     commits_per_second(times),
                     human_bytes(times.bytes_per_second)
@@ -88,16 +92,16 @@ mod tests {
             assert!(verdict.sentence.contains(words), "{}", verdict.sentence);
         }
         for (honesty, words) in [
-            (Honesty::Memory, "no restart"),
-            (Honesty::TooFast, "no loss of power"),
-            (Honesty::Suppressed, "no loss of power"),
-            (Honesty::Unknown, "if what is below"),
+            (Honesty::Memory, "not a restart"),
+            (Honesty::TooFast, "not a loss of power"),
+            (Honesty::Suppressed, "not a loss of power"),
+            (Honesty::Unknown, "if the underlying storage"),
         ] {
             let verdict = Verdict::of(&good, Some(&times), honesty, None);
             assert!(!verdict.survives_power_loss && verdict.sentence.contains(words), "{}", verdict.sentence);
         }
         let blocked = [Finding::blocking("kernel", "Linux 4", "upgrade")];
         let verdict = Verdict::of(&blocked, None, Honesty::Unknown, None);
-        assert!(!verdict.starts && !verdict.survives_power_loss && verdict.sentence.contains("no broker a start"));
+        assert!(!verdict.starts && !verdict.survives_power_loss && verdict.sentence.contains("cannot start"));
     }
 }

@@ -18,7 +18,7 @@ pub(super) fn inspect(path: &Path) -> Result<Inspection> {
     let bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
     let mut findings = Findings::default();
     let (title, incarnation) = match clean::decode(&bytes) {
-        Ok(incarnation) => (format!("start {incarnation} was stopped in good order"), Some(incarnation.0)),
+        Ok(incarnation) => (format!("start {incarnation} was stopped cleanly"), Some(incarnation.0)),
         Err(error) => {
             findings.damage(path, 0, error.to_string());
             ("a damaged mark of a clean stop: recovery ignores it".to_owned(), None)

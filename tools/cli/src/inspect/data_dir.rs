@@ -36,7 +36,7 @@ pub(super) fn inspect(path: &Path, verify: bool) -> Result<Inspection> {
     findings.extend(log.take_findings());
     let (journals, retired) = read_journals(&path.join("journals"), incarnation)?;
     if retired > 0 {
-        findings.notes.push(format!("{retired} journal(s) of other starts are not in force and were not read"));
+        findings.notes.push(format!("{retired} journal(s) of other starts are obsolete and were not read"));
     }
 
     let mut partitions: BTreeMap<PartitionId, Held> = BTreeMap::new();
@@ -172,7 +172,7 @@ fn verify_segments(
             let id = SegmentId { partition, base: known.base_offset, generation };
             let file = directory.join(format!("{}.segment", id.file_stem()));
             if known.bytes > 0 && !file.exists() {
-                findings.damage(&file, 0, "the segment is not there, but the checkpoint has it");
+                findings.damage(&file, 0, "the segment is missing, but the checkpoint lists it");
                 continue;
             }
             segment::verify(&file, id, Some(known.bytes), findings)?;

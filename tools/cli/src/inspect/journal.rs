@@ -170,7 +170,7 @@ fn check_chain(journal: &mut Journal, broken: &[Broken]) {
                 }
                 None => {
                     let (path, position) = last_place.clone().unwrap_or_else(|| (journal.directory.clone(), 0));
-                    journal.findings.damage(&path, position, format!("commit {sequence}, known durable, is not there"));
+                    journal.findings.damage(&path, position, format!("commit {sequence}, known durable, is missing"));
                 }
             }
             // The first break is enough: later commits cannot be replayed anyway.
@@ -194,7 +194,8 @@ fn check_chain(journal: &mut Journal, broken: &[Broken]) {
     if let Some(Broken { file, position, salvage, .. }) = remains_of(broken, next, previous) {
         let file = file.display();
         journal.findings.notes.push(format!(
-            "{file} at byte {position}: commit {next}: {salvage}; nothing vouches for it, so that a start cuts it, as after a crash"
+            "{file} at byte {position}: commit {next}: {salvage}; it is not proven durable, so the next start \
+             discards it, as after a crash"
         ));
     }
 }
@@ -231,7 +232,7 @@ fn read_checkpoints(directory: &Path, findings: &mut Findings) -> Result<Option<
     for (path, error) in problems {
         if best.is_some() {
             let path = path.display();
-            findings.notes.push(format!("{path}: {error}; another copy is whole and is the one in force"));
+            findings.notes.push(format!("{path}: {error}; another copy is intact and is used"));
         } else {
             findings.damage(&path, 0, error);
         }

@@ -54,7 +54,7 @@ pub(super) fn read(directory: &Path) -> Result<Log> {
             if !log.findings.damage.is_empty() && copy.findings.damage.is_empty() {
                 log.findings
                     .notes
-                    .push(format!("{} is whole: a start puts the log right from it", copy_path.display()));
+                    .push(format!("{} is intact: the next start repairs the log from it", copy_path.display()));
                 copy.findings = log.take_findings();
                 log = copy;
             } else {
@@ -120,7 +120,7 @@ fn read_file(path: &Path) -> Result<Log> {
         Some((position, why)) => {
             log.findings
                 .notes
-                .push(format!("{} byte {position}: {why}, as a crash leaves a last entry", path.display()));
+                .push(format!("{} byte {position}: {why}, typical of the last entry after a crash", path.display()));
         }
         None => {}
     }
@@ -173,7 +173,7 @@ fn describe(record: &Record) -> String {
             format!("topic {name} created: {topic_id}, {} partitions", partitions.len())
         }
         Record::TopicDeleted { topic_id } => format!("topic {topic_id} deleted"),
-        Record::ProducerIdBlock { first, count } => format!("{count} producer ids taken from {first} on"),
+        Record::ProducerIdBlock { first, count } => format!("{count} producer ids allocated, starting at {first}"),
         Record::ClusterNamed { cluster_id } => format!("cluster named {cluster_id}"),
         Record::ClusterConfigured { .. } => "settings of the cluster changed".to_string(),
         Record::TopicAltered { topic_id, added, .. } => {

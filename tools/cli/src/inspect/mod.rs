@@ -144,7 +144,8 @@ fn kind_of(path: &Path) -> Result<Kind> {
     ];
     kinds.into_iter().find(|(suffix, _)| name.ends_with(suffix)).map(|(_, kind)| kind).with_context(|| {
         format!(
-            "{} is no file of ouzel: journal, checkpoint, segment, check, index, metadata log, clean-stop and reserve are",
+            "{} is not an ouzel file: expected a journal, checkpoint, segment, check, index, metadata log, clean-stop \
+             or reserve file",
             path.display()
         )
     })
@@ -176,7 +177,7 @@ fn print(inspection: &mut Inspection, path: &Path, verify: bool, json: bool) -> 
         let rows = damage.map(|damage| vec![damage.file.clone(), damage.offset.to_string(), damage.what.clone()]);
         text.push(format!("Damage\n{}", crate::output::table(&["file", "byte", "what"], &[1], rows)));
     } else if verify {
-        text.push("every checksum holds".to_string());
+        text.push("every checksum matches".to_string());
     }
     print_line(&text.join("\n\n"))
 }

@@ -26,7 +26,7 @@ pub(super) fn verify(segment: &Path, id: SegmentId, bytes: Option<u64>, findings
     }
     if !check_path.exists() {
         if bytes.is_some() {
-            findings.damage(&check_path, 0, "the side file of the segment is not there");
+            findings.damage(&check_path, 0, "the side file of the segment is missing");
         }
         return Ok(());
     }
@@ -164,7 +164,7 @@ fn id_of(path: &Path, suffix: &str) -> Result<SegmentId> {
     match partition.zip(stem).and_then(|(partition, stem)| SegmentId::parse_file_stem(partition, stem)) {
         Some(id) => Ok(id),
         None => bail!(
-            "{} does not lie where a segment does: DATA_DIR/partitions/<partition id>/<base offset>{suffix}",
+            "{} is not at a segment's path: DATA_DIR/partitions/<partition id>/<base offset>{suffix}",
             path.display()
         ),
     }

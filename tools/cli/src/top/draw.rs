@@ -76,7 +76,11 @@ pub(super) fn draw(frame: &mut Frame, view: &mut View, looks: &Looks, now: Insta
 fn alarms(view: &View, now: Instant) -> Vec<String> {
     let away = view.trouble.as_ref().map(|trouble| {
         let age_ms = now.saturating_duration_since(trouble.since).as_millis();
-        format!("no answer for {}, trying again: {}", human_age(u64::try_from(age_ms).unwrap_or(u64::MAX)), trouble.why)
+        format!(
+            "no response for {}, trying again: {}",
+            human_age(u64::try_from(age_ms).unwrap_or(u64::MAX)),
+            trouble.why
+        )
     });
     let mut warnings = view.picture.as_ref().map(warnings).unwrap_or_default();
     if warnings.len() > WARNING_COUNT_MAX {
@@ -163,7 +167,7 @@ fn draw_list(frame: &mut Frame, area: Rect, view: &mut View, looks: &Looks) -> u
         let said = match (is_asked_for, list.filter.is_empty()) {
             (true, _) => "asking ...",
             (false, true) => "none",
-            (false, false) => "none that the filter lets through",
+            (false, false) => "nothing matches the filter",
         };
         let [_, below] = Layout::vertical([Constraint::Length(1), Constraint::Min(0)]).areas(area);
         frame.render_widget(Line::styled(said, looks.quiet), below);

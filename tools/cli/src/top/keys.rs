@@ -16,7 +16,7 @@ pub(super) const HELP: [(&str, &str); 10] = [
     ("s", "sort by the next column"),
     ("r", "reverse the order"),
     ("/", "filter by part of a name; Enter keeps, Esc drops it"),
-    ("p", "pause: the screen stands still"),
+    ("p", "pause screen updates"),
     ("?", "this help"),
     ("q, Esc, Ctrl-C", "quit"),
     ("-", "not known, or not yet: rates need two samples"),

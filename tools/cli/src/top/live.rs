@@ -43,7 +43,7 @@ async fn follow(screen: &mut Screen, mut view: View, interval: Duration) -> Resu
     loop {
         screen.show(&mut view)?;
         tokio::select! {
-            key = keys.recv() => match key.context("nobody reads the keys any more")?.context("cannot read keys")? {
+            key = keys.recv() => match key.context("the keyboard reader has stopped")?.context("cannot read keys")? {
                 Event::Key(key) if key.kind != KeyEventKind::Release => {
                     if press(&mut view, key) == Outcome::Quit {
                         return Ok(());
@@ -59,7 +59,7 @@ async fn follow(screen: &mut Screen, mut view: View, interval: Duration) -> Resu
             update = updates.recv() => match update {
                 Some(Update::Sample(sample)) => view.sampled(*sample, Instant::now()),
                 Some(Update::Connections(connections)) => view.connected(connections),
-                None => bail!("nobody asks the broker any more"),
+                None => bail!("the sampler has stopped"),
             },
             _ = interrupt.recv() => return Ok(()),
             _ = terminate.recv() => return Ok(()),

@@ -71,19 +71,19 @@ impl Sampler {
             Ok(cluster) => cluster,
             Err(error) => return Err(self.why_not_ready(error).await),
         };
-        let node = nodes.into_iter().next().context("the broker names no node")?;
+        let node = nodes.into_iter().next().context("the broker reports no node")?;
         let Shards { shards } = self.json("/api/v1/shards").await?;
         let mut notes = Vec::new();
         let topics: Topics = self.json_or_note("/api/v1/topics", "topics", &mut notes).await?;
         let groups: Groups = self.json_or_note("/api/v1/groups", "groups", &mut notes).await?;
         let text = self.http.get("/metrics").await?;
         let at = Instant::now();
-        let metrics = Metrics::parse(std::str::from_utf8(&text).context("the metrics are no text")?)?;
+        let metrics = Metrics::parse(std::str::from_utf8(&text).context("the metrics are not UTF-8")?)?;
         notes.extend(left_out("topics", topics.left_out));
         notes.extend(left_out("groups", groups.left_out));
         if groups.coordinators_not_loaded > 0 {
             let count = groups.coordinators_not_loaded;
-            notes.push(format!("{count} logs of groups are not read yet, or cannot be: their groups are not shown"));
+            notes.push(format!("{count} group logs are still loading or unreadable: their groups are not shown"));
         }
         Ok(Sample {
             at,
@@ -111,7 +111,7 @@ impl Sampler {
 
     async fn json<T: DeserializeOwned>(&mut self, path: &str) -> Result<T> {
         let body = self.http.get(path).await?;
-        serde_json::from_slice(&body).with_context(|| format!("{path} is not what this version of `ouzel top` reads"))
+        serde_json::from_slice(&body).with_context(|| format!("this version of `ouzel top` cannot parse {path}"))
     }
 
     /// Returns a list. If the broker cannot make the list now, for example because a shard is silent, returns an empty

@@ -137,7 +137,7 @@ impl ConsumerGroup {
         if let Some(instance_id) = request.instance_id
             && had.is_none_or(|had| had.as_str() != instance_id)
         {
-            return Err(GroupError::InvalidRequest { reason: "a member has one instance id or none" });
+            return Err(GroupError::InvalidRequest { reason: "a member cannot change its instance id" });
         }
         let owns_no_other = || {
             let owned = request.topic_partitions.as_ref().map(|topics| topics.iter().flat_map(partitions_of));
@@ -316,7 +316,7 @@ fn check_request(request: &ConsumerGroupHeartbeatRequest<'_>, caller: HeartbeatC
     let invalid = |reason| Err(GroupError::InvalidRequest { reason });
     let has_id = !request.member_id.is_empty();
     if request.instance_id == Some("") || request.rack_id == Some("") {
-        return invalid("an instance id or a rack has a name, where there is one");
+        return invalid("an instance id or a rack must not be empty");
     }
     if !has_id && (caller.makes_its_id || request.member_epoch != 0) {
         return invalid("a member needs an id");
@@ -324,18 +324,18 @@ fn check_request(request: &ConsumerGroupHeartbeatRequest<'_>, caller: HeartbeatC
     match request.member_epoch {
         0 => {
             if request.rebalance_timeout_ms < 0 {
-                return invalid("a member that joins says how long it may take to give partitions back");
+                return invalid("a joining member must set a rebalance timeout");
             }
             if request.topic_partitions.as_ref().is_none_or(|topics| !topics.is_empty()) {
-                return invalid("a member that joins has no partitions");
+                return invalid("a joining member must not own partitions");
             }
             // A member may join with an empty list of topics.
             if request.subscribed_topic_names.is_none() && request.subscribed_topic_regex.is_none() {
-                return invalid("a member that joins says what it reads");
+                return invalid("a joining member must send a subscription");
             }
         }
-        -2 if request.instance_id.is_none() => return invalid("only a static member leaves for a while"),
-        ..-2 => return invalid("there is no such epoch"),
+        -2 if request.instance_id.is_none() => return invalid("only a static member can leave temporarily"),
+        ..-2 => return invalid("invalid member epoch"),
         _ => {}
     }
     match request.server_assignor {

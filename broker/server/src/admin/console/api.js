@@ -15,7 +15,7 @@ async function ask(path, options) {
     const answer = await fetch(path, { ...options, cache: "no-store", signal: AbortSignal.timeout(PATIENCE_MS) });
     return { answer, text: await answer.text() };
   } catch {
-    throw new Refusal(0, "The broker does not answer.", "Is it running? This page asks again by itself.");
+    throw new Refusal(0, "The broker does not respond.", "Is it running? This page retries automatically.");
   }
 }
 
@@ -25,7 +25,7 @@ async function json(path, options = {}) {
   try {
     value = JSON.parse(text);
   } catch {
-    throw new Refusal(answer.status, "The answer is not understood.", `It came with status ${answer.status}.`);
+    throw new Refusal(answer.status, "The response is invalid.", `The status is ${answer.status}.`);
   }
   if (!answer.ok) throw new Refusal(answer.status, sentence(value.what), sentence(value.why));
   return value;

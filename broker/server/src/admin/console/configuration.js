@@ -10,9 +10,9 @@ export function configuration() {
   const draw = () => settings && fill(list, listOf(settings.filter(({ source }) => !changed.checked || source !== "default")));
   changed.addEventListener("change", draw);
   const node = el("div", {},
-    el("p", { class: "quiet" }, "Settings come from flags, the environment, a file or defaults, in this order, and are read at a start. ",
+    el("p", { class: "quiet" }, "Settings come from flags, the environment, a file or defaults, in this order, and are read at startup. ",
       "Topics have settings of their own."),
-    el("label", { class: "check" }, changed, " Only what differs from the defaults"), list);
+    el("label", { class: "check" }, changed, " Only settings that differ from the defaults"), list);
   const refresh = async () => {
     ({ settings } = await get("configuration"));
     draw();
@@ -30,6 +30,6 @@ function listOf(settings) {
     { name: "Key", kind: "name", of: ({ key }) => el("code", {}, key) },
     { name: "Value", of: ({ value, effective }) => el("code", {}, value === effective ? value : `${value} (${effective})`) },
     { name: "From", kind: "name", of: ({ source }) => (source === "default" ? "default" : badge(source.replace(/^flag --set .*/, "flag --set"), "busy")) },
-    { name: "What it does", kind: "prose", of: described },
+    { name: "Description", kind: "prose", of: described },
   ], settings);
 }

@@ -23,11 +23,11 @@ export function groups() {
 
 function listOf({ groups: all, left_out, coordinators_not_loaded }) {
   const notes = [
-    left_out > 0 && el("p", { class: "quiet" }, `${count(left_out)} more are not shown; ouzel group list has all.`),
-    coordinators_not_loaded > 0 && el("p", { class: "quiet" }, `${count(coordinators_not_loaded)} logs of groups are not read yet: groups in them are missing here.`),
+    left_out > 0 && el("p", { class: "quiet" }, `${count(left_out)} more are not shown; ouzel group list shows all.`),
+    coordinators_not_loaded > 0 && el("p", { class: "quiet" }, `${count(coordinators_not_loaded)} group logs are not loaded yet: their groups are missing here.`),
   ];
   if (all.length === 0) {
-    return [empty("There are no groups yet.", "Read as one: ", command("ouzel consume orders --group readers")), notes];
+    return [empty("There are no groups yet.", "Consume in a group: ", command("ouzel consume orders --group readers")), notes];
   }
   const lags = sampler.latest?.families ? by(sampler.latest.families, "ouzel_consumergroup_lag_sum", "consumergroup") : new Map();
   const lag = ({ group: name }) => (lags.has(name) ? count(lags.get(name)) : "–");
@@ -73,7 +73,7 @@ function described(shown) {
         { name: "Member", of: ({ member }) => (member === null ? "–" : el("code", {}, member)) },
       ], offsets),
     el("h2", {}, "Members"),
-    members.length === 0 ? empty("Nobody reads now.", "Offsets are kept; whoever joins goes on from there.")
+    members.length === 0 ? empty("The group has no members.", "Offsets are kept; a new member resumes from them.")
       : table("Members", [
         { name: "Client", of: ({ client }) => client || "–" },
         { name: "Member", of: ({ member }) => el("code", {}, member) },

@@ -93,7 +93,7 @@ async function sayState() {
     const kind = node.phase === "serving" ? "good" : "bad";
     fill(state, badge(node.phase, kind), ` node ${node.node}, ${node.version}`);
   } catch {
-    fill(state, badge("no answer", "bad"));
+    fill(state, badge("no response", "bad"));
   }
 }
 

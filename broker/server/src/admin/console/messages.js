@@ -36,7 +36,7 @@ class Browser {
   #offset = el("input", { type: "number", min: 0, value: 0, required: true });
   #timestamp = el("input", { type: "datetime-local", step: 1, required: true });
   #limit = select([["20", "20"], ["50", "50"], ["100", "100"], ["500", "500"]], "50");
-  #view = select([["auto", "JSON or text"], ["text", "text as it is"], ["hex", "hex"]]);
+  #view = select([["auto", "JSON or text"], ["text", "raw text"], ["hex", "hex"]]);
   #follow = el("input", { type: "checkbox" });
   #marks = el("p", { class: "quiet", role: "status" });
   #list = el("div");
@@ -125,7 +125,7 @@ class Browser {
     } else if (held === 0) {
       fill(this.#list, empty("There is nothing to show yet.", "Send something: ", command(`echo hello | ouzel produce ${this.#topic}`)));
     } else {
-      fill(this.#list, empty("There are no records from there on.", `The last one has offset ${end_offset - 1}: read from the oldest, or from an earlier offset.`));
+      fill(this.#list, empty("There are no records from this position.", `The last one has offset ${end_offset - 1}: read from the oldest, or from an earlier offset.`));
     }
   }
 
@@ -172,7 +172,7 @@ class Browser {
     const query = { offset: String(offset), limit: "1", record_bytes: String(RECORD_BYTES_MAX) };
     const { records: rows } = await records(this.#topic, String(this.#answer.partition), query);
     const row = rows.find((row) => row.offset === offset);
-    if (!row) throw new Error(`Offset ${offset} is not there any more.`);
+    if (!row) throw new Error(`Offset ${offset} no longer exists.`);
     return row.value;
   }
 }

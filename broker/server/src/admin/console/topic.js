@@ -63,6 +63,6 @@ function deletion(name) {
   return el("details", { class: "panel" },
     el("summary", {}, "Delete this topic"),
     el("form", { onsubmit: submit, class: "form" },
-      el("p", {}, "All records of all partitions go with it. This cannot be undone."),
+      el("p", {}, "All records of all partitions are deleted. This cannot be undone."),
       field("Type the topic's name", typed), said, button));
 }

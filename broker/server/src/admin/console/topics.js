@@ -38,7 +38,7 @@ function listOf({ topics: all, left_out }, wanted) {
     return empty("There are no topics yet.", "Create one above, or on a command line: ", command("ouzel topic create orders --partitions 6"));
   }
   const rows = all.filter(({ topic }) => topic.toLowerCase().includes(wanted));
-  if (rows.length === 0) return empty("No topic has this in its name.", `There are ${count(all.length)}.`);
+  if (rows.length === 0) return empty("No topic matches the filter.", `There are ${count(all.length)}.`);
   const rates = sampler.latest?.topics;
   const of = (map, topic, say) => {
     const value = map?.get(topic);
@@ -53,7 +53,7 @@ function listOf({ topics: all, left_out }, wanted) {
       { name: "Out", kind: "number", of: ({ topic }) => of(rates?.read, topic, byteRate) },
       { name: "Records", of: ({ topic }) => el("a", { href: messagesHash(topic), "data-key": messagesHash(topic), "aria-label": `Messages of ${topic}` }, "messages") },
     ], rows),
-    left_out > 0 && el("p", { class: "quiet" }, `${count(left_out)} more are not shown; ouzel topic list has all.`),
+    left_out > 0 && el("p", { class: "quiet" }, `${count(left_out)} more are not shown; ouzel topic list shows all.`),
   ];
 }
 
@@ -62,7 +62,7 @@ function createForm() {
   const partitions = el("input", { type: "number", min: 1, value: 1, required: true, id: "create-partitions" });
   const durability = select([
     ["", "disk: survives a loss of power (default)"],
-    ["written", "written: survives the process, not the power"],
+    ["written", "written: survives a process crash, not a loss of power"],
   ]);
   durability.id = "create-durability";
   const more = el("textarea", { rows: 2, spellcheck: false, placeholder: "segment.bytes=67108864", id: "create-more" });
@@ -89,7 +89,7 @@ function createForm() {
       field("Name", name, "letters, digits, dots, underscores and hyphens"),
       field("Partitions", partitions, "can be raised later, never lowered"),
       field("Acknowledged when on", durability),
-      field("More settings", more, "one key=value a line"),
+      field("More settings", more, "one key=value per line"),
       said, button));
 }
 

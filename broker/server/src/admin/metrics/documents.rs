@@ -26,12 +26,12 @@ fn document() -> String {
     let mut text = String::from(
         "# Metrics
 
-What `/metrics` of the admin port has, in Prometheus' text format. Times are in seconds and sizes in bytes; counters begin at 0 with every start
-of the broker. This page is made from `broker/server/src/admin/metrics/table.rs`, and a test holds the two together; how to use it stands in
+The admin port serves these metrics at `/metrics`, in Prometheus' text format. Times are in seconds and sizes in bytes; counters begin at 0 with every start
+of the broker. This page is generated from `broker/server/src/admin/metrics/table.rs`, and a test keeps the two in sync. For usage, see
 [operations.md](operations.md).
 
 The number of series is bounded. The thousand oldest topics have series of their own, all others share `topic=\"(other)\"`, whose counters
-keep what topics that are gone have counted. Each shard
+keep the counts of deleted topics. Each shard
 shows its share of a thousand groups and of five thousand partitions of groups, in the order of the partitions of `__consumer_offsets`
 and of names; a coordinator of more than ten thousand groups shows none. `ouzel_series_left_out` says how many are missing.
 
@@ -54,8 +54,8 @@ const KAFKA_EXPORTER: &str = r#"
 
 `ouzel_consumergroup_lag`, `ouzel_consumergroup_current_offset` and `ouzel_consumergroup_members` have the meaning and the labels of
 `kafka_consumergroup_lag`, `_current_offset` and `_members` of kafka_exporter. They do not have its names: everything here has one prefix, and
-where a migration has both scraped by one Prometheus, its sums would count groups of two clusters as one. Dashboards and alerts that are there
-already get those names by a rule of the scrape, below the job in `scrape_configs`:
+if one Prometheus scraped both during a migration, its sums would count groups of two clusters as one. Existing dashboards and alerts
+get those names from a relabeling rule, below the job in `scrape_configs`:
 
 ```yaml
     metric_relabel_configs:
@@ -65,7 +65,7 @@ already get those names by a rule of the scrape, below the job in `scrape_config
         replacement: kafka_$1
 ```
 
-The names of the table are then gone for these three, also for [grafana/ouzel.json](grafana/ouzel.json). `ouzel_consumergroup_lag_sum` is not among
+These three metrics then lose their original names, also for [grafana/ouzel.json](grafana/ouzel.json). `ouzel_consumergroup_lag_sum` is not among
 them: it is one sum for a group, and `kafka_consumergroup_lag_sum` one for each topic of a group. That is a rule for `rule_files`:
 
 ```yaml

@@ -48,83 +48,94 @@ macro_rules! metrics {
 }
 
 metrics! {
-    BUILD_INFO = Gauge "ouzel_build_info" ["version"] "Always 1; which version runs.";
-    NODE_INFO = Gauge "ouzel_node_info" ["cluster_id", "node"] "Always 1; which node this is, and of which cluster.";
-    READY = Gauge "ouzel_ready" [] "Whether the broker has recovered and serves clients: 1 or 0, as /ready says.";
+    BUILD_INFO = Gauge "ouzel_build_info" ["version"] "Always 1; labeled with the running version.";
+    NODE_INFO = Gauge "ouzel_node_info" ["cluster_id", "node"] "Always 1; labeled with the node and its cluster.";
+    READY = Gauge "ouzel_ready" [] "Whether the broker has recovered and serves clients: 1 or 0, as /ready reports.";
     TOPICS = Gauge "ouzel_cluster_topics" [] "Topics of the cluster.";
     CLUSTER_PARTITIONS = Gauge "ouzel_cluster_partitions" [] "Partitions of all topics of the cluster.";
 
-    PROCESS_CPU = Counter "process_cpu_seconds_total" [] "Time that the process had a core, user and system.";
+    PROCESS_CPU = Counter "process_cpu_seconds_total" [] "CPU time of the process, user and system.";
     PROCESS_RESIDENT = Gauge "process_resident_memory_bytes" [] "Resident memory of the process.";
     PROCESS_START = Gauge "process_start_time_seconds" [] "When the broker started, in seconds since 1970.";
     PROCESS_OPEN_FDS = Gauge "process_open_fds" [] "Open file descriptors.";
     PROCESS_MAX_FDS = Gauge "process_max_fds" [] "File descriptors that the process may have open.";
     THREAD_CPU = Counter "ouzel_thread_cpu_seconds_total" ["thread"]
-        "Time that a thread had a core; a shard is a thread, so 1 a second is a shard that can do no more. Threads of one name count together; the kernel's workers are in process_cpu_seconds_total alone.";
+        "CPU time of a thread. A shard is one thread, so a rate of 1 means that the shard is saturated. Threads with \
+         the same name are summed; kernel workers count only in process_cpu_seconds_total.";
 
-    SHARD_UP = Gauge "ouzel_shard_up" ["shard"] "Whether the shard answered this scrape in time: 1 or 0. What stands below of a shard that did not is missing, or of its last answer where shards are summed.";
-    SHARD_UPTIME = Gauge "ouzel_shard_uptime_seconds" ["shard"] "Since the shard began to serve.";
-    LOG_STATE = Gauge "ouzel_log_state" ["shard", "state"] "1 for the state that the shard's log is in, 0 for the others: online, disk-full (appends are refused), poisoned (a write or flush failed; nothing is acknowledged until a restart).";
+    SHARD_UP = Gauge "ouzel_shard_up" ["shard"] "Whether the shard responded to this scrape in time: 1 or 0. If it \
+         did not, its own series are missing, and sums over shards use its last response.";
+    SHARD_UPTIME = Gauge "ouzel_shard_uptime_seconds" ["shard"] "Time since the shard started serving.";
+    LOG_STATE = Gauge "ouzel_log_state" ["shard", "state"] "1 for the state that the shard's log is in, 0 for the \
+         others: online, disk-full (appends are refused), poisoned (a write or fsync failed; nothing is acknowledged \
+         until a restart).";
     PARTITIONS = Gauge "ouzel_partitions" ["shard"] "Partitions that the shard owns.";
-    CONNECTIONS = Gauge "ouzel_connections" ["shard", "protocol"] "Connections of clients that are open.";
+    CONNECTIONS = Gauge "ouzel_connections" ["shard", "protocol"] "Open client connections.";
     CONNECTIONS_OPENED = Counter "ouzel_connections_opened_total" ["shard", "protocol"] "Connections that were accepted.";
-    CONNECTIONS_REFUSED = Counter "ouzel_connections_refused_total" ["shard"] "Connections that were closed as they came, because there were too many.";
-    REQUESTS_IN_FLIGHT = Gauge "ouzel_requests_in_flight" ["shard"] "Requests that are not answered yet, long polls among them.";
-    QUEUE_LENGTH = Gauge "ouzel_queue_length" ["shard", "lane"] "Messages of other shards and of the admin server that the shard has not taken up yet.";
-    HOPS = Counter "ouzel_shard_hops_total" ["shard"] "Parts of produce and fetch requests that went to another shard, at the shard of the connection.";
+    CONNECTIONS_REFUSED = Counter "ouzel_connections_refused_total" ["shard"] "Connections that were refused because a connection limit was reached.";
+    REQUESTS_IN_FLIGHT = Gauge "ouzel_requests_in_flight" ["shard"] "Requests that have no response yet, including long polls.";
+    QUEUE_LENGTH = Gauge "ouzel_queue_length" ["shard", "lane"] "Queued messages from other shards and from the admin server.";
+    HOPS = Counter "ouzel_shard_hops_total" ["shard"] "Parts of produce and fetch requests forwarded to another shard, counted at the connection's shard.";
     RECEIVED_BYTES = Counter "ouzel_network_received_bytes_total" ["shard", "protocol"] "Bytes of requests.";
-    SENT_BYTES = Counter "ouzel_network_sent_bytes_total" ["shard", "protocol"] "Bytes of responses that the kernel has taken.";
+    SENT_BYTES = Counter "ouzel_network_sent_bytes_total" ["shard", "protocol"] "Bytes of responses passed to the kernel.";
     CONNECTION_MEMORY = Gauge "ouzel_connection_memory_bytes" ["shard"] "Memory of requests, responses and fetch sessions.";
 
     REQUESTS = Counter "ouzel_requests_total" ["protocol", "api"] "Requests taken.";
-    REQUEST_TIME = SecondsHistogram "ouzel_request_seconds" ["protocol", "api"] "From the first byte of a request until the kernel had taken its response; long polls wait as long as their clients ask them to.";
-    PRODUCE_STAGE = SecondsHistogram "ouzel_produce_stage_seconds" ["stage"] "Where the time of an acknowledgement went, of the slowest batch of each produce request: receive (its bytes), queue or, where batches went to another shard, hop (until the owner took it up), append (until its place was fixed), commit (until it was at its durability level), reply (until the kernel had taken the response).";
+    REQUEST_TIME = SecondsHistogram "ouzel_request_seconds" ["protocol", "api"] "Time from the first byte of a \
+         request until its response was passed to the kernel; includes the wait of long polls.";
+    PRODUCE_STAGE = SecondsHistogram "ouzel_produce_stage_seconds" ["stage"] "Acknowledgement latency by stage, for \
+         the slowest batch of each produce request: receive (reading the request), queue (waiting for the owner; hop \
+         if the owner is another shard), append (until the order was fixed), commit (until the durability level was \
+         reached), reply (until the response was passed to the kernel).";
     PRODUCE_REFUSED = Counter "ouzel_produce_batches_refused_total" ["error"] "Batches that were not acknowledged, by the native protocol's name of the error.";
 
     PAYLOAD_BYTES = Counter "ouzel_payload_bytes_total" ["shard"] "Bytes of batches that became durable.";
     JOURNAL_BYTES = Counter "ouzel_journal_written_bytes_total" ["shard"] "Bytes written into the journal, padding included.";
     JOURNAL_COMMITS = Counter "ouzel_journal_commits_total" ["shard"] "Commits written.";
     COMMIT_BATCHES = CountHistogram "ouzel_journal_commit_batches" [] "Batches that one commit made durable together.";
-    JOURNAL_WRITE = SecondsHistogram "ouzel_journal_write_seconds" [] "Putting together and writing one commit.";
+    JOURNAL_WRITE = SecondsHistogram "ouzel_journal_write_seconds" [] "Time to build and write one commit.";
     JOURNAL_SYNCS = Counter "ouzel_journal_syncs_total" ["shard"] "fdatasyncs of the journal.";
-    JOURNAL_SYNC = SecondsHistogram "ouzel_journal_sync_seconds" [] "One fdatasync of the journal.";
+    JOURNAL_SYNC = SecondsHistogram "ouzel_journal_sync_seconds" [] "Duration of one fdatasync of the journal.";
     JOURNAL_USED = Gauge "ouzel_journal_used_bytes" ["shard"] "Bytes of the journal that a recovery would read.";
-    JOURNAL_LIMIT = Gauge "ouzel_journal_limit_bytes" ["shard"] "Bytes that the journal may have.";
+    JOURNAL_LIMIT = Gauge "ouzel_journal_limit_bytes" ["shard"] "Capacity of the journal in bytes.";
     JOURNAL_OCCUPANCY = Gauge "ouzel_journal_occupancy_ratio" ["shard"] "Share of the journal in use, from 0 to 1; producers are slowed down before it is full.";
-    JOURNAL_WRAPS = Counter "ouzel_journal_wraps_total" ["shard"] "Times the journal came round.";
+    JOURNAL_WRAPS = Counter "ouzel_journal_wraps_total" ["shard"] "Times the journal wrapped around.";
     CARRIES = Counter "ouzel_journal_carries_total" ["shard"] "Small remainders that were carried forward in the journal.";
-    CARRY_BYTES = Counter "ouzel_journal_carried_bytes_total" ["shard"] "Bytes of those.";
+    CARRY_BYTES = Counter "ouzel_journal_carried_bytes_total" ["shard"] "Bytes that were carried forward in the journal.";
     CHECKPOINTS = Counter "ouzel_checkpoints_total" ["shard"] "Checkpoints written.";
     SEGMENT_BYTES = Counter "ouzel_segment_written_bytes_total" ["shard"] "Bytes written into segment files.";
     SEGMENT_SYNCS = Counter "ouzel_segment_syncs_total" ["shard"] "fdatasyncs of segments and their side files.";
     DIRTY_BYTES = Gauge "ouzel_dirty_bytes" ["shard"] "Appended bytes that no segment holds yet.";
-    COMPACTIONS = Counter "ouzel_compactions_total" ["shard"] "Compactions of partitions that came to their end.";
+    COMPACTIONS = Counter "ouzel_compactions_total" ["shard"] "Completed compactions of partitions.";
     COMPACTED_BYTES = Counter "ouzel_compacted_bytes_total" ["shard"] "Bytes of segments that compaction has rewritten.";
     COMPACTION_REMOVED = Counter "ouzel_compaction_removed_bytes_total" ["shard"] "Bytes that compaction has removed.";
-    SCRUBBED_BYTES = Counter "ouzel_scrubbed_bytes_total" ["shard"] "Stored bytes that were read and checked although nobody asked for them.";
-    DAMAGES_FOUND = Counter "ouzel_damaged_places_total" ["shard"] "Damaged places in stored records that were found. The log names them.";
+    SCRUBBED_BYTES = Counter "ouzel_scrubbed_bytes_total" ["shard"] "Stored bytes that the background scrub has read and checked.";
+    DAMAGES_FOUND = Counter "ouzel_damaged_places_total" ["shard"] "Damaged ranges found in stored records. The broker's log lists them.";
     CACHE_BYTES = Gauge "ouzel_cache_bytes" ["shard"] "Memory of the tail cache.";
-    CACHE_HITS = Counter "ouzel_cache_hits_total" ["shard"] "Reads of one partition that memory answered.";
-    CACHE_MISSES = Counter "ouzel_cache_misses_total" ["shard"] "Reads of one partition that took the disk.";
-    PRODUCERS = Gauge "ouzel_idempotent_producers" ["shard"] "Idempotent producers that partitions remember, each partition its own.";
-    PRODUCERS_FORGOTTEN = Counter "ouzel_idempotent_producers_forgotten_early_total" ["shard"] "Idempotent producers that were forgotten for want of memory, before they were silent for a day. A batch that one of them sends again is stored twice.";
-    RESERVE_BYTES = Gauge "ouzel_reserve_bytes" ["shard"] "Space held on the disk for the time when it is full.";
+    CACHE_HITS = Counter "ouzel_cache_hits_total" ["shard"] "Partition reads served from memory.";
+    CACHE_MISSES = Counter "ouzel_cache_misses_total" ["shard"] "Partition reads served from disk.";
+    PRODUCERS = Gauge "ouzel_idempotent_producers" ["shard"] "Idempotent producers with state, counted once for each partition.";
+    PRODUCERS_FORGOTTEN = Counter "ouzel_idempotent_producers_forgotten_early_total" ["shard"] "Idempotent producers \
+         whose state was evicted for lack of memory before they were idle for a day. If such a producer resends a \
+         batch, the batch is stored twice.";
+    RESERVE_BYTES = Gauge "ouzel_reserve_bytes" ["shard"] "Disk space reserved so that the shard can finish its work on a full disk.";
 
-    TOPIC_PARTITIONS = Gauge "ouzel_topic_partitions" ["topic"] "Partitions of the topic that answered.";
+    TOPIC_PARTITIONS = Gauge "ouzel_topic_partitions" ["topic"] "Partitions of the topic on shards that responded.";
     TOPIC_BYTES_IN = Counter "ouzel_topic_bytes_in_total" ["topic"] "Bytes of batches appended.";
     TOPIC_RECORDS_IN = Counter "ouzel_topic_records_in_total" ["topic"] "Records appended.";
     TOPIC_BYTES_OUT = Counter "ouzel_topic_bytes_out_total" ["topic"] "Bytes of records in responses to fetches, as they are stored.";
     TOPIC_STORED = Gauge "ouzel_topic_stored_bytes" ["topic"] "Bytes stored.";
-    TOPIC_SEGMENTS = Gauge "ouzel_topic_segments" ["topic"] "Segments of its partitions.";
-    TOPIC_UNCOMPACTED = Gauge "ouzel_topic_uncompacted_bytes" ["topic"] "Bytes that came since the last compaction of their partition; all bytes if there was none.";
+    TOPIC_SEGMENTS = Gauge "ouzel_topic_segments" ["topic"] "Segments of the topic's partitions.";
+    TOPIC_UNCOMPACTED = Gauge "ouzel_topic_uncompacted_bytes" ["topic"] "Bytes appended since the last compaction of their partition; all bytes if there was none.";
 
-    GROUPS = Gauge "ouzel_consumergroups" [] "Groups of consumers.";
-    GROUP_LOGS_UNREAD = Gauge "ouzel_consumergroup_logs_unread" [] "Partitions of __consumer_offsets whose groups are not known yet, because their log is being read or cannot be.";
+    GROUPS = Gauge "ouzel_consumergroups" [] "Consumer groups.";
+    GROUP_LOGS_UNREAD = Gauge "ouzel_consumergroup_logs_unread" [] "Partitions of __consumer_offsets whose groups are \
+         not loaded, because the log is still being read or is unreadable.";
     GROUP_STATE = Gauge "ouzel_consumergroup_state" ["consumergroup", "state"] "Always 1; Kafka's name of the state that the group is in.";
     GROUP_MEMBERS = Gauge "ouzel_consumergroup_members" ["consumergroup"] "Members of the group.";
     GROUP_OFFSET = Gauge "ouzel_consumergroup_current_offset" ["consumergroup", "topic", "partition"] "Offset that the group has committed.";
-    GROUP_LAG = Gauge "ouzel_consumergroup_lag" ["consumergroup", "topic", "partition"] "Records between what the group has committed and the high watermark; missing where the partition is not known.";
-    GROUP_LAG_SUM = Gauge "ouzel_consumergroup_lag_sum" ["consumergroup"] "The same of all partitions of the group that are shown.";
+    GROUP_LAG = Gauge "ouzel_consumergroup_lag" ["consumergroup", "topic", "partition"] "Records between the group's committed offset and the high watermark; missing if the partition is unknown.";
+    GROUP_LAG_SUM = Gauge "ouzel_consumergroup_lag_sum" ["consumergroup"] "Sum of the lag over all partitions of the group that are shown.";
 
     LEFT_OUT = Gauge "ouzel_series_left_out" ["kind"] "Topics, groups and partitions of groups that have no series of their own because there are too many.";
 }

@@ -48,13 +48,13 @@ impl Query {
                 }
                 _ => {
                     return Err(illegal(
-                        format!("{key}={value} is not understood"),
-                        "there are from=earliest, from=latest, offset, timestamp, limit and record_bytes",
+                        format!("{key}={value} is invalid"),
+                        "valid parameters are from=earliest, from=latest, offset, timestamp, limit and record_bytes",
                     ));
                 }
             };
             if from.replace(begin).is_some() {
-                return Err(illegal("there are two beginnings", "one of from, offset and timestamp is possible"));
+                return Err(illegal("the query has two start positions", "use only one of from, offset and timestamp"));
             }
         }
         let from =
@@ -69,8 +69,7 @@ fn illegal(what: impl Into<String>, why: impl Into<String>) -> Refusal {
 
 fn number(key: &str, text: &str, min: u64, max: u64) -> Result<u64, Refusal> {
     let number = text.parse().ok().filter(|number| (min..=max).contains(number));
-    number
-        .ok_or_else(|| illegal(format!("{key}={text} is not possible"), format!("it is a number from {min} to {max}")))
+    number.ok_or_else(|| illegal(format!("{key}={text} is invalid"), format!("expected a number from {min} to {max}")))
 }
 
 fn size(key: &str, text: &str, max: usize) -> Result<usize, Refusal> {

@@ -124,7 +124,7 @@ impl Socket {
 }
 
 fn too_slow() -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, "whoever asked does not read the answer")
+    io::Error::new(io::ErrorKind::TimedOut, "the client does not read the response")
 }
 
 impl AsyncRead for Socket {

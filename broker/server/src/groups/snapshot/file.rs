@@ -25,7 +25,7 @@ pub(in crate::groups) enum SnapshotError {
     Batch { batch: u64, error: BatchError },
     #[error("a record cannot be written: {0}")]
     Record(RecordError),
-    #[error("the groups are not served here any more")]
+    #[error("this shard no longer serves the groups")]
     Gone,
 }
 
@@ -206,7 +206,7 @@ impl SnapshotReader {
         let left = (HEADER_BYTES as u64 + self.header.body_bytes).saturating_sub(self.at);
         if left == 0 {
             equal("CRC of a snapshot's body", self.header.body_crc.into(), self.crc.into())?;
-            equal("bytes behind the last batch of a snapshot", 0, self.bytes.len() as u64)?;
+            equal("bytes after the last batch of a snapshot", 0, self.bytes.len() as u64)?;
             return Ok(None);
         }
         let wanted = limits::GROUP_SNAPSHOT_BUFFER_BYTES;

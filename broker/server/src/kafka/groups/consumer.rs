@@ -94,7 +94,7 @@ pub(super) async fn describe(connection: &Rc<KafkaConnection>, request: &KafkaRe
     let messages: Vec<String> = asked
         .group_ids
         .iter()
-        .map(|group_id| format!("Group {group_id} is not one whose broker assigns, or does not exist."))
+        .map(|group_id| format!("Group {group_id} does not use the consumer protocol, or does not exist."))
         .collect();
     let image = state.topics.image();
     let groups = asked.group_ids.iter().zip(&found).zip(&messages).map(|((group_id, found), message)| {

@@ -61,7 +61,7 @@ async fn find(state: &ShardState, kind: i8) -> Found {
         coordinator_type::SHARE => {
             return refused(KafkaError::INVALID_REQUEST, "This broker has no share groups.".to_owned());
         }
-        _ => return refused(KafkaError::INVALID_REQUEST, format!("There is no kind of coordinator {kind}.")),
+        _ => return refused(KafkaError::INVALID_REQUEST, format!("Unknown coordinator type {kind}.")),
     }
     match ensure_offsets_topic(state).await {
         Ok(()) => Found { error: KafkaError::NONE, message: None },
