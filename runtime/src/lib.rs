@@ -66,7 +66,7 @@ pub use ring::Operations;
 pub use run_config::RunConfig;
 pub use shard::{Shard, run, timeout_at};
 pub use signal::{Signal, Signals};
-pub use socket::{DIRECT_BYTES_MIN, PeerProgress, Socket};
+pub use socket::{PeerProgress, Socket};
 pub use sync::remote_oneshot;
 pub use tail::{ChunkLedger, SharedSlice, TailChunk, chunk_ledger};
 pub use time::{Elapsed, Instant};

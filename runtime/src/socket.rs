@@ -30,7 +30,6 @@ use crate::sync::Semaphore;
 use crate::sys;
 
 pub use progress::PeerProgress;
-pub use receive::DIRECT_BYTES_MIN;
 
 /// Receive buffers of the pool that one connection may own.
 pub(crate) const BUFFERS_MAX: usize = 2;
@@ -66,7 +65,9 @@ pub(crate) struct SocketState {
 struct Receive {
     /// Received bytes that nobody has read yet, in order.
     unread: VecDeque<Piece>,
-    /// The multishot receive in flight.
+    /// Set if the last piece was large. A multishot receive would then take more buffers than the connection may hold.
+    is_streaming: bool,
+    /// The receive into the pool that is in flight.
     armed: Option<OpKey>,
     cancelling: bool,
     /// Set while the connection is in the driver's list of crowded connections.

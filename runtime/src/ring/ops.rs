@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use io_uring::opcode;
-use io_uring::squeue::Entry;
+use io_uring::squeue::{Entry, Flags};
 use io_uring::types::{Fd, FsyncFlags};
 
 use super::owner::{Acceptor, Connection, DiskFile, Owner};
@@ -207,6 +207,13 @@ impl Op<Detached> {
         let entry = opcode::RecvMulti::new(fd(&socket), BUFFER_GROUP).build();
         // SAFETY: the entry points to no memory. The kernel takes that from the registered pool.
         unsafe { Self::new(entry, Memory::None, Owner::Connection(socket)) }
+    }
+
+    /// Receives into one buffer of the pool.
+    pub(crate) fn receive_one(socket: Rc<dyn Connection>) -> Self {
+        let entry = opcode::Recv::new(fd(&socket), std::ptr::null_mut(), 0).buf_group(BUFFER_GROUP).build();
+        // SAFETY: the entry points to no memory. The kernel takes that from the registered pool.
+        unsafe { Self::new(entry.flags(Flags::BUFFER_SELECT), Memory::None, Owner::Connection(socket)) }
     }
 
     /// Receives once, at most [`SPARE_BYTES`], into memory outside the pool.

@@ -18,7 +18,9 @@ use crate::ring::piece::Piece;
 use crate::ring::recv_pool::SPARE_BYTES;
 
 /// If fewer bytes than this are missing, a running multishot receive is not cancelled.
-pub const DIRECT_BYTES_MIN: usize = 16 * 1024;
+const DIRECT_BYTES_MIN: usize = 16 * 1024;
+/// After a piece of this size, the connection takes one buffer of the pool at a time.
+const STREAMING_BYTES_MIN: usize = 8 * 1024;
 
 /// The right to receive, which one task at a time has.
 struct Turn<'a>(&'a SocketState);
@@ -78,12 +80,13 @@ impl SocketState {
         receive.error.map_or(Ok(()), |error| Err(io::Error::from_raw_os_error(error)))
     }
 
-    /// Registers the task for a wake-up. Starts a multishot receive if the connection may hold more buffers.
+    /// Registers the task for a wake-up. Starts a receive if the connection may hold more buffers.
     fn wait(self: &Rc<Self>, cx: &mut Context<'_>) -> io::Result<()> {
         let mut receive = self.receive.borrow_mut();
         receive.waker = Some(cx.waker().clone());
         if receive.armed.is_none() && receive.unread.len() + self.lent.get() < BUFFERS_MAX {
-            receive.armed = Some(self.driver.start_detached(Op::receive_multi(self.clone()))?);
+            let op = if receive.is_streaming { Op::receive_one } else { Op::receive_multi };
+            receive.armed = Some(self.driver.start_detached(op(self.clone()))?);
             receive.cancelling = false;
         }
         Ok(())
@@ -252,6 +255,7 @@ impl Connection for SocketState {
         match result {
             0 => receive.eof = true,
             bytes if bytes > 0 => {
+                receive.is_streaming = bytes as usize >= STREAMING_BYTES_MIN;
                 receive.unread.extend(piece);
                 if receive.unread.len() + self.lent.get() >= BUFFERS_MAX && !receive.crowded {
                     receive.crowded = true;

@@ -10,10 +10,15 @@ use std::io;
 use bytes::BytesMut;
 use ouzel_protocol::kafka::FRAME_LENGTH_BYTES;
 use ouzel_protocol::native::{Api, FRAME_HEADER_BYTES, FrameHeader};
-use ouzel_runtime::{DIRECT_BYTES_MIN, PoolBuf, Shard, Socket, counting};
+use ouzel_runtime::{PoolBuf, Shard, Socket, counting};
 
+use crate::config::RECV_BUFFER_BYTES;
 use crate::connection::watch::{Receiving, Watch};
 use crate::fault::Fault;
+
+/// Smallest frame that is received past the buffers of the ring. That takes two receives for each frame, while one
+/// receive into a buffer brings several smaller frames.
+const LARGE_BYTES_MIN: usize = RECV_BUFFER_BYTES as usize / 2;
 
 /// Reads the frames of one connection in order.
 pub(crate) struct FrameReader {
@@ -129,7 +134,7 @@ impl FrameReader {
             self.consume(taken);
         }
         let missing = body_bytes - body.len();
-        self.is_steady = self.chunk.is_none() && body_bytes >= DIRECT_BYTES_MIN;
+        self.is_steady = self.chunk.is_none() && body_bytes >= LARGE_BYTES_MIN;
         if missing > 0 {
             let got = body.len();
             body = self.socket.recv_exact(body, missing).await.map_err(|error| match error.kind() {
