@@ -124,34 +124,37 @@ fn the_steady_paths_neither_allocate_for_records_nor_copy_more_than_they_must() 
     let fetch_bytes = whole.len();
     let fetched = fetch(&mut owner, read, 0, fetch_bytes);
     let across = fetch(&mut other, read, 0, fetch_bytes);
-    // Either shard may accept a connection of Kafka's protocol. The owner reads a batch where it was received, and
-    // sends from its own memory.
+    // Either shard may accept a connection of Kafka's protocol, so the client uses one partition of each. The owner
+    // reads a batch where it was received, and sends from its own memory.
     let wire = kafka::batch(Codec::None, &["v".repeat(15 * 1024).as_str()]);
-    let mut first = KafkaClient::connect(&broker);
-    first.create("wire");
-    first.create("once");
-    first.produce("once", 0, &wire);
-    let mut of_connections: Vec<(Cost, Cost)> = Vec::new();
-    for _ in 0..6 {
-        let mut client = KafkaClient::connect(&broker);
+    let mut client = KafkaClient::connect(&broker);
+    owner.created("wire", 2, &[]);
+    owner.created("once", 2, &[]);
+    let mut of_partitions: Vec<(Cost, Cost, Cost)> = Vec::new();
+    for partition in 0..2 {
+        client.produce("once", partition, &wire);
         let produced = by_kafka(wire.len(), || {
-            assert_eq!(client.produce("wire", 0, &wire).error_code, KafkaError::NONE);
+            assert_eq!(client.produce("wire", partition, &wire).error_code, KafkaError::NONE);
         });
         let mut session = (0, 0);
         let fetched = by_kafka(wire.len(), || {
-            let response = kafka::fetched(&client.ask(11, &session_request(session, &[("once", 0, 0)], &[])));
+            let response = kafka::fetched(&client.ask(11, &session_request(session, &[("once", partition, 0)], &[])));
             assert_eq!(response.rows[0].records.len(), wire.len());
             session = (response.session_id, session.1 + 1);
         });
-        of_connections.push((produced, fetched));
+        let without_session = by_kafka(wire.len(), || {
+            let response = kafka::fetched(&client.ask(11, &session_request((0, -1), &[("once", partition, 0)], &[])));
+            assert_eq!(response.rows[0].records.len(), wire.len());
+        });
+        of_partitions.push((produced, fetched, without_session));
     }
-    let cheapest = |cost: fn(&(Cost, Cost)) -> Cost| {
-        let costs = of_connections.iter().map(cost);
-        costs.min_by(|one, other| one.allocations.total_cmp(&other.allocations)).expect("there are six")
+    let cheapest = |cost: fn(&(Cost, Cost, Cost)) -> Cost| {
+        let costs = of_partitions.iter().map(cost);
+        costs.min_by(|one, other| one.allocations.total_cmp(&other.allocations)).expect("there are two")
     };
     let (produced_by_kafka, fetched_by_kafka) = (cheapest(|costs| costs.0), cheapest(|costs| costs.1));
-    let by_kafka = of_connections.iter().map(|(_, fetched)| fetched.copies).fold(0.0, f64::max);
-    println!("by kafka {of_connections:?}; native {small:?} {many:?} {fetched:?}");
+    let by_kafka = of_partitions.iter().map(|costs| costs.1.copies.max(costs.2.copies)).fold(0.0, f64::max);
+    println!("by kafka {of_partitions:?}; native {small:?} {many:?} {fetched:?}");
     let per_record = (many.allocations - few.allocations).max(0.0) / 59.0;
     println!(
         "costs {{\"allocations_per_record\":{per_record:.3},\"allocations_produce_small\":{:.2},\
@@ -177,6 +180,8 @@ fn the_steady_paths_neither_allocate_for_records_nor_copy_more_than_they_must() 
     assert!(by_kafka <= 1.0, "{by_kafka} copies of each byte that Kafka's clients are sent");
     assert!(produced_by_kafka.allocations <= 2.0 && produced_by_kafka.copies <= 2.02, "{produced_by_kafka:?}");
     assert!(fetched_by_kafka.allocations <= 2.0, "{fetched_by_kafka:?}");
+    let without_session = cheapest(|costs| costs.2);
+    assert!(without_session.allocations <= 2.0 && without_session.system_calls <= 4.0, "{without_session:?}");
     // One to receive and one to send. A produce request also waits for its commit.
     let system_calls = [small, produced_by_kafka, fetched, fetched_by_kafka].map(|cost| cost.system_calls);
     assert!(system_calls.iter().zip([6.0, 6.0, 4.0, 4.0]).all(|(got, most)| *got <= most), "{system_calls:?}");

@@ -9,8 +9,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::kafka::{FetchRequest, FetchResponse, FetchTopicResponse, KafkaError};
+use ouzel_protocol::native::FetchRow;
 use ouzel_runtime::sync::Permit;
-use ouzel_runtime::{Instant, Outgoing, SharedSlice};
+use ouzel_runtime::{Instant, Outgoing};
+use smallvec::SmallVec;
 
 use super::fetch_session::{FetchSession, Finding, News, read_row};
 use super::names;
@@ -22,13 +24,18 @@ use crate::fault::Fault;
 use crate::kafka::connection::KafkaConnection;
 use crate::limits;
 use crate::partitions::fetch::{Wanted, collect, trim};
-use crate::partitions::gathered::{gather, next_of};
+use crate::partitions::gathered::{Gathered, Gathering, gather, next_of};
 use crate::rows::{PartitionRef, ReadOutcome, ReadRow};
 use crate::shard::state::ShardState;
 use crate::wire_protocol::TopicsBy;
 
 /// First version in which requests name topics by id (KIP-516).
 const IDS_FROM: i16 = 13;
+/// Session id and epoch of a client that uses no sessions, such as librdkafka.
+const NO_SESSION: (i32, i32) = (0, -1);
+
+/// A list that needs no allocation for the few partitions of a usual consumer.
+type Few<T> = SmallVec<[T; 4]>;
 
 /// The session of a connection, except while a request uses it, and the permit for the session's memory.
 #[derive(Default)]
@@ -101,8 +108,8 @@ pub(crate) fn queue(connection: &Rc<KafkaConnection>, waiting: Waiting) {
     }
 }
 
-/// Handles the next request of a session, if it removes no partition and no earlier request is in flight. That is the
-/// steady state of a consumer. Its names are read in the receive buffer. Otherwise returns the request.
+/// Handles the steady requests of a consumer in the receive buffer, if no earlier request is in flight: those of a
+/// session that remove no partition, and those without a session whose records are here. Returns any other request.
 pub(crate) fn handle_at_once(
     connection: &Rc<KafkaConnection>,
     header: Header,
@@ -110,7 +117,11 @@ pub(crate) fn handle_at_once(
     frame: &[u8],
 ) -> Result<Option<Arrived<Option<Header>>>, Fault> {
     let fetch: FetchRequest<'_> = header.message(frame)?;
-    if !connection.in_order.is_turn_of(header.place) || !connection.fetch_session.is_steady(&fetch) {
+    let is_turn = connection.in_order.is_turn_of(header.place);
+    if is_turn && (fetch.session_id, fetch.session_epoch) == NO_SESSION {
+        return gather_outside(connection, header, &fetch, arrived);
+    }
+    if !is_turn || !connection.fetch_session.is_steady(&fetch) {
         return Ok(Some(arrived));
     }
     let Arrived { received, mut held, .. } = arrived;
@@ -172,19 +183,8 @@ async fn handle_outside(
     if topics_by == TopicsBy::Name {
         names::look_up(state, fetch.topics.iter().map(|topic| topic.topic)).await;
     }
-    let mut rows = Vec::new();
-    let mut epochs = Vec::new();
-    for topic in &fetch.topics {
-        let topic_id = match topics_by {
-            TopicsBy::Name => names::topic_id(state, topic.topic),
-            TopicsBy::Id => topic.topic_id,
-        };
-        for asked in &topic.partitions {
-            rows.push(read_row(topic_id, &asked));
-            epochs.push(asked.current_leader_epoch);
-        }
-    }
-    let refused = epoch_errors(state, rows.iter().map(|row: &ReadRow| row.at).zip(epochs));
+    let (rows, epochs) = rows_of(state, &fetch, topics_by);
+    let refused = epoch_errors(state, rows.iter().map(|row| row.at).zip(epochs));
     let (outcomes, permits) = read(connection, &rows, &refused, wanted).await?;
     let mut records = Vec::new();
     let mut findings = Vec::with_capacity(outcomes.len());
@@ -192,19 +192,81 @@ async fn handle_outside(
         findings.push(found(state, outcome, refused, topics_by, &mut records).await);
     }
     ticket.held.records = Some(trim(permits, findings.iter().map(|finding| finding.records_bytes).sum()));
-    let mut findings = findings.into_iter();
-    let topics = fetch.topics.iter().map(|topic| FetchTopicResponse {
-        topic: topic.topic,
-        topic_id: topic.topic_id,
-        partitions: topic
+    respond_outside(connection, &fetch, findings.into_iter(), ticket, next_of(records, Outgoing::push))
+}
+
+/// Handles a request without a session, if all records are in this shard's memory and they are enough for a response.
+/// Otherwise returns the request.
+fn gather_outside(
+    connection: &KafkaConnection,
+    header: Header,
+    fetch: &FetchRequest<'_>,
+    arrived: Arrived<Option<Header>>,
+) -> Result<Option<Arrived<Option<Header>>>, Fault> {
+    let topics_by = TopicsBy::of(header.version, IDS_FROM);
+    let (rows, epochs) = rows_of(&connection.state, fetch, topics_by);
+    let wanted = wanted(fetch, arrived.received);
+    let Some((mut gathered, permits)) = gather_for_kafka(connection, rows.iter().copied(), epochs, &wanted) else {
+        return Ok(Some(arrived));
+    };
+    let mut ticket = Ticket::new(header, arrived.held);
+    ticket.held.records = Some(permits);
+    let Gathered { rows, pieces } = &mut *gathered;
+    let findings = rows.iter().map(|row| finding_of(row, topics_by));
+    respond_outside(connection, fetch, findings, ticket, next_of(pieces.drain(..), Outgoing::share)).map(|()| None)
+}
+
+/// Returns the partitions that a request names, and the leader epochs that the client knows of them.
+fn rows_of(state: &ShardState, fetch: &FetchRequest<'_>, topics_by: TopicsBy) -> (Few<ReadRow>, Few<i32>) {
+    let rows = fetch.topics.iter().flat_map(|topic| {
+        let topic_id = if topics_by == TopicsBy::Id { topic.topic_id } else { names::topic_id(state, topic.topic) };
+        topic
             .partitions
             .iter()
-            .zip(&mut findings)
-            .map(|(asked, finding)| finding.response(asked.partition))
-            .collect(),
+            .map(|asked| (read_row(topic_id, &asked), asked.current_leader_epoch))
+            .collect::<Few<_>>()
     });
-    let response = FetchResponse { responses: topics.collect(), ..FetchResponse::default() };
-    ticket.respond_with_records(connection, &response, next_of(records, Outgoing::push))
+    rows.unzip()
+}
+
+/// Sends one finding for each partition of the request.
+fn respond_outside(
+    connection: &KafkaConnection,
+    fetch: &FetchRequest<'_>,
+    mut findings: impl Iterator<Item = Finding>,
+    ticket: Ticket,
+    records: impl FnMut(&mut Outgoing, usize),
+) -> Result<(), Fault> {
+    let mut rows = Few::new();
+    for topic in &fetch.topics {
+        rows.extend(topic.partitions.iter().zip(&mut findings).map(|(asked, found)| found.response(asked.partition)));
+    }
+    let mut rest = rows.as_slice();
+    let topics = fetch.topics.iter().map(|topic| {
+        let partitions = rest.split_off(..topic.partitions.len()).unwrap_or_default().into();
+        FetchTopicResponse { topic: topic.topic, topic_id: topic.topic_id, partitions }
+    });
+    let topics: Few<_> = topics.collect();
+    let response = FetchResponse { responses: topics.as_slice().into(), ..FetchResponse::default() };
+    ticket.respond_with_records(connection, &response, records)
+}
+
+/// Reads as [`gather`] does, unless the client has a wrong leader epoch or a batch must be converted.
+fn gather_for_kafka<'c>(
+    connection: &'c KafkaConnection,
+    rows: impl Iterator<Item = ReadRow> + Clone,
+    epochs: impl IntoIterator<Item = i32>,
+    wanted: &Wanted,
+) -> Option<(Gathering<'c>, (Permit, Permit))> {
+    let image = connection.state.topics.image();
+    if rows.clone().zip(epochs).any(|(row, epoch)| epoch_error(&image, (row.at, epoch)).is_some()) {
+        return None;
+    }
+    gather(connection, &connection.scratch.gathered, rows, wanted, |pieces| !convert::has_native(pieces))
+}
+
+fn finding_of(row: &FetchRow, topics_by: TopicsBy) -> Finding {
+    Finding::new(error_map::of_fetch(row.error, topics_by), row.high_watermark, row.log_start, row.records_bytes)
 }
 
 /// Handles a request in a session, and puts the session back. The response has only partitions with news for the
@@ -241,21 +303,17 @@ fn respond_gathered(
     wanted: &Wanted,
     mut ticket: Ticket,
 ) -> Result<Option<(FetchSession, Ticket)>, Fault> {
-    let state = &connection.state;
-    let epochs = session.rows().iter().map(|row| (row.at(), row.leader_epoch()));
-    if !session.is_found_at(state.topics.version()) || has_epoch_error(state, epochs) {
+    if !session.is_found_at(connection.state.topics.version()) {
         return Ok(Some((session, ticket)));
     }
     let rows = session.rows().iter().map(|row| *row.as_ref());
-    let is_kafkas = |pieces: &[SharedSlice]| !convert::has_native(pieces);
-    let Some((mut gathered, permits)) = gather(connection, &connection.scratch.gathered, rows, wanted, is_kafkas)
-    else {
+    let epochs = session.rows().iter().map(|row| row.leader_epoch());
+    let Some((mut gathered, permits)) = gather_for_kafka(connection, rows, epochs, wanted) else {
         return Ok(Some((session, ticket)));
     };
     let mut news = News::new();
     for (position, row) in gathered.rows.iter().enumerate() {
-        let error = error_map::of_fetch(row.error, session.topics_by());
-        let finding = Finding::new(error, row.high_watermark, row.log_start, row.records_bytes);
+        let finding = finding_of(row, session.topics_by());
         if session.note(position, &finding) {
             news.push((position, finding));
         }
@@ -330,12 +388,6 @@ async fn found(
 fn epoch_errors(state: &ShardState, asked: impl Iterator<Item = (PartitionRef, i32)>) -> Vec<Option<KafkaError>> {
     let image = state.topics.image();
     asked.map(|asked| epoch_error(&image, asked)).collect()
-}
-
-/// Returns whether [`epoch_errors`] would return any error.
-fn has_epoch_error(state: &ShardState, mut asked: impl Iterator<Item = (PartitionRef, i32)>) -> bool {
-    let image = state.topics.image();
-    asked.any(|asked| epoch_error(&image, asked).is_some())
 }
 
 fn epoch_error(image: &MetadataImage, (at, epoch): (PartitionRef, i32)) -> Option<KafkaError> {
