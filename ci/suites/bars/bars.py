@@ -4,6 +4,7 @@ counts."""
 
 import statistics
 from dataclasses import dataclass
+from functools import partial
 from typing import Callable
 
 from suites.bars import samples as take
@@ -180,13 +181,13 @@ def judge_wires(rounds):
     return verdict(ratio <= 1.2, f"{ratio:.2f} x ({kafka:.2f} of {native:.2f} s/GB at {rate:.0f} records/s)")
 
 
-def judge_kafka_cpu(rounds):
+def judge_kafka_cpu(name, rounds):
     """Judges only a run with --before."""
-    cpu, rate = (median(rounds, lambda s, at=at: s["kafka-16k"][at]) for at in ("cpu_s_per_gb", "mb_per_s"))
+    cpu, rate = (median(rounds, lambda s, at=at: s[name][at]) for at in ("cpu_s_per_gb", "mb_per_s"))
     text = f"{cpu:.2f} s/GB at {rate:.0f} MB/s"
-    if not all(isinstance(samples.get("before", {}).get("kafka-16k"), dict) for samples in rounds):
+    if not all(isinstance(samples.get("before", {}).get(name), dict) for samples in rounds):
         return Verdict("void", text)
-    ratio = median(rounds, lambda s: s["kafka-16k"]["cpu_s_per_gb"] / s["before"]["kafka-16k"]["cpu_s_per_gb"])
+    ratio = median(rounds, lambda s: s[name]["cpu_s_per_gb"] / s["before"][name]["cpu_s_per_gb"])
     return verdict(ratio <= 0.8, f"{ratio:.2f} x ({text})")
 
 
@@ -247,7 +248,8 @@ BARS = [
     Bar("device", ">= 0.7 x fio or CPU-bound, <= 2.1 x", ("fio-write", "produce-16k", "parts"), judge_device),
     Bar("cpu", "<= 1.5 x parts alone", ("parts", "produce-64k"), judge_cpu),
     Bar("kafka-wire", "<= 1.2 x native CPU/GB", ("both-wires",), judge_wires),
-    Bar("kafka-cpu", "<= 0.8 x CPU/GB of --before", ("kafka-16k",), judge_kafka_cpu),
+    Bar("kafka-cpu", "<= 0.8 x CPU/GB of --before", ("kafka-16k",), partial(judge_kafka_cpu, "kafka-16k")),
+    Bar("kafka-cpu-serial", "<= 0.8 x CPU/GB of --before", ("kafka-16k-serial",), partial(judge_kafka_cpu, "kafka-16k-serial")),
     Bar("tail-fetch", ">= 0.7 x bare loopback", ("loopback", "fetch-tail"), judge_tail_fetch),
     Bar("catch-up", ">= 0.7 x fio read", ("fio-read", "fetch-disk"), judge_catch_up),
     Bar("pipelining", ">= 0.8 x 16 connections", ("produce-16-connections", "produce-1-connection"),

@@ -1,5 +1,5 @@
-"""Sends records of 1 KiB with an idempotent producer of librdkafka, as fast as they are acknowledged. Prints one line
-of JSON. Arguments: bootstrap address, seconds, records in a batch, and `consume` to read the records back meanwhile.
+"""Sends records of 1 KiB with librdkafka, as fast as they are acknowledged. Prints one line of JSON. Arguments:
+bootstrap address, seconds, records in a batch, and options: `idempotent`, and `consume` to read the records meanwhile.
 """
 import json
 import sys
@@ -8,7 +8,7 @@ import time
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 LAST_S_MAX = 60
-producer = Producer({"bootstrap.servers": sys.argv[1], "enable.idempotence": True, "linger.ms": 20, "batch.num.messages": int(sys.argv[3]),
+producer = Producer({"bootstrap.servers": sys.argv[1], "enable.idempotence": "idempotent" in sys.argv[4:], "linger.ms": 20, "batch.num.messages": int(sys.argv[3]),
                      # More than 64 records with their headers need, so that the number of records ends a batch.
                      "batch.size": 131_072, "queue.buffering.max.messages": 16_384, "delivery.report.only.error": True,
                      # The figure would be wrong without a record that is not acknowledged.

@@ -184,7 +184,7 @@ def both_wires(machine, _):
         # Three rounds of the journal come first (rule M2).
         broker.bench("produce", "--partitions", 1, "--records", 3 * machine.journal_mib * 1024)
         before = broker.cpu_s()
-        sent = json.loads(run([*program, broker.bootstrap, seconds, 64], core=GENERATOR_CORE))
+        sent = json.loads(run([*program, broker.bootstrap, seconds, 64, "idempotent"], core=GENERATOR_CORE))
         kafka_cpu_s = broker.cpu_s() - before
         rate = int(sent["records"] / sent["seconds"])
         native = broker.bench("produce", "--partitions", 1, "--batch-bytes", "64KiB", "--connections", 1, "--in-flight", 5,
@@ -193,13 +193,13 @@ def both_wires(machine, _):
             "native_cpu_s_per_gb": native["broker_cpu_s_per_gb"], "native_rate": native["records_per_s"]}
 
 
-def kafka_16k(machine, _):
+def kafka_16k(machine, _, *options):
     """Produces batches of 16 KiB with librdkafka at full speed, while a consumer of librdkafka follows."""
     with directory_of(machine) as data_dir, Serve(machine, data_dir, {"journal.bytes.max": f"{machine.journal_mib}MiB"}) as broker:
         broker.bench("produce", "--partitions", 1, "--records", 3 * machine.journal_mib * 1024)
         broker.run("topic", "create", "wire")
         before = broker.cpu_s()
-        program = [machine.confluent(), "-m", "suites.bars.librdkafka", broker.bootstrap, 2 * machine.seconds, 16, "consume"]
+        program = [machine.confluent(), "-m", "suites.bars.librdkafka", broker.bootstrap, 2 * machine.seconds, 16, "consume", *options]
         sent = json.loads(run(program, core=GENERATOR_CORE))
         gigabytes = sent["records"] * RECORD_BYTES / 1e9
         return {"cpu_s_per_gb": (broker.cpu_s() - before) / gigabytes, "mb_per_s": 1000 * gigabytes / sent["seconds"]}
@@ -384,6 +384,8 @@ SAMPLES = {
     "tail-under-backfill": tail_under_backfill,
     "both-wires": both_wires,
     "kafka-16k": kafka_16k,
+    # An idempotent producer of librdkafka has one such request in flight, so each request has a commit of its own.
+    "kafka-16k-serial": lambda machine, samples: kafka_16k(machine, samples, "idempotent"),
     "topics": topics,
     "many-topics": many_topics,
     "partitions": partitions,
