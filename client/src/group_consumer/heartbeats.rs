@@ -147,7 +147,7 @@ async fn speak(shared: &Shared) -> Spoken {
             }
         };
         let has_changed = before != (membership.epoch(), membership.wanted());
-        let is_news = has_changed || membership.failure().is_some() || !membership.has_what_it_is_to();
+        let is_news = has_changed || membership.failure().is_some() || !membership.owns_its_target();
         (spoken, is_news)
     };
     if is_news {

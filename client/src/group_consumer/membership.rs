@@ -86,8 +86,8 @@ pub(crate) struct Membership {
     epoch: MemberEpoch,
     life: Life,
     target: Arc<Assignment>,
-    /// The assignment that the program is settling. It may already read partitions that are no longer in `target`.
-    settling: Option<Arc<Assignment>>,
+    /// The partitions that the program has seen since it last acknowledged. It may read them, even outside `target`.
+    settling: Assignment,
     /// The partitions that the program reads, as it last said.
     owned: Assignment,
     /// The partitions in the last heartbeat that had any. `None` if the assignment has changed since.
@@ -107,7 +107,7 @@ impl Membership {
             epoch: MemberEpoch::JOIN,
             life: Life::default(),
             target: Arc::default(),
-            settling: None,
+            settling: Assignment::new(),
             owned: Assignment::new(),
             reported: None,
             says_everything: true,
@@ -131,7 +131,7 @@ impl Membership {
     /// The same as [`wanted`](Self::wanted), for the program, which may now begin to read these partitions. The broker
     /// gives none of them to another member before [`acknowledge`](Self::acknowledge).
     pub(crate) fn settle(&mut self) -> (Life, Arc<Assignment>) {
-        self.settling = Some(Arc::clone(&self.target));
+        self.settling.extend(Assignment::clone(&self.target));
         self.wanted()
     }
 
@@ -141,7 +141,7 @@ impl Membership {
     }
 
     /// Returns whether the member reads exactly the assigned partitions.
-    pub(crate) fn has_what_it_is_to(&self) -> bool {
+    pub(crate) fn owns_its_target(&self) -> bool {
         *self.target == self.owned
     }
 
@@ -170,7 +170,7 @@ impl Membership {
         if self.life != life {
             return false;
         }
-        self.settling = None;
+        self.settling.clear();
         self.owned.clone_from(owned);
         self.reported.as_ref() != Some(&self.held())
     }
@@ -178,7 +178,7 @@ impl Membership {
     /// Returns the partitions that the program reads, or may begin to read before the next heartbeat.
     fn held(&self) -> Assignment {
         let mut held = self.owned.clone();
-        for (at, topic_id) in self.settling.as_deref().into_iter().chain([&*self.target]).flatten() {
+        for (at, topic_id) in self.settling.iter().chain(&*self.target) {
             held.insert(at.clone(), *topic_id);
         }
         held
@@ -288,7 +288,7 @@ impl Membership {
         self.epoch = MemberEpoch::JOIN;
         self.life = Life(self.life.0 + 1);
         self.target = Arc::default();
-        self.settling = None;
+        self.settling.clear();
         self.owned.clear();
         self.reported = None;
         self.says_everything = true;
@@ -367,6 +367,8 @@ mod tests {
         member.heard(response(3, Some(&[0])));
         let (life, _) = member.settle();
         member.heard(response(3, Some(&[])));
+        // The first attempt failed half-way, and the application tries again.
+        member.settle();
         assert_eq!(owned(&member.heartbeat()), Some(vec![0]));
         assert!(member.acknowledge(life, &Assignment::new()), "the broker waits for this");
         assert_eq!(owned(&member.heartbeat()), Some(Vec::new()));
