@@ -186,20 +186,23 @@ async fn read_disk(core: &Rc<Core>, plan: &DiskPlan) -> Result<Vec<Bytes>, Stora
         return read_straddle(wanted, Vec::new());
     }
     let open = core.open_segment(plan.segment).await?;
-    let parts = match read_ranges(&open, wanted).await {
-        Err(StorageError::Corrupt { position, .. }) => read_around(&open, wanted, position).await,
+    match read_ranges(core, &open, wanted).await {
+        Err(StorageError::Corrupt { position, .. }) => read_around(core, &open, wanted, position).await,
         result => result,
-    }?;
-    core.background.spend(parts.iter().map(|part| part.len() as u64).sum());
-    Ok(parts)
+    }
 }
 
 /// Reads near a damaged range at byte `damage`. Returns the sound batches before it, or else checks the batches of the
 /// range one by one.
-async fn read_around(open: &OpenSegment, wanted: &Wanted, damage: u64) -> Result<Vec<Bytes>, StorageError> {
+async fn read_around(
+    core: &Core,
+    open: &OpenSegment,
+    wanted: &Wanted,
+    damage: u64,
+) -> Result<Vec<Bytes>, StorageError> {
     if damage > 0 {
         let before = Wanted { valid: damage, straddle: Slices::new(), ..wanted.clone() };
-        match read_ranges(open, &before).await {
+        match read_ranges(core, open, &before).await {
             Ok(parts) if parts.is_empty() => {}
             Err(StorageError::Corrupt { .. }) => {}
             read => return read,
@@ -209,12 +212,13 @@ async fn read_around(open: &OpenSegment, wanted: &Wanted, damage: u64) -> Result
     Ok(if batches.is_empty() { Vec::new() } else { vec![batches] })
 }
 
-async fn read_ranges(open: &OpenSegment, plan: &Wanted) -> Result<Vec<Bytes>, StorageError> {
+async fn read_ranges(core: &Core, open: &OpenSegment, plan: &Wanted) -> Result<Vec<Bytes>, StorageError> {
     let mut position = open.index.borrow().floor_by_offset(plan.from).map_or(0, |slot| slot.position).min(plan.valid);
     let mut wanted = plan.bytes_max as u64 + INDEX_INTERVAL_BYTES;
     while position < plan.valid {
         let to = (position + wanted).min(plan.valid);
         let (buf, start, bytes) = open.read(position, to).await?;
+        core.background.spend(bytes as u64);
         let window = Bytes::from(buf).slice(..bytes);
         // Range in the window of the whole batches from the first that contains `from` or a later offset.
         let mut take: Option<(usize, usize)> = None;

@@ -43,6 +43,9 @@ pub(crate) const MESSAGE_SPARE_BYTES: usize = 4096;
 /// Fetches of one shard's connections that hold memory while they wait for the disk. This is enough to keep the lanes
 /// of several shards busy, and takes a small part of the memory for records.
 pub(crate) const DISK_READER_COUNT_MAX: usize = 8;
+/// Time after which a fetch reads no more partitions of a shard. The client must get its response before it gives up,
+/// also if the disk is slow or the background budget is small.
+pub(crate) const READ_TIME_MAX: Duration = Duration::from_secs(1);
 /// Bytes that one read from disk returns to a consumer that is behind. A larger batch is returned alone.
 pub(crate) const CATCH_UP_BYTES_MAX: usize = 256 * 1024;
 /// Time for which the records of a batch are inspected before other tasks run (rule Q2).

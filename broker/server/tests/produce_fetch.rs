@@ -297,3 +297,28 @@ fn a_reader_that_catches_up_from_disk_gets_small_responses_and_all_records() {
     assert!(responses > 100, "{responses} responses");
     broker.stop().expect("a clean stop");
 }
+
+#[test]
+fn a_fetch_of_many_partitions_ends_early_if_the_background_budget_is_small() {
+    let dir = directory();
+    let slow = || ouzel_broker::BrokerConfig {
+        background_bytes_per_second_max: Some(1 << 20),
+        ..support::config(dir.path(), 1)
+    };
+    let broker = support::try_start(slow()).expect("the broker starts");
+    let mut client = Client::connect(broker.addresses().native);
+    let (topic, value) = (client.created("old", 30, &[]), "x".repeat(100_000));
+    let mut request = fetch_one(topic, 0, 0, 0, 1);
+    let first = request.partitions.remove(0);
+    request.max_bytes = 8 << 20;
+    for partition in 0..30 {
+        client.produced(topic, partition, &[&value]);
+        request.partitions.push(FetchPartition { partition: partition.into(), ..first });
+    }
+    broker.stop().expect("a clean stop");
+    let broker = support::try_start(slow()).expect("the broker starts");
+    let response = Client::connect(broker.addresses().native).fetch(&request);
+    let read = response.partitions.iter().filter(|row| row.records.iter().any(|piece| !piece.is_empty())).count();
+    assert!((1..16).contains(&read), "{read} partitions of 100 kB were read within a second");
+    broker.stop().expect("a clean stop");
+}

@@ -156,11 +156,11 @@ pub(crate) async fn produced(state: &ShardState, batches: &mut [impl AsMut<Dispa
 pub(crate) async fn read(
     state: &ShardState,
     rows: &[ReadRow],
-    bytes_max: usize,
+    mut bytes_max: usize,
     at_least_one: bool,
 ) -> Vec<ReadOutcome> {
     let mut outcomes = Vec::with_capacity(rows.len());
-    let mut used = 0;
+    let (mut used, mut deadline) = (0, None);
     for row in rows {
         let left = bytes_max.saturating_sub(used).min(row.bytes_max);
         let outcome = match read_one(state, row, left, at_least_one && used == 0).await {
@@ -168,6 +168,11 @@ pub(crate) async fn read(
             Err(error) => ReadOutcome::refused(error),
         };
         used += outcome.bytes();
+        if outcome.is_from_disk
+            && state.shard.now() > *deadline.get_or_insert(state.shard.now() + limits::READ_TIME_MAX)
+        {
+            bytes_max = 0;
+        }
         outcomes.push(outcome);
     }
     outcomes
