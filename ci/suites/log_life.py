@@ -68,7 +68,7 @@ class Life:
         low, high = self.until("sized", lambda low, _: low >= 30)
         self.checks.equal("the oldest segments go and 2 MiB stay", (30 <= low <= 40, high), (True, 60))
         self.checks.equal("a consumer of deleted records goes on at the beginning", self.first_read("sized", 0, "earliest"), low)
-        self.checks.equal("or is told", self.first_read("sized", 0, "error"), "_AUTO_OFFSET_RESET")
+        self.checks.equal("or gets an error", self.first_read("sized", 0, "error"), "_AUTO_OFFSET_RESET")
         self.broker.kill()
         self.broker.start()
         self.checks.equal("the beginning is the same after kill -9", self.range("sized"), (low, high))

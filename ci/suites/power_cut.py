@@ -30,7 +30,7 @@ def arguments():
     parser.add_argument("--data-dir", type=os.path.abspath, default=os.path.join(command.TARGET, "power-cut"),
                         help="where the disk's image is made (default: a directory beside the build)")
     parser.add_argument("--mutations", action="store_true", help="build with each rule of durability taken out in turn, and see the simulator "
-                        "notice each; what it does not notice is tried on ci/crash. Then the real rounds must notice those that only they are "
+                        "notice each; the others are tried on ci/crash. Then the real rounds must notice those that only they are "
                         "meant for")
     parser.add_argument("--mutation", help="take one rule out of the broker, to see the real rounds fail")
     asked = parser.parse_args()

@@ -65,7 +65,7 @@ exec "{shutil.which("cargo")}" "$command" --quiet --locked --manifest-path "{com
             # The broker has a process group of its own, together with cargo. Only that group is ended.
             os.killpg(broker.pid, signal.SIGTERM)
             broker.wait()
-    print(f"ci/readme: a command of {document} ended with exit code {status}" if status else f"ci/readme: every command of {document} did what it says")
+    print(f"ci/readme: a command of {document} ended with exit code {status}" if status else f"ci/readme: every command of {document} passed")
     return int(status != 0)
 
 

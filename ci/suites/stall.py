@@ -117,9 +117,9 @@ def play(broker, results, kind, port, asked):
     client.socket.close()
     for request, seconds in slowest.items():
         if None in seconds:
-            results.check(False, f"{request}: no answer within {limit_s} s")
+            results.check(False, f"{request}: no response within {limit_s} s")
         else:
-            results.check(True, f"{request}: answered within {max(seconds) * 1000:.0f} ms")
+            results.check(True, f"{request}: response within {max(seconds) * 1000:.0f} ms")
     agrees = all((health == 200) == is_served for health, is_served in healths)
     results.check(agrees, f"/health says {sorted({health for health, _ in healths})}, as clients are served or not")
     print(f"  {min(left)} of {asked.count} connections were still open at the end")

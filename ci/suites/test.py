@@ -21,7 +21,7 @@ def main():
     parser = command.parser("ci/test", __doc__, keep=False, profile=False)
     parser.add_argument("--executor", choices=["own", "glommio", "both"], default="own",
                         help="own: the runtime's own executor (default), and the runtime's tests on glommio as well; glommio: everything is "
-                        "built so that shards run on glommio where nobody chooses; both: one after the other")
+                        "built so that shards run on glommio by default; both: one after the other")
     asked, steps = parser.parse_args(), Steps()
     os.chdir(command.ROOT)
     if command.prepared("prepare_host") is None or command.prepared("prepare_toolchain") is None:

@@ -131,8 +131,8 @@ def configs(s):
     s.step("set an unknown one", "config_set", done, topic=t, name="no.such.thing", value="1")
     s.step("set nonsense", "config_set", done, topic=t, name="max.message.bytes", value="many")
     s.step("replace all (AlterConfigs)", "config_replace", done, topic=t, name="message.timestamp.type", value="LogAppendTime")
-    s.step("what was set before that", "config_get", topic=t, name="max.message.bytes")
-    s.step("what was set by that", "config_get", topic=t, name="message.timestamp.type")
+    s.step("the earlier setting", "config_get", topic=t, name="max.message.bytes")
+    s.step("the new setting", "config_get", topic=t, name="message.timestamp.type")
     s.step("set retention.ms", "config_set", done, topic=t, name="retention.ms", value="86400000")
     s.step("a topic that is not there", "config_get", topic=s.topic("-absent"), name="max.message.bytes")
 
@@ -167,7 +167,7 @@ def delete_records(s):
     if not s.can:
         return
     s.step("earliest", "offset", topic=t, partition=0, at="earliest")
-    s.step("what is deleted is out of range", "fetch", lambda found: found and found["offset"], topic=t, partition=0, offset=10)
+    s.step("deleted records are out of range", "fetch", lambda found: found and found["offset"], topic=t, partition=0, offset=10)
     s.step("the first that is left", "fetch", lambda found: found and found["offset"], topic=t, partition=0, offset=100)
     s.step("beyond the end", "delete_records", topic=t, partition=0, before=5000)
     s.step("all", "delete_records", topic=t, partition=0, before=-1)

@@ -53,7 +53,7 @@ class Checks:
         self.page("nowhere", "There is nothing here")
 
     def create(self):
-        """A topic is made with the form, from the keyboard; what is wrong with one is said in the form."""
+        """The form creates a topic from the keyboard, and shows the reason for a refusal."""
         browser = self.browser
         self.page("topics", "Create a topic")
         browser.run("document.querySelector('summary').focus()")
@@ -96,10 +96,10 @@ class Checks:
         self.page(f"topics/{ODD}/messages?partition=0", "last", "of no date", "none", DEEP[:100], "e2 80 ae")
         browser.screenshot(f"{self.pictures}/messages-odd.png")
         styles = browser.run("return [...document.querySelectorAll('.records :is(code, pre)')].map((node) => getComputedStyle(node).unicodeBidi)")
-        expect(styles and set(styles) == {"isolate"}, f"what stands beside a value keeps its direction: {styles}")
+        expect(styles and set(styles) == {"isolate"}, f"the text beside a value keeps its direction: {styles}")
 
     def follow(self):
-        """A page that follows shows what comes without being asked."""
+        """A page that follows shows new records by itself."""
         self.page(f"topics/{TOPIC}/messages?partition=0", "first")
         self.browser.click(".check input")
         self.broker.run("produce", TOPIC, "--partition", "0", lines="came by itself\n")
@@ -107,7 +107,7 @@ class Checks:
         self.browser.click(".check input")
 
     def headers(self):
-        """Headers, values that are no text, and records without a value are shown as what they are."""
+        """Headers, values that are no text, and records without a value are marked as such."""
         if not shutil.which("kcat"):
             raise Skipped("kcat is not installed")
         def kcat(*words, lines):
@@ -181,7 +181,7 @@ class Checks:
         self.browser.until("defaults are left out", "return !document.querySelector('main').innerText.includes('spin.us')")
 
     def overview(self):
-        """The plots show traffic, and say what they show."""
+        """The plots show traffic, and have labels."""
         self.page("overview", "Throughput")
         # One sample before the traffic and one after it.
         self.broker.run("topic", "create", "clicks", "--partitions", "4")

@@ -98,7 +98,7 @@ class Run:
         return self.compacting()
 
     def round(self):
-        """Kills the broker once or twice and checks all partitions. Returns what happened."""
+        """Kills the broker once or twice and checks all partitions. Returns a summary."""
         if self.rng.random() < 0.2:
             # Reads from memory as well, where compacted records may still be.
             end = time.monotonic() + self.rng.uniform(0.2, 1)

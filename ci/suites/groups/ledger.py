@@ -73,7 +73,7 @@ def checked(members, ends, each_once=False, all_own=True):
         "none skipped": skipped(members),
         "no two owners": two_owners(members),
         "processed by its owner": strangers(members) if all_own else [],
-        "repeats only what was not committed": repeats(members),
+        "repeats only uncommitted records": repeats(members),
         "no member failed": [f"{member.name}: {event['why']}" for member in members for event in member.said("failed")],
     }
     if each_once:

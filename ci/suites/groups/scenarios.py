@@ -246,7 +246,7 @@ def static_members(play):
 
     def back(gone, new, had):
         s.start(new, spare[new], instance=f"{s.group}-1")
-        s.until(lambda: s.members[new].owned() == had, f"{new} has what {gone} had")
+        s.until(lambda: s.members[new].owned() == had, f"{new} has the partitions of {gone}")
         noticed = [m.name for m, before in others.items() if (m.generation(), len(m.said("owns"))) != before]
         faults[f"nobody notices that {gone} comes back"] = f"a rebalance at {noticed}" if noticed else ""
         s.progressed()
@@ -283,7 +283,7 @@ def cooperative(play):
                 faults.append(f"{name} gave away {sorted(kept - set(event['at']))} and got it back")
     s.drained()
     s.close_all()
-    return s.judged(each_once=True) | {"what stays is not given away": some(faults)}
+    return s.judged(each_once=True) | {"kept partitions are not revoked": some(faults)}
 
 
 @scenario(["confluent-kafka", "kafka-clients"], long=["kafka-clients"])
@@ -325,7 +325,7 @@ def kafka_consumer_groups(play):
     shown = {name: sorted(f"{row['TOPIC']}/{row['PARTITION']}" for row in rows if row["CLIENT-ID"] == name) for name in owners}
     seen("--describe names the owners", shown == owners, rows)
     is_sum = lambda row: int(row["CURRENT-OFFSET"]) + int(row["LAG"]) == int(row["LOG-END-OFFSET"])
-    seen("the lag is what lies between", len(rows) == 3 and all(map(is_sum, rows)), rows)
+    seen("the lag is the end minus the commit", len(rows) == 3 and all(map(is_sum, rows)), rows)
     rows = tool.rows("--describe", "--group", s.group, "--members")
     seen("--members counts their partitions", {row["CLIENT-ID"]: int(row["#PARTITIONS"]) for row in rows} ==
          {name: len(owned) for name, owned in owners.items()}, rows)
@@ -342,8 +342,8 @@ def kafka_consumer_groups(play):
 
     ends = {place: str(end) for place, end in s.ends.items()}
     seen("all is committed", tool.offsets(s.group) == ends, tool.offsets(s.group))
-    seen("Kafka's formatter reads what the coordinator wrote", tool.stored(s.group) == s.ends, tool.stored(s.group))
-    seen("a dry run says what it would do", tool.reset(s.group, "--to-earliest", "--all-topics", "--dry-run") == dict.fromkeys(ends, 0), "")
+    seen("Kafka's formatter reads the coordinator's records", tool.stored(s.group) == s.ends, tool.stored(s.group))
+    seen("a dry run prints the new offsets", tool.reset(s.group, "--to-earliest", "--all-topics", "--dry-run") == dict.fromkeys(ends, 0), "")
     seen("and does nothing", tool.offsets(s.group) == ends, tool.offsets(s.group))
     for words, offset in ((["--to-earliest"], 0), (["--shift-by", "5"], 5), (["--to-offset", "7"], 7), (["--by-duration", "PT1H"], 0)):
         way = " ".join(words)
@@ -366,13 +366,13 @@ def a_hundred_members(play):
     for at in range(100):
         s.start(f"m{at:03}", hosts[at % 4])
     s.until(lambda: s.shares() == [1] * 100, "a hundred members own one partition each", 180)
-    s.until(s.described, "DescribeGroups says what the members say")
+    s.until(s.described, "DescribeGroups agrees with the members")
     for wave in range(10):
         for at in range(10 * wave, 10 * wave + 10):
             s.hosts[f"m{at:03}"].tell(s.members[f"m{at:03}"], do="close", name=s.members[f"m{at:03}"].name)
             s.start(f"n{at:03}", hosts[at % 4])
         s.until(lambda: s.shares() == [1] * 100, f"after {wave + 1} of 10 waves everybody owns one", 180)
-    s.until(s.described, "DescribeGroups says what the members say")
+    s.until(s.described, "DescribeGroups agrees with the members")
     s.drained()
     s.close_all()
     return s.judged(each_once=True)

@@ -235,7 +235,7 @@ class Stage:
 
     def until_shared(self, *wanted):
         self.until(lambda: self.shares() == sorted(wanted, reverse=True), f"the members own {wanted}")
-        self.until(self.described, "DescribeGroups says what the members say")
+        self.until(self.described, "DescribeGroups agrees with the members")
 
     def until_balanced(self):
         """Waits until all partitions have an owner, the members' numbers of partitions differ by at most one, and the
@@ -246,7 +246,7 @@ class Stage:
             return shares is not None and shares[0] - shares[-1] <= 1
 
         self.until(balanced, "everything is owned, within one by everybody")
-        self.until(self.described, "DescribeGroups says what the members say")
+        self.until(self.described, "DescribeGroups agrees with the members")
 
     def described(self):
         return self.kafka.describe(self.group) == ("STABLE", {m.name: sorted(m.owned()) for m in self.living()})

@@ -246,7 +246,7 @@ def use_package(unit, service):
     unit.holds("the old broker goes on, and serves the new client", unit.consume)
     unit.holds("it stops in good order", service.stop)
     unit.holds("the new version starts on the old one's data", service.start)
-    unit.holds("what was stored is there", unit.consume)
+    unit.holds("the stored records are there", unit.consume)
 
     unit.does("the package is removed while its broker runs", "dpkg", "--remove", "ouzel")
     unit.holds("its binary is gone", lambda: not os.path.exists("/usr/bin/ouzel"))
@@ -254,6 +254,6 @@ def use_package(unit, service):
     unit.holds("the broker goes on without it", unit.consume)
     unit.holds("and stops in good order", service.stop)
     unit.holds("settings and data are kept", lambda: os.path.exists("/etc/ouzel/ouzel.toml") and os.path.isdir("/var/lib/ouzel/metadata"))
-    unit.does("it is installed again, on what was kept", "dpkg", "--install", second)
+    unit.does("it is installed again, on the kept data", "dpkg", "--install", second)
     unit.does("the package is purged", "dpkg", "--purge", "ouzel")
     unit.holds("nothing of it is left", lambda: not any(map(os.path.lexists, LEFTOVERS)))
