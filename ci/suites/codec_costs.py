@@ -21,7 +21,7 @@ def main():
     parser.add_argument("--dir", default="/var/tmp", help="a directory on a real disk (default: /var/tmp)")
     parser.add_argument("--before", metavar="OUZEL", help="a binary of another version, measured in the same rounds")
     asked = parser.parse_args()
-    ouzel = command.ouzel("release")
+    ouzel = command.ouzel("dist")
     binaries = {"before": asked.before, "after": ouzel} if asked.before else {"s/GB": ouzel}
     runs = collections.defaultdict(list)
     for number in range(1, asked.rounds + 1):

@@ -82,7 +82,7 @@ def costs(machine, samples):
     """Returns the figures that the counting test prints. They do not vary, so one round is enough."""
     if "costs" in machine.examples:
         return machine.examples["costs"]
-    text = run(["cargo", "test", "--locked", "-p", "ouzel-broker", "--test", "costs", "--", "--nocapture"])
+    text = run(["cargo", "test", "--locked", "--workspace", "--test", "costs", "--", "--nocapture"])
     lines = [line.removeprefix("costs ") for line in text.splitlines() if line.startswith("costs {")]
     if not lines:
         raise Missing("the counting test printed no figures")

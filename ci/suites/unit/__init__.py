@@ -111,7 +111,7 @@ def packages(unit, profile):
         unit.says("timeout", "--kill-after=10", 300, "cargo", "install", "--quiet", "--locked", "--version", version, "cargo-deb",
                   env={**environment, "CARGO_TARGET_DIR": f"{tools}/build"})
         os.mkdir(unit.path("target"))
-        os.symlink(os.path.dirname(unit.built), unit.path("target", "release"))
+        os.symlink(os.path.dirname(unit.built), unit.path("target", "dist"))
         environment |= {"CI_PREBUILT": "yes", "CARGO_TARGET_DIR": unit.path("target")}
     unit.says("tools/debian/build", "--output", unit.path("first.deb"), env=environment)
     unit.says("tools/debian/build", "--revision", 2, "--output", unit.path("second.deb"), env=environment)
