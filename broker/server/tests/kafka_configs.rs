@@ -232,7 +232,7 @@ fn only_the_requested_settings_are_described() {
     assert!(some.values().all(|row| row.synonyms.is_empty() && !row.has_documentation));
     let all = describe_all(&mut client, &[topic], None, false).remove(0).expect("a topic");
     let none_named = describe_all(&mut client, &[topic], Some(&[]), false).remove(0).expect("a topic");
-    assert_eq!((all.len(), none_named.len()), (38, 38), "Kafka's and two of ouzel's own");
+    assert_eq!((all.len(), none_named.len()), (40, 40), "37 of Kafka 4.4, one of Kafka 3, and two of ouzel's own");
     let resources = [
         topic,
         (resource_type::TOPIC, "nowhere"),

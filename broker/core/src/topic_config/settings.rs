@@ -74,6 +74,7 @@ impl TopicSetting {
 }
 
 const INT_MAX: i64 = i32::MAX as i64;
+const DECOMPRESSED_MAX: i64 = ouzel_protocol::limits::DECOMPRESSED_BYTES_MAX as i64;
 const LONG_MAX: i64 = i64::MAX;
 /// The largest 64-bit value. Kafka uses it for "no bound".
 const FOR_EVER: &str = "9223372036854775807";
@@ -122,6 +123,8 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         .about("How long tombstones stay in a compacted topic, in milliseconds.")
         .of_broker("log.cleaner.delete.retention.ms")
         .does(|rules, value| rules.change_compaction(|rules| rules.tombstone_ms = value.count())),
+    TopicSetting::new("errors.deadletterqueue.group.enable", "false", Domain::Switch)
+        .about("Whether share groups may use the topic as a dead-letter queue. Has no effect without share groups."),
     TopicSetting::new("file.delete.delay.ms", "60000", Domain::Time(0, LONG_MAX))
         .about("Delay before segment files are deleted. ouzel deletes them at once; reads in progress still complete.")
         .of_broker("log.segment.delete.delay.ms"),
@@ -148,6 +151,8 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         .about("Longest time that a record of a compacted topic may stay uncompacted, in milliseconds.")
         .of_broker("log.cleaner.max.compaction.lag.ms")
         .does(|rules, value| rules.change_compaction(|rules| rules.lag_ms_max = value.count())),
+    TopicSetting::new("max.decompressed.message.bytes", "2147483639", Domain::Bytes(DECOMPRESSED_MAX, INT_MAX))
+        .about("Largest record after decompression. ouzel limits each batch to 128 MiB and keeps no lower limit."),
     TopicSetting::new(
         "max.message.bytes",
         "1048588",
@@ -160,11 +165,11 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         .about("Has no effect, as in Kafka since 4.0: records are not converted to older formats.")
         .of_broker("log.message.downconversion.enable"),
     TopicSetting::new("message.timestamp.after.max.ms", "3600000", Domain::Time(0, LONG_MAX))
-        .about("How far the timestamp of a Kafka client's record may be in the future, in milliseconds.")
+        .about("How far the timestamp of a record may be in the future, in milliseconds.")
         .of_broker("log.message.timestamp.after.max.ms")
         .does(|rules, value| rules.timestamp_after_ms_max = value.number),
     TopicSetting::new("message.timestamp.before.max.ms", FOR_EVER, Domain::Time(0, LONG_MAX))
-        .about("How far the timestamp of a Kafka client's record may be in the past, in milliseconds.")
+        .about("How far the timestamp of a record may be in the past, in milliseconds.")
         .of_broker("log.message.timestamp.before.max.ms")
         .does(|rules, value| rules.timestamp_before_ms_max = value.number),
     TopicSetting::new("message.timestamp.type", "CreateTime", Domain::Word(&["CreateTime", "LogAppendTime"]))
