@@ -124,7 +124,7 @@ def places(data_dir, is_killed, groups_partition):
             ("checkpoint, one slot", rf"journals/{start}-0000/checkpoint\.0", 400),
             ("checkpoint, the other slot", rf"journals/{start}-0000/checkpoint\.1", 400),
             ("copy of the metadata log", r"metadata/.*\.copy", 8192), ("snapshot of groups", r"groups/.*\.snapshot", 100000),
-            ("mark of a clean stop", "clean-stop", 24), ("reserve", "reserve/.*", 4096)]:
+            ("node state", "node-state", 8192), ("mark of a clean stop", "clean-stop", 24), ("reserve", "reserve/.*", 4096)]:
         found = files(data_dir, pattern)
         first = 32 if kind == "index: slot" else 0
         yield kind, found[0] if found else None, first, end

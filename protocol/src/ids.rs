@@ -56,6 +56,16 @@ ids! {
     MetadataVersion(u64);
 }
 
+/// Random id of a data directory. An emptied directory gets a new one, and so does a copy.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct DirectoryId(pub u128);
+
+impl fmt::Display for DirectoryId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:032x}", self.0)
+    }
+}
+
 impl Offset {
     /// The first offset of every partition.
     pub const ZERO: Offset = Offset(0);

@@ -51,8 +51,8 @@ pub use durability::Durability;
 pub use error_code::ErrorCode;
 pub use group_description::{AssignedTopic, GroupDescription, MemberDescription};
 pub use ids::{
-    CorrelationId, Incarnation, LeaderEpoch, MemberEpoch, MetadataVersion, NodeId, Offset, PartitionId, PartitionIndex,
-    ProducerEpoch, ProducerId, ShardIndex, TopicId,
+    CorrelationId, DirectoryId, Incarnation, LeaderEpoch, MemberEpoch, MetadataVersion, NodeId, Offset, PartitionId,
+    PartitionIndex, ProducerEpoch, ProducerId, ShardIndex, TopicId,
 };
 pub use offset_spec::OffsetSpec;
 pub use producer::{ProducerStamp, Sequence};

@@ -24,6 +24,7 @@
 //! | `retention`, `compaction`, `truncate` | Remove records by age, by key, or from the end. |
 //! | `removal`, `freeing`, `strays` | Remove segment files, free their space in steps, and find files that no log knows. |
 //! | `recover`, `recovered`, `scan`, `replay` | Recover partitions after a start. |
+//! | `node_state` | Stores the identity of the node, and switches to the journals of a new start. |
 //! | `metadata_log` | Stores the metadata log, without knowing its records. |
 //! | `format` | Defines the files, one module for each format. |
 //! | `config`, `error`, `meter` | Define settings and errors, count, and measure times. |
@@ -59,6 +60,7 @@ mod memory;
 pub mod metadata_log;
 mod meter;
 pub mod mutation;
+mod node_state;
 mod partition;
 mod partitions;
 mod permits;
@@ -92,6 +94,7 @@ pub use compaction::{Compacted, Compaction};
 pub use config::{PartitionConfig, SEGMENT_DESCRIPTORS, StoreConfig};
 pub use error::StorageError;
 pub use meter::{PartitionSegments, PartitionTraffic, StoreMeasures, StoreStats};
+pub use node_state::NodeStateFile;
 pub use producers::ProducerLimits;
 pub use read::ReadPlan;
 pub use recover::{recover, recover_watched, retire_old};

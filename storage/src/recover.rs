@@ -2,8 +2,8 @@
 //! on one shard. No partition is open while it runs.
 //!
 //! Recovery reads the checkpoints and the journals of the committed start, but not the stored records. So its duration
-//! depends on the size of the journal, not on the stored bytes. Journals of other starts are ignored. The metadata
-//! record `NodeStarted` makes the journals of a start valid, so a start that died before it has no effect.
+//! depends on the size of the journal, not on the stored bytes. Journals of other starts are ignored. The node state
+//! puts the journals of a start in force, so a start that died before it wrote the node state has no effect.
 //!
 //! ## Decision table
 //!
@@ -12,7 +12,7 @@
 //!
 //! | # | Checkpoint slots | Commit `N` | `D` | Decision | Why |
 //! |---|---|---|---|---|---|
-//! | 1 | none valid (each holds its content twice) | any | any | refuse | a committed start has synced slot 1 before its metadata record |
+//! | 1 | none valid (each holds its content twice) | any | any | refuse | a committed start has synced slot 1 before its node state |
 //! | 2a | one valid or both | damaged by one flipped bit | `D >= N` | repaired in memory, reported | the next commit and the checksum tell which bit (`format/commit/mend.rs`) |
 //! | 2b | one valid or both | anything else | `D >= N` | refuse, naming file and byte | `N` was acknowledged: damage, not a torn write (J4) |
 //! | 2c | as 2b, and the operator accepts losses | | | continue after `N`; each partition ends where it misses records | every lost range is reported |
@@ -34,7 +34,7 @@
 //!
 //! | # | Entry | Decision |
 //! |---|---|---|
-//! | a | partition neither live nor ever assigned | refuse (J6) |
+//! | a | partition that the metadata does not know yet | as for a live one: old metadata must not destroy records |
 //! | b | partition dropped | skip |
 //! | c | commit below the partition's `replay_from` or its last truncation | skip: cut away, carried since, or checkpointed before the cut |
 //! | d | fragment without its first | skip if its bytes are in synced segments, else refuse |

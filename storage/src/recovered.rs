@@ -9,7 +9,7 @@ use ouzel_protocol::{Incarnation, LeaderEpoch, Offset, PartitionId};
 
 use crate::producers::ProducerState;
 
-/// The start whose journals contain the log: the last one that the metadata log has committed.
+/// The start whose journals contain the log: the last one that wrote the node state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CommittedStart {
     /// Incarnation of the start.
@@ -71,7 +71,7 @@ impl RecoveryReport {
 /// The state of every partition, ready for its owner shard.
 #[derive(Debug)]
 pub struct Recovered {
-    /// Live partitions, empty ones included.
+    /// Live partitions, empty ones included, and partitions on the disk whose ids the metadata has not assigned yet.
     pub partitions: BTreeMap<PartitionId, RecoveredPartition>,
     /// Summary of the recovery.
     pub report: RecoveryReport,

@@ -54,7 +54,7 @@ impl<'a> Replay<'a> {
         let partitions: Result<_, FormatError> = checkpoint
             .partitions
             .iter()
-            .filter(|partition| live.contains_key(&partition.partition))
+            .filter(|partition| !is_dropped(partition.partition, live, assigned))
             .map(|partition| Ok((partition.partition, restore(partition)?)))
             .collect();
         Ok(Self {
@@ -101,11 +101,8 @@ impl<'a> Replay<'a> {
             let (header, payload) = entry.map_err(|error| at(error.to_string()))?;
             count += 1;
             let id = header.partition;
-            if !self.live.contains_key(&id) {
-                if id < self.assigned.next {
-                    continue; // row b: dropped partition
-                }
-                return Err(at(format!("partition {id} was never assigned")));
+            if is_dropped(id, self.live, self.assigned) {
+                continue; // row b: dropped partition
             }
             let partition = self.partitions.entry(id).or_insert_with(|| Replayed::empty(id, 0));
             // Everything below the cut was synced and checkpointed before the truncation. The rest was cut away.
@@ -190,6 +187,11 @@ impl<'a> Replay<'a> {
         });
         Ok(partitions.collect())
     }
+}
+
+/// Returns whether the metadata has dropped a partition. It says nothing about ids that it has not assigned (row a).
+fn is_dropped(id: PartitionId, live: &BTreeMap<PartitionId, PartitionConfig>, assigned: AssignedIds) -> bool {
+    id < assigned.next && !live.contains_key(&id)
 }
 
 /// Applies one whole entry. Returns a description of the problem if the entry does not fit.

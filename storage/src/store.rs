@@ -1,7 +1,7 @@
 //! The store: one shard's storage as the broker sees it. Lives on the owner shard, `!Send`, cheap to clone.
 //!
-//! Order of a node's start, over all its shards: `recover` once, then [`Store::create`] on every shard, then the
-//! metadata record `NodeStarted` (the atomic switch to the new journals), then [`Store::begin`], then `retire_old`.
+//! Order of a node's start, over all its shards: `recover` once, then [`Store::create`] on every shard, then
+//! [`crate::NodeStateFile::write`] (the atomic switch to the new journals), then [`Store::begin`], then `retire_old`.
 
 use std::path::Path;
 use std::rc::Rc;

@@ -37,6 +37,10 @@ pub(crate) fn metadata_dir(data_dir: &Path) -> PathBuf {
     data_dir.join("metadata")
 }
 
+pub(crate) fn partitions_dir(data_dir: &Path) -> PathBuf {
+    data_dir.join("partitions")
+}
+
 /// Returns the directory of all journals. It has one directory for each start and shard:
 /// `<incarnation:016x>-<shard:04x>`.
 pub(crate) fn journals_dir(data_dir: &Path) -> PathBuf {

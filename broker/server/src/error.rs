@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use ouzel_broker_core::MetadataError;
+use ouzel_protocol::{ClusterId, MetadataVersion, NodeId, PartitionId};
 use ouzel_runtime::ProbeError;
 use ouzel_storage::StorageError;
 
@@ -40,6 +41,12 @@ pub enum StartError {
     /// The metadata log holds records that contradict each other.
     #[error("metadata: {0}")]
     Metadata(#[from] MetadataError),
+    #[error("data directory {path} belongs to node {got}, not to node {expected}: choose another --data-dir")]
+    OtherNode { path: PathBuf, expected: NodeId, got: NodeId },
+    #[error(
+        "the metadata log in {path} {mismatch}; no record was deleted: restore the directory `metadata`, or the whole data directory"
+    )]
+    MetadataMismatch { path: PathBuf, mismatch: MetadataMismatch },
     /// Recovery or the journal failed.
     #[error("storage: {0}")]
     Storage(#[from] StorageError),
@@ -51,6 +58,21 @@ pub enum StartError {
     ShardEnded { shard: u16 },
     #[error("cannot receive signals: {0}")]
     Signals(#[source] io::Error),
+}
+
+/// Reason why a metadata log does not belong to the records beside it. A start with it would assign their partition ids
+/// a second time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages explain the variants and their fields")]
+pub enum MetadataMismatch {
+    #[error("is missing or empty, but the data directory was in use")]
+    Missing,
+    #[error("belongs to cluster {got}, but the records belong to cluster {expected}")]
+    OtherCluster { expected: ClusterId, got: ClusterId },
+    #[error("ends at version {got}, but the last start wrote version {expected}")]
+    Older { expected: MetadataVersion, got: MetadataVersion },
+    #[error("is older than the journal, which has partition {partition}")]
+    UnknownPartition { partition: PartitionId },
 }
 
 /// Reason why the broker did not stop cleanly. All acknowledged records are durable all the same.

@@ -45,7 +45,7 @@ mod wire_protocol;
 
 pub use advertise::{Advertised, ListenerConfig};
 pub use config::{BrokerConfig, ClientLimits, ImpossibleSetting, ShownSetting, TopicDefaults};
-pub use error::{StartError, StopError};
+pub use error::{MetadataMismatch, StartError, StopError};
 pub use listeners::{Addresses, BoundListener};
 pub use node::pulse::{NoPulse, Pulse};
 pub use node::recovery::{RecoverySummary, StartedAfter};

@@ -8,6 +8,7 @@
 
 pub(crate) mod accept;
 pub(crate) mod clean_mark;
+mod identity;
 pub(crate) mod life;
 pub(crate) mod pulse;
 pub(crate) mod recovery;

@@ -12,6 +12,7 @@ pub mod clean;
 pub mod commit;
 pub mod index;
 pub mod metadata;
+pub mod node_state;
 pub mod producers;
 
 /// Every structure that must be atomic or addressable on disk starts at a multiple of this many bytes.

@@ -18,6 +18,16 @@ pub(crate) fn both(target: fn(&[u8]) -> bool, bytes: &[u8], sealed: &[u8]) -> bo
     target(sealed) || raw
 }
 
+/// Pads the first slot of a node state and corrects its CRC.
+pub(crate) fn node_state(bytes: &[u8]) -> Vec<u8> {
+    let mut sealed = bytes.to_vec();
+    sealed.resize(BLOCK, 0);
+    put(&mut sealed, 12, &[0; 4]);
+    let crc = ouzel_protocol::crc::crc32c(&sealed);
+    put(&mut sealed, 12, &crc.to_le_bytes());
+    sealed
+}
+
 /// Corrects the length and the CRC of a batch. `magic` is the byte of the dialect.
 pub(crate) fn batch(bytes: &[u8], magic: u8) -> Vec<u8> {
     let mut sealed = bytes.to_vec();

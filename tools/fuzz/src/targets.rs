@@ -77,6 +77,7 @@ const OTHERS: &[Target] = &[
     target("journal-commit", |bytes| both(store::commit, bytes, &COMMIT.seal(bytes)), PARSE),
     target("journal", store::journal, RECOVER),
     target("checkpoint", |bytes| both(store::checkpoint, bytes, &CHECKPOINT.seal(bytes)), PARSE),
+    target("node-state", |bytes| both(store::node_state, bytes, &reseal::node_state(bytes)), PARSE),
     target("segment-check", store::check_file, PARSE),
     target("segment-index", store::index_file, PARSE),
     target("metadata-entry", |bytes| both(store::metadata_entry, bytes, &METADATA.seal(bytes)), PARSE),

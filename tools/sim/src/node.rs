@@ -10,13 +10,17 @@ use std::time::Duration;
 
 use ouzel_broker_core::{Command, MetadataImage, Record};
 use ouzel_protocol::{
-    BatchHeader, Incarnation, NodeId, Offset, PartitionId, ProducerId, Sequence, ShardIndex, batches, check_batch,
+    BatchHeader, ClusterId, DirectoryId, Incarnation, MetadataVersion, NodeId, Offset, PartitionId, ProducerId,
+    Sequence, ShardIndex, batches, check_batch,
 };
 use ouzel_runtime::Shard;
 use ouzel_runtime::sync::Semaphore;
+use ouzel_storage::format::node_state::{Fingerprint, NodeState};
 use ouzel_storage::metadata_log::MetadataLog;
 use ouzel_storage::producers::ProducerState;
-use ouzel_storage::{AssignedIds, CommittedStart, PartitionConfig, RecoveryReport, StorageError, Store, StoreStats};
+use ouzel_storage::{
+    AssignedIds, CommittedStart, NodeStateFile, PartitionConfig, RecoveryReport, StorageError, Store, StoreStats,
+};
 
 use rand::Rng;
 use rand::rngs::SmallRng;
@@ -124,8 +128,10 @@ impl Node {
         world.check_metadata(&image);
 
         world.phase.set(Phase::Recovering);
-        let committed =
+        let node_state = NodeStateFile::open(&shard, &dir).await.map_err(|error| error.to_string())?;
+        let announced =
             image.node(NODE).map(|node| CommittedStart { incarnation: node.incarnation, shards: node.shards });
+        let committed = node_state.committed(announced);
         let live: BTreeMap<PartitionId, PartitionConfig> = image
             .partitions()
             .map(|(topic, _, partition)| (partition.partition_id, world.partition_config(&topic.config)))
@@ -162,6 +168,7 @@ impl Node {
             let store = Store::create(&shard, &dir, index, incarnation, journal_id, config, parts);
             stores.push(store.await.map_err(|error| format!("create store {index}: {error}"))?);
         }
+        node_state.write(&state_of(incarnation, shards, image.version())).await.map_err(|error| error.to_string())?;
         world.metadata_asked.set(next.version().0);
         log.append(&started.encode()).await.map_err(|error| error.to_string())?;
         world.metadata_durable.set(next.version().0);
@@ -393,6 +400,11 @@ impl World {
         self.metadata_durable.set(version);
         self.metadata_asked.set(version);
     }
+}
+
+fn state_of(incarnation: Incarnation, shards: u16, metadata_version: MetadataVersion) -> NodeState {
+    let (cluster_id, directory_id, fingerprint) = (ClusterId(1), DirectoryId(1), Fingerprint::default());
+    NodeState { cluster_id, node: NODE, directory_id, fingerprint, incarnation, shards, metadata_version }
 }
 
 /// Returns an incarnation above the committed one, and above every start that ended before it was committed.

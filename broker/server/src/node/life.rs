@@ -11,7 +11,7 @@ use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::Incarnation;
 use ouzel_runtime::sync::Event;
 use ouzel_runtime::{Inbox, Mailbox, Shard, timeout_at};
-use ouzel_storage::{PartitionConfig, RecoveredPartition, RecoveryProgress, StorageError, Store};
+use ouzel_storage::{NodeStateFile, PartitionConfig, RecoveredPartition, RecoveryProgress, StorageError, Store};
 
 use crate::admin::Mailboxes;
 use crate::admin::lane::Observed;
@@ -47,7 +47,7 @@ pub(crate) enum Control {
         partitions: Vec<(RecoveredPartition, PartitionConfig)>,
         response: mpsc::Sender<Result<(), StartError>>,
     },
-    /// Shard 0 only: commit `NodeStarted`, the switch from the old journals to the new ones.
+    /// Shard 0 only: switch from the old journals to the new ones, and commit `NodeStarted`.
     CommitStart { incarnation: Incarnation, response: mpsc::Sender<Result<Arc<MetadataImage>, StartError>> },
     /// Take requests.
     Serve { serving: Box<Serving>, response: mpsc::Sender<Result<(), StartError>> },
@@ -93,6 +93,7 @@ pub(crate) async fn run(shard: Shard, setup: ShardSetup, up: mpsc::Sender<ShardU
         inboxes: Some(inboxes),
         _mailboxes: mailboxes,
         plane: None,
+        node_state: None,
         store: None,
         running: None,
         tasks: Vec::new(),
@@ -127,6 +128,7 @@ struct Life {
     /// Keeps every lane open. Without an admin server, for example, the admin lane has no other sender.
     _mailboxes: Mailboxes,
     plane: Option<MetadataPlane>,
+    node_state: Option<NodeStateFile>,
     store: Option<Store>,
     running: Option<(Rc<Groups>, Rc<Connections>)>,
     tasks: Vec<ouzel_runtime::TaskHandle>,
@@ -182,12 +184,14 @@ impl Life {
     }
 
     async fn recover(&mut self, progress: &RecoveryProgress) -> Result<NodeRecovered, StartError> {
-        let plane = {
+        let mut plane = {
             let node_defaults = self.setup.topic_config.clone();
             MetadataPlane::open(&self.shard, &self.setup.data_dir, node_defaults).await?
         };
-        let recovered = recovery::recover(&self.shard, &self.setup, plane.image(), progress).await?;
-        self.plane = Some(plane);
+        let node_state = NodeStateFile::open(&self.shard, &self.setup.data_dir).await?;
+        let recovered = recovery::recover(&self.shard, &self.setup, &node_state, plane.image(), progress).await?;
+        recovery::name_cluster(&mut plane).await?;
+        (self.plane, self.node_state) = (Some(plane), Some(node_state));
         Ok(recovered)
     }
 
@@ -213,7 +217,8 @@ impl Life {
 
     async fn commit_start(&mut self, incarnation: Incarnation) -> Result<Arc<MetadataImage>, StartError> {
         let plane = self.plane.as_mut().expect("the start is committed on the shard that recovered");
-        recovery::commit_start(plane, &self.setup, incarnation).await?;
+        let node_state = self.node_state.take().expect("a start is committed once");
+        recovery::commit_start(plane, node_state, &self.setup, incarnation).await?;
         recovery::retire(&self.shard, &self.setup, incarnation, plane.image()).await;
         Ok(Arc::new(plane.image().clone()))
     }

@@ -4,18 +4,20 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use ouzel_broker_core::{Command, MetadataImage};
 use ouzel_protocol::{ClusterId, Incarnation, PartitionId, ShardIndex};
 use ouzel_runtime::Shard;
 use ouzel_storage::{
-    AssignedIds, CommittedStart, Losses, PartitionConfig, RecoveredPartition, RecoveryProgress, recover_watched,
+    AssignedIds, CommittedStart, Losses, NodeStateFile, PartitionConfig, RecoveredPartition, RecoveryProgress,
+    recover_watched,
 };
 
-use crate::data_dir::{incarnation_of, journals_dir};
-use crate::error::StartError;
-use crate::node::clean_mark;
+use crate::data_dir::{incarnation_of, journals_dir, partitions_dir};
+use crate::error::{MetadataMismatch, StartError};
+use crate::node::{clean_mark, identity};
 use crate::setup::ShardSetup;
 use crate::shard::metadata_messages::ProposeError;
 use crate::shard::metadata_plane::MetadataPlane;
@@ -96,11 +98,11 @@ pub(crate) struct NodeRecovered {
 pub(crate) async fn recover(
     shard: &Shard,
     setup: &ShardSetup,
+    node_state: &NodeStateFile,
     image: &MetadataImage,
     progress: &RecoveryProgress,
 ) -> Result<NodeRecovered, StartError> {
-    let committed =
-        image.node(setup.node).map(|state| CommittedStart { incarnation: state.incarnation, shards: state.shards });
+    let committed = committed_start(shard, setup, node_state, image).await?;
     match &committed {
         None => check_space(shard, setup).await?,
         Some(last) => expect(shard, setup, last, progress).await?,
@@ -111,6 +113,11 @@ pub(crate) async fn recover(
     let store = &setup.store;
     let recovered =
         recover_watched(shard, &setup.data_dir, store, committed, &live, assigned, losses, progress).await?;
+    // A single node has no peer from which newer metadata could come.
+    if let Some((&partition, _)) = recovered.partitions.range(assigned.next..).next() {
+        let mismatch = MetadataMismatch::UnknownPartition { partition };
+        return Err(StartError::MetadataMismatch { path: setup.data_dir.clone(), mismatch });
+    }
     let report = &recovered.report;
     for lost in &report.lost {
         let named = image.partitions().find(|(_, _, partition)| partition.partition_id == lost.partition);
@@ -145,7 +152,7 @@ pub(crate) async fn recover(
         elapsed: report.elapsed,
     };
     let incarnation = next_incarnation(shard, setup, image).await?;
-    // The start is proposed twice: here to place the partitions, and again when it is committed. The metadata does not
+    // The start is proposed twice: here to place the partitions, and again when it is committed. The partitions do not
     // change in between.
     let command = start_command(setup, incarnation);
     let mut started = image.clone();
@@ -161,18 +168,50 @@ pub(crate) async fn recover(
     Ok(NodeRecovered { summary, incarnation, shards })
 }
 
-/// Names the cluster if it has no name yet, and commits `NodeStarted`. From then on the new journals count. The commit
-/// also raises every leader epoch (rule J10: never a second byte at an offset).
+/// Returns the start whose journals are in force; `None` if the data directory was never used.
+async fn committed_start(
+    shard: &Shard,
+    setup: &ShardSetup,
+    node_state: &NodeStateFile,
+    image: &MetadataImage,
+) -> Result<Option<CommittedStart>, StartError> {
+    if let Some(state) = node_state.state() {
+        identity::check(&state, setup, image)?;
+    }
+    let announced =
+        image.node(setup.node).map(|state| CommittedStart { incarnation: state.incarnation, shards: state.shards });
+    let committed = node_state.committed(announced);
+    let was_used = async |path| directories(shard, path).await.map(|names| !names.is_empty());
+    if committed.is_none()
+        && image.cluster_id().is_none()
+        && (was_used(journals_dir(&setup.data_dir)).await? || was_used(partitions_dir(&setup.data_dir)).await?)
+    {
+        return Err(StartError::MetadataMismatch { path: setup.data_dir.clone(), mismatch: MetadataMismatch::Missing });
+    }
+    Ok(committed)
+}
+
+/// Names the cluster if it has no name yet. Call it before journals are created: journals beside a metadata log without
+/// a name then prove that the real log is missing.
+pub(crate) async fn name_cluster(plane: &mut MetadataPlane) -> Result<(), StartError> {
+    if plane.image().cluster_id().is_some() {
+        return Ok(());
+    }
+    commit(plane, Command::NameCluster { cluster_id: ClusterId::from_random(rand::random()) }).await
+}
+
+/// Switches to the new journals, and commits `NodeStarted`. That record raises every leader epoch (rule J10: never a
+/// second byte at an offset).
 pub(crate) async fn commit_start(
     plane: &mut MetadataPlane,
+    node_state: NodeStateFile,
     setup: &ShardSetup,
     incarnation: Incarnation,
 ) -> Result<(), StartError> {
-    if plane.image().cluster_id().is_none() {
-        // This is the first start, or the first one since clusters have names.
-        commit(plane, Command::NameCluster { cluster_id: ClusterId::from_random(rand::random()) }).await?;
-    }
-    commit(plane, start_command(setup, incarnation)).await
+    let node_state = identity::record(node_state, setup, plane.image(), incarnation).await?;
+    commit(plane, start_command(setup, incarnation)).await?;
+    // Once the node has served, a metadata log without this record is too old.
+    identity::record(node_state, setup, plane.image(), incarnation).await.map(drop)
 }
 
 async fn commit(plane: &mut MetadataPlane, command: Command) -> Result<(), StartError> {
@@ -213,7 +252,10 @@ async fn next_incarnation(shard: &Shard, setup: &ShardSetup, image: &MetadataIma
 }
 
 async fn journal_dirs(shard: &Shard, setup: &ShardSetup) -> Result<Vec<String>, StartError> {
-    let path = journals_dir(&setup.data_dir);
+    directories(shard, journals_dir(&setup.data_dir)).await
+}
+
+async fn directories(shard: &Shard, path: PathBuf) -> Result<Vec<String>, StartError> {
     match shard.fs().read_dir(&path).await {
         Ok(entries) => Ok(entries.into_iter().filter(|entry| entry.is_dir).map(|entry| entry.name).collect()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),

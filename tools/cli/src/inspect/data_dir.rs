@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::findings::{Findings, Section, hex_name, list};
 use super::journal::{self, Journal};
-use super::{Inspection, metadata, segment};
+use super::{Inspection, metadata, node_state, segment};
 use crate::units::human_bytes;
 
 /// Known state of a partition.
@@ -32,7 +32,9 @@ pub(super) fn inspect(path: &Path, verify: bool) -> Result<Inspection> {
     let mut findings = Findings::default();
     let metadata_path = path.join("metadata");
     let mut log = if metadata_path.is_dir() { metadata::read(&metadata_path)? } else { metadata::Log::default() };
-    let incarnation = log.incarnation();
+    let state_path = path.join(ouzel_storage::format::node_state::FILE_NAME);
+    let state = if state_path.exists() { node_state::read(&state_path, &mut findings)? } else { None };
+    let incarnation = log.incarnation().max(state.map(|state| state.incarnation));
     findings.extend(log.take_findings());
     let (journals, retired) = read_journals(&path.join("journals"), incarnation)?;
     if retired > 0 {
@@ -74,12 +76,18 @@ pub(super) fn inspect(path: &Path, verify: bool) -> Result<Inspection> {
     let head = format!("{}: {start}, {topics} topics, {} partitions", path.display(), partitions.len());
     let json = json!({
         "kind": "data_dir",
+        "node": state.map(node_state::json),
         "incarnation": incarnation.map(|incarnation| incarnation.0),
         "topics": log.image.as_ref().map(metadata::topics_json),
         "journals": journals.iter().map(journal::summary_json).collect::<Vec<_>>(),
         "partitions": partitions_json(&partitions),
     });
-    let sections = vec![Section::line(head), journal::summary_section(&journals), partitions_section(&partitions)];
+    let sections = vec![
+        Section::line(head),
+        node_state::section(state),
+        journal::summary_section(&journals),
+        partitions_section(&partitions),
+    ];
     Ok(Inspection { sections, json, findings })
 }
 

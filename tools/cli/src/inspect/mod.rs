@@ -9,6 +9,7 @@ mod data_dir;
 mod findings;
 mod journal;
 mod metadata;
+mod node_state;
 mod reserve;
 mod segment;
 
@@ -42,6 +43,7 @@ enum Kind {
     Index,
     MetadataFile,
     CleanMark,
+    NodeState,
     Reserve,
 }
 
@@ -105,6 +107,7 @@ fn inspect(kind: Kind, path: &Path, verify: bool) -> Result<Inspection> {
         Kind::MetadataDir => metadata::inspect_directory(path),
         Kind::MetadataFile => metadata::inspect_file(path),
         Kind::CleanMark => clean_mark::inspect(path),
+        Kind::NodeState => node_state::inspect(path),
         Kind::Reserve => reserve::inspect(path),
     }
 }
@@ -141,10 +144,11 @@ fn kind_of(path: &Path) -> Result<Kind> {
         ("checkpoint.0", Kind::Checkpoint),
         ("checkpoint.1", Kind::Checkpoint),
         (clean_mark::NAME, Kind::CleanMark),
+        (ouzel_storage::format::node_state::FILE_NAME, Kind::NodeState),
     ];
     kinds.into_iter().find(|(suffix, _)| name.ends_with(suffix)).map(|(_, kind)| kind).with_context(|| {
         format!(
-            "{} is not an ouzel file: expected a journal, checkpoint, segment, check, index, metadata log, clean-stop \
+            "{} is not an ouzel file: expected a journal, checkpoint, segment, check, index, metadata log, node-state, clean-stop \
              or reserve file",
             path.display()
         )

@@ -25,6 +25,8 @@ pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
             encoded(&checkpoint(Vec::new())),
             encoded(&checkpoint(vec![partition(1), partition(2), partition(u64::MAX)])),
         ],
+        // The target pads the slot and corrects its CRC.
+        "node-state" => vec![[b"OUZLNODE\x01\0\0\0".as_slice(), &[1; 74]].concat()],
         "segment-check" => vec![check_file(&[]), check_file(&[4096, 65_536, 8192])],
         "segment-index" => vec![index_file(0), index_file(5)],
         "metadata-entry" => vec![

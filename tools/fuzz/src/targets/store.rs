@@ -16,6 +16,7 @@ use ouzel_storage::format::checkpoint::{CHECKPOINT_VERSION, Checkpoint};
 use ouzel_storage::format::commit::{CommitWriter, parse_commit};
 use ouzel_storage::format::index::{IndexEnd, IndexMap};
 use ouzel_storage::format::metadata::{encode_metadata_entry, parse_metadata_entry};
+use ouzel_storage::format::node_state::{self, NodeState};
 use ouzel_storage::format::{BLOCK, padded_to_block};
 use ouzel_storage::metadata_log::{LoadedLog, MetadataLog};
 use ouzel_storage::{AssignedIds, CommittedStart, PartitionConfig, RecoveredPartition, StoreConfig, recover};
@@ -80,6 +81,12 @@ fn one_check_file(bytes: &[u8], valid_bytes: u64) -> bool {
     assert_eq!(whole, map.slots());
     let half = map.truncate(valid_bytes / 2);
     assert!(half <= valid_bytes / 2 && half == map.covered_bytes());
+    true
+}
+
+pub(super) fn node_state(bytes: &[u8]) -> bool {
+    let Some(state) = NodeState::newest(&node_state::decode(bytes)) else { return false };
+    assert_eq!(NodeState::newest(&node_state::decode(&state.encode())), Some(state));
     true
 }
 
