@@ -205,7 +205,7 @@ pub struct ProduceArgs {
     /// Flags that all loads share.
     #[command(flatten)]
     pub load: LoadArgs,
-    /// Records a second to offer, whether responses come or not; latency counts from the intended send [default: as many
+    /// Records per second to offer, regardless of responses; latency counts from the intended send [default: as many
     /// as responses allow]
     #[arg(long, value_name = "RECORDS", value_parser = parse_rate)]
     pub(crate) rate: Option<f64>,
