@@ -4,7 +4,8 @@
 //! Producers and the consumers of the tail have priority. Commits queue behind other operations in the disk, so while
 //! somebody appends, only one operation of this lane is in flight. Writes into segments leave the lane when the journal
 //! fills up (`flush.rs`). Compaction and freeing also pause, in proportion to the time that their work took. So they
-//! get a share of the disk's time, and not a fixed number of bytes a second, which would be wrong for most disks.
+//! get a share of the disk's time, and not a fixed number of bytes a second, which would be wrong for most disks. If the
+//! journal has gaps between its commits, a pause ends at the start of a gap: no commit is in flight then.
 //!
 //! An operator who knows the disk can also limit the lane's bytes per second. Compaction, scrubbing and reads wait for
 //! that budget. Writes into segments use it first and never wait for it, because producers wait for them.
@@ -13,8 +14,8 @@ use std::cell::Cell;
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-use ouzel_runtime::sync::{Permit, Semaphore};
-use ouzel_runtime::{Instant, Shard};
+use ouzel_runtime::sync::{Notify, Permit, Semaphore};
+use ouzel_runtime::{Instant, Shard, timeout_at};
 
 /// Operations in flight while nobody appends.
 const TURNS: usize = 2;
@@ -35,7 +36,9 @@ const CREDIT_MAX: Duration = Duration::from_millis(10);
 const PAUSE_FACTOR: f64 = 4.0;
 /// Bytes to be compacted or freed at which there is no pause any more. Otherwise this work would never catch up with
 /// busy producers.
-pub(crate) const BACKLOG_BYTES_MAX: u64 = 32 << 30;
+const BACKLOG_BYTES_MAX: u64 = 32 << 30;
+/// The longest wait for a gap between two commits. There is no wait if the last gap began longer ago than this.
+const GAP_WAIT_MAX: Duration = Duration::from_millis(3);
 
 /// Returns how long to pause after background work while somebody appends. The more work is left, the shorter the
 /// pause. With `backlog_bytes_max` left, there is none.
@@ -69,6 +72,10 @@ pub(crate) struct Background {
     turns: Semaphore,
     /// Time of the last commit that completed an entry.
     committed_at: Cell<Option<Instant>>,
+    /// Time at which the journal last ran out of work.
+    gap_at: Cell<Option<Instant>>,
+    /// Gives each gap to one task.
+    gap: Notify,
     bytes_per_second_max: Option<NonZeroU64>,
     /// Time at which the budget covers all bytes that were transferred.
     paid_at: Cell<Instant>,
@@ -82,6 +89,8 @@ impl Background {
             shard: shard.clone(),
             turns: Semaphore::new(TURNS),
             committed_at: Cell::new(None),
+            gap_at: Cell::new(None),
+            gap: Notify::new(),
             bytes_per_second_max,
             paid_at: Cell::new(shard.now()),
             budget: Semaphore::new(1),
@@ -91,6 +100,27 @@ impl Background {
     /// Notes that a commit has completed an entry.
     pub(crate) fn note_commit(&self, now: Instant) {
         self.committed_at.set(Some(now));
+    }
+
+    /// Notes that a commit is durable and no other one is queued.
+    pub(crate) fn note_gap(&self, now: Instant) {
+        self.gap_at.set(Some(now));
+        self.gap.notify_one();
+    }
+
+    /// Pauses after work beside the tail. `backlog_bytes` are still to be compacted or freed.
+    pub(crate) async fn pause(&self, worked: Duration, backlog_bytes: u64) {
+        self.shard.sleep(pause_after(worked, backlog_bytes, BACKLOG_BYTES_MAX)).await;
+        let now = self.shard.now();
+        if backlog_bytes < BACKLOG_BYTES_MAX / 2 && self.gap_at.get().is_some_and(|at| now <= at + GAP_WAIT_MAX) {
+            let deadline = now + GAP_WAIT_MAX;
+            // A gap for which nobody waited leaves a signal behind.
+            while self.gap_at.get() < Some(now) && timeout_at(&self.shard, deadline, self.gap.notified()).await.is_ok()
+            {
+            }
+            // The responses for the commit are sent first.
+            self.shard.yield_now().await;
+        }
     }
 
     /// Returns whether somebody appends.
@@ -165,6 +195,25 @@ mod tests {
             crate::both::both(read_a_megabyte(), read_a_megabyte()).await;
         });
         assert!((1_950..2_050).contains(&ms), "{ms} ms");
+    }
+
+    #[test]
+    fn a_pause_ends_at_the_next_gap_but_does_not_wait_long_for_one() {
+        for (gap_ms, expected_ms) in [(3, 3), (50, 1 + GAP_WAIT_MAX.as_millis())] {
+            duration_ms(async |lane| {
+                let begun = lane.shard.now();
+                lane.note_gap(begun);
+                let commit = async {
+                    lane.shard.sleep(Duration::from_millis(gap_ms)).await;
+                    lane.note_gap(lane.shard.now());
+                };
+                let work = async {
+                    lane.pause(Duration::from_micros(260), 0).await;
+                    assert_eq!((lane.shard.now() - begun).as_millis(), expected_ms);
+                };
+                crate::both::both(commit, work).await;
+            });
+        }
     }
 
     #[test]

@@ -204,6 +204,9 @@ async fn sync(core: &Rc<Core>, unsynced: &mut Unsynced) -> Result<(), StorageErr
     }
     drop(effects);
     core.journal.note_durable(sequence, durable_index);
+    if !core.journal.has_queued() {
+        core.background.note_gap(ended);
+    }
     core.flush_if_ready();
     Ok(())
 }

@@ -29,7 +29,6 @@ use ouzel_protocol::{BatchError, BatchHeader, Offset, PartitionId};
 use ouzel_runtime::Instant;
 use ouzel_runtime::sync::oneshot;
 
-use crate::background::{BACKLOG_BYTES_MAX, pause_after};
 use crate::checkpoint::write_checkpoint;
 use crate::core::Core;
 use crate::error::{During, StorageError};
@@ -246,7 +245,7 @@ impl<'a> Run<'a> {
         }
         if core.background.is_tail_busy() {
             let worked = (SLICE + (now - self.slice_ends)).min(WORKED_MAX);
-            core.shard.sleep(pause_after(worked, self.dirty_bytes, BACKLOG_BYTES_MAX)).await;
+            core.background.pause(worked, self.dirty_bytes).await;
         } else {
             core.shard.yield_now().await;
         }

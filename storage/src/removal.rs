@@ -7,7 +7,6 @@ use std::time::Duration;
 use ouzel_protocol::Offset;
 use ouzel_runtime::OpenMode;
 
-use crate::background::{BACKLOG_BYTES_MAX, pause_after};
 use crate::core::Core;
 use crate::error::{During, StorageError, if_there};
 use crate::format::check::SegmentId;
@@ -115,8 +114,7 @@ async fn free(core: &Core, deleted: Deleted) {
         left -= step;
         core.freeing.note_freed(step);
         if is_beside_tail && !is_short {
-            let pause = pause_after(core.shard.now() - begun, core.freeing.bytes(), BACKLOG_BYTES_MAX);
-            core.shard.sleep(pause).await;
+            core.background.pause(core.shard.now() - begun, core.freeing.bytes()).await;
         }
     }
     core.freeing.note_freed(left);

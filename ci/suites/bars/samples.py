@@ -311,7 +311,7 @@ def clean_up(machine, _):
     topic of the same shard while compaction rewrites a third one."""
     old_count, size = 7 if machine.is_quick else 10, segment_bytes(machine)
     load = ["--topic", "steady", "--partitions", 1, "--batch-bytes", RECORD_BYTES, "--rate", 1000, "--warmup", 1]
-    quiet = ["produce", *load, "--seconds", 2 * machine.seconds]
+    quiet = ["produce", *load, "--seconds", 4 * machine.seconds]
 
     def work():
         # The warm-up of the load takes 1 s.
@@ -330,6 +330,8 @@ def clean_up(machine, _):
         records = (old_count * size + (8 << 20)) // RECORD_BYTES
         broker.bench("produce", "--topic", "old", "--batch-bytes", "64KiB", "--records", records)
         store_keyed(machine, broker)
+        # The disk is slow for a while after these writes. That would make the reference too easy.
+        time.sleep(1 if machine.is_quick else 40)
         before = broker.bench(*quiet)
         done, during = broker.bench_during(work, "produce", *load)
         after = broker.bench(*quiet)
