@@ -35,7 +35,16 @@ pub fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
 /// last `second_bytes` bytes. Takes less than a microsecond for any length.
 #[must_use]
 pub fn crc32c_combine(first: u32, second: u32, second_bytes: usize) -> u32 {
-    multiply(shift_by(second_bytes), first) ^ second
+    let (mut shifted, mut rest) = (first, second_bytes);
+    for powers in &POWERS {
+        match rest % 64 {
+            _ if rest == 0 || shifted == 0 => break,
+            0 => {}
+            digit => shifted = multiply(shifted, powers[digit]),
+        }
+        rest /= 64;
+    }
+    shifted ^ second
 }
 
 /// Castagnoli's polynomial, reflected: the highest power is bit 0.
@@ -43,45 +52,40 @@ const POLYNOMIAL: u32 = 0x82F6_3B78;
 /// The polynomial 1.
 const ONE: u32 = 1 << 31;
 
-/// x to the power of 2^i, modulo the polynomial.
-const POWERS: [u32; usize::BITS as usize + 3] = {
-    let mut powers = [0; usize::BITS as usize + 3];
-    // The polynomial x.
-    powers[0] = 1 << 30;
-    let mut i = 1;
-    while i < powers.len() {
-        powers[i] = multiply(powers[i - 1], powers[i - 1]);
-        i += 1;
+/// x to the power of the bits in `digit * 64^place` bytes, by place and digit.
+static POWERS: [[u32; 64]; 11] = {
+    let mut powers = [[ONE; 64]; 11];
+    let (mut place, mut unit) = (0, ONE >> 8);
+    while place < powers.len() {
+        let mut digit = 1;
+        while digit < 64 {
+            powers[place][digit] = multiply(powers[place][digit - 1], unit);
+            digit += 1;
+        }
+        (place, unit) = (place + 1, multiply(powers[place][63], unit));
     }
     powers
 };
 
 /// Returns the product of two polynomials, modulo [`POLYNOMIAL`].
 const fn multiply(a: u32, b: u32) -> u32 {
-    let (mut product, mut a, mut b) = (0, a, b);
-    let mut bit = 0;
-    // No branches, since the bits are as good as random.
-    while bit < u32::BITS {
-        product ^= b & 0_u32.wrapping_sub(a >> 31);
-        a <<= 1;
-        b = (b >> 1) ^ (POLYNOMIAL & 0_u32.wrapping_sub(b & 1));
-        bit += 1;
+    // An integer product has no carries between the bits that count if only every fourth bit of the factors is set.
+    const EVERY_FOURTH: u64 = 0x1111_1111_1111_1111;
+    #[inline(always)]
+    const fn row(a: u32, b: u32, i: u32) -> u64 {
+        cell(a, b, i, 0) ^ cell(a, b, i, 1) ^ cell(a, b, i, 2) ^ cell(a, b, i, 3)
     }
-    product
-}
-
-/// Returns x to the power of the number of bits in `bytes` bytes. A checksum is multiplied by it when so many bytes
-/// follow.
-fn shift_by(bytes: usize) -> u32 {
-    let mut shift = ONE;
-    let mut rest = bytes;
-    while rest != 0 {
-        // A byte has eight bits, so the first power is 2^3.
-        let power = POWERS.get(rest.trailing_zeros() as usize + 3).copied().unwrap_or(ONE);
-        shift = if shift == ONE { power } else { multiply(power, shift) };
-        rest &= rest - 1;
+    #[inline(always)]
+    const fn cell(a: u32, b: u32, i: u32, j: u32) -> u64 {
+        let (a, b) = (a as u64 & (EVERY_FOURTH << i), b as u64 & (EVERY_FOURTH << j));
+        a.wrapping_mul(b) & (EVERY_FOURTH << ((i + j) % 4))
     }
-    shift
+    /// Reduces the highest eight powers.
+    const fn reduce(product: u64) -> u64 {
+        (product >> 8) ^ STEPS[product as u8 as usize] as u64
+    }
+    let product = (row(a, b, 0) ^ row(a, b, 1) ^ row(a, b, 2) ^ row(a, b, 3)) << 1;
+    reduce(reduce(reduce(reduce(product)))) as u32
 }
 
 /// Finds the one flipped bit that explains why the checksum of `bytes` bytes differs by `difference` (expected XOR

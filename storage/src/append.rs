@@ -67,6 +67,7 @@ pub(crate) fn append(
     let mut entry = QueuedEntry::new(EntryKind::Data, handle, &partition, placed.parts);
     entry.header.base_offset = placed.base_offset;
     entry.header.position = placed.position;
+    entry.checksum = placed.checksum;
     entry.end = partition.appended;
     entry.sync_within_ms = (durability == Durability::Written).then_some(partition.config.flush_interval_ms);
     let last_offset = Offset(partition.end_offset.0 - 1);

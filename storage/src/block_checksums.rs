@@ -19,6 +19,13 @@ pub(crate) struct BlockChecksums {
     open_bytes: usize,
 }
 
+/// A place in the log. It is valid until checksums are forgotten.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Mark {
+    whole_count: usize,
+    open: u32,
+}
+
 impl BlockChecksums {
     /// Returns an empty list for the blocks from log position `first` on.
     pub(crate) fn starting_at(first: u64) -> Self {
@@ -38,6 +45,18 @@ impl BlockChecksums {
             }
             bytes = later;
         }
+    }
+
+    /// Returns the present end, for [`Self::since`].
+    pub(crate) fn mark(&self) -> Mark {
+        Mark { whole_count: self.whole.len(), open: self.open }
+    }
+
+    /// Returns the checksum of the `bytes` bytes that were appended since `mark`, without reading them again.
+    pub(crate) fn since(&self, mark: Mark, bytes: usize) -> u32 {
+        let blocks = self.whole.range(mark.whole_count..).fold(0, |sum, block| crc::crc32c_combine(sum, *block, BLOCK));
+        // Combining is an XOR, so it also removes the bytes of the first block that precede the mark.
+        crc::crc32c_combine(mark.open, crc::crc32c_combine(blocks, self.open, self.open_bytes), bytes)
     }
 
     /// Returns the checksums of the blocks in `from..to`, log positions on block boundaries.
@@ -68,6 +87,17 @@ pub(crate) fn of_bytes(bytes: &[u8]) -> Vec<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_checksum_of_an_append_follows_from_those_of_its_blocks() {
+        let bytes: Vec<u8> = (0..3 * BLOCK).map(|at| (at * 7 % 251) as u8).collect();
+        let mut checksums = BlockChecksums::default();
+        for length in [BLOCK, 0, 1, 100, 2 * BLOCK - 101, 3 * BLOCK - 1, BLOCK + 7] {
+            let mark = checksums.mark();
+            checksums.append(&bytes[..length]);
+            assert_eq!(checksums.since(mark, length), crc::crc32c(&bytes[..length]), "{length}");
+        }
+    }
 
     #[test]
     fn blocks_have_their_checksums_however_they_were_appended() {

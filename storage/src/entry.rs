@@ -13,6 +13,8 @@ pub(crate) struct QueuedEntry {
     pub(crate) partition: SharedPartition,
     pub(crate) parts: Slices,
     pub(crate) payload_bytes: usize,
+    /// Checksum of the payload, if it is known.
+    pub(crate) checksum: Option<u32>,
     /// Log position after the payload, for data and carries.
     pub(crate) end: u64,
     /// Longest time from the write to the fdatasync, in milliseconds: the flush interval. `None` if the entry is synced
@@ -41,6 +43,7 @@ impl QueuedEntry {
             partition: handle.clone(),
             payload_bytes: parts.iter().map(|part| part.len()).sum(),
             parts,
+            checksum: None,
             end: u64::MAX,
             sync_within_ms: None,
             done: None,

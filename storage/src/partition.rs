@@ -89,6 +89,8 @@ pub(crate) struct Placed {
     pub(crate) position: u64,
     /// The stored bytes, in order.
     pub(crate) parts: Slices,
+    /// Checksum of the stored bytes. `None` for a small batch, which is read again faster.
+    pub(crate) checksum: Option<u32>,
 }
 
 /// A block-aligned piece of the log on its way into a segment file.
@@ -264,7 +266,7 @@ impl Partition {
     ) -> Placed {
         let base_offset = self.end_offset;
         self.roll_if_needed(batch.len() as u64, segment_bytes);
-        let start = self.appended;
+        let (start, mark) = (self.appended, self.checksums.mark());
         let header = BatchHeader { base_offset, leader_epoch: epoch, ..*header };
         self.push_bytes(&header.to_bytes());
         self.push_bytes(&batch[BATCH_HEADER_BYTES..]);
@@ -274,7 +276,8 @@ impl Partition {
         self.note_batch(BatchRef::of(&header, start));
         self.assert_positions();
         let segment = self.segments.back().expect("roll_if_needed opened a segment");
-        Placed { base_offset, position: start - segment.start, parts: self.tail.slices(start, self.appended) }
+        let checksum = (batch.len() >= 2 * BLOCK).then(|| self.checksums.since(mark, batch.len()));
+        Placed { base_offset, position: start - segment.start, parts: self.tail.slices(start, self.appended), checksum }
     }
 
     /// Prefetches the memory that an append of `bytes` will touch, except for the partition itself.

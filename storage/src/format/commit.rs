@@ -155,6 +155,16 @@ impl<'a> CommitWriter<'a> {
     /// # Errors
     /// [`NoRoom`] if the entry does not fit. The commit is unchanged then.
     pub fn push(&mut self, header: &EntryHeader, payload: &[&[u8]]) -> Result<(), NoRoom> {
+        self.push_with_checksum(header, payload, None)
+    }
+
+    /// Does the same as [`push`](Self::push), and saves a pass over the payload if its `checksum` is known.
+    pub(crate) fn push_with_checksum(
+        &mut self,
+        header: &EntryHeader,
+        payload: &[&[u8]],
+        checksum: Option<u32>,
+    ) -> Result<(), NoRoom> {
         assert!(!header.kind.carries_batches() || header.base_offset <= header.end_offset, "{header:?}");
         let length: usize = payload.iter().map(|part| part.len()).sum();
         let padded = length.checked_next_multiple_of(ENTRY_ALIGN).ok_or(NoRoom)?;
@@ -164,8 +174,11 @@ impl<'a> CommitWriter<'a> {
         }
         let bytes = EntryBytes::of(header, length as u32);
         self.put(bytes.as_bytes());
-        for part in payload {
-            self.put(part);
+        if let Some(checksum) = checksum {
+            payload.iter().for_each(|part| self.copy(part));
+            self.checksum = crc::crc32c_combine(self.checksum, checksum, length);
+        } else {
+            payload.iter().for_each(|part| self.put(part));
         }
         self.put(&[0; ENTRY_ALIGN][..padded - length]);
         self.entry_count += 1;
@@ -202,11 +215,14 @@ impl<'a> CommitWriter<'a> {
     fn put(&mut self, bytes: &[u8]) {
         // Piece by piece, so that the checksum reads bytes that are still in the cache.
         for piece in bytes.chunks(CHECKSUM_PIECE_BYTES) {
-            let copy = &mut self.buf[self.at..self.at + piece.len()];
-            copy.copy_from_slice(piece);
-            self.checksum = crc::crc32c_append(self.checksum, copy);
-            self.at += piece.len();
+            self.copy(piece);
+            self.checksum = crc::crc32c_append(self.checksum, piece);
         }
+    }
+
+    fn copy(&mut self, bytes: &[u8]) {
+        self.buf[self.at..self.at + bytes.len()].copy_from_slice(bytes);
+        self.at += bytes.len();
     }
 }
 

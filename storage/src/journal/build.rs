@@ -114,7 +114,8 @@ fn push_fragment(writer: &mut CommitWriter<'_>, placed: &mut PlacedEntry, bytes:
             parts.push(&part[from..to]);
         }
     }
-    writer.push(&header, &parts).expect("room was asked for");
+    let checksum = placed.entry.checksum.filter(|_| first && last);
+    writer.push_with_checksum(&header, &parts, checksum).expect("room was asked for");
     // Only batches count as copied on the produce path. The statistics of the store count carried bytes.
     if placed.entry.header.kind == EntryKind::Data {
         counting::copied(bytes);
