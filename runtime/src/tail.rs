@@ -131,7 +131,8 @@ impl TailChunk {
     #[inline]
     pub fn prefetch_append(&self, bytes: usize) {
         let end = self.memory.block.as_ptr().wrapping_add(self.filled);
-        prefetch::lines(end, bytes.min(self.remaining()));
+        // Within a longer copy, the core prefetches by itself.
+        prefetch::lines(end, bytes.min(self.remaining()).min(2048));
     }
 
     /// Shares the bytes of `range` without a copy. They never change, even if the chunk grows.

@@ -1,7 +1,9 @@
 //! The provided-buffer ring of a core: memory from which the kernel picks a buffer for each multishot receive. The pool
 //! knows which buffers the kernel has, but nothing of connections. Stays on its core.
+//!
+//! The kernel uses its buffers in turn. So it gets only as many as it needs, which then stay in the CPU's caches.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::ops::Deref;
 use std::rc::Rc;
@@ -16,7 +18,12 @@ pub(crate) const BUFFER_GROUP: u16 = 0;
 /// Bytes of one receive outside the pool, while the pool is empty. Enough for whole small requests.
 pub(crate) const SPARE_BYTES: usize = 4096;
 
-/// Buffers of one size. Each is lent to the kernel or to a connection.
+/// Buffers that the kernel gets at least.
+const SUPPLY_MIN: u16 = 4;
+/// Receives after which the kernel gets one buffer fewer.
+const SUPPLY_DECAY: u16 = 256;
+
+/// Buffers of one size. Each is lent to the kernel or to a connection, or is idle.
 pub(crate) struct RecvPool {
     entries: Region,
     memory: Region,
@@ -24,7 +31,11 @@ pub(crate) struct RecvPool {
     bytes: u32,
     tail: Cell<u16>,
     /// Buffers that the kernel has, according to the completions seen so far.
-    free: Cell<u16>,
+    published: Cell<u16>,
+    /// Buffers that the kernel should have.
+    supply: Cell<u16>,
+    /// Buffers that nobody uses. The last one was used most recently.
+    idle: RefCell<Vec<u16>>,
 }
 
 impl RecvPool {
@@ -38,7 +49,9 @@ impl RecvPool {
             count,
             bytes,
             tail: Cell::new(0),
-            free: Cell::new(0),
+            published: Cell::new(0),
+            supply: Cell::new(SUPPLY_MIN),
+            idle: RefCell::new((0..count).rev().collect()),
         };
         Ok(Rc::new(pool))
     }
@@ -52,10 +65,7 @@ impl RecvPool {
         // SAFETY: the `count` entries (a power of two) are page-aligned and stay mapped until the pool is dropped. The
         // caller promises that this is after the ring.
         unsafe { submitter.register_buf_ring_with_flags(address, self.count, BUFFER_GROUP, 0)? };
-        for id in 0..self.count {
-            // SAFETY: nobody has used the buffers of this pool yet.
-            unsafe { self.publish(id) };
-        }
+        self.refill();
         Ok(())
     }
 
@@ -65,18 +75,38 @@ impl RecvPool {
     /// A completion must have named the buffer, and nobody may have taken it since.
     pub(super) unsafe fn take(self: &Rc<Self>, id: u16) -> FilledBuffer {
         assert!(
-            id < self.count && self.free.get() > 0,
+            id < self.count && self.published.get() > 0,
             "the kernel used buffer {id} of {}, {} free",
             self.count,
-            self.free.get()
+            self.published.get()
         );
-        self.free.set(self.free.get() - 1);
+        self.published.set(self.published.get() - 1);
+        if self.tail.get().is_multiple_of(SUPPLY_DECAY) {
+            self.supply.set(SUPPLY_MIN.max(self.supply.get() - 1));
+        }
+        self.refill();
         FilledBuffer { pool: Rc::clone(self), id }
     }
 
-    /// Returns the number of buffers that the kernel has.
+    /// Returns the number of buffers that no connection has.
     pub(crate) fn free(&self) -> u16 {
-        self.free.get()
+        self.published.get() + self.idle.borrow().len() as u16
+    }
+
+    /// Doubles the kernel's buffers, because it has run out of them.
+    pub(crate) fn supply_more(&self) {
+        self.supply.set(self.supply.get().saturating_mul(2).min(self.count));
+        self.refill();
+    }
+
+    fn refill(&self) {
+        while self.published.get() < self.supply.get()
+            && let Some(id) = self.idle.borrow_mut().pop()
+        {
+            // SAFETY: an idle buffer has no user: it is new, or its only `FilledBuffer` was dropped. Without a ring,
+            // nobody reads the entry.
+            unsafe { self.publish(id) };
+        }
     }
 
     /// Returns the address of buffer `id`.
@@ -89,7 +119,7 @@ impl RecvPool {
     /// # Safety
     /// `id` must be below `count`, and nobody else may use the buffer.
     unsafe fn publish(&self, id: u16) {
-        assert!(self.free.get() < self.count, "buffer {id} was given back twice");
+        assert!(self.published.get() < self.count, "buffer {id} was given back twice");
         let tail = self.tail.get();
         let slot = usize::from(tail & (self.count - 1));
         let base = self.entries.as_ptr().cast::<BufRingEntry>();
@@ -104,7 +134,7 @@ impl RecvPool {
         }
         let tail = tail.wrapping_add(1);
         self.tail.set(tail);
-        self.free.set(self.free.get() + 1);
+        self.published.set(self.published.get() + 1);
         // SAFETY: the tail is a properly aligned u16 inside the mapping, which the kernel reads with acquire semantics.
         unsafe { AtomicU16::from_ptr(BufRingEntry::tail(base).cast_mut()).store(tail, Ordering::Release) };
     }
@@ -127,8 +157,7 @@ impl Deref for FilledBuffer {
 
 impl Drop for FilledBuffer {
     fn drop(&mut self) {
-        // SAFETY: `take` has checked the id, and this was the only user of the buffer since. Without a ring, nobody
-        // reads the entry.
-        unsafe { self.pool.publish(self.id) };
+        self.pool.idle.borrow_mut().push(self.id);
+        self.pool.refill();
     }
 }

@@ -97,6 +97,7 @@ impl SocketState {
     /// `recv_exact` does not need the pool.
     fn starve(self: &Rc<Self>) {
         let pool = self.driver.pool();
+        pool.supply_more();
         if pool.free() == 0 && !self.receive.borrow().exact {
             self.driver.relieve();
             let mut receive = self.receive.borrow_mut();

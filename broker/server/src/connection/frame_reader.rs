@@ -124,10 +124,12 @@ impl FrameReader {
         Ok(self.chunk().await?.is_some())
     }
 
-    /// Reads into `body` until it has `body_bytes`, for which the caller holds memory. Never waits for a ring buffer,
-    /// so that connections that hold those cannot hold this one up.
+    /// Reads into `body` until it has `body_bytes`, for which the caller holds memory. Connections that hold all ring
+    /// buffers cannot hold this one up: a receive then uses other memory.
     pub(crate) async fn body(&mut self, mut body: BytesMut, body_bytes: usize) -> Result<BytesMut, Fault> {
-        if let Some(chunk) = &self.chunk {
+        // The receive that brings the rest of a small frame also brings the next frames.
+        while body.len() < body_bytes && (self.chunk.is_some() || body_bytes < LARGE_BYTES_MIN) {
+            let chunk = self.chunk().await?.ok_or(Fault::Cut { expected: body_bytes, got: body.len() })?;
             let taken = chunk.len().min(body_bytes - body.len());
             body.extend_from_slice(chunk.get(..taken).unwrap_or_default());
             counting::copied(taken);
