@@ -2,14 +2,15 @@
 //! This module owns the operation and result types that both sides share. It decides nothing and stays on the shard's
 //! core.
 //!
-//! The executor owns tasks, the run queue and the timers. A driver owns operations and the clock. Sockets exist only on
-//! the ring (`ErrorKind::Unsupported` in the simulator), so [`SimDriver`] is the whole interface of the simulator.
+//! The executor owns tasks, the run queue and the timers. A driver owns operations and the clock. [`SimDriver`] is the
+//! whole interface of the simulator.
 
 use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
 
 use crate::buf::{ReadBuf, WriteBuf};
+use crate::sim_net::SimNetwork;
 use crate::sync::oneshot;
 use crate::time::Instant;
 
@@ -137,6 +138,10 @@ pub(crate) trait SimDriver {
     fn now(&self) -> Instant;
     /// Returns the time of the simulated wall clock, in milliseconds since 1970.
     fn wall_ms(&self) -> i64;
+    /// Returns the network. Only the cores of a world have one.
+    fn network(&self) -> Option<Rc<dyn SimNetwork>>;
+    /// Draws a number from the seed.
+    fn random(&self) -> u128;
     /// Starts an operation on an open file.
     fn file(&self, file: SimFile, op: FileOp, done: oneshot::Sender<FileDone>);
     /// Starts an operation on paths.

@@ -198,23 +198,8 @@ impl Core {
         let waker = Waker::from(main_waker);
         let mut busy_turns = 0;
         loop {
-            self.fire_timers();
-            self.shared.take_remote(&mut *self.ready.borrow_mut());
-            // Tasks that are woken meanwhile wait for the next turn, unless they are preferred and others are not.
-            let mut left = self.ready.borrow().len();
-            let mut weight = 0;
-            while left > 0 && weight < POLLS_PER_TURN {
-                let Some((next, is_preferred)) = self.ready.borrow_mut().pop() else { break };
-                left -= 1;
-                weight += if is_preferred { 1 } else { OTHER_POLL_WEIGHT };
-                next.queued.swap(false, Ordering::AcqRel);
-                if next.task == TaskKey::MAIN {
-                    if let Poll::Ready(output) = main.as_mut().poll(&mut Context::from_waker(&waker)) {
-                        return Ok(output);
-                    }
-                } else {
-                    self.poll_task(next.task);
-                }
+            if let Poll::Ready(output) = self.poll_ready(|| main.as_mut().poll(&mut Context::from_waker(&waker))) {
+                return Ok(output);
             }
             let idle = self.ready.borrow().is_empty();
             match &self.driver {
@@ -232,6 +217,39 @@ impl Core {
                 }
             }
         }
+    }
+
+    /// Runs one turn of a core whose futures are all tasks. The caller completes operations and moves the clock.
+    pub(crate) fn turn(&self) {
+        let _: Poll<()> = self.poll_ready(|| Poll::Pending);
+    }
+
+    /// Returns whether a task was woken, from this core or another.
+    pub(crate) fn is_woken(&self) -> bool {
+        self.shared.notified.load(Ordering::SeqCst) || !self.ready.borrow().is_empty()
+    }
+
+    /// Fires timers and polls the ready tasks of one turn. Returns at once if the main future is ready.
+    fn poll_ready<T>(&self, mut poll_main: impl FnMut() -> Poll<T>) -> Poll<T> {
+        self.fire_timers();
+        self.shared.take_remote(&mut *self.ready.borrow_mut());
+        // Tasks that are woken meanwhile wait for the next turn, unless they are preferred and others are not.
+        let mut left = self.ready.borrow().len();
+        let mut weight = 0;
+        while left > 0 && weight < POLLS_PER_TURN {
+            let Some((next, is_preferred)) = self.ready.borrow_mut().pop() else { break };
+            left -= 1;
+            weight += if is_preferred { 1 } else { OTHER_POLL_WEIGHT };
+            next.queued.swap(false, Ordering::AcqRel);
+            if next.task == TaskKey::MAIN {
+                if let Poll::Ready(output) = poll_main() {
+                    return Poll::Ready(output);
+                }
+            } else {
+                self.poll_task(next.task);
+            }
+        }
+        Poll::Pending
     }
 
     fn poll_task(&self, key: TaskKey) {
@@ -328,7 +346,7 @@ impl Core {
         self.ready.borrow_mut().clear();
     }
 
-    fn next_deadline(&self) -> Option<Instant> {
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
         self.timers.borrow().pending.first_key_value().map(|((deadline, _), _)| *deadline)
     }
 

@@ -4,10 +4,11 @@
 use std::fmt;
 use std::io;
 use std::os::fd::AsFd;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 use crate::driver::{DirEntry, Driver, FsOp, FsResponse, OpenMode};
 use crate::executor::Core;
@@ -105,6 +106,19 @@ impl Fs {
     /// Those of the file system.
     pub async fn total_bytes(&self, path: &Path) -> io::Result<u64> {
         self.bytes(FsOp::TotalBytes(path.to_owned())).await
+    }
+
+    /// Returns the inode number of `path` and its birth time in nanoseconds since 1970. The time is 0 if the file
+    /// system keeps none. The simulator returns `(1, 1)` for every path.
+    ///
+    /// # Errors
+    /// Those of the file system.
+    pub async fn birth(&self, path: &Path) -> io::Result<(u64, u64)> {
+        let Driver::Ring(ring) = &self.core.driver else { return Ok((1, 1)) };
+        let path = path.to_owned();
+        let metadata = helper::call(ring, move || std::fs::metadata(path)).await?;
+        let birth = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        Ok((metadata.ino(), birth.map_or(0, |birth| birth.as_nanos() as u64)))
     }
 
     /// Opens the file system that contains `directory`.

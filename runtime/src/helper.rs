@@ -53,6 +53,13 @@ pub(crate) async fn call_apart<T: Send + 'static>(
     action: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     let _busy = ring.count_disk();
+    call_on_new_thread(action).await
+}
+
+/// Runs `action` like [`call_apart`], but does not count as a disk operation.
+pub(crate) async fn call_on_new_thread<T: Send + 'static>(
+    action: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
     let (sender, receiver) = remote_oneshot::channel();
     std::thread::Builder::new().name("ouzel-apart".into()).spawn(move || drop(sender.send(action())))?;
     receiver.await.unwrap_or_else(|_| Err(io::Error::other("the thread of a call died")))

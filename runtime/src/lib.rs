@@ -11,16 +11,17 @@
 //! | `executor`, `current`, `wake`, `time` | Run tasks and timers. |
 //! | `executor_kind` | Names the executors: our own, and glommio with the cargo feature `glommio`. |
 //! | `driver`, `ring` | Submit operations to io_uring and complete them. `driver` is the seam to the simulator. |
-//! | `socket`, `listener`, `pool_buf`, `outgoing` | Accept connections, receive and send. |
+//! | `socket`, `listener`, `bound_listener`, `pool_buf`, `outgoing` | Accept connections, receive and send. |
 //! | `file`, `buf` | Read and write files with direct I/O and aligned memory. |
 //! | `fs`, `helper` | Open, rename and delete files on a thread that may block. |
-//! | `mailbox`, `sync` | Connect tasks, on one core or on several. |
+//! | `mailbox`, `sync`, `park` | Connect tasks, on one core or on several, and other threads. |
 //! | `tail` | Shares memory that grows while others read it. |
 //! | `host` | Examines the host: io_uring, direct I/O, fsync times. |
-//! | `sim` | Simulates a disk that loses power, and a clock. |
+//! | `sim`, `sim_net` | Simulate disks that lose power, a clock and a network. `sim_net` is the seam to sockets. |
 //! | `counting`, `histogram` | Count allocations and copies, and record times. |
 //! | `prefetch`, `signal`, `sys` | Prefetch memory, wait for signals, wrap system calls. |
 
+mod bound_listener;
 mod buf;
 pub mod counting;
 mod current;
@@ -35,6 +36,7 @@ pub mod host;
 mod listener;
 mod mailbox;
 mod outgoing;
+mod park;
 mod pool_buf;
 mod prefetch;
 mod ring;
@@ -42,6 +44,7 @@ mod run_config;
 mod shard;
 mod signal;
 pub mod sim;
+mod sim_net;
 mod socket;
 pub mod sync;
 mod sys;
@@ -49,6 +52,7 @@ mod tail;
 mod time;
 mod wake;
 
+pub use bound_listener::BoundListener;
 pub use buf::{ALIGN, AlignedBuf};
 pub use driver::{DirEntry, OpenMode};
 pub use executor::TaskHandle;
@@ -60,6 +64,7 @@ pub use host::{ProbeError, ProbeReport, probe};
 pub use listener::Listener;
 pub use mailbox::{Inbox, Mailbox, SendError};
 pub use outgoing::Outgoing;
+pub use park::block_on_thread;
 pub use pool_buf::PoolBuf;
 pub use prefetch::prefetch;
 pub use ring::Operations;

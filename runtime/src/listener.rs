@@ -11,12 +11,14 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use crate::bound_listener::{Bound, BoundListener};
 use crate::driver::Driver;
 use crate::executor::Core;
 use crate::ring::RingDriver;
 use crate::ring::ops::Op;
 use crate::ring::owner::Acceptor;
 use crate::ring::slab::OpKey;
+use crate::sim_net::{SimNetwork, SimPort};
 use crate::socket::Socket;
 use crate::sys;
 
@@ -34,8 +36,13 @@ pub struct Listener {
 struct Handle {
     core: Rc<Core>,
     address: SocketAddr,
-    /// `None` in the simulator, which has no sockets.
-    state: Option<Rc<ListenerState>>,
+    /// `None` if the socket and the shard are not both real or both of a simulated world.
+    inside: Option<Inside>,
+}
+
+enum Inside {
+    Ring(Rc<ListenerState>),
+    Sim(Rc<dyn SimNetwork>, SimPort),
 }
 
 /// The part of a listener that the ring uses. The accept in flight keeps it alive.
@@ -57,31 +64,40 @@ struct Accept {
 }
 
 impl Listener {
-    pub(crate) fn adopt(core: &Rc<Core>, listener: std::net::TcpListener) -> Self {
+    pub(crate) fn adopt(core: &Rc<Core>, listener: BoundListener) -> Self {
         let address = listener.local_addr().unwrap_or_else(|_| SocketAddr::from(([0, 0, 0, 0], 0)));
-        let state = match &core.driver {
-            Driver::Ring(driver) => {
+        let inside = match (&core.driver, listener.0) {
+            (Driver::Ring(driver), Bound::Kernel(listener)) => {
                 // The ring waits only on a blocking socket. On a non-blocking one, the accept would complete with
                 // EAGAIN.
                 if let Err(error) = listener.set_nonblocking(false) {
                     tracing::error!(%address, %error, "cannot make the listening socket blocking");
                 }
                 let fd = OwnedFd::from(listener);
-                Some(Rc::new(ListenerState { fd, driver: Rc::clone(driver), accept: RefCell::default() }))
+                let state = ListenerState { fd, driver: Rc::clone(driver), accept: RefCell::default() };
+                Some(Inside::Ring(Rc::new(state)))
             }
-            Driver::Sim(_) => None,
+            (Driver::Sim(sim), Bound::Sim { port, .. }) => sim.network().map(|network| Inside::Sim(network, port)),
+            _ => None,
         };
-        Self { handle: Rc::new(Handle { core: Rc::clone(core), address, state }) }
+        Self { handle: Rc::new(Handle { core: Rc::clone(core), address, inside }) }
     }
 
     /// Waits for the next connection. If descriptors or memory are short, waits and tries again. Skips connections that
     /// broke before they were taken. Cancel-safe.
     ///
     /// # Errors
-    /// `ConnectionAborted` after [`close`](Self::close). `Unsupported` in the simulator. Any other error means that the
-    /// listening socket is broken.
+    /// `ConnectionAborted` after [`close`](Self::close). `Unsupported` for a real socket in the simulator. Any other
+    /// error means that the listening socket is broken.
     pub async fn accept(&self) -> io::Result<(Socket, SocketAddr)> {
-        let Some(state) = &self.handle.state else { return Err(io::ErrorKind::Unsupported.into()) };
+        let state = match self.handle.inside.as_ref().ok_or(io::ErrorKind::Unsupported)? {
+            Inside::Ring(state) => state,
+            Inside::Sim(network, port) => {
+                let stream = poll_fn(|cx| network.poll_accept(port, cx)).await.ok_or_else(closed)?;
+                let peer = stream.peer();
+                return Ok((Socket::in_sim(stream), peer));
+            }
+        };
         loop {
             let error = match poll_fn(|cx| state.poll_accept(cx)).await {
                 Ok(fd) => match Socket::adopt(&state.driver, fd) {
@@ -123,9 +139,7 @@ impl Listener {
 
     /// Stops listening. New connections are refused, connections in the queue are closed, and all accepts fail.
     pub fn close(&self) {
-        if let Some(state) = &self.handle.state {
-            state.close();
-        }
+        self.handle.close();
     }
 
     /// Returns the address of the listening socket.
@@ -141,11 +155,19 @@ impl fmt::Debug for Listener {
     }
 }
 
+impl Handle {
+    fn close(&self) {
+        match &self.inside {
+            Some(Inside::Ring(state)) => state.close(),
+            Some(Inside::Sim(network, port)) => network.close(port),
+            None => {}
+        }
+    }
+}
+
 impl Drop for Handle {
     fn drop(&mut self) {
-        if let Some(state) = &self.state {
-            state.close();
-        }
+        self.close();
     }
 }
 

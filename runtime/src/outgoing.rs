@@ -168,6 +168,18 @@ impl Outgoing {
         }
     }
 
+    /// Copies up to `bytes_max` bytes after `sent`, and moves `sent` behind them. For the simulated network.
+    pub(crate) fn copy_next(&self, sent: &mut Sent, bytes_max: usize) -> Bytes {
+        let mut copy = Vec::with_capacity(bytes_max.min(self.len()));
+        while copy.len() < bytes_max && !self.is_sent(*sent) {
+            let bytes = &self.0.parts[sent.part].bytes(&self.0.own)[sent.bytes..];
+            let count = bytes.len().min(bytes_max - copy.len());
+            copy.extend_from_slice(&bytes[..count]);
+            self.advance(sent, count);
+        }
+        copy.into()
+    }
+
     /// Returns whether nothing follows `sent`.
     pub(crate) fn is_sent(&self, sent: Sent) -> bool {
         sent.part == self.0.parts.len()

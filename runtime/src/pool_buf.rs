@@ -20,6 +20,11 @@ impl PoolBuf {
         Self { piece, owner: Rc::downgrade(owner) }
     }
 
+    /// Wraps bytes of the simulated network, which counts no buffers.
+    pub(crate) fn without_owner(piece: Piece) -> Self {
+        Self { piece, owner: Weak::new() }
+    }
+
     /// Skips the first `bytes` bytes.
     ///
     /// # Panics

@@ -4,17 +4,19 @@
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::pin::pin;
 use std::rc::Rc;
 use std::task::Poll;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use crate::bound_listener::BoundListener;
 use crate::current;
 use crate::driver::{Driver, Halt};
 use crate::executor::{Core, TaskHandle};
 use crate::executor_kind::ExecutorKind;
 use crate::fs::Fs;
+use crate::helper;
 use crate::listener::Listener;
 use crate::mailbox::{self, Inbox, Mailbox};
 use crate::ring::ops::Op;
@@ -47,7 +49,7 @@ where
     let shared = ShardShared::new(config.executor)?;
     let driver = RingDriver::new(&config, &shared)?;
     let core = Core::new(config.shard, Driver::Ring(Rc::clone(&driver)), shared);
-    let main = main(Shard { core: Rc::clone(&core) });
+    let main = main(Shard::of(&core));
     let output = match config.executor {
         ExecutorKind::Own => current::run_core(&core, |core| match core.block_on(main) {
             Ok(output) => Ok(output),
@@ -68,9 +70,8 @@ pub(crate) fn run_driver<F, T>(driver: Driver, main: impl FnOnce(Shard) -> F) ->
 where
     F: Future<Output = T>,
 {
-    let shared = ShardShared::new(ExecutorKind::Own).expect("an eventfd can be made");
-    let core = Core::new(0, driver, shared);
-    let main = main(Shard { core: Rc::clone(&core) });
+    let core = Core::new(0, driver, ShardShared::simulated());
+    let main = main(Shard::of(&core));
     current::run_core(&core, |core| core.block_on(main)).expect("the thread runs no other shard")
 }
 
@@ -81,6 +82,10 @@ pub struct Shard {
 }
 
 impl Shard {
+    pub(crate) fn of(core: &Rc<Core>) -> Self {
+        Self { core: Rc::clone(core) }
+    }
+
     /// Starts a task. It runs when the current task waits. At the end of the run, an unfinished task is dropped.
     pub fn spawn(&self, future: impl Future<Output = ()> + 'static) -> TaskHandle {
         self.core.spawn(future)
@@ -115,6 +120,15 @@ impl Shard {
         }
     }
 
+    /// Returns a random number. The operating system seeds the generator; in the simulator, the run's seed does.
+    #[must_use]
+    pub fn random(&self) -> u128 {
+        match &self.core.driver {
+            Driver::Ring(_) => rand::random(),
+            Driver::Sim(sim) => sim.random(),
+        }
+    }
+
     /// Waits for `duration`. Cancel-safe.
     pub async fn sleep(&self, duration: Duration) {
         self.sleep_until(self.now() + duration).await;
@@ -139,16 +153,40 @@ impl Shard {
 
     /// Takes over a bound, listening socket.
     #[must_use]
-    pub fn adopt_listener(&self, listener: TcpListener) -> Listener {
-        Listener::adopt(&self.core, listener)
+    pub fn adopt_listener(&self, listener: impl Into<BoundListener>) -> Listener {
+        Listener::adopt(&self.core, listener.into())
+    }
+
+    /// Returns the addresses of `host`. Parses an IP address, with or without brackets, at once. Looks a name up on a
+    /// new thread, which continues if the future is dropped.
+    ///
+    /// # Errors
+    /// Those of the resolver. `NotFound` for every name in the simulator.
+    pub async fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+        let bare = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host);
+        if let Ok(ip) = bare.parse::<IpAddr>() {
+            return Ok(vec![SocketAddr::new(ip, port)]);
+        }
+        if matches!(self.core.driver, Driver::Sim(_)) {
+            return Err(io::Error::new(io::ErrorKind::NotFound, "the simulator resolves no names"));
+        }
+        let name = (host.to_owned(), port);
+        helper::call_on_new_thread(move || Ok(name.to_socket_addrs()?.collect())).await
     }
 
     /// Connects to `address`. Dropping the future cancels the attempt.
     ///
     /// # Errors
-    /// Those of the connection. `Unsupported` in the simulator.
+    /// Those of the connection. `Unsupported` in a simulation without a network.
     pub async fn connect(&self, address: SocketAddr) -> io::Result<Socket> {
-        let Driver::Ring(driver) = &self.core.driver else { return Err(io::ErrorKind::Unsupported.into()) };
+        let driver = match &self.core.driver {
+            Driver::Ring(driver) => driver,
+            Driver::Sim(sim) => {
+                let stream = sim.network().ok_or(io::ErrorKind::Unsupported)?.connect(address);
+                poll_fn(|cx| stream.poll_room(cx)).await?;
+                return Ok(Socket::in_sim(stream));
+            }
+        };
         let fd = Rc::new(sys::tcp_socket(&address)?);
         let (result, ()) = driver.start(Op::connect(&fd, &address)).await;
         result?;

@@ -5,9 +5,11 @@
 //! with a task. Then it is cancelled. Bytes that arrive meanwhile are copied out of the pool, and the next `recv`
 //! starts a new one.
 
+mod errors;
 mod progress;
 mod receive;
 mod send;
+mod simulated;
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -26,10 +28,12 @@ use crate::ring::RingDriver;
 use crate::ring::owner::Connection;
 use crate::ring::piece::Piece;
 use crate::ring::slab::OpKey;
+use crate::sim_net::{Shutdown, SimStream};
 use crate::sync::Semaphore;
 use crate::sys;
 
 pub use progress::PeerProgress;
+use simulated::SimSocket;
 
 /// Receive buffers of the pool that one connection may own.
 pub(crate) const BUFFERS_MAX: usize = 2;
@@ -43,8 +47,9 @@ pub struct Socket {
 
 /// The state that all clones share. Dropping it closes the connection, though the kernel may keep the state a little
 /// longer.
-struct Handle {
-    state: Rc<SocketState>,
+enum Handle {
+    Ring(Rc<SocketState>),
+    Sim(Box<SimSocket>),
 }
 
 /// The part of a connection that the ring uses. The operations in flight keep it alive.
@@ -104,7 +109,12 @@ impl Socket {
         });
         let connection: Rc<dyn Connection> = state.clone();
         driver.add_socket(Rc::downgrade(&connection));
-        Ok(Self { handle: Rc::new(Handle { state }) })
+        Ok(Self { handle: Rc::new(Handle::Ring(state)) })
+    }
+
+    /// Takes over a connected stream of the simulated network.
+    pub(crate) fn in_sim(stream: Box<dyn SimStream>) -> Self {
+        Self { handle: Rc::new(Handle::Sim(Box::new(SimSocket::new(stream)))) }
     }
 
     /// Waits for bytes. Returns `None` once the peer has ended its stream. Dropping the buffer returns it to the pool.
@@ -114,7 +124,10 @@ impl Socket {
     /// The connection's error (peer), which every later call returns again. `ResourceBusy` if another task is receiving
     /// (caller). `NotConnected` if the shard's run is over.
     pub async fn recv(&self) -> io::Result<Option<PoolBuf>> {
-        self.handle.state.recv().await
+        match &*self.handle {
+            Handle::Ring(state) => state.recv().await,
+            Handle::Sim(sim) => Ok(sim.recv().await?.map(PoolBuf::without_owner)),
+        }
     }
 
     /// Receives exactly `bytes` bytes to the end of `buf`. Bytes that have already arrived are copied. If 16 KiB or
@@ -124,7 +137,10 @@ impl Socket {
     /// # Errors
     /// As for [`recv`](Self::recv). `UnexpectedEof` if the peer ends its stream too early.
     pub async fn recv_exact(&self, buf: BytesMut, bytes: usize) -> io::Result<BytesMut> {
-        self.handle.state.recv_exact(buf, bytes).await
+        match &*self.handle {
+            Handle::Ring(state) => state.recv_exact(buf, bytes).await,
+            Handle::Sim(sim) => sim.recv_exact(buf, bytes).await,
+        }
     }
 
     /// Receives like [`recv_exact`](Self::recv_exact), with two differences. If the peer ends its stream early, returns
@@ -134,7 +150,10 @@ impl Socket {
     /// # Errors
     /// As for [`recv`](Self::recv).
     pub async fn recv_direct(&self, buf: BytesMut, bytes: usize) -> io::Result<BytesMut> {
-        self.handle.state.recv_up_to(buf, bytes, 0).await
+        match &*self.handle {
+            Handle::Ring(state) => state.recv_up_to(buf, bytes, 0).await,
+            Handle::Sim(sim) => sim.recv_up_to(buf, bytes).await,
+        }
     }
 
     /// Sends all of `bytes`. Not cancel-safe: if the future is dropped after the send has begun, the connection can no
@@ -152,24 +171,36 @@ impl Socket {
     /// # Errors
     /// As for [`send`](Self::send).
     pub async fn send_outgoing(&self, outgoing: Outgoing) -> (io::Result<()>, Outgoing) {
-        self.handle.state.send_outgoing(outgoing).await
+        match &*self.handle {
+            Handle::Ring(state) => state.send_outgoing(outgoing).await,
+            Handle::Sim(sim) => sim.send_outgoing(outgoing).await,
+        }
     }
 
     /// Ends both directions. Receives return the end of the stream, and sends fail.
     pub fn shutdown(&self) {
-        sys::shutdown(&self.handle.state.fd, libc::SHUT_RDWR);
+        match &*self.handle {
+            Handle::Ring(state) => sys::shutdown(&state.fd, libc::SHUT_RDWR),
+            Handle::Sim(sim) => sim.stream.shutdown(Shutdown::Both),
+        }
     }
 
     /// Ends both directions like [`shutdown`](Self::shutdown), and lets the kernel drop unsent bytes. Otherwise those
     /// bytes would stay in memory as long as the peer's host responds.
     pub fn abort(&self) {
-        sys::drop_unsent_at_close(&self.handle.state.fd);
+        match &*self.handle {
+            Handle::Ring(state) => sys::drop_unsent_at_close(&state.fd),
+            Handle::Sim(sim) => sim.stream.shutdown(Shutdown::Abort),
+        }
         self.shutdown();
     }
 
     /// Ends the sending direction. The peer sees the end of the stream after the bytes that were sent.
     pub fn shutdown_send(&self) {
-        sys::shutdown(&self.handle.state.fd, libc::SHUT_WR);
+        match &*self.handle {
+            Handle::Ring(state) => sys::shutdown(&state.fd, libc::SHUT_WR),
+            Handle::Sim(sim) => sim.stream.shutdown(Shutdown::Send),
+        }
     }
 
     /// Returns the peer's progress in both directions, as the kernel counts it. It distinguishes a slow peer from one
@@ -178,13 +209,19 @@ impl Socket {
     /// # Errors
     /// If the connection is gone (peer).
     pub fn peer_progress(&self) -> io::Result<PeerProgress> {
-        progress::of(&self.handle.state.fd)
+        match &*self.handle {
+            Handle::Ring(state) => progress::of(&state.fd),
+            Handle::Sim(sim) => sim.stream.progress(),
+        }
     }
 
     /// Returns the peer's address.
     #[must_use]
     pub fn peer(&self) -> SocketAddr {
-        self.handle.state.peer
+        match &*self.handle {
+            Handle::Ring(state) => state.peer,
+            Handle::Sim(sim) => sim.stream.peer(),
+        }
     }
 }
 
@@ -196,6 +233,8 @@ impl fmt::Debug for Socket {
 
 impl Drop for Handle {
     fn drop(&mut self) {
-        self.state.close();
+        if let Self::Ring(state) = self {
+            state.close();
+        }
     }
 }

@@ -3,7 +3,7 @@
 
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::{io, mem};
 
 use crate::executor_kind::ExecutorKind;
@@ -17,7 +17,7 @@ pub(crate) struct ShardShared {
     pub(crate) ring_fd: AtomicI32,
     /// Always valid, even if the shard has ended. On our own executor, the ring reads it. A shard on another executor
     /// sleeps on it, and its ring signals it as well.
-    pub(crate) event: OwnedFd,
+    pub(crate) event: Arc<OwnedFd>,
     /// Set while the shard blocks in the kernel, or is about to. It then looks at nothing until it is notified.
     pub(crate) parked: AtomicBool,
     /// Set if something was put into `remote` since the shard last looked.
@@ -32,15 +32,26 @@ struct Remote {
 
 impl ShardShared {
     pub(crate) fn new(executor: ExecutorKind) -> io::Result<Arc<Self>> {
+        Ok(Self::with_event(Arc::new(sys::eventfd(executor == ExecutorKind::Own)?)))
+    }
+
+    /// Creates the state of a simulated shard. Such shards never park, so they share one eventfd that nobody writes.
+    pub(crate) fn simulated() -> Arc<Self> {
+        static EVENT: LazyLock<Arc<OwnedFd>> =
+            LazyLock::new(|| Arc::new(sys::eventfd(true).expect("an eventfd can be made")));
+        Self::with_event(Arc::clone(&EVENT))
+    }
+
+    fn with_event(event: Arc<OwnedFd>) -> Arc<Self> {
         static NEXT_ID: AtomicU32 = AtomicU32::new(1);
-        Ok(Arc::new(Self {
+        Arc::new(Self {
             id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
             ring_fd: AtomicI32::new(-1),
-            event: sys::eventfd(executor == ExecutorKind::Own)?,
+            event,
             parked: AtomicBool::new(false),
             notified: AtomicBool::new(false),
             remote: Mutex::new(Remote { closed: false, ready: Vec::new() }),
-        }))
+        })
     }
 
     /// Locks the queue. No code that can panic runs under the lock.

@@ -22,7 +22,7 @@ impl Piece {
     }
 
     /// Takes over memory outside the pool, which the kernel has filled with `bytes` bytes.
-    pub(super) fn from_heap(memory: Box<[u8]>, bytes: usize) -> Self {
+    pub(crate) fn from_heap(memory: Box<[u8]>, bytes: usize) -> Self {
         Self { home: Home::Heap(memory), start: 0, end: bytes }
     }
 

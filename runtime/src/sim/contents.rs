@@ -8,6 +8,8 @@ use std::rc::Rc;
 use rand::Rng;
 use rand::rngs::SmallRng;
 
+use super::sparse::Sparse;
+
 /// The unit that a drive writes completely or not at all.
 pub(super) const SECTOR_BYTES: usize = 512;
 
@@ -44,7 +46,7 @@ pub(super) enum Fate {
 /// A completed change that no fdatasync has covered yet. A resize sets the length of the file, and new bytes are zero.
 #[derive(Clone, Debug)]
 pub(super) enum Change {
-    Write { offset: usize, bytes: Vec<u8> },
+    Write { offset: usize, bytes: Sparse },
     Resize { bytes: usize },
 }
 
@@ -53,9 +55,9 @@ pub(super) enum Change {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Contents {
     /// The bytes that a read returns now.
-    live: Rc<Vec<u8>>,
+    live: Rc<Sparse>,
     /// The bytes that are certain to survive a power cut.
-    durable: Rc<Vec<u8>>,
+    durable: Rc<Sparse>,
     /// Completed changes in order of completion, oldest first.
     unsynced: VecDeque<Change>,
     /// Number of changes that were removed from the front of `unsynced`. Every change so has a permanent number.
@@ -70,12 +72,12 @@ impl Contents {
         self.live.len()
     }
 
-    pub(super) fn live(&self) -> &[u8] {
-        &self.live
+    pub(super) fn live(&self) -> Vec<u8> {
+        self.live.to_vec()
     }
 
-    pub(super) fn durable(&self) -> &[u8] {
-        &self.durable
+    pub(super) fn durable(&self) -> Vec<u8> {
+        self.durable.to_vec()
     }
 
     #[cfg(test)]
@@ -84,10 +86,8 @@ impl Contents {
     }
 
     /// Returns the bytes at `offset`, fewer than requested only at the end of the file.
-    pub(super) fn read(&self, offset: usize, bytes: usize) -> &[u8] {
-        let start = offset.min(self.live.len());
-        let end = offset.saturating_add(bytes).min(self.live.len());
-        &self.live[start..end]
+    pub(super) fn read(&self, offset: usize, bytes: usize) -> Sparse {
+        self.live.slice(offset, bytes)
     }
 
     /// Completes a change: readers see it, but it is not durable yet.
@@ -171,27 +171,25 @@ impl Contents {
         fates
     }
 
-    fn cut_write(&mut self, offset: usize, bytes: &[u8], temper: CutTemper, rng: &mut SmallRng) -> Fate {
+    fn cut_write(&mut self, offset: usize, bytes: &Sparse, temper: CutTemper, rng: &mut SmallRng) -> Fate {
         if rng.random_range(0..256) < temper.drop_of_256 {
             // The new length may survive without the bytes, which then read as zeros.
             if rng.random_bool(0.25) {
-                grow(Rc::make_mut(&mut self.durable), offset + bytes.len());
+                Rc::make_mut(&mut self.durable).grow(offset + bytes.len());
             }
             return Fate::Dropped;
         }
         if rng.random_range(0..256) >= temper.tear_of_256 {
-            write(Rc::make_mut(&mut self.durable), offset, bytes);
+            Rc::make_mut(&mut self.durable).write(offset, bytes);
             return Fate::Kept;
         }
         let sectors = bytes.len().div_ceil(SECTOR_BYTES);
         let keeps = torn_sectors(sectors, rng);
         if rng.random_bool(0.5) {
-            grow(Rc::make_mut(&mut self.durable), offset + bytes.len());
+            Rc::make_mut(&mut self.durable).grow(offset + bytes.len());
         }
-        for (index, sector) in bytes.chunks(SECTOR_BYTES).enumerate() {
-            if keeps[index] {
-                write(Rc::make_mut(&mut self.durable), offset + index * SECTOR_BYTES, sector);
-            }
+        for at in (0..sectors).filter(|index| keeps[*index]).map(|index| index * SECTOR_BYTES) {
+            Rc::make_mut(&mut self.durable).write(offset + at, &bytes.slice(at, SECTOR_BYTES));
         }
         Fate::Torn
     }
@@ -205,7 +203,7 @@ impl Contents {
                 (1, Change::Write { offset, mut bytes }) => {
                     let sectors = bytes.len() / SECTOR_BYTES;
                     bytes.truncate(rng.random_range(0..=sectors) * SECTOR_BYTES);
-                    if !bytes.is_empty() {
+                    if bytes.len() > 0 {
                         self.complete(Change::Write { offset, bytes });
                     }
                 }
@@ -237,21 +235,11 @@ fn torn_sectors(count: usize, rng: &mut SmallRng) -> Vec<bool> {
     }
 }
 
-fn apply(target: &mut Vec<u8>, change: &Change) {
+fn apply(target: &mut Sparse, change: &Change) {
     match change {
-        Change::Write { offset, bytes } => write(target, *offset, bytes),
-        Change::Resize { bytes } => target.resize(*bytes, 0),
-    }
-}
-
-fn write(target: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
-    grow(target, offset + bytes.len());
-    target[offset..offset + bytes.len()].copy_from_slice(bytes);
-}
-
-fn grow(target: &mut Vec<u8>, bytes: usize) {
-    if target.len() < bytes {
-        target.resize(bytes, 0);
+        Change::Write { offset, bytes } => target.write(*offset, bytes),
+        Change::Resize { bytes } if *bytes < target.len() => target.truncate(*bytes),
+        Change::Resize { bytes } => target.grow(*bytes),
     }
 }
 
@@ -265,7 +253,7 @@ mod tests {
     }
 
     fn write_of(offset: usize, bytes: Vec<u8>) -> Change {
-        Change::Write { offset, bytes }
+        Change::Write { offset, bytes: bytes[..].into() }
     }
 
     #[test]
@@ -277,7 +265,7 @@ mod tests {
         contents.sync(mark);
         assert_eq!(contents.durable(), block(1, 1));
         assert_eq!(contents.unsynced_count(), 1);
-        assert_eq!(contents.read(0, 4096), [block(1, 1), block(2, 1)].concat());
+        assert_eq!(contents.read(0, 4096).to_vec(), [block(1, 1), block(2, 1)].concat());
     }
 
     #[test]
@@ -321,7 +309,7 @@ mod tests {
             contents.complete(write_of(3 * SECTOR_BYTES, block(8, 3)));
             let temper = CutTemper::draw(&mut rng);
             contents.cut(vec![write_of(6 * SECTOR_BYTES, block(3, 1))], temper, &mut rng);
-            assert_eq!(contents.read(0, 3 * SECTOR_BYTES), block(7, 3));
+            assert_eq!(contents.read(0, 3 * SECTOR_BYTES).to_vec(), block(7, 3));
         }
     }
 

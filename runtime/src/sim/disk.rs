@@ -189,7 +189,7 @@ impl SimDisk {
     pub fn read_file(&self, path: &Path) -> io::Result<Vec<u8>> {
         let state = self.state.borrow();
         let file = state.names.file(path)?;
-        Ok(state.files[&file].live().to_vec())
+        Ok(state.files[&file].live())
     }
 
     /// Returns the bytes of a file that are certain to survive a power cut. Its name may still be lost.
@@ -199,7 +199,7 @@ impl SimDisk {
     pub fn durable_bytes(&self, path: &Path) -> io::Result<Vec<u8>> {
         let state = self.state.borrow();
         let file = state.names.file(path)?;
-        Ok(state.files[&file].durable().to_vec())
+        Ok(state.files[&file].durable())
     }
 
     /// Returns the names in a directory as a process sees them now, in order.
@@ -227,6 +227,13 @@ impl SimDisk {
         if contents.corrupt(size(offset)?, mask) { Ok(()) } else { Err(io::ErrorKind::InvalidInput.into()) }
     }
 
+    /// Creates an empty disk for a machine of a world.
+    pub(super) fn of_world(seed: u64) -> SimDisk {
+        let disk = SimDisk::new(seed);
+        disk.state.borrow_mut().trace_skips_holes = true;
+        disk
+    }
+
     /// Returns why the current run was stopped, if it was.
     pub(super) fn stopped(&self) -> Option<Stop> {
         self.state.borrow().stopped
@@ -250,7 +257,6 @@ impl SimDisk {
     }
 
     /// Kills the process of the current run, with operations in flight.
-    #[cfg(test)]
     pub(super) fn kill(&self) {
         self.state.borrow_mut().stop(Stop::Kill);
     }
@@ -298,7 +304,7 @@ mod tests {
     }
 
     fn write(file: FileId, offset: u64, fill: u8) -> Request {
-        Request::Write { file, offset, bytes: vec![fill; 4096] }
+        Request::Write { file, offset, bytes: [fill; 4096][..].into() }
     }
 
     #[test]
@@ -363,7 +369,7 @@ mod tests {
         done(&disk, write(file, 0, 1));
         let sync = disk.start(Request::Sync { file });
         assert_eq!(disk.finish(sync).unwrap_err().raw_os_error(), Some(libc::EIO));
-        let short = Request::Write { file, offset: 0, bytes: vec![2; 8192] };
+        let short = Request::Write { file, offset: 0, bytes: [2; 8192][..].into() };
         assert!(matches!(done(&disk, short), Response::Written(4096)));
         let allocate = disk.start(Request::Allocate { file, offset: 0, bytes: 1 << 20 });
         assert_eq!(disk.finish(allocate).unwrap_err().raw_os_error(), Some(libc::ENOSPC));

@@ -2,7 +2,7 @@
 //! after random delays and so in random order. It owns the pending completions and the open handles; `SimDisk` is the
 //! disk itself. Real time has no influence. Everything runs on the one thread of a simulated run.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
@@ -16,8 +16,12 @@ use super::names::FileId;
 use super::state::{Request, Response, Ticket};
 use crate::driver::{Advance, Driver, FileBuf, FileDone, FileOp, FsOp, FsResponse, Halt, OpenMode, SimDriver, SimFile};
 use crate::shard::Shard;
+use crate::sim_net::SimNetwork;
 use crate::sync::oneshot;
 use crate::time::Instant;
+
+/// The time at which a simulated clock starts.
+pub(super) const START: Instant = Instant::from_nanos(1_000_000_000);
 
 /// The end of a simulated run.
 #[derive(Debug, PartialEq, Eq)]
@@ -39,7 +43,8 @@ where
     F: Future<Output = T>,
 {
     disk.boot();
-    let driver = Rc::new(SimMachine::new(seed, disk.clone()));
+    let alone = Surroundings { clock: Rc::new(START.into()), path_free_at: Rc::new(START.into()), network: None };
+    let driver = Rc::new(SimMachine::new(seed, disk.clone(), None, alone));
     let outcome = crate::shard::run_driver(Driver::Sim(driver.clone()), main);
     match (disk.stopped(), outcome) {
         (Some(Stop::PowerCut), _) => SimOutcome::PowerCut,
@@ -56,7 +61,7 @@ where
 /// The usual latencies of one run, in microseconds. Each run draws its own, so that every ratio of write to sync
 /// latency occurs.
 #[derive(Clone, Copy, Debug)]
-struct Pace {
+pub(super) struct Pace {
     read_us: u32,
     write_us: u32,
     sync_us: u32,
@@ -64,6 +69,12 @@ struct Pace {
 }
 
 impl Pace {
+    /// Draws the latencies of a solid-state drive or a network volume.
+    pub(super) fn draw_plausible(rng: &mut SmallRng) -> Pace {
+        let mut up_to = |us_max: u32| rng.random_range(100..=us_max);
+        Pace { read_us: up_to(500), write_us: up_to(1_000), sync_us: up_to(2_000), path_us: up_to(300) }
+    }
+
     fn draw(rng: &mut SmallRng) -> Pace {
         let mut level = || [20, 100, 400, 2_000][rng.random_range(0..4usize)];
         Pace { read_us: level(), write_us: level(), sync_us: level(), path_us: level() }
@@ -89,37 +100,61 @@ struct Handle {
 
 struct Machine {
     rng: SmallRng,
+    /// The source of [`Shard::random`]. Apart from `rng`, so that the program's draws do not change the latencies.
+    program_rng: SmallRng,
     pace: Pace,
-    now: Instant,
     /// Ordered by time, then by a random number.
     pending: BTreeMap<(Instant, u32, Ticket), Pending>,
     file_ops: usize,
-    /// The time at which the helper thread is free. There is only one, so path operations complete in order.
-    path_free_at: Instant,
     handles: BTreeMap<SimFile, Handle>,
     next_handle: u64,
 }
 
-struct SimMachine {
+/// The state that a core of a world shares with other cores.
+pub(super) struct Surroundings {
+    pub(super) clock: Rc<Cell<Instant>>,
+    /// The time at which the helper thread is free. A process has only one, so path operations complete in order.
+    pub(super) path_free_at: Rc<Cell<Instant>>,
+    pub(super) network: Option<Rc<dyn SimNetwork>>,
+}
+
+/// A machine as one core sees it.
+pub(super) struct SimMachine {
+    surroundings: Surroundings,
     disk: SimDisk,
     machine: RefCell<Machine>,
 }
 
 impl SimMachine {
-    fn new(seed: u64, disk: SimDisk) -> SimMachine {
+    /// Creates the driver of a core. Draws a pace if none is given.
+    pub(super) fn new(seed: u64, disk: SimDisk, pace: Option<Pace>, surroundings: Surroundings) -> SimMachine {
         let mut rng = SmallRng::seed_from_u64(seed);
-        let start = Instant::from_nanos(1_000_000_000);
         let machine = Machine {
-            pace: Pace::draw(&mut rng),
+            pace: pace.unwrap_or_else(|| Pace::draw(&mut rng)),
             rng,
-            now: start,
+            program_rng: SmallRng::seed_from_u64(!seed),
             pending: BTreeMap::new(),
             file_ops: 0,
-            path_free_at: start,
             handles: BTreeMap::new(),
             next_handle: 1,
         };
-        SimMachine { disk, machine: RefCell::new(machine) }
+        SimMachine { surroundings, disk, machine: RefCell::new(machine) }
+    }
+
+    pub(super) fn next_completion(&self) -> Option<Instant> {
+        self.machine.borrow().pending.first_key_value().map(|((at, ..), _)| *at)
+    }
+
+    /// Completes the earliest operation now.
+    pub(super) fn complete_next(&self) {
+        let mut machine = self.machine.borrow_mut();
+        let (_, pending) = machine.pending.pop_first().expect("an operation is in flight");
+        if matches!(pending.waiter, Waiter::File { .. }) {
+            machine.file_ops -= 1;
+        }
+        drop(machine);
+        self.disk.note(self.now().as_nanos());
+        self.complete(pending);
     }
 
     /// Completes everything in flight, as an orderly stop does. A planned power cut is postponed to the next run.
@@ -181,12 +216,20 @@ impl Machine {
 
 impl SimDriver for SimMachine {
     fn now(&self) -> Instant {
-        self.machine.borrow().now
+        self.surroundings.clock.get()
     }
 
     fn wall_ms(&self) -> i64 {
-        let since_start_ms = self.machine.borrow().now.as_nanos() / 1_000_000;
+        let since_start_ms = self.now().as_nanos() / 1_000_000;
         1_700_000_000_000 + i64::try_from(since_start_ms).unwrap_or(i64::MAX / 2)
+    }
+
+    fn network(&self) -> Option<Rc<dyn SimNetwork>> {
+        self.surroundings.network.clone()
+    }
+
+    fn random(&self) -> u128 {
+        self.machine.borrow_mut().program_rng.random()
     }
 
     fn file(&self, file: SimFile, op: FileOp, done: oneshot::Sender<FileDone>) {
@@ -201,7 +244,7 @@ impl SimDriver for SimMachine {
             return;
         }
         let (request, buf, us) = file_request(handle.file, op, machine.pace);
-        let at = machine.now + machine.delay(us);
+        let at = self.now() + machine.delay(us);
         machine.file_ops += 1;
         let ticket = self.disk.start(request);
         machine.schedule(at, Pending { ticket, waiter: Waiter::File { buf, done } });
@@ -211,8 +254,8 @@ impl SimDriver for SimMachine {
         let mut machine = self.machine.borrow_mut();
         let is_writable = !matches!(op, FsOp::Open { mode: OpenMode::Read, .. });
         let us = machine.pace.path_us;
-        let at = machine.path_free_at.max(machine.now) + machine.delay(us);
-        machine.path_free_at = at;
+        let at = self.surroundings.path_free_at.get().max(self.now()) + machine.delay(us);
+        self.surroundings.path_free_at.set(at);
         let ticket = self.disk.start(Request::Path(op));
         machine.schedule(at, Pending { ticket, waiter: Waiter::Path { is_writable, done } });
     }
@@ -229,28 +272,12 @@ impl SimDriver for SimMachine {
         if self.disk.stopped().is_some() {
             return Advance::Halt(Halt::PowerCut);
         }
-        let pending = {
-            let mut machine = self.machine.borrow_mut();
-            let next = machine.pending.first_key_value().map(|(key, _)| *key);
-            match (next, deadline) {
-                (None, None) => return Advance::Halt(Halt::Stalled),
-                (Some((at, ..)), deadline) if deadline.is_none_or(|deadline| at <= deadline) => {
-                    machine.now = machine.now.max(at);
-                    let (_, pending) = machine.pending.pop_first().expect("it was looked at above");
-                    if matches!(pending.waiter, Waiter::File { .. }) {
-                        machine.file_ops -= 1;
-                    }
-                    self.disk.note(machine.now.as_nanos());
-                    pending
-                }
-                (_, Some(deadline)) => {
-                    machine.now = machine.now.max(deadline);
-                    return Advance::Progress;
-                }
-                (Some(_), None) => unreachable!("without a deadline the next completion is due"),
-            }
-        };
-        self.complete(pending);
+        let completion = self.next_completion();
+        let Some(next) = completion.into_iter().chain(deadline).min() else { return Advance::Halt(Halt::Stalled) };
+        self.surroundings.clock.set(self.now().max(next));
+        if completion == Some(next) {
+            self.complete_next();
+        }
         if self.disk.stopped().is_some() { Advance::Halt(Halt::PowerCut) } else { Advance::Progress }
     }
 }
@@ -262,7 +289,7 @@ fn file_request(file: FileId, op: FileOp, pace: Pace) -> (Request, FileBuf, u32)
             (Request::Read { file, offset, bytes }, FileBuf::Read(buf), pace.read_us)
         }
         FileOp::Write { buf, start, offset } => {
-            let bytes = buf[start..].to_vec();
+            let bytes = buf[start..].into();
             (Request::Write { file, offset, bytes }, FileBuf::Write(buf), pace.write_us)
         }
         FileOp::Datasync | FileOp::Sync => (Request::Sync { file }, FileBuf::None, pace.sync_us),
@@ -275,7 +302,7 @@ fn file_request(file: FileId, op: FileOp, pace: Pace) -> (Request, FileBuf, u32)
 fn file_result(result: io::Result<Response>, buf: &mut FileBuf) -> io::Result<u64> {
     match (result?, buf) {
         (Response::Bytes(bytes), FileBuf::Read(buf)) => {
-            buf.append(&bytes);
+            bytes.pages().for_each(|(page, _)| buf.append(page));
             Ok(bytes.len() as u64)
         }
         (Response::Written(bytes), _) => Ok(bytes as u64),

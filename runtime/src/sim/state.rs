@@ -10,6 +10,7 @@ use rand::{Rng, SeedableRng};
 use super::contents::{Change, Contents, CutTemper, Fate, SECTOR_BYTES};
 use super::disk::{DiskStats, Fault, OpClass, Stop};
 use super::names::{DirMark, FileId, Listed, Names};
+use super::sparse::Sparse;
 use super::trace::Trace;
 use crate::driver::{DirEntry, FsOp, OpenMode};
 
@@ -17,7 +18,7 @@ use crate::driver::{DirEntry, FsOp, OpenMode};
 #[derive(Debug)]
 pub(super) enum Request {
     Read { file: FileId, offset: u64, bytes: usize },
-    Write { file: FileId, offset: u64, bytes: Vec<u8> },
+    Write { file: FileId, offset: u64, bytes: Sparse },
     Sync { file: FileId },
     Truncate { file: FileId, bytes: u64 },
     Allocate { file: FileId, offset: u64, bytes: u64 },
@@ -45,7 +46,7 @@ impl Request {
 #[derive(Debug)]
 pub(super) enum Response {
     Done,
-    Bytes(Vec<u8>),
+    Bytes(Sparse),
     Written(usize),
     File(FileId),
     Number(u64),
@@ -89,6 +90,8 @@ pub(super) struct State {
     pub(super) fill_in: Option<u64>,
     pub(super) stats: DiskStats,
     pub(super) trace: Trace,
+    /// Set in a world, where hashing the zeros of new files would dominate a short run.
+    pub(super) trace_skips_holes: bool,
 }
 
 impl State {
@@ -106,6 +109,7 @@ impl State {
             fill_in: None,
             stats: DiskStats::default(),
             trace: Trace::new(seed),
+            trace_skips_holes: false,
         }
     }
 
@@ -123,6 +127,7 @@ impl State {
             fill_in: self.fill_in,
             stats: self.stats,
             trace: self.trace,
+            trace_skips_holes: self.trace_skips_holes,
         }
     }
 
@@ -192,7 +197,7 @@ impl State {
         let result = self.perform(op);
         self.trace.add(ticket.0);
         match &result {
-            Ok(Response::Bytes(bytes)) => self.trace.add_bytes(bytes),
+            Ok(Response::Bytes(bytes)) => self.trace.add_sparse(bytes, self.trace_skips_holes),
             Ok(response) => self.trace.add(match response {
                 Response::Written(bytes) => *bytes as u64,
                 Response::Number(number) => *number,
@@ -222,7 +227,7 @@ impl State {
                 if let Some(error) = error {
                     return Err(error);
                 }
-                let mut found = self.contents(file)?.read(size(offset)?, bytes).to_vec();
+                let mut found = self.contents(file)?.read(size(offset)?, bytes);
                 if op.fault == Some(Fault::Short) {
                     found.truncate(found.len() / 2 / SECTOR_BYTES * SECTOR_BYTES);
                 }
@@ -256,7 +261,7 @@ impl State {
         &mut self,
         file: FileId,
         offset: u64,
-        mut bytes: Vec<u8>,
+        mut bytes: Sparse,
         fault: Option<Fault>,
     ) -> io::Result<Response> {
         let offset = size(offset)?;
@@ -446,7 +451,7 @@ impl State {
             Request::Write { file, offset, bytes } => {
                 self.trace.add(file.0);
                 self.trace.add(*offset);
-                self.trace.add_bytes(bytes);
+                self.trace.add_sparse(bytes, self.trace_skips_holes);
             }
             Request::Read { file, offset, bytes } => {
                 self.trace.add(file.0);

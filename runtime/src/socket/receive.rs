@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::BytesMut;
 
-use super::{BUFFERS_MAX, SocketState};
+use super::{BUFFERS_MAX, SocketState, errors};
 use crate::counting;
 use crate::pool_buf::PoolBuf;
 use crate::ring::ops::Op;
@@ -51,7 +51,7 @@ impl SocketState {
     fn begin_receive(&self) -> io::Result<Turn<'_>> {
         let mut receive = self.receive.borrow_mut();
         if std::mem::replace(&mut receive.busy, true) {
-            return Err(io::Error::new(io::ErrorKind::ResourceBusy, "another task is receiving from this connection"));
+            return Err(errors::receive_busy());
         }
         Ok(Turn(self))
     }
@@ -75,7 +75,7 @@ impl SocketState {
     fn check_receive(&self) -> io::Result<()> {
         let receive = self.receive.borrow();
         if receive.broken {
-            return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "a receive was abandoned half-way"));
+            return Err(errors::receive_broken());
         }
         receive.error.map_or(Ok(()), |error| Err(io::Error::from_raw_os_error(error)))
     }
@@ -141,7 +141,7 @@ impl SocketState {
     pub(super) async fn recv_exact(self: &Rc<Self>, buf: BytesMut, bytes: usize) -> io::Result<BytesMut> {
         let wanted = buf.len() + bytes;
         let buf = self.recv_up_to(buf, bytes, DIRECT_BYTES_MIN).await?;
-        if buf.len() < wanted { Err(ended_early(wanted - buf.len())) } else { Ok(buf) }
+        if buf.len() < wanted { Err(errors::ended_early(wanted - buf.len())) } else { Ok(buf) }
     }
 
     /// Receives `bytes` bytes, fewer only if the stream ends. Cancels a multishot receive while `direct_bytes_min`
@@ -310,8 +310,4 @@ impl AsFd for SocketState {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.fd.as_fd()
     }
-}
-
-fn ended_early(missing: usize) -> io::Error {
-    io::Error::new(io::ErrorKind::UnexpectedEof, format!("the remote side ended the stream {missing} bytes early"))
 }

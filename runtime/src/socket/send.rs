@@ -5,7 +5,7 @@ use std::io;
 use std::mem;
 use std::rc::Rc;
 
-use super::SocketState;
+use super::{SocketState, errors};
 use crate::outgoing::{Outgoing, Sent};
 use crate::ring::ops::Op;
 
@@ -46,7 +46,7 @@ impl SocketState {
 
     fn check_send(&self) -> io::Result<()> {
         if self.send_broken.get() {
-            return Err(io::Error::new(io::ErrorKind::BrokenPipe, "an earlier send was abandoned or failed half-way"));
+            return Err(errors::send_broken());
         }
         Ok(())
     }
