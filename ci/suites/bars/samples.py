@@ -287,14 +287,14 @@ def store_keyed(machine, broker):
         client.produce_keyed("keyed", (4 if machine.is_quick else 2) * size + (8 << 20))
 
 
-def wait_for_compaction(machine, broker):
+def wait_for_compaction(machine, broker, every_s=0.05):
     """Returns the bytes of new log that were compacted, once the files that held them are gone."""
     before, deadline = broker.partition("keyed")["uncompacted_bytes"], time.monotonic() + COMPACTION_S_MAX
     while time.monotonic() < deadline:
         left = broker.partition("keyed")["uncompacted_bytes"]
         if left < segment_bytes(machine) // 2 and broker.metric("ouzel_compacted_bytes_total") >= before - left:
             return before - left
-        time.sleep(0.05)
+        time.sleep(every_s)
     raise Missing(f"compaction did not end within {COMPACTION_S_MAX} s")
 
 
@@ -320,7 +320,8 @@ def clean_up(machine, _):
         stored = broker.partition("old")["bytes"]
         broker.run("topic", "alter", "old", "--config", "retention.bytes=1")
         broker.run("topic", "alter", "keyed", "--config", "cleanup.policy=compact")
-        compacted = wait_for_compaction(machine, broker)
+        # Each look takes time on both cores. Twenty a second would delay more than 1 % of the requests.
+        compacted = wait_for_compaction(machine, broker, every_s=2)
         wait_for_free_space(machine)
         return {"deleted_bytes": stored - broker.partition("old")["bytes"], "compacted_bytes": compacted,
                 "seconds": time.monotonic() - started}
