@@ -45,12 +45,13 @@ pub const CLUSTER_PATH: &str = "/api/v1/cluster";
 pub struct ClusterStatus {
     /// Id of the cluster.
     pub cluster_id: Option<String>,
-    /// The nodes.
+    /// The nodes. The first is the one that responds; only that one has counters and shards.
     pub nodes: Vec<NodeStatus>,
 }
 
 /// The status of one node. [`counters`](ouzel_protocol::counters) has the names of the counters.
 #[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
 pub struct NodeStatus {
     /// Id of the node.
     pub node: u32,

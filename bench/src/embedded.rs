@@ -290,7 +290,7 @@ impl Drop for Embedded {
 
 /// Returns the default parent of the brokers' directories: the temporary directory. If that is in memory, direct I/O
 /// and its figures would be meaningless (docs/rules.md M1), so the current directory is used.
-pub(crate) fn default_parent() -> PathBuf {
+pub fn default_parent() -> PathBuf {
     let temporary = std::env::temp_dir();
     let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();
     let canonical = temporary.canonicalize().unwrap_or_else(|_| temporary.clone());

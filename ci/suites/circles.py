@@ -10,8 +10,8 @@ LARGEST = {"broker/core": 3, "broker/server": 5, "client": 4, "protocol": 5, "ru
 # The folders of a crate, from the lowest to the highest. A folder imports only from the folders before it. `*` stands
 # for the files outside of folders. Without it, such files lie between the folders, and only circles limit them.
 LAYERS = {
-    "broker/server": ["*", "shard", "connection", "partitions", "groups", "kafka", "native", "admin", "node"],
-    "protocol": ["codec", "records", "kafka", "native"],
+    "broker/server": ["*", "peers", "replication", "shard", "cluster", "connection", "partitions", "groups", "kafka", "native", "admin", "node"],
+    "protocol": ["codec", "records", "kafka", "native", "peer"],
     "runtime": ["sync", "tail", "ring", "executor", "socket", "host", "sim"],
     "storage": ["format", "metadata_log", "partition", "segment", "journal", "replay", "compaction"],
 }

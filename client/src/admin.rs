@@ -1,6 +1,7 @@
 //! Requests to create, delete, alter, describe and list topics, and to look up offsets and the cluster. This module
 //! never reads or writes records.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ouzel_protocol::kafka::{
@@ -10,10 +11,11 @@ use ouzel_protocol::kafka::{
     IncrementalConfig, IncrementalResource, KafkaError, config_operation, resource_type,
 };
 use ouzel_protocol::native::{Api, DescribeTopicRequest, DescribeTopicResponse, MetadataRequest, MetadataResponse};
-use ouzel_protocol::{ErrorCode, Offset, OffsetSpec, PartitionIndex, TopicId, check_topic_name};
+use ouzel_protocol::{ErrorCode, NodeId, Offset, OffsetSpec, PartitionIndex, TopicId, check_topic_name};
 
 use crate::cluster::Cluster;
 use crate::config::StartAt;
+use crate::connection::Connection;
 use crate::control::{code_of, version};
 use crate::error::ClientError;
 
@@ -169,7 +171,7 @@ impl Admin {
         check_topic(name, row.error_code, row.error_message)
     }
 
-    /// Returns the configs and partitions of a topic, with their sizes.
+    /// Returns the configs and partitions of a topic, with their offsets and sizes at their leaders.
     ///
     /// # Errors
     /// If the topic does not exist, or the broker cannot be reached within the operation timeout.
@@ -180,9 +182,30 @@ impl Admin {
 
     async fn ask_to_describe(&self, name: &str) -> Result<DescribeTopicResponse, ClientError> {
         let connection = self.cluster.any_connection().await?;
+        let mut described = self.describe_at(&connection, name).await?;
+        let mut leaders: BTreeSet<NodeId> = described.partitions.iter().filter_map(|row| row.leader).collect();
+        leaders.remove(&connection.hello().node);
+        if leaders.is_empty() {
+            return Ok(described);
+        }
+        let image = self.cluster.refresh(self.cluster.image().generation).await?;
+        for leader in leaders {
+            let Some((_, address)) = image.live_nodes().find(|(node, _)| *node == leader) else { continue };
+            let of_leader = self.describe_at(&self.cluster.connection_to_node(address).await?, name).await?;
+            for (row, of_leader) in described.partitions.iter_mut().zip(of_leader.partitions) {
+                if row.leader == Some(leader) {
+                    *row = of_leader;
+                }
+            }
+        }
+        Ok(described)
+    }
+
+    async fn describe_at(&self, connection: &Connection, name: &str) -> Result<DescribeTopicResponse, ClientError> {
         let request = DescribeTopicRequest { name: name.to_owned() };
         let after = self.cluster.config.request_timeout;
-        let body = connection.call_with(Api::DescribeTopic, after, |out| request.encode(out)).await?;
+        let call = connection.call_with(Api::DescribeTopic, after, |out| request.encode(out));
+        let body = self.cluster.unless_down(connection, call).await?;
         let mut response = connection.decoded(DescribeTopicResponse::decode(&body))?;
         refused_topic(name, response.error, std::mem::take(&mut response.message))?;
         Ok(response)
@@ -249,7 +272,7 @@ impl Admin {
 
     async fn ask_for_metadata(&self, request: &MetadataRequest) -> Result<MetadataResponse, ClientError> {
         let connection = self.cluster.any_connection().await?;
-        connection.metadata(request, self.cluster.config.request_timeout).await
+        self.cluster.unless_down(&connection, connection.metadata(request, self.cluster.config.request_timeout)).await
     }
 }
 

@@ -1,12 +1,13 @@
 //! The client's view of the cluster: its connections by address, and the routing table with its refresh. It chooses the
 //! connection of a request without knowing its content. All producers, consumers and admins of a client share it.
 
+mod refresh;
+
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ouzel_protocol::kafka::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic};
-use ouzel_protocol::native::MetadataRequest;
 use ouzel_protocol::{ErrorCode, Offset, OffsetSpec, PartitionIndex, check_topic_name};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -27,7 +28,12 @@ pub(crate) struct Cluster {
     image: watch::Sender<Arc<MetadataImage>>,
     /// Topics that a refresh requests: those that the program has used.
     topics: Mutex<HashSet<String>>,
-    refreshing: tokio::sync::Mutex<()>,
+    /// Held during a refresh. Has the id of the cluster, once that is known to have several nodes.
+    refreshing: tokio::sync::Mutex<Option<String>>,
+    /// Signals that a connection has ended. With `acks` 0, that is the only sign of a new leader.
+    doubted: Arc<tokio::sync::Notify>,
+    /// The coordinators that were looked up, by group.
+    pub(crate) coordinators: Mutex<HashMap<String, Address>>,
 }
 
 /// The connection to one address, or its failures.
@@ -48,11 +54,17 @@ impl Cluster {
             slots: Mutex::default(),
             image: watch::Sender::new(Arc::default()),
             topics: Mutex::default(),
-            refreshing: tokio::sync::Mutex::new(()),
+            refreshing: tokio::sync::Mutex::default(),
+            doubted: Arc::default(),
+            coordinators: Mutex::default(),
             config,
         });
         cluster.refresh(0).await?;
-        tokio::spawn(keep_young(Arc::downgrade(&cluster), cluster.config.metadata_refresh_interval));
+        tokio::spawn(keep_young(
+            Arc::downgrade(&cluster),
+            Arc::clone(&cluster.doubted),
+            cluster.config.metadata_refresh_interval,
+        ));
         Ok(cluster)
     }
 
@@ -69,7 +81,9 @@ impl Cluster {
         if let Some(connection) = slot.connection.as_ref().filter(|open| !open.is_ended()) {
             return Ok(connection.clone());
         }
-        slot.connection = None;
+        if slot.connection.take().is_some() && self.image().has_several_nodes() {
+            self.doubted.notify_one();
+        }
         if let Some((until, error)) = &slot.failed
             && Instant::now() < *until
         {
@@ -90,11 +104,13 @@ impl Cluster {
         }
     }
 
-    /// Returns a connection to any broker. Tries the bootstrap addresses in order, then every known node.
+    /// Returns a connection to any broker. Tries the node that has responded last, the bootstrap addresses in order,
+    /// and then every known node.
     pub(crate) async fn any_connection(&self) -> Result<Connection, ClientError> {
         let image = self.image();
         let mut last = None;
-        for address in self.bootstrap.iter().chain(image.public_addresses()) {
+        let responsive = image.source.iter().filter(|_| image.has_several_nodes());
+        for address in responsive.chain(&self.bootstrap).chain(image.public_addresses()) {
             match self.connection(address).await {
                 Ok(connection) => return Ok(connection),
                 Err(error) => last = Some(error),
@@ -103,32 +119,20 @@ impl Cluster {
         Err(last.expect("the bootstrap list has at least one address"))
     }
 
-    /// Returns a connection to `owner`, or to any broker if the owner cannot be reached: every shard accepts every
-    /// request.
+    /// Returns a connection to `owner`, or to any broker if the owner cannot be reached: every shard of a node
+    /// accepts its requests, and other nodes refuse them with a code that leads to a refresh.
     pub(crate) async fn connection_towards(&self, owner: Option<&Address>) -> Result<Connection, ClientError> {
         if let Some(owner) = owner
-            && let Ok(connection) = self.connection(owner).await
+            && let Ok(connection) = self.connection_to_node(owner).await
         {
             return Ok(connection);
         }
         self.any_connection().await
     }
 
-    /// Refreshes the routing table, unless it is already newer than generation `seen`. Only one request runs at a time.
-    pub(crate) async fn refresh(&self, seen: u64) -> Result<Arc<MetadataImage>, ClientError> {
-        let _one_at_a_time = self.refreshing.lock().await;
-        let image = self.image();
-        if image.generation > seen {
-            return Ok(image);
-        }
-        let topics = self.topics.lock().iter().cloned().collect();
-        let connection = self.any_connection().await?;
-        let request = MetadataRequest { topics: Some(topics) };
-        let response = connection.metadata(&request, self.config.request_timeout).await?;
-        let next = Arc::new(image.merged(response, connection.address()));
-        self.drop_strangers(&next);
-        self.image.send_replace(Arc::clone(&next));
-        Ok(next)
+    /// Returns a connection to a node. Stops waiting for the Hello when other nodes say that the node is down.
+    pub(crate) async fn connection_to_node(&self, address: &Address) -> Result<Connection, ClientError> {
+        self.unless_outdated(Duration::ZERO, self.connection(address), |image| !image.is_live(address)).await
     }
 
     /// Drops connections to addresses that no longer belong to the cluster.
@@ -185,6 +189,7 @@ impl Cluster {
                 Ok(answer) => return Ok(answer),
                 Err(error) => retries.pause(error).await?,
             }
+            self.change_node().await;
         }
     }
 
@@ -304,9 +309,9 @@ fn by_owner(
     Ok(owners)
 }
 
-async fn keep_young(cluster: Weak<Cluster>, interval: Duration) {
+async fn keep_young(cluster: Weak<Cluster>, doubted: Arc<tokio::sync::Notify>, interval: Duration) {
     loop {
-        sleep(interval).await;
+        let _ = tokio::time::timeout(interval, doubted.notified()).await;
         let Some(cluster) = cluster.upgrade() else { return };
         let seen = cluster.image().generation;
         if let Err(error) = cluster.refresh(seen).await {

@@ -25,7 +25,7 @@ pub struct ClientConfig {
     pub metadata_refresh_interval: Duration,
     /// Shortest wait before a retry. It doubles up to `backoff_max`, with jitter. 50 ms.
     pub backoff_min: Duration,
-    /// Longest wait before a retry. 2 s.
+    /// Longest wait before a retry. 250 ms.
     pub backoff_max: Duration,
 }
 
@@ -38,7 +38,7 @@ impl Default for ClientConfig {
             operation_timeout: Duration::from_secs(60),
             metadata_refresh_interval: Duration::from_secs(60),
             backoff_min: Duration::from_millis(50),
-            backoff_max: Duration::from_secs(2),
+            backoff_max: Duration::from_millis(250),
         }
     }
 }
@@ -61,9 +61,9 @@ impl ClientConfig {
 pub enum Acks {
     /// The record was written to the socket. The broker sends no response.
     Zero,
-    /// The leader has reached the topic's durability level.
+    /// The record has reached the topic's durability level. With replicas, it is on the disks of a majority.
     One,
-    /// The leader has reached the topic's durability level, and every in-sync replica has the record.
+    /// As `One`, and at least `min.insync.replicas` replicas have the record.
     #[default]
     All,
 }

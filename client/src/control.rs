@@ -1,6 +1,8 @@
 //! Kafka's requests in native frames: the versions that this client sends, and the only mapping of Kafka's error codes.
 //! This module does not know the content of a request.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use ouzel_protocol::kafka::{Array, Field, KafkaError, Message};
 use ouzel_protocol::native::{decode_control_response, encode_control};
@@ -24,6 +26,8 @@ pub(crate) mod version {
     pub(crate) const OFFSET_FETCH: i16 = 10;
     /// The last version that names topics by name.
     pub(crate) const OFFSET_FETCH_BY_NAME: i16 = 9;
+    /// The last version that asks for one coordinator.
+    pub(crate) const FIND_COORDINATOR: i16 = 3;
     pub(crate) const DESCRIBE_GROUPS: i16 = 5;
     /// Can select groups by type.
     pub(crate) const LIST_GROUPS: i16 = 5;
@@ -96,8 +100,28 @@ impl Cluster {
         self.ask_at(&connection, version, request).await
     }
 
-    /// Sends one of Kafka's requests on this connection.
+    /// Sends one of Kafka's requests on this connection. Stops waiting when other nodes say that its node is down.
     pub(crate) async fn ask_at<'a, M: Message<'a>>(
+        &self,
+        connection: &Connection,
+        version: i16,
+        request: &M,
+    ) -> Result<ControlResponse, ClientError> {
+        self.unless_down(connection, self.ask_unwatched(connection, version, request)).await
+    }
+
+    /// Waits for a request on a connection, until other nodes say that its node is down.
+    pub(crate) async fn unless_down<T>(
+        &self,
+        connection: &Connection,
+        request: impl Future<Output = Result<T, ClientError>>,
+    ) -> Result<T, ClientError> {
+        let node = connection.hello().node;
+        self.unless_outdated(Duration::ZERO, request, |image| image.live_nodes().all(|(live, _)| live != node)).await
+    }
+
+    /// Sends one of Kafka's requests on this connection, and waits until the request timeout.
+    pub(crate) async fn ask_unwatched<'a, M: Message<'a>>(
         &self,
         connection: &Connection,
         version: i16,
@@ -132,6 +156,7 @@ mod tests {
             (ApiKey::OffsetCommit, version::OFFSET_COMMIT),
             (ApiKey::OffsetFetch, version::OFFSET_FETCH),
             (ApiKey::OffsetFetch, version::OFFSET_FETCH_BY_NAME),
+            (ApiKey::FindCoordinator, version::FIND_COORDINATOR),
             (ApiKey::DescribeGroups, version::DESCRIBE_GROUPS),
             (ApiKey::ListGroups, version::LIST_GROUPS),
             (ApiKey::CreateTopics, version::CREATE_TOPICS),

@@ -21,6 +21,9 @@ pub enum ClientError {
     /// A broker did not respond in time. It may or may not have executed the request.
     #[error("{what} at {address} timed out after {after:?}")]
     Timeout { what: &'static str, address: Address, after: Duration },
+    /// A request was given up, because other nodes have taken over from its node. It may or may not have been executed.
+    #[error("a node does not respond, and other nodes have taken over from it")]
+    Abandoned,
     /// The peer sent bytes that are not a frame of the native protocol.
     #[error("{address} does not speak the native protocol: {source}; check that the port is the native one")]
     Frame { address: Address, source: FrameError },
@@ -99,6 +102,7 @@ impl ClientError {
     pub fn is_retriable(&self) -> bool {
         match self {
             ClientError::Connect { .. } | ClientError::ConnectionLost { .. } | ClientError::Timeout { .. } => true,
+            ClientError::Abandoned => true,
             ClientError::Refused { code, .. }
             | ClientError::Topic { code, .. }
             | ClientError::Group { code, .. }

@@ -12,6 +12,7 @@ use crate::cluster::Cluster;
 use crate::connection::Connection;
 use crate::error::ClientError;
 use crate::fetch_state::{FetchPlan, FetchState, Reset};
+use crate::metadata::MetadataImage;
 
 /// The state that a consumer and its fetches share.
 pub(crate) struct Shared {
@@ -70,7 +71,10 @@ async fn fetch(shared: Arc<Shared>, plan: FetchPlan) {
         check_rows(&plan, &response, &connection)?;
         Ok::<FetchResponse, ClientError>(response)
     };
-    let responded = responded.await;
+    let has_moved = |image: &MetadataImage| {
+        plan.asked.iter().any(|row| image.owner(row.topic_id, row.partition) != plan.owner.as_ref())
+    };
+    let responded = cluster.unless_outdated(held, responded, has_moved).await;
     let mut wants_metadata = false;
     let mut wake_reader = false;
     {

@@ -16,6 +16,7 @@ use ouzel_protocol::{
 };
 
 use crate::admin::Admin;
+use crate::connection::Connection;
 use crate::control::{code_of, index_of, version};
 use crate::error::ClientError;
 use crate::group_calls::{TopicPartition, check_group, check_group_id};
@@ -70,11 +71,30 @@ impl Admin {
         let request = ListGroupsRequest { states_filter: states.into(), types_filter: kinds.into() };
         let mut groups = self.cluster().retried(|| self.ask_for_groups(&request)).await?;
         groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
+        // A group that has just moved may be in two lists.
+        groups.dedup_by(|a, b| a.group_id == b.group_id);
         Ok(groups)
     }
 
     async fn ask_for_groups(&self, request: &ListGroupsRequest<'_>) -> Result<Vec<ListedGroup>, ClientError> {
-        let response = self.cluster().ask(version::LIST_GROUPS, request).await?;
+        let cluster = self.cluster();
+        let image = cluster.refresh(cluster.image().generation).await?;
+        if !image.has_several_nodes() {
+            return self.groups_of_node(&cluster.any_connection().await?, request).await;
+        }
+        let (nodes, mut groups): (Vec<_>, _) = (image.live_nodes().collect(), Vec::new());
+        for (_, address) in nodes {
+            groups.extend(self.groups_of_node(&cluster.connection_to_node(address).await?, request).await?);
+        }
+        Ok(groups)
+    }
+
+    async fn groups_of_node(
+        &self,
+        connection: &Connection,
+        request: &ListGroupsRequest<'_>,
+    ) -> Result<Vec<ListedGroup>, ClientError> {
+        let response = self.cluster().ask_at(connection, version::LIST_GROUPS, request).await?;
         let listed: ListGroupsResponse<'_> = response.decode()?;
         response.check(listed.error_code, None)?;
         let groups = listed.groups.iter().map(|group| ListedGroup {
@@ -98,7 +118,7 @@ impl Admin {
 
     async fn ask_for_group(&self, group: &str) -> Result<GroupDescription, ClientError> {
         let request = ConsumerGroupDescribeRequest { group_ids: [group].into(), ..Default::default() };
-        let response = self.cluster().ask(version::CONSUMER_GROUP_DESCRIBE, &request).await?;
+        let response = self.cluster().ask_coordinator(group, version::CONSUMER_GROUP_DESCRIBE, &request).await?;
         let row = response.only(&response.decode::<ConsumerGroupDescribeResponse<'_>>()?.groups)?;
         if row.error_code != KafkaError::GROUP_ID_NOT_FOUND {
             check_group(group, row.error_code, row.error_message)?;
@@ -106,7 +126,7 @@ impl Admin {
         }
         // Kafka has another request for classic groups.
         let request = DescribeGroupsRequest { groups: [group].into(), ..Default::default() };
-        let response = self.cluster().ask(version::DESCRIBE_GROUPS, &request).await?;
+        let response = self.cluster().ask_coordinator(group, version::DESCRIBE_GROUPS, &request).await?;
         let row = response.only(&response.decode::<DescribeGroupsResponse<'_>>()?.groups)?;
         let is_missing = row.error_code.is_none() && row.group_state == "Dead";
         let error_code = if is_missing { KafkaError::GROUP_ID_NOT_FOUND } else { row.error_code };
@@ -121,7 +141,7 @@ impl Admin {
     pub async fn delete_group(&self, group: &str) -> Result<(), ClientError> {
         check_group_id(group)?;
         let request = DeleteGroupsRequest { groups_names: [group].into() };
-        let response = self.cluster().ask(version::DELETE_GROUPS, &request).await?;
+        let response = self.cluster().ask_coordinator(group, version::DELETE_GROUPS, &request).await?;
         let row = response.only(&response.decode::<DeleteGroupsResponse<'_>>()?.results)?;
         check_group(group, row.error_code, None)
     }
@@ -239,7 +259,7 @@ impl Admin {
             .chunk_by(|a, b| a.topic == b.topic)
             .map(|rows| OffsetDeleteTopic { name: &rows[0].topic, partitions: rows.iter().map(row).collect() });
         let request = OffsetDeleteRequest { group_id: group, topics: topics.collect() };
-        let response = self.cluster().ask(version::OFFSET_DELETE, &request).await?;
+        let response = self.cluster().ask_coordinator(group, version::OFFSET_DELETE, &request).await?;
         let response: OffsetDeleteResponse<'_> = response.decode()?;
         check_group(group, response.error_code, None)?;
         let codes = response.topics.iter().flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>());

@@ -1,5 +1,5 @@
 //! Requests about groups, with one attempt each. This module turns the broker's error codes into errors that name the
-//! group. Every shard accepts these requests and forwards them to the group's coordinator.
+//! group.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -78,7 +78,7 @@ impl Cluster {
             topic_partitions: heartbeat.owned.as_ref().map(|_| owned.collect()),
             ..ConsumerGroupHeartbeatRequest::default()
         };
-        let response = self.ask(version::CONSUMER_GROUP_HEARTBEAT, &request).await?;
+        let response = self.ask_coordinator(&heartbeat.group_id, version::CONSUMER_GROUP_HEARTBEAT, &request).await?;
         let response: ConsumerGroupHeartbeatResponse<'_> = response.decode()?;
         check_group(&heartbeat.group_id, response.error_code, response.error_message)?;
         let assignment = match &response.assignment {
@@ -159,7 +159,7 @@ impl Cluster {
     ) -> Result<ControlResponse, ClientError> {
         let row = OffsetFetchGroup { group_id: group, topics, ..OffsetFetchGroup::default() };
         let request = OffsetFetchRequest { groups: [row].into(), ..OffsetFetchRequest::default() };
-        let response = self.ask(version, &request).await?;
+        let response = self.ask_coordinator(group, version, &request).await?;
         let error = response.only(&response.decode::<OffsetFetchResponse<'_>>()?.groups)?.error_code;
         check_group(group, error, None)?;
         Ok(response)
@@ -207,7 +207,7 @@ impl Cluster {
             topics: topics.collect(),
             ..OffsetCommitRequest::default()
         };
-        let response = self.ask(version::OFFSET_COMMIT, &request).await?;
+        let response = self.ask_coordinator(group, version::OFFSET_COMMIT, &request).await?;
         let response: OffsetCommitResponse<'_> = response.decode()?;
         let codes = response.topics.iter().flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>());
         let mut codes = codes.map(|row| code_of(row.error_code));

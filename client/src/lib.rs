@@ -88,6 +88,7 @@ mod connection;
 mod consumed;
 mod consumer;
 mod control;
+mod coordinators;
 mod delivery;
 mod error;
 mod fetch_state;
@@ -101,6 +102,7 @@ mod metadata;
 mod partitioner;
 mod producer;
 mod record;
+mod replicas;
 mod sender;
 #[cfg(test)]
 mod testing;
@@ -121,6 +123,7 @@ pub use group_consumer::{Calling, GroupConsumer, OffsetCommitter, RebalanceListe
 pub use partitioner::{CustomPartitioner, Partitioner};
 pub use producer::{Producer, ProducerStatus};
 pub use record::Record;
+pub use replicas::Replicas;
 
 pub use ouzel_protocol as protocol;
 pub use ouzel_protocol::{

@@ -1,12 +1,12 @@
 //! The client's routing table: topics, the owner of each partition, and the address of that shard. This module merges
 //! responses into the table, and never sends a request. Pure.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use ouzel_protocol::native::{MetadataResponse, NodeInfo, PartitionInfo, TopicInfo};
-use ouzel_protocol::{ErrorCode, NodeId, PartitionIndex, TopicId};
+use ouzel_protocol::{ErrorCode, LeaderEpoch, MetadataVersion, NodeId, PartitionIndex, TopicId};
 
 use crate::address::Address;
 
@@ -16,7 +16,12 @@ pub(crate) struct MetadataImage {
     /// Number of merged responses, so a newer image has a greater number. This is not the broker's metadata version,
     /// because a new cluster at the same address starts again at 0.
     pub(crate) generation: u64,
-    nodes: HashMap<NodeId, NodeAddresses>,
+    /// The version of the last response. Leaders change without a new version.
+    pub(crate) version: MetadataVersion,
+    /// The address that sent the last response.
+    pub(crate) source: Option<Address>,
+    /// Every node that a response has named. A node that is down now may be the only one that runs later.
+    nodes: BTreeMap<NodeId, NodeAddresses>,
     topics: HashMap<Arc<str>, TopicState>,
 }
 
@@ -24,6 +29,8 @@ pub(crate) struct MetadataImage {
 struct NodeAddresses {
     public: Address,
     shards: Vec<Address>,
+    /// Set if the last response has named the node.
+    is_live: bool,
 }
 
 /// The broker's response about one topic.
@@ -40,6 +47,8 @@ pub(crate) struct Topic {
     pub(crate) id: TopicId,
     /// The address of each partition's owner. `None` if the partition has no leader or the owner is unknown.
     pub(crate) owners: Vec<Option<Address>>,
+    /// The leader epoch of each partition.
+    pub(crate) epochs: Vec<LeaderEpoch>,
 }
 
 impl Topic {
@@ -54,11 +63,49 @@ impl Topic {
     pub(crate) fn has(&self, partition: PartitionIndex) -> bool {
         (partition.0 as usize) < self.owners.len()
     }
+
+    /// Keeps each owner of `known` whose epoch is higher. An epoch has one leader, so its owner is also kept if the
+    /// node that responded has merely lost sight of that leader.
+    fn keep_newer(&mut self, known: &Topic) {
+        let rows = self.owners.iter_mut().zip(&mut self.epochs);
+        for ((owner, epoch), (known_owner, known_epoch)) in rows.zip(known.owners.iter().zip(&known.epochs)) {
+            if (*known_epoch, known_owner.is_some()) > (*epoch, owner.is_some()) {
+                (*owner, *epoch) = (known_owner.clone(), *known_epoch);
+            }
+        }
+    }
 }
 
 impl MetadataImage {
     pub(crate) fn topic(&self, name: &str) -> Option<&TopicState> {
         self.topics.get(name)
+    }
+
+    /// Returns the address of a partition's owner.
+    pub(crate) fn owner(&self, topic_id: TopicId, partition: PartitionIndex) -> Option<&Address> {
+        self.topics.values().find_map(|topic| match topic {
+            TopicState::Known(topic) if topic.id == topic_id => topic.owner(partition),
+            _ => None,
+        })
+    }
+
+    pub(crate) fn has_several_nodes(&self) -> bool {
+        self.nodes.len() > 1
+    }
+
+    /// Returns the nodes that run, with their public addresses.
+    pub(crate) fn live_nodes(&self) -> impl Iterator<Item = (NodeId, &Address)> {
+        self.nodes.iter().filter(|(_, node)| node.is_live).map(|(id, node)| (*id, &node.public))
+    }
+
+    /// Returns whether a node that runs has this address.
+    pub(crate) fn is_live(&self, address: &Address) -> bool {
+        self.nodes.values().any(|node| node.is_live && (node.public == *address || node.shards.contains(address)))
+    }
+
+    /// Returns an image without nodes and topics, for another cluster at the same addresses.
+    pub(crate) fn emptied(&self) -> MetadataImage {
+        MetadataImage { generation: self.generation, ..MetadataImage::default() }
     }
 
     /// Returns the names of the known topics by id.
@@ -83,19 +130,34 @@ impl MetadataImage {
 
     /// Returns this image merged with `response`, which came from `source`. Topics that are not in `response` are kept.
     pub(crate) fn merged(&self, response: MetadataResponse, source: &Address) -> MetadataImage {
-        let nodes: HashMap<NodeId, NodeAddresses> =
-            response.nodes.iter().map(|node| (node.node, NodeAddresses::new(node, source))).collect();
+        let mut nodes = self.nodes.clone();
+        nodes.values_mut().for_each(|node| node.is_live = false);
+        nodes.extend(response.nodes.iter().map(|node| (node.node, NodeAddresses::new(node, source))));
         let mut topics = self.topics.clone();
         for topic in response.topics {
             let name: Arc<str> = topic.name.as_str().into();
             let state = if topic.error.is_none() {
-                TopicState::Known(Arc::new(route(&name, &topic, &nodes)))
+                let mut routed = route(&name, &topic, &nodes);
+                // A single node is always right, even if it was restored from a backup.
+                if let Some(TopicState::Known(known)) = topics.get(&name)
+                    && known.id == routed.id
+                    && nodes.len() > 1
+                {
+                    routed.keep_newer(known);
+                }
+                TopicState::Known(Arc::new(routed))
             } else {
                 TopicState::Refused(topic.error)
             };
             topics.insert(name, state);
         }
-        MetadataImage { generation: self.generation + 1, nodes, topics }
+        MetadataImage {
+            generation: self.generation + 1,
+            version: response.version,
+            source: Some(source.clone()),
+            nodes,
+            topics,
+        }
     }
 }
 
@@ -109,22 +171,25 @@ impl NodeAddresses {
         NodeAddresses {
             public: Address::new(Arc::clone(&host), node.port),
             shards: node.shard_ports.iter().map(|port| Address::new(Arc::clone(&host), *port)).collect(),
+            is_live: true,
         }
     }
 }
 
-fn route(name: &Arc<str>, topic: &TopicInfo, nodes: &HashMap<NodeId, NodeAddresses>) -> Topic {
+fn route(name: &Arc<str>, topic: &TopicInfo, nodes: &BTreeMap<NodeId, NodeAddresses>) -> Topic {
     // Partitions are numbered from 0 without gaps. If a row is missing or has a wrong index, the owner is unknown.
     let mut owners = vec![None; topic.partitions.len()];
+    let mut epochs = vec![LeaderEpoch(0); topic.partitions.len()];
     for partition in &topic.partitions {
         if let Some(owner) = owners.get_mut(partition.index.0 as usize) {
             *owner = owner_of(partition, nodes);
+            epochs[partition.index.0 as usize] = partition.leader_epoch;
         }
     }
-    Topic { name: Arc::clone(name), id: topic.topic_id, owners }
+    Topic { name: Arc::clone(name), id: topic.topic_id, owners, epochs }
 }
 
-fn owner_of(partition: &PartitionInfo, nodes: &HashMap<NodeId, NodeAddresses>) -> Option<Address> {
+fn owner_of(partition: &PartitionInfo, nodes: &BTreeMap<NodeId, NodeAddresses>) -> Option<Address> {
     let node = nodes.get(&partition.leader?)?;
     match node.shards.get(usize::from(partition.shard.0)) {
         Some(shard) if shard.port != 0 => Some(shard.clone()),
@@ -134,7 +199,7 @@ fn owner_of(partition: &PartitionInfo, nodes: &HashMap<NodeId, NodeAddresses>) -
 
 #[cfg(test)]
 mod tests {
-    use ouzel_protocol::{LeaderEpoch, MetadataVersion, ShardIndex};
+    use ouzel_protocol::ShardIndex;
 
     use super::*;
 
@@ -184,6 +249,27 @@ mod tests {
             let image = MetadataImage::default().merged(response(host, &[(Some(1), 0)]), &source);
             let owner = known(&image).owner(PartitionIndex(0)).cloned();
             assert_eq!(owner, Some(Address::new("10.0.0.1", 9193)));
+        }
+    }
+
+    #[test]
+    fn a_stale_node_does_not_replace_a_newer_leader() {
+        let mut image = MetadataImage::default();
+        for (topic_id, leader, epoch, expected) in [
+            (5, Some(2), 4, Some("two")),
+            (5, Some(1), 3, Some("two")),
+            (5, None, 4, Some("two")),
+            (5, None, 5, None),
+            (5, Some(1), 5, Some("one")),
+            (6, Some(2), 0, Some("two")),
+        ] {
+            let mut heard = response("one", &[(leader, 0)]);
+            heard.nodes.push(NodeInfo { node: NodeId(2), host: "two".into(), ..heard.nodes[0].clone() });
+            heard.topics[0].topic_id = TopicId(topic_id);
+            heard.topics[0].partitions[0].leader_epoch = LeaderEpoch(epoch);
+            image = image.merged(heard, &Address::new("one", 1));
+            let owner = image.owner(TopicId(topic_id), PartitionIndex(0));
+            assert_eq!(owner.map(|owner| &*owner.host), expected, "{leader:?} in epoch {epoch}");
         }
     }
 

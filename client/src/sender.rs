@@ -2,7 +2,7 @@
 //! results. It does the I/O and reads the clock; the accumulator makes the decisions.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use ouzel_protocol::kafka::{InitProducerIdRequest, InitProducerIdResponse};
 use ouzel_protocol::native::{ProducePartition, ProduceRequest, ProduceResponse, ProduceResult};
@@ -16,7 +16,7 @@ use crate::config::Acks;
 use crate::control::version;
 use crate::delivery::BatchAck;
 use crate::error::ClientError;
-use crate::metadata::TopicState;
+use crate::metadata::{MetadataImage, TopicState};
 
 /// The state that a producer's handles, its sender and its requests share.
 pub(crate) struct Shared {
@@ -99,6 +99,7 @@ async fn identify(shared: Arc<Shared>) {
                 // Wakes the sender, so that expired batches fail meanwhile.
                 shared.wake.notify_one();
                 tokio::time::sleep(config.backoff().random_delay(failures)).await;
+                shared.cluster.change_node().await;
                 let mut accumulator = shared.accumulator.lock();
                 if !accumulator.wants_identity() {
                     accumulator.not_identified();
@@ -136,7 +137,10 @@ async fn send(shared: Arc<Shared>, dispatch: Dispatch) {
             let connection = shared.cluster.connection_towards(owner.as_ref()).await?;
             connection.produce(&request, timeout).await
         };
-        match responded.await {
+        let has_moved = |image: &MetadataImage| {
+            request.partitions.iter().any(|row| image.owner(row.topic_id, row.partition) != owner.as_ref())
+        };
+        match shared.cluster.unless_outdated(Duration::ZERO, responded, has_moved).await {
             Ok(response) => results(&batches, &failed, response),
             Err(error) => vec![Err(error); request.partitions.len()],
         }

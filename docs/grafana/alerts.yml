@@ -17,6 +17,34 @@ groups:
         annotations:
           summary: The broker {{ $labels.instance }} does not serve clients
           description: It has been recovering, or stopping, for ten minutes. Recovery reads the journals; the log shows progress.
+      - alert: OuzelNodeDown
+        expr: ouzel_cluster_nodes_down > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The broker {{ $labels.instance }} has no link to another node
+          description: Check that node, and the network between the peer ports.
+      - alert: OuzelUnderReplicated
+        expr: ouzel_cluster_under_replicated_partitions > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The broker {{ $labels.instance }} sees under-replicated partitions
+          description: A replica is down or behind. Stop no other node until it is in sync; see docs/cluster.md.
+      - alert: OuzelPartitionsLeaderless
+        expr: ouzel_cluster_leaderless_partitions > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: The broker {{ $labels.instance }} sees partitions without a leader
+          description: They can be neither written nor read. Start the nodes that are down.
+      - alert: OuzelReplicaSetLeaderless
+        expr: ouzel_cluster_leaderless_replica_sets > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: The broker {{ $labels.instance }} sees a replica set without a leader
+          description: A majority of its nodes must run. Without a leader of set 0, topics cannot be changed.
       - alert: OuzelShardSilent
         expr: ouzel_shard_up == 0
         for: 1m

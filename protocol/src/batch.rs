@@ -133,6 +133,34 @@ pub struct BatchHeader {
 }
 
 impl BatchHeader {
+    /// Returns a batch without records that takes the offsets `from..end`, or as many of them as a batch can. A replica
+    /// stores it in place of records that its leader has already removed.
+    #[must_use]
+    pub fn filler(from: Offset, end: Offset, leader_epoch: LeaderEpoch) -> Self {
+        let header = Self {
+            base_offset: from,
+            batch_length: BATCH_LENGTH_MIN as u32,
+            leader_epoch,
+            magic: Magic::Kafka2,
+            crc: 0,
+            attributes: 0,
+            last_offset_delta: (end.0 - from.0 - 1).min(i32::MAX as u64 - 1) as u32,
+            base_timestamp: -1,
+            max_timestamp: -1,
+            producer_id: -1,
+            producer_epoch: -1,
+            base_sequence: -1,
+            record_count: 0,
+        };
+        Self { crc: batch_crc(&header.to_bytes()), ..header }
+    }
+
+    /// Returns whether this is a [`filler`](Self::filler).
+    #[must_use]
+    pub const fn is_filler(&self) -> bool {
+        self.record_count == 0
+    }
+
     /// Returns the size of the whole batch in bytes, header included.
     #[must_use]
     pub const fn total_bytes(&self) -> usize {

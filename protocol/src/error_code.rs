@@ -73,6 +73,8 @@ codes! {
     CoordinatorNotAvailable = 15, true, "the group's coordinator is not available";
     NotCoordinator = 16, true, "this broker or shard is not the group's coordinator";
     InvalidTopic = 17, false, "the topic name is not legal";
+    NotEnoughReplicas = 19, true, "fewer replicas are in sync than min.insync.replicas asks for";
+    NotEnoughReplicasAfterAppend = 20, true, "the batch is stored, but on fewer replicas than min.insync.replicas asks for";
     InvalidRequiredAcks = 21, false, "acks must be 0, 1 or -1";
     IllegalGeneration = 22, false, "the member's generation differs from the group's";
     InconsistentGroupProtocol = 23, false, "the member's protocol type or assignors are incompatible with the group's";
@@ -86,6 +88,7 @@ codes! {
     InvalidPartitions = 37, false, "the partition count is not legal";
     InvalidReplicationFactor = 38, false, "the replication factor is not legal here";
     InvalidConfig = 40, false, "a topic configuration is not known or its value not legal";
+    NotController = 41, true, "the metadata has no leader now: a majority of the nodes must run";
     InvalidRequest = 42, false, "the request is malformed";
     PolicyViolation = 44, false, "the request exceeds a limit of this cluster";
     OutOfOrderSequence = 45, false, "the batch does not follow the last one of its producer";

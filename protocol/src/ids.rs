@@ -54,6 +54,36 @@ ids! {
     CorrelationId(u64);
     /// Number of changes of the metadata.
     MetadataVersion(u64);
+    /// Number of a replica set in its cluster.
+    SetId(u32);
+    /// Id of the replicas in one data directory: the node in the lower 32 bits, and above them how many directories the
+    /// node has had. It is never reused.
+    ReplicaId(u64);
+}
+
+impl SetId {
+    /// The replica set whose log has the metadata.
+    pub const METADATA: SetId = SetId(0);
+}
+
+impl ReplicaId {
+    /// Returns the id for the first data directory of a node.
+    #[must_use]
+    pub const fn first(node: NodeId) -> Self {
+        Self(node.0 as u64).next()
+    }
+
+    /// Returns the id for the next data directory of the same node.
+    #[must_use]
+    pub const fn next(self) -> Self {
+        Self(self.0.wrapping_add(1 << 32))
+    }
+
+    /// Returns the node.
+    #[must_use]
+    pub const fn node(self) -> NodeId {
+        NodeId(self.0 as u32)
+    }
 }
 
 /// Random id of a data directory. An emptied directory gets a new one, and so does a copy.

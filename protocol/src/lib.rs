@@ -13,6 +13,7 @@
 //! | `producer` | Describes idempotent producers and their sequences. |
 //! | `kafka` | Encodes and decodes Kafka's messages, in every version. |
 //! | `native` | Encodes and decodes the frames and messages of the native protocol. |
+//! | `peer` | Encodes and decodes the messages between the nodes of a cluster. |
 //! | `error_code` | Lists the error codes of the native protocol. |
 //! | `partitioning` | Selects the partition of a key. |
 //! | `cluster_id`, `durability`, `offset_spec`, `topic_name` | Define small values and check them. |
@@ -36,6 +37,7 @@ pub mod limits;
 pub mod native;
 pub mod offset_spec;
 pub mod partitioning;
+pub mod peer;
 pub mod producer;
 pub mod records;
 pub mod topic_name;
@@ -52,7 +54,7 @@ pub use error_code::ErrorCode;
 pub use group_description::{AssignedTopic, GroupDescription, MemberDescription};
 pub use ids::{
     CorrelationId, DirectoryId, Incarnation, LeaderEpoch, MemberEpoch, MetadataVersion, NodeId, Offset, PartitionId,
-    PartitionIndex, ProducerEpoch, ProducerId, ShardIndex, TopicId,
+    PartitionIndex, ProducerEpoch, ProducerId, ReplicaId, SetId, ShardIndex, TopicId,
 };
 pub use offset_spec::OffsetSpec;
 pub use producer::{ProducerStamp, Sequence};

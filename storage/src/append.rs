@@ -3,11 +3,10 @@
 use std::rc::Rc;
 
 use ouzel_protocol::batch::BatchHeader;
-use ouzel_protocol::{Durability, LeaderEpoch, Offset};
+use ouzel_protocol::{Durability, LeaderEpoch, Offset, ProducerId};
 
 use crate::ack::{Ack, Appended};
 use crate::admission::Reservation;
-use crate::config::SEGMENT_BYTES_LIMIT;
 use crate::core::Core;
 use crate::entry::QueuedEntry;
 use crate::error::StorageError;
@@ -21,6 +20,11 @@ use crate::producers::{Placing, Refusal, Verdict};
 pub struct PartitionHandle(pub(crate) SharedPartition);
 
 impl PartitionHandle {
+    /// Returns whether the partition remembers a producer.
+    pub fn knows(&self, producer: ProducerId) -> bool {
+        self.0.borrow().producers.producer(producer).is_some()
+    }
+
     /// Prefetches the memory that an append of `bytes` will touch. [`Store::find`](crate::Store::find) has prefetched
     /// the partition itself. Do other work between the two calls, and before the append.
     pub fn expect_append(&self, bytes: usize) {
@@ -45,30 +49,16 @@ pub(crate) fn append(
     header: &BatchHeader,
     batch: &[u8],
 ) -> Result<Appended, StorageError> {
-    core.check_appends()?;
     assert!(reservation.bytes() >= batch.len());
     let mut partition = handle.borrow_mut();
-    let limit = (partition.config.batch_bytes_max as usize).min(core.config.batch_bytes_max());
-    if batch.len() > limit {
-        return Err(StorageError::BatchTooLarge { bytes: batch.len(), limit });
-    }
-    if partition.phase != Phase::Open {
-        return Err(StorageError::UnknownPartition { partition: partition.id });
-    }
-    let (durability, log_start) = (partition.config.durability, partition.log_start);
+    check_batch(core, &partition, batch.len())?;
+    let (durability, log_start, base_offset) = (partition.config.durability, partition.log_start, partition.end_offset);
     let ack = |index| Ack { core: core.clone(), index, durability };
-    if let Some(first) = admit_producer(core, &mut partition, header)? {
+    if let Some(first) = admit_producer(core, &mut partition, header, base_offset)? {
         let (base_offset, last_offset) = (first.base_offset, first.last_offset());
         return Ok(Appended { base_offset, last_offset, log_start, ack: ack(first.journal_index) });
     }
-    let segment_bytes = partition.config.segment_bytes.min(SEGMENT_BYTES_LIMIT);
-    partition.tail.chunk_bytes_max = core.cache.chunk_bytes_max(core.partitions.sizes().cached);
-    let placed = core.change(&mut partition, |held| held.append(header, batch, epoch, segment_bytes));
-    let mut entry = QueuedEntry::new(EntryKind::Data, handle, &partition, placed.parts);
-    entry.header.base_offset = placed.base_offset;
-    entry.header.position = placed.position;
-    entry.checksum = placed.checksum;
-    entry.end = partition.appended;
+    let mut entry = place(core, handle, &mut partition, epoch, header, batch);
     entry.sync_within_ms = (durability == Durability::Written).then_some(partition.config.flush_interval_ms);
     let last_offset = Offset(partition.end_offset.0 - 1);
     drop(partition);
@@ -77,16 +67,52 @@ pub(crate) fn append(
     // commit.
     core.admit_waiting();
     core.evict();
-    Ok(Appended { base_offset: placed.base_offset, last_offset, log_start, ack: ack(index) })
+    Ok(Appended { base_offset, last_offset, log_start, ack: ack(index) })
+}
+
+/// Checks that the partition takes a batch of this size now.
+pub(crate) fn check_batch(core: &Core, partition: &Partition, bytes: usize) -> Result<(), StorageError> {
+    core.check_appends()?;
+    let limit = (partition.config.batch_bytes_max as usize).min(core.config.batch_bytes_max());
+    if bytes > limit {
+        return Err(StorageError::BatchTooLarge { bytes, limit });
+    }
+    if partition.phase == Phase::Open {
+        Ok(())
+    } else {
+        Err(StorageError::UnknownPartition { partition: partition.id })
+    }
+}
+
+/// Copies a batch to the end of the log. Returns its journal entry, which the caller must queue at once.
+#[inline]
+pub(crate) fn place(
+    core: &Core,
+    handle: &SharedPartition,
+    partition: &mut Partition,
+    epoch: LeaderEpoch,
+    header: &BatchHeader,
+    batch: &[u8],
+) -> QueuedEntry {
+    let segment_bytes = partition.config.segment_bytes.min(core.config.segment_bytes_max);
+    partition.tail.chunk_bytes_max = core.cache.chunk_bytes_max(core.partitions.sizes().cached);
+    let placed = core.change(partition, |held| held.append(header, batch, epoch, segment_bytes));
+    let mut entry = QueuedEntry::new(EntryKind::Data, handle, partition, placed.parts);
+    entry.header.base_offset = placed.base_offset;
+    entry.header.position = placed.position;
+    entry.checksum = placed.checksum;
+    entry.end = partition.appended;
+    entry
 }
 
 /// Judges a batch. If its producer is idempotent and the batch is new, it is remembered as the next entry of the
 /// journal, so the caller must append it before anything else. Returns the first copy of the batch if it is in the
 /// log already.
-fn admit_producer(
+pub(crate) fn admit_producer(
     core: &Core,
     partition: &mut Partition,
     header: &BatchHeader,
+    base_offset: Offset,
 ) -> Result<Option<RememberedBatch>, StorageError> {
     let Some(stamp) = header.producer() else { return Ok(None) };
     let now_ms = core.shard.wall_ms();
@@ -94,12 +120,7 @@ fn admit_producer(
     if !may_grow() {
         core.partitions.forget_expired_producers(now_ms, core.config.producers);
     }
-    let placing = Placing {
-        base_offset: partition.end_offset,
-        journal_index: core.journal.next_index(),
-        now_ms,
-        may_grow: may_grow(),
-    };
+    let placing = Placing { base_offset, journal_index: core.journal.next_index(), now_ms, may_grow: may_grow() };
     let admit = |held: &mut Partition| held.producers.admit(stamp, header, placing, core.config.producers);
     let verdict = core.change(partition, admit);
     match partition.producers.take_forgotten_early() {

@@ -32,6 +32,8 @@ async fn checkpoint_after(core: &Rc<Core>, number: u64) -> Result<(), StorageErr
             replay_previous_checksum,
             replay_file: (number + 1).min(u64::from(u32::MAX)) as u32,
             durable_sequence: core.journal.durable_sequence(),
+            // Other files may have been released while this checkpoint waited for its turn.
+            sets: core.sets.for_checkpoint(number.max(core.journal.before_oldest())),
             partitions: core
                 .partitions
                 .all()
@@ -39,6 +41,9 @@ async fn checkpoint_after(core: &Rc<Core>, number: u64) -> Result<(), StorageErr
                 .map(|held| partition_checkpoint(core, &held.borrow(), number))
                 .collect(),
         };
+        if checkpoint.sets.values().any(|set| !set.entries.is_empty()) {
+            tracing::debug!(shard = core.shard_index, number, "a checkpoint holds entries that are not applied");
+        }
         checkpoint.encode().expect("a shard's checkpoint is within the format's limit")
     };
     let path = core.journal.directory.join(format!("checkpoint.{}", generation % 2));

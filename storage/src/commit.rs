@@ -19,6 +19,9 @@ use crate::journal::{Effect, JournalFile, LOOK_AHEAD};
 use crate::mutation::{self, Mutation};
 use crate::room::Entries;
 
+/// Time after a commit for which entries that nobody waits for stay in the queue.
+const LINGER: Duration = Duration::from_millis(50);
+
 enum Step {
     Commit,
     Sync,
@@ -106,7 +109,9 @@ fn next_step(core: &Core, unsynced: &Unsynced, quiet_since: Instant, sealed: boo
         return Step::Sync;
     }
     if core.journal.has_queued() {
-        return Step::Commit;
+        let is_pressed = core.life.is_stopping() || core.permits.has_waiting() || unsynced.sequence > 0;
+        let is_due = core.journal.has_urgent() || is_pressed || now >= quiet_since + LINGER;
+        return if is_due { Step::Commit } else { Step::Wait(Some(quiet_since + LINGER)) };
     }
     if unsynced.sequence > 0 {
         return if core.life.is_stopping() { Step::Sync } else { Step::Wait(sync_in.map(|wait| now + wait)) };
@@ -148,7 +153,7 @@ async fn commit(
     core.meter.journal_write.time(begun, now);
     unsynced.pace.note_write(now - begun);
     let effects = &unsynced.effects[earlier..];
-    let batches = effects.iter().filter(|effect| effect.kind == EntryKind::Data).count();
+    let batches = effects.iter().filter(|effect| matches!(effect.kind, EntryKind::Data | EntryKind::Applied)).count();
     if batches > 0 {
         core.meter.commit_batches.count(batches as u64);
     }
@@ -195,8 +200,8 @@ async fn sync(core: &Rc<Core>, unsynced: &mut Unsynced) -> Result<(), StorageErr
     let mut durable_index = None;
     let mut effects = unsynced.effects.drain(..);
     loop {
-        if let Some(later) = effects.as_slice().get(LOOK_AHEAD) {
-            prefetch(&*later.partition);
+        if let Some(later) = effects.as_slice().get(LOOK_AHEAD).and_then(|later| later.partition.as_deref()) {
+            prefetch(later);
         }
         let Some(effect) = effects.next() else { break };
         durable_index = Some(effect.index);
@@ -204,7 +209,7 @@ async fn sync(core: &Rc<Core>, unsynced: &mut Unsynced) -> Result<(), StorageErr
     }
     drop(effects);
     core.journal.note_durable(sequence, durable_index);
-    if !core.journal.has_queued() {
+    if !core.journal.has_urgent() {
         core.background.note_gap(ended);
     }
     core.flush_if_ready();
@@ -212,13 +217,15 @@ async fn sync(core: &Rc<Core>, unsynced: &mut Unsynced) -> Result<(), StorageErr
 }
 
 fn apply(core: &Rc<Core>, effect: Effect) {
+    let Some(partition) = &effect.partition else { return core.sets.note_durable(effect.first_file) };
     {
-        let mut partition = effect.partition.borrow_mut();
+        let mut partition = partition.borrow_mut();
         match effect.kind {
             EntryKind::Data => {
                 partition.advance_durable(effect.end, effect.end_offset);
                 core.meter.count(|stats| stats.payload_bytes += effect.payload_bytes as u64);
             }
+            EntryKind::Applied => partition.advance_durable(effect.end, effect.end_offset),
             EntryKind::Carry => {
                 partition.cover_by_carry(effect.first_file, effect.end);
                 partition.replay_from = partition.replay_from.max(effect.first_sequence);
@@ -228,9 +235,9 @@ fn apply(core: &Rc<Core>, effect: Effect) {
             // must contain it.
             EntryKind::LogStart if mutation::is(Mutation::LateLogStart) => {}
             EntryKind::LogStart => partition.log_start = partition.log_start.max(effect.end_offset),
-            EntryKind::Drop | EntryKind::Handoff => {}
+            EntryKind::Drop | EntryKind::Handoff | EntryKind::SetEntry | EntryKind::SetState => {}
         }
-        if effect.kind == EntryKind::Data {
+        if matches!(effect.kind, EntryKind::Data | EntryKind::Applied) {
             core.flushing.note_grown(&mut partition);
         }
     }

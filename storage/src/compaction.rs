@@ -375,6 +375,9 @@ impl<'a> Run<'a> {
         if header.is_control() || header.base_offset >= self.end {
             return Ok(Fate::Stays);
         }
+        if header.is_filler() {
+            return Ok(Fate::Goes);
+        }
         let decoded = reader.decode(batch)?;
         self.judge_records(header, &decoded).map_err(|error| reader.damaged(batch, &error))
     }

@@ -89,6 +89,8 @@ pub struct StoreConfig {
     pub compaction_bytes_max: usize,
     /// Budget of the disk operations that can wait (`background.rs`); `None` for no limit.
     pub background_bytes_per_second_max: Option<NonZeroU64>,
+    /// Largest segment of any partition; at most [`SEGMENT_BYTES_LIMIT`].
+    pub segment_bytes_max: u64,
     /// Segments kept open at once, with [`SEGMENT_DESCRIPTORS`] each; at least 2.
     pub segments_open_max: usize,
     /// Largest number of segments that are synced one by one. More are synced by one call for their file system.
@@ -125,6 +127,7 @@ impl StoreConfig {
             cache_bytes_max: memory_bytes_max / 8 * 5,
             compaction_bytes_max: (memory_bytes_max / 4).min(COMPACTION_BYTES_MAX),
             background_bytes_per_second_max: None,
+            segment_bytes_max: SEGMENT_BYTES_LIMIT,
             segments_open_max: SEGMENTS_OPEN_DEFAULT,
             syncs_apart_max: 32,
             seal_after_ms: 100,
@@ -167,6 +170,7 @@ impl StoreConfig {
         assert!(self.commit_bytes_max.is_multiple_of(BLOCK) && self.commit_bytes_max >= 2 * BLOCK, "{self:?}");
         assert!(self.commit_bytes_max as u64 * 2 <= self.journal_file_bytes, "{self:?}");
         assert!(self.dirty_bytes_max >= self.commit_bytes_max && self.segments_open_max >= 2, "{self:?}");
+        assert!(self.segment_bytes_max <= SEGMENT_BYTES_LIMIT, "{self:?}");
         // Otherwise a batch could wait for room that recycling never frees (`room.rs`).
         assert!(
             self.carry_bytes_max() >= BLOCK as u64,

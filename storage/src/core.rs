@@ -23,6 +23,7 @@ use crate::partition::{Partition, align_up};
 use crate::partitions::{Partitions, Sizes};
 use crate::reserve::Reserve;
 use crate::segment::{OpenSegment, SegmentFiles};
+use crate::set_logs::SetLogs;
 use crate::space::Space;
 
 /// Below this share of the dirty budget only full pieces are flushed.
@@ -40,6 +41,7 @@ pub(crate) struct Core {
     pub(crate) partitions: Partitions,
     pub(crate) permits: Permits,
     pub(crate) journal: Journal,
+    pub(crate) sets: SetLogs,
     pub(crate) flushing: Flushing,
     pub(crate) segments: SegmentFiles,
     pub(crate) cache: Cache,
@@ -64,6 +66,7 @@ impl Core {
             partitions: Partitions::default(),
             permits: Permits::new(),
             journal,
+            sets: SetLogs::default(),
             flushing: Flushing::default(),
             segments: SegmentFiles::new(shard, &data_dir, config.segments_open_max),
             cache: Cache::new(config.cache_bytes_max),

@@ -21,7 +21,7 @@ use crate::journal_files::create_file;
 use crate::memory::reclaimer;
 use crate::partition::{POSITION_MIN, Partition, Segment};
 use crate::recover::journal_dir;
-use crate::recovered::RecoveredPartition;
+use crate::recovered::{RecoveredPartition, RecoveredShard};
 use crate::recycle::recycler;
 use crate::removal::freer;
 use crate::room::Entries;
@@ -36,7 +36,7 @@ pub(crate) async fn create(
     incarnation: Incarnation,
     journal_id: u64,
     config: StoreConfig,
-    partitions: Vec<(RecoveredPartition, PartitionConfig)>,
+    RecoveredShard { partitions, sets }: RecoveredShard,
 ) -> Result<Rc<Core>, StorageError> {
     config.assert_sane();
     let directory = journal_dir(data_dir, incarnation, index.0);
@@ -47,6 +47,7 @@ pub(crate) async fn create(
         core.flushing.note_grown(&mut partition);
         core.partitions.add(partition);
     }
+    core.sets.restore(sets);
     core.space.reserve.adopt().await?;
     core.with_space(async || prepare_directories(shard, data_dir, &core.journal.directory).await).await?;
     core.journal.end_file(Some(first_file(&core).await?));

@@ -1,5 +1,8 @@
-//! An entry on its way into the journal: one change of one partition. Owns no state. Lives on the owner shard.
+//! An entry on its way into the journal: one change of one partition or replica set. Owns no state. Lives on the owner
+//! shard.
 
+use bytes::Bytes;
+use ouzel_protocol::peer::Payload;
 use ouzel_runtime::sync::oneshot;
 use ouzel_runtime::{SharedSlice, TailChunk};
 
@@ -10,8 +13,13 @@ use crate::partition::{Partition, SharedPartition, Slices};
 /// One entry that is not in a commit yet.
 pub(crate) struct QueuedEntry {
     pub(crate) header: EntryHeader,
-    pub(crate) partition: SharedPartition,
+    /// `None` for the entries of a replica set.
+    pub(crate) partition: Option<SharedPartition>,
+    /// The payload: slices of a tail, and other bytes behind them.
     pub(crate) parts: Slices,
+    pub(crate) body: Bytes,
+    /// Unset if nobody waits for the entry, so that it needs no commit of its own.
+    pub(crate) is_urgent: bool,
     pub(crate) payload_bytes: usize,
     /// Checksum of the payload, if it is known.
     pub(crate) checksum: Option<u32>,
@@ -40,10 +48,27 @@ impl QueuedEntry {
                 ownership_epoch: partition.ownership_epoch,
                 leader_epoch: partition.leader_epoch,
             },
-            partition: handle.clone(),
+            partition: Some(handle.clone()),
+            body: Bytes::new(),
+            is_urgent: true,
             payload_bytes: parts.iter().map(|part| part.len()).sum(),
             parts,
             checksum: None,
+            end: u64::MAX,
+            sync_within_ms: None,
+            done: None,
+        }
+    }
+
+    pub(crate) fn of_set(header: EntryHeader, payload: &Payload, is_urgent: bool) -> Self {
+        Self {
+            header,
+            partition: None,
+            parts: Slices::new(),
+            body: payload.bytes().clone(),
+            is_urgent,
+            payload_bytes: payload.bytes().len(),
+            checksum: Some(payload.checksum()),
             end: u64::MAX,
             sync_within_ms: None,
             done: None,

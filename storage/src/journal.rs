@@ -61,7 +61,7 @@ struct PlacedEntry {
 pub(crate) struct Effect {
     pub(crate) index: u64,
     pub(crate) kind: EntryKind,
-    pub(crate) partition: SharedPartition,
+    pub(crate) partition: Option<SharedPartition>,
     pub(crate) end: u64,
     pub(crate) end_offset: Offset,
     pub(crate) payload_bytes: usize,
@@ -78,6 +78,8 @@ struct JournalState {
     queued_bytes: usize,
     /// Index of the newest queued entry. The first entry has index 1.
     queued_index: u64,
+    /// Index of the newest entry that somebody waits for.
+    urgent_index: u64,
     /// The write of every entry up to this index has completed.
     written_index: u64,
     /// Every entry up to this index is durable (rule J2). Visibility and acknowledgements at `disk` depend on this
@@ -143,6 +145,9 @@ impl Journal {
         state.queued_index += 1;
         state.queued_bytes += entry.payload_bytes + ENTRY_OVERHEAD as usize;
         let index = state.queued_index;
+        if entry.is_urgent {
+            state.urgent_index = index;
+        }
         state.queue.push_back(PlacedEntry { index, entry, sent_bytes: 0, first_sequence: 0, first_file: 0 });
         drop(state);
         self.work.notify_all();
@@ -172,13 +177,20 @@ impl Journal {
         if reached >= index {
             return true;
         }
-        waiters.push_back((index, waker.clone()));
+        let later = waiters.iter().rev().take_while(|(other, _)| *other > index).count();
+        waiters.insert(waiters.len() - later, (index, waker.clone()));
         false
     }
 
     /// Returns whether entries wait for a commit.
     pub(crate) fn has_queued(&self) -> bool {
         !self.state.borrow().queue.is_empty()
+    }
+
+    /// Returns whether somebody waits for a queued entry.
+    pub(crate) fn has_urgent(&self) -> bool {
+        let state = self.state.borrow();
+        state.queue.front().is_some_and(|first| first.index <= state.urgent_index)
     }
 
     /// Drops all queued entries, because no commit will take them. This tells the tasks that wait for them.
@@ -214,8 +226,7 @@ impl Journal {
         self.state.borrow().durable_sequence
     }
 
-    /// Wakes the tasks whose entries are written or durable now. The waiters are nearly in order of their entries. If
-    /// one of a later commit precedes others, it delays their wake-up until that commit, which wakes them all.
+    /// Wakes the tasks whose entries are written or durable now. The waiters are in the order of their entries.
     fn wake_reached(&self) {
         let mut wakers = {
             let mut state = self.state.borrow_mut();

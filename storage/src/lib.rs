@@ -13,6 +13,7 @@
 //! | `partition`, `partitions` | Hold one partition in memory, and all of them with the sums of their sizes. |
 //! | `admission`, `permits`, `room` | Grant permits, so that memory and journal never overflow. |
 //! | `append`, `entry`, `producers` | Append a batch, unless an idempotent producer repeats it, and build its journal entry. |
+//! | `replicated`, `set_logs` | Store the logs of replica sets, and apply their committed batches. |
 //! | `journal`, `journal_files`, `commit` | Queue entries, write them together and sync them. |
 //! | `flushing`, `ranks`, `flush` | Write tails into segments, the largest first when memory is short. |
 //! | `segment`, `block_checksums`, `sync` | Read, write and sync segments and their side files. |
@@ -72,11 +73,13 @@ mod recovered;
 mod recycle;
 mod removal;
 mod replay;
+mod replicated;
 mod reserve;
 mod retention;
 mod room;
 mod scan;
 mod segment;
+mod set_logs;
 mod space;
 mod store;
 mod strays;
@@ -93,6 +96,7 @@ pub use background::BackgroundTurn;
 pub use compaction::{Compacted, Compaction};
 pub use config::{PartitionConfig, SEGMENT_DESCRIPTORS, StoreConfig};
 pub use error::StorageError;
+pub use format::sets::{Origin, StoredSet, StoredSets};
 pub use meter::{PartitionSegments, PartitionTraffic, StoreMeasures, StoreStats};
 pub use node_state::NodeStateFile;
 pub use producers::ProducerLimits;
@@ -100,8 +104,9 @@ pub use read::ReadPlan;
 pub use recover::{recover, recover_watched, retire_old};
 pub use recovered::{
     AssignedIds, CommittedStart, CutReport, LostRecords, Recovered, RecoveredPartition, RecoveredSegment,
-    RecoveryProgress, RecoveryReport,
+    RecoveredShard, RecoveryProgress, RecoveryReport,
 };
+pub use replicated::Staged;
 pub use retention::Retention;
 pub use scan::Losses;
 pub use store::Store;

@@ -11,8 +11,9 @@
 //! synced <= written <= align_down(durable) <= durable <= appended
 //! ```
 //!
-//! - `appended`: position of the next batch. Readers never see the bytes from `durable` on.
-//! - `durable`: end of the last batch whose journal commit is synced. On a single node, this is the high watermark.
+//! - `appended`: position of the next batch.
+//! - `durable`: end of the last batch whose journal commit is synced. Readers see no more, except in a replica: that
+//!   appends only batches that a majority has on disk.
 //! - `written`: end of the bytes whose write into a segment file completed. Always a block boundary.
 //! - `synced`: end of the bytes whose segment and side file were synced. A checkpoint may claim no more (rule J5).
 //!
@@ -26,7 +27,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use ouzel_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
-use ouzel_protocol::{LeaderEpoch, Offset, PartitionId};
+use ouzel_protocol::{LeaderEpoch, Offset, PartitionId, SetId};
 use ouzel_runtime::sync::Notify;
 use ouzel_runtime::{ChunkLedger, prefetch};
 
@@ -143,6 +144,10 @@ pub(crate) struct Partition {
     pub(crate) end_offset: Offset,
     /// Offset after the last durable batch.
     pub(crate) durable_end: Offset,
+    /// Set once a replica set has applied a batch.
+    pub(crate) is_replica: bool,
+    /// The replica set that leads here, and the offset of the next batch that it stages.
+    pub(crate) staged: Option<(SetId, Offset)>,
     /// Oldest first. The last segment takes appends. Empty until the first batch.
     pub(crate) segments: VecDeque<Segment>,
     /// Segments whose files must stay although the log does not have them: the last checkpoint may still name them, or
@@ -195,6 +200,8 @@ impl Partition {
             end_offset: Offset::ZERO,
             durable_end: Offset::ZERO,
             segments: VecDeque::new(),
+            is_replica: false,
+            staged: None,
             leaving: Vec::new(),
             appended: POSITION_MIN,
             durable: POSITION_MIN,
@@ -222,6 +229,16 @@ impl Partition {
         self.segments.iter().any(|segment| segment.id(self.id) == id) || self.leaving.contains(&id)
     }
 
+    /// Returns the offset after the last record that readers see.
+    pub(crate) fn high_watermark(&self) -> Offset {
+        if self.is_replica { self.end_offset } else { self.durable_end }
+    }
+
+    /// Returns the log position of the high watermark.
+    pub(crate) fn visible(&self) -> u64 {
+        if self.is_replica { self.appended } else { self.durable }
+    }
+
     /// Returns the error for an offset that is not between the log start and `end`.
     pub(crate) fn out_of_range(&self, offset: Offset, end: Offset) -> StorageError {
         StorageError::OffsetOutOfRange { partition: self.id, offset, log_start: self.log_start, end }
@@ -229,7 +246,7 @@ impl Partition {
 
     /// Returns the stored bytes of all segments, with the padding of rolled ones.
     pub(crate) fn stored_bytes(&self) -> u64 {
-        self.segments.front().map_or(0, |segment| self.durable.saturating_sub(segment.start))
+        self.segments.front().map_or(0, |segment| self.visible().saturating_sub(segment.start))
     }
 
     /// See [`crate::Store::segments`].
@@ -388,8 +405,10 @@ impl Partition {
         self.coverage.front().map(|(file, _)| *file)
     }
 
-    /// Notes that journal file `number` holds this partition's bytes up to log position `end`.
+    /// Notes that journal file `number` holds this partition's bytes up to log position `end`. That pins all later
+    /// files too.
     pub(crate) fn cover(&mut self, number: u64, end: u64) {
+        while self.coverage.pop_back_if(|(file, _)| *file > number).is_some() {}
         match self.coverage.back_mut() {
             Some((file, position)) if *file == number => *position = (*position).max(end),
             _ => self.coverage.push_back((number, end)),
@@ -400,7 +419,11 @@ impl Partition {
     /// for them any more.
     pub(crate) fn cover_by_carry(&mut self, number: u64, end: u64) {
         self.coverage.retain(|(_, position)| *position > end);
-        self.coverage.push_front((number, end));
+        // A batch that was applied after the carry may refer to an older file. If the segment was ended and synced
+        // meanwhile, nothing needs the carry, and no later sync would release its file.
+        if end > self.synced && self.pinned_by().is_none_or(|file| file >= number) {
+            self.coverage.push_front((number, end));
+        }
         assert!(self.coverage.iter().is_sorted(), "files in order of use");
     }
 
@@ -510,5 +533,17 @@ impl Partition {
         self.synced = written;
         self.end_offset = end_offset;
         self.durable_end = end_offset;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_carry_pins_no_file_if_its_bytes_were_synced_before_its_commit() {
+        let mut partition = Partition::new(PartitionId(1), PartitionConfig::default(), ouzel_runtime::chunk_ledger());
+        partition.cover_by_carry(3, partition.synced);
+        assert_eq!(partition.pinned_by(), None);
     }
 }

@@ -32,6 +32,15 @@ impl Core {
         self.permits.batches.reserve(bytes, has_room, || self.check_appends().err()).await
     }
 
+    /// Does the same as [`Self::reserve`], but passes the waiting producers if there is room.
+    pub(crate) async fn reserve_first(self: &Rc<Self>, bytes: usize) -> Result<Reservation, StorageError> {
+        self.check_appends()?;
+        match self.permits.batches.take(bytes, |reserved, bytes| self.has_room(reserved, bytes, Entries::one(bytes))) {
+            Some(reservation) => Ok(reservation),
+            None => self.reserve(bytes).await,
+        }
+    }
+
     /// See [`crate::Store::try_reserve`].
     pub(crate) fn try_reserve(&self, bytes: usize) -> Option<Reservation> {
         if self.check_appends().is_err() || bytes > self.config.batch_bytes_max() {
@@ -79,6 +88,7 @@ impl Core {
     /// Starts all work that makes room, because a producer waits.
     fn relieve(self: &Rc<Self>) {
         self.queue_biggest();
+        self.journal.work.notify_all();
         self.prepare_file_if_needed();
         self.journal.recycle_work.notify_all();
         self.cache.work.notify_all();

@@ -181,15 +181,31 @@ impl ProducerState {
 
     /// Remembers a batch that is in the log. Called during replay and during a scan of the log.
     pub fn replay(&mut self, header: &BatchHeader, now_ms: i64, limits: ProducerLimits) {
-        let Some(stamp) = header.producer() else { return };
-        let placing = Placing { base_offset: header.base_offset, journal_index: 0, now_ms, may_grow: true };
-        match self.producers.get_mut(&stamp.id) {
-            Some(producer) => drop(extend(producer, stamp.epoch, remembered(stamp, header, placing), now_ms)),
-            None => self.insert(stamp, header, placing, limits),
-        }
+        self.follow(header, now_ms, true, limits);
         self.undo.clear();
         // They were counted when the batch was appended.
         self.forgotten_early = 0;
+    }
+
+    /// Remembers a batch that a leader has judged.
+    pub fn follow(&mut self, header: &BatchHeader, now_ms: i64, may_grow: bool, limits: ProducerLimits) {
+        let Some(stamp) = header.producer() else { return };
+        let placing = Placing { base_offset: header.base_offset, journal_index: 0, now_ms, may_grow };
+        let Some(producer) = self.producers.get_mut(&stamp.id) else {
+            return self.insert(stamp, header, placing, limits);
+        };
+        let before = extend(producer, stamp.epoch, remembered(stamp, header, placing), now_ms);
+        self.undo.push_back(Undo { end_offset: header.end_offset(), id: stamp.id, before });
+    }
+
+    /// Forgets the batches from `end_offset` on. It must not be below the last [`settle`](Self::settle).
+    pub fn roll_back(&mut self, end_offset: Offset) {
+        while let Some(undo) = self.undo.pop_back_if(|undo| undo.end_offset > end_offset) {
+            let mut producer = self.producers.remove(&undo.id);
+            take_back(&mut producer, &undo);
+            self.producers.extend(producer.map(|producer| (undo.id, producer)));
+        }
+        *self = Self { undo: std::mem::take(&mut self.undo), ..Self::of(std::mem::take(&mut self.producers)) };
     }
 
     fn insert(&mut self, stamp: ProducerStamp, header: &BatchHeader, placing: Placing, limits: ProducerLimits) {

@@ -47,8 +47,8 @@ impl ReadPlan {
 
 /// Checks that the partition has this offset, or will have it next.
 pub(crate) fn check_range(partition: &Partition, from: Offset) -> Result<(), StorageError> {
-    if from < partition.log_start || from > partition.durable_end {
-        return Err(partition.out_of_range(from, partition.durable_end));
+    if from < partition.log_start || from > partition.high_watermark() {
+        return Err(partition.out_of_range(from, partition.high_watermark()));
     }
     Ok(())
 }
@@ -61,11 +61,11 @@ pub(crate) fn plan(
     at_least_one: bool,
 ) -> Result<ReadPlan, StorageError> {
     check_range(partition, from)?;
-    if from == partition.durable_end {
+    if from == partition.high_watermark() {
         return Ok(ReadPlan(Kind::Memory(Vec::new())));
     }
     let mut parts = Vec::new();
-    if partition.tail.cached_from(from, partition.durable, bytes_max, at_least_one, &mut parts).is_some() {
+    if partition.tail.cached_from(from, partition.visible(), bytes_max, at_least_one, &mut parts).is_some() {
         return Ok(ReadPlan(Kind::Memory(parts)));
     }
     let at = partition.segments.iter().rposition(|segment| segment.base <= from).unwrap_or(0);
@@ -87,7 +87,7 @@ pub(crate) fn plan(
     };
     let wanted = Wanted {
         from,
-        end_offset: segment.end_offset.min(partition.durable_end),
+        end_offset: segment.end_offset.min(partition.high_watermark()),
         bytes_max,
         at_least_one,
         valid,
@@ -124,7 +124,7 @@ pub(crate) async fn scrub(
     let plan = {
         let handle = core.partitions.find(id)?;
         let partition = handle.borrow();
-        plan(&partition, from.clamp(partition.log_start, partition.durable_end), bytes_max, true)?
+        plan(&partition, from.clamp(partition.log_start, partition.high_watermark()), bytes_max, true)?
     };
     if !plan.needs_disk() {
         return Ok(None);
@@ -300,7 +300,7 @@ pub(crate) async fn wait_durable(core: &Core, id: PartitionId, offset: Offset) {
         let Ok(handle) = core.partitions.find(id) else { return };
         let moved = {
             let partition = handle.borrow();
-            if partition.durable_end > offset
+            if partition.high_watermark() > offset
                 || partition.phase == Phase::Dropped
                 || core.life.is_poisoned()
                 || core.life.is_stopping()

@@ -47,6 +47,8 @@
 //! | k | truncate | end segments and tail at the cut |
 //! | l | log start | raise it, never lower it; forget segments wholly below it |
 //! | m | drop | forget the partition's state |
+//! | n | entry or state of a replica set | as when it became durable (`format/sets.rs`) |
+//! | o | applied batch | as data, with the bytes of its set's entry; as row d if that entry is gone |
 //!
 //! Everything accepted is synced before recovery returns (J3): journals before they are read, segments at the end.
 
@@ -106,7 +108,7 @@ pub async fn recover_watched(
     config.assert_sane();
     let started = shard.now();
     let mut report = RecoveryReport::default();
-    let mut partitions = BTreeMap::new();
+    let (mut partitions, mut sets) = (BTreeMap::new(), BTreeMap::new());
     if let Some(committed) = committed {
         for index in 0..committed.shards {
             let directory = journal_dir(data_dir, committed.incarnation, index);
@@ -122,6 +124,7 @@ pub async fn recover_watched(
                 progress.read(commit.bytes);
                 report.entries += replay.apply_commit(&bytes, commit, scan.path(commit)).await?;
             }
+            sets.append(&mut replay.sets);
             report.lost.extend(replay.lost());
             for (id, recovered) in replay.finish().await? {
                 if partitions.insert(id, recovered).is_some() {
@@ -136,7 +139,7 @@ pub async fn recover_watched(
         partitions.entry(*id).or_insert_with(|| RecoveredPartition::empty(*id));
     }
     report.elapsed = shard.now() - started;
-    Ok(Recovered { partitions, report })
+    Ok(Recovered { partitions, sets, report })
 }
 
 fn note_scan(report: &mut RecoveryReport, scan: &JournalScan) {

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use ouzel_protocol::{Incarnation, LeaderEpoch, Offset, PartitionId};
 
+use crate::config::PartitionConfig;
+use crate::format::sets::StoredSets;
 use crate::producers::ProducerState;
 
 /// The start whose journals contain the log: the last one that wrote the node state.
@@ -73,8 +75,24 @@ impl RecoveryReport {
 pub struct Recovered {
     /// Live partitions, empty ones included, and partitions on the disk whose ids the metadata has not assigned yet.
     pub partitions: BTreeMap<PartitionId, RecoveredPartition>,
+    /// The logs of the replica sets.
+    pub sets: StoredSets,
     /// Summary of the recovery.
     pub report: RecoveryReport,
+}
+
+/// The recovered state that one shard takes over.
+#[derive(Debug, Default)]
+#[expect(missing_docs, reason = "the names say it")]
+pub struct RecoveredShard {
+    pub partitions: Vec<(RecoveredPartition, PartitionConfig)>,
+    pub sets: StoredSets,
+}
+
+impl From<Vec<(RecoveredPartition, PartitionConfig)>> for RecoveredShard {
+    fn from(partitions: Vec<(RecoveredPartition, PartitionConfig)>) -> Self {
+        Self { partitions, sets: StoredSets::new() }
+    }
 }
 
 /// The progress of recovery. The recovering shard writes it, and other threads read it to report it. No decision

@@ -11,8 +11,9 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use ouzel_protocol::PartitionId;
+use ouzel_protocol::{Durability, PartitionId};
 
+use crate::ack::Ack;
 use crate::checkpoint::write_checkpoint;
 use crate::config::{BLOCK, CARRY_BYTES_MAX};
 use crate::core::Core;
@@ -80,6 +81,7 @@ pub(crate) async fn recycle(core: &Rc<Core>, number: u64) -> Result<(), StorageE
     if mutation::is(Mutation::RecycleBeforeCheckpoint) {
         core.journal.release(number);
     }
+    Ack { core: core.clone(), index: core.sets.begin_release(number), durability: Durability::Disk }.await?;
     loop {
         let pinned = Pinned::by(core, number, carry_bytes_left.min(core.journal_bytes_left()), &refused);
         if pinned.is_empty() {

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use ouzel_protocol::batch::{batches, parse_header};
+use ouzel_protocol::native::DecodeError;
 use ouzel_protocol::{Offset, PartitionId};
 use ouzel_runtime::{Shard, TailChunk};
 
@@ -19,13 +20,14 @@ use crate::format::check::SegmentId;
 use crate::format::checkpoint::Checkpoint;
 use crate::format::commit::{EntryHeader, EntryKind, parse_commit, split_carried};
 use crate::format::producers::ProducerSnapshot;
+use crate::format::sets::{StoredSets, decode_write};
 use crate::partition::{BatchRef, Slices, align_up};
 use crate::producers::{ProducerLimits, ProducerState};
 use crate::recovered::{AssignedIds, LostRecords, RecoveredPartition, RecoveredSegment};
 use crate::scan::CommitRef;
 use crate::segment::{Growth, SegmentFiles};
 
-use partition::{Assembled, Replayed, assemble, orphan, restore};
+use partition::{Assembled, Replayed, assemble, orphan, resolve, restore};
 
 pub(crate) struct Replay<'a> {
     files: SegmentFiles,
@@ -38,6 +40,9 @@ pub(crate) struct Replay<'a> {
     /// Set if commits were given up, so that entries may miss earlier records.
     has_gaps: bool,
     partitions: BTreeMap<PartitionId, Replayed>,
+    pub(crate) sets: StoredSets,
+    /// An entry of a replica set whose last fragment has not been read yet.
+    open: Option<(EntryHeader, Vec<u8>)>,
 }
 
 impl<'a> Replay<'a> {
@@ -67,6 +72,8 @@ impl<'a> Replay<'a> {
             truncated,
             has_gaps: false,
             partitions: partitions?,
+            sets: checkpoint.sets.clone(),
+            open: None,
         })
     }
 
@@ -98,52 +105,45 @@ impl<'a> Replay<'a> {
         let written_at_ms = parsed.header().fields.written_at_ms;
         let mut count = 0;
         for entry in parsed.entries() {
-            let (header, payload) = entry.map_err(|error| at(error.to_string()))?;
+            let (mut header, payload) = entry.map_err(|error| at(error.to_string()))?;
             count += 1;
-            let id = header.partition;
+            if header.kind.is_of_set() {
+                self.apply_to_set(&header, payload).map_err(|error| at(error.to_string()))?;
+                continue;
+            }
+            let (id, payload) = (header.partition, resolve(&mut header, payload, &self.sets));
+            let bytes = payload.map_or_else(|bytes| bytes, <[u8]>::len);
             if is_dropped(id, self.live, self.assigned) {
                 continue; // row b: dropped partition
             }
             let partition = self.partitions.entry(id).or_insert_with(|| Replayed::empty(id, 0));
-            // Everything below the cut was synced and checkpointed before the truncation. The rest was cut away.
-            let truncated = self.truncated.get(&id).copied().unwrap_or(0);
-            let replay_from = partition.replay_from.max(truncated);
-            let begins_anew = match header.kind {
-                EntryKind::Truncate => true,
-                // A carry before the last truncation in the same commit is obsolete too.
-                EntryKind::Carry => truncated != commit.sequence || partition.begun == commit.sequence,
-                _ => false,
-            };
-            if header.first_fragment && begins_anew {
-                partition.begun = commit.sequence;
-            }
-            if commit.sequence < replay_from || (commit.sequence == replay_from && partition.begun < replay_from) {
+            if partition.is_obsolete(&header, commit.sequence, self.truncated.get(&id).copied().unwrap_or(0)) {
                 continue; // row c: obsolete entry
             }
             if self.has_gaps {
-                let is_orphan = !header.first_fragment && partition.open.is_none();
+                let is_orphan = payload.is_err() || (!header.first_fragment && partition.open.is_none());
                 if is_orphan || partition.misses_records_before(&header) {
                     partition.lost_end = partition.lost_end.max(header.end_offset);
                     continue;
                 }
             }
             let before = partition.state.tail.len();
-            let problem = match assemble(partition, &header, payload) {
-                Assembled::Whole(header, payload) => {
-                    let problem = apply(&self.files, partition, &header, &payload, commit.sequence).await?;
-                    if problem.is_none() && header.kind == EntryKind::Data {
-                        partition.roll_producers(&payload, written_at_ms, self.limits);
+            let problem =
+                match payload.map_or(Assembled::Orphan, |payload| assemble(&mut partition.open, &header, payload)) {
+                    Assembled::Whole(header, payload) => {
+                        let problem = apply(&self.files, partition, &header, &payload, commit.sequence).await?;
+                        if problem.is_none() && header.kind == EntryKind::Data {
+                            partition.roll_producers(&payload, written_at_ms, self.limits);
+                        }
+                        problem
                     }
-                    problem
-                }
-                Assembled::Partial => None,
-                Assembled::Orphan => orphan(partition, &header, payload.len()), // row d: fragment without its first
-            };
+                    Assembled::Partial => None,
+                    Assembled::Orphan => orphan(partition, &header, bytes), // row d: fragment without its first
+                };
             if let Some(problem) = problem {
                 let state = &partition.state;
                 return Err(at(format!(
-                    "{problem}: {header:?} of {} bytes after end offset {} in {:?} with a tail of {} bytes",
-                    payload.len(),
+                    "{problem}: {header:?} of {bytes} bytes after end offset {} in {:?} with a tail of {} bytes",
                     state.end_offset,
                     state.segments.last(),
                     state.tail.len()
@@ -155,6 +155,18 @@ impl<'a> Replay<'a> {
             self.flush_tails().await?;
         }
         Ok(count)
+    }
+
+    /// Applies row n. An entry that begins before the start of replay is applied, replaced or in the checkpoint.
+    fn apply_to_set(&mut self, header: &EntryHeader, payload: &[u8]) -> Result<(), DecodeError> {
+        if let Assembled::Whole(header, payload) = assemble(&mut self.open, header, payload) {
+            if !header.last_fragment {
+                tracing::debug!(set = header.partition.0, "replaying an entry of a replica set from fragments");
+            }
+            let (set, write) = decode_write(&header, payload.into_owned())?;
+            self.sets.entry(set).or_default().apply(write, 0);
+        }
+        Ok(())
     }
 
     async fn flush_tails(&mut self) -> Result<(), StorageError> {
@@ -225,7 +237,7 @@ async fn apply(
             *partition = Replayed::empty(partition.state.id, sequence);
             Ok(None)
         }
-        EntryKind::Handoff => Ok(None),
+        EntryKind::Handoff | EntryKind::SetEntry | EntryKind::SetState | EntryKind::Applied => Ok(None),
     }
 }
 

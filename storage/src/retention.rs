@@ -77,7 +77,7 @@ fn plan(partition: &Partition, keep: Retention, now_ms: i64) -> Plan {
     for (index, segment) in segments.iter().enumerate().take(ended_count) {
         let bytes = segment.end - segment.start;
         let is_beyond = keep.bytes_max.is_some_and(|most| bytes_left.saturating_sub(bytes) >= most);
-        if !(is_beyond || is_old(index)) || segment.end_offset > partition.durable_end {
+        if !(is_beyond || is_old(index)) || segment.end_offset > partition.high_watermark() {
             break;
         }
         bytes_left = bytes_left.saturating_sub(bytes);
@@ -105,6 +105,14 @@ pub(crate) fn has_expired(core: &Core, id: PartitionId, keep: Retention) -> Resu
 
 /// See [`crate::Store::expire`].
 pub(crate) async fn expire(core: &Rc<Core>, id: PartitionId, keep: Retention) -> Result<Offset, StorageError> {
+    if let Some(to) = roll(core, id, keep)? {
+        advance_log_start(core, id, to).await?;
+    }
+    remove_expired(core, id).await
+}
+
+/// Ends the active segment if it is old enough. Returns the new log start that the rules want.
+pub(crate) fn roll(core: &Core, id: PartitionId, keep: Retention) -> Result<Option<Offset>, StorageError> {
     let handle = core.partitions.find(id)?;
     let now_ms = core.shard.wall_ms();
     let plan = plan(&handle.borrow(), keep, now_ms);
@@ -112,9 +120,12 @@ pub(crate) async fn expire(core: &Rc<Core>, id: PartitionId, keep: Retention) ->
         core.end_segment(&mut handle.borrow_mut());
         see(&mut handle.borrow_mut(), now_ms);
     }
-    if let Some(to) = plan.log_start {
-        advance_log_start(core, id, to).await?;
-    }
+    Ok(plan.log_start)
+}
+
+/// Removes the segments below the log start, and returns it.
+pub(crate) async fn remove_expired(core: &Rc<Core>, id: PartitionId) -> Result<Offset, StorageError> {
+    let handle = core.partitions.find(id)?;
     let is_unsettled = {
         let partition = handle.borrow();
         let next = partition.segments.get(1).filter(|next| next.base <= partition.log_start);

@@ -27,7 +27,7 @@ use crate::life::Stage;
 use crate::meter::{PartitionSegments, PartitionTraffic, StoreMeasures, StoreStats};
 use crate::partition::Partition;
 use crate::read::{self, ReadPlan};
-use crate::recovered::RecoveredPartition;
+use crate::recovered::RecoveredShard;
 use crate::retention::{self, Retention};
 use crate::strays::remove_strays;
 use crate::sync::sync_segments;
@@ -36,7 +36,7 @@ use crate::truncate;
 
 /// One shard's storage.
 #[derive(Clone)]
-pub struct Store(Rc<Core>);
+pub struct Store(pub(crate) Rc<Core>);
 
 impl Store {
     /// Opens the storage of one shard for a new start of the node. Creates a journal that holds the tails of the
@@ -53,9 +53,9 @@ impl Store {
         incarnation: Incarnation,
         journal_id: u64,
         config: StoreConfig,
-        partitions: Vec<(RecoveredPartition, PartitionConfig)>,
+        recovered: impl Into<RecoveredShard>,
     ) -> Result<Self, StorageError> {
-        create(shard, data_dir, index, incarnation, journal_id, config, partitions).await.map(Self)
+        create(shard, data_dir, index, incarnation, journal_id, config, recovered.into()).await.map(Self)
     }
 
     /// Allows appends. Call this once the start is committed.
@@ -172,12 +172,12 @@ impl Store {
     }
 
     /// Returns the offset after the last durable record. Readers never see beyond it, at either durability level (rule
-    /// J10).
+    /// J10). A replicated record is durable once a majority has it.
     ///
     /// # Errors
     /// [`StorageError::UnknownPartition`].
     pub fn durable_end(&self, id: PartitionId) -> Result<Offset, StorageError> {
-        Ok(self.0.partitions.find(id)?.borrow().durable_end)
+        Ok(self.0.partitions.find(id)?.borrow().high_watermark())
     }
 
     /// Returns the log start: the offset of the first record that the partition keeps.
@@ -195,7 +195,7 @@ impl Store {
     pub fn producers(&self, id: PartitionId) -> Result<ProducerSnapshot, StorageError> {
         let handle = self.0.partitions.find(id)?;
         let partition = handle.borrow();
-        Ok(partition.producers.snapshot(partition.durable_end, self.0.shard.wall_ms(), self.0.config.producers))
+        Ok(partition.producers.snapshot(partition.high_watermark(), self.0.shard.wall_ms(), self.0.config.producers))
     }
 
     /// Returns the first offset of each segment. The names of their files contain it.
@@ -252,10 +252,11 @@ impl Store {
         let handle = self.0.partitions.find(id)?;
         let partition = handle.borrow();
         read::check_range(&partition, from)?;
-        if from == partition.durable_end {
+        if from == partition.high_watermark() {
             return Ok(true);
         }
-        let is_cached = partition.tail.cached_from(from, partition.durable, bytes_max, at_least_one, pieces).is_some();
+        let is_cached =
+            partition.tail.cached_from(from, partition.visible(), bytes_max, at_least_one, pieces).is_some();
         if is_cached {
             self.0.meter.read_memory();
         }

@@ -31,7 +31,7 @@ pub(crate) async fn offset_for_timestamp(
         let partition = handle.borrow();
         let segments: Vec<_> =
             partition.segments.iter().filter(|segment| segment.max_timestamp >= timestamp).cloned().collect();
-        (segments, partition.log_start, partition.durable_end)
+        (segments, partition.log_start, partition.high_watermark())
     };
     for segment in segments {
         let mut reached = segment.base;
@@ -106,7 +106,7 @@ pub(crate) async fn newest_record(core: &Rc<Core>, id: PartitionId) -> Result<Op
 async fn newest_visible(core: &Rc<Core>, handle: &SharedPartition) -> Result<Option<i64>, StorageError> {
     let (segments, visible) = {
         let partition = handle.borrow();
-        (partition.segments.iter().cloned().collect::<Vec<_>>(), (partition.log_start, partition.durable_end))
+        (partition.segments.iter().cloned().collect::<Vec<_>>(), (partition.log_start, partition.high_watermark()))
     };
     let mut newest = None;
     for segment in segments.iter().filter(|segment| segment.end_offset > visible.0 && segment.base < visible.1) {

@@ -310,15 +310,27 @@ async fn producers_at(core: &Rc<Core>, handle: &SharedPartition, cut: Offset) ->
 
 /// See [`crate::Store::advance_log_start`].
 pub(crate) async fn advance_log_start(core: &Rc<Core>, id: PartitionId, to: Offset) -> Result<Offset, StorageError> {
+    let handle = raise_log_start(core, id, to).await?;
+    remove_below_log_start(core, &handle).await?;
+    // Another call may have moved the log start further meanwhile.
+    Ok(handle.borrow().log_start)
+}
+
+/// See [`crate::Store::raise_log_start`].
+pub(crate) async fn raise_log_start(
+    core: &Rc<Core>,
+    id: PartitionId,
+    to: Offset,
+) -> Result<SharedPartition, StorageError> {
     let permit = core.permit(0).await?;
     let handle = core.partitions.find(id)?;
     let entry = {
         let partition = handle.borrow();
-        if to > partition.durable_end {
-            return Err(partition.out_of_range(to, partition.durable_end));
+        if to > partition.high_watermark() {
+            return Err(partition.out_of_range(to, partition.high_watermark()));
         }
         if to <= partition.log_start {
-            return Ok(partition.log_start);
+            return Ok(handle.clone());
         }
         let mut entry = QueuedEntry::new(EntryKind::LogStart, &handle, &partition, Slices::new());
         entry.header.base_offset = to;
@@ -332,9 +344,7 @@ pub(crate) async fn advance_log_start(core: &Rc<Core>, id: PartitionId, to: Offs
         let mut partition = handle.borrow_mut();
         partition.log_start = partition.log_start.max(to);
     }
-    remove_below_log_start(core, &handle).await?;
-    // Another call may have moved the log start further meanwhile.
-    Ok(handle.borrow().log_start)
+    Ok(handle)
 }
 
 /// Removes the segments that are wholly below the log start and whose bytes replay does not need.

@@ -123,7 +123,7 @@ impl Node {
             recover(&self.shard, &self.data_dir, &config(), self.world.committed.get(), &live, assigned).await;
         let recovered = recovered.expect("recovered").partitions.into_values();
         let incarnation = Incarnation(self.world.committed.get().map_or(1, |committed| committed.incarnation.0 + 1));
-        let partitions = recovered.map(|partition| (partition, partition_config())).collect();
+        let partitions: Vec<_> = recovered.map(|partition| (partition, partition_config())).collect();
         let journal_id = self.draw(0..=u64::MAX);
         let store =
             Store::create(&self.shard, &self.data_dir, ShardIndex(0), incarnation, journal_id, config(), partitions);

@@ -56,6 +56,7 @@ fn config() -> StoreConfig {
         syncs_apart_max: 32,
         // Long enough that no scene writes a seal. A seal would prove the last commit.
         seal_after_ms: 1_000_000,
+        segment_bytes_max: 1 << 31,
         producers_max: 64,
         producers: ProducerLimits::default(),
     }
@@ -242,7 +243,7 @@ async fn start(shard: &Shard) -> Result<Outcome, StorageError> {
 
 async fn open(shard: &Shard) -> Result<(Store, RecoveryReport), StorageError> {
     let recovered = recovered(shard).await?;
-    let partitions = recovered.partitions.into_values().map(|found| (found, partition_config())).collect();
+    let partitions: Vec<_> = recovered.partitions.into_values().map(|found| (found, partition_config())).collect();
     let store = Store::create(shard, Path::new(DATA), ShardIndex(0), Incarnation(2), 2, config(), partitions).await?;
     store.begin();
     Ok((store, recovered.report))
@@ -611,8 +612,8 @@ async fn start_with_losses(shard: &Shard) -> Result<(Outcome, RecoveryReport), S
     let (progress, live, store) = (RecoveryProgress::default(), live(), config());
     let (data, losses) = (Path::new(DATA), Losses::Accept);
     let recovered = recover_watched(shard, data, &store, Some(committed), &live, assigned, losses, &progress);
-    let Recovered { partitions, report } = recovered.await?;
-    let partitions = partitions.into_values().map(|found| (found, partition_config())).collect();
+    let Recovered { partitions, report, .. } = recovered.await?;
+    let partitions: Vec<_> = partitions.into_values().map(|found| (found, partition_config())).collect();
     let store = Store::create(shard, Path::new(DATA), ShardIndex(0), Incarnation(2), 2, config(), partitions).await?;
     store.begin();
     Ok((read_all(&store).await?, report))

@@ -35,6 +35,7 @@ fn small_config() -> StoreConfig {
         segments_open_max: 4,
         syncs_apart_max: 2,
         seal_after_ms: 20,
+        segment_bytes_max: 1 << 31,
         producers_max: 1024,
         producers: ProducerLimits { partition_producers_max: 6, ..ProducerLimits::default() },
     }

@@ -45,6 +45,7 @@ impl Sizes {
             segments_open_max: 64,
             syncs_apart_max: 64,
             seal_after_ms: 20,
+            segment_bytes_max: 1 << 31,
             producers_max: 64,
             producers: ProducerLimits::default(),
         };
@@ -76,7 +77,7 @@ impl Sizes {
         shard.fs().create_dir_all(&dir).await.expect("created");
         shard.fs().sync_dir(Path::new("/")).await.expect("synced");
         let recovered = self.recover(shard, committed).await;
-        let parts = recovered.into_values().map(|partition| (partition, self.partition())).collect();
+        let parts: Vec<_> = recovered.into_values().map(|partition| (partition, self.partition())).collect();
         let (index, incarnation) = (ShardIndex(0), Incarnation(incarnation));
         let store = Store::create(shard, &dir, index, incarnation, 99 + incarnation.0, self.store.clone(), parts);
         let store = store.await.expect("created");

@@ -2,7 +2,7 @@
 //! of the listener that it connected to, on every node.
 
 /// The protocol that the clients of a listener speak.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, strum::FromRepr)]
 pub enum ListenerProtocol {
     /// Kafka's wire protocol.
     Kafka,
@@ -10,6 +10,8 @@ pub enum ListenerProtocol {
     Native,
     /// HTTP: console, metrics and JSON.
     Admin,
+    /// The protocol between nodes. Shard `i` has the port + `i`.
+    Peer,
 }
 
 impl ListenerProtocol {
@@ -19,6 +21,7 @@ impl ListenerProtocol {
             Self::Kafka => "kafka",
             Self::Native => "native",
             Self::Admin => "admin",
+            Self::Peer => "peer",
         }
     }
 }
@@ -35,6 +38,6 @@ pub struct Endpoint {
     pub host: Option<String>,
     /// Port that clients are told.
     pub port: u16,
-    /// Port of each shard, by shard index. Empty unless the protocol is native.
+    /// Port of each shard, by shard index. Empty unless the protocol is native or that of peers.
     pub shard_ports: Vec<u16>,
 }

@@ -25,8 +25,9 @@ pub enum MetadataError {
     InternalTopic { name: String },
     #[error("invalid partition count {got} for this topic: expected {min} to {max}")]
     InvalidPartitions { got: u32, min: u32, max: u32 },
-    /// The requested replication factor is not 1. There is no replication yet.
-    #[error("replication factor {got} is not possible: the cluster has {nodes} node(s)")]
+    #[error(
+        "replication factor {got} is not possible: the cluster has {nodes} node(s), and the factor must be 1, 3 or 5"
+    )]
     InvalidReplicationFactor { got: u16, nodes: usize },
     /// There is no such topic setting. `known` has the settings that share a word with the requested name, or all
     /// settings if none does.
@@ -46,6 +47,8 @@ pub enum MetadataError {
     StaleIncarnation { node: NodeId, got: Incarnation, known: Incarnation },
     #[error("invalid shard count {got}: expected 1 to {max}")]
     InvalidShards { got: u16, max: u16 },
+    #[error("another data directory has taken the place of node {node}")]
+    Replaced { node: NodeId },
     /// The id that was drawn for a new topic is taken. The caller can draw another one.
     #[error("topic id {topic_id} is taken")]
     TopicIdTaken { topic_id: TopicId },

@@ -8,6 +8,7 @@
 //! | Module | Job |
 //! |---|---|
 //! | `metadata` | Checks commands, turns them into records and applies the records: topics, partitions, nodes. |
+//! | `replica` | Replicates the log of a replica set, elects its leader and changes its members. |
 //! | `topic_config` | Defines all topic settings and the rules that follow from them. |
 //! | `group` | Coordinates consumer groups of both protocols and stores their offsets. |
 //! | `endpoint` | Describes the addresses of a node. |
@@ -21,10 +22,11 @@ pub mod limits;
 pub mod metadata;
 #[cfg(ouzel_mutations)]
 pub mod mutation;
+pub mod replica;
 mod topic_config;
 
 pub use endpoint::{Endpoint, ListenerProtocol};
 pub use error::MetadataError;
 pub use metadata::{Command, MetadataImage, NodeState, Partition, Placement, Record, ShardMove, Topic};
-pub use metadata::{decode_entry, encode_entry};
+pub use metadata::{Member, Registration, ReplicaSet, decode_entry, encode_entry};
 pub use topic_config::{CompactionRules, ConfigEntry, ConfigKind, ConfigOrigin, TopicConfig, TopicRules, TopicSetting};

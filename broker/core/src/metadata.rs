@@ -7,26 +7,32 @@
 //! topic. Never does I/O and never draws an id at random: topic ids are part of the command.
 
 mod apply;
+mod cluster;
+#[cfg(test)]
+mod cluster_tests;
 mod command;
 mod entry;
 pub mod internal;
 mod placement;
 mod propose;
 mod record;
+mod sets;
 mod snapshot;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use ouzel_protocol::peer::Members;
 use ouzel_protocol::{
-    ClusterId, Incarnation, LeaderEpoch, MetadataVersion, NodeId, PartitionId, PartitionIndex, ProducerId, ShardIndex,
-    TopicId,
+    ClusterId, Incarnation, LeaderEpoch, MetadataVersion, NodeId, PartitionId, PartitionIndex, ProducerId, SetId,
+    ShardIndex, TopicId,
 };
 
 use crate::limits;
 use crate::topic_config::TopicConfig;
 
+pub use cluster::{Member, Registration, ReplicaSet};
 pub use command::Command;
 pub use entry::{decode_entry, encode_entry};
 pub use record::{Placement, Record, ShardMove};
@@ -54,6 +60,11 @@ pub struct MetadataImage {
     /// Number of partitions by leader and shard. A shard without partitions has no row.
     placed: OrdMap<(NodeId, ShardIndex), usize>,
     partition_count: usize,
+    members: Arc<BTreeMap<NodeId, Member>>,
+    /// The replica sets by their ids.
+    sets: Arc<Vec<ReplicaSet>>,
+    /// Number of partitions by replica set. A set without partitions has no row.
+    set_sizes: OrdMap<SetId, usize>,
 }
 
 /// The state of a node.
@@ -78,7 +89,8 @@ pub struct Topic {
     pub partitions: Vec<Partition>,
 }
 
-/// One partition of a topic.
+/// One partition of a topic. A replicated one has no leader here, and shard 0: its replica set elects the leader, and
+/// adds its terms to the leader epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Partition {
     /// Storage id: unique in the cluster and never reused (rule J6).
@@ -91,6 +103,8 @@ pub struct Partition {
     pub leader_epoch: LeaderEpoch,
     /// Number that rises whenever another shard takes over (rule J7).
     pub ownership_epoch: u32,
+    /// The replica set; `None` if the leader has the only copy.
+    pub set: Option<SetId>,
 }
 
 impl Topic {
@@ -154,6 +168,61 @@ impl MetadataImage {
     /// Returns all nodes, ordered by id.
     pub fn nodes(&self) -> impl Iterator<Item = (NodeId, NodeState)> {
         self.nodes.iter().map(|(node, state)| (*node, *state))
+    }
+
+    /// Returns the members of the cluster by node. A single node without a listener for peers has none.
+    pub fn members(&self) -> &BTreeMap<NodeId, Member> {
+        &self.members
+    }
+
+    /// Returns the replica set with this id.
+    pub fn set(&self, id: SetId) -> Option<&ReplicaSet> {
+        self.sets.get(id.0 as usize)
+    }
+
+    /// Returns all replica sets, that of the metadata first.
+    pub fn sets(&self) -> impl Iterator<Item = (SetId, &ReplicaSet)> {
+        (0..).map(SetId).zip(self.sets.iter())
+    }
+
+    /// Returns the number of partitions in a replica set.
+    pub fn set_size(&self, id: SetId) -> usize {
+        self.set_sizes.get(&id).copied().unwrap_or(0)
+    }
+
+    /// Returns the members that a replica set should have. The first 1, 3 or 5 nodes vote.
+    pub fn plan(&self, set: &ReplicaSet) -> Members {
+        let mut voters: Vec<_> = set.nodes.iter().map(|node| self.members[node].id).collect();
+        let learners = voters.split_off(((voters.len() - 1) | 1).min(5));
+        Members { voters, learners }
+    }
+
+    /// Returns the nodes that store a partition of this image, the preferred leader first.
+    pub fn replicas<'a>(&'a self, partition: &'a Partition) -> &'a [NodeId] {
+        partition.set.and_then(|id| self.set(id)).map_or(partition.leader.as_slice(), |set| &set.nodes)
+    }
+
+    /// Returns the shard that stores a partition of this image on a node that runs `shards` shards.
+    pub fn shard_on(&self, partition: &Partition, node: NodeId, shards: u16) -> Option<ShardIndex> {
+        let slot = partition.set.and_then(|id| self.set(id)).map_or(partition.shard.0, |set| set.slot);
+        self.replicas(partition).contains(&node).then_some(ShardIndex(slot % shards))
+    }
+
+    /// Returns the replication factor of a new topic if its request does not say one.
+    pub fn replication_factor_default(&self) -> u16 {
+        let factor = limits::REPLICATION_FACTOR_DEFAULT;
+        if self.members.len() >= usize::from(factor) { factor } else { 1 }
+    }
+
+    /// Returns whether a partition can be in this set, or in none.
+    fn admits(&self, set: Option<SetId>, leader: Option<NodeId>) -> bool {
+        set.is_none_or(|id| id != SetId::METADATA && self.set(id).is_some() && leader.is_none())
+    }
+
+    /// Returns whether a replica set has nodes, all of them members and none twice.
+    fn is_sound(&self, set: &ReplicaSet) -> bool {
+        let known = self.members.keys().filter(|node| set.nodes.contains(node)).count();
+        known > 0 && known == set.nodes.len()
     }
 
     /// Returns the incarnation for the next start of `node`. After the last possible incarnation it stays the same, and

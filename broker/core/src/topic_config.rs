@@ -34,6 +34,8 @@ pub struct TopicRules {
     pub segment_jitter_ms: u64,
     /// Largest batch accepted, in bytes (`max.message.bytes`).
     pub message_bytes_max: u32,
+    /// Replicas that must have a batch with `acks=all` (`min.insync.replicas`).
+    pub in_sync_min: usize,
     /// Whether records get the broker's time instead of keeping their producer's (`message.timestamp.type`).
     pub is_log_append_time: bool,
     /// Longest time by which a record's timestamp may be in the future, in ms (`message.timestamp.after.max.ms`).
@@ -99,6 +101,7 @@ pub struct CompactionRules {
 /// The rules that follow from the built-in defaults.
 static DEFAULT_RULES: LazyLock<TopicRules> = LazyLock::new(|| {
     let mut rules = TopicRules {
+        in_sync_min: 1,
         durability: Durability::Disk,
         flush_interval_ms: 0,
         segment_bytes: 0,
@@ -347,7 +350,7 @@ mod tests {
             ("cleanup.policy", "compacted"),
             ("cleanup.policy", ""),
             ("compression.type", "brotli"),
-            ("min.insync.replicas", "2"),
+            ("min.insync.replicas", "0"),
             ("retention.ms", "-2"),
             ("retention.ms", "a week"),
             ("min.cleanable.dirty.ratio", "1.5"),

@@ -23,6 +23,7 @@ mod routes;
 mod server;
 mod shards;
 mod topics;
+mod view;
 
 use std::io;
 use std::net::TcpListener;

@@ -46,6 +46,17 @@ pub(crate) struct Planned {
     pub(crate) port: Option<u16>,
 }
 
+impl Planned {
+    /// Returns how many ports above its own the listener takes for the shards.
+    pub(crate) fn ports_above(&self, shards: u16) -> u32 {
+        match self.protocol {
+            ListenerProtocol::Native => shards.into(),
+            ListenerProtocol::Peer => shards.saturating_sub(1).into(),
+            ListenerProtocol::Kafka | ListenerProtocol::Admin => 0,
+        }
+    }
+}
+
 impl BrokerConfig {
     /// Returns every listener. The first listener of each protocol precedes those with names of their own.
     pub(crate) fn planned_listeners(&self) -> Vec<Planned> {
@@ -53,6 +64,7 @@ impl BrokerConfig {
             (ListenerProtocol::Native, Some(self.native)),
             (ListenerProtocol::Kafka, self.kafka),
             (ListenerProtocol::Admin, self.admin),
+            (ListenerProtocol::Peer, self.cluster.peer),
         ];
         let first = first.into_iter().filter_map(|(protocol, bind)| Some((protocol.name(), protocol, bind?)));
         let more = self.listeners.iter().map(|more| (more.name.as_str(), more.protocol, more.bind));
@@ -86,11 +98,11 @@ impl BrokerConfig {
 
     /// Checks the names of the listeners and the advertised addresses.
     pub(crate) fn check_listeners(&self) -> Result<(), ImpossibleSetting> {
-        let mut names: Vec<&str> = vec!["native", "kafka", "admin", RESERVED];
+        let mut names: Vec<&str> = vec!["native", "kafka", "admin", "peer", RESERVED];
         for listener in &self.listeners {
             let (key, name) = (listener.protocol.name(), listener.name.as_str());
-            if listener.protocol == ListenerProtocol::Admin {
-                return impossible(key, format!("only one admin listener is allowed; remove `{name}`"));
+            if matches!(listener.protocol, ListenerProtocol::Admin | ListenerProtocol::Peer) {
+                return impossible(key, format!("only one {key} listener is allowed; remove `{name}`"));
             }
             if name.is_empty()
                 || !name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b"-_".contains(&b))
@@ -114,9 +126,9 @@ impl BrokerConfig {
             }
             self.check_advertised(advertised, &planned)?;
         }
-        for listener in planned.iter().filter(|listener| listener.protocol == ListenerProtocol::Native) {
+        for listener in &planned {
             let first = listener.port.unwrap_or(0);
-            if u32::from(first) + u32::from(self.shards) > u32::from(u16::MAX) {
+            if u32::from(first) + listener.ports_above(self.shards) > u32::from(u16::MAX) {
                 let reason = format!("port {first} leaves no room for {} shard ports above it", self.shards);
                 return impossible("advertise", reason);
             }

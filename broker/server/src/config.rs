@@ -42,6 +42,8 @@ pub struct BrokerConfig {
     pub data_dir: PathBuf,
     /// This node's number in the cluster.
     pub node: NodeId,
+    /// The way to the other nodes.
+    pub cluster: ClusterConfig,
     /// Public address of the native protocol. Port 0 asks for ephemeral ports. Shard `i` also listens on port + 1 + i.
     pub native: SocketAddr,
     /// Public address of the Kafka protocol; `None` for no such listener.
@@ -78,6 +80,19 @@ pub struct BrokerConfig {
     pub accept_loss: bool,
     /// All settings as the operator gave them. They are only displayed.
     pub settings: Vec<ShownSetting>,
+}
+
+/// The settings that make a node part of a cluster. The default is a single node.
+#[derive(Clone, Debug, Default)]
+pub struct ClusterConfig {
+    /// Address for other nodes. Shard `i` listens on port + `i`. Without `join`, the first start founds a cluster.
+    pub peer: Option<SocketAddr>,
+    /// Hosts and peer ports of running nodes. Only a data directory that is not a member yet needs them.
+    pub join: Vec<(String, u16)>,
+    /// The replicas of a set are placed in different racks if possible.
+    pub rack: Option<String>,
+    /// Set if the data directory was moved with all its writes, and its original never starts again.
+    pub is_moved: bool,
 }
 
 /// A setting as it is displayed.
@@ -190,6 +205,7 @@ impl BrokerConfig {
         Self {
             data_dir: data_dir.into(),
             node: NodeId(0),
+            cluster: ClusterConfig::default(),
             native: SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9192),
             kafka: None,
             admin: None,
@@ -216,7 +232,27 @@ impl BrokerConfig {
         self.check_shards()?;
         self.check_clients()?;
         self.check_listeners()?;
+        self.check_cluster()?;
         self.check_ports()
+    }
+
+    fn check_cluster(&self) -> Result<(), ImpossibleSetting> {
+        if i32::try_from(self.node.0).is_err() {
+            return impossible("node.id", format!("{} is invalid: expected 0 to {}", self.node, i32::MAX));
+        }
+        if self.cluster.rack.as_ref().is_some_and(|rack| rack.len() > 255) {
+            return impossible("rack", "the name is longer than 255 bytes".to_owned());
+        }
+        match self.planned_listeners().iter().find(|listener| listener.protocol == ListenerProtocol::Peer) {
+            None if !self.cluster.join.is_empty() => {
+                impossible("join", "a node of a cluster needs a `peer` address".to_owned())
+            }
+            Some(peer) if peer.host.is_none() && peer.bind.ip().is_unspecified() => impossible(
+                "peer",
+                format!("no node can connect to {}: give an address of this host, or `advertise` one", peer.bind),
+            ),
+            _ => Ok(()),
+        }
     }
 
     fn check_shards(&self) -> Result<(), ImpossibleSetting> {
@@ -288,8 +324,7 @@ impl BrokerConfig {
         let mut taken: Vec<(Planned, u32)> = Vec::new();
         for listener in self.planned_listeners() {
             let first = u32::from(listener.bind.port());
-            let is_native = listener.protocol == ListenerProtocol::Native;
-            let last = if is_native { first + u32::from(self.shards) } else { first };
+            let last = first + listener.ports_above(self.shards);
             let key = listener.protocol.name();
             if last > u32::from(u16::MAX) {
                 let reason = format!("port {first} leaves no room for {} shard ports above it", self.shards);
@@ -306,7 +341,7 @@ impl BrokerConfig {
             if let Some((other, other_last)) = taken.iter().find(meets) {
                 let (name, other_first) = (&other.name, other.bind.port());
                 let reason = match other.protocol {
-                    ListenerProtocol::Native => {
+                    ListenerProtocol::Native | ListenerProtocol::Peer => {
                         format!(
                             "port {first} is used by the listener `{name}` and its shards, {other_first} to \
                              {other_last}"

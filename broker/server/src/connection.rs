@@ -11,6 +11,7 @@ pub(crate) mod frame_reader;
 pub(crate) mod request;
 pub(crate) mod response_queue;
 pub(crate) mod told_host;
+pub(crate) mod told_nodes;
 pub(crate) mod watch;
 pub(crate) mod work_queue;
 

@@ -5,6 +5,8 @@
 use std::fs::{File, OpenOptions, TryLockError};
 use std::path::{Path, PathBuf};
 
+use ouzel_runtime::Fs;
+
 use crate::error::StartError;
 
 /// A data directory that this process has locked.
@@ -30,6 +32,17 @@ impl DataDir {
 
     pub(crate) fn path(&self) -> &Path {
         &self.path
+    }
+}
+
+/// Makes the name of a new data directory durable, and the names above it. A power cut could take all of it otherwise.
+pub(crate) async fn sync_name(fs: &Fs, data_dir: &Path) {
+    let path = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
+    for parent in path.ancestors().skip(1) {
+        // Directories that the broker has not created may be unreadable, or on a file system without syncs.
+        if let Err(error) = fs.sync_dir(parent).await {
+            tracing::debug!(path = %parent.display(), %error, "a directory above the data directory was not synced");
+        }
     }
 }
 

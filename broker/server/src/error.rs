@@ -41,12 +41,20 @@ pub enum StartError {
     /// The metadata log holds records that contradict each other.
     #[error("metadata: {0}")]
     Metadata(#[from] MetadataError),
-    #[error("data directory {path} belongs to node {got}, not to node {expected}: choose another --data-dir")]
+    #[error(
+        "data directory {path} belongs to node {got}, not to node {expected}: give --node-id {got}, or choose another --data-dir"
+    )]
     OtherNode { path: PathBuf, expected: NodeId, got: NodeId },
     #[error(
         "the metadata log in {path} {mismatch}; no record was deleted: restore the directory `metadata`, or the whole data directory"
     )]
     MetadataMismatch { path: PathBuf, mismatch: MetadataMismatch },
+    #[error("cannot join the cluster: {0}")]
+    Join(String),
+    #[error(
+        "data directory {path} belongs to a cluster: give --peer, the address at which its other nodes reach this one"
+    )]
+    PeerMissing { path: PathBuf },
     /// Recovery or the journal failed.
     #[error("storage: {0}")]
     Storage(#[from] StorageError),

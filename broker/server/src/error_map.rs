@@ -81,6 +81,21 @@ pub(crate) fn kafka(code: ErrorCode) -> KafkaError {
     }
 }
 
+/// Maps the error of a request that only the leader of a partition handles. Kafka's brokers never respond with
+/// LEADER_NOT_AVAILABLE there, so not every client retries at that code.
+pub(crate) fn of_partition(code: ErrorCode) -> KafkaError {
+    if kafka(code) == KafkaError::LEADER_NOT_AVAILABLE { KafkaError::NOT_LEADER_OR_FOLLOWER } else { kafka(code) }
+}
+
+/// Maps the error of allocating producer ids. Without a leader of the metadata, the code is the one that Kafka's
+/// brokers use while they wait for ids.
+pub(crate) fn without_producer_id(cause: ErrorCode) -> KafkaError {
+    match cause {
+        ErrorCode::NotController | ErrorCode::RequestTimedOut => KafkaError::COORDINATOR_LOAD_IN_PROGRESS,
+        cause => kafka(cause),
+    }
+}
+
 /// Maps the error of creating `__consumer_offsets` to the code for a group without a coordinator. Clients look for a
 /// coordinator again as long as there may be one.
 pub(crate) fn without_coordinator(cause: ErrorCode) -> KafkaError {
@@ -176,6 +191,7 @@ pub(crate) fn of_metadata(error: &MetadataError) -> ErrorCode {
         MetadataError::StaleIncarnation { .. }
         | MetadataError::InvalidShards { .. }
         | MetadataError::ClusterNamed { .. }
+        | MetadataError::Replaced { .. }
         | MetadataError::Malformed { .. }
         | MetadataError::DoesNotFit { .. } => ErrorCode::Unknown,
     }
@@ -308,6 +324,7 @@ mod tests {
             }, false;
             E::InvalidShards { .. } => E::InvalidShards { got: 0, max: 1 }, false;
             E::ClusterNamed { .. } => E::ClusterNamed { cluster_id: ClusterId(1) }, false;
+            E::Replaced { .. } => E::Replaced { node: NodeId(0) }, false;
             E::Malformed { .. } => E::Malformed { what: "record", at: 0, detail: String::new() }, false;
             E::DoesNotFit { .. } => E::DoesNotFit { version: 1, detail: String::new() }, false;
         }}

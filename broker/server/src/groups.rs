@@ -220,12 +220,24 @@ pub(crate) fn metadata_changed(groups: &Rc<Groups>, gone: &[&Arc<Topic>]) {
     let state = &groups.state;
     let image = state.topics.image();
     gone.iter().for_each(|topic| snapshot::topic_gone(state, topic));
-    for coordinator in groups.all() {
-        if state.topics.owned(coordinator.at()).is_ok() {
-            CoordinatorRef::to(groups, &coordinator).metadata_changed(&image, gone);
-        } else {
-            coordinator.give_up();
-            groups.coordinators.borrow_mut().remove(&coordinator.at().partition);
-        }
+    drop_outdated(groups);
+    coordinators(groups).iter().for_each(|coordinator| coordinator.metadata_changed(&image, gone));
+}
+
+/// Drops and loads coordinators as the leaders of their partitions change.
+pub(crate) async fn follow_leaders(groups: Rc<Groups>) {
+    let state = &groups.state;
+    loop {
+        let leaders = state.topics.leaders();
+        drop_outdated(&groups);
+        offsets_topic(state).map(|topic| begin_all(&groups, &topic));
+        state.topics.until(|| !Arc::ptr_eq(&state.topics.leaders(), &leaders)).await;
+    }
+}
+
+fn drop_outdated(groups: &Groups) {
+    for coordinator in groups.all().iter().filter(|coordinator| !coordinator.is_current(&groups.state)) {
+        coordinator.give_up();
+        groups.coordinators.borrow_mut().remove(&coordinator.at().partition);
     }
 }

@@ -26,11 +26,13 @@ mod groups;
 mod in_order;
 mod init_producer_id;
 mod leader_epoch;
+mod leader_hint;
 mod list_offsets;
 mod log_dirs;
 mod metadata;
 mod names;
 mod produce;
+mod quorum;
 mod refusal;
 mod replicas;
 pub(crate) mod request;
@@ -45,6 +47,7 @@ use ouzel_protocol::kafka::{ApiKey, FRAME_LENGTH_BYTES, HeaderError};
 use crate::connection::frame_reader::FrameReader;
 use crate::connection::request::{Arrived, RequestResources};
 use crate::connection::told_host::address_of;
+use crate::connection::told_nodes::await_elections;
 use crate::connection::{Connection, read_request};
 use crate::fault::Fault;
 use crate::kafka::connection::KafkaConnection;
@@ -132,6 +135,13 @@ pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequ
         // large responses are sent.
         return api_versions::handle(connection, request, ticket);
     }
+    if request.api == ApiKey::InitProducerId {
+        // The response is small. The request may wait for the leader of the metadata, and must not hold up others.
+        return init_producer_id::handle(connection, request, ticket).await;
+    }
+    if matches!(request.api, ApiKey::Metadata | ApiKey::FindCoordinator) {
+        await_elections(state).await;
+    }
     if groups::is_about_groups(request.api) {
         // A member expires if its requests wait too long, so they do not wait until large responses are sent.
         if !groups::is_of_member(request.api) {
@@ -146,7 +156,7 @@ pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequ
     match request.api {
         ApiKey::Metadata => metadata::handle(connection, request, ticket).await,
         ApiKey::ListOffsets => list_offsets::handle(connection, request, ticket).await,
-        ApiKey::InitProducerId => init_producer_id::handle(connection, request, ticket).await,
+        ApiKey::DescribeQuorum => quorum::handle(connection, request, ticket).await,
         ApiKey::CreateTopics => create_topics::handle(connection, request, ticket).await,
         ApiKey::DeleteTopics => delete_topics::handle(connection, request, ticket).await,
         ApiKey::CreatePartitions => create_partitions::handle(connection, request, ticket).await,

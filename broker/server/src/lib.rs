@@ -13,7 +13,10 @@
 //! | `groups` | Runs the coordinators of consumer groups. |
 //! | `partitions` | Appends to and reads from the partitions of this shard, asks the owners of others, and runs storage's background work. |
 //! | `connection` | Reads frames and sends responses; closes clients that are too slow. |
+//! | `cluster` | Joins a cluster, starts replicas and links, applies their entries, and spreads who leads. |
 //! | `shard` | Holds the state of one shard, and carries calls between shards. Changes the metadata on shard 0. |
+//! | `replication` | Connects a replica to the journal and to the links. |
+//! | `peers` | Carries messages to the shards of other nodes. |
 //!
 //! Files outside of folders are below all of them: settings (`settings`, `config`, `setup`, `limits`), addresses
 //! (`listeners`, `advertise`), errors (`error`, `fault`, `error_map`), data that shards exchange (`rows`), and small
@@ -22,6 +25,7 @@
 
 mod admin;
 mod advertise;
+mod cluster;
 mod config;
 mod connection;
 mod data_dir;
@@ -36,7 +40,9 @@ mod log_limit;
 mod native;
 mod node;
 mod partitions;
+mod peers;
 mod process;
+mod replication;
 mod rows;
 mod settings;
 mod setup;
@@ -44,11 +50,13 @@ mod shard;
 mod wire_protocol;
 
 pub use advertise::{Advertised, ListenerConfig};
-pub use config::{BrokerConfig, ClientLimits, ImpossibleSetting, ShownSetting, TopicDefaults};
+pub use config::{BrokerConfig, ClientLimits, ClusterConfig, ImpossibleSetting, ShownSetting, TopicDefaults};
 pub use error::{MetadataMismatch, StartError, StopError};
 pub use listeners::{Addresses, BoundListener};
 pub use node::pulse::{NoPulse, Pulse};
 pub use node::recovery::{RecoverySummary, StartedAfter};
+#[doc(hidden)]
+pub use node::simulated::{SimulatedNode, SimulatedShard};
 pub use node::{Broker, RunningBroker, ServeError, serve};
 pub use ouzel_broker_core::{Endpoint, ListenerProtocol};
 pub use ouzel_storage::RecoveryProgress;

@@ -124,6 +124,8 @@ pub(crate) const SESSION_PARTITION_COUNT_MAX: usize = 65_536;
 pub(crate) const DRAIN_WAIT_MS_MAX: u64 = 10_000;
 /// Time after which the broker gives up a stop. All acknowledged records are durable all the same.
 pub(crate) const STOP_WAIT_MS_MAX: u64 = 60_000;
+/// Longest wait of a start for the newest metadata of its cluster.
+pub(crate) const CLUSTER_WAIT: Duration = Duration::from_secs(2);
 /// Pause after a failed accept, so that a lack of file descriptors does not cause a busy loop.
 pub(crate) const ACCEPT_RETRY_MS: u64 = 50;
 /// Time that a start waits for a port that is in use, in milliseconds.

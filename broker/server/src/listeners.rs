@@ -6,7 +6,9 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::time::{Duration, Instant};
 
-use ouzel_broker_core::{Endpoint, ListenerProtocol};
+use ouzel_broker_core::{Endpoint, ListenerProtocol, Registration};
+use ouzel_protocol::DirectoryId;
+use ouzel_runtime::BoundListener as Listening;
 use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 
 use crate::advertise::Planned;
@@ -33,6 +35,24 @@ pub struct Addresses {
     pub listeners: Vec<BoundListener>,
 }
 
+impl Addresses {
+    /// Returns the address at which other nodes join; `None` for a single node.
+    pub fn peer(&self) -> Option<SocketAddr> {
+        self.listeners
+            .iter()
+            .find(|listener| listener.endpoint.protocol == ListenerProtocol::Peer)
+            .map(|peer| peer.bound)
+    }
+
+    pub(crate) fn registration(&self, directory_id: DirectoryId, rack: Option<String>) -> Registration {
+        Registration {
+            directory_id,
+            rack,
+            endpoints: self.listeners.iter().map(|listener| listener.endpoint.clone()).collect(),
+        }
+    }
+}
+
 /// A listener of the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BoundListener {
@@ -45,10 +65,11 @@ pub struct BoundListener {
 /// A listening socket of one shard.
 #[derive(Debug)]
 pub(crate) struct ShardListener {
-    pub(crate) socket: TcpListener,
+    pub(crate) socket: Listening,
     /// The listener that the socket belongs to, as an index of [`Addresses::listeners`].
     pub(crate) listener: usize,
-    pub(crate) protocol: WireProtocol,
+    /// `None` for the listener of peers.
+    pub(crate) protocol: Option<WireProtocol>,
 }
 
 /// All addresses and sockets that are bound.
@@ -67,21 +88,26 @@ pub(crate) fn bind(config: &BrokerConfig) -> Result<Bound, StartError> {
     let deadline = Instant::now() + Duration::from_millis(PORT_WAIT_MS_MAX);
     loop {
         let has_time = Instant::now() < deadline;
-        match try_bind(config, has_time) {
+        match bind_with(config, &|what, address, is_shared| listen(what, address, is_shared).map(Into::into), has_time)
+        {
             Err(StartError::PortInUse { .. }) if has_time => std::thread::sleep(Duration::from_millis(PORT_RETRY_MS)),
             outcome => return outcome,
         }
     }
 }
 
+/// A way to bind a socket. It takes the listener's name, the address, and whether other sockets may share the port.
+type Listen<'a> = &'a dyn Fn(&str, SocketAddr, bool) -> Result<Listening, StartError>;
+
 /// Binds all listeners once. With `wants_both`, the loopback address of the other family must be free as well.
-fn try_bind(config: &BrokerConfig, wants_both: bool) -> Result<Bound, StartError> {
+pub(crate) fn bind_with(config: &BrokerConfig, listen: Listen<'_>, wants_both: bool) -> Result<Bound, StartError> {
     let mut binding = Binding { shards: (0..config.shards).map(|_| Vec::new()).collect(), ..Binding::default() };
     for planned in config.planned_listeners() {
         match planned.protocol {
-            ListenerProtocol::Native => binding.native(planned)?,
-            ListenerProtocol::Kafka => binding.kafka(planned, wants_both)?,
+            ListenerProtocol::Native => binding.native(listen, planned)?,
+            ListenerProtocol::Kafka => binding.kafka(listen, planned, wants_both)?,
             ListenerProtocol::Admin => binding.admin(planned)?,
+            ListenerProtocol::Peer => binding.peer(listen, planned)?,
         }
     }
     let Binding { listeners, own, shards, admin } = binding;
@@ -111,9 +137,9 @@ struct Binding {
 
 impl Binding {
     /// Binds the public port for every shard, and one more port above it for each shard.
-    fn native(&mut self, planned: Planned) -> Result<(), StartError> {
+    fn native(&mut self, listen: Listen<'_>, planned: Planned) -> Result<(), StartError> {
         let wanted = planned.bind;
-        let (bound, public) = shared(&planned.name, wanted, self.shards.len())?;
+        let (bound, public) = shared(listen, &planned.name, wanted, self.shards.len())?;
         self.hand_out(public, WireProtocol::Native);
         let mut own = Vec::with_capacity(self.shards.len());
         let mut sockets = Vec::with_capacity(self.shards.len());
@@ -136,11 +162,11 @@ impl Binding {
         Ok(())
     }
 
-    fn kafka(&mut self, planned: Planned, wants_both: bool) -> Result<(), StartError> {
-        let (bound, sockets) = shared(&planned.name, planned.bind, self.shards.len())?;
+    fn kafka(&mut self, listen: Listen<'_>, planned: Planned, wants_both: bool) -> Result<(), StartError> {
+        let (bound, sockets) = shared(listen, &planned.name, planned.bind, self.shards.len())?;
         self.hand_out(sockets, WireProtocol::Kafka);
         // Clients that are told `localhost` try either family, and some give up at once if nothing listens on it.
-        match other_loopback(bound).map(|other| shared(&planned.name, other, self.shards.len())) {
+        match other_loopback(bound).map(|other| shared(listen, &planned.name, other, self.shards.len())) {
             Some(Err(error @ StartError::PortInUse { .. })) if wants_both => return Err(error),
             Some(Ok((_, sockets))) => self.hand_out(sockets, WireProtocol::Kafka),
             // The host has no such address, or the port stays in use. The listener works without it.
@@ -150,16 +176,38 @@ impl Binding {
         Ok(())
     }
 
+    /// Binds one port for each shard.
+    fn peer(&mut self, listen: Listen<'_>, mut planned: Planned) -> Result<(), StartError> {
+        let (wanted, mut sockets, mut bound) = (planned.bind, Vec::new(), Vec::new());
+        for shard in (0u16..).take(self.shards.len()) {
+            let address = SocketAddr::new(wanted.ip(), if wanted.port() == 0 { 0 } else { wanted.port() + shard });
+            let socket = listen(&planned.name, address, false)?;
+            bound.push(local(&planned.name, &socket, address)?);
+            sockets.push(socket);
+        }
+        self.hand_out(sockets, None);
+        let shard_ports =
+            bound.iter().zip(0..).map(|(own, above)| planned.port.map_or(own.port(), |port| port + above)).collect();
+        planned.host.get_or_insert_with(|| wanted.ip().to_string());
+        self.add(planned, bound[0], shard_ports);
+        Ok(())
+    }
+
     fn admin(&mut self, planned: Planned) -> Result<(), StartError> {
         let socket = listen(&planned.name, planned.bind, false)?;
-        let bound = local(&planned.name, &socket, planned.bind)?;
+        let bound = socket.local_addr().map_err(|source| StartError::Bind {
+            what: planned.name.clone(),
+            address: planned.bind,
+            source,
+        })?;
         self.admin = Some(socket);
         self.add(planned, bound, Vec::new());
         Ok(())
     }
 
     /// Gives each shard its socket for the listener that [`Self::add`] adds next.
-    fn hand_out(&mut self, sockets: Vec<TcpListener>, protocol: WireProtocol) {
+    fn hand_out(&mut self, sockets: Vec<Listening>, protocol: impl Into<Option<WireProtocol>>) {
+        let protocol = protocol.into();
         let listener = self.listeners.len();
         for (of_shard, socket) in self.shards.iter_mut().zip(sockets) {
             of_shard.push(ShardListener { socket, listener, protocol });
@@ -186,7 +234,12 @@ fn other_loopback(address: SocketAddr) -> Option<SocketAddr> {
 }
 
 /// Binds the same port once for each shard. Returns the address with the port that was bound.
-fn shared(what: &str, wanted: SocketAddr, shards: usize) -> Result<(SocketAddr, Vec<TcpListener>), StartError> {
+fn shared(
+    listen: Listen<'_>,
+    what: &str,
+    wanted: SocketAddr,
+    shards: usize,
+) -> Result<(SocketAddr, Vec<Listening>), StartError> {
     // SO_REUSEPORT lets any process of the same user join a port. An exclusive bind first finds out whether the port is
     // in use.
     if wanted.port() != 0 {
@@ -202,7 +255,7 @@ fn shared(what: &str, wanted: SocketAddr, shards: usize) -> Result<(SocketAddr, 
     Ok((address, listeners))
 }
 
-fn local(what: &str, listener: &TcpListener, address: SocketAddr) -> Result<SocketAddr, StartError> {
+fn local(what: &str, listener: &Listening, address: SocketAddr) -> Result<SocketAddr, StartError> {
     listener.local_addr().map_err(|source| StartError::Bind { what: what.to_owned(), address, source })
 }
 

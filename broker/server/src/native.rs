@@ -23,6 +23,7 @@ use ouzel_runtime::timeout_at;
 use crate::connection::frame_reader::FrameReader;
 use crate::connection::read_request;
 use crate::connection::request::{Arrived, Request, RequestResources};
+use crate::connection::told_nodes::await_elections;
 use crate::fault::Fault;
 use crate::limits;
 use crate::native::connection::NativeConnection;
@@ -49,6 +50,7 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
     match request.header.api {
         Api::Fetch => return fetch::handle(connection, request).await,
         Api::Control => return control::handle(connection, request).await,
+        Api::Metadata => await_elections(&connection.state).await,
         _ => {}
     }
     // The size of these responses is known only once they are made. So only a few are made at once, and none while many

@@ -12,26 +12,27 @@ mod identity;
 pub(crate) mod life;
 pub(crate) mod pulse;
 pub(crate) mod recovery;
+pub(crate) mod simulated;
+mod steps;
 pub(crate) mod supervise;
 
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 
 use ouzel_protocol::{Incarnation, ShardIndex};
-use ouzel_runtime::{Mailbox, RunConfig, Signals, probe};
+use ouzel_runtime::{RunConfig, Signals, block_on_thread, probe};
 use ouzel_storage::RecoveryProgress;
 
 use crate::admin::AdminServer;
 use crate::config::{BrokerConfig, RECV_BUFFER_BYTES};
 use crate::data_dir::DataDir;
 use crate::error::{StartError, StopError};
-use crate::listeners::{self, Addresses, Bound, ShardListener};
-use crate::node::life::{Control, Serving, ShardUp, ask};
+use crate::listeners::{self, Addresses, Bound};
+use crate::node::life::{Control, ShardUp};
 use crate::node::pulse::Pulse;
-use crate::node::recovery::{NodeRecovered, RecoverySummary};
+use crate::node::recovery::RecoverySummary;
 use crate::node::supervise::Started;
 use crate::setup::ShardSetup;
-use crate::shard::state::StartedNode;
 
 /// Starts brokers.
 #[derive(Debug)]
@@ -41,7 +42,8 @@ pub struct Broker;
 /// acknowledged record is lost then.
 #[derive(Debug)]
 pub struct RunningBroker {
-    shards: Vec<RunningShard>,
+    shards: Vec<ShardUp>,
+    threads: Vec<ShardThread>,
     addresses: Arc<Addresses>,
     summary: RecoverySummary,
     incarnation: Incarnation,
@@ -51,13 +53,7 @@ pub struct RunningBroker {
     admin: Option<AdminServer>,
 }
 
-#[derive(Debug)]
-struct RunningShard {
-    index: u16,
-    control: Mailbox<Control>,
-    pulse: Mailbox<pulse::Question>,
-    thread: JoinHandle<Result<(), StartError>>,
-}
+type ShardThread = JoinHandle<Result<(), StartError>>;
 
 /// Reports the end of a shard when it is dropped, after a panic too.
 struct TellOfEnd {
@@ -104,23 +100,21 @@ impl Broker {
             .transpose()
             .map_err(StartError::Admin)?;
         let (exit, exits) = mpsc::channel();
-        let mut shards = spawn_shards(&config, report.open_files_max, &exit)?;
+        let (shards, threads): (Vec<_>, Vec<_>) =
+            spawn_shards(&config, report.open_files_max, &exit)?.into_iter().unzip();
         drop(exit);
         let addresses = Arc::new(addresses);
-        match bring_up(&shards, listeners, &addresses, progress) {
+        match block_on_thread(steps::bring_up(&shards, listeners, &addresses, progress)) {
             Ok((summary, incarnation)) => {
                 if let Some(admin) = &admin {
-                    admin.serving(shards.iter().map(|(up, _)| up.mailboxes.clone()).collect());
+                    admin.serving(shards.iter().map(|up| up.mailboxes.clone()).collect());
                 }
-                let shards = shards.into_iter().map(|(_, shard)| shard).collect();
-                Ok(RunningBroker { shards, addresses, summary, incarnation, exits, data_dir, admin })
+                Ok(RunningBroker { shards, threads, addresses, summary, incarnation, exits, data_dir, admin })
             }
             Err(error) => {
                 // A shard ends when the sender of its control messages is dropped.
-                for (up, shard) in shards.drain(..) {
-                    drop((up, shard.control));
-                    drop(shard.thread.join());
-                }
+                drop(shards);
+                threads.into_iter().for_each(|thread| drop(thread.join()));
                 Err(error)
             }
         }
@@ -132,7 +126,7 @@ fn spawn_shards(
     config: &BrokerConfig,
     open_files_max: u64,
     exits: &mpsc::Sender<u16>,
-) -> Result<Vec<(ShardUp, RunningShard)>, StartError> {
+) -> Result<Vec<(ShardUp, ShardThread)>, StartError> {
     let mut shards = Vec::with_capacity(usize::from(config.shards));
     let connections = Arc::default();
     for index in 0..config.shards {
@@ -152,7 +146,12 @@ fn spawn_shards(
         let thread = std::thread::Builder::new().name(format!("shard-{index}")).spawn(move || {
             let _tell = tell;
             let _abort = AbortOnPanic;
-            let result = ouzel_runtime::run(run, |shard| life::run(shard, setup, up));
+            let result = ouzel_runtime::run(run, |shard| async move {
+                let (senders, life) = life::begin(shard, setup, drop);
+                if up.send(senders).is_ok() {
+                    life.await;
+                }
+            });
             result.map_err(|source| {
                 tracing::error!(shard = index, error = %source, "the shard's ring failed");
                 StartError::Shard { shard: index, source }
@@ -166,54 +165,9 @@ fn spawn_shards(
                 _ => StartError::ShardEnded { shard: index },
             });
         };
-        let (control, pulse) = (up.control.clone(), up.pulse.clone());
-        shards.push((up, RunningShard { index, control, pulse, thread }));
+        shards.push((up, thread));
     }
     Ok(shards)
-}
-
-/// Takes all shards through the steps of a start.
-fn bring_up(
-    shards: &[(ShardUp, RunningShard)],
-    listeners: Vec<Vec<ShardListener>>,
-    addresses: &Arc<Addresses>,
-    progress: Arc<RecoveryProgress>,
-) -> Result<(RecoverySummary, Incarnation), StartError> {
-    let (_, first) = shards.first().expect("a broker has a shard");
-    let NodeRecovered { summary, incarnation, shards: of_shards } =
-        step(first, |response| Control::Recover { progress, response })?;
-    summary.log(incarnation);
-    // The stores open at the same time. Each carries the tails of its partitions into its new journal.
-    let mut opening = Vec::with_capacity(shards.len());
-    for ((_, shard), partitions) in shards.iter().zip(of_shards) {
-        let (response, answer) = mpsc::channel();
-        let sent = shard.control.send(Control::OpenStore { incarnation, partitions, response });
-        sent.map_err(|_| StartError::ShardEnded { shard: shard.index })?;
-        opening.push((shard.index, answer));
-    }
-    for (shard, answer) in opening {
-        answer.recv().map_err(|_| StartError::ShardEnded { shard })??;
-    }
-    let image = step(first, |response| Control::CommitStart { incarnation, response })?;
-    let shard_addresses: Vec<_> = shards.iter().map(|(up, _)| up.mailboxes.lanes.clone()).collect();
-    let groups: Vec<_> = shards.iter().map(|(up, _)| up.mailboxes.groups.clone()).collect();
-    for ((_, shard), listeners) in shards.iter().zip(listeners) {
-        let node = StartedNode {
-            image: Arc::clone(&image),
-            shard_addresses: shard_addresses.clone(),
-            addresses: Arc::clone(addresses),
-        };
-        let serving = Serving { node, groups: groups.clone(), listeners };
-        step(shard, |response| Control::Serve { serving: Box::new(serving), response })?;
-    }
-    Ok((summary, incarnation))
-}
-
-fn step<T>(
-    shard: &RunningShard,
-    question: impl FnOnce(mpsc::Sender<Result<T, StartError>>) -> Control,
-) -> Result<T, StartError> {
-    ask(&shard.control, question).unwrap_or(Err(StartError::ShardEnded { shard: shard.index }))
 }
 
 impl RunningBroker {
@@ -232,8 +186,9 @@ impl RunningBroker {
         let or_dash =
             |address: Option<std::net::SocketAddr>| address.map_or("-".to_owned(), |address| address.to_string());
         let Addresses { native, shards, kafka, admin, .. } = &*self.addresses;
+        let peer = self.addresses.peer().map(|peer| format!(" peer={peer}")).unwrap_or_default();
         format!(
-            "ouzel ready kafka={} native={native} admin={} shards={}",
+            "ouzel ready kafka={} native={native} admin={} shards={}{peer}",
             or_dash(*kafka),
             or_dash(*admin),
             shards.len()
@@ -249,34 +204,17 @@ impl RunningBroker {
     /// Stops the broker: accepts no new requests, finishes those in flight, closes the logs. Blocks until all threads
     /// have ended. Returns the first failure, but stops all shards.
     pub fn stop(self) -> Result<(), StopError> {
-        let mut outcome = Ok(());
         if let Some(admin) = &self.admin {
             admin.stopping();
         }
-        // All shards drain before any closes, because a request of one may wait for another.
-        let draining: Vec<_> = self
-            .shards
-            .iter()
-            .filter_map(|shard| {
-                let (response, answer) = mpsc::channel();
-                shard.control.send(Control::Drain { response }).ok().map(|()| answer)
-            })
-            .collect();
-        for answer in draining {
-            // A shard that has ended has nothing to drain.
-            let _ = answer.recv();
-        }
-        for RunningShard { index, control, thread, .. } in self.shards {
-            let closed = match ask(&control, |response| Control::Close { response }) {
-                Some(closed) => closed.map_err(|source| StopError::Storage { shard: index, source }),
-                None => Err(StopError::ShardEnded { shard: index, detail: "its thread does not respond".to_owned() }),
-            };
+        let mut outcome = block_on_thread(steps::shut_down(&self.shards));
+        for (ShardUp { index, .. }, thread) in self.shards.into_iter().zip(self.threads) {
             let ended = match thread.join() {
                 Ok(Ok(())) => Ok(()),
                 Ok(Err(error)) => Err(StopError::ShardEnded { shard: index, detail: error.to_string() }),
                 Err(_) => Err(StopError::ShardEnded { shard: index, detail: "it panicked".to_owned() }),
             };
-            outcome = outcome.and(closed).and(ended);
+            outcome = outcome.and(ended);
         }
         outcome?;
         if let Err(error) = clean_mark::write(self.data_dir.path(), self.incarnation) {

@@ -24,6 +24,8 @@ pub(crate) struct AppendRow {
     pub(crate) at: PartitionRef,
     pub(crate) header: BatchHeader,
     pub(crate) batch: Bytes,
+    /// Replicas that must have the batch before it is acknowledged.
+    pub(crate) copies_min: usize,
     /// As [`AppendOutcome::log_append_ms`].
     pub(crate) log_append_ms: i64,
 }

@@ -45,6 +45,10 @@ pub enum Kind {
     Address,
     /// One `host:port`, and further ones with names.
     Listeners,
+    /// Addresses of other nodes, separated by commas, or `none`.
+    Peers,
+    /// Any name, or `none`.
+    Name,
     /// Hosts, with optional ports and names of listeners.
     Advertised,
     /// A whole number. Its unit is shown beside the value.
@@ -191,6 +195,21 @@ const OF_BROKERS: &[Setting] = &[
              applies to the Kafka listener",
         )
         .why("auto is the address that the client connected to, which is correct if clients reach this host directly"),
+    Setting::of_node("node.id", number("id", 0, KAFKA_INT_MAX), "0")
+        .explain("Number of this node, unique in its cluster; a data directory keeps the number of its first start")
+        .why("suits a single node or the first one. `join` needs an explicit id: 0 could replace a node that is down"),
+    Setting::of_node("peer", Kind::Address, "auto")
+        .explain(
+            "Address for the other nodes, without authentication; each further shard takes the next port. Without \
+             `join`, the node founds a cluster",
+        )
+        .why("auto is none, so a single node opens no such port; with `join` it is port 9492 on the native address"),
+    Setting::of_node("join", Kind::Peers, "none")
+        .explain("Peer addresses of running nodes, through which an empty data directory joins their cluster")
+        .why("a single node and the first node of a cluster have no other node to ask"),
+    Setting::of_node("rack", Kind::Name, "none")
+        .explain("Rack or zone of this node; new replica sets take their nodes from different racks if possible")
+        .why("only the operator knows which hosts fail together"),
     Setting::of_node("shards", number("shards", 1, SHARD_COUNT_MAX as u64), "auto")
         .explain("Number of shards, one thread and one core each; may change between starts")
         .why("auto is the number of cores that this process may use: fewer leave cores idle, more must share cores"),

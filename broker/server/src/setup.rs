@@ -9,13 +9,14 @@ use ouzel_broker_core::group::GroupConfig;
 use ouzel_protocol::{NodeId, ShardIndex};
 use ouzel_storage::StoreConfig;
 
-use crate::config::{BrokerConfig, ClientLimits, ConnectionBudget, TopicDefaults};
+use crate::config::{BrokerConfig, ClientLimits, ClusterConfig, ConnectionBudget, TopicDefaults};
 
 /// The configuration of one shard.
 #[derive(Clone, Debug)]
 pub(crate) struct ShardSetup {
     pub(crate) index: ShardIndex,
     pub(crate) node: NodeId,
+    pub(crate) cluster: ClusterConfig,
     pub(crate) shards: u16,
     pub(crate) data_dir: PathBuf,
     pub(crate) journal_bytes_max: u64,
@@ -35,6 +36,7 @@ impl ShardSetup {
         Self {
             index,
             node: config.node,
+            cluster: config.cluster.clone(),
             shards: config.shards,
             data_dir: config.data_dir.clone(),
             journal_bytes_max: config.journal_bytes_max,

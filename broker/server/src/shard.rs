@@ -3,6 +3,7 @@
 pub(crate) mod calls;
 pub(crate) mod inspecting;
 pub(crate) mod lanes;
+pub(crate) mod leaders;
 pub(crate) mod memory;
 pub(crate) mod metadata_changes;
 pub(crate) mod metadata_messages;

@@ -12,13 +12,13 @@ use ouzel_protocol::kafka::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic, DeleteTopicsRequest,
     DeleteTopicsResponse, DescribeAclsRequest, DescribeAclsResponse, DescribeClusterRequest, DescribeClusterResponse,
     DescribeConfigsRequest, DescribeConfigsResponse, DescribeLogDirsRequest, DescribeLogDirsResponse,
-    DescribeProducersRequest, DescribeProducersResponse, DescribeTopicPartitionsRequest,
-    DescribeTopicPartitionsResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, KafkaError,
-    LeaderEpochPartition, LeaderEpochTopic, ListConfigResourcesRequest, ListConfigResourcesResponse,
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic, ListPartitionReassignmentsRequest,
-    ListPartitionReassignmentsResponse, LogDirsTopic, MetadataRequest, MetadataResponse, OffsetForLeaderEpochRequest,
-    OffsetForLeaderEpochResponse, ProducersTopic, TopicPartitionsCursor, TopicPartitionsTopic, UpdateFeaturesRequest,
-    UpdateFeaturesResponse, config_source, resource_type,
+    DescribeProducersRequest, DescribeProducersResponse, DescribeQuorumRequest, DescribeQuorumResponse,
+    DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse, KafkaError, LeaderEpochPartition, LeaderEpochTopic, ListConfigResourcesRequest,
+    ListConfigResourcesResponse, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
+    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, LogDirsTopic, MetadataRequest,
+    MetadataResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, ProducersTopic, TopicPartitionsCursor,
+    TopicPartitionsTopic, UpdateFeaturesRequest, UpdateFeaturesResponse, config_source, resource_type,
 };
 use ouzel_protocol::{BatchBuilder, Codec, Dialect, TopicId};
 use support::directory;
@@ -351,6 +351,7 @@ fn every_offered_version_gets_a_response_in_that_version() {
         IncrementalAlterConfigsRequest<'_> => IncrementalAlterConfigsResponse<'_>;
         ListPartitionReassignmentsRequest<'_> => ListPartitionReassignmentsResponse<'_>;
         DescribeClusterRequest => DescribeClusterResponse<'_>;
+        DescribeQuorumRequest<'_> => DescribeQuorumResponse<'_>;
         UpdateFeaturesRequest<'_> => UpdateFeaturesResponse<'_>;
         DescribeAclsRequest<'_> => DescribeAclsResponse<'_>;
         CreateAclsRequest<'_> => CreateAclsResponse<'_>;

@@ -196,7 +196,7 @@ class Checks:
         """Every page fits a small and a large screen, in both schemes; every control has a label."""
         pages = {"overview": "overview", "topics": "topics", "topic": f"topics/{TOPIC}",
                  "messages": f"topics/{TOPIC}/messages?partition=1", "groups": "groups", "group": f"groups/{GROUP}",
-                 "shards": "shards", "configuration": "configuration"}
+                 "cluster": "cluster", "shards": "shards", "configuration": "configuration"}
         wide, unnamed = [], []
         for width, height in (SMALL, LARGE_SCREEN):
             self.browser.size(width, height)

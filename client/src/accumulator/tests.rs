@@ -22,6 +22,7 @@ fn accumulator(config: ProducerConfig, partitions: usize) -> Accumulator {
     // Even partitions belong to one shard, odd ones to another.
     let owner = |index: usize| Some(Address::new("b", 9193 + (index % 2) as u16));
     accumulator.add_topic(&Arc::new(Topic {
+        epochs: Vec::new(),
         name: "t".into(),
         id: TopicId(1),
         owners: (0..partitions).map(owner).collect(),

@@ -105,6 +105,7 @@ apis! {
     IncrementalAlterConfigs     = 44, 0..=1,   Some(0..=1),   1,       ADMIN_ELEMENTS_MAX;
     ListPartitionReassignments  = 46, 0..=0,   Some(0..=0),   0,       DATA_ELEMENTS_MAX;
     OffsetDelete                = 47, 0..=0,   Some(0..=0),   NEVER,   DATA_ELEMENTS_MAX;
+    DescribeQuorum              = 55, 0..=1,   Some(0..=1),   0,       FEW_ELEMENTS_MAX;
     UpdateFeatures              = 57, 0..=2,   Some(0..=2),   0,       FEW_ELEMENTS_MAX;
     DescribeCluster             = 60, 0..=2,   Some(0..=1),   0,       FEW_ELEMENTS_MAX;
     DescribeProducers           = 61, 0..=0,   Some(0..=0),   0,       DATA_ELEMENTS_MAX;

@@ -118,6 +118,7 @@ messages! {
     IncrementalAlterConfigs: IncrementalAlterConfigsRequest<'a>, IncrementalAlterConfigsResponse<'a>;
     ListPartitionReassignments: ListPartitionReassignmentsRequest<'a>, ListPartitionReassignmentsResponse<'a>;
     OffsetDelete: OffsetDeleteRequest<'a>, OffsetDeleteResponse<'a>;
+    DescribeQuorum: DescribeQuorumRequest<'a>, DescribeQuorumResponse<'a>;
     UpdateFeatures: UpdateFeaturesRequest<'a>, UpdateFeaturesResponse<'a>;
     DescribeCluster: DescribeClusterRequest, DescribeClusterResponse<'a>;
     DescribeProducers: DescribeProducersRequest<'a>, DescribeProducersResponse<'a>;

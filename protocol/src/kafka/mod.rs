@@ -45,6 +45,7 @@ mod metadata;
 #[cfg(test)]
 mod oracle;
 mod produce;
+mod quorum;
 mod reader;
 mod records;
 #[cfg(any(test, feature = "samples"))]
@@ -74,6 +75,7 @@ pub use leader_epoch::*;
 pub use list_offsets::*;
 pub use metadata::*;
 pub use produce::*;
+pub use quorum::*;
 pub use topic_partitions::*;
 pub use topics::*;
 

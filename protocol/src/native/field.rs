@@ -6,11 +6,12 @@
 use super::frame::FRAME_BYTES_MAX;
 use super::limits::{PARTITIONS_MAX, SHARDS_MAX, STRING_BYTES_MAX, TOPICS_MAX};
 use super::reader::Reader;
+use crate::cluster_id::ClusterId;
 use crate::durability::Durability;
 use crate::error_code::ErrorCode;
 use crate::ids::{
-    Incarnation, LeaderEpoch, MetadataVersion, NodeId, Offset, PartitionId, PartitionIndex, ProducerId, ShardIndex,
-    TopicId,
+    DirectoryId, Incarnation, LeaderEpoch, MetadataVersion, NodeId, Offset, PartitionId, PartitionIndex, ProducerId,
+    ReplicaId, SetId, ShardIndex, TopicId,
 };
 use crate::kafka::DecodeError;
 
@@ -73,6 +74,8 @@ macro_rules! ids {
 }
 
 ids! {
+    ClusterId(u128),
+    DirectoryId(u128),
     Incarnation(u64),
     LeaderEpoch(u32),
     MetadataVersion(u64),
@@ -80,6 +83,8 @@ ids! {
     PartitionId(u64),
     PartitionIndex(u32),
     ProducerId(u64),
+    ReplicaId(u64),
+    SetId(u32),
     ShardIndex(u16),
     TopicId(u128),
 }
@@ -194,6 +199,20 @@ impl<T: Field> Field for Option<T> {
         if let Some(value) = self {
             value.write(out);
         }
+    }
+}
+
+/// Two values, one after the other.
+impl<A: Field, B: Field> Field for (A, B) {
+    const BYTES_MIN: usize = A::BYTES_MIN + B::BYTES_MIN;
+
+    fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
+        Ok((reader.read(what)?, reader.read(what)?))
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        self.0.write(out);
+        self.1.write(out);
     }
 }
 

@@ -16,14 +16,14 @@ mod control;
 mod describe_topic;
 mod error_response;
 mod fetch;
-mod field;
+pub(crate) mod field;
 mod frame;
 mod hello;
 pub mod limits;
 mod metadata;
 mod produce;
-mod reader;
-mod table;
+pub(crate) mod reader;
+pub(crate) mod table;
 #[cfg(test)]
 mod testing;
 

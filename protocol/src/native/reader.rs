@@ -36,7 +36,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns the error for a number without a meaning.
-    pub(super) fn unknown(&self, what: &'static str, expected: &'static str, got: impl Into<u64>) -> DecodeError {
+    pub fn unknown(&self, what: &'static str, expected: &'static str, got: impl Into<u64>) -> DecodeError {
         self.error(what, DecodeProblem::Unknown { expected, got: got.into() })
     }
 
@@ -86,7 +86,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a `u32` length of at most `max`, without the bytes that it counts. They may follow later.
-    pub(super) fn length(&mut self, what: &'static str, max: usize) -> Result<usize, DecodeError> {
+    pub(crate) fn length(&mut self, what: &'static str, max: usize) -> Result<usize, DecodeError> {
         let start = *self;
         let got = usize::try_from(self.read::<u32>(what)?).unwrap_or(usize::MAX);
         if got > max { Err(start.error(what, DecodeProblem::TooMany { max, got })) } else { Ok(got) }

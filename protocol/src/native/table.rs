@@ -62,4 +62,4 @@ macro_rules! structures {
     )*};
 }
 
-pub(super) use structures;
+pub(crate) use structures;

@@ -7,7 +7,7 @@
 //! | Bytes | Header field | Why here |
 //! |---|---|---|
 //! | 0..4 | magic `OZCK` | |
-//! | 4..6 | version = 2 | |
+//! | 4..6 | version = 2, or 3 if replica sets follow the partitions (`sets.rs`) | |
 //! | 6..8 | shard | |
 //! | 8..16 | generation | the higher valid one of the two slots counts |
 //! | 16..24 | journal id | a checkpoint of another journal directory is invalid |
@@ -43,17 +43,19 @@ use ouzel_protocol::{Incarnation, LeaderEpoch, Offset, PartitionId, ShardIndex};
 use zerocopy::byteorder::little_endian::{I64, U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use super::sets::{self, StoredSets};
 use super::{BLOCK, FormatError, checksum_with_hole, is_blank, padded_to_block};
 
 /// First bytes of every checkpoint slot.
 pub const CHECKPOINT_MAGIC: [u8; 4] = *b"OZCK";
-/// The version this code writes. It reads version 1 too.
+/// The version this code writes without replica sets. It reads version 1 too.
 pub const CHECKPOINT_VERSION: u16 = 2;
 /// Size of the header of a slot.
 pub const CHECKPOINT_HEADER_BYTES: usize = 72;
 /// Largest padded slot that a reader accepts. This limits the bytes that are read because of a damaged length.
 pub const CHECKPOINT_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
+const VERSION_WITH_SETS: u16 = 3;
 const CHECKSUM_AT: usize = 64;
 /// A partition in version 1, and the beginning of one in version 2.
 const PARTITION_BYTES_V1: usize = 48;
@@ -83,6 +85,8 @@ pub struct Checkpoint {
     pub durable_sequence: u64,
     /// Every partition of the shard, each id once. Encoding sorts them.
     pub partitions: Vec<PartitionCheckpoint>,
+    /// The replica sets, with those of their entries that replay does not read.
+    pub sets: StoredSets,
 }
 
 /// The synced state of one partition.
@@ -127,14 +131,16 @@ impl Checkpoint {
         let mut partitions: Vec<&PartitionCheckpoint> = self.partitions.iter().collect();
         partitions.sort_by_key(|partition| partition.partition);
         assert!(partitions.is_sorted_by(|a, b| a.partition < b.partition), "a partition stands twice in a checkpoint");
-        let length =
-            partitions.iter().map(|partition| partition.encoded_bytes()).sum::<usize>() + CHECKPOINT_HEADER_BYTES;
+        let sets = sets::encode_all(&self.sets);
+        let length = sets.len()
+            + partitions.iter().map(|partition| partition.encoded_bytes()).sum::<usize>()
+            + CHECKPOINT_HEADER_BYTES;
         let padded = padded_to_block(length);
         FormatError::at_most("bytes of checkpoint (at most)", CHECKPOINT_BYTES_MAX as u64, padded as u64)?;
 
         let mut header = HeaderBytes {
             magic: CHECKPOINT_MAGIC,
-            version: U16::new(CHECKPOINT_VERSION),
+            version: U16::new(if sets.is_empty() { CHECKPOINT_VERSION } else { VERSION_WITH_SETS }),
             shard: U16::new(self.shard.0),
             generation: U64::new(self.generation),
             journal_id: U64::new(self.journal_id),
@@ -153,6 +159,7 @@ impl Checkpoint {
         for partition in partitions {
             partition.encode_into(&mut out);
         }
+        out.extend_from_slice(&sets);
         assert_eq!(out.len(), length);
         out.resize(padded, 0);
         header.checksum = U32::new(crc::crc32c(&out));
@@ -200,7 +207,7 @@ impl Checkpoint {
         let computed = checksum_with_hole(slot, CHECKSUM_AT).ok_or_else(short)?;
         FormatError::equal("checksum of checkpoint", computed, raw.checksum.get())?;
         let version = raw.version.get();
-        if version != 1 {
+        if version != 1 && version != VERSION_WITH_SETS {
             FormatError::equal("version of checkpoint", CHECKPOINT_VERSION, version)?;
         }
         FormatError::equal("reserved bytes of checkpoint", 0u8, raw.reserved.get())?;
@@ -220,6 +227,12 @@ impl Checkpoint {
             }
             partitions.push(partition);
         }
+        let mut sets = StoredSets::new();
+        if version == VERSION_WITH_SETS {
+            let rest = std::mem::take(&mut reader.rest);
+            sets = sets::decode_all(rest)
+                .map_err(|error| FormatError::new("sound bytes of replica sets", rest.len() as u64, error.at as u64))?;
+        }
         FormatError::equal("bytes after the last partition of checkpoint", 0u8, reader.rest.len() as u64)?;
         Ok(Self {
             generation: raw.generation.get(),
@@ -231,6 +244,7 @@ impl Checkpoint {
             replay_file: raw.replay_file.get(),
             durable_sequence: raw.durable_sequence.get(),
             partitions,
+            sets,
         })
     }
 }

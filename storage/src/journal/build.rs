@@ -50,8 +50,8 @@ impl Journal {
         };
         let mut writer = CommitWriter::new(&mut image[..limit], fields);
         while !state.queue.is_empty() {
-            if let Some(later) = state.queue.get(LOOK_AHEAD) {
-                prefetch(&*later.entry.partition);
+            if let Some(later) = state.queue.get(LOOK_AHEAD).and_then(|later| later.entry.partition.as_deref()) {
+                prefetch(later);
             }
             let Some(placed) = state.queue.front_mut() else { break };
             let rest = placed.entry.payload_bytes - placed.sent_bytes;
@@ -105,7 +105,7 @@ fn push_fragment(writer: &mut CommitWriter<'_>, placed: &mut PlacedEntry, bytes:
     let mut skip = placed.sent_bytes;
     let mut take = bytes;
     let mut parts: SmallVec<[&[u8]; 4]> = SmallVec::new();
-    for part in &placed.entry.parts {
+    for part in placed.entry.parts.iter().map(|part| &part[..]).chain([&placed.entry.body[..]]) {
         let from = skip.min(part.len());
         skip -= from;
         let to = (from + take).min(part.len());
@@ -121,9 +121,11 @@ fn push_fragment(writer: &mut CommitWriter<'_>, placed: &mut PlacedEntry, bytes:
         counting::copied(bytes);
     }
     placed.sent_bytes += bytes;
-    if matches!(placed.entry.header.kind, EntryKind::Data | EntryKind::Carry | EntryKind::Truncate) {
+    if matches!(placed.entry.header.kind, EntryKind::Data | EntryKind::Carry | EntryKind::Truncate)
+        && let Some(partition) = &placed.entry.partition
+    {
         // Replay needs the whole entry, so every file that holds a fragment stays until all of its bytes are synced.
-        placed.entry.partition.borrow_mut().cover(file, placed.entry.end);
+        partition.borrow_mut().cover(file, placed.entry.end);
     }
 }
 

@@ -10,6 +10,7 @@ use crate::format::FormatError;
 use crate::format::checkpoint::PartitionCheckpoint;
 use crate::format::commit::{EntryHeader, EntryKind};
 use crate::format::producers::ProducerSnapshot;
+use crate::format::sets::{Origin, StoredSets};
 use crate::partition::BatchRef;
 use crate::producers::{ProducerLimits, ProducerState};
 use crate::recovered::{RecoveredPartition, RecoveredSegment};
@@ -49,6 +50,23 @@ impl Replayed {
             producers_end: Offset::ZERO,
             lost_end: Offset::ZERO,
         }
+    }
+
+    /// Notes an entry of commit `sequence`, and returns whether it is obsolete. `truncated` is the commit of the last
+    /// truncation.
+    pub(super) fn is_obsolete(&mut self, header: &EntryHeader, sequence: u64, truncated: u64) -> bool {
+        // Everything below the cut was synced and checkpointed before the truncation. The rest was cut away.
+        let replay_from = self.replay_from.max(truncated);
+        let begins_anew = match header.kind {
+            EntryKind::Truncate => true,
+            // A carry before the last truncation in the same commit is obsolete too.
+            EntryKind::Carry => truncated != sequence || self.begun == sequence,
+            _ => false,
+        };
+        if header.first_fragment && begins_anew {
+            self.begun = sequence;
+        }
+        sequence < replay_from || (sequence == replay_from && self.begun < replay_from)
     }
 
     /// Returns whether an entry cannot be applied because earlier records are lost. A later carry may contain them.
@@ -151,26 +169,46 @@ pub(super) enum Assembled<'a> {
 }
 
 /// Joins fragments (rule J14). An entry exists only if its last fragment does.
-pub(super) fn assemble<'a>(partition: &mut Replayed, header: &EntryHeader, payload: &'a [u8]) -> Assembled<'a> {
+pub(super) fn assemble<'a>(
+    open: &mut Option<(EntryHeader, Vec<u8>)>,
+    header: &EntryHeader,
+    payload: &'a [u8],
+) -> Assembled<'a> {
     if header.first_fragment && header.last_fragment {
-        partition.open = None;
+        *open = None;
         return Assembled::Whole(*header, payload.into());
     }
     if header.first_fragment {
-        partition.open = Some((*header, payload.to_vec()));
+        *open = Some((*header, payload.to_vec()));
         return Assembled::Partial;
     }
-    match partition.open.take() {
+    match open.take() {
         Some((first, mut bytes)) if first.kind == header.kind => {
             bytes.extend_from_slice(payload);
             if header.last_fragment {
                 return Assembled::Whole(first, bytes.into());
             }
-            partition.open = Some((first, bytes));
+            *open = Some((first, bytes));
             Assembled::Partial
         }
         _ => Assembled::Orphan,
     }
+}
+
+/// Turns an applied batch into a data entry (row o). Returns its size alone if its bytes are gone.
+pub(super) fn resolve<'a>(
+    header: &mut EntryHeader,
+    payload: &'a [u8],
+    sets: &'a StoredSets,
+) -> Result<&'a [u8], usize> {
+    if header.kind != EntryKind::Applied {
+        return Ok(payload);
+    }
+    header.kind = EntryKind::Data;
+    let origin = Origin::decode(payload).map_err(|_| u32::MAX as usize)?;
+    // If a commit was given up, the index may still have the entry of an earlier leader.
+    let has_epoch = |batch: &&[u8]| parse_header(batch).is_ok_and(|batch| batch.leader_epoch == header.leader_epoch);
+    origin.find(sets).filter(has_epoch).ok_or(origin.bytes)
 }
 
 /// Returns a description of the problem if a fragment without its first is needed.

@@ -42,6 +42,7 @@ fn checkpoint() -> Checkpoint {
         producers: Vec::new(),
     };
     Checkpoint {
+        sets: Default::default(),
         generation: 1,
         journal_id: 1,
         incarnation: Incarnation(1),

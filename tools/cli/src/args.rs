@@ -9,6 +9,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use ouzel_bench::args::{BenchCommand, acks, codec, parse_pair};
 use ouzel_client::{Acks, Codec};
 
+use crate::cluster_args::{AdminArgs, ClusterCommand};
 use crate::group_args::GroupCommand;
 use crate::units::parse_timestamp_ms;
 
@@ -19,6 +20,7 @@ Examples:
   seq 1 1000 | ouzel produce orders                       a record for each line
   ouzel consume orders --from earliest --count 1000       a line for each record
   ouzel group describe billing                            show members, assignment and lag
+  ouzel cluster try                                       three nodes on this host
   ouzel top                                               watch the broker live
   ouzel bench e2e --embedded --records 1000000            benchmark a temporary broker
   ouzel inspect --verify ./ouzel-data                     read a data directory offline
@@ -94,8 +96,8 @@ pub(crate) enum Command {
     /// List, describe, reset and delete consumer groups
     #[command(after_help = "Examples:\n  ouzel group list\n  ouzel group describe billing")]
     Group(Asking<GroupCommand>),
-    /// Show the status of the nodes and their shards
-    #[command(subcommand, after_help = "Example:\n  ouzel cluster status")]
+    /// Show the status of a cluster, or try one on this host
+    #[command(subcommand, after_help = "Examples:\n  ouzel cluster status\n  ouzel cluster try")]
     Cluster(ClusterCommand),
     /// Watch shards, topics, groups and connections, live
     Top(TopArgs),
@@ -140,6 +142,8 @@ Examples:
   ouzel serve --data-dir /var/lib/ouzel --shards 4
   ouzel serve --native 0.0.0.0:9192 --set journal.bytes.max=1GiB
   ouzel serve --advertise broker.example                  clients on other hosts; listens on every address
+  ouzel serve --advertise a.lan --peer 0.0.0.0:9492       the first node of a cluster
+  ouzel serve --advertise b.lan --node-id 1 --join a.lan  a further node
   ouzel serve --config /etc/ouzel/ouzel.toml
   ouzel doctor --data-dir /var/lib/ouzel                  before the first start")]
 pub(crate) struct ServeArgs {
@@ -148,9 +152,15 @@ pub(crate) struct ServeArgs {
     /// Start without acknowledged records that are damaged in the journal; the log names each lost range
     #[arg(long)]
     pub(crate) accept_loss: bool,
+    /// Keep the replicas of a data directory that was moved while its node was stopped; never for a backup
+    #[arg(long)]
+    pub(crate) moved: bool,
     /// Stop when stdin is closed: for programs that start a broker and must not leave it behind
     #[arg(long, hide = true)]
     pub(crate) stop_with_stdin: bool,
+    /// Let the kernel kill the broker when this parent process ends, even while the broker starts or is frozen
+    #[arg(long, hide = true, value_name = "PID")]
+    pub(crate) die_with: Option<u32>,
 }
 
 /// The settings of a broker, as flags.
@@ -171,6 +181,18 @@ pub(crate) struct SettingArgs {
     /// Host advertised to clients, behind a published port, NAT or a load balancer; a port applies to Kafka clients
     #[arg(long, value_name = "HOST[:PORT]")]
     pub(crate) advertise: Option<String>,
+    /// Number of this node, unique in its cluster; required with --join [default: 0]
+    #[arg(long, value_name = "N")]
+    pub(crate) node_id: Option<String>,
+    /// Address for other nodes; without --join, founds a cluster [default with --join: port 9492 of the native address]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub(crate) peer: Option<String>,
+    /// Join the cluster of these nodes: their --peer addresses, separated by commas
+    #[arg(long, value_name = "HOST[:PORT]")]
+    pub(crate) join: Option<String>,
+    /// Rack or zone of this node; replicas are placed in different ones if possible
+    #[arg(long, value_name = "NAME")]
+    pub(crate) rack: Option<String>,
     /// Number of shards, one thread and one core each [default: the number of cores]
     #[arg(long, value_name = "N")]
     pub(crate) shards: Option<String>,
@@ -195,7 +217,7 @@ pub(crate) enum TopicCommand {
     #[command(after_help = "Examples:\n  ouzel topic create orders --partitions 6\n  \
                             ouzel topic create clicks --config ouzel.durability=written")]
     Create(TopicCreateArgs),
-    /// Show partitions, shards, offsets, bytes and configuration of a topic
+    /// Show partitions, leaders, replicas, offsets, bytes and configuration of a topic
     #[command(after_help = "Example:\n  ouzel topic describe orders --json")]
     Describe(TopicNameArgs),
     /// Add partitions or change the configuration of a topic
@@ -206,22 +228,6 @@ pub(crate) enum TopicCommand {
     /// Delete a topic and all its records
     #[command(after_help = "Example:\n  ouzel topic delete orders")]
     Delete(TopicDeleteArgs),
-}
-
-/// `ouzel cluster ...`.
-#[derive(Debug, Subcommand)]
-pub(crate) enum ClusterCommand {
-    /// Show state, bytes, flushes, memory and requests of each shard since its start
-    #[command(after_help = "Examples:\n  ouzel cluster status\n  ouzel cluster status --admin 10.0.0.7:9191 --json")]
-    Status(AdminArgs),
-}
-
-/// The admin port that a command reads.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct AdminArgs {
-    /// Admin port of the broker, host:port
-    #[arg(long, env = "OUZEL_ADMIN", default_value = "127.0.0.1:9191", value_name = "HOST:PORT")]
-    pub(crate) admin: String,
 }
 
 /// `ouzel top`.
@@ -273,7 +279,7 @@ pub(crate) struct TopicCreateArgs {
     /// Number of partitions [default: the broker's]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) partitions: Option<u32>,
-    /// Number of replicas of each partition [default: the broker's]
+    /// Number of replicas of each partition: 1, 3 or 5 [default: 3, or 1 with fewer than three nodes]
     #[arg(long, value_name = "R", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) replication_factor: Option<u16>,
     /// Configuration of the topic, may be repeated: ouzel.durability (disk, written), ouzel.flush.interval.ms,

@@ -1,5 +1,9 @@
-//! `ouzel cluster status`: shows the state of a node and its shards, and their counters since the start. This module
-//! only formats; the broker counts. Runs on the CLI's main thread.
+//! `ouzel cluster status`: shows nodes and replica sets, and the shards of one node with their counters since its
+//! start. This module only formats; the broker counts. Runs on the CLI's main thread.
+
+mod child;
+mod replication;
+pub(crate) mod trial;
 
 use anyhow::{Context, Result};
 use ouzel_bench::admin_port::{CLUSTER_PATH, ClusterStatus, Http, NodeStatus, ShardStatus};
@@ -9,6 +13,7 @@ use serde_json::Value;
 use crate::connect::block_on;
 use crate::output::{print_json, print_line, table};
 use crate::units::human_bytes;
+use replication::Replication;
 
 /// Runs `ouzel cluster status`. `admin` is the address of the admin port.
 pub(crate) fn status(admin: &str, json: bool) -> Result<()> {
@@ -17,14 +22,17 @@ pub(crate) fn status(admin: &str, json: bool) -> Result<()> {
         if json {
             return print_json(&serde_json::from_slice::<Value>(&body)?);
         }
-        print_line(&as_text(&serde_json::from_slice(&body).context("the broker has a different version")?))
+        let different = "the broker has a different version";
+        print_line(&as_text(&serde_json::from_slice(&body).context(different)?))?;
+        let replication = Replication::parse(&body).context(different)?;
+        if replication.replica_sets.is_empty() { Ok(()) } else { print_line(&format!("\n{}", replication.text())) }
     })
 }
 
 fn as_text(cluster: &ClusterStatus) -> String {
     let cluster_id = cluster.cluster_id.as_deref().unwrap_or("-");
-    let nodes = cluster.nodes.iter().map(|node| format!("\n{}", node_text(node)));
-    format!("cluster {cluster_id}{}", nodes.collect::<String>())
+    let node = cluster.nodes.first().map(|node| format!("\n{}", node_text(node)));
+    format!("cluster {cluster_id}{}", node.unwrap_or_default())
 }
 
 fn node_text(node: &NodeStatus) -> String {

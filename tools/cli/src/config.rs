@@ -129,6 +129,10 @@ impl Effective {
             ("native", "--native", &arguments.native),
             ("admin", "--admin", &arguments.admin),
             ("advertise", "--advertise", &arguments.advertise),
+            ("node.id", "--node-id", &arguments.node_id),
+            ("peer", "--peer", &arguments.peer),
+            ("join", "--join", &arguments.join),
+            ("rack", "--rack", &arguments.rack),
             ("shards", "--shards", &arguments.shards),
             ("executor", "--executor", &arguments.executor),
         ];

@@ -3,7 +3,7 @@
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `args`, `group_args` | Define commands, flags and their help. |
+//! | `args`, `cluster_args`, `group_args` | Define commands, flags and their help. |
 //! | `serve`, `notify`, `watchdog` | Run a broker, and report its state to systemd. |
 //! | `config`, `settings` | Combine flags, environment and file into settings, and print them. |
 //! | `topic`, `group`, `cluster`, `produce`, `consume` | Run commands against a broker. |
@@ -18,6 +18,7 @@
 mod args;
 mod bench;
 mod cluster;
+mod cluster_args;
 mod completions;
 mod config;
 mod connect;
@@ -47,7 +48,8 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-use crate::args::{Cli, ClusterCommand, Command, bootstrap_behind_command};
+use crate::args::{Cli, Command, bootstrap_behind_command};
+use crate::cluster_args::ClusterCommand;
 
 /// Threads often free batches that another thread has allocated. mimalloc has a heap for each thread, so they do not
 /// share a lock.
@@ -70,6 +72,7 @@ fn run(cli: Cli) -> anyhow::Result<()> {
     logging::install(cli.global.log_level.as_deref(), is_server)?;
     match cli.command {
         Command::Serve(args) => serve::run(&args, cli.global.json),
+        Command::Cluster(ClusterCommand::Try(args)) => cluster::trial::run(&args, cli.global.json),
         Command::Topic(asking) => topic::run(asking.command, &asking.broker, cli.global.json),
         Command::Produce(args) => produce::run(&args, cli.global.json),
         Command::Consume(args) => consume::run(args, cli.global.json),

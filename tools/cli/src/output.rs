@@ -53,6 +53,11 @@ pub(crate) fn print_json<T: Serialize>(value: &T) -> Result<()> {
     print_line(&serde_json::to_string(value)?)
 }
 
+/// Returns numbers separated by commas, or a dash if there are none.
+pub(crate) fn listed(numbers: &[u32]) -> String {
+    if numbers.is_empty() { "-".to_owned() } else { numbers.iter().map(u32::to_string).collect::<Vec<_>>().join(",") }
+}
+
 /// Returns a table with a header. The columns in `numbers` are aligned to the right. On a terminal, the table fits the
 /// width: columns without room follow in further tables below, which repeat the first column. Cells may hold names that
 /// a stranger has chosen, so unprintable characters are replaced.

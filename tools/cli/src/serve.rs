@@ -4,10 +4,10 @@
 use std::io::Read;
 use std::path::Path;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, ensure};
 use ouzel_broker::{Addresses, BrokerConfig, RecoveryProgress, RunningBroker, ServeError, StartError, serve};
 use ouzel_storage::StorageError;
-use rustix::process::{Signal, getpid, kill_process};
+use rustix::process::{Signal, getpid, kill_process, set_parent_process_death_signal};
 use serde_json::{Value, json};
 
 use crate::args::ServeArgs;
@@ -27,8 +27,13 @@ const IN_CONTAINER: [&str; 2] = ["/.dockerenv", "/run/.containerenv"];
 
 /// Runs a broker until SIGINT or SIGTERM.
 pub(crate) fn run(args: &ServeArgs, json: bool) -> Result<()> {
+    if let Some(parent) = args.die_with {
+        set_parent_process_death_signal(Some(Signal::KILL))?;
+        ensure!(std::os::unix::process::parent_id() == parent, "the parent process {parent} has ended");
+    }
     let effective = Effective::load(&args.settings, std::env::vars_os())?;
-    let config = BrokerConfig { accept_loss: args.accept_loss, ..effective.broker_config()? };
+    let mut config = BrokerConfig { accept_loss: args.accept_loss, ..effective.broker_config()? };
+    config.cluster.is_moved = args.moved;
     let data_dir = config.data_dir.clone();
     warn_of_data_in_memory(&data_dir);
     warn_of_unreachable_addresses(&config);
@@ -113,7 +118,7 @@ fn ready(broker: &RunningBroker, stop_with_stdin: bool, json: bool) {
 /// Returns the ready line as JSON.
 fn as_json(addresses: &Addresses) -> Value {
     let Addresses { native, shards, kafka, admin, .. } = addresses;
-    json!({ "kafka": kafka, "native": native, "admin": admin, "shards": shards.len() })
+    json!({ "kafka": kafka, "native": native, "admin": admin, "shards": shards.len(), "peer": addresses.peer() })
 }
 
 /// Adds a command that helps: one that examines the host, or one that starts without the damaged records.

@@ -1,18 +1,19 @@
 //! `ouzel topic`: creates, lists, describes, alters and deletes topics. This module formats the output; the broker
 //! decides which requests are legal. Runs on the CLI's main thread.
 
+use std::collections::BTreeMap;
 use std::time::UNIX_EPOCH;
 
 use anyhow::{Result, bail};
 use ouzel_broker_core::metadata::internal::is_internal;
-use ouzel_client::{Admin, ErrorCode, NewTopic, TopicChange};
-use ouzel_protocol::check_topic_name;
-use ouzel_protocol::native::DescribedPartition;
+use ouzel_client::{Admin, ErrorCode, NewTopic, Replicas, TopicChange};
+use ouzel_protocol::native::{DescribeTopicResponse, DescribedPartition};
+use ouzel_protocol::{PartitionIndex, check_topic_name};
 use serde_json::{Map, Value, json};
 
 use crate::args::{BrokerArgs, TopicAlterArgs, TopicCommand, TopicCreateArgs, TopicDeleteArgs};
 use crate::connect::{block_on, connect};
-use crate::output::{print_json, print_line, table};
+use crate::output::{listed, print_json, print_line, table};
 use crate::units::{human_age, human_bytes};
 
 pub(crate) fn run(command: TopicCommand, broker: &BrokerArgs, json: bool) -> Result<()> {
@@ -98,35 +99,9 @@ const MAIN_CONFIGS: [&str; 6] =
 
 async fn describe(admin: &Admin, name: &str, json: bool) -> Result<()> {
     let topic = admin.describe_topic(name).await?;
+    let replicas = admin.replicas(topic.topic_id).await?;
     if json {
-        let partitions: Vec<Value> = topic
-            .partitions
-            .iter()
-            .map(|partition| {
-                json!({
-                    "partition": partition.index.0,
-                    "shard": partition.shard.0,
-                    "leader": partition.leader.map(|node| node.0),
-                    "leader_epoch": partition.leader_epoch.0,
-                    "log_start_offset": partition.log_start.0,
-                    "end_offset": partition.end_offset.0,
-                    "bytes": partition.bytes,
-                    "segments": partition.segments,
-                    "oldest_ms": partition.oldest_ms,
-                    "newest_ms": partition.newest_ms,
-                    "uncompacted_bytes": partition.uncompacted_bytes,
-                    "state": partition.state,
-                })
-            })
-            .collect();
-        let configs: Map<String, Value> =
-            topic.configs.iter().map(|(key, value, _)| (key.clone(), value.clone().into())).collect();
-        return print_json(&json!({
-            "topic": topic.name,
-            "topic_id": topic.topic_id.to_string(),
-            "configs": configs,
-            "partitions": partitions,
-        }));
+        return print_json(&as_json(&topic, &replicas));
     }
     let policy = topic.configs.iter().find(|(key, ..)| key == "cleanup.policy").map_or("", |(_, value, _)| value);
     let is_compacted = policy.split(',').any(|part| part == "compact");
@@ -138,8 +113,9 @@ async fn describe(admin: &Admin, name: &str, json: bool) -> Result<()> {
     let share = |partition: &DescribedPartition| {
         format!("{:.0}%", 100.0 * partition.uncompacted_bytes as f64 / partition.bytes.max(1) as f64)
     };
+    let is_replicated = replicas.values().any(|replicas| replicas.nodes.len() > 1);
     let rows = topic.partitions.iter().map(|partition| {
-        vec![
+        let mut row = vec![
             partition.index.to_string(),
             partition.shard.to_string(),
             partition.leader.map_or_else(|| "-".to_string(), |node| node.to_string()),
@@ -149,11 +125,14 @@ async fn describe(admin: &Admin, name: &str, json: bool) -> Result<()> {
             human_bytes(partition.bytes),
             if is_compacted { share(partition) } else { age(partition.oldest_ms) },
             partition.state.clone(),
-        ]
+        ];
+        row.extend(nodes_of(&replicas, partition).iter().filter(|_| is_replicated).map(|nodes| listed(nodes)));
+        row
     });
     // The share of bytes that are not compacted yet, or the age of the oldest segment.
     let last = if is_compacted { "new" } else { "oldest" };
-    let header = ["partition", "shard", "leader", "log start", "end", "segments", "bytes", last, "state"];
+    let mut header = vec!["partition", "shard", "leader", "log start", "end", "segments", "bytes", last, "state"];
+    header.extend(["replicas", "in sync"].iter().filter(|_| is_replicated));
     let partitions = table(&header, &[0, 1, 2, 3, 4, 5, 6, 7], rows);
     let is_shown = |(key, _, is_default): &&(String, String, bool)| !is_default || MAIN_CONFIGS.contains(&&**key);
     let shown: Vec<_> = topic.configs.iter().filter(is_shown).collect();
@@ -165,6 +144,46 @@ async fn describe(admin: &Admin, name: &str, json: bool) -> Result<()> {
     let configs = table(&["config", "value", "from"], &[], configs);
     print_line(&format!("{} ({})\n\n{partitions}\n\n{configs}", topic.name, topic.topic_id))?;
     print_line(&format!("\n{left_out} more have their defaults: --json lists them"))
+}
+
+fn as_json(topic: &DescribeTopicResponse, replicas: &BTreeMap<PartitionIndex, Replicas>) -> Value {
+    let partitions: Vec<Value> = topic
+        .partitions
+        .iter()
+        .map(|partition| {
+            let [nodes, in_sync] = nodes_of(replicas, partition);
+            json!({
+                "partition": partition.index.0,
+                "shard": partition.shard.0,
+                "leader": partition.leader.map(|node| node.0),
+                "leader_epoch": partition.leader_epoch.0,
+                "replicas": nodes,
+                "in_sync": in_sync,
+                "log_start_offset": partition.log_start.0,
+                "end_offset": partition.end_offset.0,
+                "bytes": partition.bytes,
+                "segments": partition.segments,
+                "oldest_ms": partition.oldest_ms,
+                "newest_ms": partition.newest_ms,
+                "uncompacted_bytes": partition.uncompacted_bytes,
+                "state": partition.state,
+            })
+        })
+        .collect();
+    let configs: Map<String, Value> =
+        topic.configs.iter().map(|(key, value, _)| (key.clone(), value.clone().into())).collect();
+    json!({
+        "topic": topic.name,
+        "topic_id": topic.topic_id.to_string(),
+        "configs": configs,
+        "partitions": partitions,
+    })
+}
+
+/// Returns the ids of a partition's nodes, and of those that are in sync.
+fn nodes_of(replicas: &BTreeMap<PartitionIndex, Replicas>, partition: &DescribedPartition) -> [Vec<u32>; 2] {
+    let Replicas { nodes, in_sync } = replicas.get(&partition.index).cloned().unwrap_or_default();
+    [nodes, in_sync].map(|nodes| nodes.iter().map(|node| node.0).collect())
 }
 
 async fn alter(admin: &Admin, args: TopicAlterArgs, json: bool) -> Result<()> {

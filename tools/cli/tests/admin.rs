@@ -1,5 +1,7 @@
 //! The admin port of the real binary: the ready line has its address, and its JSON equals the output of the commands.
 
+#[path = "admin/cluster.rs"]
+mod cluster;
 mod common;
 
 use std::io::{Read, Write};
@@ -10,7 +12,10 @@ use serde_json::Value;
 
 /// Returns the body of a path that must exist.
 fn get(broker: &Broker, path: &str) -> String {
-    let admin = &broker.admin;
+    get_at(&broker.admin, path)
+}
+
+fn get_at(admin: &str, path: &str) -> String {
     let mut stream = TcpStream::connect(admin).expect("the admin server accepts");
     let request = format!("GET {path} HTTP/1.1\r\nHost: {admin}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).expect("it reads");

@@ -12,8 +12,8 @@ fn object(line: &str) -> Value {
     value
 }
 
-/// Returns one run of every command except `serve`: the words that name the command, and its arguments. In this order,
-/// each command finds the topics, records and groups that it needs.
+/// Returns one run of every command that ends by itself: the words that name the command, and its arguments. In this
+/// order, each command finds the topics, records and groups that it needs. `admin.rs` tests `cluster try --json`.
 fn runs(broker: &Broker, data_dir: &str, place: &str) -> Vec<(&'static str, Vec<String>)> {
     let ask = ["--bootstrap", &broker.native];
     let apart = [&["--data-dir", place, "--shards", "1"], SMALL].concat();
@@ -56,7 +56,7 @@ fn every_command_takes_json_and_prints_objects() {
     let broker = Broker::start(directory.path(), &["--shards", "1"]);
     let runs = runs(&broker, data_dir, place);
 
-    let mut tried: Vec<&str> = runs.iter().map(|(name, _)| *name).chain(["serve"]).collect();
+    let mut tried: Vec<&str> = runs.iter().map(|(name, _)| *name).chain(["serve", "cluster try"]).collect();
     tried.sort_unstable();
     let all: Vec<String> = commands().iter().map(|words| words.join(" ")).collect();
     let is_leaf = |name: &&String| !all.iter().any(|other| other.starts_with(&format!("{name} ")));

@@ -28,6 +28,15 @@ pub(crate) fn node_state(bytes: &[u8]) -> Vec<u8> {
     sealed
 }
 
+/// Corrects the CRC of the message in a frame between nodes.
+pub(crate) fn peer_frame(bytes: &[u8]) -> Vec<u8> {
+    let mut sealed = bytes.to_vec();
+    let length = bytes.get(8..).and_then(<[u8]>::first_chunk).map_or(0, |length| u32::from_le_bytes(*length));
+    let message = bytes.get(16..16 + length as usize).unwrap_or_default();
+    put(&mut sealed, 12, &ouzel_protocol::crc::crc32c(message).to_le_bytes());
+    sealed
+}
+
 /// Corrects the length and the CRC of a batch. `magic` is the byte of the dialect.
 pub(crate) fn batch(bytes: &[u8], magic: u8) -> Vec<u8> {
     let mut sealed = bytes.to_vec();

@@ -9,6 +9,7 @@ mod groups;
 mod kafka;
 mod messages;
 mod metadata;
+mod peers;
 mod store;
 
 use crate::corpus::Input;
@@ -19,6 +20,7 @@ pub fn of(target: &str) -> Vec<Input> {
         .or_else(|| batches::of(target))
         .or_else(|| groups::of(target))
         .or_else(|| kafka::of(target))
+        .or_else(|| peers::of(target))
         .or_else(|| store::of(target))
         .or_else(|| metadata::of(target))
         .unwrap_or_default();

@@ -8,11 +8,14 @@ mod groups;
 mod kafka;
 mod messages;
 mod metadata;
+mod peers;
 mod store;
 
 use std::sync::LazyLock;
 
+use ouzel_broker_core::Command;
 use ouzel_protocol::kafka::ApiKey;
+use ouzel_protocol::peer::{CopyRequest, Manifest};
 use ouzel_protocol::{Codec, Magic};
 pub(crate) use store::{INCARNATION, SEGMENT};
 
@@ -63,6 +66,11 @@ const OTHERS: &[Target] = &[
     target("describe-topic-request", messages::describe_topic_request, PARSE),
     target("describe-topic-response", messages::describe_topic_response, PARSE),
     target("error-response", messages::error_response, PARSE),
+    target("peer-frame", |bytes| both(peers::frame, bytes, &reseal::peer_frame(bytes)), PARSE),
+    target("peer-rows", peers::rows, PARSE),
+    target("peer-commands", peers::body::<Vec<Command>>, PARSE),
+    target("peer-manifest", peers::body::<Manifest>, PARSE),
+    target("peer-copy-request", peers::body::<CopyRequest>, PARSE),
     target("kafka-records", kafka::records, PARSE),
     target("group-assignment", groups::assignment, PARSE),
     target("group-record", groups::record, PARSE),

@@ -186,6 +186,7 @@ fn plan() -> RoundPlan {
         segments_open_max: 2,
         syncs_apart_max: 1,
         seal_after_ms: 20,
+        segment_bytes_max: 1 << 31,
         producers_max: 1024,
         producers: ProducerLimits::default(),
     };

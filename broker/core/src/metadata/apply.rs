@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use imbl::OrdMap;
 use ouzel_protocol::{Incarnation, LeaderEpoch, MetadataVersion, NodeId, PartitionId, ShardIndex, TopicId};
 
+use super::cluster::{Member, ReplicaSet};
 use super::record::{Placement, Record, ShardMove};
 use super::{MetadataImage, NodeState, Partition, Topic};
 use crate::error::MetadataError;
@@ -27,6 +27,7 @@ impl MetadataImage {
                 *partition_count != self.partition_count_default
                     || !self.topic_defaults.overrides().eq(topic_defaults.overrides())
             }
+            Record::NodeRegistered { member } => self.members.get(&member.id.node()) != Some(member),
             _ => true,
         }
     }
@@ -60,6 +61,13 @@ impl MetadataImage {
                 self.set_topic_defaults(topic_defaults.clone());
                 self.partition_count_default = *partition_count;
             }
+            Record::NodeRegistered { member } => self.apply_register(member)?,
+            Record::SetsFounded { sets } => {
+                if !sets.iter().all(|set| self.is_sound(set)) {
+                    return Err(self.does_not_fit("a replica set has nodes that are no members".to_owned()));
+                }
+                Arc::make_mut(&mut self.sets).extend_from_slice(sets);
+            }
             Record::ProducerIdBlock { first, count } => {
                 let next = first.0.checked_add(u64::from(*count)).filter(|next| *next <= limits::PRODUCER_ID_MAX);
                 let next = next.filter(|_| first.0 == self.next_producer_id && *count > 0);
@@ -79,6 +87,22 @@ impl MetadataImage {
 
     fn unknown(&self, topic_id: TopicId) -> MetadataError {
         self.does_not_fit(format!("topic {topic_id} does not exist"))
+    }
+
+    /// Adds or replaces a member. Every node has a replica of the metadata, and the first one founds that set.
+    fn apply_register(&mut self, member: &Member) -> Result<(), MetadataError> {
+        let node = member.id.node();
+        if !member.registration.is_sound() || self.members.get(&node).is_some_and(|known| known.id > member.id) {
+            return Err(self.does_not_fit(format!("node {node} cannot register as {}", member.id)));
+        }
+        if Arc::make_mut(&mut self.members).insert(node, member.clone()).is_none() {
+            let sets = Arc::make_mut(&mut self.sets);
+            match sets.first_mut() {
+                Some(metadata) => metadata.nodes.push(node),
+                None => sets.push(ReplicaSet { nodes: vec![node], slot: 0, founders: vec![member.id] }),
+            }
+        }
+        Ok(())
     }
 
     fn apply_start(
@@ -115,7 +139,7 @@ impl MetadataImage {
             return Err(self.does_not_fit(format!("partition {stranger} is not led by node {node}")));
         }
         self.topics = topics.into();
-        self.placed = OrdMap::new();
+        (self.placed, self.set_sizes) = Default::default();
         for topic in self.topics.clone().values() {
             self.count_in(&topic.partitions);
         }
@@ -167,6 +191,12 @@ impl MetadataImage {
         for partition in &topic.partitions {
             let above = LeaderEpoch(partition.leader_epoch.0 + 1).min(limits::FIRST_LEADER_EPOCH_MAX);
             self.first_leader_epoch = self.first_leader_epoch.max(above);
+            if let Some(set) = partition.set {
+                match self.set_sizes.get_mut(&set).expect("a partition is counted in its set") {
+                    1 => drop(self.set_sizes.remove(&set)),
+                    count => *count -= 1,
+                }
+            }
             let Some(leader) = partition.leader else { continue };
             let place = (leader, partition.shard);
             match self.placed.get_mut(&place).expect("a partition is counted where it lies") {
@@ -200,9 +230,12 @@ impl MetadataImage {
         self.count_in(added);
     }
 
-    /// Counts partitions by leader and shard.
+    /// Counts partitions by leader and shard, or by replica set.
     pub(super) fn count_in(&mut self, partitions: &[Partition]) {
         for partition in partitions {
+            if let Some(set) = partition.set {
+                *self.set_sizes.entry(set).or_insert(0) += 1;
+            }
             if let Some(leader) = partition.leader {
                 *self.placed.entry((leader, partition.shard)).or_insert(0) += 1;
             }
@@ -220,13 +253,14 @@ impl MetadataImage {
         }
         let mut partitions = Vec::with_capacity(placements.len());
         for (placement, next_partition_id) in placements.iter().zip(self.next_partition_id..) {
-            let Placement { partition_id, shard, leader } = *placement;
+            let Placement { partition_id, shard, leader, set } = *placement;
             let shards = leader.and_then(|leader| self.node(leader)).map(|state| state.shards);
             let is_placed = leader.is_none() || shards.is_some_and(|shards| shard.0 < shards);
+            let is_placed = is_placed && self.admits(set, leader);
             if partition_id.0 != next_partition_id || !is_placed || next_partition_id >= limits::PARTITION_ID_MAX {
                 return Err(self.does_not_fit(format!("partition {partition_id} cannot be placed on shard {shard}")));
             }
-            partitions.push(Partition { partition_id, shard, leader, leader_epoch, ownership_epoch: 0 });
+            partitions.push(Partition { partition_id, shard, leader, leader_epoch, ownership_epoch: 0, set });
         }
         Ok(partitions)
     }

@@ -1,6 +1,10 @@
-//! Commands that change the metadata. Owns their fields; their rules are in `propose.rs`.
+//! Commands that change the metadata. Owns their fields, and their bytes on the way to the leader of the metadata.
+//! Their rules are in `propose.rs`.
 
+use ouzel_protocol::native::{DecodeError, Field, Reader};
 use ouzel_protocol::{ClusterId, Incarnation, NodeId, TopicId};
+
+use super::cluster::Registration;
 
 /// A request to change the metadata. The caller supplies newly drawn ids and facts about its host. In `configs`, `None`
 /// returns a setting to its default.
@@ -31,4 +35,62 @@ pub enum Command {
     NameCluster { cluster_id: ClusterId },
     /// Takes a block of ids for idempotent producers.
     AllocateProducerIds { count: u32 },
+    /// Adds a node to the cluster, or updates its addresses. Only a node that `is_joining` may have a new directory.
+    RegisterNode { node: NodeId, registration: Registration, is_joining: bool },
+}
+
+impl Command {
+    /// Returns whether the command can be encoded.
+    pub fn is_encodable(&self) -> bool {
+        let fits = |text: &String| text.len() <= ouzel_protocol::native::limits::STRING_BYTES_MAX;
+        let few = |count| count <= crate::limits::CONFIG_ENTRY_COUNT_MAX;
+        let all_fit = |configs: &[(String, Option<String>)]| {
+            few(configs.len()) && configs.iter().all(|(key, value)| fits(key) && value.iter().all(fits))
+        };
+        match self {
+            Self::CreateTopic { name, configs, .. } => {
+                fits(name) && few(configs.len()) && configs.iter().all(|(key, value)| fits(key) && fits(value))
+            }
+            Self::DeleteTopic { name } => fits(name),
+            Self::AlterTopic { name, configs, .. } => fits(name) && all_fit(configs),
+            Self::AlterCluster { configs } => all_fit(configs),
+            _ => true,
+        }
+    }
+}
+
+/// Encodes a command as one byte for its kind, and then its fields.
+macro_rules! encodings {
+    ($($number:literal $kind:ident: $($field:ident),*;)*) => {
+        impl Field for Command {
+            const BYTES_MIN: usize = 3;
+            const LIST_MAX: usize = crate::limits::ENTRY_RECORD_COUNT_MAX;
+
+            fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
+                match reader.read::<u8>(what)? {
+                    $($number => Ok(Self::$kind { $($field: reader.read(stringify!($field))?),* }),)*
+                    got => Err(reader.unknown(what, "a kind of command", got)),
+                }
+            }
+
+            fn write(&self, out: &mut Vec<u8>) {
+                match self {$(Self::$kind { $($field),* } => {
+                    out.push($number);
+                    $($field.write(out);)*
+                })*}
+            }
+        }
+    };
+}
+
+encodings! {
+    1 CreateTopic: name, topic_id, partitions, replication_factor, configs;
+    2 DeleteTopic: name;
+    3 DeleteTopicById: topic_id;
+    4 AlterTopic: name, partitions, configs;
+    5 AlterCluster: configs;
+    6 NodeStarted: node, incarnation, shards;
+    7 NameCluster: cluster_id;
+    8 AllocateProducerIds: count;
+    9 RegisterNode: node, registration, is_joining;
 }

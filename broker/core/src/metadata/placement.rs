@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use ouzel_protocol::{NodeId, PartitionId, ShardIndex, TopicId};
+use ouzel_protocol::{NodeId, PartitionId, SetId, ShardIndex, TopicId};
 
 use super::record::{Placement, ShardMove};
 use super::{MetadataImage, Topic};
@@ -32,9 +32,34 @@ pub(super) fn place(image: &MetadataImage, topic: Option<&Topic>, first: Partiti
             load.iter_mut().min_by_key(|(place, counts)| (**counts, **place)).expect("there is a place");
         counts.0 += 1;
         counts.1 += 1;
-        placements.push(Placement { partition_id, shard: place.1, leader: Some(place.0) });
+        placements.push(Placement { partition_id, shard: place.1, leader: Some(place.0), set: None });
     }
     placements
+}
+
+/// Places partitions as [`place`] does, in the replica sets with `size` nodes. The caller has founded them.
+pub(super) fn place_in_sets(image: &MetadataImage, topic: Option<&Topic>, size: usize, count: u32) -> Vec<Placement> {
+    let sets = image.sets().skip(1).filter(|(_, set)| set.nodes.len() == size);
+    let mut load: BTreeMap<SetId, (usize, usize)> = sets.map(|(id, _)| (id, (0, image.set_size(id)))).collect();
+    for set in topic.iter().flat_map(|topic| &topic.partitions).filter_map(|partition| partition.set) {
+        load.entry(set).and_modify(|(of_topic, _)| *of_topic += 1);
+    }
+    // Some nodes are the preferred leader of more sets than others, so the load of the node counts first.
+    let leader = |set: SetId| image.sets[set.0 as usize].nodes[0];
+    let mut led: BTreeMap<NodeId, (usize, usize)> = BTreeMap::new();
+    for (set, (of_topic, all)) in &load {
+        let sum = led.entry(leader(*set)).or_default();
+        *sum = (sum.0 + of_topic, sum.1 + all);
+    }
+    let place = |id| {
+        let (node, sum) = led.iter_mut().min_by_key(|(node, sum)| (**sum, **node)).expect("there is a set");
+        *sum = (sum.0 + 1, sum.1 + 1);
+        let own = load.iter_mut().filter(|(set, _)| leader(**set) == *node);
+        let (set, counts) = own.min_by_key(|(set, counts)| (**counts, **set)).expect("the node leads a set");
+        *counts = (counts.0 + 1, counts.1 + 1);
+        Placement { partition_id: PartitionId(id), shard: ShardIndex(0), leader: None, set: Some(*set) }
+    };
+    (image.next_partition_id().0..).take(count as usize).map(place).collect()
 }
 
 /// Returns the moves that spread the partitions of `node` evenly over `shards`, topic by topic. Returns none if the
@@ -56,6 +81,8 @@ pub(super) fn rebalance(image: &MetadataImage, node: NodeId, shards: u16) -> Vec
     order
         .into_iter()
         .zip(targets)
+        // A member of a cluster has opened its partitions already, where `MetadataImage::shard_on` says.
+        .map(|(row, target)| (row, if image.members().is_empty() { target } else { ShardIndex(row.2.0 % shards) }))
         .filter(|((_, _, shard), target)| shard != target)
         .map(|((_, partition_id, _), shard)| ShardMove { partition_id, shard })
         .collect()

@@ -3,23 +3,33 @@
 
 use std::collections::BTreeSet;
 
-use ouzel_protocol::{Incarnation, NodeId, PartitionId, TopicId, check_topic_name};
+use ouzel_protocol::{Incarnation, NodeId, PartitionId, ReplicaId, TopicId, check_topic_name};
 
-use super::placement;
+use super::cluster::{Member, Registration};
 use super::record::{Placement, Record, ShardMove};
 use super::{Command, MetadataImage, Topic, internal};
+use super::{placement, sets};
 use crate::error::MetadataError;
 use crate::limits;
+use crate::replica::mutation::{Rule, is_broken};
 use crate::topic_config::TopicConfig;
 
 impl MetadataImage {
     /// Returns the record that carries out `command`. The caller makes it durable and then applies it to this same
-    /// version.
+    /// version, or to the next one if the command has a [`prerequisite`](Self::prerequisite).
     pub fn propose(&self, command: Command) -> Result<Record, MetadataError> {
         if self.version.0 == u64::MAX {
             return Err(MetadataError::LimitReached { what: "metadata versions", limit: usize::MAX });
         }
+        if let Some(prerequisite) = self.prerequisite(&command) {
+            let mut next = self.clone();
+            next.apply(&prerequisite)?;
+            return next.propose(command);
+        }
         match command {
+            Command::RegisterNode { node, registration, is_joining } => {
+                self.propose_member(node, registration, is_joining)
+            }
             Command::CreateTopic { name, topic_id, partitions, replication_factor, configs } => {
                 self.propose_create(name, topic_id, partitions, replication_factor, &configs)
             }
@@ -37,6 +47,47 @@ impl MetadataImage {
             },
             Command::AllocateProducerIds { count } => self.propose_producer_ids(count),
         }
+    }
+
+    /// Returns a record that must be applied before that of `command`: the replica sets for a new topic, if a member
+    /// has none of its replication factor.
+    pub fn prerequisite(&self, command: &Command) -> Option<Record> {
+        let Command::CreateTopic { replication_factor, .. } = command else { return None };
+        let size = self.replication_factor(*replication_factor).ok().filter(|size| *size > 1)?;
+        let sets = sets::found(&self.members, &self.sets[1..], size.into());
+        (!sets.is_empty()).then_some(Record::SetsFounded { sets })
+    }
+
+    fn replication_factor(&self, asked: u16) -> Result<u16, MetadataError> {
+        match asked {
+            0 => Ok(self.replication_factor_default()),
+            1 => Ok(1),
+            3 | 5 if usize::from(asked) <= self.members.len() => Ok(asked),
+            got => {
+                Err(MetadataError::InvalidReplicationFactor { got, nodes: self.members.len().max(self.nodes.len()) })
+            }
+        }
+    }
+
+    /// Proposes a member. Another data directory is another member (rule G2).
+    fn propose_member(
+        &self,
+        node: NodeId,
+        registration: Registration,
+        is_joining: bool,
+    ) -> Result<Record, MetadataError> {
+        if !registration.is_sound() {
+            return Err(MetadataError::InvalidShards { got: registration.shards(), max: limits::SHARD_COUNT_MAX });
+        }
+        let id = match self.members.get(&node) {
+            Some(known) if known.registration.directory_id == registration.directory_id => known.id,
+            Some(known) if is_broken(Rule::G2) => known.id,
+            Some(known) if is_joining => known.id.next(),
+            Some(_) => return Err(MetadataError::Replaced { node }),
+            None if self.members.len() < limits::NODE_COUNT_MAX => ReplicaId::first(node),
+            None => return Err(MetadataError::LimitReached { what: "nodes", limit: limits::NODE_COUNT_MAX }),
+        };
+        Ok(Record::NodeRegistered { member: Member { id, registration } })
     }
 
     fn existing(&self, name: &str) -> Result<&Topic, MetadataError> {
@@ -69,22 +120,15 @@ impl MetadataImage {
         }
         check_config_count(configs.len())?;
         let config = TopicConfig::from_entries(configs.iter().map(|(key, value)| (key.as_str(), value.as_str())))?;
-        let replication_factor = match replication_factor {
-            0 => limits::REPLICATION_FACTOR_DEFAULT,
-            asked => asked,
-        };
         if self.nodes.is_empty() {
             return Err(MetadataError::NoNode);
         }
-        // There is no replication yet: the only replica of a partition is its leader.
-        if replication_factor != 1 {
-            return Err(MetadataError::InvalidReplicationFactor { got: replication_factor, nodes: self.nodes.len() });
-        }
+        let replication_factor = self.replication_factor(replication_factor)?;
         let count = match partitions {
             0 => self.partition_count_default.unwrap_or(limits::TOPIC_PARTITION_COUNT_DEFAULT),
             asked => asked,
         };
-        let partitions = self.place_partitions(None, count)?;
+        let partitions = self.place_partitions(None, replication_factor, count)?;
         let leader_epoch = self.first_leader_epoch;
         Ok(Record::TopicCreated { topic_id, name, replication_factor, config, leader_epoch, partitions })
     }
@@ -104,7 +148,7 @@ impl MetadataImage {
         }
         let added = match partitions {
             None => Vec::new(),
-            Some(wanted) => self.place_partitions(Some(topic), wanted)?,
+            Some(wanted) => self.place_partitions(Some(topic), topic.replication_factor, wanted)?,
         };
         let leader_epoch = self.first_leader_epoch;
         Ok(Record::TopicAltered { topic_id: topic.topic_id, config, leader_epoch, added })
@@ -129,7 +173,12 @@ impl MetadataImage {
     }
 
     /// Places new partitions until the topic has `wanted` of them.
-    fn place_partitions(&self, topic: Option<&Topic>, wanted: u32) -> Result<Vec<Placement>, MetadataError> {
+    fn place_partitions(
+        &self,
+        topic: Option<&Topic>,
+        replicas: u16,
+        wanted: u32,
+    ) -> Result<Vec<Placement>, MetadataError> {
         let has = topic.map_or(0, |topic| topic.partitions.len() as u32);
         if wanted <= has || wanted > limits::TOPIC_PARTITION_COUNT_MAX {
             let max = limits::TOPIC_PARTITION_COUNT_MAX;
@@ -144,6 +193,9 @@ impl MetadataImage {
                 what: "partition ids",
                 limit: limits::PARTITION_ID_MAX as usize,
             });
+        }
+        if self.replication_factor(replicas)? > 1 {
+            return Ok(placement::place_in_sets(self, topic, replicas.into(), missing));
         }
         Ok(placement::place(self, topic, self.next_partition_id(), missing))
     }
@@ -264,8 +316,12 @@ mod tests {
     fn partitions_of_a_new_topic_are_spread_over_the_shards_and_get_the_next_ids() {
         let mut image = started(2);
         let record = commit(&mut image, create("orders", 7, 3));
-        let place =
-            |id, shard| Placement { partition_id: PartitionId(id), shard: ShardIndex(shard), leader: Some(NODE) };
+        let place = |id, shard| Placement {
+            partition_id: PartitionId(id),
+            shard: ShardIndex(shard),
+            leader: Some(NODE),
+            set: None,
+        };
         let Record::TopicCreated { partitions, .. } = record else { panic!("{record:?}") };
         assert_eq!(partitions, [place(0, 0), place(1, 1), place(2, 0)]);
         let record = commit(&mut image, create("bills", 8, 2));

@@ -5,7 +5,7 @@
 //! | Field | Type | Meaning |
 //! |---|---|---|
 //! | version | u16 | 2; version 1 had no leader epochs: partitions started at 0 |
-//! | kind | u8 | 1 node started, 2 topic created, 3 topic deleted, 4 topic altered, 5 producer ids taken, 6 cluster named, 8 cluster configured; 7 is an entry of several records |
+//! | kind | u8 | 1 node started, 2 topic created, 3 topic deleted, 4 topic altered, 5 producer ids taken, 6 cluster named, 8 cluster configured, 9 node registered, 10 replica sets founded; 7 is an entry of several records |
 //! | node, incarnation, shards, moves | u32, u64, u16, u32 x (partition id u64, shard u16) | kind 1 |
 //! | topic id, name, replication factor, configs, leader epoch, partitions | u128, text, u16, configs, u32, placements | kind 2 |
 //! | topic id | u128 | kind 3 |
@@ -13,13 +13,19 @@
 //! | first, count | u64, u32 | kind 5 |
 //! | cluster id | u128, not 0 | kind 6 |
 //! | topic defaults, partitions of a new topic | configs, u32 with 0 for not set | kind 8 |
+//! | member | see `cluster.rs` | kind 9 |
+//! | replica sets | u32 x set, see `cluster.rs` | kind 10 |
 //!
 //! text = u16 length and UTF-8. configs = u32 x (key text, value text), all overrides of the topic. placements = u32 x
-//! (partition id u64, shard u16, leader u32 with `u32::MAX` for none). Nothing may follow the last field.
+//! (partition id u64, shard u16, leader u32 with `u32::MAX` for none). In the placement of a replicated partition, the
+//! shard is `u16::MAX`, and the replica set stands in place of the leader. Nothing may follow the last field.
 
 use ouzel_protocol::native::{Field, Reader, write_text};
-use ouzel_protocol::{ClusterId, Incarnation, LeaderEpoch, NodeId, PartitionId, ProducerId, ShardIndex, TopicId};
+use ouzel_protocol::{
+    ClusterId, Incarnation, LeaderEpoch, NodeId, PartitionId, ProducerId, SetId, ShardIndex, TopicId,
+};
 
+use super::cluster::{Member, ReplicaSet};
 use crate::error::{MetadataError, malformed};
 use crate::limits;
 use crate::topic_config::TopicConfig;
@@ -36,6 +42,9 @@ const CLUSTER_NAMED: u8 = 6;
 /// The kind of an entry of several records (`entry.rs`). No record has it.
 pub(super) const SEVERAL: u8 = 7;
 const CLUSTER_CONFIGURED: u8 = 8;
+const NODE_REGISTERED: u8 = 9;
+const SETS_FOUNDED: u8 = 10;
+const REPLICATED: ShardIndex = ShardIndex(u16::MAX);
 const NO_NODE: u32 = u32::MAX;
 const MOVE_BYTES: usize = 10;
 const PLACEMENT_BYTES: usize = 14;
@@ -81,6 +90,10 @@ pub enum Record {
         /// Default number of partitions of a new topic; `None` for the built-in one.
         partition_count: Option<u32>,
     },
+    /// A node has joined the cluster, or has other addresses or another data directory.
+    NodeRegistered { member: Member },
+    /// Replica sets were added. They get the next ids.
+    SetsFounded { sets: Vec<ReplicaSet> },
 }
 
 /// The place of a new partition.
@@ -91,6 +104,7 @@ pub struct Placement {
     /// Shard of the leader that owns the partition.
     pub shard: ShardIndex,
     pub leader: Option<NodeId>,
+    pub set: Option<SetId>,
 }
 
 /// A move of a partition to another shard.
@@ -111,6 +125,8 @@ impl Record {
             Self::NodeStarted { .. }
             | Self::ProducerIdBlock { .. }
             | Self::ClusterNamed { .. }
+            | Self::NodeRegistered { .. }
+            | Self::SetsFounded { .. }
             | Self::ClusterConfigured { .. } => None,
         }
     }
@@ -156,6 +172,14 @@ impl Record {
                 PRODUCER_IDS_TAKEN.write(out);
                 first.write(out);
                 count.write(out);
+            }
+            Self::NodeRegistered { member } => {
+                NODE_REGISTERED.write(out);
+                member.write(out);
+            }
+            Self::SetsFounded { sets } => {
+                SETS_FOUNDED.write(out);
+                sets.write(out);
             }
             Self::ClusterNamed { cluster_id } => {
                 CLUSTER_NAMED.write(out);
@@ -220,6 +244,8 @@ impl Record {
                 topic_defaults: read_config(&mut reader)?,
                 partition_count: read_partition_count(&mut reader)?,
             },
+            NODE_REGISTERED => Self::NodeRegistered { member: reader.read("member")? },
+            SETS_FOUNDED => Self::SetsFounded { sets: reader.read("replica sets")? },
             kind => return Err(malformed(&reader, format!("unknown kind {kind}"))),
         };
         reader.finish()?;
@@ -276,32 +302,30 @@ fn read_first_epoch(reader: &mut Reader<'_>, version: u16) -> Result<LeaderEpoch
     if version == VERSION_WITHOUT_EPOCHS { Ok(LeaderEpoch(0)) } else { Ok(reader.read("leader epoch")?) }
 }
 
-pub(super) fn write_leader(leader: Option<NodeId>, out: &mut Vec<u8>) {
-    leader.unwrap_or(NodeId(NO_NODE)).write(out);
+pub(super) fn write_placement(placement: &Placement, out: &mut Vec<u8>) {
+    placement.partition_id.write(out);
+    match placement.set {
+        Some(set) => (REPLICATED, set).write(out),
+        None => (placement.shard, placement.leader.unwrap_or(NodeId(NO_NODE))).write(out),
+    }
 }
 
-pub(super) fn read_leader(reader: &mut Reader<'_>) -> Result<Option<NodeId>, MetadataError> {
-    let leader: NodeId = reader.read("leader")?;
-    Ok((leader.0 != NO_NODE).then_some(leader))
+pub(super) fn read_placement(reader: &mut Reader<'_>) -> Result<Placement, MetadataError> {
+    let (partition_id, shard, number) = (reader.read("partition id")?, reader.read("shard")?, reader.read("leader")?);
+    Ok(match shard {
+        REPLICATED => Placement { partition_id, shard: ShardIndex(0), leader: None, set: Some(SetId(number)) },
+        _ => Placement { partition_id, shard, leader: (number != NO_NODE).then_some(NodeId(number)), set: None },
+    })
 }
 
 fn write_placements(placements: &[Placement], out: &mut Vec<u8>) {
     placements.len().write(out);
-    for placement in placements {
-        placement.partition_id.write(out);
-        placement.shard.write(out);
-        write_leader(placement.leader, out);
-    }
+    placements.iter().for_each(|placement| write_placement(placement, out));
 }
 
 fn read_placements(reader: &mut Reader<'_>) -> Result<Vec<Placement>, MetadataError> {
     let count = reader.count("partitions", PLACEMENT_BYTES, limits::TOPIC_PARTITION_COUNT_MAX as usize)?;
-    let mut placements = Vec::with_capacity(count);
-    for _ in 0..count {
-        let (partition_id, shard) = (reader.read("partition id")?, reader.read("shard")?);
-        placements.push(Placement { partition_id, shard, leader: read_leader(reader)? });
-    }
-    Ok(placements)
+    (0..count).map(|_| read_placement(reader)).collect()
 }
 
 #[cfg(test)]
@@ -309,7 +333,8 @@ mod tests {
     use super::*;
 
     fn samples() -> Vec<(Record, &'static str)> {
-        let placement = Placement { partition_id: PartitionId(5), shard: ShardIndex(1), leader: Some(NodeId(3)) };
+        let placement =
+            Placement { partition_id: PartitionId(5), shard: ShardIndex(1), leader: Some(NodeId(3)), set: None };
         let config = TopicConfig::from_entries([("segment.bytes", "1048576")]).expect("legal");
         vec![
             (

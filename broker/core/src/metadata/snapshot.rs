@@ -1,15 +1,16 @@
 //! Snapshots: a whole image as bytes, so that the older part of the log can be dropped.
 //!
-//! Layout, little-endian, version 5 (the log's own frame carries length and checksum):
+//! Layout, little-endian (the log's own frame carries length and checksum):
 //!
 //! | Field | Type |
 //! |---|---|
-//! | version | u16, 5 |
+//! | version | u16: 6 for a cluster with members, otherwise 5 |
 //! | metadata version, next partition id, next producer id | u64, u64, u64; version 1 had no producer ids |
 //! | cluster id | u128, 0 while there is none; versions 1 and 2 had none |
 //! | first leader epoch | u32; versions 1 to 3 had none |
 //! | topic defaults, partitions of a new topic | configs, u32 with 0 for not set; versions 1 to 4 had none |
 //! | nodes | u32 x (node u32, incarnation u64, shards u16) |
+//! | members, replica sets | u32 x member, u32 x set (`cluster.rs`); only in version 6 |
 //! | topics | u32 x topic, in the order of their ids |
 //! | topic | topic id u128, name text, replication factor u16, configs, partitions u32 x partition |
 //! | partition | partition id u64, shard u16, leader u32, leader epoch u32, ownership epoch u32 |
@@ -23,14 +24,17 @@ use std::sync::Arc;
 use ouzel_protocol::native::{Field, Reader};
 use ouzel_protocol::{LeaderEpoch, NodeId, PartitionId};
 
+use super::cluster::Member;
 use super::record::{
-    read_cluster_id, read_config, read_leader, read_name, read_partition_count, write_config, write_leader,
+    Placement, read_cluster_id, read_config, read_name, read_partition_count, read_placement, write_config,
+    write_placement,
 };
 use super::{MetadataImage, NodeState, Partition, Topic};
 use crate::error::{MetadataError, malformed};
 use crate::limits;
 
-const VERSION: u16 = 5;
+const VERSION: u16 = 6;
+const VERSION_WITHOUT_MEMBERS: u16 = 5;
 const VERSION_WITHOUT_SETTINGS: u16 = 4;
 const VERSION_WITHOUT_FIRST_EPOCH: u16 = 3;
 const VERSION_WITHOUT_CLUSTER: u16 = 2;
@@ -44,7 +48,8 @@ impl MetadataImage {
     pub fn encode_snapshot(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         let out = &mut bytes;
-        VERSION.write(out);
+        let version = if self.members.is_empty() { VERSION_WITHOUT_MEMBERS } else { VERSION };
+        version.write(out);
         self.version().write(out);
         self.next_partition_id.write(out);
         self.next_producer_id.write(out);
@@ -58,6 +63,10 @@ impl MetadataImage {
             state.incarnation.write(out);
             state.shards.write(out);
         }
+        if version == VERSION {
+            self.members.values().cloned().collect::<Vec<_>>().write(out);
+            self.sets.write(out);
+        }
         self.topics.len().write(out);
         for topic in self.topics.values() {
             topic.topic_id.write(out);
@@ -66,9 +75,8 @@ impl MetadataImage {
             write_config(&topic.config, out);
             topic.partitions.len().write(out);
             for partition in &topic.partitions {
-                partition.partition_id.write(out);
-                partition.shard.write(out);
-                write_leader(partition.leader, out);
+                let Partition { partition_id, shard, leader, set, .. } = *partition;
+                write_placement(&Placement { partition_id, shard, leader, set }, out);
                 partition.leader_epoch.write(out);
                 partition.ownership_epoch.write(out);
             }
@@ -111,6 +119,9 @@ impl MetadataImage {
             image.partition_count_default = read_partition_count(&mut reader)?;
         }
         read_nodes(&mut reader, &mut image)?;
+        if version == VERSION {
+            read_members(&mut reader, &mut image)?;
+        }
         if version <= VERSION_WITHOUT_FIRST_EPOCH {
             image.first_leader_epoch = first_epoch_by_starts(&image);
         }
@@ -154,6 +165,18 @@ fn read_nodes(reader: &mut Reader<'_>, image: &mut MetadataImage) -> Result<(), 
     Ok(())
 }
 
+fn read_members(reader: &mut Reader<'_>, image: &mut MetadataImage) -> Result<(), MetadataError> {
+    let members: Vec<Member> = reader.read("members")?;
+    let are_sound = members.is_sorted_by(|a, b| a.id.node() < b.id.node())
+        && members.iter().all(|member| member.registration.is_sound());
+    image.members = Arc::new(members.into_iter().map(|member| (member.id.node(), member)).collect());
+    image.sets = Arc::new(reader.read("replica sets")?);
+    if !are_sound || image.sets.is_empty() || !image.sets.iter().all(|set| image.is_sound(set)) {
+        return Err(malformed(reader, "members and replica sets contradict each other"));
+    }
+    Ok(())
+}
+
 fn read_topic(
     reader: &mut Reader<'_>,
     image: &MetadataImage,
@@ -169,16 +192,18 @@ fn read_topic(
     }
     let mut partitions = Vec::with_capacity(count);
     for _ in 0..count {
+        let Placement { partition_id, shard, leader, set } = read_placement(reader)?;
         let partition = Partition {
-            partition_id: reader.read("partition id")?,
-            shard: reader.read("shard")?,
-            leader: read_leader(reader)?,
+            partition_id,
+            shard,
+            leader,
+            set,
             leader_epoch: reader.read("leader epoch")?,
             ownership_epoch: reader.read("ownership epoch")?,
         };
         let shards = partition.leader.and_then(|leader| image.node(leader)).map(|state| state.shards);
         let is_placed = partition.leader.is_none() || shards.is_some_and(|shards| partition.shard.0 < shards);
-        let is_placed = is_placed && partition.leader_epoch.0 <= limits::LEADER_EPOCH_MAX;
+        let is_placed = is_placed && image.admits(set, leader) && partition.leader_epoch.0 <= limits::LEADER_EPOCH_MAX;
         let is_new = partition_ids.insert(partition.partition_id);
         if !is_placed || !is_new || partition.partition_id.0 >= image.next_partition_id {
             return Err(malformed(reader, format!("partition {} of topic {name} is invalid", partition.partition_id)));

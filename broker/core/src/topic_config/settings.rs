@@ -185,9 +185,9 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         .of_broker("log.cleaner.min.compaction.lag.ms")
         .does(|rules, value| rules.change_compaction(|rules| rules.lag_ms_min = value.count())),
     TopicSetting::new("min.insync.replicas", "1", Domain::Number(1, INT_MAX))
-        .about("Replicas that must have a batch before it is acknowledged.")
+        .about("Replicas that must have a batch before acks=all is acknowledged. A majority always must.")
         .of_broker("min.insync.replicas")
-        .keeps_only(&["1"], "a partition of this version has one replica"),
+        .does(|rules, value| rules.in_sync_min = value.count() as usize),
     TopicSetting::new("ouzel.durability", "disk", Domain::Word(&["disk", "written"]))
         .about("When a batch is acknowledged: after the fsync (disk) or after the write (written).")
         .does(|rules, value| {

@@ -1,15 +1,19 @@
 //! The cluster and its shards as JSON. `ouzel cluster status` and the load generator read `/api/v1/cluster`.
+//! Its first node is the one that responds.
 //! `/api/v1/shards` adds the queue lengths of each shard and its use of journal and memory.
 
 use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::Response;
+use ouzel_broker_core::ListenerProtocol;
+use ouzel_protocol::NodeId;
 use serde_json::{Map, Value, json};
 
 use super::answer::{Answer, json_of};
 use super::lane::{self, ShardSnapshot};
 use super::shards::NoResponse;
+use super::view::View;
 use super::{Admin, metrics};
 use crate::admin::Mailboxes;
 use crate::listeners::BoundListener;
@@ -20,31 +24,59 @@ type Answered = Result<Box<ShardSnapshot>, NoResponse>;
 
 pub(super) async fn cluster(State(admin): State<Arc<Admin>>) -> Answer {
     let mut asking = admin.shards.asking();
-    let image = asking.image().await?;
+    let view = asking.view().await?;
     let answers = asking.all(|| Call::in_turn(lane::shard)).await;
     let uptime_ms = answers.iter().flatten().map(|shard| shard.uptime_ms).max().unwrap_or(0);
     let shards: Vec<Value> = (0u16..).zip(&answers).map(|(shard, answer)| in_short(shard, answer)).collect();
-    let addresses = &admin.addresses;
+    let others = view.image.members().keys().filter(|node| **node != admin.node).map(|node| member(&view, *node));
+    let nodes: Vec<Value> = [own(&admin, &view, uptime_ms, &shards)].into_iter().chain(others).collect();
     Ok(json_of(&json!({
-        "cluster_id": image.cluster_id().map(|cluster_id| cluster_id.to_string()),
-        "topics": image.topics().count(),
-        "partitions": image.partition_count(),
-        "nodes": [{
-            "node": admin.node.0,
-            "version": env!("CARGO_PKG_VERSION"),
-            "phase": admin.shards.phase().into_str(),
-            "uptime_ms": uptime_ms,
-            "addresses": {
-                "kafka": addresses.kafka.map(|address| address.to_string()),
-                "native": addresses.native.to_string(),
-                "admin": addresses.admin.map(|address| address.to_string()),
-                "shards": addresses.shards.iter().map(ToString::to_string).collect::<Vec<_>>(),
-            },
-            "listeners": addresses.listeners.iter().map(listener_of).collect::<Vec<_>>(),
-            "counters": process::counters(),
-            "shards": shards,
-        }],
+        "cluster_id": view.image.cluster_id().map(|cluster_id| cluster_id.to_string()),
+        "topics": view.image.topics().count(),
+        "partitions": view.image.partition_count(),
+        "under_replicated_partitions": view.under_replicated_count(),
+        "leaderless_partitions": view.leaderless_count(),
+        "nodes": nodes,
+        "replica_sets": view.sets().collect::<Vec<_>>(),
     })))
+}
+
+/// Returns the facts that every node knows of a member.
+fn member(view: &View, node: NodeId) -> Value {
+    json!({
+        "id": node.0,
+        "live": view.leaders.is_live(node),
+        "rack": view.image.members().get(&node).and_then(|member| member.registration.rack.as_deref()),
+        "kafka": view.address(node, ListenerProtocol::Kafka),
+        "native": view.address(node, ListenerProtocol::Native),
+        "admin": view.address(node, ListenerProtocol::Admin),
+        "peer": view.address(node, ListenerProtocol::Peer),
+    })
+}
+
+/// Returns this node, with the details that no other node knows.
+fn own(admin: &Admin, view: &View, uptime_ms: u64, shards: &[Value]) -> Value {
+    let addresses = &admin.addresses;
+    let mut node = json!({
+        "node": admin.node.0,
+        "version": env!("CARGO_PKG_VERSION"),
+        "phase": admin.shards.phase().into_str(),
+        "uptime_ms": uptime_ms,
+        "addresses": {
+            "kafka": addresses.kafka,
+            "native": addresses.native,
+            "admin": addresses.admin,
+            "shards": addresses.shards,
+        },
+        "listeners": addresses.listeners.iter().map(listener_of).collect::<Vec<_>>(),
+        "counters": process::counters(),
+        "shards": shards,
+    });
+    for (key, value) in member(view, admin.node).as_object().into_iter().flatten() {
+        // A single node has registered no addresses, so it shows the bound ones.
+        node[key] = if value.is_null() { &node["addresses"][key] } else { value }.clone();
+    }
+    node
 }
 
 /// Returns a listener with the host and port that the broker gives to its clients. If the host is null, each client

@@ -1,12 +1,12 @@
 //! Groups as JSON, in the formats of `ouzel group list --json` and `ouzel group describe --json`, with their lag. Owns
 //! the computation of lag. The coordinators supply the committed offsets, and the owners of the partitions supply the
-//! end offsets.
+//! end offsets. A node of a cluster shows only the groups that it coordinates.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::State;
-use ouzel_broker_core::MetadataImage;
+use ouzel_broker_core::Partition;
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_protocol::{AssignedTopic, MemberDescription, Offset, PartitionIndex, ShardIndex};
 use serde_json::{Value, json};
@@ -16,6 +16,7 @@ use super::answer::{Answer, Named, Refusal, json_of};
 use super::lane::{self, CommittedAt, GroupDetail};
 use super::shards::Asking;
 use super::topics::statuses;
+use super::view::View;
 use crate::groups::partition_of;
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 use crate::rows::PartitionRef;
@@ -41,11 +42,16 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Answer {
 
 pub(super) async fn describe(State(admin): State<Arc<Admin>>, Named(group_id): Named<String>) -> Answer {
     let mut asking = admin.shards.asking();
-    let image = asking.image().await?;
+    let view = asking.view().await?;
     let unknown =
         || Refusal::not_found(format!("there is no group {group_id}"), "its coordinator has no group with this name");
-    let topic = image.topic_named(OFFSETS_TOPIC).ok_or_else(unknown)?;
-    let shard = topic.partition(partition_of(topic, &group_id).partition).ok_or_else(unknown)?.shard;
+    let topic = view.image.topic_named(OFFSETS_TOPIC).ok_or_else(unknown)?;
+    let Partition { leader, shard, .. } =
+        view.resolve(topic.partition(partition_of(topic, &group_id).partition).ok_or_else(unknown)?);
+    if leader != Some(view.node) {
+        let what = format!("group {group_id} cannot be shown by this node");
+        return Err(Refusal::unavailable(what, view.referral("coordinator", leader)));
+    }
     let asked = group_id.clone();
     let answer = asking.one(shard, Call::in_turn(|here| lane::group(here, asked))).await;
     let looked = answer.map_err(|why| Refusal::by_shard(shard, why))?;
@@ -53,9 +59,9 @@ pub(super) async fn describe(State(admin): State<Arc<Admin>>, Named(group_id): N
         |why: Unavailable| Refusal::unavailable(format!("group {group_id} cannot be shown now"), why.sentence());
     let group = looked.map_err(unread)?.ok_or_else(unknown)?;
     let GroupDetail { describe, committed, committed_count } = *group;
-    let (described, members_left_out) = describe(&image, ADMIN_ROW_COUNT_MAX);
+    let (described, members_left_out) = describe(&view.image, ADMIN_ROW_COUNT_MAX);
     let (rows, left_out) = rows(&described.members, &committed, committed_count);
-    let ends = ends(&mut asking, &image, rows.keys().copied()).await;
+    let ends = ends(&mut asking, &view, rows.keys().copied()).await;
     let offsets: Vec<Value> = rows
         .iter()
         .zip(ends)
@@ -142,16 +148,15 @@ pub(super) fn lag(committed: Offset, end: Offset) -> u64 {
     end.0.saturating_sub(committed.0)
 }
 
-/// Returns the high watermark of each row's partition; `None` if it is unknown.
+/// Returns the high watermark of each row's partition, from this node's copy; `None` if it has none.
 pub(super) async fn ends(
     asking: &mut Asking<'_>,
-    image: &MetadataImage,
+    view: &View,
     rows: impl Iterator<Item = (&str, PartitionIndex)>,
 ) -> Vec<Option<Offset>> {
-    let nobody = ShardIndex(u16::MAX);
     let placed = rows.map(|(topic, partition)| {
-        let topic = image.topic_named(topic);
-        let shard = topic.and_then(|topic| topic.partition(partition)).map_or(nobody, |partition| partition.shard);
+        let topic = view.image.topic_named(topic);
+        let shard = topic.and_then(|topic| topic.partition(partition)).and_then(|partition| view.shard_here(partition));
         let topic_id = topic.map(|topic| topic.topic_id).unwrap_or_default();
         (PartitionRef { topic_id, partition }, shard)
     });

@@ -234,7 +234,7 @@ pub(super) async fn shard(here: Rc<Observed>) -> Box<ShardSnapshot> {
     })
 }
 
-/// Returns traffic and size of the shard's partitions, summed by topic.
+/// Returns traffic and size of the shard's partitions, summed by topic. The copies of followers count too.
 pub(super) async fn topics(here: Rc<Observed>, kept: Arc<KeptTopics>) -> TopicsSnapshot {
     let state = &*here.state;
     let image = state.topics.image();
@@ -244,7 +244,7 @@ pub(super) async fn topics(here: Rc<Observed>, kept: Arc<KeptTopics>) -> TopicsS
         let mut totals = TopicTotals::default();
         for partition in &topic.partitions {
             steps.step().await;
-            if partition.shard != state.index {
+            if !state.topics.stores(partition) {
                 continue;
             }
             // The partition may have been dropped since the image was made.

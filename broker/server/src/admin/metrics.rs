@@ -9,6 +9,7 @@
 //! Counters that are summed over shards must not fall because a shard did not respond. Its last response is used
 //! instead.
 
+mod cluster;
 #[cfg(test)]
 mod documents;
 mod groups;
@@ -73,16 +74,17 @@ pub(super) fn queues(address: &Mailboxes) -> [(&'static str, usize); 7] {
 pub(super) async fn answer(State(admin): State<Arc<Admin>>) -> Response {
     let mut text = Text::default();
     let mut asking = admin.shards.asking();
-    let image = asking.image().await.ok();
-    node(&mut text, &admin, image.as_deref());
+    let view = asking.view().await.ok();
+    node(&mut text, &admin, view.as_ref().map(|view| &*view.image));
     host::write(&mut text, admin.started);
     let asked = asking.all(|| Call::in_turn(lane::shard)).await;
     let answers: Vec<_> = asked.into_iter().map(|answer| answer.map(Arc::from)).collect();
     let known = noted(&admin.last_known.shards, &answers);
     shards::write(&mut text, &answers, admin.shards.addresses());
     requests::write(&mut text, &known);
-    if let Some(image) = image {
-        let kept = Arc::new(kept_topics(&image));
+    if let Some(view) = view {
+        cluster::write(&mut text, &view);
+        let kept = Arc::new(kept_topics(&view.image));
         let question = || {
             let kept = Arc::clone(&kept);
             Call::in_turn(|here| lane::topics(here, kept))
@@ -90,9 +92,9 @@ pub(super) async fn answer(State(admin): State<Arc<Admin>>) -> Response {
         let asked = asking.all(question).await;
         let answers: Vec<_> = asked.into_iter().map(|answer| answer.map(Arc::new)).collect();
         topics::write(&mut text, &kept, &noted(&admin.last_known.topics, &answers));
-        let lagging = groups::ask(&mut asking, &image).await;
+        let lagging = groups::ask(&mut asking, &view).await;
         groups::write(&mut text, &lagging);
-        left_out(&mut text, &image, &lagging);
+        left_out(&mut text, &view.image, &lagging);
     }
     ([(header::CONTENT_TYPE, text::CONTENT_TYPE)], text.finish()).into_response()
 }

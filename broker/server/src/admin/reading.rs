@@ -1,17 +1,21 @@
 //! Reads records for the admin server, on the owner's side. Finds the first offset, reads as a fetch does, and counts
 //! the memory until the admin server has released the records. Never waits for memory and never parks: a shard without
-//! free memory refuses. Runs on every shard, each read in a task of its own.
+//! free memory refuses. Runs on every shard, each read in a task of its own. A follower reads too: its copy has only
+//! committed batches.
 
 use std::rc::Rc;
 
 use bytes::Bytes;
+use ouzel_broker_core::Partition;
 use ouzel_protocol::{ErrorCode, Offset, OffsetSpec};
 use ouzel_runtime::remote_oneshot::Receiver;
+use ouzel_storage::StorageError;
 
 use super::lane::Observed;
+use crate::error_map;
 use crate::limits::ADMIN_READ_BYTES_MAX;
 use crate::partitions::owner;
-use crate::rows::{PartitionRef, ReadRow};
+use crate::rows::PartitionRef;
 use crate::shard::state::ShardState;
 
 /// The place where a read begins.
@@ -47,43 +51,33 @@ pub(super) async fn read(
     if state.stopping.is_set() {
         return Err(ErrorCode::ShuttingDown);
     }
-    let (_, topic) = state.topics.owned_with_topic(at)?;
-    let offset = begin(state, at, from).await?;
+    let topic = state.topics.image().topic(at.topic_id).cloned().ok_or(ErrorCode::UnknownTopicId)?;
+    let partition = *topic.partition(at.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let found = async |spec| owner::offset_in(state, partition, spec).await.map(|outcome| outcome.offset);
+    let (log_start, high_watermark) = (found(OffsetSpec::Earliest).await?, found(OffsetSpec::Latest).await?);
+    let from = match from {
+        ReadFrom::Offset(offset) => offset,
+        ReadFrom::At(spec) => found(spec).await?,
+        ReadFrom::Last(count) => Offset(high_watermark.0.saturating_sub(count)).max(log_start),
+    };
     let largest = bytes_max.max(topic.config.rules().message_bytes_max as usize).min(state.budget.record_bytes);
     let mut permit = state.memory.records_at_once(largest).ok_or(ErrorCode::Overloaded)?;
-    let row = ReadRow { at, offset, bytes_max };
-    let outcome = owner::read(state, &[row], bytes_max, true).await.pop().ok_or(ErrorCode::Unknown)?;
-    if !outcome.error.is_none() {
-        return Err(outcome.error);
-    }
-    let unused = permit.count().saturating_sub(outcome.bytes());
+    let records = if from == high_watermark { Ok(Vec::new()) } else { stored(state, partition, from).await };
+    let records = records.map_err(|error| error_map::of_storage(&error))?;
+    let unused = permit.count().saturating_sub(records.iter().map(Bytes::len).sum());
     drop(permit.split(unused));
     state.shard.spawn(async move {
         // No message is ever sent: the channel only closes.
         let _ = released.await;
         drop(permit);
     });
-    Ok(ReadPart {
-        from: offset,
-        log_start: outcome.log_start,
-        high_watermark: outcome.high_watermark,
-        records: outcome.records,
-    })
+    Ok(ReadPart { from, log_start, high_watermark, records })
 }
 
-async fn begin(state: &ShardState, at: PartitionRef, from: ReadFrom) -> Result<Offset, ErrorCode> {
-    match from {
-        ReadFrom::Offset(offset) => Ok(offset),
-        ReadFrom::At(spec) => found(state, at, spec).await,
-        ReadFrom::Last(count) => {
-            let end = found(state, at, OffsetSpec::Latest).await?;
-            let log_start = found(state, at, OffsetSpec::Earliest).await?;
-            Ok(Offset(end.0.saturating_sub(count)).max(log_start))
-        }
+async fn stored(state: &ShardState, partition: Partition, from: Offset) -> Result<Vec<Bytes>, StorageError> {
+    let plan = state.store.plan_read(partition.partition_id, from, ADMIN_READ_BYTES_MAX, true)?;
+    if plan.needs_disk() {
+        return owner::catch_up(state, partition.partition_id, from, ADMIN_READ_BYTES_MAX, true).await;
     }
-}
-
-async fn found(state: &ShardState, at: PartitionRef, spec: OffsetSpec) -> Result<Offset, ErrorCode> {
-    let outcome = owner::offsets(state, &[(at, spec)]).await.pop().ok_or(ErrorCode::Unknown)?;
-    if outcome.error.is_none() { Ok(outcome.offset) } else { Err(outcome.error) }
+    state.store.read(plan).await
 }

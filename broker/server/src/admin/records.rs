@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use super::Admin;
 use super::answer::{Answer, Named, Refusal, json_of};
 use super::reading::{self, ReadFrom, ReadPart};
+use super::view::View;
 use crate::limits;
 use crate::rows::PartitionRef;
 use crate::shard::calls::Call;
@@ -42,14 +43,14 @@ pub(super) async fn list(
     RawQuery(query): RawQuery,
 ) -> Answer {
     let query = Query::parse(query.as_deref().unwrap_or_default())?;
-    let image = admin.shards.asking().image().await?;
-    let topic = image.topic_named(&name).ok_or_else(|| {
+    let view = admin.shards.asking().view().await?;
+    let topic = view.image.topic_named(&name).ok_or_else(|| {
         Refusal::not_found(format!("there is no topic {name}"), "the metadata has no topic of this name")
     })?;
     let mut gathered = Gathered::new(&query);
     let mut from = query.from;
     loop {
-        let part = read(&admin, topic, PartitionIndex(partition), from, &mut gathered).await?;
+        let part = read(&admin, &view, topic, PartitionIndex(partition), from, &mut gathered).await?;
         // If the offset has not moved, another read would not find more.
         let is_end = gathered.next >= part.high_watermark || gathered.next == part.from;
         if is_end || gathered.is_full() {
@@ -69,22 +70,28 @@ pub(super) async fn list(
 /// Reads one part from the owner and decodes it. Releases the memory of its records before the next wait.
 async fn read(
     admin: &Admin,
+    view: &View,
     topic: &Topic,
     partition: PartitionIndex,
     from: ReadFrom,
     gathered: &mut Gathered,
 ) -> Result<ReadPart, Refusal> {
     let place = format!("partition {} of {}", partition.0, topic.name);
-    let owner = topic.partition(partition).ok_or_else(|| {
+    let placed = topic.partition(partition).ok_or_else(|| {
         Refusal::not_found(format!("there is no {place}"), format!("the topic has {}", topic.partitions.len()))
+    })?;
+    let shard = view.shard_here(placed).ok_or_else(|| {
+        Refusal::unavailable(
+            format!("{place} is not on this node"),
+            view.referral("leader", view.resolve(placed).leader),
+        )
     })?;
     let at = PartitionRef { topic_id: topic.topic_id, partition };
     let (letting_go, held) = remote_oneshot::channel();
     let question = Call::in_task(move |here| reading::read(here, at, from, held));
     let within = Duration::from_millis(limits::ADMIN_TASK_MS_MAX);
-    let answer = admin.shards.ask_within(within, owner.shard, question).await;
-    let mut part =
-        answer.map_err(|why| Refusal::by_shard(owner.shard, why))?.map_err(|error| refused(&place, error))?;
+    let answer = admin.shards.ask_within(within, shard, question).await;
+    let mut part = answer.map_err(|why| Refusal::by_shard(shard, why))?.map_err(|error| refused(&place, error))?;
     let opened = gathered.open(&part);
     part.records.clear();
     drop(letting_go);

@@ -3,18 +3,18 @@
 //! admin thread. The thread that starts the broker only reports the phase.
 
 use std::collections::BTreeSet;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::select_ok;
-use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::ShardIndex;
 use ouzel_runtime::remote_oneshot::Receiver;
 use ouzel_runtime::{Mailbox, SendError};
 use tokio::time::{Instant, timeout_at};
 
 use super::lane::Observed;
+use super::view::View;
 use crate::groups::Groups;
 use crate::limits;
 use crate::shard::calls::{Call, Prepared};
@@ -124,10 +124,10 @@ pub(crate) struct Asking<'a, S = Observed> {
 }
 
 impl Asking<'_> {
-    /// Returns the metadata image of the first shard that responds. A client learns that its change is made only after
+    /// Returns the view of the first shard that responds. A client learns that its change is made only after
     /// every shard serves from it, so no image lacks a change that a client knows of.
-    pub(crate) async fn image(&mut self) -> Result<Arc<MetadataImage>, NoResponse> {
-        self.first(|| Call::<Observed>::in_turn(async |here| here.state.topics.image())).await
+    pub(crate) async fn view(&mut self) -> Result<View, NoResponse> {
+        self.first(|| Call::<Observed>::in_turn(async |here| View::of(&here.state))).await
     }
 }
 

@@ -16,7 +16,7 @@ use crate::rows::{PartitionRef, PartitionStatus};
 use crate::shard::calls::Call;
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Answer {
-    let image = admin.shards.asking().image().await?;
+    let image = admin.shards.asking().view().await?.image;
     let topics: Vec<Value> = image
         .topics()
         .take(ADMIN_ROW_COUNT_MAX)
@@ -34,20 +34,28 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Answer {
 
 pub(super) async fn describe(State(admin): State<Arc<Admin>>, Named(name): Named<String>) -> Answer {
     let mut asking = admin.shards.asking();
-    let image = asking.image().await?;
-    let topic = image.topic_named(&name).ok_or_else(|| {
+    let view = asking.view().await?;
+    let topic = view.image.topic_named(&name).ok_or_else(|| {
         Refusal::not_found(format!("there is no topic {name}"), "the metadata has no topic of this name")
     })?;
     let rows: Vec<PartitionRef> =
         topic.indexed().map(|(partition, _)| PartitionRef { topic_id: topic.topic_id, partition }).collect();
-    let of_shards = topic.partitions.iter().map(|partition| partition.shard);
+    let of_shards = topic.partitions.iter().map(|partition| view.shard_here(partition));
     let statuses = statuses(&mut asking, rows.into_iter().zip(of_shards)).await;
     let partitions = topic.indexed().zip(statuses).map(|((index, partition), status)| {
+        let led = view.resolve(partition);
+        let state = match (led.leader, view.shard_here(partition)) {
+            (None, _) => PartitionStatus::OFFLINE.state,
+            (Some(_), None) => "remote",
+            (Some(_), Some(_)) => status.state,
+        };
         json!({
             "partition": index.0,
-            "shard": partition.shard.0,
-            "leader": partition.leader.map(|node| node.0),
-            "leader_epoch": partition.leader_epoch.0,
+            "shard": led.shard.0,
+            "leader": led.leader.map(|node| node.0),
+            "leader_epoch": led.leader_epoch.0,
+            "replicas": view.image.replicas(partition).iter().map(|node| node.0).collect::<Vec<_>>(),
+            "in_sync": view.leaders.in_sync(&view.image, partition).map(|node| node.0).collect::<Vec<_>>(),
             "log_start_offset": status.log_start.0,
             "end_offset": status.end_offset.0,
             "bytes": status.bytes,
@@ -55,7 +63,7 @@ pub(super) async fn describe(State(admin): State<Arc<Admin>>, Named(name): Named
             "oldest_ms": status.segments.oldest_ms,
             "newest_ms": status.segments.newest_ms,
             "uncompacted_bytes": status.segments.uncompacted_bytes,
-            "state": status.state,
+            "state": state,
         })
     });
     Ok(json_of(&json!({
@@ -70,18 +78,18 @@ fn configs(topic: &Topic) -> Map<String, Value> {
     topic.config.describe().into_iter().map(|entry| (entry.key.to_owned(), entry.value.into())).collect()
 }
 
-/// Returns the status of each partition, in the order of the rows. If an owner does not respond, its partitions are
-/// offline.
+/// Returns the status of each partition, in the order of the rows. A partition is offline if it has no shard on this
+/// node, or if that shard does not respond.
 pub(super) async fn statuses(
     asking: &mut Asking<'_>,
-    rows: impl Iterator<Item = (PartitionRef, ShardIndex)>,
+    rows: impl Iterator<Item = (PartitionRef, Option<ShardIndex>)>,
 ) -> Vec<PartitionStatus> {
     let mut of_shards: Vec<(Vec<usize>, Vec<PartitionRef>)> =
         vec![Default::default(); asking.shards().addresses().len()];
     let mut statuses = Vec::new();
     for (index, (at, shard)) in rows.enumerate() {
         statuses.push(PartitionStatus::OFFLINE);
-        if let Some((indices, rows)) = of_shards.get_mut(usize::from(shard.0)) {
+        if let Some((indices, rows)) = shard.and_then(|shard| of_shards.get_mut(usize::from(shard.0))) {
             indices.push(index);
             rows.push(at);
         }

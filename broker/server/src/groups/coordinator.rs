@@ -16,8 +16,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use ouzel_broker_core::group::{Effects, GroupCoordinator, MonotonicMs, Now, Response, Waiter};
 use ouzel_broker_core::{MetadataImage, Topic};
-use ouzel_protocol::ErrorCode;
 use ouzel_protocol::batch::check_batch;
+use ouzel_protocol::{ErrorCode, LeaderEpoch};
 use ouzel_runtime::sync::{Event, oneshot};
 use ouzel_runtime::{Instant, timeout_at};
 
@@ -32,6 +32,8 @@ use crate::shard::state::ShardState;
 
 pub(crate) struct Coordinator {
     at: PartitionRef,
+    /// The epoch in which the log was read. In any other, another node may have changed the groups.
+    epoch: LeaderEpoch,
     phase: RefCell<Phase>,
     /// Set when the log was read, or when the coordinator was given up.
     loaded: Event,
@@ -90,16 +92,17 @@ impl CoordinatorRef {
     /// [`limits::GROUP_LOAD_WAIT_MS_MAX`].
     pub(super) async fn open(groups: &Rc<Groups>, at: PartitionRef) -> Result<Self, Unavailable> {
         let deadline = groups.state.shard.now() + Duration::from_millis(limits::GROUP_LOAD_WAIT_MS_MAX);
+        groups.state.readable(at).map_err(|_| Unavailable::NotHere)?;
         Self::begin(groups, at)?.loaded(deadline).await
     }
 
     /// Returns the coordinator of a partition that this shard owns. A new coordinator starts to read its log.
     pub(super) fn begin(groups: &Rc<Groups>, at: PartitionRef) -> Result<Self, Unavailable> {
-        groups.state.topics.owned(at).map_err(|_| Unavailable::NotHere)?;
+        let epoch = groups.state.topics.owned(at).map_err(|_| Unavailable::NotHere)?.leader_epoch;
         let known = groups.coordinators.borrow().get(&at.partition).cloned();
         let coordinator = match known {
-            Some(known) if known.at == at && !known.is_gone() => known,
-            _ => Self::load(groups, at),
+            Some(known) if (known.at, known.epoch) == (at, epoch) && !known.is_gone() => known,
+            _ => Self::load(groups, at, epoch),
         };
         Ok(Self::to(groups, &coordinator))
     }
@@ -115,9 +118,9 @@ impl CoordinatorRef {
         Ok(self)
     }
 
-    fn load(groups: &Rc<Groups>, at: PartitionRef) -> Rc<Coordinator> {
+    fn load(groups: &Rc<Groups>, at: PartitionRef, epoch: LeaderEpoch) -> Rc<Coordinator> {
         let (phase, loaded, stored) = (RefCell::new(Phase::Loading), Event::new(), Stored::default());
-        let coordinator = Rc::new(Coordinator { at, phase, loaded, stored });
+        let coordinator = Rc::new(Coordinator { at, epoch, phase, loaded, stored });
         let earlier = groups.coordinators.borrow_mut().insert(at.partition, Rc::clone(&coordinator));
         if let Some(earlier) = earlier {
             earlier.give_up();
@@ -133,6 +136,7 @@ impl CoordinatorRef {
             load::groups(self.state(), self.coordinator.at, self.state().group_config).await
         };
         match groups {
+            _ if self.coordinator.is_gone() => {}
             Ok(Loaded { mut groups, tail_bytes, snapshot_bytes, snapshot_offset, .. }) => {
                 groups.set_topics(self.state().topics.image());
                 let serving = Serving {
@@ -146,7 +150,10 @@ impl CoordinatorRef {
                 let now = clock::now(self.state());
                 let _ = self.with(|serving| {
                     let effects = serving.groups.start(now);
-                    serving.groups.drop_unknown_topics();
+                    // The metadata of a cluster's node may be behind, so an unknown topic may be a new one (rule G13).
+                    if self.state().topics.image().members().is_empty() {
+                        serving.groups.drop_unknown_topics();
+                    }
                     serving.take(effects, None);
                 });
                 self.stored().snapshot_bytes.set(snapshot_bytes);
@@ -323,6 +330,9 @@ impl CoordinatorRef {
             return Ok(());
         }
         let state = self.state();
+        if !self.coordinator.is_current(state) {
+            return Err(ErrorCode::NotLeader);
+        }
         let all = batch.iter().flat_map(|pending| &pending.effects.records);
         let batches = records::batches(all, clock::now(state).wall).map_err(|_| ErrorCode::MessageTooLarge)?;
         let batch_bytes: usize = batches.iter().map(Vec::len).sum();
@@ -330,6 +340,7 @@ impl CoordinatorRef {
             at: self.coordinator.at,
             header: check_batch(&bytes).expect("what was built is a batch"),
             batch: Bytes::from(bytes),
+            copies_min: 1,
             log_append_ms: NO_STAMP,
         };
         let mut batches = owner::append(state, batches.into_iter().map(row).collect()).await;
@@ -349,6 +360,11 @@ impl Coordinator {
 
     pub(super) fn at(&self) -> PartitionRef {
         self.at
+    }
+
+    /// Returns whether this shard has led the partition ever since the log was read.
+    pub(super) fn is_current(&self, state: &ShardState) -> bool {
+        state.topics.owned(self.at).is_ok_and(|partition| partition.leader_epoch == self.epoch)
     }
 
     fn is_gone(&self) -> bool {

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use ouzel_broker_core::group::GroupListing;
 use ouzel_protocol::ShardIndex;
 
-use super::{Unavailable, at_shard, serving_here};
+use super::{Unavailable, at_shard, offsets_topic, serving_here};
 use crate::groups::Groups;
 
 /// Lists the groups in one of `states` and of one of `kinds`, in no order. An empty filter matches all groups. Also
@@ -17,7 +17,10 @@ pub(crate) async fn list(
     kinds: &[String],
 ) -> (Vec<GroupListing>, Option<Unavailable>) {
     let mut listed = Vec::new();
-    let mut failed = None;
+    let (topics, topic) = (&groups.state.topics, offsets_topic(&groups.state));
+    let is_partial =
+        topic.is_some_and(|topic| topic.partitions.iter().any(|partition| topics.resolve(partition).leader.is_none()));
+    let mut failed = is_partial.then_some(Unavailable::Failed);
     for shard in 0..groups.state.links.len() {
         let shard = ShardIndex(u16::try_from(shard).unwrap_or(u16::MAX));
         let (states, kinds) = (states.to_vec(), kinds.to_vec());

@@ -171,7 +171,7 @@ pub(super) fn topic_gone(state: &Rc<ShardState>, topic: &Topic) {
     if topic.name != OFFSETS_TOPIC {
         return;
     }
-    let ours = topic.partitions.iter().filter(|partition| partition.shard == state.index);
+    let ours = topic.partitions.iter().filter(|partition| state.topics.stores(partition));
     let ours = ours.map(|partition| partition.partition_id).collect();
     let state = Rc::clone(state);
     state.shard.clone().spawn(async move { remove(&state, ours).await });

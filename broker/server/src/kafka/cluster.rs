@@ -1,4 +1,4 @@
-//! DescribeCluster and ListPartitionReassignments. There is one node, so no partition ever moves to another.
+//! DescribeCluster and ListPartitionReassignments. No partition ever moves to other nodes.
 
 use std::rc::Rc;
 
@@ -9,7 +9,7 @@ use ouzel_protocol::kafka::{
 
 use super::metadata::{self, CLUSTER_OPERATIONS};
 use super::request::{Handled, KafkaRequest, Ticket};
-use crate::connection::told_host::told_host;
+use crate::connection::told_nodes::told_nodes;
 use crate::kafka::connection::KafkaConnection;
 
 /// Endpoint types that a request can ask for.
@@ -36,19 +36,18 @@ pub(crate) fn describe(connection: &Rc<KafkaConnection>, request: &KafkaRequest,
         return ticket.respond(connection, &response);
     }
     let cluster_id = state.cluster_id().to_string();
-    let host = told_host(connection);
-    let broker = metadata::broker(connection, &host);
-    let row = ClusterBroker {
-        broker_id: broker.node_id,
-        host: broker.host,
-        port: broker.port,
-        rack: broker.rack,
+    let nodes = told_nodes(connection);
+    let brokers = nodes.iter().map(|told| ClusterBroker {
+        broker_id: metadata::node(told.id),
+        host: &told.host,
+        port: told.port.into(),
+        rack: told.rack.as_deref(),
         is_fenced: false,
-    };
+    });
     let response = DescribeClusterResponse {
         cluster_id: &cluster_id,
-        controller_id: metadata::node(state.node),
-        brokers: [row].into_iter().collect(),
+        controller_id: metadata::controller(state, &nodes),
+        brokers: brokers.collect(),
         cluster_authorized_operations: if asked.include_cluster_authorized_operations {
             CLUSTER_OPERATIONS
         } else {

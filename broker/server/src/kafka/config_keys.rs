@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use ouzel_broker_core::group::GroupConfig;
 use ouzel_broker_core::metadata::internal::OFFSETS_PARTITION_COUNT;
-use ouzel_broker_core::{ConfigKind, ConfigOrigin, ListenerProtocol, Topic, TopicConfig, TopicSetting, limits};
+use ouzel_broker_core::{ConfigKind, ConfigOrigin, ListenerProtocol, Topic, TopicConfig, TopicSetting};
 use ouzel_protocol::kafka::config_source;
 use ouzel_protocol::kafka::config_type::{BOOLEAN, DOUBLE, INT, LIST, LONG, STRING};
 
@@ -133,7 +133,7 @@ pub(super) fn broker_rows(state: &ShardState, peer: SocketAddr) -> Vec<Row> {
         fixed(
             "default.replication.factor",
             INT,
-            limits::REPLICATION_FACTOR_DEFAULT,
+            state.topics.image().replication_factor_default(),
             true,
             "Default replication factor of new topics.",
         ),
@@ -157,6 +157,8 @@ pub(super) fn broker_rows(state: &ShardState, peer: SocketAddr) -> Vec<Row> {
             "The largest request that is accepted, in bytes; it depends on the memory of a shard.",
         ),
     ];
+    let rack = state.topics.image().members().get(&state.node).and_then(|member| member.registration.rack.clone());
+    rows.extend(rack.map(|rack| fixed("broker.rack", STRING, rack, false, "The rack of this node.")));
     rows.extend(cluster_rows(state));
     rows.sort_by_key(|row| row.name);
     rows

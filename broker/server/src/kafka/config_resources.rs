@@ -8,6 +8,7 @@ use ouzel_protocol::kafka::{
 
 use super::metadata;
 use super::request::{Handled, KafkaRequest, Ticket};
+use crate::connection::told_nodes::told_nodes;
 use crate::kafka::connection::KafkaConnection;
 use crate::shard::metadata_changes::refresh;
 
@@ -36,11 +37,12 @@ pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequ
     let state = &connection.state;
     refresh(state).await;
     let image = state.topics.image();
-    let node = metadata::node(state.node).to_string();
+    let nodes: Vec<String> = told_nodes(connection).iter().map(|told| metadata::node(told.id).to_string()).collect();
     let resource = |resource_type, resource_name| ConfigResource { resource_name, resource_type };
     let topics = image.topics().filter(|_| is_wanted(resource_type::TOPIC));
     let topics = topics.map(|topic| resource(resource_type::TOPIC, &topic.name));
-    let brokers = is_wanted(resource_type::BROKER).then(|| resource(resource_type::BROKER, &node));
+    let brokers = nodes.iter().filter(|_| is_wanted(resource_type::BROKER));
+    let brokers = brokers.map(|node| resource(resource_type::BROKER, node));
     let config_resources = topics.chain(brokers).collect();
     ticket.respond(
         connection,

@@ -10,7 +10,7 @@ use ouzel_protocol::kafka::{
 
 use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
 use super::request::{Handled, KafkaRequest, Ticket};
-use super::{metadata, names, replicas};
+use super::{names, replicas};
 use crate::kafka::connection::KafkaConnection;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
@@ -67,7 +67,7 @@ fn to_add(state: &ShardState, asked: &CreatePartitionsTopic<'_>) -> Result<Comma
             return refused(KafkaError::INVALID_REPLICA_ASSIGNMENT, message);
         }
         for assignment in assignments {
-            replicas::check(metadata::node(state.node), &assignment.broker_ids)?;
+            replicas::check(state, &assignment.broker_ids)?;
         }
     }
     Ok(Command::AlterTopic {

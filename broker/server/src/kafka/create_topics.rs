@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use ouzel_broker_core::{Command, ConfigEntry, TopicConfig, limits};
+use ouzel_broker_core::{Command, ConfigEntry, TopicConfig};
 use ouzel_protocol::kafka::{
     CreatableTopic, CreateTopicsRequest, CreateTopicsResponse, CreatedConfig, CreatedTopic, KafkaError,
 };
@@ -11,7 +11,7 @@ use ouzel_protocol::{TopicId, check_topic_name};
 
 use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
 use super::request::{Handled, KafkaRequest, Ticket};
-use super::{config_keys, metadata, replicas};
+use super::{config_keys, replicas};
 use crate::kafka::connection::KafkaConnection;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
@@ -57,7 +57,7 @@ fn to_create(
     }
     let (partitions, replication_factor) = counts(state, asked)?;
     let configs = configs(asked)?;
-    let topic_id = TopicId(rand::random::<u128>().max(1));
+    let topic_id = TopicId(state.shard.random().max(1));
     let entries = configs.iter().map(|(key, value)| (key.as_str(), value.as_str()));
     // Illegal settings are refused when the command is proposed, with a message of their own.
     let effective = TopicConfig::from_entries(entries).unwrap_or_default();
@@ -75,7 +75,7 @@ fn to_create(
 /// Returns the number of partitions and of replicas for a new topic.
 fn counts(state: &ShardState, asked: &CreatableTopic<'_>) -> Result<(u32, u16), Refusal> {
     if !asked.assignments.is_empty() {
-        return Ok((assigned(metadata::node(state.node), asked)?, limits::REPLICATION_FACTOR_DEFAULT));
+        return Ok((assigned(state, asked)?, 1));
     }
     let partitions = match asked.num_partitions {
         BROKERS_CHOICE => state.partition_count_default(),
@@ -85,7 +85,7 @@ fn counts(state: &ShardState, asked: &CreatableTopic<'_>) -> Result<(u32, u16), 
         })?,
     };
     let replication_factor = match i32::from(asked.replication_factor) {
-        BROKERS_CHOICE => limits::REPLICATION_FACTOR_DEFAULT,
+        BROKERS_CHOICE => state.topics.image().replication_factor_default(),
         factor => u16::try_from(factor).ok().filter(|factor| *factor > 0).ok_or_else(|| {
             let message = "Replication factor must be larger than 0, or -1 to use the default value.";
             Refusal::new(KafkaError::INVALID_REPLICATION_FACTOR, message)
@@ -96,7 +96,7 @@ fn counts(state: &ShardState, asked: &CreatableTopic<'_>) -> Result<(u32, u16), 
 
 /// Returns the number of partitions that a client placed by hand. Their indexes must begin at 0 and have no gap, and
 /// each partition must be on this node.
-fn assigned(this_node: i32, asked: &CreatableTopic<'_>) -> Result<u32, Refusal> {
+fn assigned(state: &ShardState, asked: &CreatableTopic<'_>) -> Result<u32, Refusal> {
     let refused = |error, message: String| Err(Refusal::new(error, message));
     for (is_given, what) in [
         (asked.num_partitions != BROKERS_CHOICE, "numPartitions"),
@@ -109,7 +109,7 @@ fn assigned(this_node: i32, asked: &CreatableTopic<'_>) -> Result<u32, Refusal> 
     }
     let mut indices = BTreeSet::new();
     for assignment in &asked.assignments {
-        replicas::check(this_node, &assignment.broker_ids)?;
+        replicas::check(state, &assignment.broker_ids)?;
         if !indices.insert(assignment.partition_index) {
             let index = assignment.partition_index;
             let message = format!("Found multiple manual partition assignments for partition {index}");

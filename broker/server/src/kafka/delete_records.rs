@@ -45,7 +45,7 @@ pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequ
             .map(|(row, outcome)| DeleteRecordsPartitionResponse {
                 partition_index: row.partition_index,
                 low_watermark: outcome.map_or(-1, |start| i64::try_from(start.0).unwrap_or(i64::MAX)),
-                error_code: outcome.err().map_or(KafkaError::NONE, error_map::kafka),
+                error_code: outcome.err().map_or(KafkaError::NONE, error_map::of_partition),
             })
             .collect(),
     });

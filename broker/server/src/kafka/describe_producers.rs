@@ -76,8 +76,8 @@ fn partition(partition_index: i32, outcome: &Result<Vec<KnownProducer>, ErrorCod
     };
     ProducersPartition {
         partition_index,
-        error_code: outcome.as_ref().err().map_or(KafkaError::NONE, |error| error_map::kafka(*error)),
-        error_message: outcome.as_ref().err().map(|error| error_map::kafka(*error).sentence()),
+        error_code: outcome.as_ref().err().map_or(KafkaError::NONE, |error| error_map::of_partition(*error)),
+        error_message: outcome.as_ref().err().map(|error| error_map::of_partition(*error).sentence()),
         active_producers: outcome.iter().flatten().map(row).collect(),
     }
 }

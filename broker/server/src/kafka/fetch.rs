@@ -15,6 +15,7 @@ use ouzel_runtime::{Instant, Outgoing};
 use smallvec::SmallVec;
 
 use super::fetch_session::{FetchSession, Finding, News, read_row};
+use super::leader_hint::LeaderHints;
 use super::names;
 use super::request::{Header, KafkaRequest, Ticket};
 use super::{convert, metadata};
@@ -31,6 +32,8 @@ use crate::wire_protocol::TopicsBy;
 
 /// First version in which requests name topics by id (KIP-516).
 const IDS_FROM: i16 = 13;
+/// First version in which responses name new leaders with their addresses (KIP-951).
+const HINTS_FROM: i16 = 16;
 /// Session id and epoch of a client that uses no sessions, such as librdkafka.
 const NO_SESSION: (i32, i32) = (0, -1);
 
@@ -56,7 +59,7 @@ impl SessionSlot {
         let had = self.memory.take();
         let had_bytes = had.as_ref().map_or(0, Permit::count);
         drop(had);
-        let id = rand::random_range(1..=i32::MAX);
+        let id = (state.shard.random() as i32 & i32::MAX).max(1);
         let taken = FetchSession::take_up(&mut kept, fetch, topics_by, id, state.memory.session_bytes_free());
         let session = taken.as_ref().ok().and_then(Option::as_ref).or(kept.as_ref());
         let bytes = session.map_or(0, FetchSession::bytes);
@@ -237,9 +240,16 @@ fn respond_outside(
     ticket: Ticket,
     records: impl FnMut(&mut Outgoing, usize),
 ) -> Result<(), Fault> {
-    let mut rows = Few::new();
+    let (mut rows, mut hints) = (Few::new(), LeaderHints::default());
     for topic in &fetch.topics {
-        rows.extend(topic.partitions.iter().zip(&mut findings).map(|(asked, found)| found.response(asked.partition)));
+        rows.extend(topic.partitions.iter().zip(&mut findings).map(|(asked, found)| {
+            let mut row = found.response(asked.partition);
+            if ticket.version() >= HINTS_FROM {
+                row.current_leader =
+                    hints.of(connection, found.error, || names::partition_ref(topic.topic_id, asked.partition));
+            }
+            row
+        }));
     }
     let mut rest = rows.as_slice();
     let topics = fetch.topics.iter().map(|topic| {
@@ -247,7 +257,11 @@ fn respond_outside(
         FetchTopicResponse { topic: topic.topic, topic_id: topic.topic_id, partitions }
     });
     let topics: Few<_> = topics.collect();
-    let response = FetchResponse { responses: topics.as_slice().into(), ..FetchResponse::default() };
+    let response = FetchResponse {
+        responses: topics.as_slice().into(),
+        node_endpoints: hints.endpoints(),
+        ..FetchResponse::default()
+    };
     ticket.respond_with_records(connection, &response, records)
 }
 
@@ -259,7 +273,7 @@ fn gather_for_kafka<'c>(
     wanted: &Wanted,
 ) -> Option<(Gathering<'c>, (Permit, Permit))> {
     let image = connection.state.topics.image();
-    if rows.clone().zip(epochs).any(|(row, epoch)| epoch_error(&image, (row.at, epoch)).is_some()) {
+    if rows.clone().zip(epochs).any(|(row, epoch)| epoch_error(&connection.state, &image, (row.at, epoch)).is_some()) {
         return None;
     }
     gather(connection, &connection.scratch.gathered, rows, wanted, |pieces| !convert::has_native(pieces))
@@ -333,11 +347,17 @@ fn respond_news(
     records: impl FnMut(&mut Outgoing, usize),
 ) -> Result<(), Fault> {
     let answered = {
-        let rows = session.response_rows(news);
+        let (mut rows, mut hints) = (session.response_rows(news), LeaderHints::default());
+        if ticket.version() >= HINTS_FROM {
+            for (row, (position, found)) in rows.iter_mut().zip(news) {
+                row.current_leader = hints.of(connection, found.error, || session.rows()[*position].at());
+            }
+        }
         let responses = session.responses(news, &rows);
         let response = FetchResponse {
             session_id: session.id(),
             responses: responses.as_slice().into(),
+            node_endpoints: hints.endpoints(),
             ..FetchResponse::default()
         };
         ticket.respond_with_records(connection, &response, records)
@@ -387,12 +407,12 @@ async fn found(
 /// Compares the leader epochs that a client knows with the current ones. Returns an error for each one that differs.
 fn epoch_errors(state: &ShardState, asked: impl Iterator<Item = (PartitionRef, i32)>) -> Vec<Option<KafkaError>> {
     let image = state.topics.image();
-    asked.map(|asked| epoch_error(&image, asked)).collect()
+    asked.map(|asked| epoch_error(state, &image, asked)).collect()
 }
 
-fn epoch_error(image: &MetadataImage, (at, epoch): (PartitionRef, i32)) -> Option<KafkaError> {
+fn epoch_error(state: &ShardState, image: &MetadataImage, (at, epoch): (PartitionRef, i32)) -> Option<KafkaError> {
     let partition = image.partition(at.topic_id, at.partition)?;
-    check_epoch(epoch, metadata::epoch(partition)).err()
+    check_epoch(epoch, metadata::epoch(&state.topics.resolve(partition))).err()
 }
 
 /// Compares the leader epoch that a client knows, -1 for none, with the current one (KIP-320).

@@ -18,7 +18,7 @@ pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequ
     } else if state.stopping.is_set() {
         Err(KafkaError::COORDINATOR_NOT_AVAILABLE)
     } else {
-        new_producer_id(state).await.map_err(|(error, _)| error_map::kafka(error))
+        new_producer_id(state).await.map_err(|(error, _)| error_map::without_producer_id(error))
     };
     let response = match taken {
         Ok(id) => InitProducerIdResponse {

@@ -45,7 +45,7 @@ fn response_row(row: &LeaderEpochPartition, found: &EpochEnd) -> LeaderEpochPart
     let signed = |epoch: LeaderEpoch| i32::try_from(epoch.0).unwrap_or(i32::MAX);
     let error_code = match error {
         ErrorCode::None => fetch::check_epoch(row.current_leader_epoch, signed(current)).err(),
-        error => Some(error_map::kafka(error)),
+        error => Some(error_map::of_partition(error)),
     };
     let known = end.filter(|_| error_code.is_none());
     LeaderEpochPartitionResponse {

@@ -102,7 +102,7 @@ fn response_row(row: &ListOffsetsPartition, outcome: &OffsetOutcome, version: i1
     };
     let Some(point) = Point::of(row.timestamp, version) else { return refused(KafkaError::UNSUPPORTED_VERSION) };
     if outcome.error != ErrorCode::None {
-        return refused(error_map::kafka(outcome.error));
+        return refused(error_map::of_partition(outcome.error));
     }
     let epoch = i32::try_from(outcome.leader_epoch.0).unwrap_or(i32::MAX);
     if let Err(error) = super::fetch::check_epoch(row.current_leader_epoch, epoch) {

@@ -1,5 +1,5 @@
-//! DescribeLogDirs: the data directory, and the bytes that each partition takes in it, from the owners of the
-//! partitions. Unknown topics and partitions are left out, as in Kafka.
+//! DescribeLogDirs: the data directory, and the bytes that each partition takes in it, as a leader or as a
+//! follower. Unknown topics and partitions are left out, as in Kafka.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

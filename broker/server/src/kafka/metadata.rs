@@ -1,5 +1,5 @@
-//! Metadata: the broker, and topics with their partitions. Creates a missing topic if the request and the configuration
-//! allow it.
+//! Metadata: the brokers, and topics with their partitions. Creates a missing topic if the request and the
+//! configuration allow it.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -10,12 +10,11 @@ use ouzel_protocol::kafka::{
     AUTHORIZED_OPERATIONS_NONE, KafkaError, MetadataBroker, MetadataPartition, MetadataRequest, MetadataRequestTopic,
     MetadataResponse, MetadataTopic,
 };
-use ouzel_protocol::{NodeId, PartitionIndex, TopicId, check_topic_name};
+use ouzel_protocol::{NodeId, PartitionIndex, SetId, TopicId, check_topic_name};
 
 use super::names;
 use super::request::{Handled, KafkaRequest, Ticket};
-use crate::connection::Connection;
-use crate::connection::told_host::told_host;
+use crate::connection::told_nodes::{ToldNode, told_and_departed_nodes};
 use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::shard::metadata_changes::{create_with_defaults, refresh};
@@ -51,14 +50,14 @@ pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequ
         }
     };
     let cluster_id = state.cluster_id().to_string();
-    let host = told_host(connection);
+    let nodes = told_and_departed_nodes(connection);
     let topic_operations = asked.include_topic_authorized_operations.then_some(TOPIC_OPERATIONS);
     let cluster_operations = asked.include_cluster_authorized_operations.then_some(CLUSTER_OPERATIONS);
     let response = MetadataResponse {
-        brokers: [broker(connection, &host)].into_iter().collect(),
+        brokers: nodes.iter().map(broker).collect(),
         cluster_id: Some(&cluster_id),
-        controller_id: node(state.node),
-        topics: found.iter().map(|found| row(state, found, topic_operations)).collect(),
+        controller_id: controller(state, &nodes),
+        topics: found.iter().map(|found| row(state, &nodes, found, topic_operations)).collect(),
         cluster_authorized_operations: cluster_operations.unwrap_or(AUTHORIZED_OPERATIONS_NONE),
         ..MetadataResponse::default()
     };
@@ -79,11 +78,14 @@ pub(super) fn node(node: NodeId) -> i32 {
     i32::try_from(node.0).unwrap_or(i32::MAX)
 }
 
-/// Returns this node with the address of the listener that the client connected to. `host` is [`told_host`] of the same
-/// connection.
-pub(super) fn broker<'a>(connection: &Connection, host: &'a str) -> MetadataBroker<'a> {
-    let port = connection.listener().endpoint.port;
-    MetadataBroker { node_id: node(connection.state.node), host, port: port.into(), rack: None }
+/// Returns the node for administrative requests: the leader of the metadata, or else this node, which forwards them.
+pub(super) fn controller(state: &ShardState, nodes: &[ToldNode]) -> i32 {
+    let leader = state.topics.leaders().leader(SetId::METADATA);
+    node(leader.filter(|leader| nodes.iter().any(|told| told.id == *leader)).unwrap_or(state.node))
+}
+
+fn broker(told: &ToldNode) -> MetadataBroker<'_> {
+    MetadataBroker { node_id: node(told.id), host: &told.host, port: told.port.into(), rack: told.rack.as_deref() }
 }
 
 async fn all(state: &ShardState) -> Vec<Found> {
@@ -108,6 +110,10 @@ async fn find(state: &ShardState, asked: &MetadataRequestTopic<'_>, may_create: 
     if check_topic_name(name).is_err() {
         return refused(KafkaError::INVALID_TOPIC_EXCEPTION);
     }
+    // This node has not caught up with its cluster yet.
+    if !state.topics.leaders().is_started {
+        return refused(KafkaError::LEADER_NOT_AVAILABLE);
+    }
     if !(may_create && state.topic_defaults.auto_create) {
         return refused(KafkaError::UNKNOWN_TOPIC_OR_PARTITION);
     }
@@ -117,14 +123,17 @@ async fn find(state: &ShardState, asked: &MetadataRequestTopic<'_>, may_create: 
     }
 }
 
-fn row<'a>(state: &ShardState, found: &'a Found, operations: Option<i32>) -> MetadataTopic<'a> {
+fn row<'a>(state: &ShardState, nodes: &[ToldNode], found: &'a Found, operations: Option<i32>) -> MetadataTopic<'a> {
     match found {
         Found::Known(topic) => MetadataTopic {
             error_code: KafkaError::NONE,
             name: Some(&topic.name),
             topic_id: topic.topic_id,
             is_internal: topic.is_internal(),
-            partitions: topic.indexed().map(|(index, partition)| partition_row(state, index, partition)).collect(),
+            partitions: topic
+                .indexed()
+                .map(|(index, partition)| partition_row(state, nodes, index, partition))
+                .collect(),
             topic_authorized_operations: operations.unwrap_or(AUTHORIZED_OPERATIONS_NONE),
         },
         Found::Refused { error, name, topic_id } => MetadataTopic {
@@ -136,24 +145,28 @@ fn row<'a>(state: &ShardState, found: &'a Found, operations: Option<i32>) -> Met
     }
 }
 
+/// Describes a partition of the metadata. A leader that is not among `nodes` counts as none.
 pub(super) fn partition_row<'a>(
     state: &ShardState,
+    nodes: &[ToldNode],
     index: PartitionIndex,
     partition: &Partition,
 ) -> MetadataPartition<'a> {
-    let leader = partition.leader.map(node);
+    let (image, leaders) = (state.topics.image(), state.topics.leaders());
+    let (present, replicas) = (leaders.resolve(&image, partition), image.replicas(partition).iter().copied());
+    let leader = present.leader.filter(|leader| nodes.iter().any(|told| told.id == *leader)).map(node);
     MetadataPartition {
         error_code: if leader.is_some() { KafkaError::NONE } else { KafkaError::LEADER_NOT_AVAILABLE },
         partition_index: i32::try_from(index.0).unwrap_or(i32::MAX),
         leader_id: leader.unwrap_or(-1),
-        leader_epoch: epoch(partition),
-        replica_nodes: [node(state.node)].into_iter().collect(),
-        isr_nodes: [node(state.node)].into_iter().collect(),
-        ..MetadataPartition::default()
+        leader_epoch: epoch(&present),
+        replica_nodes: replicas.clone().map(node).collect(),
+        isr_nodes: leaders.in_sync(&image, partition).map(node).collect(),
+        offline_replicas: replicas.filter(|replica| !leaders.is_live(*replica)).map(node).collect(),
     }
 }
 
-/// Returns the leader epoch of a partition in the type that Kafka's messages use.
+/// Returns the leader epoch of a resolved partition in the type that Kafka's messages use.
 pub(super) fn epoch(partition: &Partition) -> i32 {
     i32::try_from(partition.leader_epoch.0).unwrap_or(i32::MAX)
 }

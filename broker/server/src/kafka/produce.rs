@@ -11,6 +11,7 @@ use ouzel_protocol::kafka::{
 use ouzel_protocol::{BatchHeader, ErrorCode};
 use smallvec::SmallVec;
 
+use super::leader_hint::LeaderHints;
 use super::names;
 use super::request::{Header, KafkaRequest, Ticket};
 use crate::connection::request::{Arrived, RequestResources};
@@ -61,7 +62,9 @@ impl ProduceConnection for KafkaConnection {
         if acks == 0 {
             ticket.respond_nothing(self);
         } else {
-            let rows: SmallVec<[ProducePartitionResponse<'_>; 4]> = rows.iter().map(response_row).collect();
+            let mut hints = LeaderHints::default();
+            let rows: SmallVec<[ProducePartitionResponse<'_>; 4]> =
+                rows.iter().map(|row| response_row(self, row, &mut hints)).collect();
             let (mut name_from, mut rows_from) = (0, 0);
             let of_topic = |&(name_to, rows_to): &(usize, usize)| {
                 let name = &topics.names[std::mem::replace(&mut name_from, name_to)..name_to];
@@ -69,7 +72,11 @@ impl ProduceConnection for KafkaConnection {
                 ProduceTopicResponse { name, partition_responses: rows.into(), ..ProduceTopicResponse::default() }
             };
             let responses: SmallVec<[ProduceTopicResponse<'_>; 2]> = topics.ends.iter().map(of_topic).collect();
-            let response = ProduceResponse { responses: responses.as_slice().into(), ..ProduceResponse::default() };
+            let response = ProduceResponse {
+                responses: responses.as_slice().into(),
+                node_endpoints: hints.endpoints(),
+                ..ProduceResponse::default()
+            };
             if let Err(fault) = ticket.respond(self, &response) {
                 self.fail(&fault);
             }
@@ -170,7 +177,7 @@ fn asked(
     arrived: Arrived<Option<Header>>,
 ) -> Asked<Produced> {
     let Arrived { received, held, .. } = arrived;
-    let acks = i8::from(produce.acks != 0);
+    let acks = produce.acks.signum() as i8;
     Asked { acks, received, held, request: Produced { header, topics } }
 }
 
@@ -179,7 +186,7 @@ fn parse(version: i16) -> impl Fn(&[u8]) -> Result<BatchHeader, ErrorCode> {
     move |bytes| check_records(Some(bytes), version).map_err(|error| error_map::of_records(&error))
 }
 
-fn response_row<'a>(row: &Row) -> ProducePartitionResponse<'a> {
+fn response_row<'a>(connection: &KafkaConnection, row: &Row, hints: &mut LeaderHints) -> ProducePartitionResponse<'a> {
     let (index, outcome) = (row.at.partition.0.cast_signed(), row.outcome());
     if outcome.error.is_none() {
         ProducePartitionResponse {
@@ -190,9 +197,11 @@ fn response_row<'a>(row: &Row) -> ProducePartitionResponse<'a> {
             ..ProducePartitionResponse::default()
         }
     } else {
+        let error_code = error_map::of_partition(outcome.error);
         ProducePartitionResponse {
             index,
-            error_code: error_map::kafka(outcome.error),
+            error_code,
+            current_leader: hints.of(connection, error_code, || row.at),
             base_offset: -1,
             error_message: Some(outcome.error.sentence()),
             ..ProducePartitionResponse::default()

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use ouzel_broker_core::{Command, MetadataError};
+use ouzel_broker_core::{Command, MetadataError, MetadataImage};
 use ouzel_protocol::kafka::KafkaError;
 
 use crate::error_map;
@@ -58,7 +58,7 @@ pub(super) async fn change_all<T>(
     }
     let made: Vec<Result<(), Refusal>> = if validate_only {
         let image = state.topics.image();
-        let check = |command| image.propose(command).map(drop).map_err(|error| Refusal::of_metadata(&error));
+        let check = |command| validate(&image, command).map_err(|error| Refusal::of_metadata(&error));
         commands.into_iter().map(check).collect()
     } else {
         let refusal = |(code, message)| Refusal::new(error_map::kafka(code), message);
@@ -71,6 +71,15 @@ pub(super) async fn change_all<T>(
         Ok(value)
     };
     values.into_iter().map(outcome).collect()
+}
+
+/// Checks whether a command is possible. A new topic may need new replica sets first.
+fn validate(image: &MetadataImage, command: Command) -> Result<(), MetadataError> {
+    let mut image = image.clone();
+    if let Some(record) = image.prerequisite(&command) {
+        image.apply(&record)?;
+    }
+    image.propose(command).map(drop)
 }
 
 /// Returns the items that a request names more than once. A client could not tell their rows in the response apart.

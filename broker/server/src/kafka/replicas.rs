@@ -1,11 +1,22 @@
-//! Replicas that a client places by hand. There is one node, so every partition has to be on this node. Owns the check.
+//! Replicas that a client places by hand. A single node accepts only itself. A cluster accepts no assignment, because
+//! partitions share replica sets, whose nodes the cluster chooses. Owns the check.
 
 use ouzel_protocol::kafka::{Array, KafkaError};
 
+use super::metadata;
 use super::refusal::Refusal;
+use crate::shard::state::ShardState;
 
 /// Checks the nodes that a client has chosen for a partition.
-pub(super) fn check(this_node: i32, nodes: &Array<'_, i32>) -> Result<(), Refusal> {
+pub(super) fn check(state: &ShardState, nodes: &Array<'_, i32>) -> Result<(), Refusal> {
+    if !state.topics.image().members().is_empty() {
+        let message = "This cluster places replicas by itself: leave out the manual partition assignment.";
+        return Err(Refusal::new(KafkaError::INVALID_REPLICA_ASSIGNMENT, message));
+    }
+    check_single(metadata::node(state.node), nodes)
+}
+
+fn check_single(this_node: i32, nodes: &Array<'_, i32>) -> Result<(), Refusal> {
     let refused = |message: String| Err(Refusal::new(KafkaError::INVALID_REPLICA_ASSIGNMENT, message));
     if let Some(stranger) = nodes.iter().find(|node| *node != this_node) {
         return refused(format!(
@@ -32,7 +43,7 @@ mod tests {
             (&[7, 8], Some("broker 8, but no such broker")),
             (&[-1], Some("broker -1, but no such broker")),
         ] {
-            let refusal = check(7, &Array::from(nodes)).err();
+            let refusal = check_single(7, &Array::from(nodes)).err();
             assert_eq!(refusal.is_some(), expected.is_some(), "{nodes:?}");
             if let (Some(refusal), Some(expected)) = (refusal, expected) {
                 assert_eq!(refusal.error, KafkaError::INVALID_REPLICA_ASSIGNMENT);

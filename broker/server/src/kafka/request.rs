@@ -93,6 +93,10 @@ pub(crate) struct Ticket {
 }
 
 impl Ticket {
+    pub(super) fn version(&self) -> i16 {
+        self.header.version
+    }
+
     /// Returns the ticket to respond with. Counts the request.
     pub(crate) fn new(header: Header, mut held: RequestResources) -> Self {
         held.asks(RequestKind::Kafka(header.api));

@@ -15,6 +15,7 @@ use ouzel_protocol::kafka::{
 
 use super::metadata::{self, TOPIC_OPERATIONS};
 use super::request::{Handled, KafkaRequest, Ticket};
+use crate::connection::told_nodes::{ToldNode, told_nodes};
 use crate::kafka::connection::KafkaConnection;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
@@ -48,9 +49,10 @@ pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequ
     };
     let sizes = topics.iter().map(|(name, topic)| (*name, topic.map_or(0, |topic| topic.partitions.len())));
     let (page, next) = cut(sizes, first, limit);
+    let nodes = told_nodes(connection);
     let rows = page.into_iter().filter_map(|(position, partitions)| {
         let (name, topic) = topics.get(position)?;
-        Some(topic.map_or_else(|| unknown(name), |topic| known(state, topic, &partitions)))
+        Some(topic.map_or_else(|| unknown(name), |topic| known(state, &nodes, topic, &partitions)))
     });
     let next_cursor = next.map(|(topic_name, partition)| TopicPartitionsCursor {
         topic_name,
@@ -90,7 +92,12 @@ fn cut<'a>(
     (page, None)
 }
 
-fn known<'a>(state: &ShardState, topic: &'a Topic, partitions: &Range<usize>) -> DescribedTopic<'a> {
+fn known<'a>(
+    state: &ShardState,
+    nodes: &[ToldNode],
+    topic: &'a Topic,
+    partitions: &Range<usize>,
+) -> DescribedTopic<'a> {
     let rows = topic.indexed().skip(partitions.start).take(partitions.len());
     let row = |row: MetadataPartition<'a>| DescribedPartition {
         error_code: row.error_code,
@@ -108,7 +115,9 @@ fn known<'a>(state: &ShardState, topic: &'a Topic, partitions: &Range<usize>) ->
         name: Some(&topic.name),
         topic_id: topic.topic_id,
         is_internal: topic.is_internal(),
-        partitions: rows.map(|(index, partition)| row(metadata::partition_row(state, index, partition))).collect(),
+        partitions: rows
+            .map(|(index, partition)| row(metadata::partition_row(state, nodes, index, partition)))
+            .collect(),
         topic_authorized_operations: TOPIC_OPERATIONS,
     }
 }

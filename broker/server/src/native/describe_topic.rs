@@ -1,4 +1,5 @@
-//! DescribeTopic: returns the settings of a topic and the status of its partitions, which their owners know.
+//! DescribeTopic: returns the settings of a topic and the status of this node's replicas. Clients ask the leader of
+//! each partition, because a follower may lag.
 
 use std::rc::Rc;
 
@@ -11,7 +12,7 @@ use crate::error_map;
 use crate::fault::Fault;
 use crate::native::connection::NativeConnection;
 use crate::partitions::owners::statuses;
-use crate::rows::PartitionRef;
+use crate::rows::{PartitionRef, PartitionStatus};
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 
@@ -47,7 +48,8 @@ async fn described(state: &ShardState, topic: &Topic) -> DescribeTopicResponse {
     let rows: Vec<PartitionRef> =
         topic.indexed().map(|(partition, _)| PartitionRef { topic_id: topic.topic_id, partition }).collect();
     let statuses = statuses(state, &rows).await;
-    let partitions = topic.indexed().zip(statuses).map(|((index, partition), status)| DescribedPartition {
+    let present = topic.indexed().map(|(index, partition)| (index, state.topics.resolve(partition)));
+    let partitions = present.zip(statuses).map(|((index, partition), status)| DescribedPartition {
         index,
         shard: partition.shard,
         leader: partition.leader,
@@ -59,7 +61,7 @@ async fn described(state: &ShardState, topic: &Topic) -> DescribeTopicResponse {
         oldest_ms: status.segments.oldest_ms,
         newest_ms: status.segments.newest_ms,
         uncompacted_bytes: status.segments.uncompacted_bytes,
-        state: status.state.to_owned(),
+        state: if partition.leader.is_some() { status.state } else { PartitionStatus::OFFLINE.state }.to_owned(),
     });
     let configs = topic.config.describe().into_iter().map(|entry| {
         let is_default = entry.origin != ConfigOrigin::Topic;

@@ -4,17 +4,18 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use ouzel_broker_core::{MetadataImage, Topic};
+use ouzel_broker_core::{Partition, Topic};
 use ouzel_protocol::native::{
     Api, MetadataRequest, MetadataResponse, NodeInfo, PartitionInfo, TopicInfo, response_frame,
 };
 use ouzel_protocol::{ErrorCode, TopicId, check_topic_name};
 
 use crate::connection::request::Request;
-use crate::connection::told_host::told_host;
+use crate::connection::told_nodes::{ToldNode, told_nodes};
 use crate::fault::Fault;
 use crate::native::connection::NativeConnection;
 use crate::shard::metadata_changes::refresh;
+use crate::shard::state::ShardState;
 
 pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<(), Fault> {
     let asked = MetadataRequest::decode(&request.body)?;
@@ -26,41 +27,35 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
     }
     let image = state.topics.image();
     let topics = match &asked.topics {
-        None => image.topics().map(|topic| known(topic)).collect(),
+        None => image.topics().map(|topic| known(state, topic)).collect(),
         Some(names) => {
             // Each topic is returned once, because a response may be thousands of times as long as its request.
             let mut seen = BTreeSet::new();
-            names.iter().filter(|name| seen.insert(name.as_str())).map(|name| named(&image, name)).collect()
+            names.iter().filter(|name| seen.insert(name.as_str())).map(|name| named(state, name)).collect()
         }
     };
-    let endpoint = &connection.listener().endpoint;
-    let node = NodeInfo {
-        node: state.node,
-        host: told_host(connection),
-        port: endpoint.port,
-        shard_ports: endpoint.shard_ports.clone(),
-    };
-    let response = MetadataResponse { version: image.version(), nodes: vec![node], topics };
+    let node = |ToldNode { id, host, port, shard_ports, .. }| NodeInfo { node: id, host, port, shard_ports };
+    let nodes = told_nodes(connection).into_iter().map(node).collect();
+    let response = MetadataResponse { version: image.version(), nodes, topics };
     connection
         .respond(response_frame(Api::Metadata, request.header.correlation, |out| response.encode(out)), request.held);
     Ok(())
 }
 
-fn named(image: &MetadataImage, name: &str) -> TopicInfo {
+fn named(state: &ShardState, name: &str) -> TopicInfo {
     let refused = |error| TopicInfo { error, name: name.to_owned(), topic_id: TopicId(0), partitions: Vec::new() };
-    match image.topic_named(name) {
-        Some(topic) => known(topic),
+    match state.topics.image().topic_named(name) {
+        Some(topic) => known(state, topic),
         None if check_topic_name(name).is_err() => refused(ErrorCode::InvalidTopic),
+        None if !state.topics.leaders().is_started => refused(ErrorCode::LeaderNotAvailable),
         None => refused(ErrorCode::UnknownTopicOrPartition),
     }
 }
 
-fn known(topic: &Topic) -> TopicInfo {
-    let partitions = topic.indexed().map(|(index, partition)| PartitionInfo {
-        index,
-        leader: partition.leader,
-        shard: partition.shard,
-        leader_epoch: partition.leader_epoch,
+fn known(state: &ShardState, topic: &Topic) -> TopicInfo {
+    let partitions = topic.indexed().map(|(index, partition)| {
+        let Partition { leader, shard, leader_epoch, .. } = state.topics.resolve(partition);
+        PartitionInfo { index, leader, shard, leader_epoch }
     });
     TopicInfo {
         error: ErrorCode::None,

@@ -30,6 +30,7 @@ pub(crate) fn start(groups: &Rc<Groups>, connections: &Rc<Connections>, listener
     let mut accepting = Accepting { listeners: Vec::new(), tasks: Vec::new() };
     let (state, scratch) = (&groups.state, Rc::default());
     for ShardListener { socket, listener: came_by, protocol } in listeners {
+        let protocol = protocol.expect("the listener of peers was taken out");
         let listener = Rc::new(state.shard.adopt_listener(socket));
         accepting.tasks.push(state.shard.spawn(accept(
             Rc::clone(groups),

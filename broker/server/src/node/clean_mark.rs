@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use ouzel_protocol::Incarnation;
+use ouzel_runtime::{ALIGN, OpenMode, Shard};
 use ouzel_storage::format::clean;
 
 const NAME: &str = "clean-stop";
@@ -23,10 +24,10 @@ pub(crate) fn write(data_dir: &Path, incarnation: Incarnation) -> io::Result<()>
 }
 
 /// Returns the start that last ended with a clean stop, if the file exists and is valid.
-pub(crate) fn read(data_dir: &Path) -> Option<Incarnation> {
+pub(crate) async fn read(shard: &Shard, data_dir: &Path) -> Option<Incarnation> {
     let path = data_dir.join(NAME);
-    let bytes = fs::read(&path).ok()?;
-    clean::decode(&bytes)
+    let (length, block) = shard.fs().open(&path, OpenMode::Read).await.ok()?.read_new(ALIGN, 0).await.ok()?;
+    clean::decode(&block[..length])
         .inspect_err(|error| tracing::warn!(path = %path.display(), %error, "the mark of a clean stop is invalid"))
         .ok()
 }

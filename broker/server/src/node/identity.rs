@@ -1,21 +1,20 @@
 //! The identity of a node: checks that node state, metadata log and settings belong together, and notices a copied data
 //! directory. `ouzel_storage` owns the file. Runs on shard 0 before the broker serves.
 
-use std::io;
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
-use std::time::UNIX_EPOCH;
-
-use ouzel_broker_core::MetadataImage;
+use ouzel_broker_core::{MetadataImage, Registration};
 use ouzel_protocol::{DirectoryId, Incarnation};
+use ouzel_runtime::Shard;
 use ouzel_storage::NodeStateFile;
 use ouzel_storage::format::node_state::{Fingerprint, NodeState};
 
+use crate::cluster::join::join;
 use crate::error::{MetadataMismatch, StartError};
+use crate::listeners::Addresses;
 use crate::setup::ShardSetup;
+use crate::shard::metadata_plane::MetadataPlane;
 
 /// Refuses a start as another node, or with a metadata log that the last start did not leave.
-pub(crate) fn check(state: &NodeState, setup: &ShardSetup, image: &MetadataImage) -> Result<(), StartError> {
+fn check(state: &NodeState, setup: &ShardSetup, image: &MetadataImage) -> Result<(), StartError> {
     let path = setup.data_dir.clone();
     if state.node != setup.node {
         return Err(StartError::OtherNode { path, expected: setup.node, got: state.node });
@@ -31,40 +30,72 @@ pub(crate) fn check(state: &NodeState, setup: &ShardSetup, image: &MetadataImage
     Err(StartError::MetadataMismatch { path, mismatch })
 }
 
-/// Writes the node state of this start, which puts the new journals in force. A copy may lack records that its original
-/// has acknowledged, so it gets a directory id of its own (rule G2).
+/// The identity of the data directory in this start.
+#[derive(Debug)]
+pub(crate) struct Identity {
+    pub(crate) registration: Registration,
+    /// Set if the directory has just joined a cluster. Votes and logs in it are then those of another member.
+    pub(crate) is_new_member: bool,
+    fingerprint: Fingerprint,
+}
+
+/// Finds the id of the data directory, and joins the cluster if that does not know the id. A copy may lack records that
+/// its original has acknowledged, so it gets an id of its own (rule G2). So does a directory that gives records up.
+pub(crate) async fn establish(
+    shard: &Shard,
+    setup: &ShardSetup,
+    addresses: &Addresses,
+    file: &NodeStateFile,
+    plane: &mut MetadataPlane,
+) -> Result<Identity, StartError> {
+    let (path, members) = (setup.data_dir.clone(), plane.image().members());
+    file.state().map_or(Ok(()), |state| check(&state, setup, plane.image()))?;
+    if !members.is_empty() && setup.cluster.peer.is_none() {
+        return Err(StartError::PeerMissing { path });
+    }
+    // The device number is left out, because it can change at every boot.
+    let (inode, birth_ns) =
+        shard.fs().birth(file.path()).await.map_err(|source| StartError::DataDir { path, source })?;
+    let (fingerprint, drawn) = (Fingerprint { inode, birth_ns }, DirectoryId(shard.random()));
+    let known = members.get(&setup.node).map(|member| member.registration.directory_id);
+    let directory_id = match (file.state(), known) {
+        // No other node relies on the only member.
+        (_, Some(known)) if members.len() == 1 => known,
+        (_, Some(_)) if setup.accept_loss => drawn,
+        (Some(old), _) if old.fingerprint == fingerprint || setup.cluster.is_moved => old.directory_id,
+        (Some(old), _) => {
+            tracing::info!(original = %old.directory_id, directory_id = %drawn, "the data directory is a copy and gets a new id");
+            drawn
+        }
+        (None, _) => drawn,
+    };
+    let registration = addresses.registration(directory_id, setup.cluster.rack.clone());
+    let is_new_member = known != Some(directory_id) && !(members.is_empty() && setup.cluster.join.is_empty());
+    if !is_new_member {
+        return Ok(Identity { registration, is_new_member, fingerprint });
+    }
+    let registration = Registration { directory_id: drawn, ..registration };
+    let image = join(shard, setup, plane.image(), registration.clone()).await?;
+    plane.install(image, &[]).await.map_err(StartError::MetadataLog)?;
+    Ok(Identity { registration, is_new_member, fingerprint })
+}
+
+/// Writes the node state of this start, which puts the new journals in force.
 pub(crate) async fn record(
     file: NodeStateFile,
+    identity: &Identity,
     setup: &ShardSetup,
     image: &MetadataImage,
     incarnation: Incarnation,
 ) -> Result<NodeStateFile, StartError> {
-    let fingerprint =
-        fingerprint(file.path()).map_err(|source| StartError::DataDir { path: setup.data_dir.clone(), source })?;
-    let drawn = DirectoryId(rand::random());
-    let directory_id = match file.state() {
-        Some(old) if old.fingerprint == fingerprint => old.directory_id,
-        Some(old) => {
-            tracing::info!(original = %old.directory_id, directory_id = %drawn, "the data directory is a copy and gets a new id");
-            drawn
-        }
-        None => drawn,
-    };
     let state = NodeState {
         cluster_id: image.cluster_id().expect("a start names the cluster before it creates journals"),
         node: setup.node,
-        directory_id,
-        fingerprint,
+        directory_id: identity.registration.directory_id,
+        fingerprint: identity.fingerprint,
         incarnation,
         shards: setup.shards,
         metadata_version: image.version(),
     };
     Ok(file.write(&state).await?)
-}
-
-/// Leaves out the device number, which can change at every boot.
-fn fingerprint(path: &Path) -> io::Result<Fingerprint> {
-    let metadata = std::fs::metadata(path)?;
-    let birth = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-    Ok(Fingerprint { inode: metadata.ino(), birth_ns: birth.map_or(0, |birth| birth.as_nanos() as u64) })
 }

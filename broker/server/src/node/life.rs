@@ -1,27 +1,31 @@
 //! The life of a shard, from the first message to the last: starts its tasks and stops them. The thread that starts the
-//! broker drives each shard through `Control`, one step after another. `node.rs` has the steps of all shards together.
+//! broker drives each shard through `Control`, one step after another. `steps.rs` has the steps of all shards together.
 
 use std::pin::pin;
-use std::rc::Rc;
-use std::sync::{Arc, mpsc};
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::Incarnation;
+use ouzel_runtime::remote_oneshot::Sender;
 use ouzel_runtime::sync::Event;
 use ouzel_runtime::{Inbox, Mailbox, Shard, timeout_at};
-use ouzel_storage::{NodeStateFile, PartitionConfig, RecoveredPartition, RecoveryProgress, StorageError, Store};
+use ouzel_storage::{NodeStateFile, RecoveredShard, RecoveryProgress, StorageError, Store};
 
 use crate::admin::Mailboxes;
 use crate::admin::lane::Observed;
+use crate::cluster::{self, member::Member};
 use crate::connection::connections;
 use crate::connection::connections::Connections;
+use crate::data_dir;
 use crate::error::StartError;
 use crate::groups::{self, Groups};
 use crate::limits;
-use crate::listeners::ShardListener;
+use crate::listeners::{Addresses, ShardListener};
 use crate::node::accept;
+use crate::node::identity::{self, Identity};
 use crate::node::pulse;
 use crate::node::recovery::{self, NodeRecovered};
 use crate::partitions::compacting;
@@ -40,23 +44,25 @@ use crate::shard::state::{ShardState, StartedNode};
 #[derive(Debug)]
 pub(crate) enum Control {
     /// Shard 0 only: load the metadata and recover every partition.
-    Recover { progress: Arc<RecoveryProgress>, response: mpsc::Sender<Result<NodeRecovered, StartError>> },
-    /// Create this start's journal with these partitions in it. Nothing of earlier starts is touched.
-    OpenStore {
-        incarnation: Incarnation,
-        partitions: Vec<(RecoveredPartition, PartitionConfig)>,
-        response: mpsc::Sender<Result<(), StartError>>,
+    Recover {
+        addresses: Arc<Addresses>,
+        progress: Arc<RecoveryProgress>,
+        response: Sender<Result<NodeRecovered, StartError>>,
     },
+    /// Create this start's journal with these partitions in it. Nothing of earlier starts is touched.
+    OpenStore { incarnation: Incarnation, partitions: RecoveredShard, response: Sender<Result<(), StartError>> },
     /// Shard 0 only: switch from the old journals to the new ones, and commit `NodeStarted`.
-    CommitStart { incarnation: Incarnation, response: mpsc::Sender<Result<Arc<MetadataImage>, StartError>> },
-    /// Take requests.
-    Serve { serving: Box<Serving>, response: mpsc::Sender<Result<(), StartError>> },
-    /// Take no more requests and finish those in flight.
-    Drain { response: mpsc::Sender<()> },
+    CommitStart { incarnation: Incarnation, response: Sender<Result<Arc<MetadataImage>, StartError>> },
+    /// Take calls of other shards and messages of peers.
+    Serve { serving: Box<Serving>, response: Sender<Result<(), StartError>> },
+    /// Take requests of clients.
+    Accept { response: Sender<Result<(), StartError>> },
+    /// Hand leaderships over, take no more requests and finish those in flight.
+    Drain { response: Sender<()> },
     /// End at once, as a failure would.
     Fail,
     /// Close the log and end.
-    Close { response: mpsc::Sender<Result<(), StorageError>> },
+    Close { response: Sender<Result<(), StorageError>> },
 }
 
 /// The data that a shard needs to serve, known once every shard is up.
@@ -71,35 +77,47 @@ pub(crate) struct Serving {
 /// The senders into a shard, for the thread that starts the broker. Sent once the shard's ring runs.
 #[derive(Debug)]
 pub(crate) struct ShardUp {
+    pub(crate) index: u16,
     pub(crate) mailboxes: Mailboxes,
     pub(crate) control: Mailbox<Control>,
     /// For questions whether the shard's loop still turns.
     pub(crate) pulse: Mailbox<pulse::Question>,
 }
 
-/// Runs a shard: follows `Control` until the shard closes or fails, or until nobody can send `Control` any more.
-pub(crate) async fn run(shard: Shard, setup: ShardSetup, up: mpsc::Sender<ShardUp>) {
+/// Returns the senders into a shard, and the shard's main task. `watch` gets the shard's state once that exists.
+pub(crate) fn begin(
+    shard: Shard,
+    setup: ShardSetup,
+    watch: impl Fn(Weak<ShardState>) + 'static,
+) -> (ShardUp, impl Future<Output = ()>) {
     let (address, lanes) = lanes::open(&shard, setup.shards);
     let (groups, group_inbox) = shard.mailbox(limits::GROUP_CREDIT_COUNT * usize::from(setup.shards));
     let (admin, admin_inbox) = shard.mailbox(limits::ADMIN_LANE_COUNT_MAX);
     let mailboxes = Mailboxes { lanes: address, groups, admin };
     let inboxes = Inboxes { lanes, groups: group_inbox, admin: admin_inbox };
-    let (control, mut inbox) = shard.mailbox(limits::CONTROL_COUNT_MAX);
-    report(&up, ShardUp { mailboxes: mailboxes.clone(), control, pulse: pulse::answer(&shard) });
-    drop(up);
-    let mut life = Life {
+    let (control, inbox) = shard.mailbox(limits::CONTROL_COUNT_MAX);
+    let up = ShardUp { index: setup.index.0, mailboxes: mailboxes.clone(), control, pulse: pulse::answer(&shard) };
+    let life = Life {
+        watch: Box::new(watch),
         shard,
         setup,
         inboxes: Some(inboxes),
         _mailboxes: mailboxes,
         plane: None,
         node_state: None,
+        member: None,
+        listeners: Vec::new(),
         store: None,
         running: None,
         tasks: Vec::new(),
         accepting: None,
         failed: Rc::new(Event::new()),
     };
+    (up, run(life, inbox))
+}
+
+/// Follows `Control` until the shard closes or fails, or until nobody can send `Control` any more.
+async fn run(mut life: Life, mut inbox: Inbox<Control>) {
     let failed = life.failed.clone();
     loop {
         let step = match select(pin!(inbox.recv()), pin!(failed.wait())).await {
@@ -122,13 +140,17 @@ struct Inboxes {
 }
 
 struct Life {
+    watch: Box<dyn Fn(Weak<ShardState>)>,
     shard: Shard,
     setup: ShardSetup,
     inboxes: Option<Inboxes>,
     /// Keeps every lane open. Without an admin server, for example, the admin lane has no other sender.
     _mailboxes: Mailboxes,
     plane: Option<MetadataPlane>,
-    node_state: Option<NodeStateFile>,
+    node_state: Option<(NodeStateFile, Identity)>,
+    member: Option<Rc<Member>>,
+    /// The listeners for clients, until they accept.
+    listeners: Vec<ShardListener>,
     store: Option<Store>,
     running: Option<(Rc<Groups>, Rc<Connections>)>,
     tasks: Vec<ouzel_runtime::TaskHandle>,
@@ -160,15 +182,21 @@ impl Life {
     /// Does one step. Returns true if it was the last.
     async fn step(&mut self, message: Control) -> bool {
         match message {
-            Control::Recover { progress, response } => report(&response, self.recover(&progress).await),
-            Control::OpenStore { incarnation, partitions, response } => {
-                report(&response, self.open_store(incarnation, partitions).await);
+            Control::Recover { addresses, progress, response } => {
+                report(response, self.recover(&addresses, &progress).await)
             }
-            Control::CommitStart { incarnation, response } => report(&response, self.commit_start(incarnation).await),
-            Control::Serve { serving, response } => report(&response, self.serve(*serving)),
+            Control::OpenStore { incarnation, partitions, response } => {
+                report(response, self.open_store(incarnation, partitions).await);
+            }
+            Control::CommitStart { incarnation, response } => report(response, self.commit_start(incarnation).await),
+            Control::Serve { serving, response } => report(response, self.serve(*serving)),
+            Control::Accept { response } => {
+                self.accept().await;
+                report(response, Ok(()));
+            }
             Control::Drain { response } => {
                 self.drain().await;
-                report(&response, ());
+                report(response, ());
             }
             Control::Fail => {
                 // Stop accepting first, so that no client connects to a shard that does not respond.
@@ -176,37 +204,44 @@ impl Life {
                 return true;
             }
             Control::Close { response } => {
-                report(&response, self.close().await);
+                report(response, self.close().await);
                 return true;
             }
         }
         false
     }
 
-    async fn recover(&mut self, progress: &RecoveryProgress) -> Result<NodeRecovered, StartError> {
+    async fn recover(
+        &mut self,
+        addresses: &Addresses,
+        progress: &RecoveryProgress,
+    ) -> Result<NodeRecovered, StartError> {
         let mut plane = {
             let node_defaults = self.setup.topic_config.clone();
             MetadataPlane::open(&self.shard, &self.setup.data_dir, node_defaults).await?
         };
         let node_state = NodeStateFile::open(&self.shard, &self.setup.data_dir).await?;
-        let recovered = recovery::recover(&self.shard, &self.setup, &node_state, plane.image(), progress).await?;
-        recovery::name_cluster(&mut plane).await?;
-        (self.plane, self.node_state) = (Some(plane), Some(node_state));
+        if node_state.state().is_none() {
+            data_dir::sync_name(&self.shard.fs(), &self.setup.data_dir).await;
+        }
+        let identity = identity::establish(&self.shard, &self.setup, addresses, &node_state, &mut plane).await?;
+        let mut recovered = recovery::recover(&self.shard, &self.setup, &node_state, plane.image(), progress).await?;
+        if identity.is_new_member {
+            recovered.shards.iter_mut().for_each(|shard| shard.sets.clear());
+        }
+        recovery::name_cluster(&self.shard, &mut plane).await?;
+        (self.plane, self.node_state) = (Some(plane), Some((node_state, identity)));
         Ok(recovered)
     }
 
-    async fn open_store(
-        &mut self,
-        incarnation: Incarnation,
-        partitions: Vec<(RecoveredPartition, PartitionConfig)>,
-    ) -> Result<(), StartError> {
+    async fn open_store(&mut self, incarnation: Incarnation, partitions: RecoveredShard) -> Result<(), StartError> {
         let config = self.setup.store.clone();
         let store = Store::create(
             &self.shard,
             &self.setup.data_dir,
             self.setup.index,
             incarnation,
-            rand::random(),
+            self.shard.random() as u64,
             config,
             partitions,
         )
@@ -226,8 +261,9 @@ impl Life {
     fn serve(&mut self, serving: Serving) -> Result<(), StartError> {
         let store = self.store.clone().expect("a shard serves from an open store");
         let inboxes = self.inboxes.take().expect("a shard serves once");
-        let Serving { node, groups: group_links, listeners } = serving;
+        let Serving { node, groups: group_links, mut listeners } = serving;
         let state = ShardState::new(&self.shard, &self.setup, store, node);
+        (self.watch)(Rc::downgrade(&state));
         let groups = Groups::new(&state, group_links);
         let connections = Rc::new(Connections::new(&state, Arc::clone(&self.setup.connections)));
         state.store.begin();
@@ -259,16 +295,31 @@ impl Life {
                 link.send_dispatched(|| state.topics.version()).await;
             }));
         }
-        if let Some(metadata) = self.plane.take() {
+        if let Some(peer) = listeners.extract_if(.., |listener| listener.protocol.is_none()).next() {
+            let member = self.member.insert(Member::new(&state, &self.setup, &self.failed));
+            cluster::start(member, self.shard.adopt_listener(peer.socket), self.plane.take().zip(Some(plane)));
+            self.spawn_vital(&state, "leaders of groups", groups::follow_leaders(Rc::clone(&groups)));
+        } else if let Some(metadata) = self.plane.take() {
             self.spawn_vital(&state, "metadata plane", metadata.run(plane, Rc::clone(&state.links)));
         }
         groups::load_all(&groups);
-        self.accepting = Some(accept::start(&groups, &connections, listeners));
+        self.listeners = listeners;
         self.running = Some((groups, connections));
         Ok(())
     }
 
+    /// Accepts clients once the metadata is up to date, or after a while without a majority of the cluster.
+    async fn accept(&mut self) {
+        let (groups, connections) = self.running.as_ref().expect("a shard serves before it accepts");
+        let (topics, deadline) = (&groups.state.topics, groups.state.serving_since + limits::CLUSTER_WAIT);
+        let _ = timeout_at(&self.shard, deadline, topics.until(|| topics.leaders().is_started)).await;
+        self.accepting = Some(accept::start(groups, connections, std::mem::take(&mut self.listeners)));
+    }
+
     async fn drain(&mut self) {
+        if let Some(member) = &self.member {
+            cluster::hand_over(member).await;
+        }
         self.stop_accepting();
         let Some((groups, _)) = &self.running else { return };
         let state = &groups.state;
@@ -290,6 +341,7 @@ impl Life {
                 tracing::warn!(shard, "connections still open were dropped");
             }
         }
+        self.member.iter().for_each(|member| member.stop());
         self.tasks.drain(..).for_each(|task| task.cancel());
         let Some(store) = self.store.take() else { return Ok(()) };
         let stats = store.stats();
@@ -322,15 +374,8 @@ async fn publish_lane(groups: Rc<Groups>, mut inbox: Inbox<Publish>) {
     }
 }
 
-/// Sends a control message and waits for the response. Use it on a thread without a ring, because it blocks.
-pub(crate) fn ask<T>(control: &Mailbox<Control>, question: impl FnOnce(mpsc::Sender<T>) -> Control) -> Option<T> {
-    let (response, answer) = mpsc::channel();
-    control.send(question(response)).ok()?;
-    answer.recv().ok()
-}
-
 /// Sends a result to the thread that drives the broker, which may have given up.
-fn report<T>(to: &mpsc::Sender<T>, result: T) {
+fn report<T>(to: Sender<T>, result: T) {
     if to.send(result).is_err() {
         tracing::debug!("the receiver of this shard's report is gone");
     }

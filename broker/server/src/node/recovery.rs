@@ -8,15 +8,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ouzel_broker_core::{Command, MetadataImage};
-use ouzel_protocol::{ClusterId, Incarnation, PartitionId, ShardIndex};
+use ouzel_protocol::{ClusterId, Incarnation, PartitionId};
 use ouzel_runtime::Shard;
 use ouzel_storage::{
-    AssignedIds, CommittedStart, Losses, NodeStateFile, PartitionConfig, RecoveredPartition, RecoveryProgress,
+    AssignedIds, CommittedStart, Losses, NodeStateFile, PartitionConfig, Recovered, RecoveredShard, RecoveryProgress,
     recover_watched,
 };
 
 use crate::data_dir::{incarnation_of, journals_dir, partitions_dir};
 use crate::error::{MetadataMismatch, StartError};
+use crate::node::identity::Identity;
 use crate::node::{clean_mark, identity};
 use crate::setup::ShardSetup;
 use crate::shard::metadata_messages::ProposeError;
@@ -91,7 +92,7 @@ pub(crate) struct NodeRecovered {
     /// The incarnation that this start takes.
     pub(crate) incarnation: Incarnation,
     /// The partitions of each shard, by index, as they will be placed once the start is committed.
-    pub(crate) shards: Vec<Vec<(RecoveredPartition, PartitionConfig)>>,
+    pub(crate) shards: Vec<RecoveredShard>,
 }
 
 /// Recovers every partition of this node.
@@ -113,7 +114,7 @@ pub(crate) async fn recover(
     let store = &setup.store;
     let recovered =
         recover_watched(shard, &setup.data_dir, store, committed, &live, assigned, losses, progress).await?;
-    // A single node has no peer from which newer metadata could come.
+    // The metadata log has a partition before any record of it is stored.
     if let Some((&partition, _)) = recovered.partitions.range(assigned.next..).next() {
         let mismatch = MetadataMismatch::UnknownPartition { partition };
         return Err(StartError::MetadataMismatch { path: setup.data_dir.clone(), mismatch });
@@ -133,7 +134,9 @@ pub(crate) async fn recover(
     }
     let after = match &committed {
         None => StartedAfter::Nothing,
-        Some(last) if clean_mark::read(&setup.data_dir) == Some(last.incarnation) => StartedAfter::CleanStop,
+        Some(last) if clean_mark::read(shard, &setup.data_dir).await == Some(last.incarnation) => {
+            StartedAfter::CleanStop
+        }
         Some(_) => StartedAfter::Crash,
     };
     if after == StartedAfter::CleanStop && (report.torn_tails() > 0 || report.unsealed > 0) {
@@ -157,15 +160,21 @@ pub(crate) async fn recover(
     let command = start_command(setup, incarnation);
     let mut started = image.clone();
     started.apply(&started.propose(command)?)?;
-    let mut shards: Vec<Vec<_>> = (0..setup.shards).map(|_| Vec::new()).collect();
-    let mut partitions = recovered.partitions;
-    for (topic, _, partition) in started.partitions().filter(|(_, _, partition)| partition.leader == Some(setup.node)) {
-        let recovered = partitions.remove(&partition.partition_id).expect("every live partition is recovered");
-        let ShardIndex(owner) = partition.shard;
-        let of_shard = shards.get_mut(usize::from(owner)).expect("partitions are placed on shards that run");
-        of_shard.push((recovered, partition_config(&topic.config)));
+    Ok(NodeRecovered { summary, incarnation, shards: by_shard(setup, &started, recovered) })
+}
+
+/// Gives each partition and each replica set to its shard.
+fn by_shard(setup: &ShardSetup, image: &MetadataImage, mut recovered: Recovered) -> Vec<RecoveredShard> {
+    let mut shards: Vec<_> = (0..setup.shards).map(|_| RecoveredShard::default()).collect();
+    for (topic, _, partition) in image.partitions() {
+        let Some(shard) = image.shard_on(partition, setup.node, setup.shards) else { continue };
+        let state = recovered.partitions.remove(&partition.partition_id).expect("every live partition is recovered");
+        shards[usize::from(shard.0)].partitions.push((state, partition_config(&topic.config)));
     }
-    Ok(NodeRecovered { summary, incarnation, shards })
+    for (id, set) in image.sets() {
+        shards[usize::from(set.shard(setup.shards).0)].sets.extend(recovered.sets.remove_entry(&id));
+    }
+    shards
 }
 
 /// Returns the start whose journals are in force; `None` if the data directory was never used.
@@ -175,12 +184,15 @@ async fn committed_start(
     node_state: &NodeStateFile,
     image: &MetadataImage,
 ) -> Result<Option<CommittedStart>, StartError> {
-    if let Some(state) = node_state.state() {
-        identity::check(&state, setup, image)?;
-    }
     let announced =
         image.node(setup.node).map(|state| CommittedStart { incarnation: state.incarnation, shards: state.shards });
-    let committed = node_state.committed(announced);
+    // The cluster also knows the starts of the node's earlier data directories.
+    let journals = journal_dirs(shard, setup).await?;
+    let is_here =
+        |start: &CommittedStart| journals.iter().any(|name| incarnation_of(name) == Some(start.incarnation.0));
+    let committed = node_state.committed(
+        announced.filter(|start| image.members().is_empty() || (node_state.state().is_none() && is_here(start))),
+    );
     let was_used = async |path| directories(shard, path).await.map(|names| !names.is_empty());
     if committed.is_none()
         && image.cluster_id().is_none()
@@ -193,25 +205,36 @@ async fn committed_start(
 
 /// Names the cluster if it has no name yet. Call it before journals are created: journals beside a metadata log without
 /// a name then prove that the real log is missing.
-pub(crate) async fn name_cluster(plane: &mut MetadataPlane) -> Result<(), StartError> {
+pub(crate) async fn name_cluster(shard: &Shard, plane: &mut MetadataPlane) -> Result<(), StartError> {
     if plane.image().cluster_id().is_some() {
         return Ok(());
     }
-    commit(plane, Command::NameCluster { cluster_id: ClusterId::from_random(rand::random()) }).await
+    commit(plane, Command::NameCluster { cluster_id: ClusterId::from_random(shard.random()) }).await
 }
 
 /// Switches to the new journals, and commits `NodeStarted`. That record raises every leader epoch (rule J10: never a
 /// second byte at an offset).
 pub(crate) async fn commit_start(
     plane: &mut MetadataPlane,
-    node_state: NodeStateFile,
+    (node_state, identity): (NodeStateFile, Identity),
     setup: &ShardSetup,
     incarnation: Incarnation,
 ) -> Result<(), StartError> {
-    let node_state = identity::record(node_state, setup, plane.image(), incarnation).await?;
+    let node_state = identity::record(node_state, &identity, setup, plane.image(), incarnation).await?;
+    if !plane.image().members().is_empty() {
+        // A majority must commit the record, and the start does not wait for one (`cluster/join.rs`).
+        return Ok(());
+    }
     commit(plane, start_command(setup, incarnation)).await?;
+    if setup.cluster.peer.is_some() {
+        commit(
+            plane,
+            Command::RegisterNode { node: setup.node, registration: identity.registration.clone(), is_joining: true },
+        )
+        .await?;
+    }
     // Once the node has served, a metadata log without this record is too old.
-    identity::record(node_state, setup, plane.image(), incarnation).await.map(drop)
+    identity::record(node_state, &identity, setup, plane.image(), incarnation).await.map(drop)
 }
 
 async fn commit(plane: &mut MetadataPlane, command: Command) -> Result<(), StartError> {
@@ -219,6 +242,7 @@ async fn commit(plane: &mut MetadataPlane, command: Command) -> Result<(), Start
         Ok(_) => Ok(()),
         Err(ProposeError::Refused(error)) => Err(StartError::Metadata(error)),
         Err(ProposeError::Log(error)) => Err(StartError::MetadataLog(error)),
+        Err(ProposeError::Cluster(_, reason)) => Err(StartError::Join(reason)),
     }
 }
 
@@ -238,7 +262,7 @@ fn start_command(setup: &ShardSetup, incarnation: Incarnation) -> Command {
 fn live_partitions(setup: &ShardSetup, image: &MetadataImage) -> BTreeMap<PartitionId, PartitionConfig> {
     image
         .partitions()
-        .filter(|(_, _, partition)| partition.leader == Some(setup.node))
+        .filter(|(_, _, partition)| image.replicas(partition).contains(&setup.node))
         .map(|(topic, _, partition)| (partition.partition_id, partition_config(&topic.config)))
         .collect()
 }

@@ -12,7 +12,6 @@ use ouzel_runtime::Instant;
 use ouzel_storage::{Compacted, Compaction, StorageError};
 
 use crate::limits;
-use crate::partitions::retention::is_ours;
 use crate::shard::state::ShardState;
 
 /// A partition that is worth compacting.
@@ -56,13 +55,17 @@ async fn look(state: &ShardState, snapshot_offset: &impl Fn(PartitionIndex) -> O
     let (mut found, mut asked) = (Vec::new(), 0_usize);
     for topic in image.topics() {
         let Some(rules) = rules_of(topic) else { continue };
-        for (index, partition) in (0..).zip(&topic.partitions).filter(|(_, partition)| is_ours(state, partition)) {
+        for (index, partition) in (0..).zip(&topic.partitions).filter(|(_, partition)| state.topics.stores(partition)) {
             asked += 1;
             if asked.is_multiple_of(limits::RETENTION_SLICE_COUNT) {
                 state.shard.yield_now().await;
             }
             let tombstones_end = match topic.is_internal() {
-                true => snapshot_offset(PartitionIndex(index)),
+                // A replica that is behind may still have the values that the tombstones delete.
+                _ if state.topics.leaders().in_sync(&image, partition).count() < image.replicas(partition).len() => {
+                    Some(Offset::ZERO)
+                }
+                true => snapshot_offset(PartitionIndex(index)).or(partition.set.map(|_| Offset::ZERO)),
                 false => Some(Offset(u64::MAX)),
             };
             let Some(tombstones_end) = tombstones_end else { continue };

@@ -31,7 +31,7 @@ pub(crate) async fn ends(state: &ShardState, rows: &[(PartitionRef, LeaderEpoch)
 }
 
 async fn end(state: &ShardState, at: PartitionRef, epoch: LeaderEpoch) -> Result<EpochEnd, ErrorCode> {
-    let partition = state.topics.owned(at)?;
+    let partition = state.readable(at)?;
     let (id, current) = (partition.partition_id, partition.leader_epoch);
     let code = |error: StorageError| error_map::of_storage(&error);
     let log_end = state.store.durable_end(id).map_err(code)?;

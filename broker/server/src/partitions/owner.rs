@@ -12,12 +12,15 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use futures_util::future::{join_all, select_all};
-use ouzel_protocol::{BatchHeader, Durability, ErrorCode, LeaderEpoch, Offset, OffsetSpec, PartitionId, ProducerId};
+use ouzel_broker_core::Partition;
+use ouzel_protocol::peer::{write_batch, write_log_start};
+use ouzel_protocol::{BatchHeader, Durability, ErrorCode, Offset, OffsetSpec, PartitionId, ProducerId, SetId};
 use ouzel_runtime::{Inbox, Instant, SharedSlice};
 use ouzel_storage::{Ack, PartitionHandle, Reservation, StorageError};
 
 use crate::error_map;
 use crate::limits;
+use crate::replication::local::Proposed;
 use crate::rows::{
     AppendOutcome, AppendRow, AppendTimes, KnownProducer, OffsetOutcome, PartitionRef, PartitionStatus, ReadOutcome,
     ReadRow,
@@ -30,7 +33,28 @@ use crate::shard::status;
 #[derive(Debug)]
 pub(crate) struct Dispatched {
     pub(crate) outcome: AppendOutcome,
-    pub(crate) ack: Option<Ack>,
+    pub(crate) ack: Option<Awaited>,
+}
+
+/// The event that acknowledges a batch.
+#[derive(Debug)]
+pub(crate) enum Awaited {
+    Journal(Ack),
+    Majority(Proposed),
+}
+
+/// The place of a batch, once there is room for it.
+pub(crate) enum Room {
+    Journal(Reservation),
+    Set(SetId),
+}
+
+/// The partition of a batch, and the rules that apply to the batch.
+pub(crate) struct Destination<'a> {
+    pub(crate) partition: Partition,
+    pub(crate) handle: &'a PartitionHandle,
+    /// As [`AppendRow::copies_min`].
+    pub(crate) copies_min: usize,
 }
 
 impl Dispatched {
@@ -78,47 +102,101 @@ pub(crate) fn append_in_order<T>(
     append().inspect_err(|_| refused.push(producer))
 }
 
-async fn reserve(state: &ShardState, row: &AppendRow) -> Result<Reservation, ErrorCode> {
-    state.topics.owned(row.at)?;
-    state.store.reserve(row.batch.len()).await.map_err(|error| refused(state, &error))
+async fn reserve(state: &ShardState, row: &AppendRow) -> Result<Room, ErrorCode> {
+    if let Some(set) = state.topics.owned(row.at)?.set {
+        state.replica(set).ok_or(ErrorCode::NotLeader)?.room().await?;
+        return Ok(Room::Set(set));
+    }
+    state.store.reserve(row.batch.len()).await.map(Room::Journal).map_err(|error| refused(state, &error))
 }
 
 /// Appends a batch for which there is room. The wait for room may have taken long, so the owner of the partition is
 /// checked here again.
-fn append_reserved(
-    state: &ShardState,
-    reservation: Reservation,
-    row: &AppendRow,
-    taken: Instant,
-) -> Result<Dispatched, ErrorCode> {
+fn append_reserved(state: &ShardState, room: Room, row: &AppendRow, taken: Instant) -> Result<Dispatched, ErrorCode> {
     let partition = state.topics.owned(row.at)?;
     let handle = state.store.find(partition.partition_id).map_err(|error| refused(state, &error))?;
-    let to = (&handle, partition.leader_epoch);
-    append_to(state, reservation, to, (&row.header, &row.batch), row.log_append_ms, taken)
+    let to = Destination { partition, handle: &handle, copies_min: row.copies_min };
+    append_to(state, room, to, (&row.header, &row.batch), row.log_append_ms, taken)
 }
 
 /// Appends a batch for which there is room to a partition of this shard, in its current leader epoch. When this
 /// returns, the batch has its place in the log. The caller notes the time of that.
 pub(crate) fn append_to(
     state: &ShardState,
-    reservation: Reservation,
-    (partition, epoch): (&PartitionHandle, LeaderEpoch),
+    room: Room,
+    to: Destination<'_>,
     (header, batch): (&BatchHeader, &[u8]),
     log_append_ms: i64,
     taken: Instant,
 ) -> Result<Dispatched, ErrorCode> {
-    let appended =
-        state.store.append_to(reservation, partition, epoch, header, batch).map_err(|error| refused(state, &error))?;
+    let epoch = to.partition.leader_epoch;
+    let (base_offset, log_start, ack) = match room {
+        Room::Set(set) => propose(state, set, &to, header, batch)?,
+        Room::Journal(reservation) => {
+            let appended = state
+                .store
+                .append_to(reservation, to.handle, epoch, header, batch)
+                .map_err(|error| refused(state, &error))?;
+            (appended.base_offset, appended.log_start, Awaited::Journal(appended.ack))
+        }
+    };
     let outcome = AppendOutcome {
         error: ErrorCode::None,
-        base_offset: appended.base_offset,
+        base_offset,
         leader_epoch: epoch,
         durability: Durability::Disk,
-        log_start: appended.log_start,
+        log_start,
         times: AppendTimes { taken, appended: taken, committed: taken },
         log_append_ms,
     };
-    Ok(Dispatched { outcome, ack: Some(appended.ack) })
+    Ok(Dispatched { outcome, ack: Some(ack) })
+}
+
+/// Adds a batch to the open entry of its replica set. Returns its offset and the log start.
+fn propose(
+    state: &ShardState,
+    set: SetId,
+    to: &Destination<'_>,
+    header: &BatchHeader,
+    batch: &[u8],
+) -> Result<(Offset, Offset, Awaited), ErrorCode> {
+    let replica = state.replica(set).ok_or(ErrorCode::NotLeader)?;
+    if to.copies_min > 1 && replica.state().in_sync().count() < to.copies_min {
+        return Err(replica.refuse());
+    }
+    // A partition takes any sequence from a producer that it does not know, so it would not notice the gap.
+    if header.base_sequence > 0
+        && replica.has_just_refused()
+        && header.producer().is_some_and(|stamp| !to.handle.knows(stamp.id))
+    {
+        return Err(ErrorCode::NotEnoughReplicas);
+    }
+    let (staged, mut proposed) = replica.propose(batch.len(), |body| {
+        let staged = state
+            .store
+            .stage(set, to.handle, to.partition.leader_epoch, header)
+            .map_err(|error| refused(state, &error))?;
+        if !staged.is_duplicate {
+            write_batch(to.partition.partition_id, &staged.header, batch, body);
+        }
+        Ok(staged)
+    })?;
+    proposed.copies_min = to.copies_min;
+    Ok((staged.header.base_offset, staged.log_start, Awaited::Majority(proposed)))
+}
+
+/// Raises the log start on all replicas of a partition that this shard leads.
+pub(crate) async fn propose_log_start(
+    state: &ShardState,
+    set: SetId,
+    id: PartitionId,
+    to: Offset,
+) -> Result<(), ErrorCode> {
+    let ((), proposed) = state.replica(set).ok_or(ErrorCode::NotLeader)?.propose(0, |body| {
+        write_log_start(id, to, body);
+        Ok(())
+    })?;
+    proposed.committed().await
 }
 
 fn refused(state: &ShardState, error: &StorageError) -> ErrorCode {
@@ -137,11 +215,15 @@ pub(crate) async fn produced(state: &ShardState, batches: &mut [impl AsMut<Dispa
     for batch in batches.iter_mut().map(AsMut::as_mut) {
         let Some(ack) = batch.ack.take() else { continue };
         has_waited = true;
-        match ack.await {
+        let outcome = match ack {
+            Awaited::Journal(ack) => ack.await.map_err(|error| error_map::of_storage(&error)),
+            Awaited::Majority(proposed) => proposed.committed().await.map(|()| Durability::Disk),
+        };
+        match outcome {
             Ok(durability) => batch.outcome.durability = durability,
             Err(error) => {
                 tracing::debug!(shard = state.index.0, %error, "an appended batch was not acknowledged");
-                batch.outcome = AppendOutcome::refused(error_map::of_storage(&error), batch.outcome.times.taken);
+                batch.outcome = AppendOutcome::refused(error, batch.outcome.times.taken);
             }
         }
     }
@@ -205,7 +287,7 @@ fn outcome_without_records(
     bytes_max: usize,
     at_least_one: bool,
 ) -> Result<(Option<PartitionId>, ReadOutcome), ErrorCode> {
-    let id = state.topics.owned(row.at)?.partition_id;
+    let id = state.readable(row.at)?.partition_id;
     let store = &state.store;
     let code = |error: StorageError| error_map::of_storage(&error);
     let high_watermark = store.durable_end(id).map_err(code)?;
@@ -246,8 +328,13 @@ async fn read_one(
     match read {
         Ok(records) => outcome.records = records,
         Err(error) => {
-            // The store logs damaged records itself, once for each place.
-            if !matches!(error, StorageError::DamagedRecords { .. }) {
+            // The store logs damaged records itself, once for each place. A deletion may overtake a read.
+            if !matches!(
+                error,
+                StorageError::DamagedRecords { .. }
+                    | StorageError::OffsetOutOfRange { .. }
+                    | StorageError::UnknownPartition { .. }
+            ) {
                 tracing::error!(shard = state.index.0, partition = id.0, offset = row.offset.0, %error, "a read failed");
             }
             outcome.error = code(error);
@@ -258,7 +345,7 @@ async fn read_one(
 
 /// Reads from disk for a consumer that is behind. The read waits for its turn and is small, because the responses of
 /// many large reads that leave together would hold up the clients at the tail. It is planned after the wait.
-async fn catch_up(
+pub(crate) async fn catch_up(
     state: &ShardState,
     id: PartitionId,
     offset: Offset,
@@ -284,7 +371,15 @@ pub(crate) async fn offsets(state: &ShardState, rows: &[(PartitionRef, OffsetSpe
 }
 
 async fn offset_one(state: &ShardState, at: PartitionRef, spec: OffsetSpec) -> Result<OffsetOutcome, ErrorCode> {
-    let partition = state.topics.owned(at)?;
+    offset_in(state, state.readable(at)?, spec).await
+}
+
+/// Looks up an offset in this shard's copy of a partition, whether the shard leads it or not.
+pub(crate) async fn offset_in(
+    state: &ShardState,
+    partition: Partition,
+    spec: OffsetSpec,
+) -> Result<OffsetOutcome, ErrorCode> {
     let (id, store) = (partition.partition_id, &state.store);
     let code = |error: StorageError| error_map::of_storage(&error);
     let high_watermark = store.durable_end(id).map_err(code)?;
@@ -327,6 +422,9 @@ async fn delete_records_of(state: &ShardState, at: PartitionRef, to: Option<Offs
     if to > high_watermark {
         return Err(ErrorCode::OffsetOutOfRange);
     }
+    if let Some(set) = partition.set {
+        propose_log_start(state, set, id, to).await?;
+    }
     state.store.advance_log_start(id, to).await.map_err(code)
 }
 
@@ -334,7 +432,7 @@ async fn delete_records_of(state: &ShardState, at: PartitionRef, to: Option<Offs
 pub(crate) fn status(state: &ShardState, rows: &[PartitionRef]) -> Vec<PartitionStatus> {
     let (state_word, _) = status::log_state(&state.store.stats());
     let of_row = |at: &PartitionRef| {
-        let id = state.topics.owned(*at).ok()?.partition_id;
+        let id = state.topics.image().partition(at.topic_id, at.partition)?.partition_id;
         Some(PartitionStatus {
             log_start: state.store.log_start(id).ok()?,
             end_offset: state.store.durable_end(id).ok()?,
@@ -366,7 +464,10 @@ pub(crate) fn producers(state: &ShardState, rows: &[(PartitionRef, ())]) -> Vec<
 /// deadline, or until the broker stops.
 pub(crate) async fn park(state: &ShardState, rows: &[(PartitionRef, Offset)], deadline: Instant) {
     type Waiting<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
-    let mut waiting: Vec<Waiting<'_>> = Vec::with_capacity(rows.len() + 2);
+    let mut waiting: Vec<Waiting<'_>> = Vec::with_capacity(rows.len() + 3);
+    if !state.replicas.borrow().is_empty() {
+        waiting.push(Box::pin(state.topics.resigned.notified()));
+    }
     waiting.push(Box::pin(state.stopping.wait()));
     waiting.push(Box::pin(state.shard.sleep_until(deadline)));
     for (at, beyond) in rows {

@@ -1,6 +1,7 @@
 //! Calls the owners of partitions, on any shard. Owns no state. Runs on any shard.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use ouzel_protocol::{ErrorCode, OffsetSpec};
 
@@ -39,9 +40,25 @@ where
     Work: AsyncFn(&ShardState, &[(PartitionRef, Row)]) -> Vec<Answer> + Copy + Send + 'static,
 {
     let routes = routes(state, asked.iter().map(|(at, _)| *at)).await;
+    along(state, &routes, asked, refused, work).await
+}
+
+/// Runs `work` for each row on the shard that its route names.
+async fn along<Row, Answer, Work>(
+    state: &ShardState,
+    routes: &[Result<Route, ErrorCode>],
+    asked: &[(PartitionRef, Row)],
+    refused: impl Fn(ErrorCode) -> Answer,
+    work: Work,
+) -> Vec<Answer>
+where
+    Row: Copy + Send + 'static,
+    Answer: Clone + Send + 'static,
+    Work: AsyncFn(&ShardState, &[(PartitionRef, Row)]) -> Vec<Answer> + Copy + Send + 'static,
+{
     let mut answers: Vec<Answer> =
         routes.iter().map(|route| refused(route.as_ref().err().copied().unwrap_or(ErrorCode::Unknown))).collect();
-    for (shard, indices) in by_shard(&routes) {
+    for (shard, indices) in by_shard(routes) {
         let rows: Vec<_> = indices.iter().filter_map(|index| asked.get(*index)).copied().collect();
         let of_shard = if shard == state.index {
             work(state, &rows).await
@@ -73,14 +90,21 @@ pub(crate) fn by_shard(routes: &[Result<Route, ErrorCode>]) -> Vec<(ouzel_protoc
     groups
 }
 
-/// Returns the status of partitions from their owners, in the order of the rows.
+/// Returns the status of this node's replicas, leaders or followers, in the order of the rows.
 pub(crate) async fn statuses(state: &ShardState, rows: &[PartitionRef]) -> Vec<PartitionStatus> {
+    let (image, shards) = (state.topics.image(), u16::try_from(state.links.len()).unwrap_or(u16::MAX));
+    let route = |at: &PartitionRef| {
+        let topic = image.topic(at.topic_id)?;
+        let shard = image.shard_on(topic.partition(at.partition)?, state.node, shards)?;
+        Some(Route { shard, topic: Arc::clone(topic) })
+    };
+    let routes: Vec<_> = rows.iter().map(|at| route(at).ok_or(ErrorCode::UnknownTopicOrPartition)).collect();
     let rows: Vec<(PartitionRef, ())> = rows.iter().map(|at| (*at, ())).collect();
     let status = async |state: &ShardState, rows: &[(PartitionRef, ())]| {
         let places: Vec<PartitionRef> = rows.iter().map(|(at, ())| *at).collect();
         owner::status(state, &places)
     };
-    of_owners(state, &rows, |_| PartitionStatus::OFFLINE, status).await
+    along(state, &routes, &rows, |_| PartitionStatus::OFFLINE, status).await
 }
 
 /// Looks up offsets at the owners, in the order of the rows.

@@ -12,17 +12,17 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ouzel_broker_core::Topic;
+use ouzel_broker_core::{Partition, Topic};
 use ouzel_protocol::batch::{parse_header, with_append_time, with_max_timestamp};
 use ouzel_protocol::kafka::range_in;
 use ouzel_protocol::records::{Inspected, recompressed};
-use ouzel_protocol::{BatchError, BatchHeader, ErrorCode, LeaderEpoch, ProducerId};
+use ouzel_protocol::{BatchError, BatchHeader, ErrorCode, ProducerId};
 use ouzel_runtime::remote_oneshot;
 use ouzel_runtime::sync::Permit;
 use ouzel_storage::PartitionHandle;
 
 use crate::error_map;
-use crate::partitions::owner::{self, Dispatched};
+use crate::partitions::owner::{self, Destination, Dispatched, Room};
 use crate::partitions::owners::{by_shard, routes};
 use crate::partitions::producing::{Asked, ProduceConnection, Producing, Remote, Row, respond_when_produced};
 use crate::rows::{AppendRow, NO_STAMP, PartitionRef};
@@ -41,7 +41,7 @@ struct Target {
     batch: Range<usize>,
     topic: Arc<Topic>,
     partition: PartitionHandle,
-    epoch: LeaderEpoch,
+    owned: Partition,
     inspected: Inspected,
 }
 
@@ -66,15 +66,20 @@ impl<'s> Targets<'s> {
         Self { list: scratch.0.borrow_mut(), bytes: 0 }
     }
 
-    /// Adds a batch of `body`. Returns false if this shard does not own or know its partition.
+    /// Adds a batch of `body`. Returns false if this shard does not own or know its partition, or if its replica set
+    /// has no room.
     pub(crate) fn add(&mut self, state: &ShardState, at: PartitionRef, body: &[u8], batch: &[u8]) -> bool {
         let Ok((owned, topic)) = state.topics.owned_with_topic(at) else { return false };
         let (Ok(partition), Some(range)) = (state.store.find(owned.partition_id), range_in(body, batch)) else {
             return false;
         };
-        self.bytes += batch.len();
-        let (epoch, inspected) = (owned.leader_epoch, Inspected::default());
-        self.list.push(Target { at, batch: range, topic, partition, epoch, inspected });
+        match owned.set {
+            None => self.bytes += batch.len(),
+            Some(set) if state.replica(set).is_some_and(|replica| replica.has_room()) => {}
+            Some(_) => return false,
+        }
+        let inspected = Inspected::default();
+        self.list.push(Target { at, batch: range, topic, partition, owned, inspected });
         true
     }
 
@@ -116,17 +121,18 @@ pub(crate) fn dispatch_at_once<C: ProduceConnection>(
     let (taken, now_ms) = (state.shard.now(), state.shard.wall_ms());
     let mut coming = targets.list.iter();
     coming.by_ref().take(LOOK_AHEAD).for_each(|target| target.partition.expect_append(target.batch.len()));
-    for Target { at, batch, topic, partition, epoch, inspected } in &*targets.list {
+    for Target { at, batch, topic, partition, owned, inspected } in &*targets.list {
         if let Some(target) = coming.next() {
             target.partition.expect_append(target.batch.len());
         }
         let batch = &body[batch.clone()];
-        let part = reservation.split(batch.len());
+        let room = owned.set.map_or_else(|| Room::Journal(reservation.split(batch.len())), Room::Set);
+        let to = Destination { partition: *owned, handle: partition, copies_min: copies_min(topic, asked.acks) };
         let admitted = check(state, topic, batch, &parse)
             .and_then(|header| admit(topic, header, batch, inspected, now_ms))
             .and_then(|(header, log_append_ms)| {
                 owner::append_in_order(&mut refused, *at, &header, || {
-                    owner::append_to(state, part, (partition, *epoch), (&header, batch), log_append_ms, taken)
+                    owner::append_to(state, room, to, (&header, batch), log_append_ms, taken)
                 })
             });
         rows.push(Row { at: *at, batch: admitted.unwrap_or_else(|error| Dispatched::refused(error, taken)) });
@@ -164,7 +170,9 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
     let (mut turn, mut compressed) = (Turn::default(), Vec::new());
     for (Batch { at, bytes, refused }, route) in batches.into_iter().zip(&routes) {
         let row = match refused.map_or(route.as_ref().map_err(|error| *error), Err) {
-            Ok(route) => check_whole(state, &route.topic, at, bytes, &mut turn, &mut compressed, &parse).await,
+            Ok(route) => {
+                check_whole(state, (&route.topic, asked.acks), at, bytes, &mut turn, &mut compressed, &parse).await
+            }
             Err(error) => Err(error),
         };
         let error = row.as_ref().err().copied().unwrap_or(ErrorCode::Unknown);
@@ -205,7 +213,7 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
 /// takes a while, and the topic may change meanwhile, so the owner checks the partition again.
 async fn check_whole(
     state: &ShardState,
-    topic: &Topic,
+    (topic, acks): (&Topic, i8),
     at: PartitionRef,
     mut batch: Bytes,
     turn: &mut Turn,
@@ -225,7 +233,12 @@ async fn check_whole(
         batch = made.into();
     }
     let (header, log_append_ms) = admit(topic, header, &batch, &inspected, state.shard.wall_ms())?;
-    Ok(AppendRow { at, header, batch, log_append_ms })
+    Ok(AppendRow { at, header, batch, copies_min: copies_min(topic, acks), log_append_ms })
+}
+
+/// Returns the replicas that must have a batch. As in Kafka, that is at most the replication factor.
+fn copies_min(topic: &Topic, acks: i8) -> usize {
+    if acks < 0 { topic.config.rules().in_sync_min.min(topic.replication_factor.into()) } else { 1 }
 }
 
 /// Checks a batch on the connection's shard, before its owner gets it.

@@ -18,7 +18,7 @@ use crate::connection::Connection;
 use crate::connection::request::RequestResources;
 use crate::connection::work_queue::WorkQueue;
 use crate::fault::Fault;
-use crate::partitions::owner::{self, Dispatched};
+use crate::partitions::owner::{self, Awaited, Dispatched};
 use crate::rows::{AppendOutcome, PartitionRef};
 
 /// Lists of rows that are kept for the next requests.
@@ -37,7 +37,7 @@ pub(crate) trait ProduceConnection: Deref<Target = Connection> + 'static {
 
 /// A produce request without its batches.
 pub(crate) struct Asked<R> {
-    /// 0 if the client wants no response.
+    /// 0 if the client wants no response, -1 if `min.insync.replicas` applies.
     pub(crate) acks: i8,
     /// Time at which the last byte was read.
     pub(crate) received: Instant,
@@ -106,7 +106,12 @@ impl<R> ProducingQueues<R> {
     /// Queues a request behind the connection's earlier ones. Returns the index of its queue if no task serves that
     /// queue yet.
     fn push(&self, request: Producing<R>) -> Option<usize> {
-        let is_disk = |row: &Row| row.batch.ack.as_ref().is_some_and(|ack| ack.durability() == Durability::Disk);
+        let is_disk = |row: &Row| {
+            row.batch
+                .ack
+                .as_ref()
+                .is_some_and(|ack| !matches!(ack, Awaited::Journal(ack) if ack.durability() == Durability::Written))
+        };
         let index = match () {
             () if !request.remote.is_empty() => REMOTE,
             () if request.rows.iter().any(is_disk) => DISK,

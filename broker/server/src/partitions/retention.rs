@@ -11,10 +11,11 @@ use ouzel_protocol::PartitionId;
 use ouzel_storage::{Retention, StorageError};
 
 use crate::limits;
+use crate::partitions::owner::propose_log_start;
 use crate::shard::state::ShardState;
 
 /// A partition with old segments, and its rules.
-type Expired = (PartitionId, Retention);
+type Expired = (Partition, Retention);
 
 /// Deletes old segments periodically until the broker stops.
 pub(crate) async fn keeper(state: Rc<ShardState>) {
@@ -36,7 +37,7 @@ async fn look(state: &ShardState) {
     let (mut expired, mut asked, mut changed) = (Vec::new(), 0_usize, 0);
     // Committed offsets are not subject to retention: their groups expire them.
     for topic in image.topics().filter(|topic| !topic.is_internal()) {
-        let ours = |partition: &&_| is_ours(state, partition);
+        let ours = |partition: &&_| state.topics.stores(partition);
         for partition in topic.partitions.iter().filter(ours) {
             asked += 1;
             if asked.is_multiple_of(limits::RETENTION_SLICE_COUNT) {
@@ -46,7 +47,7 @@ async fn look(state: &ShardState) {
             let keep = retention(topic.config.rules(), id);
             // A partition that is not open any more has nothing to delete.
             if state.store.has_expired(id, keep).unwrap_or(false) {
-                expired.push((id, keep));
+                expired.push((*partition, keep));
             }
             if expired.len() >= limits::EXPIRING_COUNT_MAX {
                 changed += expire(state, std::mem::take(&mut expired)).await;
@@ -59,23 +60,34 @@ async fn look(state: &ShardState) {
     }
 }
 
-pub(crate) fn is_ours(state: &ShardState, partition: &Partition) -> bool {
-    partition.leader == Some(state.node) && partition.shard == state.index
-}
-
 /// Deletes the old segments of several partitions at once, so that they share journal commits. Returns how many
 /// succeeded.
 async fn expire(state: &ShardState, expired: Vec<Expired>) -> usize {
-    let outcomes = join_all(expired.iter().map(|(id, keep)| state.store.expire(*id, *keep))).await;
-    for ((id, _), outcome) in expired.iter().zip(&outcomes) {
+    let outcomes = join_all(expired.iter().map(|(partition, keep)| expire_one(state, partition, *keep))).await;
+    for ((Partition { partition_id: id, .. }, _), outcome) in expired.iter().zip(&outcomes) {
         match outcome {
-            Err(StorageError::UnknownPartition { .. } | StorageError::Closing) | Ok(_) => {}
+            Err(StorageError::UnknownPartition { .. } | StorageError::Closing) | Ok(()) => {}
             Err(error) => {
                 tracing::error!(shard = state.index.0, partition = id.0, %error, "old segments were not deleted");
             }
         }
     }
     outcomes.iter().filter(|outcome| outcome.is_ok()).count()
+}
+
+/// Deletes the old segments of one partition. Of its replicas, only the leader moves the log start. A replica
+/// with a full disk applies no entries, so it follows the rules by itself.
+async fn expire_one(state: &ShardState, partition: &Partition, keep: Retention) -> Result<(), StorageError> {
+    let id = partition.partition_id;
+    let Some(set) = partition.set.filter(|_| !state.store.refuses_appends()) else {
+        return state.store.expire(id, keep).await.map(drop);
+    };
+    if let Some(to) = state.store.tidy(id, keep).await?
+        && propose_log_start(state, set, id, to).await.is_ok()
+    {
+        state.store.tidy(id, keep).await?;
+    }
+    Ok(())
 }
 
 /// Returns the rules of one partition. `segment.jitter.ms` makes them differ within a topic.

@@ -9,7 +9,6 @@ use ouzel_protocol::{Offset, PartitionId};
 use ouzel_storage::StorageError;
 
 use crate::limits;
-use crate::partitions::retention::is_ours;
 use crate::shard::state::ShardState;
 
 /// Scrubs all partitions of this shard periodically until the broker stops.
@@ -17,7 +16,8 @@ pub(crate) async fn scrubber(state: Rc<ShardState>) {
     let mut pause = Duration::from_millis(state.topic_defaults.retention_check_ms);
     while !state.stops_within(pause).await {
         let image = state.topics.image();
-        let ours = image.topics().flat_map(|topic| &topic.partitions).filter(|partition| is_ours(&state, partition));
+        let ours =
+            image.topics().flat_map(|topic| &topic.partitions).filter(|partition| state.topics.stores(partition));
         let partitions: Vec<PartitionId> = ours.map(|partition| partition.partition_id).collect();
         drop(image);
         for id in partitions {

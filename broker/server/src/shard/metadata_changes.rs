@@ -47,14 +47,20 @@ fn told(refusal: &ProposeError) -> (ErrorCode, String) {
     let code = match refusal {
         ProposeError::Refused(error) => error_map::of_metadata(error),
         ProposeError::Log(error) => error_map::of_metadata_log(error),
+        ProposeError::Cluster(code, _) => *code,
     };
     (code, refusal.to_string())
 }
 
 /// Creates a topic with the defaults. If the topic exists already, returns it.
 pub(crate) async fn create_with_defaults(state: &ShardState, name: &str) -> Result<Arc<Topic>, ErrorCode> {
-    let topic_id = TopicId(rand::random::<u128>().max(1));
+    let topic_id = TopicId(state.shard.random().max(1));
     let command = if name == OFFSETS_TOPIC {
+        // The topic would keep one replica for ever. Kafka waits for its brokers too.
+        let image = state.topics.image();
+        if !image.members().is_empty() && image.replication_factor_default() == 1 {
+            return Err(ErrorCode::LeaderNotAvailable);
+        }
         Command::create_offsets_topic(topic_id)
     } else {
         Command::CreateTopic {
@@ -67,6 +73,8 @@ pub(crate) async fn create_with_defaults(state: &ShardState, name: &str) -> Resu
     };
     match propose(state, command).await {
         Ok(_) | Err((ErrorCode::TopicAlreadyExists, _)) => {}
+        // Clients do not expect these codes where they have not asked for a topic.
+        Err((ErrorCode::NotController | ErrorCode::RequestTimedOut, _)) => return Err(ErrorCode::LeaderNotAvailable),
         Err((error, _)) => return Err(error),
     }
     refresh(state).await;

@@ -1,7 +1,7 @@
 //! Requests to the metadata plane, and its responses. Data alone.
 
 use ouzel_broker_core::{Command, MetadataError, Record};
-use ouzel_protocol::{MetadataVersion, TopicId};
+use ouzel_protocol::{ErrorCode, MetadataVersion, TopicId};
 use ouzel_runtime::remote_oneshot::Sender;
 use ouzel_storage::StorageError;
 
@@ -41,4 +41,7 @@ pub(crate) enum ProposeError {
     /// The metadata log could not store the change.
     #[error("{0}")]
     Log(#[from] StorageError),
+    /// The leader of the metadata refused the command, or did not respond.
+    #[error("{1}")]
+    Cluster(ErrorCode, String),
 }

@@ -1,4 +1,5 @@
-//! The metadata plane: propose -> committed -> apply, as one path that consensus will take over.
+//! The metadata plane: propose -> committed -> apply, as one path. In a cluster, `cluster/proposing.rs` does the first
+//! two steps.
 //!
 //! Owns the node's metadata log and its current image. Lives on shard 0, in one task, so commands are handled one after
 //! the other. The state machine in `broker/core` makes every decision that it can. The response to a change is sent
@@ -13,6 +14,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use ouzel_broker_core::replica::mutation::{Rule, is_broken};
 use ouzel_broker_core::{
     Command, MetadataError, MetadataImage, Record, TopicConfig, decode_entry, encode_entry, limits as core_limits,
 };
@@ -34,22 +36,33 @@ const RECORD_BYTES_MAX: usize = 14 * core_limits::TOPIC_PARTITION_COUNT_MAX as u
 const _: () = assert!(2 * limits::CHANGE_COUNT_MAX * RECORD_BYTES_MAX <= METADATA_PAYLOAD_BYTES_MAX);
 
 /// Changes that are decided but not durable yet.
-struct Draft {
-    image: MetadataImage,
+pub(crate) struct Draft {
+    pub(crate) image: MetadataImage,
     /// The records of these changes. Changes without an effect have none.
-    records: Vec<Record>,
+    pub(crate) records: Vec<Record>,
 }
 
 impl Draft {
-    fn of(image: &MetadataImage) -> Self {
+    pub(crate) fn of(image: &MetadataImage) -> Self {
         Self { image: image.clone(), records: Vec::new() }
     }
 
-    fn decide(&mut self, command: Command) -> Result<Record, MetadataError> {
-        let record = self.image.propose(command)?;
-        if self.image.is_changed_by(&record) {
-            self.image.apply(&record).expect("a record applies to the version it was proposed against");
-            self.records.push(record.clone());
+    /// Decides a command. No replica set has a term above `term_max`.
+    pub(crate) fn decide(&mut self, command: Command, term_max: u64) -> Result<Record, MetadataError> {
+        let (prerequisite, mut record) = (self.image.prerequisite(&command), self.image.propose(command)?);
+        // The epochs of a deleted topic of this name included the terms of its sets (rule G10).
+        if let Record::TopicCreated { leader_epoch, .. } | Record::TopicAltered { leader_epoch, .. } = &mut record
+            && leader_epoch.0 > 0
+            && !is_broken(Rule::G10)
+        {
+            leader_epoch.0 =
+                term_max.saturating_add(leader_epoch.0.into()).min(core_limits::FIRST_LEADER_EPOCH_MAX.0.into()) as u32;
+        }
+        for record in prerequisite.iter().chain([&record]) {
+            if self.image.is_changed_by(record) {
+                self.image.apply(record).expect("a record applies to the version it was proposed against");
+                self.records.push(record.clone());
+            }
         }
         Ok(record)
     }
@@ -58,6 +71,7 @@ impl Draft {
 /// The metadata log and the image that follows from it.
 pub(crate) struct MetadataPlane {
     log: MetadataLog,
+    node_defaults: TopicConfig,
     image: MetadataImage,
 }
 
@@ -76,9 +90,9 @@ impl MetadataPlane {
                  disk");
         }
         let mut image = replay(&loaded)?;
-        image.set_node_defaults(node_defaults);
+        image.set_node_defaults(node_defaults.clone());
         image.assert_invariants();
-        Ok(Self { log, image })
+        Ok(Self { log, node_defaults, image })
     }
 
     pub(crate) fn image(&self) -> &MetadataImage {
@@ -88,7 +102,7 @@ impl MetadataPlane {
     /// Proposes a command, makes it durable and applies it. Does not publish the new image.
     pub(crate) async fn commit(&mut self, command: Command) -> Result<(), ProposeError> {
         let mut draft = Draft::of(&self.image);
-        draft.decide(command)?;
+        draft.decide(command, 0)?;
         if draft.records.is_empty() {
             return Ok(());
         }
@@ -153,28 +167,45 @@ impl MetadataPlane {
         }
     }
 
+    /// Stores and publishes decided changes. Returns the steps that shards could not do.
+    pub(crate) async fn carry_out(
+        &mut self,
+        Draft { image, records }: Draft,
+        links: &[ShardLink],
+    ) -> Result<Vec<Shortfall>, StorageError> {
+        if records.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.store(&records).await?;
+        self.adopt(image).await;
+        tracing::info!(version = self.image.version().0, change = %in_words(&records), "metadata changed");
+        Ok(publish(&Arc::new(self.image.clone()), &changed_topics(&records, &self.image), links).await)
+    }
+
+    /// Stores and publishes the image of another node, if it is newer.
+    pub(crate) async fn install(&mut self, mut image: MetadataImage, links: &[ShardLink]) -> Result<(), StorageError> {
+        if image.version() > self.image.version() {
+            self.log.compact(&image.encode_snapshot()).await?;
+            image.set_node_defaults(self.node_defaults.clone());
+            let changed = self.image.topics().chain(image.topics()).map(|topic| topic.topic_id).collect();
+            self.image = image.clone();
+            publish(&Arc::new(image), &changed, links).await;
+        }
+        Ok(())
+    }
+
     /// Makes several changes together. Each is accepted or refused by itself.
     async fn change(&mut self, commands: Vec<Command>, links: &[ShardLink]) -> Vec<Result<Changed, ProposeError>> {
         let mut draft = Draft::of(&self.image);
         let decided: Vec<Result<Record, MetadataError>> =
-            commands.into_iter().map(|command| draft.decide(command)).collect();
-        let Draft { image, records } = draft;
-        let stored = if records.is_empty() { Ok(()) } else { self.store(&records).await };
-        let mut shortfalls = Vec::new();
-        match &stored {
-            Ok(()) if records.is_empty() => {}
-            Ok(()) => {
-                self.adopt(image).await;
-                tracing::info!(version = self.image.version().0, change = %in_words(&records), "metadata changed");
-                let changed = changed_topics(&records, &self.image);
-                shortfalls = publish(&Arc::new(self.image.clone()), &changed, links).await;
-            }
-            Err(error) => tracing::error!(%error, changes = records.len(), "a metadata change was not committed"),
+            commands.into_iter().map(|command| draft.decide(command, 0)).collect();
+        let stored = self.carry_out(draft, links).await;
+        if let Err(error) = &stored {
+            tracing::error!(%error, changes = decided.len(), "a metadata change was not committed");
         }
         let outcome = |decided: Result<Record, MetadataError>| {
             let record = decided?;
-            stored.clone()?;
-            let shortfall = shortfall_of(&record, &shortfalls);
+            let shortfall = shortfall_of(&record, stored.as_ref().map_err(Clone::clone)?);
             Ok(Changed { record, shortfall })
         };
         decided.into_iter().map(outcome).collect()
@@ -241,6 +272,10 @@ fn record_in_words(record: &Record) -> String {
         }
         Record::TopicDeleted { topic_id } => format!("topic {topic_id} deleted"),
         Record::ProducerIdBlock { first, count } => format!("{count} producer ids allocated, starting at {first}"),
+        Record::NodeRegistered { member } => {
+            format!("node {} registered with directory {}", member.id.node(), member.registration.directory_id)
+        }
+        Record::SetsFounded { sets } => format!("{} replica sets founded", sets.len()),
         Record::ClusterNamed { cluster_id } => format!("the cluster id is {cluster_id}"),
         Record::ClusterConfigured { .. } => "settings of the cluster changed".to_owned(),
         Record::TopicAltered { topic_id, added, .. } => {

@@ -1,16 +1,17 @@
 //! The state of one shard, which its tasks share: the store, the view of the metadata, the links to the other shards,
 //! and the memory of connections. One thread, no locks. Lives on every shard.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::select;
-use ouzel_broker_core::MetadataImage;
 use ouzel_broker_core::group::GroupConfig;
-use ouzel_protocol::{ClusterId, MetadataVersion, NodeId, ShardIndex};
+use ouzel_broker_core::{MetadataImage, Partition};
+use ouzel_protocol::{ClusterId, ErrorCode, Incarnation, MetadataVersion, NodeId, SetId, ShardIndex};
 use ouzel_runtime::sync::{Event, Notify, Semaphore};
 use ouzel_runtime::{Instant, Shard};
 use ouzel_storage::Store;
@@ -19,6 +20,8 @@ use crate::config::{ClientLimits, ConnectionBudget, TopicDefaults};
 use crate::limits;
 use crate::listeners::Addresses;
 use crate::log_limit::ConnectionLines;
+use crate::replication::local::LocalReplica;
+use crate::rows::PartitionRef;
 use crate::setup::ShardSetup;
 use crate::shard::calls::Callee;
 use crate::shard::inspecting::Inspecting;
@@ -36,6 +39,10 @@ pub(crate) struct ShardState {
     pub(crate) node: NodeId,
     pub(crate) store: Store,
     pub(crate) topics: TopicTable,
+    /// The replicas on this shard. A single node has none.
+    pub(crate) replicas: RefCell<BTreeMap<SetId, Rc<LocalReplica>>>,
+    /// The version of the metadata that all shards have applied. Only shard 0 of a cluster keeps it.
+    pub(crate) published: Cell<MetadataVersion>,
     pub(crate) links: Rc<[ShardLink]>,
     pub(crate) addresses: Arc<Addresses>,
     pub(crate) budget: ConnectionBudget,
@@ -65,13 +72,15 @@ pub(crate) struct ShardState {
 impl ShardState {
     pub(crate) fn new(shard: &Shard, setup: &ShardSetup, store: Store, started: StartedNode) -> Rc<Self> {
         let ShardSetup { index, node, budget, .. } = *setup;
-        let StartedNode { image, shard_addresses, addresses } = started;
+        let StartedNode { image, incarnation, shard_addresses, addresses } = started;
         Rc::new(Self {
             shard: shard.clone(),
             index,
             node,
             store,
-            topics: TopicTable::new(node, index, image),
+            replicas: RefCell::default(),
+            published: Cell::new(image.version()),
+            topics: TopicTable::new(setup, incarnation, image),
             links: shard_addresses.into_iter().map(ShardLink::new).collect(),
             addresses,
             budget,
@@ -96,6 +105,17 @@ impl ShardState {
     /// Returns the link to a shard, which may be this one.
     pub(crate) fn link(&self, shard: ShardIndex) -> &ShardLink {
         self.links.get(usize::from(shard.0)).expect("the metadata places partitions on shards that run")
+    }
+
+    pub(crate) fn replica(&self, set: SetId) -> Option<Rc<LocalReplica>> {
+        self.replicas.borrow().get(&set).cloned()
+    }
+
+    /// Returns a partition that this shard owns, unless another node may have taken over unnoticed.
+    pub(crate) fn readable(&self, at: PartitionRef) -> Result<Partition, ErrorCode> {
+        let partition = self.topics.owned(at)?;
+        let has_lease = partition.set.is_none_or(|set| self.replica(set).is_some_and(|replica| replica.has_lease()));
+        if has_lease { Ok(partition) } else { Err(ErrorCode::NotLeader) }
     }
 
     pub(crate) fn log_dir(&self) -> String {
@@ -192,6 +212,7 @@ impl Drop for RequestInFlight {
 #[derive(Debug)]
 pub(crate) struct StartedNode {
     pub(crate) image: Arc<MetadataImage>,
+    pub(crate) incarnation: Incarnation,
     pub(crate) shard_addresses: Vec<ShardAddress>,
     pub(crate) addresses: Arc<Addresses>,
 }

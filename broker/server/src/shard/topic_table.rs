@@ -10,12 +10,14 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use ouzel_broker_core::{MetadataImage, Partition, Topic, TopicConfig};
-use ouzel_protocol::{ErrorCode, MetadataVersion, NodeId, PartitionId, ShardIndex, TopicId};
+use ouzel_protocol::{ErrorCode, Incarnation, MetadataVersion, NodeId, PartitionId, ShardIndex, TopicId};
 use ouzel_runtime::sync::Notify;
 use ouzel_storage::{PartitionConfig, Store};
 
 use crate::limits;
 use crate::rows::PartitionRef;
+use crate::setup::ShardSetup;
+use crate::shard::leaders::Leaders;
 use crate::shard::metadata_messages::Shortfall;
 
 /// The image that this shard serves from.
@@ -24,7 +26,14 @@ pub(crate) struct TopicTable {
     node: NodeId,
     shard: ShardIndex,
     image: RefCell<Arc<MetadataImage>>,
-    changed: Notify,
+    shards: u16,
+    /// This start of the node.
+    pub(crate) incarnation: Incarnation,
+    leaders: RefCell<Arc<Leaders>>,
+    /// Signals a new image or new leaders.
+    pub(crate) changed: Notify,
+    /// Signals that this node has lost a leadership.
+    pub(crate) resigned: Notify,
 }
 
 /// The owner of a partition, and its topic.
@@ -35,8 +44,46 @@ pub(crate) struct Route {
 }
 
 impl TopicTable {
-    pub(crate) fn new(node: NodeId, shard: ShardIndex, image: Arc<MetadataImage>) -> Self {
-        Self { node, shard, image: RefCell::new(image), changed: Notify::new() }
+    pub(crate) fn new(setup: &ShardSetup, incarnation: Incarnation, image: Arc<MetadataImage>) -> Self {
+        let ShardSetup { node, index: shard, shards, .. } = *setup;
+        let leaders = RefCell::new(Arc::new(Leaders::new(node, shards, has_start(&image, node, incarnation))));
+        let (changed, resigned) = Default::default();
+        Self { node, shard, shards, incarnation, image: RefCell::new(image), leaders, changed, resigned }
+    }
+
+    /// Returns the leaders that this shard has heard of. The pointer changes only with the content.
+    pub(crate) fn leaders(&self) -> Arc<Leaders> {
+        Arc::clone(&self.leaders.borrow())
+    }
+
+    /// Notes news of leaders or links.
+    pub(crate) fn hear(&self, change: impl FnOnce(&mut Leaders)) {
+        let (old, mut new) = (self.leaders(), Leaders::clone(&self.leaders()));
+        change(&mut new);
+        if old.statuses.keys().any(|set| old.leader(*set) == Some(self.node) && new.leader(*set) != Some(self.node)) {
+            self.resigned.notify_all();
+        }
+        if new != *old {
+            self.leaders.replace(Arc::new(new));
+            self.changed.notify_all();
+        }
+    }
+
+    /// Waits until a condition on the image or the leaders holds. Cancel-safe.
+    pub(crate) async fn until(&self, holds: impl Fn() -> bool) {
+        while !holds() {
+            self.changed.notified().await;
+        }
+    }
+
+    /// Returns a partition of the metadata with its present leader, the leader's shard, and the leader epoch.
+    pub(crate) fn resolve(&self, partition: &Partition) -> Partition {
+        self.leaders.borrow().resolve(&self.image.borrow(), partition)
+    }
+
+    /// Returns whether this shard stores a partition of the metadata, as its leader or as a follower.
+    pub(crate) fn stores(&self, partition: &Partition) -> bool {
+        self.image.borrow().shard_on(partition, self.node, self.shards) == Some(self.shard)
     }
 
     /// Returns the newest image that this shard has applied.
@@ -51,16 +98,14 @@ impl TopicTable {
     /// Waits until this shard has applied `version`. That version is already on its way: the metadata plane sends it to
     /// every shard.
     pub(crate) async fn reached(&self, version: MetadataVersion) {
-        while self.version() < version {
-            self.changed.notified().await;
-        }
+        self.until(|| self.version() >= version).await;
     }
 
     /// Returns the owner of a partition. Any shard can ask.
     pub(crate) fn route(&self, at: PartitionRef) -> Result<Route, ErrorCode> {
         let image = self.image.borrow();
         let topic = image.topic(at.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
-        let partition = topic.partition(at.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        let partition = self.resolve(topic.partition(at.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?);
         match partition.leader {
             None => Err(ErrorCode::LeaderNotAvailable),
             Some(leader) if leader != self.node => Err(ErrorCode::NotLeader),
@@ -83,9 +128,9 @@ impl TopicTable {
     }
 
     fn owned_of(&self, topic: &Topic, at: PartitionRef) -> Result<Partition, ErrorCode> {
-        let partition = topic.partition(at.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        let partition = self.resolve(topic.partition(at.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?);
         let is_ours = partition.leader == Some(self.node) && partition.shard == self.shard;
-        if is_ours { Ok(*partition) } else { Err(ErrorCode::NotLeader) }
+        if is_ours { Ok(partition) } else { Err(ErrorCode::NotLeader) }
     }
 
     /// Applies the next image, in which the topics `changed`: opens the partitions that this shard now owns, publishes
@@ -95,13 +140,22 @@ impl TopicTable {
     /// Returns the partitions that could not be dropped. The image is published all the same, because it is committed.
     /// The next start removes the rest.
     pub(crate) async fn act_on(&self, image: Arc<MetadataImage>, changed: &[TopicId], store: &Store) -> Vec<Shortfall> {
-        let plan = Plan::between(&self.image(), &image, changed, self.node, self.shard);
+        if image.node(self.node) != self.image.borrow().node(self.node) {
+            // An earlier start with other shards may be committed late. The next start finds it in the metadata log.
+            let old = self.image();
+            let stays = |(topic, index, new): (&Arc<Topic>, _, _)| {
+                old.partition(topic.topic_id, index).is_none_or(|old| self.stores(old) == self.stores(new))
+            };
+            assert!(image.partitions().all(stays), "partitions have moved to other shards: start this node again");
+        }
+        let plan = Plan::between(&self.image(), &image, changed, (self.node, self.shards), self.shard);
         for (partition_id, config) in plan.opened {
             store.open_partition(partition_id, config);
         }
         for (partition_id, config) in plan.configured {
             store.set_config(partition_id, config).expect("a partition that this shard owns is open");
         }
+        self.hear(|leaders| leaders.is_started = has_start(&image, self.node, self.incarnation));
         *self.image.borrow_mut() = image;
         self.changed.notify_all();
         let mut shortfalls = Vec::new();
@@ -118,6 +172,10 @@ impl TopicTable {
     }
 }
 
+fn has_start(image: &MetadataImage, node: NodeId, incarnation: Incarnation) -> bool {
+    image.node(node).is_some_and(|started| started.incarnation == incarnation)
+}
+
 /// The steps of a shard from one image to the next.
 #[derive(Debug, Default)]
 struct Plan {
@@ -127,10 +185,16 @@ struct Plan {
 }
 
 impl Plan {
-    fn between(old: &MetadataImage, new: &MetadataImage, changed: &[TopicId], node: NodeId, shard: ShardIndex) -> Self {
+    fn between(
+        old: &MetadataImage,
+        new: &MetadataImage,
+        changed: &[TopicId],
+        (node, shards): (NodeId, u16),
+        shard: ShardIndex,
+    ) -> Self {
         let mut plan = Self::default();
         let ours = |topic: Option<&Arc<Topic>>| -> BTreeSet<PartitionId> {
-            let is_ours = |partition: &&Partition| partition.leader == Some(node) && partition.shard == shard;
+            let is_ours = |partition: &&Partition| new.shard_on(partition, node, shards) == Some(shard);
             let partitions = topic.map_or(&[][..], |topic| &topic.partitions);
             partitions.iter().filter(is_ours).map(|partition| partition.partition_id).collect()
         };
@@ -168,10 +232,8 @@ pub(crate) fn partition_config(config: &TopicConfig) -> PartitionConfig {
 
 #[cfg(test)]
 mod tests {
-    use ouzel_broker_core::Command;
-    use ouzel_protocol::Incarnation;
-
     use super::*;
+    use ouzel_broker_core::Command;
 
     fn after(image: &MetadataImage, command: Command) -> MetadataImage {
         let mut image = image.clone();
@@ -200,7 +262,7 @@ mod tests {
         let ids = |entries: &[(PartitionId, PartitionConfig)]| entries.iter().map(|(id, _)| id.0).collect::<Vec<_>>();
 
         let changed = [TopicId(1), TopicId(1)];
-        let plan = |old, new, shard| Plan::between(old, new, &changed, node, ShardIndex(shard));
+        let plan = |old, new, shard| Plan::between(old, new, &changed, (node, 2), ShardIndex(shard));
         assert_eq!(ids(&plan(&empty, &created, 0).opened), [0, 2]);
         assert_eq!(ids(&plan(&empty, &created, 1).opened), [1]);
         let second = plan(&created, &altered, 1);

@@ -1,5 +1,8 @@
 //! The checkpoint's bytes: round trip, every flipped bit, every truncation, golden bytes.
 
+use ouzel_protocol::peer::{LogEntry, Members, Payload, ReplicaState, Write};
+use ouzel_protocol::{ReplicaId, SetId};
+
 use super::super::testing::for_every_flipped_bit;
 use super::super::{BLOCK, FormatError};
 use super::*;
@@ -19,6 +22,7 @@ fn segment(base: u64) -> SegmentCheckpoint {
 
 fn sample() -> Checkpoint {
     Checkpoint {
+        sets: Default::default(),
         generation: 12,
         journal_id: 0x0102_0304_0506_0708,
         incarnation: Incarnation(9),
@@ -95,6 +99,25 @@ fn the_bytes_of_version_2_are_the_golden_ones() {
 }
 
 #[test]
+fn version_3_has_replica_sets_behind_the_partitions() {
+    let mut checkpoint = Checkpoint { partitions: Vec::new(), ..sample() };
+    let members = Members { voters: vec![ReplicaId(9)], learners: Vec::new() };
+    let state = ReplicaState { term: 3, vote: None, commit: 5, applied: 4, applied_term: 2, members };
+    let set = checkpoint.sets.entry(SetId(7)).or_default();
+    set.apply(Write::State { state, is_snapshot: false }, 0);
+    set.apply(
+        Write::Entry { index: 5, entry: LogEntry { term: 3, is_membership: false, body: Payload::new("ab") } },
+        0,
+    );
+    let golden = b"\x01\0\0\0\x07\0\0\0\x01\x03\0\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\
+        \x01\0\0\0\x09\0\0\0\0\0\0\0\0\0\0\0\x01\0\0\0\x05\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\0\x02\0\0\0ab";
+    let bytes = checkpoint.encode().unwrap();
+    assert_eq!((bytes[4], &bytes[CHECKPOINT_HEADER_BYTES..][..golden.len()]), (3, &golden[..]));
+    checkpoint.partitions = sample().partitions;
+    assert_eq!(Checkpoint::decode(&checkpoint.encode().unwrap()).unwrap(), checkpoint);
+}
+
+#[test]
 fn version_1_is_read_as_a_log_that_was_never_compacted() {
     let mut expected = sample();
     for partition in &mut expected.partitions {
@@ -126,7 +149,8 @@ fn every_rule_behind_the_checksum_is_checked() {
     let second = first + PARTITION_BYTES + 2 * SEGMENT_BYTES + 16;
     // (byte, value): each breaks one rule of a checkpoint that is otherwise sealed correctly.
     let broken: &[(usize, u8, &str)] = &[
-        (4, 3, "unknown version"),
+        (4, 4, "unknown version"),
+        (4, 3, "missing replica sets"),
         (68, 1, "reserved bytes"),
         (56, 1, "a partition too few"),
         (56, 3, "a partition too many"),
@@ -154,11 +178,11 @@ fn every_rule_behind_the_checksum_is_checked() {
 #[test]
 fn an_error_has_the_expected_and_the_found_value() {
     let mut bytes = sample().encode().unwrap();
-    bytes[4] = 3;
+    bytes[4] = 4;
     reseal(&mut bytes);
-    let expected = FormatError { what: "version of checkpoint", expected: 2, got: 3 };
+    let expected = FormatError { what: "version of checkpoint", expected: 2, got: 4 };
     assert_eq!(Checkpoint::decode(&bytes).unwrap_err(), expected);
-    assert_eq!(expected.to_string(), "version of checkpoint: expected 0x2, got 0x3");
+    assert_eq!(expected.to_string(), "version of checkpoint: expected 0x2, got 0x4");
 }
 
 #[test]

@@ -5,7 +5,7 @@
 //!
 //! | Bytes | Entry field | Why here |
 //! |---|---|---|
-//! | 0 | kind: 1 data, 2 carry, 3 truncate, 4 log start, 5 drop, 6 handoff | |
+//! | 0 | kind: 1 data, 2 carry, 3 truncate, 4 log start, 5 drop, 6 handoff, 7 to 9 of replica sets | see `format/sets.rs` |
 //! | 1 | flags: bit 0 first, bit 1 last fragment | a batch exists only when its last fragment does (J14) |
 //! | 2..4 | zero | |
 //! | 4..8 | length of the payload | then zeros to a multiple of 8 |
@@ -48,12 +48,23 @@ pub enum EntryKind {
     Drop = 5,
     /// The partition was handed to another shard.
     Handoff = 6,
+    /// An entry in the log of a replica set. It changes no partition yet.
+    SetEntry = 7,
+    /// The vote of a replica, and how far it has applied its log.
+    SetState = 8,
+    /// An appended batch whose bytes are in an earlier [`EntryKind::SetEntry`].
+    Applied = 9,
 }
 
 impl EntryKind {
     /// Returns whether the payload consists of bytes of the log, whose offsets must be in order.
     pub fn carries_batches(self) -> bool {
         matches!(self, Self::Data | Self::Carry)
+    }
+
+    /// Returns whether the entry names a replica set in place of a partition.
+    pub fn is_of_set(self) -> bool {
+        matches!(self, Self::SetEntry | Self::SetState)
     }
 
     fn from_byte(byte: u8) -> Result<Self, FormatError> {
@@ -64,7 +75,10 @@ impl EntryKind {
             4 => Self::LogStart,
             5 => Self::Drop,
             6 => Self::Handoff,
-            other => return Err(FormatError::new("kind of journal entry (at most)", 6u8, other)),
+            7 => Self::SetEntry,
+            8 => Self::SetState,
+            9 => Self::Applied,
+            other => return Err(FormatError::new("kind of journal entry (at most)", 9u8, other)),
         })
     }
 }

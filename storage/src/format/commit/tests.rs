@@ -160,7 +160,7 @@ fn every_rule_behind_the_checksum_is_checked() {
         (52, 3, "one entry too many"),
         (52, 0, "entries in a seal"),
         (64, 0, "entry kind 0"),
-        (64, 7, "entry kind 7"),
+        (64, 10, "entry kind 10"),
         (65, 4, "unknown fragment flag"),
         (66, 1, "reserved byte of entry"),
         (67, 1, "reserved byte of entry"),

@@ -5,6 +5,9 @@ use std::net::Ipv6Addr;
 
 use ouzel_broker::Advertised;
 
+/// The port for other nodes, unless an address has another one.
+pub(super) const PEER_PORT: u16 = 9492;
+
 /// Splits a list into names and addresses.
 pub(super) fn named(list: &str) -> impl Iterator<Item = (Option<&str>, &str)> {
     list.split(',').map(|part| match part.split_once('=') {
@@ -46,6 +49,18 @@ pub(super) fn advertised(list: &str) -> Result<Vec<Advertised>, String> {
         let (host, port) =
             host_and_port(address).ok_or_else(|| format!("`{address}` is neither HOST nor HOST:PORT"))?;
         Ok(Advertised { listener: name.map(str::to_owned), host: host.to_owned(), port })
+    });
+    each.collect()
+}
+
+/// Parses the addresses of other nodes: `HOST` or `HOST:PORT`. Returns an empty list for `none`.
+pub(super) fn peers(list: &str) -> Result<Vec<(String, u16)>, String> {
+    if list == "none" {
+        return Ok(Vec::new());
+    }
+    let each = list.split(',').map(|address| match host_and_port(address.trim()) {
+        Some((host, port)) if port != Some(0) => Ok((host.to_owned(), port.unwrap_or(PEER_PORT))),
+        _ => Err(format!("`{address}` is neither HOST nor HOST:PORT of a running node")),
     });
     each.collect()
 }

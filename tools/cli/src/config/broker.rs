@@ -20,6 +20,7 @@ impl Effective {
         (config.native, config.kafka) = (native, Some(kafka));
         config.listeners = [more_kafka, more_native].concat();
         config.admin = Some(self.resolve("admin", &self.value("admin").text)?);
+        self.set_cluster(&mut config)?;
         self.set_number("shards", &mut config.shards);
         config.cpus = self.cores("cpus");
         // `auto` depends on the number of shards, which is set above.
@@ -55,6 +56,26 @@ impl Effective {
         Ok(config)
     }
 
+    /// Sets the id of the node and its way to the others. `config` has the native address already.
+    fn set_cluster(&self, config: &mut BrokerConfig) -> Result<()> {
+        self.set_number("node.id", &mut config.node.0);
+        let (cluster, Value { text, source }) = (&mut config.cluster, self.value("join"));
+        cluster.join = addresses::peers(text).expect("checked when it was read");
+        if !cluster.join.is_empty() && self.value("node.id").source == DEFAULT {
+            bail!(
+                "`join` from {source}: a node that joins needs --node-id (`node.id`); choose a number that no other \
+                 node has, because the number of a node that is down replaces that node"
+            );
+        }
+        cluster.peer = match self.value("peer").text.as_str() {
+            "auto" if cluster.join.is_empty() => None,
+            "auto" => Some(SocketAddr::new(config.native.ip(), addresses::PEER_PORT)),
+            address => Some(self.resolve("peer", address)?),
+        };
+        cluster.rack = Some(self.value("rack").text.clone()).filter(|rack| rack != "none");
+        Ok(())
+    }
+
     /// Returns the defaults of topic settings that the user has set.
     fn topic_config(&self) -> TopicConfig {
         let of_topics =
@@ -77,6 +98,7 @@ impl Effective {
         }
         match key {
             "advertise" => "the address that the client connected to".to_owned(),
+            "peer" => config.cluster.peer.map_or_else(|| "none".to_owned(), |peer| peer.to_string()),
             "shards" => config.shards.to_string(),
             "memory.bytes.max" => exact_bytes(config.memory_bytes_max),
             "journal.bytes.max" => exact_bytes(config.journal_bytes_max),
@@ -171,6 +193,8 @@ mod tests {
                 &[("shards", "33"), ("memory.bytes.max", "512MiB")],
                 "`memory.bytes.max` from flag --set memory.bytes.max",
             ),
+            (&[("join", "a")], "`join` from flag --set join: a node that joins needs --node-id"),
+            (&[("peer", "0.0.0.0:9492")], "`peer` from flag --set peer: no node can connect"),
             (&[("native", "127.0.0.1:9091"), ("shards", "1")], "`kafka` from default: port 9092"),
             (&[("group.consumer.session.timeout.ms", "5000")], "`group.consumer.heartbeat.interval.ms` from default"),
         ] {
@@ -196,6 +220,15 @@ mod tests {
         let effective = load(&[("advertise", "broker.example")]);
         let config = effective.broker_config().expect("possible");
         assert_eq!(effective.comes_to("kafka", &config), "0.0.0.0:9092");
+    }
+
+    #[test]
+    fn only_a_node_that_joins_gets_a_peer_address_by_default() {
+        assert_eq!(load(&[("node.id", "3")]).broker_config().expect("possible").cluster.peer, None);
+        let pairs = [("node.id", "0"), ("join", "a, [fd00::1]:7"), ("native", "10.0.0.2:9192"), ("rack", "east")];
+        let cluster = load(&pairs).broker_config().expect("possible").cluster;
+        assert_eq!((cluster.peer, cluster.rack.as_deref()), ("10.0.0.2:9492".parse().ok(), Some("east")));
+        assert_eq!(cluster.join, [("a".to_owned(), 9492), ("fd00::1".to_owned(), 7)]);
     }
 
     #[test]

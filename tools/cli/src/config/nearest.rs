@@ -16,6 +16,8 @@ pub(super) fn suggestion<'a>(word: &str, known: impl Iterator<Item = &'a str>) -
 /// Kafka's settings that have another name here: Kafka's name, the name here, and a hint for the value.
 const OF_KAFKA: &[(&str, &str, &str)] = &[
     ("advertised.listeners", "advertise", ""),
+    ("broker.id", "node.id", ""),
+    ("broker.rack", "rack", ""),
     ("listeners", "kafka", ""),
     ("log.dir", "data_dir", ""),
     ("log.dirs", "data_dir", ""),

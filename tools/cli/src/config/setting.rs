@@ -29,11 +29,12 @@ pub(crate) fn unit(setting: &Setting) -> &'static str {
         Kind::Path => "path",
         Kind::Address => "host:port",
         Kind::Listeners => "host:port, and for each further listener name=host:port",
+        Kind::Peers => "host:port, separated by commas",
         Kind::Advertised => "host or host:port, and for single listeners name=host:port",
         Kind::Number { unit, .. } => unit,
         Kind::Bytes { .. } => "bytes, like 65536, 64MiB or 1GiB",
         Kind::Cores => "numbers of cores, like 0,1",
-        Kind::Executor => "name",
+        Kind::Executor | Kind::Name => "name",
         Kind::Switch => "switch",
         Kind::Topic(setting) => match setting.kind() {
             ConfigKind::Boolean => "switch",
@@ -52,6 +53,8 @@ pub(crate) fn range(setting: &Setting) -> String {
         Kind::Address | Kind::Listeners => {
             "a name or address of this host, port 0 to 65535; 0 picks a free one".to_owned()
         }
+        Kind::Peers => "the `peer` addresses of other nodes, or none".to_owned(),
+        Kind::Name => "1 to 255 bytes, or none".to_owned(),
         Kind::Advertised => "a name or address by which clients reach this host".to_owned(),
         Kind::Number { least, most, .. } => format!("{least} to {most}"),
         Kind::Bytes { least_a_shard } => format!("{} for each shard, or more", human_bytes(least_a_shard)),
@@ -76,7 +79,9 @@ pub(crate) fn check(setting: &Setting, text: &str) -> Result<(), String> {
     }
     match setting.kind {
         Kind::Path if text.is_empty() => Err("a path must not be empty".to_owned()),
-        Kind::Path => Ok(()),
+        Kind::Name if text.is_empty() => Err("a name must not be empty".to_owned()),
+        Kind::Path | Kind::Name => Ok(()),
+        Kind::Peers => addresses::peers(text).map(drop),
         Kind::Address => addresses::check_address(text),
         Kind::Listeners => addresses::check_listeners(text),
         Kind::Advertised => addresses::advertised(text).map(drop),

@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::Result;
-use ouzel_protocol::{Incarnation, Offset, PartitionId};
+use ouzel_broker_core::MetadataImage;
+use ouzel_protocol::{Incarnation, NodeId, Offset, PartitionId};
 use ouzel_storage::format::check::SegmentId;
+use ouzel_storage::format::node_state::NodeState;
 use ouzel_storage::format::producers::ProducerSnapshot;
 use serde_json::{Value, json};
 
@@ -28,25 +30,29 @@ struct Held {
     producers: Option<ProducerSnapshot>,
 }
 
+/// The start of this node whose journals are in force.
+#[derive(Clone, Copy, Debug)]
+struct Start {
+    node: NodeId,
+    incarnation: Incarnation,
+    shards: u16,
+}
+
 pub(super) fn inspect(path: &Path, verify: bool) -> Result<Inspection> {
     let mut findings = Findings::default();
     let metadata_path = path.join("metadata");
     let mut log = if metadata_path.is_dir() { metadata::read(&metadata_path)? } else { metadata::Log::default() };
     let state_path = path.join(ouzel_storage::format::node_state::FILE_NAME);
     let state = if state_path.exists() { node_state::read(&state_path, &mut findings)? } else { None };
-    let incarnation = log.incarnation().max(state.map(|state| state.incarnation));
+    let last = last_start(log.image.as_ref(), state);
+    let incarnation = last.map(|start| start.incarnation);
     findings.extend(log.take_findings());
     let (journals, retired) = read_journals(&path.join("journals"), incarnation)?;
     if retired > 0 {
         findings.notes.push(format!("{retired} journal(s) of other starts are obsolete and were not read"));
     }
 
-    let mut partitions: BTreeMap<PartitionId, Held> = BTreeMap::new();
-    for (topic, index, partition) in log.image.iter().flat_map(|image| image.partitions()) {
-        let held = partitions.entry(partition.partition_id).or_default();
-        held.name = Some(format!("{}-{index}", topic.name));
-        held.shard = Some(partition.shard.0);
-    }
+    let mut partitions = log.image.as_ref().map(|image| stored_here(image, last, &mut findings)).unwrap_or_default();
     for journal in &journals {
         add_checkpoint(&mut partitions, journal, &mut findings);
     }
@@ -89,6 +95,34 @@ pub(super) fn inspect(path: &Path, verify: bool) -> Result<Inspection> {
         partitions_section(&partitions),
     ];
     Ok(Inspection { sections, json, findings })
+}
+
+/// Returns the last start of this node. The metadata also has the starts of other nodes, and it lacks one that has not
+/// reached a majority. Without a node state, the node is known only if there is no other.
+fn last_start(image: Option<&MetadataImage>, state: Option<NodeState>) -> Option<Start> {
+    if let Some(NodeState { node, incarnation, shards, .. }) = state {
+        let newer = image.and_then(|image| image.node(node)).filter(|known| known.incarnation > incarnation);
+        let (incarnation, shards) = newer.map_or((incarnation, shards), |known| (known.incarnation, known.shards));
+        return Some(Start { node, incarnation, shards });
+    }
+    let (node, known) = image.filter(|image| image.members().len() <= 1)?.nodes().next()?;
+    Some(Start { node, incarnation: known.incarnation, shards: known.shards })
+}
+
+/// Returns the partitions of which this node has a copy; all partitions if the node is unknown.
+fn stored_here(image: &MetadataImage, last: Option<Start>, findings: &mut Findings) -> BTreeMap<PartitionId, Held> {
+    let here = image.partitions().filter_map(|(topic, index, partition)| {
+        let shard = match last {
+            Some(start) => Some(image.shard_on(partition, start.node, start.shards.max(1))?.0),
+            None => None,
+        };
+        Some((partition.partition_id, Held { name: Some(format!("{}-{index}", topic.name)), shard, ..Held::default() }))
+    });
+    let here: BTreeMap<_, _> = here.collect();
+    if here.len() < image.partition_count() {
+        findings.notes.push(format!("{} partition(s) are only on other nodes", image.partition_count() - here.len()));
+    }
+    here
 }
 
 pub(super) fn inspect_journals(path: &Path, verify: bool) -> Result<Inspection> {

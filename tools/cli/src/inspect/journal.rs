@@ -138,11 +138,12 @@ fn found_commit(path: &Path, position: u64, commit: &Commit<'_>) -> FoundCommit 
         if entry.kind == EntryKind::LogStart {
             found.log_starts.push((entry.partition, entry.base_offset));
         }
-        if entry.kind.carries_batches() {
+        if entry.kind.carries_batches() || entry.kind == EntryKind::SetEntry {
             found.data_bytes += payload.len() as u64;
-            if entry.last_fragment {
-                found.ends.push((entry.partition, entry.end_offset));
-            }
+        }
+        // A batch in an entry of a replica set belongs to its partition only once it is applied.
+        if (entry.kind.carries_batches() || entry.kind == EntryKind::Applied) && entry.last_fragment {
+            found.ends.push((entry.partition, entry.end_offset));
         }
     }
     found
@@ -316,6 +317,11 @@ fn checkpoint_json(checkpoint: &Checkpoint) -> Value {
         "shard": checkpoint.shard.0,
         "replay_sequence": checkpoint.replay_sequence,
         "durable_sequence": checkpoint.durable_sequence,
+        "replica_sets": checkpoint.sets.iter().map(|(id, set)| json!({
+            "id": id.0,
+            "applied": set.state.as_ref().map(|state| state.applied),
+            "entries": set.entries.len(),
+        })).collect::<Vec<_>>(),
         "partitions": checkpoint.partitions.iter().map(|partition| json!({
             "partition_id": partition.partition.0,
             "log_start_offset": partition.log_start.0,
@@ -427,6 +433,7 @@ mod tests {
     fn a_damaged_last_commit_is_a_note_and_one_before_it_is_damage_both_with_partitions_and_offsets() {
         let directory = tempfile::tempdir().expect("directory");
         let checkpoint = Checkpoint {
+            sets: Default::default(),
             generation: 1,
             journal_id: 11,
             incarnation: Incarnation(1),

@@ -5,7 +5,6 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use ouzel_broker_core::{MetadataImage, Record, decode_entry};
-use ouzel_protocol::Incarnation;
 use ouzel_storage::format::BLOCK;
 use ouzel_storage::format::metadata::{MetadataEntryError, MetadataKind, parse_metadata_entry};
 use serde_json::{Value, json};
@@ -31,11 +30,6 @@ struct Entry {
 }
 
 impl Log {
-    /// Returns the latest incarnation of any node. Only the journals of this start are in force.
-    pub(super) fn incarnation(&self) -> Option<Incarnation> {
-        self.image.as_ref()?.nodes().map(|(_, node)| node.incarnation).max()
-    }
-
     pub(super) fn take_findings(&mut self) -> Findings {
         std::mem::take(&mut self.findings)
     }
@@ -166,6 +160,10 @@ fn apply(log: &mut Log, path: &Path, position: u64, kind: MetadataKind, index: u
 
 fn describe(record: &Record) -> String {
     match record {
+        Record::NodeRegistered { member } => {
+            format!("node {} registered: directory {}", member.id.node(), member.registration.directory_id)
+        }
+        Record::SetsFounded { sets } => format!("{} replica sets founded", sets.len()),
         Record::NodeStarted { node, incarnation, shards, moves } => {
             format!("node {node} started: start {incarnation}, {shards} shards, {} partitions moved", moves.len())
         }

@@ -1,20 +1,24 @@
 //! Seeds of the metadata state machine: every kind of record, snapshots of the resulting images, histories of both, and
 //! the requests that lead to records.
 
-use ouzel_broker_core::{Command, MetadataImage, Record};
-use ouzel_protocol::{ClusterId, Incarnation, NodeId, TopicId};
+use ouzel_broker_core::{Command, Endpoint, ListenerProtocol, MetadataImage, Record, Registration};
+use ouzel_protocol::{ClusterId, DirectoryId, Incarnation, NodeId, TopicId};
 
 pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
     let (image, records) = lived();
+    let (cluster, joined) = carry_out(cluster_commands());
     Some(match target {
-        "metadata-record" => records.iter().map(Record::encode).collect(),
-        "metadata-snapshot" => vec![MetadataImage::new().encode_snapshot(), image.encode_snapshot()],
+        "metadata-record" => records.iter().chain(&joined).map(Record::encode).collect(),
+        "metadata-snapshot" => {
+            vec![MetadataImage::new().encode_snapshot(), image.encode_snapshot(), cluster.encode_snapshot()]
+        }
         "metadata-history" => {
             let next = Command::NodeStarted { node: NodeId(0), incarnation: Incarnation(3), shards: 1 };
             let next = image.propose(next).expect("a later start");
             vec![
                 rows(std::iter::once(Vec::new()).chain(records.iter().map(Record::encode))),
                 rows([image.encode_snapshot(), next.encode()]),
+                rows(std::iter::once(Vec::new()).chain(joined.iter().map(Record::encode))),
             ]
         }
         "metadata-command" => vec![requests()],
@@ -22,7 +26,7 @@ pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
     })
 }
 
-/// Returns an image that every kind of record has changed, and these records.
+/// Returns an image that every kind of record of a single node has changed, and these records.
 fn lived() -> (MetadataImage, Vec<Record>) {
     let start =
         |incarnation, shards| Command::NodeStarted { node: NodeId(0), incarnation: Incarnation(incarnation), shards };
@@ -42,14 +46,30 @@ fn lived() -> (MetadataImage, Vec<Record>) {
     let settings = vec![("log.retention.ms".to_owned(), Some("1000".to_owned()))];
     let configure = Command::AlterCluster { configs: settings };
     let delete = Command::DeleteTopic { name: "gone".to_owned() };
-    let mut image = MetadataImage::new();
-    let mut records = Vec::new();
-    for command in
-        [start(1, 2), create("orders", 9, 2), create("gone", 5, 1), alter, delete, start(2, 1), name, configure]
-    {
-        let record = image.propose(command).expect("legal in this order");
-        image.apply(&record).expect("what is proposed fits");
-        records.push(record);
+    carry_out([start(1, 2), create("orders", 9, 2), create("gone", 5, 1), alter, delete, start(2, 1), name, configure])
+}
+
+/// Returns the commands that lead to three members and a replicated topic.
+pub(super) fn cluster_commands() -> Vec<Command> {
+    let (listener, host) = ("peer".to_owned(), Some("host".to_owned()));
+    let endpoints = vec![Endpoint { listener, protocol: ListenerProtocol::Peer, host, port: 9, shard_ports: vec![9] }];
+    let registration = Registration { directory_id: DirectoryId(7), rack: Some("a".to_owned()), endpoints };
+    let join =
+        |node| Command::RegisterNode { node: NodeId(node), registration: registration.clone(), is_joining: true };
+    let start = Command::NodeStarted { node: NodeId(0), incarnation: Incarnation(1), shards: 1 };
+    let (name, topic_id) = ("orders".to_owned(), TopicId(9));
+    let create = Command::CreateTopic { name, topic_id, partitions: 2, replication_factor: 3, configs: Vec::new() };
+    vec![start, join(0), join(1), join(2), create]
+}
+
+fn carry_out(commands: impl IntoIterator<Item = Command>) -> (MetadataImage, Vec<Record>) {
+    let (mut image, mut records) = (MetadataImage::new(), Vec::new());
+    for command in commands {
+        let prerequisite = image.prerequisite(&command);
+        for record in prerequisite.into_iter().chain([image.propose(command).expect("legal in this order")]) {
+            image.apply(&record).expect("a proposed record fits");
+            records.push(record);
+        }
     }
     (image, records)
 }

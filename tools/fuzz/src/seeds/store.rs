@@ -1,7 +1,9 @@
 //! Seeds of the store's files: a commit with every kind of entry, a journal of several commits after its checkpoint,
 //! side files, and a metadata log with a snapshot, entries and a seal.
 
-use ouzel_protocol::{BatchBuilder, Codec, Dialect, LeaderEpoch, Offset, PartitionId, ShardIndex};
+use ouzel_protocol::native::Field;
+use ouzel_protocol::{BatchBuilder, Codec, Dialect, LeaderEpoch, Offset, PartitionId, SetId, ShardIndex};
+use ouzel_storage::StoredSet;
 use ouzel_storage::format::BLOCK;
 use ouzel_storage::format::check::{CheckMap, CheckSlot};
 use ouzel_storage::format::checkpoint::{Checkpoint, PartitionCheckpoint, SegmentCheckpoint};
@@ -20,10 +22,12 @@ pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
             [encoded(&checkpoint(Vec::new())), journal()].concat(),
             [encoded(&checkpoint(vec![partition(1), partition(2)])), commit(1, 0, &after_checkpoint()).0].concat(),
             [encoded(&checkpoint(vec![partition(0)])), vec![0; BLOCK]].concat(),
+            [encoded(&checkpoint_with_sets()), commit(1, 0, &set_entries()).0].concat(),
         ],
         "checkpoint" => vec![
             encoded(&checkpoint(Vec::new())),
             encoded(&checkpoint(vec![partition(1), partition(2), partition(u64::MAX)])),
+            encoded(&checkpoint_with_sets()),
         ],
         // The target pads the slot and corrects its CRC.
         "node-state" => vec![[b"OUZLNODE\x01\0\0\0".as_slice(), &[1; 74]].concat()],
@@ -45,6 +49,7 @@ fn encoded(checkpoint: &Checkpoint) -> Vec<u8> {
 
 fn checkpoint(partitions: Vec<PartitionCheckpoint>) -> Checkpoint {
     Checkpoint {
+        sets: Default::default(),
         generation: 1,
         journal_id: JOURNAL_ID,
         incarnation: INCARNATION,
@@ -55,6 +60,23 @@ fn checkpoint(partitions: Vec<PartitionCheckpoint>) -> Checkpoint {
         durable_sequence: 0,
         partitions,
     }
+}
+
+fn checkpoint_with_sets() -> Checkpoint {
+    let set = StoredSet { state: Some(super::peers::state()), entries: [(5, (0, super::peers::entry()))].into() };
+    Checkpoint { sets: [(SetId(1), set), (SetId(2), StoredSet::default())].into(), ..checkpoint(vec![partition(2)]) }
+}
+
+/// Returns the entries of a replica set: one for its log, the batch that is applied from there, and its state.
+fn set_entries() -> Vec<(EntryHeader, Vec<u8>)> {
+    let (mut origin, mut state) = (Vec::new(), Vec::new());
+    ((SetId(1), 6u64), (13usize, stored(20).len())).write(&mut origin);
+    super::peers::state().write(&mut state);
+    vec![
+        (entry(EntryKind::SetEntry, 1, 6, 6, 0), super::peers::entry().body.bytes().to_vec()),
+        (EntryHeader { segment_base: Offset(10), ..entry(EntryKind::Applied, 2, 20, 21, 4096) }, origin),
+        (entry(EntryKind::SetState, 1, 0, 0, 0), state),
+    ]
 }
 
 fn partition(id: u64) -> PartitionCheckpoint {
@@ -113,7 +135,7 @@ fn after_checkpoint() -> Vec<(EntryHeader, Vec<u8>)> {
 }
 
 /// Returns the stored bytes of a batch with one record at `offset`.
-fn stored(offset: u64) -> Vec<u8> {
+pub(super) fn stored(offset: u64) -> Vec<u8> {
     let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
     builder.push(offset as i64, Some(b"key"), Some(b"value"), &[]);
     let mut batch = builder.build().expect("one small record");

@@ -52,10 +52,12 @@ pub(super) fn commit(bytes: &[u8]) -> bool {
 
 pub(super) fn checkpoint(bytes: &[u8]) -> bool {
     let needed = bounded(Heap::NONE, bytes.len(), || Checkpoint::padded_bytes(bytes));
-    let Ok(checkpoint) = bounded(Heap::ROWS, bytes.len(), || Checkpoint::decode(bytes)) else { return false };
+    // In version 3, a replica set with one entry takes a whole node of a tree for 30 bytes of input.
+    let heap = if bytes.get(4) == Some(&3) { Heap { times: 48, ..Heap::ROWS } } else { Heap::ROWS };
+    let Ok(checkpoint) = bounded(heap, bytes.len(), || Checkpoint::decode(bytes)) else { return false };
     let written = checkpoint.encode().expect("what was read is not too large");
     if bytes[4..6] != CHECKPOINT_VERSION.to_le_bytes() {
-        assert_eq!(Checkpoint::decode(&written), Ok(checkpoint), "an older version comes back in the newest one");
+        assert_eq!(Checkpoint::decode(&written), Ok(checkpoint), "another version comes back with the same content");
         return true;
     }
     assert_eq!(needed, Ok(written.len()));

@@ -17,17 +17,19 @@ function stateBadge(state) {
 
 export function groups() {
   const node = pending("the groups");
-  const refresh = async () => fill(node, listOf(await get("groups")));
+  const refresh = async () => fill(node, listOf(...await Promise.all([get("groups"), get("cluster")])));
   return { title: "Groups", node, refresh, every_ms: EVERY_MS };
 }
 
-function listOf({ groups: all, left_out, coordinators_not_loaded }) {
+function listOf({ groups: all, left_out, coordinators_not_loaded }, { nodes }) {
   const notes = [
+    nodes.length > 1 && el("p", { class: "quiet" }, "This page has only the groups that this node coordinates. See the ",
+      link("#/cluster", "other nodes"), ", or ", command("ouzel group list")),
     left_out > 0 && el("p", { class: "quiet" }, `${count(left_out)} more are not shown; ouzel group list shows all.`),
     coordinators_not_loaded > 0 && el("p", { class: "quiet" }, `${count(coordinators_not_loaded)} group logs are not loaded yet: their groups are missing here.`),
   ];
   if (all.length === 0) {
-    return [empty("There are no groups yet.", "Consume in a group: ", command("ouzel consume orders --group readers")), notes];
+    return [empty(nodes.length > 1 ? "This node has no groups." : "There are no groups yet.", "Consume in a group: ", command("ouzel consume orders --group readers")), notes];
   }
   const lags = sampler.latest?.families ? by(sampler.latest.families, "ouzel_consumergroup_lag_sum", "consumergroup") : new Map();
   const lag = ({ group: name }) => (lags.has(name) ? count(lags.get(name)) : "–");

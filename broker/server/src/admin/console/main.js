@@ -9,6 +9,7 @@ import { topics } from "./topics.js";
 import { topic } from "./topic.js";
 import { messages } from "./messages.js";
 import { group, groups } from "./groups.js";
+import { cluster } from "./cluster.js";
 import { shards } from "./shards.js";
 import { configuration } from "./configuration.js";
 
@@ -19,6 +20,7 @@ const ROUTES = [
   [/^topics\/([^/]+)\/messages$/, messages],
   [/^groups$/, groups],
   [/^groups\/([^/]+)$/, group],
+  [/^cluster$/, cluster],
   [/^shards$/, shards],
   [/^configuration$/, configuration],
 ];

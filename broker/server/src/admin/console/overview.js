@@ -1,6 +1,7 @@
 // The node at a glance: throughput, requests, produce latency and connections.
 
 import { get } from "./api.js";
+import { troubles } from "./cluster.js";
 import { el, facts, fill, link, notice, pending } from "./dom.js";
 import { byteRate, bytes, count, duration, latency, rate } from "./format.js";
 import { EVERY_MS, sampler, sum } from "./metrics.js";
@@ -34,7 +35,7 @@ export function overview() {
         el("p", { class: "quiet" }, `A point every ${EVERY_MS / 1000} s, while this page is open. Latency is from the first `,
           "byte of a produce request until its acknowledgement was sent; without requests there is none."));
     }
-    fill(summary, summaryOf(cluster));
+    fill(summary, troubles(cluster), summaryOf(cluster));
   };
   return { title: "Overview", node, refresh, every_ms: EVERY_MS, end };
 }

@@ -1,6 +1,7 @@
 // One topic: its partitions, its settings, and a form to delete it.
 
 import { change, get } from "./api.js";
+import { REPLICA_COLUMNS } from "./cluster.js";
 import { badge, el, facts, field, fill, link, notice, pending, table } from "./dom.js";
 import { bytes, count } from "./format.js";
 import { EVERY_MS } from "./metrics.js";
@@ -16,7 +17,10 @@ export function topic(name) {
 function described({ topic: name, topic_id, partitions, configs }) {
   const total = (value) => partitions.reduce((sum, partition) => sum + value(partition), 0);
   const at = (partition) => `${messagesHash(name)}?partition=${partition}`;
+  const local = (name, say) => (partition) => (partition.state === "remote" ? "–" : say(partition[name]));
   return [
+    partitions.some(({ state }) => state === "remote")
+      && notice("", "This node has no copy of the remote partitions.", "The sums leave them out."),
     facts([
       ["Records", count(total(({ end_offset, log_start_offset }) => end_offset - log_start_offset))],
       ["Stored", bytes(total((partition) => partition.bytes))],
@@ -27,13 +31,14 @@ function described({ topic: name, topic_id, partitions, configs }) {
     el("h2", {}, "Partitions"),
     table("Partitions", [
       { name: "Partition", kind: "number", of: ({ partition }) => link(at(partition), String(partition)) },
-      { name: "First offset", kind: "number", of: ({ log_start_offset }) => count(log_start_offset) },
-      { name: "End offset", kind: "number", of: ({ end_offset }) => count(end_offset) },
-      { name: "Size", kind: "number", of: (partition) => bytes(partition.bytes) },
+      { name: "First offset", kind: "number", of: local("log_start_offset", count) },
+      { name: "End offset", kind: "number", of: local("end_offset", count) },
+      { name: "Size", kind: "number", of: local("bytes", bytes) },
       { name: "Shard", kind: "number", of: ({ shard }) => String(shard) },
       { name: "Leader", kind: "number", of: ({ leader }) => (leader === null ? "none" : String(leader)) },
       { name: "Epoch", kind: "number", of: ({ leader_epoch }) => String(leader_epoch) },
-      { name: "State", of: ({ state }) => badge(state, state === "online" ? "good" : "bad") },
+      ...(partitions[0].replicas.length > 1 ? REPLICA_COLUMNS : []),
+      { name: "State", of: ({ state }) => badge(state, { online: "good", remote: "" }[state] ?? "bad") },
     ], partitions),
     el("h2", {}, "Settings"),
     table("Settings", [

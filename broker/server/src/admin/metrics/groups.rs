@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::Offset;
 
 use super::super::groups::{ends, lag};
 use super::super::lane::{self, CommittedAt, GroupSnapshot};
 use super::super::shards::Asking;
+use super::super::view::View;
 use super::table;
 use super::text::Text;
 use crate::limits::{METRIC_GROUP_COUNT_MAX, METRIC_GROUP_PARTITION_COUNT_MAX};
@@ -32,7 +32,7 @@ impl Lagging {
 
 /// Asks the coordinators, then the owners of the partitions. Each shard has an equal share of the limits, so that
 /// groups of other shards cannot displace its own.
-pub(super) async fn ask(asking: &mut Asking<'_>, image: &MetadataImage) -> Lagging {
+pub(super) async fn ask(asking: &mut Asking<'_>, view: &View) -> Lagging {
     let shard_count = asking.shards().addresses().len().max(1);
     let count_max = METRIC_GROUP_COUNT_MAX.div_ceil(shard_count);
     let offset_count_max = METRIC_GROUP_PARTITION_COUNT_MAX.div_ceil(shard_count);
@@ -46,7 +46,7 @@ pub(super) async fn ask(asking: &mut Asking<'_>, image: &MetadataImage) -> Laggi
     }
     lagging.groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
     lagging.ends =
-        ends(asking, image, lagging.groups.iter().flat_map(|group| &group.committed).map(CommittedAt::at)).await;
+        ends(asking, view, lagging.groups.iter().flat_map(|group| &group.committed).map(CommittedAt::at)).await;
     lagging
 }
 

@@ -54,6 +54,21 @@ metrics! {
     TOPICS = Gauge "ouzel_cluster_topics" [] "Topics of the cluster.";
     CLUSTER_PARTITIONS = Gauge "ouzel_cluster_partitions" [] "Partitions of all topics of the cluster.";
 
+    NODES = Gauge "ouzel_cluster_nodes" [] "Nodes of the cluster, running or not.";
+    NODES_DOWN = Gauge "ouzel_cluster_nodes_down" [] "Nodes to which this node has no link.";
+    UNDER_REPLICATED = Gauge "ouzel_cluster_under_replicated_partitions" []
+        "Replicated partitions with a replica that is down or behind, as this node sees the cluster.";
+    LEADERLESS = Gauge "ouzel_cluster_leaderless_partitions" []
+        "Partitions that can be neither written nor read, as this node sees the cluster.";
+    SETS_LEADERLESS = Gauge "ouzel_cluster_leaderless_replica_sets" []
+        "Replica sets without a leader, including that of the metadata, as this node sees the cluster.";
+    SET_PARTITIONS = Gauge "ouzel_replica_set_partitions" ["set"]
+        "Partitions of a replica set. Only the leader has the series of a set. Set 0 has the metadata.";
+    SET_TERM = Gauge "ouzel_replica_set_term" ["set"] "Term of the set's leader; it rises with every election.";
+    SET_BEHIND = Gauge "ouzel_replica_set_replicas_out_of_sync" ["set"] "Replicas of the set that are down or behind.";
+    SET_LAG = Gauge "ouzel_replica_set_lag_entries" ["set"]
+        "Committed entries that the slowest replica of the set lacks. An entry has one batch or many.";
+
     PROCESS_CPU = Counter "process_cpu_seconds_total" [] "CPU time of the process, user and system.";
     PROCESS_RESIDENT = Gauge "process_resident_memory_bytes" [] "Resident memory of the process.";
     PROCESS_START = Gauge "process_start_time_seconds" [] "When the broker started, in seconds since 1970.";
@@ -69,7 +84,7 @@ metrics! {
     LOG_STATE = Gauge "ouzel_log_state" ["shard", "state"] "1 for the state that the shard's log is in, 0 for the \
          others: online, disk-full (appends are refused), poisoned (a write or fsync failed; nothing is acknowledged \
          until a restart).";
-    PARTITIONS = Gauge "ouzel_partitions" ["shard"] "Partitions that the shard owns.";
+    PARTITIONS = Gauge "ouzel_partitions" ["shard"] "Partitions that the shard stores, as leader or follower.";
     CONNECTIONS = Gauge "ouzel_connections" ["shard", "protocol"] "Open client connections.";
     CONNECTIONS_OPENED = Counter "ouzel_connections_opened_total" ["shard", "protocol"] "Connections that were accepted.";
     CONNECTIONS_REFUSED = Counter "ouzel_connections_refused_total" ["shard"] "Connections that were refused because a connection limit was reached.";
@@ -121,20 +136,20 @@ metrics! {
     RESERVE_BYTES = Gauge "ouzel_reserve_bytes" ["shard"] "Disk space reserved so that the shard can finish its work on a full disk.";
 
     TOPIC_PARTITIONS = Gauge "ouzel_topic_partitions" ["topic"] "Partitions of the topic on shards that responded.";
-    TOPIC_BYTES_IN = Counter "ouzel_topic_bytes_in_total" ["topic"] "Bytes of batches appended.";
-    TOPIC_RECORDS_IN = Counter "ouzel_topic_records_in_total" ["topic"] "Records appended.";
+    TOPIC_BYTES_IN = Counter "ouzel_topic_bytes_in_total" ["topic"] "Bytes of batches appended, on every replica.";
+    TOPIC_RECORDS_IN = Counter "ouzel_topic_records_in_total" ["topic"] "Records appended, on every replica.";
     TOPIC_BYTES_OUT = Counter "ouzel_topic_bytes_out_total" ["topic"] "Bytes of records in responses to fetches, as they are stored.";
     TOPIC_STORED = Gauge "ouzel_topic_stored_bytes" ["topic"] "Bytes stored.";
     TOPIC_SEGMENTS = Gauge "ouzel_topic_segments" ["topic"] "Segments of the topic's partitions.";
     TOPIC_UNCOMPACTED = Gauge "ouzel_topic_uncompacted_bytes" ["topic"] "Bytes appended since the last compaction of their partition; all bytes if there was none.";
 
-    GROUPS = Gauge "ouzel_consumergroups" [] "Consumer groups.";
+    GROUPS = Gauge "ouzel_consumergroups" [] "Consumer groups that this node coordinates.";
     GROUP_LOGS_UNREAD = Gauge "ouzel_consumergroup_logs_unread" [] "Partitions of __consumer_offsets whose groups are \
          not loaded, because the log is still being read or is unreadable.";
     GROUP_STATE = Gauge "ouzel_consumergroup_state" ["consumergroup", "state"] "Always 1; Kafka's name of the state that the group is in.";
     GROUP_MEMBERS = Gauge "ouzel_consumergroup_members" ["consumergroup"] "Members of the group.";
     GROUP_OFFSET = Gauge "ouzel_consumergroup_current_offset" ["consumergroup", "topic", "partition"] "Offset that the group has committed.";
-    GROUP_LAG = Gauge "ouzel_consumergroup_lag" ["consumergroup", "topic", "partition"] "Records between the group's committed offset and the high watermark; missing if the partition is unknown.";
+    GROUP_LAG = Gauge "ouzel_consumergroup_lag" ["consumergroup", "topic", "partition"] "Records between the group's committed offset and the high watermark; missing if this node has no copy of the partition.";
     GROUP_LAG_SUM = Gauge "ouzel_consumergroup_lag_sum" ["consumergroup"] "Sum of the lag over all partitions of the group that are shown.";
 
     LEFT_OUT = Gauge "ouzel_series_left_out" ["kind"] "Topics, groups and partitions of groups that have no series of their own because there are too many.";

@@ -40,7 +40,7 @@ async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Answe
     let caller = HeartbeatCaller {
         client_id: &frame.client_id,
         client_host: &frame.client_host,
-        drawn: rand::random(),
+        drawn: coordinator.state().shard.random(),
         makes_its_id: frame.version >= MAKES_ITS_ID_FROM,
     };
     let response = coordinator.ask(|groups, now, waiter| {

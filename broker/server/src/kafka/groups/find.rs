@@ -1,4 +1,5 @@
-//! FindCoordinator: returns this node for every group. Creates `__consumer_offsets` on first use, as Kafka does.
+//! FindCoordinator: returns the leader of the group's partition of `__consumer_offsets`. Creates that topic on first
+//! use, as Kafka does.
 
 use std::rc::Rc;
 
@@ -7,9 +8,9 @@ use ouzel_protocol::kafka::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse, KafkaError, coordinator_type,
 };
 
-use crate::connection::told_host::told_host;
+use crate::connection::told_nodes::{ToldNode, told_nodes};
 use crate::error_map;
-use crate::groups::ensure_offsets_topic;
+use crate::groups::{ensure_offsets_topic, offsets_topic, partition_of};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::metadata;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket};
@@ -28,26 +29,31 @@ pub(super) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequ
     let asked: FindCoordinatorRequest<'_> = request.message()?;
     let state = &connection.state;
     let found = find(state, asked.key_type).await;
-    let host = told_host(connection);
-    let broker = metadata::broker(connection, &host);
-    let is_found = found.error == KafkaError::NONE;
-    let (node_id, host, port) = if is_found { (broker.node_id, broker.host, broker.port) } else { (-1, "", -1) };
+    let nodes = told_nodes(connection);
     let response = if request.version >= SEVERAL_FROM {
-        let coordinators = asked.coordinator_keys.iter().map(|key| Coordinator {
-            key,
-            node_id,
-            host,
-            port,
-            error_code: found.error,
-            error_message: found.message.as_deref(),
-        });
+        let coordinators = asked.coordinator_keys.iter().map(|key| row(state, &nodes, &found, key));
         FindCoordinatorResponse { coordinators: coordinators.collect(), ..FindCoordinatorResponse::default() }
     } else {
-        let error_message = found.message.as_deref();
-        let error_code = found.error;
+        let Coordinator { error_code, error_message, node_id, host, port, .. } = row(state, &nodes, &found, asked.key);
         FindCoordinatorResponse { error_code, error_message, node_id, host, port, ..FindCoordinatorResponse::default() }
     };
     ticket.respond(connection, &response)
+}
+
+fn row<'a>(state: &ShardState, nodes: &'a [ToldNode], found: &'a Found, key: &'a str) -> Coordinator<'a> {
+    let (error_code, error_message) = (found.error, found.message.as_deref());
+    let nobody = Coordinator { key, node_id: -1, host: "", port: -1, error_code, error_message };
+    if !error_code.is_none() {
+        return nobody;
+    }
+    let leader = offsets_topic(state)
+        .and_then(|topic| state.topics.resolve(topic.partition(partition_of(&topic, key).partition)?).leader);
+    match nodes.iter().find(|told| Some(told.id) == leader) {
+        Some(told) => {
+            Coordinator { node_id: metadata::node(told.id), host: &told.host, port: told.port.into(), ..nobody }
+        }
+        None => Coordinator { error_code: KafkaError::COORDINATOR_NOT_AVAILABLE, ..nobody },
+    }
 }
 
 async fn find(state: &ShardState, kind: i8) -> Found {

@@ -51,7 +51,7 @@ async fn join_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Answer {
         protocols: protocols
             .map(|protocol| ClassicProtocol { name: protocol.name.into(), metadata: protocol.metadata.into() })
             .collect(),
-        drawn: rand::random(),
+        drawn: coordinator.state().shard.random(),
         takes_id_first: frame.version >= ID_FIRST_FROM,
         skips_assignment: frame.version >= SKIPS_ASSIGNMENT_FROM,
     };

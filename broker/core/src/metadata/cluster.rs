@@ -1,0 +1,100 @@
+//! The members of a cluster and its replica sets, with their encodings. A single node has neither.
+//!
+//! The metadata says which nodes have the replicas of a set. It never says who leads: each set elects by itself.
+
+use ouzel_protocol::native::{DecodeError, Field, Reader};
+use ouzel_protocol::{DirectoryId, NodeId, ReplicaId, ShardIndex};
+
+use crate::endpoint::{Endpoint, ListenerProtocol};
+
+/// The facts that a node tells its cluster at every start.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Registration {
+    /// The id of its data directory.
+    pub directory_id: DirectoryId,
+    /// Nodes of one rack may fail together.
+    pub rack: Option<String>,
+    /// Its listeners. That of [`ListenerProtocol::Peer`] has a host, and a port for each shard.
+    pub endpoints: Vec<Endpoint>,
+}
+
+/// A node of a cluster, with one data directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Member {
+    /// The id of all replicas in that directory (rule G2).
+    pub id: ReplicaId,
+    /// The facts of its last start.
+    pub registration: Registration,
+}
+
+/// A replicated log on one shard of each of its nodes. Many partitions share it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplicaSet {
+    /// The nodes, in the order in which they should lead.
+    pub nodes: Vec<NodeId>,
+    /// Selects the shard on each node.
+    pub slot: u16,
+    /// The first voters.
+    pub founders: Vec<ReplicaId>,
+}
+
+impl Registration {
+    /// Returns the host at which peers reach the node, and the port of each shard.
+    pub fn peer_address(&self) -> (&str, &[u16]) {
+        let peer = self.endpoints.iter().find(|endpoint| endpoint.protocol == ListenerProtocol::Peer);
+        peer.map_or(("", &[]), |peer| (peer.host.as_deref().unwrap_or_default(), &peer.shard_ports))
+    }
+
+    /// Returns the number of the node's shards.
+    pub fn shards(&self) -> u16 {
+        self.peer_address().1.len() as u16
+    }
+
+    pub(super) fn is_sound(&self) -> bool {
+        (1..=crate::limits::SHARD_COUNT_MAX).contains(&self.shards())
+    }
+}
+
+impl ReplicaSet {
+    /// Returns the shard that has the replica on a node with this many shards.
+    pub fn shard(&self, shards: u16) -> ShardIndex {
+        ShardIndex(self.slot % shards)
+    }
+}
+
+/// Encodes structures as their fields in this order.
+macro_rules! fields {
+    ($($name:ident: $($field:ident),*;)*) => {$(
+        impl Field for $name {
+            const BYTES_MIN: usize = 8;
+
+            fn read(reader: &mut Reader<'_>, _: &'static str) -> Result<Self, DecodeError> {
+                Ok(Self { $($field: reader.read(stringify!($field))?),* })
+            }
+
+            fn write(&self, out: &mut Vec<u8>) {
+                $(self.$field.write(out);)*
+            }
+        }
+    )*};
+}
+
+fields! {
+    Endpoint: listener, protocol, host, port, shard_ports;
+    Registration: directory_id, rack, endpoints;
+    Member: id, registration;
+    ReplicaSet: nodes, slot, founders;
+}
+
+impl Field for ListenerProtocol {
+    const BYTES_MIN: usize = 1;
+
+    fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
+        let got: u8 = reader.read(what)?;
+        Self::from_repr(got.into()).ok_or_else(|| reader.unknown(what, "0 to 3", got))
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        out.push(*self as u8);
+    }
+}

@@ -1,0 +1,184 @@
+//! The metadata of a cluster: members, the placement of replica sets, and their bytes.
+
+use std::collections::BTreeSet;
+
+use ouzel_protocol::native::{Field, Reader};
+use ouzel_protocol::{DirectoryId, ReplicaId};
+
+use super::*;
+use crate::{Endpoint, ListenerProtocol, MetadataError};
+
+/// The registration of `register(_, 7, Some("a"), _)`.
+const REGISTRATION: &str =
+    "07000000000000000000000000000000 01 010061 01000000 010070 03 01 010068 0900 02000000 0900 0a00";
+
+fn register(node: u32, directory: u128, rack: Option<&str>, is_joining: bool) -> Command {
+    let (listener, host) = ("p".to_owned(), Some("h".to_owned()));
+    let endpoints =
+        vec![Endpoint { listener, protocol: ListenerProtocol::Peer, host, port: 9, shard_ports: vec![9, 10] }];
+    let registration = Registration { directory_id: DirectoryId(directory), rack: rack.map(str::to_owned), endpoints };
+    Command::RegisterNode { node: NodeId(node), registration, is_joining }
+}
+
+fn create(id: u32, partitions: u32, replication_factor: u16) -> Command {
+    let (name, topic_id) = (format!("t{id}"), TopicId(u128::from(id) + 2));
+    Command::CreateTopic { name, topic_id, partitions, replication_factor, configs: Vec::new() }
+}
+
+/// Carries a command out. The command, its records and the new image must survive their encodings.
+fn run(image: &mut MetadataImage, command: Command) {
+    assert_eq!(Reader::new("command", &encode(&command)).read::<Command>("kind").unwrap(), command);
+    for record in image.prerequisite(&command).into_iter().chain([image.propose(command).unwrap()]) {
+        assert_eq!(Record::decode(&record.encode()).unwrap(), record);
+        image.apply(&record).unwrap();
+    }
+    image.assert_invariants();
+    assert_eq!(MetadataImage::decode_snapshot(&image.encode_snapshot()).unwrap(), *image);
+}
+
+fn join(image: &mut MetadataImage, node: u32, rack: Option<&str>) {
+    run(image, register(node, 7, rack, true));
+    run(image, Command::NodeStarted { node: NodeId(node), incarnation: Incarnation(1), shards: 2 });
+}
+
+fn cluster(nodes: u32) -> MetadataImage {
+    let mut image = MetadataImage::new();
+    (0..nodes).for_each(|node| join(&mut image, node, None));
+    image
+}
+
+fn encode(command: &Command) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    command.write(&mut bytes);
+    bytes
+}
+
+#[track_caller]
+fn assert_golden(bytes: &[u8], golden: &str) {
+    assert_eq!(bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), golden.replace(' ', ""));
+}
+
+#[track_caller]
+fn assert_few_partners(image: &MetadataImage) {
+    for node in image.members().keys() {
+        let own = image.sets().skip(1).filter(|(_, set)| set.nodes.contains(node));
+        let partners: BTreeSet<_> = own.flat_map(|(_, set)| &set.nodes).filter(|other| *other != node).collect();
+        assert!((2..=4).contains(&partners.len()), "node {node} of {} has {partners:?}", image.members().len());
+    }
+}
+
+#[test]
+fn the_bytes_of_members_and_sets_are_the_golden_ones() {
+    let (mut image, command) = (MetadataImage::new(), register(3, 7, Some("a"), true));
+    let (member, sets) =
+        (format!("0300000001000000 {REGISTRATION}"), "01000000 01000000 03000000 0000 01000000 0300000001000000");
+    assert_golden(&encode(&command), &format!("09 03000000 {REGISTRATION} 01"));
+    assert_golden(&image.propose(command.clone()).unwrap().encode(), &format!("0200 09 {member}"));
+    run(&mut image, command);
+    assert_golden(&Record::SetsFounded { sets: image.sets.to_vec() }.encode(), &format!("0200 0a {sets}"));
+    let unset = "00".repeat(48);
+    assert_golden(
+        &image.encode_snapshot(),
+        &format!("0600 0100000000000000 {unset} 01000000 {member} {sets} 00000000"),
+    );
+    let created = cluster(3).propose(create(1, 1, 3)).unwrap().encode();
+    assert_golden(&created[created.len() - 14..], "0000000000000000 ffff 01000000");
+}
+
+#[test]
+fn every_command_works_in_a_cluster_and_survives_its_encodings() {
+    let mut image = cluster(5);
+    let setting = |key: &str| vec![(key.to_owned(), Some("1000".to_owned()))];
+    for command in [
+        create(1, 2, 0),
+        create(2, 2, 5),
+        create(3, 2, 1),
+        Command::AlterTopic { name: "t1".to_owned(), partitions: Some(9), configs: setting("retention.ms") },
+        Command::AlterCluster { configs: setting("log.retention.ms") },
+        Command::NodeStarted { node: NodeId(0), incarnation: Incarnation(2), shards: 1 },
+        Command::NameCluster { cluster_id: ClusterId::from_random(7) },
+        Command::AllocateProducerIds { count: 5 },
+        Command::DeleteTopic { name: "t2".to_owned() },
+        Command::DeleteTopicById { topic_id: TopicId(5) },
+    ] {
+        run(&mut image, command);
+    }
+    let copies: Vec<_> = image.partitions().map(|(.., partition)| image.replicas(partition).len()).collect();
+    assert_eq!(copies, [3; 9]);
+}
+
+#[test]
+fn a_damaged_snapshot_of_a_cluster_never_yields_a_broken_image() {
+    let mut image = cluster(3);
+    run(&mut image, create(1, 2, 3));
+    let bytes = image.encode_snapshot();
+    for bit in 0..8 * bytes.len() {
+        let mut damaged = bytes.clone();
+        damaged[bit / 8] ^= 1 << (bit % 8);
+        if let Ok(other) = MetadataImage::decode_snapshot(&damaged) {
+            other.assert_invariants();
+            assert!(other.sets().all(|(_, set)| !other.plan(set).voters.is_empty()));
+            assert_ne!(other, image, "bit {bit} means nothing");
+        }
+    }
+}
+
+#[test]
+fn another_data_directory_is_another_member_and_the_old_one_is_refused() {
+    let (mut image, node) = (cluster(3), NodeId(1));
+    run(&mut image, register(1, 7, Some("moved"), false));
+    assert_eq!(image.members()[&node].id, ReplicaId::first(node));
+    run(&mut image, register(1, 8, None, true));
+    assert_eq!(image.members()[&node].id, ReplicaId::first(node).next());
+    assert_eq!(image.propose(register(1, 7, None, false)), Err(MetadataError::Replaced { node }));
+}
+
+#[test]
+fn one_three_or_five_nodes_vote_on_the_metadata() {
+    for (nodes, voters) in (1..).zip([1, 1, 3, 3, 5, 5, 5]) {
+        let image = cluster(nodes);
+        let plan = image.plan(image.set(SetId::METADATA).unwrap());
+        assert_eq!((plan.voters.len(), plan.learners.len()), (voters, nodes as usize - voters));
+    }
+}
+
+#[test]
+fn the_replicas_of_a_set_are_in_different_racks() {
+    for (racks, apart) in [("abcabcabc", 3), ("aabbcc", 3), ("aaaabc", 3), ("abcd", 3), ("aaabbb", 2)] {
+        let mut image = MetadataImage::new();
+        (0..racks.len()).for_each(|node| join(&mut image, node as u32, Some(&racks[node..=node])));
+        run(&mut image, create(1, 1, 3));
+        for (_, set) in image.sets().skip(1) {
+            let used: BTreeSet<_> = set.nodes.iter().map(|node| racks.as_bytes()[node.0 as usize]).collect();
+            assert_eq!(used.len(), apart, "{racks}: {set:?}");
+        }
+    }
+}
+
+#[test]
+fn a_node_has_at_most_four_partners_also_if_nodes_join_one_by_one() {
+    // The second stride gives the ids in no order.
+    for (founders, stride) in (3..=12).flat_map(|founders| [(founders, 1), (founders, 7)]) {
+        let mut image = MetadataImage::new();
+        for count in 1..=16 {
+            join(&mut image, count * stride % 17, None);
+            if count >= founders {
+                run(&mut image, create(count, 1, 3));
+                assert_few_partners(&image);
+            }
+        }
+    }
+}
+
+#[test]
+fn all_nodes_lead_equally_many_partitions() {
+    for nodes in 3..=8 {
+        let mut image = cluster(nodes);
+        run(&mut image, create(0, 8 * nodes, 3));
+        (1..=2 * nodes).for_each(|id| run(&mut image, create(id, 1, 3)));
+        for node in image.members().keys() {
+            let led = image.partitions().filter(|(.., partition)| image.replicas(partition)[0] == *node);
+            assert_eq!(led.count(), 10, "node {node} of {nodes}");
+        }
+    }
+}

@@ -1,0 +1,531 @@
+//! One replica of a replica set: the crate `raft`, and the rules that make it safe with asynchronous flushes (rules G
+//! in `docs/rules.md`). Knows entries as bytes. No type of that crate leaves this module.
+//!
+//! Events go in: ticks, messages, proposals, finished flushes. After any of them, the caller calls
+//! [`Replica::advance`] and sends the messages. It stores the [`Write`]s in their order, and applies the committed
+//! entries. At all times
+//!
+//! ```text
+//! first entry in memory - 1 <= applied <= committed <= last
+//! ```
+//!
+//! An entry is applied once it is committed and its write has begun. So a leader does not wait for its own disk. The
+//! caller must store the effects of an entry behind that write, and before later writes.
+
+mod convert;
+mod elections;
+mod leading;
+mod log;
+mod membership;
+pub mod mutation;
+mod writes;
+
+use ouzel_protocol::peer::{LogEntry, Members, Payload, RaftKind, RaftMessage, ReplicaState, Write};
+use ouzel_protocol::{NodeId, ReplicaId, SetId};
+use raft::eraftpb::{self, EntryType, MessageType};
+use raft::{RawNode, StateRole};
+
+use elections::{ELECTION_TICKS, Elections};
+use leading::Leading;
+use log::Log;
+use mutation::{Rule, is_broken};
+use writes::Writes;
+
+pub use writes::Mark;
+
+/// Time between two calls of [`Replica::tick`] in milliseconds. Ticks may come late, but never early.
+pub const TICK_MS: u64 = 50;
+/// Size at which an entry is closed, and at which a message takes no further entries.
+pub const ENTRY_BYTES_TARGET: usize = 1024 * 1024;
+/// The term of the first leader of a new set.
+pub const FIRST_TERM: u64 = 2;
+
+/// Ticks without progress after which a replica is not fit to lead, because its disk hangs or its metadata is old.
+const STALLED_TICKS_MAX: u64 = 2_000 / TICK_MS;
+
+/// The settings of a replica.
+#[derive(Clone, Copy, Debug)]
+#[expect(missing_docs, reason = "the names say it")]
+pub struct ReplicaConfig {
+    pub set: SetId,
+    pub id: ReplicaId,
+    /// Bytes of entries that are not applied, at which a leader has no room (rule G12).
+    pub pending_bytes_max: usize,
+    /// Bytes of applied entries that are kept for replicas that are behind (rule G11).
+    pub window_bytes_max: usize,
+}
+
+/// The part that a replica plays.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// It follows a leader, or looks for one.
+    Following,
+    /// It is the leader, but takes no requests: it has entries to apply first (rule G3), or it hands over.
+    Elected,
+    /// It takes requests.
+    Leading,
+    /// It has lost entries that it had acknowledged, or cannot store any. It never votes or responds again (rule G7).
+    Damaged,
+}
+
+/// Error: the replica does not lead, and nothing was proposed (rule G14).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NotLeading;
+
+/// See the module.
+pub struct Replica {
+    config: ReplicaConfig,
+    node: RawNode<Log>,
+    now_ms: u64,
+    writes: Writes,
+    elections: Elections,
+    leading: Option<Leading>,
+    /// The members that the metadata wants. The first voter is the preferred leader.
+    plan: Members,
+    /// The crate may be told of applied entries up to this index: they are committed and flushed.
+    settled: u64,
+    /// Every replica has the entries up to this index.
+    everywhere: u64,
+    /// The term of the last leader that was heard, and its clock.
+    stamp: (u64, u64),
+    /// The end of the last handover to this replica, by the clock of its leader.
+    handover_until_ms: u64,
+    /// The snapshot whose content is being copied.
+    offer: Option<RaftMessage>,
+    /// Ticks in which a committed entry has waited to be applied.
+    stalled_ticks: u64,
+    is_damaged: bool,
+}
+
+/// Returns the state of a replica that has never stored anything. A founder starts behind an imaginary first entry.
+/// Any other replica lacks that entry, so it gets the members from a snapshot.
+pub fn first_state(id: ReplicaId, founders: &[ReplicaId]) -> ReplicaState {
+    let voters = if founders.contains(&id) { founders.to_vec() } else { Vec::new() };
+    let applied = u64::from(!voters.is_empty());
+    let members = Members { voters, learners: Vec::new() };
+    ReplicaState { term: FIRST_TERM - 1, vote: None, commit: applied, applied, applied_term: applied, members }
+}
+
+impl Replica {
+    /// Creates a replica from its durable state and the entries behind `state.applied`. Returns `None` if they
+    /// contradict each other.
+    pub fn new(config: ReplicaConfig, state: ReplicaState, entries: Vec<LogEntry>, plan: Members) -> Option<Self> {
+        let (applied, last) = (state.applied, state.applied.checked_add(entries.len() as u64)?);
+        if !(applied..=last).contains(&state.commit) {
+            return None;
+        }
+        let settings = raft::Config {
+            id: config.id.0,
+            applied,
+            election_tick: ELECTION_TICKS,
+            max_election_tick: usize::MAX,
+            heartbeat_tick: 2,
+            max_size_per_msg: ENTRY_BYTES_TARGET as u64,
+            max_inflight_msgs: 256,
+            check_quorum: true,
+            pre_vote: true,
+            // Followers serve no records, so they can learn of a commit with the next message.
+            skip_bcast_commit: config.set != SetId::METADATA,
+            ..raft::Config::default()
+        };
+        let elections = Elections::new(state.term < FIRST_TERM || state.members.voters == [config.id]);
+        let mut log = Log::new(state);
+        entries.into_iter().zip(applied + 1..).for_each(|(entry, index)| log.append(convert::to_entry(index, &entry)));
+        Some(Self {
+            node: RawNode::new(&settings, log, &slog::Logger::root(slog::Discard, slog::o!())).ok()?,
+            config,
+            now_ms: 0,
+            writes: Writes::new(last),
+            elections,
+            leading: None,
+            plan,
+            settled: applied,
+            everywhere: 0,
+            stamp: (0, 0),
+            handover_until_ms: 0,
+            offer: None,
+            stalled_ticks: 0,
+            is_damaged: false,
+        })
+    }
+
+    /// Returns the role as of the last [`Self::advance`].
+    pub fn role(&self) -> Role {
+        match &self.leading {
+            _ if self.is_damaged => Role::Damaged,
+            None => Role::Following,
+            Some(leading) if leading.is_serving(self.applied()) => Role::Leading,
+            Some(_) => Role::Elected,
+        }
+    }
+
+    /// Returns the newest term that this replica knows.
+    pub fn term(&self) -> u64 {
+        self.node.raft.term
+    }
+
+    /// Returns the index of the last entry that is applied.
+    pub fn applied(&self) -> u64 {
+        self.node.store().state.applied
+    }
+
+    /// Returns the index up to which entries are known to be on the disks of a majority.
+    pub fn committed(&self) -> u64 {
+        self.node.raft.raft_log.committed
+    }
+
+    /// Returns the index of the last entry.
+    pub fn last(&self) -> u64 {
+        self.node.raft.raft_log.last_index()
+    }
+
+    /// Returns the members as of the last applied entry.
+    pub fn members(&self) -> &Members {
+        &self.node.store().state.members
+    }
+
+    /// Returns whether a leader that has gathered `open_bytes` for its next entry may take more (rule G12).
+    pub fn has_room(&self, open_bytes: usize) -> bool {
+        self.node.store().pending_bytes + open_bytes < self.config.pending_bytes_max || is_broken(Rule::G12)
+    }
+
+    /// Returns the memory of the entries that are not applied, and of the applied ones.
+    pub fn memory_bytes(&self) -> (usize, usize) {
+        (self.node.store().pending_bytes, self.node.store().window_bytes)
+    }
+
+    /// Returns whether no other replica can lead at this time. A leader serves reads only then.
+    pub fn has_lease(&self, now_ms: u64) -> bool {
+        self.leading.as_ref().is_some_and(|leading| leading.has_lease(&self.node, now_ms))
+    }
+
+    /// Returns the voters that keep up with this leader, itself included.
+    pub fn in_sync(&self) -> impl Iterator<Item = ReplicaId> {
+        let is_in_sync =
+            |id| self.leading.as_ref().is_some_and(|led| id == self.config.id || led.is_in_sync(id, self.now_ms));
+        self.members().voters.iter().copied().filter(move |id| is_in_sync(*id))
+    }
+
+    /// Returns how many replicas this leader knows to have an entry on disk.
+    pub fn copies(&self, index: u64) -> usize {
+        self.node.raft.prs().iter().filter(|(_, progress)| progress.matched >= index).count()
+    }
+
+    /// Returns the committed entries that the slowest replica lacks.
+    pub fn lag_entries(&self) -> u64 {
+        self.committed().saturating_sub(self.everywhere)
+    }
+
+    /// Sets the members that the metadata wants.
+    pub fn set_plan(&mut self, plan: Members) {
+        self.plan = plan;
+    }
+
+    /// Hands the leadership over if possible, and never takes it again: the node stops.
+    pub fn retire(&mut self) {
+        self.elections.is_retired = true;
+        self.lead();
+    }
+
+    /// Ends the part of this replica in its set.
+    pub fn damage(&mut self) {
+        (self.is_damaged, self.leading, self.offer) = (true, None, None);
+    }
+
+    /// Queues a state that [`Self::new`] refuses, so that a restart does not bring a damaged replica back.
+    pub fn condemn(&mut self) {
+        self.writes.push_vote(&ReplicaState { commit: u64::MAX, ..self.node.store().state.clone() });
+    }
+
+    /// Lets [`TICK_MS`] pass. A replica that is not `fit` to take records leaves the leadership to others if it can.
+    pub fn tick(&mut self, now_ms: u64, is_fit: bool) {
+        self.stalled_ticks = if self.applied() < self.committed() { self.stalled_ticks + 1 } else { 0 };
+        (self.now_ms, self.elections.is_fit) = (now_ms, is_fit && self.stalled_ticks < STALLED_TICKS_MAX);
+        if self.is_damaged {
+            return;
+        }
+        if self.leading.is_some() {
+            self.lead();
+            self.node.tick();
+        } else {
+            let may_campaign = self.may_campaign();
+            self.elections.tick(&mut self.node, &self.plan, may_campaign);
+        }
+    }
+
+    /// Handles a message of another replica.
+    pub fn step(&mut self, now_ms: u64, message: RaftMessage) {
+        self.now_ms = now_ms;
+        if self.is_damaged || message.to != self.config.id || !self.accepts(&message) {
+            return;
+        }
+        let RaftMessage { kind, term, from, stamp_ms, is_copying, .. } = message;
+        let may_campaign = self.may_campaign();
+        match kind {
+            RaftKind::Heartbeat if message.commit > self.last() && !is_broken(Rule::G7) => return self.damage(),
+            RaftKind::Snapshot => {
+                self.offer.get_or_insert(message);
+                return;
+            }
+            RaftKind::Append | RaftKind::Heartbeat if term >= self.term() => {
+                self.stamp = self.stamp.max((term, stamp_ms));
+                self.everywhere = message.everywhere;
+                self.elections.heard_leader(from, ELECTION_TICKS);
+            }
+            RaftKind::TimeoutNow => self.handover_until_ms = stamp_ms,
+            RaftKind::PreVote => {
+                return self.elections.pre_vote(&mut self.node, convert::to_raft(message), may_campaign);
+            }
+            _ => {}
+        }
+        // The only error is a response from a replica that is no member any more.
+        let _ = self.node.step(convert::to_raft(message));
+        if let Some(leading) = self.leading.as_mut().filter(|leading| leading.term == term)
+            && matches!(kind, RaftKind::AppendResponse | RaftKind::HeartbeatResponse)
+        {
+            leading.heard(&mut self.node, from, (stamp_ms, now_ms), is_copying);
+        }
+    }
+
+    /// Returns whether a message is handled. Raft tolerates the loss of any message.
+    fn accepts(&self, message: &RaftMessage) -> bool {
+        let is_busy = self.applied() < self.committed() || !self.writes.is_flushed();
+        let bytes_max = self.config.window_bytes_max + self.config.pending_bytes_max;
+        let is_full = is_busy && self.node.store().pending_bytes + self.window_unflushed() > bytes_max;
+        // A leader that has given a handover up relies on its lease again. A restarted replica cannot tell.
+        let is_in_time = |term| self.stamp.0 > 0 && self.stamp <= (term, message.stamp_ms);
+        convert::is_sound(message)
+            && match message.kind {
+                RaftKind::Append => !is_full,
+                RaftKind::AppendResponse => message.index <= self.last() || message.term != self.term(),
+                RaftKind::Snapshot => message.term >= self.term(),
+                RaftKind::TimeoutNow => self.may_campaign() && self.elections.is_fit && is_in_time(message.term),
+                RaftKind::Vote => self.elections.may_vote() || (message.is_handover && is_in_time(message.term - 1)),
+                _ => true,
+            }
+    }
+
+    /// Returns the bytes by which the window exceeds its limit, because its entries are not flushed.
+    fn window_unflushed(&self) -> usize {
+        self.node.store().window_bytes.saturating_sub(self.config.window_bytes_max)
+    }
+
+    /// Applies rule G6: the crate panics in an election during these flushes.
+    fn may_campaign(&self) -> bool {
+        let is_alone = self.members().voters.len() == 1;
+        let is_flushing = self.writes.is_installing() || (is_alone && !self.writes.is_flushed());
+        self.node.raft.promotable() && (!is_flushing || is_broken(Rule::G6)) && !self.elections.is_retired
+    }
+
+    /// Notes that messages to a node were lost.
+    pub fn unreachable(&mut self, node: NodeId) {
+        let ids = self.node.raft.prs().iter().map(|(id, _)| *id).filter(|id| ReplicaId(*id).node() == node);
+        ids.collect::<Vec<_>>().into_iter().for_each(|id| self.node.report_unreachable(id));
+    }
+
+    /// Notes that the process of a node has ended: its link broke, and then its port refused a connection.
+    pub fn node_ended(&mut self, node: NodeId) {
+        let may_campaign = self.may_campaign();
+        match &mut self.leading {
+            _ if self.is_damaged => {}
+            Some(leading) => leading.forget(node),
+            None => self.elections.node_ended(&mut self.node, &self.plan, node, may_campaign),
+        }
+    }
+
+    /// Appends an entry with a body that is not empty. Returns its index.
+    ///
+    /// # Errors
+    /// The role is not [`Role::Leading`].
+    pub fn propose(&mut self, now_ms: u64, body: Payload) -> Result<u64, NotLeading> {
+        self.now_ms = now_ms;
+        self.append(&LogEntry { term: 0, is_membership: false, body })
+    }
+
+    fn append(&mut self, entry: &LogEntry) -> Result<u64, NotLeading> {
+        if (self.role() != Role::Leading && !is_broken(Rule::G14)) || self.node.raft.state != StateRole::Leader {
+            return Err(NotLeading);
+        }
+        self.append_unchecked(entry)
+    }
+
+    fn append_unchecked(&mut self, entry: &LogEntry) -> Result<u64, NotLeading> {
+        let entries = vec![convert::to_entry(0, entry)].into();
+        let proposal = eraftpb::Message { msg_type: MessageType::MsgPropose, entries, ..Default::default() };
+        self.node.raft.step(proposal).map_err(|_| NotLeading)?;
+        Ok(self.last())
+    }
+
+    /// Does the periodic work of a leader: changes one member, or begins to hand over.
+    fn lead(&mut self) {
+        let Some(leading) = &mut self.leading else { return };
+        let must_leave = self.elections.is_retired || !self.elections.is_fit;
+        leading.consider_handover(&mut self.node, &self.plan, must_leave, self.now_ms);
+        let is_in_sync = |id| leading.is_in_sync(id, self.now_ms);
+        if !self.node.raft.has_pending_conf()
+            && let Some(change) =
+                membership::next(self.config.id, &self.node.store().state.members, &self.plan, is_in_sync)
+        {
+            // A leader that does not serve tries again at its next tick.
+            let _ = self.append(&LogEntry { term: 0, is_membership: true, body: Payload::new(change) });
+        }
+    }
+
+    /// Returns the snapshot whose content the caller must copy. The caller then calls [`Self::end_offer`].
+    pub fn offer(&self) -> Option<&RaftMessage> {
+        self.offer.as_ref()
+    }
+
+    /// Installs the snapshot if its content was copied. Otherwise the leader will offer another one. No entry may be
+    /// partly applied.
+    pub fn end_offer(&mut self, is_copied: bool) {
+        if let Some(offer) = self.offer.take().filter(|_| is_copied) {
+            self.node.step(convert::to_raft(offer)).expect("a snapshot is neither a local message nor a response");
+        }
+    }
+
+    /// Returns the next write without taking it.
+    pub fn next_write(&self) -> Option<&Write> {
+        self.writes.next()
+    }
+
+    /// Takes the next write. With a mark, the caller must flush it soon and then call [`Self::flushed`].
+    pub fn take_write(&mut self) -> Option<(Write, Option<Mark>)> {
+        self.writes.take(self.node.store())
+    }
+
+    /// Notes that all writes up to `mark` are durable.
+    pub fn flushed(&mut self, mark: Mark) {
+        self.writes.flushed(mark);
+    }
+
+    /// Returns the index and the body of the next entry to apply. The caller then calls [`Self::note_applied`].
+    pub fn next_committed(&self) -> Option<(u64, Payload)> {
+        let entry = self.next_entry().filter(|entry| !entry.data.is_empty())?;
+        Some((entry.index, convert::from_entry(entry).body))
+    }
+
+    fn next_entry(&self) -> Option<&eraftpb::Entry> {
+        let index = self.applied() + 1;
+        let is_due =
+            !self.is_damaged && index <= self.committed() && (index <= self.writes.begun || is_broken(Rule::G4));
+        self.node.store().entry(index).filter(|_| is_due)
+    }
+
+    /// Notes that the next entry is applied.
+    pub fn note_applied(&mut self, index: u64) {
+        assert!(index == self.applied() + 1 && index <= self.committed(), "entries are applied in order");
+        self.stalled_ticks = 0;
+        self.node.mut_store().apply_next();
+        if !self.is_damaged {
+            self.writes.push_progress(&self.node.store().state);
+        }
+    }
+
+    /// Draws the consequences of all events so far. Adds the messages to send to `out`. The caller fills in the content
+    /// of snapshots.
+    pub fn advance(&mut self, out: &mut Vec<RaftMessage>) {
+        while !self.is_damaged {
+            let is_leader = self.node.raft.state == StateRole::Leader;
+            let old = self.leading.take().filter(|leading| is_leader && leading.term == self.term());
+            self.leading = old.or_else(|| is_leader.then(|| Leading::new(self.term(), self.last())));
+            if let Some(leading) = &mut self.leading {
+                self.elections.heard_leader(self.config.id, 0);
+                leading.hand_over(&mut self.node, self.elections.is_fit);
+                self.everywhere = self.node.raft.prs().iter().map(|(_, progress)| progress.matched).min().unwrap_or(0);
+            }
+            if self.node.has_ready() {
+                self.take_ready(out);
+            } else if let Some(number) = self.writes.release(out) {
+                self.node.on_persist_ready(number);
+            } else if !self.apply_own_entry() {
+                break;
+            }
+        }
+        if !self.writes.is_installing() && !self.is_damaged {
+            let settled = self.applied().min(self.settled);
+            self.node.advance_apply_to(settled);
+            let settled = if is_broken(Rule::G11) { self.applied() } else { settled };
+            self.node.mut_store().trim(settled, self.everywhere, self.config.window_bytes_max);
+        }
+    }
+
+    /// Applies the next entry if it is empty or changes the members. Returns whether it was.
+    fn apply_own_entry(&mut self) -> bool {
+        let Some(entry) = self.next_entry().filter(|entry| entry.data.is_empty()) else { return false };
+        let index = entry.index;
+        if entry.entry_type == EntryType::EntryConfChange {
+            if index > self.settled {
+                return false;
+            }
+            let changed =
+                membership::decode(&entry.context).and_then(|change| self.node.apply_conf_change(&change).ok());
+            // Every replica skips the same impossible changes.
+            if let Some(members) = changed {
+                self.node.mut_store().state.members = convert::from_members(&members);
+            }
+            // Followers store the commit with an empty entry. Until then, a restart brings the old members back, who
+            // may have no majority. If a handover refuses the entry, the successor's first entry does the same.
+            if self.node.raft.state == StateRole::Leader {
+                let _ = self.append_unchecked(&LogEntry { term: 0, is_membership: false, body: Payload::default() });
+            }
+        }
+        self.note_applied(index);
+        true
+    }
+
+    fn take_ready(&mut self, out: &mut Vec<RaftMessage>) {
+        let mut ready = self.node.ready();
+        let (term, vote, committed) = (self.term(), self.node.raft.vote, self.committed());
+        let (log, vote) = (self.node.mut_store(), (vote != raft::INVALID_ID).then_some(ReplicaId(vote)));
+        if (term, vote) != (log.state.term, log.state.vote) {
+            (log.state.term, log.state.vote) = (term, vote);
+            self.writes.push_vote(&log.state);
+        }
+        if !ready.snapshot().is_empty() {
+            log.install(ready.snapshot().get_metadata());
+            self.settled = log.state.applied;
+            self.writes.push_snapshot(&log.state);
+        }
+        for entry in ready.take_entries() {
+            if entry.data.is_empty() {
+                // After a restart, this replica must know every change of members that is committed by now.
+                log.state.commit = committed.min(entry.index - 1);
+                self.writes.push_progress(&log.state);
+            }
+            self.writes.push_entry(entry.index, convert::from_entry(&entry));
+            log.append(entry);
+        }
+        self.settled = ready.committed_entries().last().map_or(self.settled, |entry| entry.index);
+        let mut held = Vec::new();
+        let of_leader = ready.take_messages().into_iter().map(|message| (message, true));
+        for (message, is_of_leader) in of_leader.chain(ready.take_persisted_messages().into_iter().map(|m| (m, false)))
+        {
+            let message = self.stamped(message);
+            // Rule G1. The response to a heartbeat promises only the term, so a slow disk deposes no leader.
+            let is_free = is_of_leader || message.kind == RaftKind::HeartbeatResponse || is_broken(Rule::G1);
+            if is_free && self.writes.is_vote_flushed() { out.push(message) } else { held.push(message) }
+        }
+        self.writes.hold(ready.number(), held);
+        self.node.advance_append_async(ready);
+    }
+
+    fn stamped(&mut self, message: eraftpb::Message) -> RaftMessage {
+        let mut message = convert::from_raft(self.config.set, &message);
+        message.everywhere = self.everywhere;
+        message.is_copying =
+            self.offer.is_some() || self.writes.is_installing() || !self.elections.is_fit || self.elections.is_retired;
+        if let Some(leading) = &mut self.leading {
+            let until_ms = leading.handover_until_ms().filter(|_| message.kind == RaftKind::TimeoutNow);
+            message.stamp_ms = until_ms.unwrap_or(self.now_ms);
+            if message.kind == RaftKind::Snapshot {
+                leading.offered(message.to, self.now_ms);
+            }
+        } else if message.is_handover {
+            message.stamp_ms = self.handover_until_ms;
+        } else if self.stamp.0 == message.term {
+            message.stamp_ms = self.stamp.1;
+        }
+        message
+    }
+}

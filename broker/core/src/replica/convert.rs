@@ -1,0 +1,116 @@
+//! Converts between our messages and those of the crate `raft`. No protobuf from a socket or a file is ever parsed.
+
+use ouzel_protocol::peer::{LogEntry, Members, Payload, RaftKind, RaftMessage, Snapshot};
+use ouzel_protocol::{ReplicaId, SetId};
+use raft::CAMPAIGN_TRANSFER;
+use raft::eraftpb::{self, ConfState, Entry, EntryType, Message, MessageType};
+
+const KINDS: [(RaftKind, MessageType); 10] = [
+    (RaftKind::Append, MessageType::MsgAppend),
+    (RaftKind::AppendResponse, MessageType::MsgAppendResponse),
+    (RaftKind::Heartbeat, MessageType::MsgHeartbeat),
+    (RaftKind::HeartbeatResponse, MessageType::MsgHeartbeatResponse),
+    (RaftKind::PreVote, MessageType::MsgRequestPreVote),
+    (RaftKind::PreVoteResponse, MessageType::MsgRequestPreVoteResponse),
+    (RaftKind::Vote, MessageType::MsgRequestVote),
+    (RaftKind::VoteResponse, MessageType::MsgRequestVoteResponse),
+    (RaftKind::Snapshot, MessageType::MsgSnapshot),
+    (RaftKind::TimeoutNow, MessageType::MsgTimeoutNow),
+];
+
+/// Returns whether a replica can have sent this message. The crate takes term 0 for a local message.
+pub(super) fn is_sound(message: &RaftMessage) -> bool {
+    let has_voters = message.snapshot.as_ref().is_some_and(|snapshot| !snapshot.members.voters.is_empty());
+    message.term > 0
+        && message.term.max(message.index) < u64::MAX / 2
+        && (message.kind != RaftKind::Append || message.log_term > 0)
+        && (message.kind == RaftKind::Snapshot) == has_voters
+}
+
+pub(super) fn to_raft(message: RaftMessage) -> Message {
+    let RaftMessage { term, log_term, index, commit, commit_term, reject, reject_hint, .. } = message;
+    let snapshot = message.snapshot.map(|snapshot| to_snapshot(snapshot.index, snapshot.term, &snapshot.members));
+    Message {
+        msg_type: KINDS.iter().find(|(ours, _)| *ours == message.kind).expect("every kind is listed").1,
+        from: message.from.0,
+        to: message.to.0,
+        context: if message.is_handover { CAMPAIGN_TRANSFER.into() } else { Default::default() },
+        entries: message.entries.iter().zip(index + 1..).map(|(entry, index)| to_entry(index, entry)).collect(),
+        snapshot: snapshot.into(),
+        term,
+        log_term,
+        index,
+        commit,
+        commit_term,
+        reject,
+        reject_hint,
+        ..Message::default()
+    }
+}
+
+pub(super) fn from_raft(set: SetId, message: &Message) -> RaftMessage {
+    let Message { term, log_term, index, commit, commit_term, reject, reject_hint, .. } = *message;
+    let snapshot = message.snapshot.as_ref().map(eraftpb::Snapshot::get_metadata).map(|at| Snapshot {
+        index: at.index,
+        term: at.term,
+        members: from_members(at.get_conf_state()),
+        content: Payload::default(),
+    });
+    RaftMessage {
+        kind: KINDS.iter().find(|(_, theirs)| *theirs == message.msg_type).expect("followers forward nothing").0,
+        from: ReplicaId(message.from),
+        to: ReplicaId(message.to),
+        is_handover: message.context == CAMPAIGN_TRANSFER,
+        is_copying: false,
+        stamp_ms: 0,
+        everywhere: 0,
+        entries: message.entries.iter().map(from_entry).collect(),
+        set,
+        term,
+        log_term,
+        index,
+        commit,
+        commit_term,
+        reject,
+        reject_hint,
+        snapshot,
+    }
+}
+
+/// Puts the checksum of a body into the entry's context. A change of members is itself the context, because the crate
+/// would parse it as data.
+pub(super) fn to_entry(index: u64, entry: &LogEntry) -> Entry {
+    let (body, blank) = (entry.body.bytes().clone(), Entry { index, term: entry.term, ..Entry::default() });
+    if entry.is_membership {
+        return Entry { entry_type: EntryType::EntryConfChange, context: body, ..blank };
+    }
+    Entry { data: body, context: entry.body.checksum().to_le_bytes().to_vec().into(), ..blank }
+}
+
+pub(super) fn from_entry(entry: &Entry) -> LogEntry {
+    let is_membership = entry.entry_type == EntryType::EntryConfChange;
+    let body = match entry.context.first_chunk() {
+        _ if is_membership => Payload::new(entry.context.clone()),
+        Some(checksum) => Payload::from_parts(entry.data.clone(), u32::from_le_bytes(*checksum)),
+        None => Payload::default(),
+    };
+    LogEntry { term: entry.term, is_membership, body }
+}
+
+pub(super) fn to_snapshot(index: u64, term: u64, members: &Members) -> eraftpb::Snapshot {
+    let mut snapshot = eraftpb::Snapshot::default();
+    let at = snapshot.mut_metadata();
+    (at.index, at.term) = (index, term);
+    at.set_conf_state(to_members(members));
+    snapshot
+}
+
+pub(super) fn to_members(members: &Members) -> ConfState {
+    let numbers = |ids: &[ReplicaId]| ids.iter().map(|id| id.0).collect();
+    ConfState { voters: numbers(&members.voters), learners: numbers(&members.learners), ..ConfState::default() }
+}
+
+pub(super) fn from_members(members: &ConfState) -> Members {
+    let ids = |numbers: &[u64]| numbers.iter().copied().map(ReplicaId).collect();
+    Members { voters: ids(&members.voters), learners: ids(&members.learners) }
+}

@@ -1,0 +1,154 @@
+//! The knowledge of a leader in one term: its lease, the followers that keep up, and its handover.
+
+use std::collections::BTreeMap;
+
+use ouzel_protocol::peer::Members;
+use ouzel_protocol::{NodeId, ReplicaId};
+use raft::{ProgressState, RawNode, SnapshotStatus};
+
+use super::log::Log;
+use super::mutation::{Rule, is_broken};
+
+/// Time after a message in which its receiver votes for nobody else. The receiver waits for at least 450 ms.
+const LEASE_MS: u64 = 400;
+/// A follower is in sync if it has every entry that is this old.
+const LAG_MS_MAX: u64 = 2_000;
+/// Time that the preferred leader must be in sync before it gets the leadership back.
+const RETURN_MS: u64 = 5_000;
+/// Time after which a handover is given up.
+const HANDOVER_MS: u64 = 500;
+
+pub(super) struct Leading {
+    pub(super) term: u64,
+    /// The leader serves once this entry is applied (rule G3).
+    serves_from: u64,
+    followers: BTreeMap<ReplicaId, Follower>,
+    /// The successor, and the time at which the handover is given up.
+    handover: Option<(ReplicaId, u64)>,
+    /// The time at which the last handover failed, and the pause before the next one to the preferred leader.
+    retry: (u64, u64),
+    /// Only messages that were sent after this time extend the lease.
+    lease_from_ms: u64,
+}
+
+#[derive(Default)]
+struct Follower {
+    /// The time of the last message that the follower is known to have received.
+    stamp_ms: u64,
+    /// An index that the follower has to reach, and the time at which it was the last one.
+    target: Option<(u64, u64)>,
+    /// The follower has every entry that existed at this time.
+    caught_up_ms: Option<u64>,
+    in_sync_since_ms: u64,
+    /// Time of the last snapshot.
+    offered_ms: u64,
+    is_busy: bool,
+}
+
+impl Follower {
+    fn is_in_sync(&self, now_ms: u64) -> bool {
+        self.caught_up_ms.is_some_and(|at| now_ms < at + LAG_MS_MAX)
+    }
+
+    fn is_heard(&self, now_ms: u64) -> bool {
+        now_ms < self.stamp_ms + LEASE_MS
+    }
+}
+
+impl Leading {
+    pub(super) fn new(term: u64, first_index: u64) -> Self {
+        let retry = (0, 0);
+        Self { term, serves_from: first_index, followers: BTreeMap::new(), handover: None, retry, lease_from_ms: 0 }
+    }
+
+    pub(super) fn is_serving(&self, applied: u64) -> bool {
+        (applied >= self.serves_from || is_broken(Rule::G3)) && self.handover.is_none()
+    }
+
+    pub(super) fn handover_until_ms(&self) -> Option<u64> {
+        self.handover.map(|(_, until_ms)| until_ms)
+    }
+
+    pub(super) fn has_lease(&self, node: &RawNode<Log>, now_ms: u64) -> bool {
+        let voters = &node.store().state.members.voters;
+        let followers = voters.iter().filter_map(|id| self.followers.get(id));
+        let bound = followers.filter(|follower| follower.stamp_ms > self.lease_from_ms && follower.is_heard(now_ms));
+        self.handover.is_none() && bound.count() >= voters.len() / 2
+    }
+
+    pub(super) fn is_in_sync(&self, id: ReplicaId, now_ms: u64) -> bool {
+        self.followers.get(&id).is_some_and(|follower| follower.is_in_sync(now_ms))
+    }
+
+    pub(super) fn forget(&mut self, node: NodeId) {
+        self.followers.retain(|id, _| id.node() != node);
+    }
+
+    pub(super) fn offered(&mut self, to: ReplicaId, now_ms: u64) {
+        self.followers.entry(to).or_default().offered_ms = now_ms;
+    }
+
+    /// Notes the response of a follower, after the crate has handled it.
+    pub(super) fn heard(
+        &mut self,
+        node: &mut RawNode<Log>,
+        from: ReplicaId,
+        (stamp_ms, now_ms): (u64, u64),
+        is_copying: bool,
+    ) {
+        let Some(progress) = node.raft.prs().get(from.0) else { return };
+        let (follower, last) = (self.followers.entry(from).or_default(), node.raft.raft_log.last_index());
+        follower.is_busy = is_copying;
+        follower.stamp_ms = follower.stamp_ms.max(stamp_ms.min(now_ms));
+        if !follower.is_in_sync(now_ms) {
+            follower.in_sync_since_ms = now_ms;
+        }
+        let (index, at_ms) = *follower.target.get_or_insert((last, now_ms));
+        if progress.matched >= index {
+            follower.caught_up_ms = Some(if progress.matched == last { now_ms } else { at_ms });
+            follower.target = Some((last, now_ms));
+        }
+        // The response says nothing about a snapshot that it has just caused.
+        if node.raft.msgs.iter().any(|message| message.to == from.0 && message.has_snapshot()) {
+            return;
+        }
+        // The follower has a later message but does not copy, so the snapshot was lost or has failed.
+        if progress.state == ProgressState::Snapshot && !is_copying && stamp_ms > follower.offered_ms {
+            node.report_snapshot(from.0, SnapshotStatus::Failure);
+        }
+    }
+
+    /// Begins a handover to the preferred leader, or to any follower if this one `must_leave`. Gives up a late one.
+    pub(super) fn consider_handover(&mut self, node: &mut RawNode<Log>, plan: &Members, must_leave: bool, now_ms: u64) {
+        if self.handover.take_if(|(_, until_ms)| now_ms >= *until_ms).is_some() {
+            node.raft.abort_leader_transfer();
+            (self.serves_from, self.lease_from_ms) = (node.raft.raft_log.last_index(), now_ms);
+            self.retry = (now_ms, (2 * self.retry.1).clamp(RETURN_MS, 64 * RETURN_MS));
+        }
+        let pause_ms = if must_leave { self.retry.1.min(HANDOVER_MS) } else { self.retry.1 };
+        if self.handover.is_some() || now_ms < self.retry.0 + pause_ms {
+            return;
+        }
+        let (count, steady_ms) = if must_leave { (usize::MAX, 0) } else { (1, RETURN_MS) };
+        let is_ready = |follower: &Follower| {
+            !follower.is_busy
+                && follower.is_in_sync(now_ms)
+                && follower.is_heard(now_ms)
+                && now_ms >= follower.in_sync_since_ms + steady_ms
+        };
+        let mut candidates = plan.voters.iter().take(count).filter(|id| node.store().state.members.voters.contains(id));
+        let successor = candidates.find(|id| self.followers.get(id).is_some_and(is_ready));
+        self.handover = successor.map(|id| (*id, now_ms + HANDOVER_MS));
+    }
+
+    /// Tells the successor to take over, once all entries are applied here and their producers have responses. A
+    /// leader that is not fit may never apply them.
+    pub(super) fn hand_over(&self, node: &mut RawNode<Log>, is_fit: bool) {
+        if let Some((successor, _)) = self.handover
+            && node.raft.lead_transferee.is_none()
+            && (!is_fit || node.store().state.applied == node.raft.raft_log.last_index())
+        {
+            node.transfer_leader(successor.0);
+        }
+    }
+}

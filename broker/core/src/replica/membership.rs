@@ -1,0 +1,33 @@
+//! Brings the members of a set to those that the metadata wants, one change at a time. No change undoes another, so a
+//! leader with old metadata does no harm.
+//!
+//! The body of a change is one byte (0 add a learner, 1 promote, 2 remove) and the replica's id as a `u64`.
+
+use ouzel_protocol::ReplicaId;
+use ouzel_protocol::peer::Members;
+use raft::eraftpb::{ConfChange, ConfChangeType};
+
+const KINDS: [ConfChangeType; 3] =
+    [ConfChangeType::AddLearnerNode, ConfChangeType::AddNode, ConfChangeType::RemoveNode];
+
+/// Returns the body of the next change that `leader` proposes.
+pub(super) fn next(
+    leader: ReplicaId,
+    members: &Members,
+    plan: &Members,
+    is_in_sync: impl Fn(ReplicaId) -> bool,
+) -> Option<Vec<u8>> {
+    let present = || members.voters.iter().chain(&members.learners).copied();
+    let newest = |id: ReplicaId| present().filter(|other| other.node() == id.node()).max();
+    let missing = plan.voters.iter().chain(&plan.learners).copied().find(|id| newest(*id) < Some(*id));
+    let replaced = present().find(|id| *id != leader && newest(*id) > Some(*id));
+    let ready = members.learners.iter().copied().find(|id| plan.voters.contains(id) && is_in_sync(*id));
+    let (kind, id) = [(0, missing), (2, replaced), (1, ready)].into_iter().find_map(|(kind, id)| Some((kind, id?)))?;
+    Some([&[kind][..], &id.0.to_le_bytes()].concat())
+}
+
+pub(super) fn decode(body: &[u8]) -> Option<ConfChange> {
+    let (kind, id) = body.split_first()?;
+    let (change_type, node_id) = (*KINDS.get(usize::from(*kind))?, u64::from_le_bytes(id.try_into().ok()?));
+    Some(ConfChange { change_type, node_id, ..ConfChange::default() })
+}

@@ -1,0 +1,112 @@
+//! The writes of a replica on their way to the disk, and the messages that wait for them (rule G1). A crash may keep
+//! any prefix of the writes.
+
+use std::collections::VecDeque;
+
+use ouzel_protocol::peer::{LogEntry, RaftMessage, ReplicaState, Write};
+
+use super::log::Log;
+
+/// The number of a write whose flush the replica waits for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Mark(u64);
+
+#[derive(Default)]
+pub(super) struct Writes {
+    queue: VecDeque<(Write, Option<Mark>)>,
+    /// The flush that each `Ready` of the crate waits for, its number, and its messages.
+    held: VecDeque<(Mark, u64, Vec<RaftMessage>)>,
+    last: Mark,
+    last_vote: Mark,
+    last_snapshot: Mark,
+    flushed: Mark,
+    /// The caller has taken the writes of all entries up to this index.
+    pub(super) begun: u64,
+}
+
+impl Writes {
+    pub(super) fn new(last_index: u64) -> Self {
+        Self { begun: last_index, ..Self::default() }
+    }
+
+    pub(super) fn push_entry(&mut self, index: u64, entry: LogEntry) {
+        self.begun = self.begun.min(index - 1);
+        self.push(Write::Entry { index, entry });
+    }
+
+    pub(super) fn push_vote(&mut self, state: &ReplicaState) {
+        self.last_vote = self.push(Write::State { state: state.clone(), is_snapshot: false });
+    }
+
+    pub(super) fn push_snapshot(&mut self, state: &ReplicaState) {
+        self.last_snapshot = self.push(Write::State { state: state.clone(), is_snapshot: true });
+    }
+
+    /// Queues a state that nobody waits for.
+    pub(super) fn push_progress(&mut self, state: &ReplicaState) {
+        self.queue.pop_back_if(|(_, mark)| mark.is_none());
+        self.queue.push_back((Write::State { state: state.clone(), is_snapshot: false }, None));
+    }
+
+    fn push(&mut self, write: Write) -> Mark {
+        self.last.0 += 1;
+        self.queue.push_back((write, Some(self.last)));
+        self.last
+    }
+
+    pub(super) fn next(&self) -> Option<&Write> {
+        self.queue.front().map(|(write, _)| write)
+    }
+
+    pub(super) fn take(&mut self, log: &Log) -> Option<(Write, Option<Mark>)> {
+        let taken = self.queue.pop_front()?;
+        // An entry may have been replaced while it waited, and may even have come back.
+        let is_rewritten =
+            |index| self.queue.iter().any(|(later, _)| matches!(later, Write::Entry { index: at, .. } if *at <= index));
+        if let (Write::Entry { index, entry }, Some(mark)) = &taken
+            && log.entry(*index).is_some_and(|present| present.term == entry.term)
+            && (*mark > self.last_vote || !is_rewritten(*index))
+        {
+            self.begun = *index;
+        }
+        Some(taken)
+    }
+
+    /// Holds messages until all writes so far are durable.
+    pub(super) fn hold(&mut self, number: u64, mut messages: Vec<RaftMessage>) {
+        match self.held.back_mut() {
+            Some((mark, last, earlier)) if *mark == self.last => {
+                *last = number;
+                earlier.append(&mut messages);
+            }
+            _ => self.held.push_back((self.last, number, messages)),
+        }
+    }
+
+    pub(super) fn flushed(&mut self, mark: Mark) {
+        assert!(self.flushed <= mark && mark <= self.last, "flushes end in order");
+        self.flushed = mark;
+    }
+
+    /// Adds the messages whose writes are durable to `out`. Returns the number of the last such `Ready`.
+    pub(super) fn release(&mut self, out: &mut Vec<RaftMessage>) -> Option<u64> {
+        let mut last = None;
+        while let Some((_, number, messages)) = self.held.pop_front_if(|(mark, ..)| *mark <= self.flushed) {
+            out.extend(messages);
+            last = Some(number);
+        }
+        last
+    }
+
+    pub(super) fn is_flushed(&self) -> bool {
+        self.flushed == self.last
+    }
+
+    pub(super) fn is_vote_flushed(&self) -> bool {
+        self.flushed >= self.last_vote
+    }
+
+    pub(super) fn is_installing(&self) -> bool {
+        self.flushed < self.last_snapshot
+    }
+}

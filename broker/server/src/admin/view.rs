@@ -1,0 +1,94 @@
+//! The cluster as this node sees it: the metadata, with the leaders and running nodes that it has heard of. The admin
+//! server never asks another node. It shows the local copy of a partition, and otherwise names the node to ask.
+
+use std::sync::Arc;
+
+use ouzel_broker_core::{ListenerProtocol, MetadataImage, Partition};
+use ouzel_protocol::{NodeId, ShardIndex};
+use serde::Serialize;
+
+use crate::shard::leaders::Leaders;
+use crate::shard::state::ShardState;
+
+/// The knowledge of one shard at one moment.
+#[derive(Debug)]
+pub(crate) struct View {
+    pub(super) image: Arc<MetadataImage>,
+    pub(super) leaders: Arc<Leaders>,
+    pub(super) node: NodeId,
+    shards: u16,
+}
+
+/// A replica set as its leader last reported it, without the nodes that are down.
+#[derive(Debug, Serialize)]
+pub(super) struct SetRow {
+    pub(super) id: u32,
+    pub(super) leader: Option<u32>,
+    pub(super) term: u64,
+    /// The voters. Further nodes follow the metadata without a vote.
+    pub(super) replicas: Vec<u32>,
+    pub(super) in_sync: Vec<u32>,
+    pub(super) lag_entries: u64,
+    pub(super) partitions: usize,
+}
+
+impl View {
+    pub(super) fn of(state: &ShardState) -> Self {
+        let shards = state.links.len() as u16;
+        Self { image: state.topics.image(), leaders: state.topics.leaders(), node: state.node, shards }
+    }
+
+    /// Returns a partition with its present leader, the leader's shard, and the leader epoch.
+    pub(super) fn resolve(&self, partition: &Partition) -> Partition {
+        self.leaders.resolve(&self.image, partition)
+    }
+
+    /// Returns the shard that has this node's copy of a partition.
+    pub(super) fn shard_here(&self, partition: &Partition) -> Option<ShardIndex> {
+        self.image.shard_on(partition, self.node, self.shards)
+    }
+
+    /// Returns the address of a member's first listener of a protocol.
+    pub(super) fn address(&self, node: NodeId, protocol: ListenerProtocol) -> Option<String> {
+        let registration = &self.image.members().get(&node)?.registration;
+        let endpoint = registration.endpoints.iter().find(|endpoint| endpoint.protocol == protocol)?;
+        let (host, port) = (endpoint.host.as_deref().unwrap_or(registration.peer_address().0), endpoint.port);
+        Some(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
+    }
+
+    /// Returns a sentence that sends a person to `node`, which is the leader or the coordinator.
+    pub(super) fn referral(&self, role: &str, node: Option<NodeId>) -> String {
+        let Some(node) = node else { return format!("it has no {role} at present") };
+        let address = self.address(node, ListenerProtocol::Admin);
+        format!("its {role} is node {node}{}", address.map(|at| format!(": ask http://{at}")).unwrap_or_default())
+    }
+
+    /// Returns all replica sets, that of the metadata first.
+    pub(super) fn sets(&self) -> impl Iterator<Item = SetRow> {
+        self.image.sets().map(|(id, set)| {
+            let status = self.leaders.statuses.get(&id);
+            let voters = self.image.plan(set).voters.into_iter().map(|voter| voter.node());
+            let keeps_up =
+                |node: &NodeId| self.leaders.is_live(*node) && status.is_some_and(|known| known.in_sync.contains(node));
+            SetRow {
+                id: id.0,
+                leader: self.leaders.leader(id).map(|node| node.0),
+                term: status.map_or(0, |status| status.term),
+                replicas: voters.clone().map(|node| node.0).collect(),
+                in_sync: voters.filter(keeps_up).map(|node| node.0).collect(),
+                lag_entries: status.map_or(0, |status| status.lag_entries),
+                partitions: self.image.set_size(id),
+            }
+        })
+    }
+
+    /// Counts the replicated partitions with a replica that is down or behind.
+    pub(super) fn under_replicated_count(&self) -> usize {
+        self.sets().filter(|set| set.in_sync.len() < set.replicas.len()).map(|set| set.partitions).sum()
+    }
+
+    /// Counts the partitions without a leader, including those whose only copy is on a node that is down.
+    pub(super) fn leaderless_count(&self) -> usize {
+        self.image.partitions().filter(|(_, _, partition)| self.resolve(partition).leader.is_none()).count()
+    }
+}

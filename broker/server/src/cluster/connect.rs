@@ -1,0 +1,222 @@
+//! Opens the links of a shard and dispatches their messages.
+//!
+//! Both sides dial, because only one of them may know the other's address. The node with the lower id lets the other
+//! one try first. A newer connection replaces an older one.
+
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+use ouzel_protocol::native::DecodeError;
+use ouzel_protocol::peer::{Call, Hello, Message, Refusal, Request};
+use ouzel_protocol::{ErrorCode, SetId, ShardIndex};
+use ouzel_runtime::sync::{Permit, Semaphore};
+use ouzel_runtime::{Listener, timeout_at};
+
+use super::member::{Member, Peer, REPLACED};
+use super::{gossip, join, proposing, records};
+use crate::peers::link::{Session, response};
+use crate::peers::wire::{HELLO_BYTES_MAX, Wire};
+
+/// Longest time from a connect to the end of both hellos.
+const HELLO_WAIT: Duration = Duration::from_secs(1);
+/// Accepted connections that are no links yet.
+const GREETING_COUNT_MAX: usize = 256;
+/// The first pause between two attempts. The port of a killed process closes a moment after its connections.
+const PAUSE_MIN: Duration = Duration::from_millis(2);
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+/// Time in which the node with the lower id only checks whether the port is open.
+const COURTESY: Duration = Duration::from_millis(250);
+/// Time for which Kafka's clients are still told of a node without a link. librdkafka asks for leaders every second.
+const DEPARTURE: Duration = Duration::from_millis(1_500);
+
+pub(super) async fn accept(member: Rc<Member>, listener: Listener) {
+    let (shard, greeting) = (&member.state.shard, Semaphore::new(GREETING_COUNT_MAX));
+    loop {
+        let place = greeting.acquire(1).await;
+        let Ok((socket, address)) = listener.accept().await else {
+            shard.sleep(PAUSE_MAX).await;
+            continue;
+        };
+        let member = Rc::clone(&member);
+        shard.spawn(async move {
+            if let Err(error) = greet(&member, Wire::new(socket), place).await {
+                tracing::debug!(%address, %error, "a connection to the port of peers has ended early");
+            }
+        });
+    }
+}
+
+async fn greet(member: &Rc<Member>, mut wire: Wire, place: Permit) -> io::Result<()> {
+    let (shard, deadline) = (&member.state.shard, member.state.shard.now() + HELLO_WAIT);
+    let receive = async |wire: &mut Wire| {
+        timeout_at(shard, deadline, wire.receive(HELLO_BYTES_MAX)).await.map_err(io::Error::other)?
+    };
+    let Message::Hello(theirs) = receive(&mut wire).await? else { return Err(io::ErrorKind::InvalidData.into()) };
+    if let Some(refusal) = refusal(member, &theirs) {
+        return wire.send(Message::Refusal(refusal)).await;
+    }
+    wire.send(hello(member)).await?;
+    // The dialer may have given up while its connection waited. Its next message shows that it has not.
+    match (theirs.replica, receive(&mut wire).await?) {
+        (Some(replica), Message::Ping) => {
+            drop(place);
+            serve(member, (replica.node(), theirs.shard), wire).await;
+            Ok(())
+        }
+        (None, Message::Request(Request { id, call: Call::Join, body })) => {
+            wire.send(response(id, join::admit(member, body.bytes()).await)).await
+        }
+        _ => Err(io::ErrorKind::InvalidData.into()),
+    }
+}
+
+fn hello(member: &Member) -> Message {
+    let state = &member.state;
+    Message::Hello(Hello {
+        cluster_id: state.cluster_id().0,
+        replica: Some(member.id),
+        shard: state.index,
+        features: 0,
+    })
+}
+
+fn refusal(member: &Member, theirs: &Hello) -> Option<Refusal> {
+    let (state, refuse) = (&member.state, |reason| Some(Refusal { is_replaced: false, reason }));
+    if theirs.cluster_id != state.cluster_id().0 && (theirs.cluster_id != 0 || theirs.replica.is_some()) {
+        return refuse(format!("node {} belongs to another cluster, {}", state.node, state.cluster_id()));
+    }
+    let replica = theirs.replica?;
+    if state.topics.image().members().get(&replica.node()).is_some_and(|known| known.id > replica) {
+        return Some(Refusal { is_replaced: true, reason: REPLACED.to_owned() });
+    }
+    if replica.node() == state.node { refuse(format!("both nodes have the id {}", state.node)) } else { None }
+}
+
+/// Keeps a link connected. Tells the replicas if the port refuses after a connection has ended. That happens once for
+/// each connection, so a firewall causes no elections.
+pub(super) async fn dial(member: Rc<Member>, peer: Peer) {
+    let (state, link) = (&member.state, member.link(peer));
+    let (mut sessions, mut down_since, mut pause) = (0, state.shard.now(), PAUSE_MIN);
+    let (mut is_reported, mut is_logged) = (true, false);
+    loop {
+        while link.is_up() {
+            link.ended.notified().await;
+        }
+        let now = state.shard.now();
+        if sessions != link.session_count.get() {
+            (sessions, down_since, pause, is_reported, is_logged) =
+                (link.session_count.get(), now, PAUSE_MIN, false, false);
+        }
+        let is_probe = state.node < peer.0 && now < down_since + COURTESY;
+        match timeout_at(&state.shard, now + HELLO_WAIT, open(&member, peer, is_probe)).await {
+            Ok(Ok(Some(wire))) => {
+                serve(&member, peer, wire).await;
+                pause = PAUSE_MIN;
+            }
+            Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused && !is_reported && !link.is_up() => {
+                is_reported = true;
+                state
+                    .replicas
+                    .borrow()
+                    .values()
+                    .for_each(|replica| replica.event(|replica| replica.node_ended(peer.0)));
+            }
+            Ok(Err(error)) if !is_logged && peer.1 == ShardIndex(0) && now > down_since + 5 * HELLO_WAIT => {
+                is_logged = true;
+                tracing::warn!(node = peer.0.0, %error, "a node cannot be reached");
+            }
+            _ => {}
+        }
+        state.shard.sleep(pause).await;
+        pause = (pause * 3 / 2).min(PAUSE_MAX);
+    }
+}
+
+/// Connects and exchanges hellos. Returns `None` if no connection is wanted after all.
+async fn open(member: &Member, peer: Peer, is_probe: bool) -> io::Result<Option<Wire>> {
+    let image = member.state.topics.image();
+    let (host, ports) = image.members()[&peer.0].registration.peer_address();
+    let Some(port) = ports.get(usize::from(peer.1.0)) else { return Ok(None) };
+    let mut wire = Wire::connect(&member.state.shard, host, *port).await?;
+    if is_probe {
+        return Ok(None);
+    }
+    wire.send(hello(member)).await?;
+    let is_expected = |theirs: &Hello| {
+        theirs.replica.map(|id| (id.node(), theirs.shard)) == Some(peer) && refusal(member, theirs).is_none()
+    };
+    match wire.receive(HELLO_BYTES_MAX).await? {
+        Message::Hello(_) if member.link(peer).is_up() => Ok(None),
+        Message::Hello(theirs) if is_expected(&theirs) => wire.send(Message::Ping).await.map(|()| Some(wire)),
+        Message::Refusal(Refusal { is_replaced, reason }) => {
+            if is_replaced {
+                member.leave(&reason);
+            }
+            Err(io::Error::other(reason))
+        }
+        _ => Err(io::Error::other(format!("another node listens on {host}:{port}"))),
+    }
+}
+
+/// Handles the messages of a connection until it ends.
+async fn serve(member: &Rc<Member>, peer: Peer, wire: Wire) {
+    let (state, link) = (&member.state, member.link(peer));
+    let session = link.attach(&wire);
+    let is_first = (state.index, peer.1) == (ShardIndex(0), ShardIndex(0));
+    if is_first {
+        tracing::info!(node = peer.0.0, "connected to a node");
+        state.topics.hear(|leaders| _ = leaders.linked.insert(peer.0));
+        link.send(Message::Gossip(gossip::news(state)));
+        // The leader of the metadata may be a node that this one has not heard of yet.
+        state.replica(SetId::METADATA).map(|metadata| metadata.links.borrow_mut().insert(peer.0, Rc::clone(&link)));
+    }
+    let reason = link.run(&state.shard, &session, wire, |message| handle(member, peer, &session, message)).await;
+    state.replicas.borrow().values().for_each(|replica| replica.event(|replica| replica.unreachable(peer.0)));
+    if is_first && !link.is_up() {
+        tracing::warn!(node = peer.0.0, %reason, "lost the connection to a node");
+        note_departure(member, peer);
+    }
+}
+
+/// Notes that a node has no link any more. It counts as departed for [`DEPARTURE`].
+fn note_departure(member: &Rc<Member>, peer: Peer) {
+    member.state.topics.hear(|leaders| {
+        leaders.linked.remove(&peer.0);
+        leaders.departed.insert(peer.0);
+    });
+    member.version_heard.notify_all();
+    let (state, link) = (Rc::clone(&member.state), member.link(peer));
+    let sessions = link.session_count.get();
+    member.state.shard.spawn(async move {
+        state.shard.sleep(DEPARTURE).await;
+        // A later departure has its own timer.
+        if link.is_up() || link.session_count.get() == sessions {
+            state.topics.hear(|leaders| _ = leaders.departed.remove(&peer.0));
+        }
+    });
+}
+
+fn handle(member: &Rc<Member>, peer: Peer, session: &Rc<Session>, message: Message) {
+    match message {
+        Message::Raft(message) if message.from.node() == peer.0 => {
+            if let Some(replica) = member.state.replica(message.set) {
+                replica.step(message);
+            }
+        }
+        Message::Gossip(news) => gossip::hear(member, peer.0, news),
+        Message::Request(Request { id, call, body }) => {
+            let (member, session) = (Rc::clone(member), Rc::clone(session));
+            member.state.shard.clone().spawn(async move {
+                let malformed = |error: DecodeError| Err((ErrorCode::InvalidRequest, error.to_string()));
+                let responded = match call {
+                    Call::Propose => proposing::handle(&member, body.bytes()).await.unwrap_or_else(malformed),
+                    Call::Copy => records::handle(&member.state, body.bytes()).await.unwrap_or_else(malformed),
+                    Call::Join => Err((ErrorCode::InvalidRequest, "a member cannot join".to_owned())),
+                };
+                session.send(response(id, responded));
+            });
+        }
+        _ => {}
+    }
+}

@@ -1,0 +1,61 @@
+//! Spreads who leads: from the leader's shard to its shard 0, from there to shard 0 of every node, and from there to
+//! all shards. Nothing is sent while nothing changes, and no log is involved.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use ouzel_protocol::peer::{Gossip, Message};
+use ouzel_protocol::{MetadataVersion, NodeId, ShardIndex};
+
+use super::member::Member;
+use crate::shard::lanes::ShardLink;
+use crate::shard::state::ShardState;
+
+/// Returns the news of this node. A node never says that another one leads.
+pub(super) fn news(state: &ShardState) -> Gossip {
+    let leaders = state.topics.leaders();
+    let own = leaders.statuses.values().filter(|status| status.leader.is_none_or(|node| node == state.node));
+    Gossip { version: state.published.get(), sets: own.cloned().collect() }
+}
+
+pub(super) fn hear(member: &Member, from: NodeId, news: Gossip) {
+    member.versions.borrow_mut().insert(from, news.version);
+    member.version_heard.notify_all();
+    let own = news.sets.into_iter().filter(|status| status.leader.is_none_or(|node| node == from));
+    member.state.topics.hear(|leaders| leaders.merge(own));
+}
+
+pub(super) async fn spread(member: Rc<Member>) {
+    let (state, mut told) = (&member.state, None);
+    loop {
+        let (leaders, own) = (state.topics.leaders(), news(state));
+        let is_new = told.replace(own.clone()).as_ref() != Some(&own);
+        let tell = async |link: &ShardLink| {
+            let known = Arc::clone(&leaders);
+            let merge = async move |there: Rc<ShardState>| {
+                there.topics.hear(|leaders| {
+                    leaders.merge(known.statuses.values().cloned());
+                    if there.index != ShardIndex(0) {
+                        leaders.linked.clone_from(&known.linked);
+                        leaders.departed.clone_from(&known.departed);
+                    }
+                });
+            };
+            // A shard that has ended needs no news.
+            let _ = link.requests.call(MetadataVersion(0), merge).await;
+        };
+        if state.index == ShardIndex(0) {
+            for node in leaders.linked.iter().filter(|_| is_new) {
+                member.link((*node, ShardIndex(0))).send(Message::Gossip(own.clone()));
+            }
+            join_all(state.links[1..].iter().map(&tell)).await;
+        } else if is_new {
+            tell(state.metadata_link()).await;
+        }
+        state
+            .topics
+            .until(|| !Arc::ptr_eq(&state.topics.leaders(), &leaders) || state.published.get() != own.version)
+            .await;
+    }
+}

@@ -1,0 +1,131 @@
+//! Makes a data directory a member of a cluster, and tells the cluster of each start. Lives on shard 0.
+
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+use ouzel_broker_core::{Command, MetadataImage, Registration};
+use ouzel_protocol::native::{FRAME_BYTES_MAX, Field, Reader};
+use ouzel_protocol::peer::{Call, Hello, Message, Payload, Request};
+use ouzel_protocol::{ErrorCode, SetId};
+use ouzel_runtime::{Shard, timeout_at};
+
+use super::member::Member;
+use crate::error::StartError;
+use crate::peers::link::{Responded, opened};
+use crate::peers::wire::{HELLO_BYTES_MAX, Wire};
+use crate::setup::ShardSetup;
+use crate::shard::metadata_changes::propose;
+
+const RETRY: Duration = Duration::from_millis(100);
+/// Longest time for one attempt, and the time between two log lines. Refusals are retried for as long, because the
+/// cluster may not have noticed yet that the node's last process has ended.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// Asks the nodes of `--join` and of `known` to admit this one, until one does or refuses. Returns its metadata.
+pub(crate) async fn join(
+    shard: &Shard,
+    setup: &ShardSetup,
+    known: &MetadataImage,
+    registration: Registration,
+) -> Result<MetadataImage, StartError> {
+    let others = known.members().values().filter(|member| member.id.node() != setup.node);
+    let others =
+        others.map(|member| member.registration.peer_address()).map(|(host, ports)| (host.to_owned(), ports[0]));
+    let (own_host, own_ports) = registration.peer_address();
+    let is_other = |(host, port): &(String, u16)| host != own_host || !own_ports.contains(port);
+    let seeds: Vec<_> = setup.cluster.join.iter().cloned().chain(others).filter(is_other).collect();
+    let hello =
+        Hello { cluster_id: known.cluster_id().map_or(0, |id| id.0), replica: None, shard: setup.index, features: 0 };
+    let mut request = Vec::new();
+    (setup.node, registration).write(&mut request);
+    let (begun, mut logged) = (shard.now(), shard.now());
+    for (host, port) in seeds.iter().cycle() {
+        let reason =
+            match timeout_at(shard, shard.now() + PATIENCE, ask(shard, (host, *port), hello, request.clone())).await {
+                Ok(Ok(Ok(snapshot))) => return Ok(MetadataImage::decode_snapshot(&snapshot)?),
+                Ok(Ok(Err((code, reason)))) if !code.is_retriable() && shard.now() > begun + PATIENCE => {
+                    return Err(StartError::Join(format!("{host}:{port} refuses: {reason}")));
+                }
+                Ok(Ok(Err((_, reason)))) => reason,
+                Ok(Err(error)) => error.to_string(),
+                Err(_) => "no response".to_owned(),
+            };
+        if shard.now() >= logged + PATIENCE {
+            logged = shard.now();
+            tracing::warn!(
+                host,
+                port,
+                reason,
+                "waiting to join the cluster: --join needs the --peer address of a running node"
+            );
+        }
+        shard.sleep(RETRY).await;
+    }
+    Err(StartError::Join("--join names no other node; leave it out to found a cluster".to_owned()))
+}
+
+async fn ask(shard: &Shard, (host, port): (&str, u16), hello: Hello, request: Vec<u8>) -> io::Result<Responded> {
+    let mut wire = Wire::connect(shard, host, port).await?;
+    wire.send(Message::Hello(hello)).await?;
+    if let Message::Refusal(refusal) = wire.receive(HELLO_BYTES_MAX).await? {
+        return Ok(Err((
+            ErrorCode::InvalidRequest,
+            format!("{}; only an empty data directory can join it", refusal.reason),
+        )));
+    }
+    wire.send(Message::Request(Request { id: 0, call: Call::Join, body: Payload::new(request) })).await?;
+    match wire.receive(FRAME_BYTES_MAX).await? {
+        Message::Response(response) => Ok(opened(response)),
+        _ => Err(io::ErrorKind::InvalidData.into()),
+    }
+}
+
+/// Handles the request of a node that wants to join. A new data directory may replace only a node that is down.
+pub(super) async fn admit(member: &Member, request: &[u8]) -> Responded {
+    let (state, read) = (&member.state, Reader::new("request to join", request).read("node"));
+    let (node, registration) = read.map_err(|error| (ErrorCode::InvalidRequest, error.to_string()))?;
+    if state.topics.leaders().is_live(node) {
+        return Err((ErrorCode::InvalidRequest, format!("node {node} is running: choose another --node-id")));
+    }
+    // The old member never votes again, and only a majority without it can replace it.
+    let (image, leaders) = (state.topics.image(), state.topics.leaders());
+    for (id, set) in image.sets().filter(|(_, set)| set.nodes.contains(&node)) {
+        let in_sync = leaders.leader(id).map_or(&[][..], |_| &leaders.statuses[&id].in_sync);
+        // A first join may have been interrupted. The metadata set has fewer voters then than it plans.
+        let is_unused = id == SetId::METADATA && image.node(node).is_none();
+        if !is_unused
+            && in_sync.iter().filter(|other| leaders.is_live(**other)).count() <= image.plan(set).voters.len() / 2
+        {
+            return Err((
+                ErrorCode::NotEnoughReplicas,
+                format!("replica set {id} has no majority in sync without node {node}"),
+            ));
+        }
+    }
+    propose(state, Command::RegisterNode { node, registration, is_joining: true }).await?;
+    Ok(state.topics.image().encode_snapshot().into())
+}
+
+/// Registers the addresses of this start, and then the start itself, as soon as the metadata has a leader.
+pub(super) async fn announce_start(member: Rc<Member>) {
+    let (state, node) = (&member.state, member.state.node);
+    let registered = || state.topics.image().members()[&node].registration.clone();
+    let registration = state.addresses.registration(registered().directory_id, member.rack.clone());
+    let start = Command::NodeStarted { node, incarnation: state.topics.incarnation, shards: registration.shards() };
+    let mut is_logged = false;
+    while !state.topics.leaders().is_started || registered() != registration {
+        let register = Command::RegisterNode { node, registration: registration.clone(), is_joining: false };
+        if let Err((_, reason)) =
+            propose(state, if registered() == registration { start.clone() } else { register }).await
+        {
+            if !std::mem::replace(&mut is_logged, true) {
+                tracing::warn!(
+                    reason,
+                    "the cluster does not know this start yet: partitions without replicas wait for that"
+                );
+            }
+            state.shard.sleep(RETRY).await;
+        }
+    }
+}

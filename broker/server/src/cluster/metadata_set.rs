@@ -1,0 +1,76 @@
+//! The metadata as the state of a replica set. Lives on shard 0.
+//!
+//! The metadata log has only committed records, as a partition has only committed batches. The body of an entry is the
+//! version for which its records were decided (`u64`), and then an entry of the metadata log.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
+use ouzel_broker_core::{MetadataError, MetadataImage, decode_entry};
+use ouzel_protocol::MetadataVersion;
+use ouzel_protocol::native::Reader;
+use ouzel_protocol::peer::SetStatus;
+
+use crate::peers::link::Link;
+use crate::replication::machine::{ApplyError, Machine};
+use crate::shard::metadata_plane::{Draft, MetadataPlane};
+use crate::shard::state::ShardState;
+
+struct Metadata {
+    state: Rc<ShardState>,
+    /// `None` during a change.
+    plane: Cell<Option<MetadataPlane>>,
+}
+
+pub(super) fn machine(state: &Rc<ShardState>, plane: MetadataPlane) -> Rc<dyn Machine> {
+    Rc::new(Metadata { state: Rc::clone(state), plane: Cell::new(Some(plane)) })
+}
+
+impl Metadata {
+    async fn change(
+        &self,
+        work: impl AsyncFnOnce(&mut MetadataPlane) -> Result<(), ApplyError>,
+    ) -> Result<(), ApplyError> {
+        let mut plane = self.plane.take().expect("one change at a time");
+        let outcome = work(&mut plane).await;
+        self.state.published.set(plane.image().version());
+        self.state.topics.changed.notify_all();
+        self.plane.set(Some(plane));
+        outcome
+    }
+}
+
+impl Machine for Metadata {
+    fn apply<'a>(&'a self, _: u64, body: &'a Bytes) -> LocalBoxFuture<'a, Result<(), ApplyError>> {
+        Box::pin(self.change(async |plane| {
+            let base: MetadataVersion = Reader::new("entry of the metadata", body).read("version")?;
+            let (version, mut image) = (plane.image().version(), plane.image().clone());
+            if base > version {
+                let detail = format!("the next change is for version {base}");
+                return Err(MetadataError::DoesNotFit { version: version.0, detail }.into());
+            }
+            if base == version {
+                let records = decode_entry(body.get(size_of::<u64>()..).unwrap_or_default())?;
+                records.iter().try_for_each(|record| image.apply(record))?;
+                plane.carry_out(Draft { image, records }, &self.state.links).await?;
+            }
+            Ok(())
+        }))
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        self.state.topics.image().encode_snapshot()
+    }
+
+    fn restore<'a>(&'a self, _: &'a Link, content: &'a Bytes) -> LocalBoxFuture<'a, Result<(), ApplyError>> {
+        Box::pin(self.change(async |plane| {
+            Ok(plane.install(MetadataImage::decode_snapshot(content)?, &self.state.links).await?)
+        }))
+    }
+
+    fn announce(&self, status: SetStatus) {
+        self.state.topics.hear(|leaders| leaders.merge([status]));
+    }
+}

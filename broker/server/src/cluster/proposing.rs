@@ -1,0 +1,162 @@
+//! Changes the metadata of a cluster. Any node takes commands and sends them to the leader of the metadata, which
+//! decides them. Lives on shard 0.
+//!
+//! A request is a list of commands. Its response is the version after them (`u64`), and for each command an error code,
+//! a length (`u32`), and the record or a message for people.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ouzel_broker_core::{Command, MetadataError, Record, encode_entry};
+use ouzel_protocol::native::{DecodeError, Field, Reader};
+use ouzel_protocol::peer::Call;
+use ouzel_protocol::{ErrorCode, MetadataVersion, SetId, ShardIndex};
+use ouzel_runtime::{Inbox, timeout_at};
+
+use super::member::Member;
+use crate::peers::link::Responded;
+use crate::shard::metadata_messages::{Changed, PlaneMessage, ProposeError};
+use crate::shard::metadata_plane::Draft;
+use crate::{error_map, limits};
+
+/// Longest wait for a leader.
+const LEADER_WAIT: Duration = Duration::from_secs(3);
+/// Longest wait for the outcome.
+const OUTCOME_WAIT: Duration = Duration::from_secs(15);
+/// Longest wait until other nodes have a change too, and until new replica sets have leaders.
+const SPREAD_WAIT: Duration = Duration::from_secs(1);
+const RETRY: Duration = Duration::from_millis(20);
+
+type Outcomes = Vec<Result<Changed, ProposeError>>;
+
+/// Handles the messages of this node's shards.
+pub(super) async fn serve(member: Rc<Member>, mut inbox: Inbox<PlaneMessage>) {
+    while let Some(message) = inbox.recv().await {
+        match message {
+            // A response to a change waits for every node that can be reached, so the leader need not be asked.
+            PlaneMessage::Newest { response } => drop(response.send(member.state.topics.version())),
+            PlaneMessage::Propose { commands, response } => {
+                let member = Rc::clone(&member);
+                // The caller may have stopped waiting.
+                member.state.shard.clone().spawn(async move { drop(response.send(propose(&member, commands).await)) });
+            }
+        }
+    }
+}
+
+async fn propose(member: &Rc<Member>, commands: Vec<Command>) -> Outcomes {
+    let (shard, count) = (&member.state.shard, commands.len());
+    let outcomes = timeout_at(shard, shard.now() + OUTCOME_WAIT, forward(member, commands)).await;
+    outcomes
+        .unwrap_or_else(|_| Err(unknown()))
+        .unwrap_or_else(|(code, text)| vec![Err(ProposeError::Cluster(code, text)); count])
+}
+
+fn unknown() -> (ErrorCode, String) {
+    (
+        ErrorCode::RequestTimedOut,
+        "the change was not confirmed by a majority of the nodes; it may still be made".to_owned(),
+    )
+}
+
+/// Returns the error that says that nothing was proposed.
+fn leaderless() -> (ErrorCode, String) {
+    (ErrorCode::NotController, ErrorCode::NotController.to_string())
+}
+
+async fn forward(member: &Rc<Member>, commands: Vec<Command>) -> Result<Outcomes, (ErrorCode, String)> {
+    if !commands.iter().all(Command::is_encodable) {
+        return Err((ErrorCode::InvalidRequest, "a name or a list of settings is too long".to_owned()));
+    }
+    let (state, deadline) = (&member.state, member.state.shard.now() + LEADER_WAIT);
+    let response = loop {
+        let responded = match state.topics.leaders().leader(SetId::METADATA) {
+            None => Err(leaderless()),
+            Some(leader) if leader == state.node => decide(member, commands.clone()).await,
+            Some(leader) => {
+                let mut request = Vec::new();
+                commands.write(&mut request);
+                member.link((leader, ShardIndex(0))).call(Call::Propose, request).await
+            }
+        };
+        match responded {
+            Err((ErrorCode::NotController, _)) if state.shard.now() < deadline => state.shard.sleep(RETRY).await,
+            responded => break responded?,
+        }
+    };
+    let (version, outcomes) =
+        read_outcomes(&response, commands.len()).map_err(|error| (ErrorCode::Unknown, error.to_string()))?;
+    state.topics.until(|| state.published.get() >= version).await;
+    if commands.iter().any(|command| matches!(command, Command::CreateTopic { .. })) {
+        let has_leaders = || state.topics.leaders().statuses.len() >= state.topics.image().sets().count();
+        // Clients retry if the first elections take longer.
+        let _ = timeout_at(&state.shard, state.shard.now() + SPREAD_WAIT, state.topics.until(has_leaders)).await;
+    }
+    Ok(outcomes)
+}
+
+fn read_outcomes(response: &[u8], count: usize) -> Result<(MetadataVersion, Outcomes), MetadataError> {
+    let mut reader = Reader::new("outcomes of commands", response);
+    let (version, mut outcomes) = (reader.read("version")?, Vec::with_capacity(count));
+    for _ in 0..count {
+        let (code, length) = reader.read("outcome")?;
+        outcomes.push(match (code, reader.take("outcome", length)?) {
+            (ErrorCode::None, record) => Ok(Changed { record: Record::decode(record)?, shortfall: String::new() }),
+            (code, text) => Err(ProposeError::Cluster(code, String::from_utf8_lossy(text).into_owned())),
+        });
+    }
+    Ok((version, outcomes))
+}
+
+/// Handles the request of another node.
+pub(super) async fn handle(member: &Rc<Member>, request: &[u8]) -> Result<Responded, DecodeError> {
+    let mut reader = Reader::new("proposal", request);
+    let count = reader.count("commands", Command::BYTES_MIN, limits::CHANGE_COUNT_MAX)?;
+    let commands = (0..count).map(|_| reader.read("command")).collect::<Result<_, _>>()?;
+    Ok(decide(member, commands).await)
+}
+
+/// Decides commands as the leader, and commits their records as one entry. Cancel-safe.
+async fn decide(member: &Member, commands: Vec<Command>) -> Responded {
+    let state = &member.state;
+    let replica = state.replica(SetId::METADATA).ok_or_else(leaderless)?;
+    let turn = timeout_at(&state.shard, state.shard.now() + LEADER_WAIT, member.deciding.acquire(1))
+        .await
+        .map_err(|_| leaderless())?;
+    // The entry of a cancelled call may still be on its way.
+    let ((), earlier) = replica.propose(0, |_| Ok(())).map_err(|_| leaderless())?;
+    if earlier.committed().await.is_err() || !replica.has_lease() {
+        return Err(leaderless());
+    }
+    let (base, mut draft) = (state.topics.version(), Draft::of(&state.topics.image()));
+    let term_max = state.topics.leaders().statuses.values().map(|status| status.term).max().unwrap_or(0);
+    let decided: Vec<_> = commands.into_iter().map(|command| draft.decide(command, term_max)).collect();
+    let version = draft.image.version();
+    if !draft.records.is_empty() {
+        let write = |body: &mut Vec<u8>| {
+            base.write(body);
+            body.extend(encode_entry(&draft.records));
+            Ok(())
+        };
+        replica.propose(0, write).map_err(|_| leaderless())?.1.committed().await.map_err(|_| unknown())?;
+    }
+    drop(turn);
+    spread(member, version).await;
+    let mut response = Vec::new();
+    version.write(&mut response);
+    for outcome in decided {
+        let refused = |error| (error_map::of_metadata(&error), error.to_string().into_bytes());
+        let (code, bytes) = outcome.map_or_else(refused, |record| (ErrorCode::None, record.encode()));
+        (code, bytes.len()).write(&mut response);
+        response.extend(bytes);
+    }
+    Ok(Bytes::from(response))
+}
+
+/// Waits a while until every node that can be reached has a version, because the client may ask any of them next.
+async fn spread(member: &Member, version: MetadataVersion) {
+    let (state, deadline) = (&member.state, member.state.shard.now() + SPREAD_WAIT);
+    let lags = || state.topics.leaders().linked.iter().any(|node| member.versions.borrow().get(node) < Some(&version));
+    while lags() && timeout_at(&state.shard, deadline, member.version_heard.notified()).await.is_ok() {}
+}

@@ -1,0 +1,181 @@
+//! The partitions of a replica set as its state: applies committed rows, and copies records to a replica that is too
+//! far behind for entries. Lives on every shard.
+//!
+//! A snapshot lists the ends of the partitions. The follower copies the records that it lacks, and keeps its own log
+//! meanwhile. If the leader's window has moved past the snapshot by then, a smaller round follows.
+
+use std::cell::LazyCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{LocalBoxFuture, try_join_all};
+use ouzel_broker_core::replica::mutation::{Rule, is_broken};
+use ouzel_protocol::native::DecodeError;
+use ouzel_protocol::peer::{Call, CopyRequest, Extent, Manifest, Row, SetStatus, rows, write_batch, write_log_start};
+use ouzel_protocol::{Offset, PartitionId, SetId, batches};
+use ouzel_runtime::timeout_at;
+use ouzel_storage::{Origin, StorageError, Store};
+
+use crate::error_map;
+use crate::peers::link::{Link, Responded};
+use crate::replication::machine::{ApplyError, Machine};
+use crate::shard::state::ShardState;
+
+/// Size of one response with copied records, unless a batch is larger.
+const COPY_BYTES: usize = 1024 * 1024;
+/// Partitions in one request for records, and log starts in one commit.
+const PARTITION_COUNT_MAX: usize = 256;
+/// Longest wait for the metadata of a snapshot.
+const METADATA_WAIT: Duration = Duration::from_secs(1);
+
+struct Records {
+    state: Rc<ShardState>,
+    set: SetId,
+}
+
+pub(super) fn machine(state: &Rc<ShardState>, set: SetId) -> Rc<dyn Machine> {
+    Rc::new(Records { state: Rc::clone(state), set })
+}
+
+impl Machine for Records {
+    fn apply<'a>(&'a self, index: u64, body: &'a Bytes) -> LocalBoxFuture<'a, Result<(), ApplyError>> {
+        Box::pin(self.apply_entry(index, body))
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        let (image, store) = (self.state.topics.image(), &self.state.store);
+        let ours = image.partitions().filter(|(_, _, partition)| partition.set == Some(self.set));
+        let extent = |partition| {
+            Some(Extent { partition, from: store.log_start(partition).ok()?, end: store.end_offset(partition).ok()? })
+        };
+        let extents = ours.filter_map(|(_, _, partition)| extent(partition.partition_id));
+        let mut content = Vec::new();
+        Manifest { version: image.version(), partitions: extents.filter(|extent| extent.end > Offset::ZERO).collect() }
+            .encode(&mut content);
+        content
+    }
+
+    fn restore<'a>(&'a self, leader: &'a Link, content: &'a Bytes) -> LocalBoxFuture<'a, Result<(), ApplyError>> {
+        Box::pin(async move {
+            let (state, Manifest { version, partitions }) = (&self.state, Manifest::decode(content)?);
+            let reached =
+                timeout_at(&state.shard, state.shard.now() + METADATA_WAIT, state.topics.reached(version)).await;
+            reached
+                .map_err(|_| ApplyError::Leader(format!("this node waits for version {version} of the metadata")))?;
+            // A full disk may need this space for the copy.
+            let reachable = |extent: &Extent| {
+                (extent.partition, extent.from.min(state.store.end_offset(extent.partition).unwrap_or_default()))
+            };
+            raise_log_starts(&state.store, &partitions.iter().map(reachable).collect::<Vec<_>>()).await?;
+            for some in partitions.chunks(PARTITION_COUNT_MAX) {
+                copy(&state.store, leader, some).await?;
+            }
+            let log_starts: Vec<_> = partitions.iter().map(|extent| (extent.partition, extent.from)).collect();
+            raise_log_starts(&state.store, &log_starts).await
+        })
+    }
+
+    fn announce(&self, status: SetStatus) {
+        self.state.topics.hear(|leaders| leaders.merge([status]));
+    }
+}
+
+impl Records {
+    async fn apply_entry(&self, index: u64, body: &[u8]) -> Result<(), ApplyError> {
+        let (state, mut log_starts) = (&self.state, Vec::new());
+        for row in rows(body) {
+            let (id, row) = row?;
+            // Only metadata that has seen a partition can say that it was deleted (rule G13).
+            state.topics.until(|| id < state.topics.image().next_partition_id() || is_broken(Rule::G13)).await;
+            match row {
+                Row::Batch { mut header, bytes, position } => {
+                    if is_broken(Rule::G9) {
+                        header.base_offset = state.store.end_offset(id).unwrap_or(header.base_offset);
+                    }
+                    let origin = Origin { set: self.set, index, position, bytes: bytes.len() };
+                    unless_deleted(state.store.apply(id, &header, bytes, Some(origin)).await)?;
+                }
+                Row::LogStart(offset) => log_starts.push((id, offset)),
+            }
+        }
+        raise_log_starts(&state.store, &log_starts).await
+    }
+}
+
+fn unless_deleted(outcome: Result<(), StorageError>) -> Result<(), StorageError> {
+    if matches!(outcome, Err(StorageError::UnknownPartition { .. })) { Ok(()) } else { outcome }
+}
+
+async fn raise_log_starts(store: &Store, log_starts: &[(PartitionId, Offset)]) -> Result<(), ApplyError> {
+    for some in log_starts.chunks(PARTITION_COUNT_MAX) {
+        try_join_all(some.iter().map(async |(id, to)| unless_deleted(store.raise_log_start(*id, *to).await))).await?;
+    }
+    Ok(())
+}
+
+/// Copies records until each partition reaches the end of its extent.
+async fn copy(store: &Store, leader: &Link, extents: &[Extent]) -> Result<(), ApplyError> {
+    let mut asked = Vec::new();
+    loop {
+        let own = extents
+            .iter()
+            .filter_map(|extent| Some(Extent { from: store.end_offset(extent.partition).ok()?, ..*extent }));
+        let partitions: Vec<_> = own.filter(|missing| missing.from < missing.end).collect();
+        if partitions.is_empty() {
+            return Ok(());
+        }
+        if std::mem::replace(&mut asked, partitions.clone()) == partitions {
+            return Err(ApplyError::Leader("its response had nothing new".to_owned()));
+        }
+        let mut request = Vec::new();
+        CopyRequest { bytes_max: COPY_BYTES, partitions }.encode(&mut request);
+        let response = leader.call(Call::Copy, request).await.map_err(|(_, text)| ApplyError::Leader(text))?;
+        for row in rows(&response) {
+            unless_deleted(match row? {
+                (id, Row::LogStart(end)) => store.fill(id, end).await,
+                (id, Row::Batch { header, bytes, .. }) => store.import(id, &header, bytes).await,
+            })?;
+        }
+    }
+}
+
+/// Handles a request for records. Any replica can, because its partitions have only committed records.
+pub(super) async fn handle(state: &ShardState, request: &[u8]) -> Result<Responded, DecodeError> {
+    let CopyRequest { bytes_max, partitions } = CopyRequest::decode(request)?;
+    let (bytes_max, mut response) = (bytes_max.min(COPY_BYTES), Vec::new());
+    for extent in partitions {
+        if response.len() >= bytes_max {
+            break;
+        }
+        if let Err(error) = read(&state.store, extent, bytes_max - response.len(), &mut response).await {
+            return Ok(Err((error_map::of_storage(&error), error.to_string())));
+        }
+    }
+    Ok(Ok(response.into()))
+}
+
+/// Appends the next batches of a partition, or its log start if it has no records. Removed batches that a producer may
+/// still send again are appended without their records.
+async fn read(store: &Store, extent: Extent, bytes_max: usize, out: &mut Vec<u8>) -> Result<(), StorageError> {
+    let (id, mut next, end) = (extent.partition, extent.from, store.end_offset(extent.partition)?);
+    let log_start = store.log_start(id)?;
+    let bytes = store.read(store.plan_read(id, next.max(log_start), bytes_max, true)?).await?.concat();
+    let stand_ins = LazyCell::new(|| store.stand_ins(id).unwrap_or_default());
+    let write_gap = |from: Offset, end: Offset, out: &mut Vec<u8>| {
+        if from < end {
+            let at = |offset| stand_ins.partition_point(|header| header.base_offset < offset);
+            stand_ins[at(from)..at(end)].iter().for_each(|header| write_batch(id, header, &header.to_bytes(), out));
+        }
+    };
+    for (header, batch) in batches(&bytes).flatten() {
+        write_gap(next, header.base_offset, out);
+        write_batch(id, &header, batch, out);
+        next = header.end_offset();
+    }
+    if log_start == end {
+        write_gap(next, end, out);
+        write_log_start(id, end, out);
+    }
+    Ok(())
+}

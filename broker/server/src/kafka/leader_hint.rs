@@ -1,0 +1,60 @@
+//! The present leader of a partition in responses to Produce and Fetch (KIP-951). With it, a client retries at once and
+//! without a Metadata request. Owns the addresses for one response. Allocates only if a row gets a hint.
+
+use ouzel_protocol::kafka::{Array, CurrentLeader, KafkaError, NodeEndpoint};
+
+use crate::connection::Connection;
+use crate::connection::told_nodes::{ToldNode, told_nodes};
+use crate::rows::PartitionRef;
+
+/// The leaders that one response names.
+#[derive(Default)]
+pub(super) struct LeaderHints {
+    /// Each node, and whether a row names it. Empty until the first hint.
+    nodes: Vec<(ToldNode, bool)>,
+}
+
+impl LeaderHints {
+    /// Returns the hint for a row with this error. `at` is called only if the error is about the leader.
+    #[inline]
+    pub(super) fn of(
+        &mut self,
+        connection: &Connection,
+        error: KafkaError,
+        at: impl FnOnce() -> PartitionRef,
+    ) -> CurrentLeader {
+        let is_about_leader = matches!(error, KafkaError::NOT_LEADER_OR_FOLLOWER | KafkaError::FENCED_LEADER_EPOCH);
+        is_about_leader.then(|| self.find(connection, error, at())).flatten().unwrap_or_default()
+    }
+
+    /// Returns the addresses of the leaders that rows name.
+    #[inline]
+    pub(super) fn endpoints(&self) -> Array<'_, NodeEndpoint<'_>> {
+        if self.nodes.is_empty() {
+            return Array::EMPTY;
+        }
+        let named = self.nodes.iter().filter(|(_, is_named)| *is_named).map(|(told, _)| NodeEndpoint {
+            node_id: told.id.0.cast_signed(),
+            host: &told.host,
+            port: told.port.into(),
+            rack: told.rack.as_deref(),
+        });
+        named.collect()
+    }
+
+    #[cold]
+    fn find(&mut self, connection: &Connection, error: KafkaError, at: PartitionRef) -> Option<CurrentLeader> {
+        let (state, image) = (&connection.state, connection.state.topics.image());
+        let partition = state.topics.resolve(image.partition(at.topic_id, at.partition)?);
+        let leader = partition.leader?;
+        // A leader that stops or has lost its lease does not know its successor.
+        if image.members().is_empty() || (leader == state.node && error == KafkaError::NOT_LEADER_OR_FOLLOWER) {
+            return None;
+        }
+        if self.nodes.is_empty() {
+            self.nodes = told_nodes(connection).into_iter().map(|told| (told, false)).collect();
+        }
+        self.nodes.iter_mut().find(|(told, _)| told.id == leader)?.1 = true;
+        Some(CurrentLeader { leader_id: leader.0.cast_signed(), leader_epoch: partition.leader_epoch.0.cast_signed() })
+    }
+}

@@ -1,0 +1,142 @@
+//! A node in a simulated world: the seam for `tools/sim`. It has the production shards, and their order of a start and
+//! a stop. It has no lock on the data directory, no probe of the host, and no admin server.
+
+use std::cell::RefCell;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+
+use ouzel_broker_core::replica::Role;
+use ouzel_broker_core::{Command, MetadataImage};
+use ouzel_protocol::{ErrorCode, Offset, PartitionIndex, ShardIndex, TopicId};
+use ouzel_runtime::sim::{MachineId, World};
+use ouzel_runtime::sync::{Event, oneshot};
+use ouzel_storage::{Store, StoreConfig};
+
+use crate::config::BrokerConfig;
+use crate::listeners;
+use crate::node::{life, steps};
+use crate::partitions::owner;
+use crate::rows::PartitionRef;
+use crate::setup::ShardSetup;
+use crate::shard::metadata_changes::propose;
+use crate::shard::state::ShardState;
+
+/// One start of a node. A failed start, a failed stop and a shard that ends by itself are panics.
+#[derive(Default)]
+pub struct SimulatedNode {
+    shards: RefCell<Vec<Weak<ShardState>>>,
+    serving: Event,
+    stopping: Event,
+}
+
+/// A shard that runs. Drop it before the world runs on.
+pub struct SimulatedShard(Rc<ShardState>);
+
+impl SimulatedNode {
+    /// Begins a start. `store` replaces the sizes that follow from `config`.
+    pub fn start(world: &mut World, machine: MachineId, config: &BrokerConfig, store: &StoreConfig) -> Rc<Self> {
+        config.check().expect("the settings are possible");
+        let bound = listeners::bind_with(config, &|_, address, _| Ok(world.listen(address)), false);
+        let listeners::Bound { addresses, shards: listeners, .. } = bound.expect("simulated ports are free");
+        let (node, connections, mut shards) = (Rc::<Self>::default(), Arc::default(), Vec::new());
+        for index in 0..config.shards {
+            let setup = ShardSetup { store: store.clone(), ..ShardSetup::new(config, ShardIndex(index), &connections) };
+            let (node, watcher) = (Rc::clone(&node), Rc::clone(&node));
+            world.start(machine, index, |shard| {
+                let (up, life) = life::begin(shard, setup, move |state| watcher.shards.borrow_mut().push(state));
+                shards.push(up);
+                async move {
+                    life.await;
+                    assert!(node.stopping.is_set(), "shard {index} has ended by itself");
+                }
+            });
+        }
+        let (main, data_dir) = (Rc::clone(&node), config.data_dir.clone());
+        world.start(machine, u16::MAX, |shard| async move {
+            shard.fs().create_dir_all(&data_dir).await.expect("the data directory can be created");
+            if let Err(error) = steps::bring_up(&shards, listeners, &Arc::new(addresses), Arc::default()).await {
+                panic!("a start has failed: {error}");
+            }
+            main.serving.set();
+            main.stopping.wait().await;
+            steps::shut_down(&shards).await.expect("a stop succeeds");
+        });
+        node
+    }
+
+    /// Returns whether the start has ended.
+    pub fn has_started(&self) -> bool {
+        self.serving.is_set()
+    }
+
+    /// Begins a clean stop, as soon as the start has ended.
+    pub fn stop(&self) {
+        self.stopping.set();
+    }
+
+    /// Returns the shards that run, in the order of their indices.
+    pub fn shards(&self) -> Vec<SimulatedShard> {
+        self.shards.borrow().iter().filter_map(Weak::upgrade).map(SimulatedShard).collect()
+    }
+}
+
+impl SimulatedShard {
+    /// Returns the store. Only [`Self::spawn`] may wait for it.
+    pub fn store(&self) -> Store {
+        self.0.store.clone()
+    }
+
+    /// Returns the metadata that the shard has applied.
+    pub fn image(&self) -> Arc<MetadataImage> {
+        self.0.topics.image()
+    }
+
+    /// Returns the first reason why this shard does not see a whole cluster.
+    pub fn flaw(&self) -> Option<String> {
+        let leaders = self.0.topics.leaders();
+        let of_sets = self.image().sets().find_map(|(id, set)| {
+            let status = leaders.statuses.get(&id);
+            let is_whole = leaders.leader(id).is_some() && status?.in_sync.len() == set.nodes.len();
+            let replica = self.0.replica(id);
+            let is_damaged = replica.as_ref().is_some_and(|replica| replica.role() == Role::Damaged);
+            (!is_whole || is_damaged).then(|| format!("set {} (damaged: {is_damaged}) has {status:?}", id.0))
+        });
+        of_sets.or_else(|| (!leaders.is_started).then(|| "the cluster does not know a start".to_owned()))
+    }
+
+    /// Logs the state of the store and of each replica.
+    pub fn log(&self) {
+        let (node, shard) = (self.0.node.0, self.0.index.0);
+        tracing::info!(node, shard, stats = ?self.0.store.stats(), "store");
+        for (set, replica) in self.0.replicas.borrow().iter() {
+            let state = replica.state();
+            let log = (state.term(), state.applied(), state.committed(), state.last());
+            let (is_copying, is_writing) = (state.offer().is_some(), state.next_write().is_some());
+            tracing::info!(node, set = set.0, role = ?state.role(), ?log, is_copying, is_writing, "replica");
+        }
+    }
+
+    /// Changes the metadata, as the handler of a request does.
+    pub fn propose(&self, command: Command) -> oneshot::Receiver<Result<(), ErrorCode>> {
+        let state = Rc::clone(&self.0);
+        self.spawn(async move { propose(&state, command).await.map(drop).map_err(|(code, _)| code) })
+    }
+
+    /// Deletes records as DeleteRecords does, if this shard leads the partition. Returns the log start.
+    pub fn delete_records(
+        &self,
+        topic_id: TopicId,
+        partition: PartitionIndex,
+        to: Offset,
+    ) -> oneshot::Receiver<Option<Offset>> {
+        let (state, rows) = (Rc::clone(&self.0), [(PartitionRef { topic_id, partition }, Some(to))]);
+        self.spawn(async move { owner::delete_records(&state, &rows).await.pop()?.ok() })
+    }
+
+    /// Runs a task on the shard.
+    pub fn spawn<T: 'static>(&self, task: impl Future<Output = T> + 'static) -> oneshot::Receiver<T> {
+        let (sender, receiver) = oneshot::channel();
+        self.0.shard.spawn(async move { drop(sender.send(task.await)) });
+        receiver
+    }
+}

@@ -1,0 +1,83 @@
+//! Takes all shards of a node through the steps of a start and of a stop. Owns the order of these steps. Runs outside
+//! of the shards: on the thread that starts the broker, or on a core of the simulator.
+
+use std::sync::Arc;
+
+use ouzel_protocol::Incarnation;
+use ouzel_runtime::remote_oneshot::{self, Receiver, Sender};
+use ouzel_storage::RecoveryProgress;
+
+use crate::error::{StartError, StopError};
+use crate::listeners::{Addresses, ShardListener};
+use crate::node::life::{Control, Serving, ShardUp};
+use crate::node::recovery::{NodeRecovered, RecoverySummary};
+use crate::shard::state::StartedNode;
+
+/// Starts all shards, and returns when they serve.
+pub(crate) async fn bring_up(
+    shards: &[ShardUp],
+    listeners: Vec<Vec<ShardListener>>,
+    addresses: &Arc<Addresses>,
+    progress: Arc<RecoveryProgress>,
+) -> Result<(RecoverySummary, Incarnation), StartError> {
+    let first = shards.first().expect("a broker has a shard");
+    let NodeRecovered { summary, incarnation, shards: of_shards } =
+        step(first, |response| Control::Recover { addresses: Arc::clone(addresses), progress, response }).await?;
+    summary.log(incarnation);
+    // The stores open at the same time. Each carries the tails of its partitions into its new journal.
+    let open =
+        |(shard, partitions)| step(shard, move |response| Control::OpenStore { incarnation, partitions, response });
+    for opening in shards.iter().zip(of_shards).map(open).collect::<Vec<_>>() {
+        opening.await?;
+    }
+    let image = step(first, |response| Control::CommitStart { incarnation, response }).await?;
+    let shard_addresses: Vec<_> = shards.iter().map(|up| up.mailboxes.lanes.clone()).collect();
+    let groups: Vec<_> = shards.iter().map(|up| up.mailboxes.groups.clone()).collect();
+    for (shard, listeners) in shards.iter().zip(listeners) {
+        let node = StartedNode {
+            image: Arc::clone(&image),
+            incarnation,
+            shard_addresses: shard_addresses.clone(),
+            addresses: Arc::clone(addresses),
+        };
+        let serving = Box::new(Serving { node, groups: groups.clone(), listeners });
+        step(shard, |response| Control::Serve { serving, response }).await?;
+    }
+    for shard in shards {
+        step(shard, |response| Control::Accept { response }).await?;
+    }
+    Ok((summary, incarnation))
+}
+
+/// Finishes the requests in flight and closes the logs. Returns the first failure, but stops all shards.
+pub(crate) async fn shut_down(shards: &[ShardUp]) -> Result<(), StopError> {
+    // All shards drain before any closes, because a request of one may wait for another.
+    for draining in shards.iter().map(|shard| ask(shard, |response| Control::Drain { response })).collect::<Vec<_>>() {
+        // A shard that has ended has nothing to drain.
+        let _ = draining.await;
+    }
+    let mut outcome = Ok(());
+    for up in shards {
+        outcome = outcome.and(match ask(up, |response| Control::Close { response }).await {
+            Ok(closed) => closed.map_err(|source| StopError::Storage { shard: up.index, source }),
+            Err(_) => Err(StopError::ShardEnded { shard: up.index, detail: "its thread does not respond".to_owned() }),
+        });
+    }
+    outcome
+}
+
+/// Begins a step of a start at once. The future waits for its end.
+fn step<T: Send>(
+    up: &ShardUp,
+    request: impl FnOnce(Sender<Result<T, StartError>>) -> Control,
+) -> impl Future<Output = Result<T, StartError>> {
+    let response = ask(up, request);
+    async move { response.await.unwrap_or(Err(StartError::ShardEnded { shard: up.index })) }
+}
+
+/// Sends a request. If the shard has ended, the response is cancelled.
+fn ask<T: Send>(up: &ShardUp, request: impl FnOnce(Sender<T>) -> Control) -> Receiver<T> {
+    let (sender, response) = remote_oneshot::channel();
+    drop(up.control.send(request(sender)));
+    response
+}

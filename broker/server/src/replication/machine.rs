@@ -1,0 +1,38 @@
+//! The seam between a replica and the state that its log describes: partitions, or the metadata.
+
+use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
+use ouzel_protocol::native::DecodeError;
+use ouzel_protocol::peer::SetStatus;
+use ouzel_storage::StorageError;
+
+use crate::peers::link::Link;
+
+/// The state of a replica set. One task calls `apply` and `restore`, one call at a time.
+pub(crate) trait Machine {
+    /// Applies a committed entry. The state may have some or all of its effects already (rule G9). Effects must be
+    /// durable, or queued in the shard's journal.
+    fn apply<'a>(&'a self, index: u64, body: &'a Bytes) -> LocalBoxFuture<'a, Result<(), ApplyError>>;
+
+    /// Returns the content of a snapshot with at least all applied entries.
+    fn snapshot(&self) -> Vec<u8>;
+
+    /// Adds the content of the leader's snapshot to the state.
+    fn restore<'a>(&'a self, leader: &'a Link, content: &'a Bytes) -> LocalBoxFuture<'a, Result<(), ApplyError>>;
+
+    /// Notes that this replica leads, has resigned, or has news of its followers.
+    fn announce(&self, status: SetStatus);
+}
+
+/// Reason why an entry or a snapshot was not applied.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ApplyError {
+    #[error("{0}")]
+    Storage(#[from] StorageError),
+    #[error("{0}")]
+    Malformed(#[from] DecodeError),
+    #[error("{0}")]
+    Metadata(#[from] ouzel_broker_core::MetadataError),
+    #[error("the leader did not send its records: {0}")]
+    Leader(String),
+}

@@ -1,0 +1,100 @@
+//! The entries of a leader that are not applied yet, and the open one that still takes rows.
+//!
+//! An entry closes on its own clock, and never waits for this node's flush. Otherwise one slow disk would stop the set.
+
+use std::cell::Cell;
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::Duration;
+
+use ouzel_broker_core::replica::mutation::{Rule, is_broken};
+use ouzel_protocol::peer::Payload;
+use ouzel_runtime::Instant;
+use ouzel_runtime::sync::Event;
+
+/// Time between two entries while an earlier one is on its way.
+const ENTRY_PAUSE: Duration = Duration::from_micros(250);
+
+/// The fate of one entry.
+#[derive(Debug, Default)]
+pub(crate) struct Fate {
+    /// The index at which the entry was applied. Stays `None` if the leader was deposed before.
+    pub(super) index: Cell<Option<u64>>,
+    pub(super) decided: Event,
+}
+
+impl Fate {
+    fn decide(&self, index: Option<u64>) {
+        self.index.set(index);
+        self.decided.set();
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Proposals {
+    open: Vec<u8>,
+    open_fate: Rc<Fate>,
+    /// Term, index and fate of each closed entry.
+    closed: VecDeque<(u64, u64, Rc<Fate>)>,
+    /// Time and size of the last closed entry.
+    last: Option<(Instant, usize)>,
+}
+
+impl Proposals {
+    pub(super) fn open_bytes(&self) -> usize {
+        self.open.len()
+    }
+
+    /// Returns the body of the open entry.
+    pub(super) fn body(&mut self) -> &mut Vec<u8> {
+        if self.open.is_empty() {
+            self.open.reserve(self.last.map_or(0, |(_, bytes)| bytes));
+        }
+        &mut self.open
+    }
+
+    /// Returns the fate of the newest row, which is decided after all earlier ones.
+    pub(super) fn newest(&self, applied: u64) -> Rc<Fate> {
+        match self.closed.back() {
+            _ if !self.open.is_empty() => Rc::clone(&self.open_fate),
+            Some((_, _, fate)) => Rc::clone(fate),
+            None => {
+                let fate = Fate::default();
+                fate.decide(Some(applied));
+                Rc::new(fate)
+            }
+        }
+    }
+
+    /// Returns the time at which the open entry closes; `None` if it is empty.
+    pub(super) fn closes_at(&self) -> Option<Instant> {
+        let last = self.last.filter(|_| !self.closed.is_empty());
+        (!self.open.is_empty()).then(|| last.map_or(Instant::from_nanos(0), |(at, _)| at + ENTRY_PAUSE))
+    }
+
+    /// Closes the open entry. `propose` returns its term and index.
+    pub(super) fn close(&mut self, now: Instant, propose: impl FnOnce(Payload) -> (u64, u64)) {
+        let mut body = std::mem::take(&mut self.open);
+        if body.capacity() > 2 * body.len() {
+            body.shrink_to_fit();
+        }
+        self.last = Some((now, body.len()));
+        let (term, index) = propose(Payload::new(body));
+        self.closed.push_back((term, index, std::mem::take(&mut self.open_fate)));
+    }
+
+    /// Drops the open entry (rule G14).
+    pub(super) fn abandon(&mut self) {
+        self.open = Vec::new();
+        std::mem::take(&mut self.open_fate).decide(None);
+    }
+
+    /// Decides the entries that are applied in their own term, and those whose term is over (rule G15).
+    pub(super) fn decide(&mut self, leads_in: Option<u64>, applied: u64) {
+        while let Some((term, index, fate)) =
+            self.closed.pop_front_if(|(term, index, _)| Some(*term) != leads_in || *index <= applied)
+        {
+            fate.decide((Some(term) == leads_in || is_broken(Rule::G15)).then_some(index));
+        }
+    }
+}

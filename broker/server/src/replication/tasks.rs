@@ -1,0 +1,133 @@
+//! The four tasks of a replica. Each waits for one thing, so that none holds up another: room in the journal, flushes,
+//! the state machine, and the clock of the open entry.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::Duration;
+
+use ouzel_broker_core::replica::{Mark, Replica, ReplicaConfig};
+use ouzel_protocol::peer::{RaftMessage, Write};
+use ouzel_runtime::sync::Notify;
+use ouzel_runtime::{Shard, TaskHandle, timeout_at};
+use ouzel_storage::{Ack, StorageError, Store};
+
+use crate::replication::local::LocalReplica;
+use crate::replication::machine::{ApplyError, Machine};
+
+/// Pause before the next attempt to apply an entry or a snapshot.
+const RETRY: Duration = Duration::from_millis(200);
+
+/// The writes that the replica waits for, in the order of the journal.
+#[derive(Default)]
+struct Flushes {
+    queue: RefCell<VecDeque<(Ack, Mark)>>,
+    filled: Notify,
+}
+
+/// Starts a replica. Its tasks run until they are cancelled.
+pub(crate) fn start(
+    shard: &Shard,
+    store: &Store,
+    config: ReplicaConfig,
+    replica: Replica,
+    machine: Rc<dyn Machine>,
+) -> (Rc<LocalReplica>, [TaskHandle; 4]) {
+    let (local, flushes) = (Rc::new(LocalReplica::new(shard, store, config, replica, &machine)), Rc::default());
+    let tasks = [
+        shard.spawn(write(Rc::clone(&local), Rc::clone(&flushes))),
+        shard.spawn(await_flushes(Rc::clone(&local), flushes)),
+        shard.spawn(apply(Rc::clone(&local), machine)),
+        shard.spawn(close_entries(Rc::clone(&local))),
+    ];
+    (local, tasks)
+}
+
+async fn write(local: Rc<LocalReplica>, flushes: Rc<Flushes>) {
+    let next_bytes = || local.state().next_write().map(Write::bytes_max);
+    loop {
+        let Some(bytes) = next_bytes() else {
+            local.has_writes.notified().await;
+            continue;
+        };
+        let reservation = match local.store.reserve_for_set(bytes).await {
+            // A newer state may have replaced the write during the wait.
+            Ok(_) if next_bytes() != Some(bytes) => continue,
+            Ok(reservation) => reservation,
+            Err(error) => return local.fail(&error),
+        };
+        let (write, mark) = local.event(Replica::take_write).expect("only this task takes writes");
+        let ack = local.store.write_for_set(reservation, local.config.set, write, mark.is_some());
+        if let Some(mark) = mark {
+            flushes.queue.borrow_mut().push_back((ack, mark));
+            flushes.filled.notify_all();
+        }
+    }
+}
+
+async fn await_flushes(local: Rc<LocalReplica>, flushes: Rc<Flushes>) {
+    loop {
+        let next = flushes.queue.borrow_mut().pop_front();
+        match next {
+            None => flushes.filled.notified().await,
+            Some((ack, mark)) => match ack.await {
+                Ok(_) => local.event(|replica| replica.flushed(mark)),
+                Err(error) => return local.fail(&error),
+            },
+        }
+    }
+}
+
+async fn apply(local: Rc<LocalReplica>, machine: Rc<dyn Machine>) {
+    loop {
+        let (entry, offer) = (local.state().next_committed(), local.state().offer().cloned());
+        match (entry, offer) {
+            (Some((index, body)), _) => match machine.apply(index, body.bytes()).await {
+                Ok(()) => local.event(|replica| replica.note_applied(index)),
+                Err(ApplyError::Storage(StorageError::DiskFull { .. })) => local.shard.sleep(RETRY).await,
+                Err(error) => local.fail(&error),
+            },
+            (None, Some(offer)) => {
+                let is_copied = restore(&local, &*machine, offer).await;
+                local.event(|replica| replica.end_offer(is_copied));
+            }
+            (None, None) => local.has_committed.notified().await,
+        }
+    }
+}
+
+/// Copies the content of a snapshot. Returns whether that has succeeded.
+async fn restore(local: &LocalReplica, machine: &dyn Machine, offer: RaftMessage) -> bool {
+    let (set, leader, begun) = (offer.set.0, offer.from.node(), local.shard.now());
+    let link = local.links.borrow().get(&leader).cloned().unwrap_or_default();
+    let Some(snapshot) = offer.snapshot else { return false };
+    let mut outcome = machine.restore(&link, snapshot.content.bytes()).await;
+    // The leader's copy may be damaged.
+    let others: Vec<_> = local.links.borrow().values().filter(|other| !Rc::ptr_eq(other, &link)).cloned().collect();
+    for other in others {
+        if matches!(outcome, Err(ApplyError::Leader(_))) && link.is_up() {
+            outcome = machine.restore(&other, snapshot.content.bytes()).await.or(outcome);
+        }
+    }
+    if let Err(error) = outcome {
+        if !local.store.refuses_appends() {
+            tracing::warn!(set, %leader, %error, "a replica has not caught up, and tries again");
+        }
+        local.shard.sleep(RETRY).await;
+        return false;
+    }
+    let ms = (local.shard.now() - begun).as_millis();
+    tracing::info!(set, %leader, index = snapshot.index, ms, "a replica has copied the state of its leader");
+    true
+}
+
+async fn close_entries(local: Rc<LocalReplica>) {
+    loop {
+        let closes_at = local.proposals.borrow().closes_at();
+        match closes_at {
+            None => local.has_rows.notified().await,
+            Some(at) if at <= local.shard.now() => local.close_entry(),
+            Some(at) => drop(timeout_at(&local.shard, at, local.has_rows.notified()).await),
+        }
+    }
+}

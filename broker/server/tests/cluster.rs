@@ -1,0 +1,312 @@
+//! Tests of three nodes with real sockets: clients are told the leaders and follow them, and nodes leave and return.
+
+#[path = "cluster/nodes.rs"]
+mod nodes;
+mod support;
+
+use std::io::Write;
+use std::net::TcpListener;
+use std::time::Duration;
+
+use nodes::{Nodes, PATIENCE, until};
+use ouzel_client::{
+    Client, ClientConfig, ConsumerConfig, GroupConsumerConfig, NewTopic, OffsetReset, OutOfRange, Partitions,
+    ProducerConfig, Record, StartAt, Subscription, TopicPartition,
+};
+use ouzel_protocol::kafka::*;
+use ouzel_protocol::{BatchBuilder, Codec, Dialect, ErrorCode, Offset, OffsetSpec, PartitionIndex, ShardIndex, peer};
+use support::kafka::{fetch_request, produce_request, row_of_produce};
+use support::{batch, numbered};
+
+fn first<'a, T: Field<'a>>(rows: &Array<'a, T>) -> T {
+    rows.iter().next().expect("a row")
+}
+
+fn sorted(ids: impl IntoIterator<Item = i32>) -> Vec<i32> {
+    let mut ids: Vec<_> = ids.into_iter().collect();
+    ids.sort_unstable();
+    ids
+}
+
+fn all_topics() -> MetadataRequest<'static> {
+    MetadataRequest { topics: None, ..MetadataRequest::default() }
+}
+
+async fn connect(nodes: &Nodes, node: usize) -> Client {
+    let config = ClientConfig { operation_timeout: PATIENCE, ..ClientConfig::default() };
+    Client::connect(nodes.broker(node).addresses().native.to_string(), config).await.expect("a client")
+}
+
+async fn in_time<T>(step: impl Future<Output = Result<T, ouzel_client::ClientError>>) -> T {
+    tokio::time::timeout(PATIENCE, step).await.expect("in time").expect("no error")
+}
+
+#[test]
+fn every_node_describes_the_whole_cluster() {
+    let nodes = Nodes::new([1, 2, 1]);
+    let create = |row, validate_only| {
+        let request = CreateTopicsRequest { topics: [row].into(), validate_only, ..Default::default() };
+        let response = nodes.kafka(2).ask(7, &request);
+        let row = first(&response.decode::<CreateTopicsResponse<'_>>().topics);
+        (row.error_code, row.replication_factor)
+    };
+    let row = CreatableTopic { name: "t", num_partitions: -1, replication_factor: -1, ..Default::default() };
+    assert_eq!(create(row.clone(), true), (KafkaError::NONE, 3));
+    let assignments = [CreatableAssignment { partition_index: 0, broker_ids: [2].into() }].into();
+    assert_eq!(create(CreatableTopic { assignments, ..row }, false).0, KafkaError::INVALID_REPLICA_ASSIGNMENT);
+    let topic = nodes.create("t", 6, &[]);
+    let expected = [0, 1, 2].map(|node| format!("{node} {} rack-{node}", support::kafka::address(nodes.broker(node))));
+    for mut kafka in (0..3).map(|node| nodes.kafka(node)) {
+        let response = kafka.ask(12, &all_topics());
+        let metadata: MetadataResponse<'_> = response.decode();
+        let shown = |b: MetadataBroker<'_>| format!("{} {}:{} {}", b.node_id, b.host, b.port, b.rack.unwrap_or("-"));
+        assert_eq!(metadata.brokers.iter().map(shown).collect::<Vec<_>>(), expected);
+        for row in &first(&metadata.topics).partitions {
+            assert_eq!(row.leader_id as usize, nodes.leader(topic, row.partition_index as u32));
+            assert_eq!([sorted(&row.replica_nodes), sorted(&row.isr_nodes)], [[0, 1, 2]; 2]);
+        }
+        let response = kafka.ask(1, &DescribeClusterRequest::default());
+        let cluster: DescribeClusterResponse<'_> = response.decode();
+        assert_eq!((cluster.brokers.len(), cluster.controller_id), (3, metadata.controller_id));
+
+        let log = QuorumTopic { topic_name: "__cluster_metadata", partitions: [QuorumPartition::default()].into() };
+        let response = kafka.ask(1, &DescribeQuorumRequest { topics: [log].into() });
+        let quorum = first(&first(&response.decode::<DescribeQuorumResponse<'_>>().topics).partitions);
+        assert_eq!((quorum.leader_id, quorum.current_voters.len()), (metadata.controller_id, 3));
+
+        let response = kafka.ask(4, &DescribeLogDirsRequest { topics: None });
+        let stored = first(&first(&response.decode::<DescribeLogDirsResponse<'_>>().results).topics);
+        assert_eq!(stored.partitions.len(), 6, "followers are described too");
+
+        let response = kafka.ask(0, &DescribeTopicPartitionsRequest::default());
+        let described = first(&response.decode::<DescribeTopicPartitionsResponse<'_>>().topics);
+        assert_eq!(first(&described.partitions).isr_nodes.len(), 3);
+    }
+}
+
+#[test]
+fn a_leader_hands_over_at_a_clean_stop_and_followers_name_its_successor() {
+    let mut nodes = Nodes::new([1; 3]);
+    let topic = nodes.create("t", 1, &[]);
+    let old = nodes.leader(topic, 0);
+    nodes.native(old).produced(topic, 0, &["a", "b"]);
+    let old_epoch = nodes.native(old).topic("t").partitions[0].leader_epoch.0 as i32;
+    nodes.stop(old);
+    assert!(nodes.native((old + 1) % 3).topic("t").partitions[0].leader.is_some_and(|node| node.0 as usize != old));
+    nodes.settle();
+    let new = nodes.leader(topic, 0);
+    let (mut leader, mut follower) = (nodes.kafka(new), nodes.kafka(3 - old - new));
+    let port = i32::from(support::kafka::address(nodes.broker(new)).port());
+
+    let response = follower.ask(10, &produce_request("t", 0, &batch(&["c"]), -1));
+    let produced: ProduceResponse<'_> = response.decode();
+    let ProducePartitionResponse { error_code, current_leader: hint, .. } =
+        first(&first(&produced.responses).partition_responses);
+    assert_eq!((error_code, hint.leader_id), (KafkaError::NOT_LEADER_OR_FOLLOWER, new as i32));
+    assert!(hint.leader_epoch > old_epoch);
+    assert_eq!(first(&produced.node_endpoints).port, port);
+    for (session_epoch, current_leader_epoch, error) in
+        [(-1, hint.leader_epoch, KafkaError::NOT_LEADER_OR_FOLLOWER), (0, old_epoch, KafkaError::FENCED_LEADER_EPOCH)]
+    {
+        let partitions = [FetchPartition { current_leader_epoch, ..Default::default() }].into();
+        let topics = [FetchTopic { topic: "", topic_id: topic, partitions }].into();
+        let response = follower.ask(16, &FetchRequest { topics, session_epoch, ..fetch_request("t", 0, 0, 0) });
+        let fetched: FetchResponse<'_> = response.decode();
+        let row = first(&first(&fetched.responses).partitions);
+        assert_eq!((row.error_code, &row.current_leader, first(&fetched.node_endpoints).port), (error, &hint, port));
+    }
+
+    assert_eq!(leader.produce("t", 0, &batch(&["c"])).base_offset, 2);
+    let row = LeaderEpochPartition { partition: 0, current_leader_epoch: hint.leader_epoch, leader_epoch: old_epoch };
+    let topics = [LeaderEpochTopic { topic: "t", partitions: [row].into() }].into();
+    let response = leader.ask(4, &OffsetForLeaderEpochRequest { topics, ..Default::default() });
+    let end = first(&first(&response.decode::<OffsetForLeaderEpochResponse<'_>>().topics).partitions);
+    assert_eq!((end.leader_epoch, end.end_offset), (old_epoch, 2));
+
+    let response = until("the old leader is no longer listed", || {
+        let response = follower.ask(12, &all_topics());
+        let broker_count = response.decode::<MetadataResponse<'_>>().brokers.len();
+        (broker_count < 3).then_some(response)
+    });
+    let metadata: MetadataResponse<'_> = response.decode();
+    let row = first(&first(&metadata.topics).partitions);
+    assert_eq!((metadata.brokers.len(), row.isr_nodes.len(), sorted(&row.offline_replicas)), (2, 2, vec![old as i32]));
+    assert_ne!(metadata.controller_id, old as i32);
+}
+
+#[test]
+fn requests_that_need_more_nodes_get_codes_that_clients_retry() {
+    let mut nodes = Nodes::new([1; 3]);
+    let topic = nodes.create("t", 1, &[("min.insync.replicas", "3")]);
+    let leader = nodes.leader(topic, 0);
+    let (mut kafka, mut producer) = (nodes.kafka(leader), nodes.kafka(leader));
+    let mut produce =
+        |acks| row_of_produce(&producer.ask(8, &produce_request("t", 0, &batch(&["a"]), acks))).error_code;
+    let find = FindCoordinatorRequest { key: "g", ..Default::default() };
+    assert_eq!(kafka.ask(3, &find).decode::<FindCoordinatorResponse<'_>>().error_code, KafkaError::NONE);
+    assert_eq!(produce(-1), KafkaError::NONE);
+    nodes.stop((leader + 1) % 3);
+    until("a refusal", || (produce(-1) == KafkaError::NOT_ENOUGH_REPLICAS).then_some(()));
+    assert_eq!(produce(1), KafkaError::NONE);
+
+    nodes.kill((leader + 2) % 3);
+    until("no leader", || (produce(1) == KafkaError::NOT_LEADER_OR_FOLLOWER).then_some(()));
+    let response = kafka.ask(4, &InitProducerIdRequest { transactional_id: None, ..Default::default() });
+    assert_eq!(response.decode::<InitProducerIdResponse>().error_code, KafkaError::COORDINATOR_LOAD_IN_PROGRESS);
+    assert_eq!(
+        kafka.ask(3, &find).decode::<FindCoordinatorResponse<'_>>().error_code,
+        KafkaError::COORDINATOR_NOT_AVAILABLE
+    );
+    assert_eq!(nodes.native(leader).offset("t", 0, OffsetSpec::Latest).error_code, KafkaError::NOT_LEADER_OR_FOLLOWER);
+    let response = kafka.ask(12, &all_topics());
+    let metadata: MetadataResponse<'_> = response.decode();
+    assert_eq!(first(&first(&metadata.topics).partitions).error_code, KafkaError::LEADER_NOT_AVAILABLE);
+    assert_eq!(metadata.brokers.len(), 3, "a node without a majority names all nodes");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_native_client_follows_leaders_and_coordinators_when_its_bootstrap_node_ends() {
+    let mut nodes = Nodes::new([1; 3]);
+    nodes.create("t", 3, &[]);
+    let found = nodes.kafka(0).ask(3, &FindCoordinatorRequest { key: "g", ..Default::default() });
+    let coordinator = found.decode::<FindCoordinatorResponse<'_>>().node_id as usize;
+    let client = connect(&nodes, coordinator).await;
+    let (admin, producer) = (client.admin(), client.producer(ProducerConfig::default()).expect("a producer"));
+    in_time(admin.create_topic(NewTopic::named("single").partitions(3).replication_factor(1))).await;
+    for partition in (0..3).map(PartitionIndex) {
+        in_time(producer.send(Record::to("single").value(b"v").partition(partition))).await;
+    }
+    let described = in_time(admin.describe_topic("single")).await.partitions;
+    assert_eq!(described.iter().map(|row| row.end_offset.0).collect::<Vec<_>>(), [1; 3]);
+    let reset = [OffsetReset { at: TopicPartition::new("t", PartitionIndex(0)), from: None, to: Offset(0) }];
+    for group in ["a", "b", "c"] {
+        in_time(admin.reset_offsets(group, &reset)).await;
+    }
+    let config = GroupConsumerConfig::new("g", Subscription::topics(["t"]));
+    let mut member =
+        client.group_consumer(GroupConsumerConfig { offset_reset: OutOfRange::Earliest, ..config }).expect("a member");
+    for round in 0..2 {
+        for partition in (0..3).map(PartitionIndex) {
+            let sent = in_time(producer.send(Record::to("t").value(b"v").partition(partition))).await;
+            let read = in_time(member.recv()).await;
+            assert_eq!((sent.offset.0, read.offset.0, read.partition), (round, round, partition));
+        }
+        in_time(member.commit()).await;
+        assert_eq!(in_time(admin.list_groups(&[], &[])).await.len(), 4);
+        if round == 0 {
+            nodes.kill(coordinator);
+        }
+        let committed = in_time(admin.committed_offsets("g")).await;
+        assert_eq!(committed.into_values().collect::<Vec<_>>(), [Offset(round + 1); 3]);
+        nodes.settle();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_native_client_leaves_a_leader_that_does_not_respond() {
+    let mut nodes = Nodes::new([1; 3]);
+    let leader = nodes.leader(nodes.create("t", 1, &[]), 0);
+    let client = connect(&nodes, leader).await;
+    in_time(client.admin().partition_count("t")).await;
+    let told = nodes.native(leader).metadata(None).nodes.remove(leader);
+    nodes.stop(leader);
+    // The kernel accepts connections and nobody reads them, as with a frozen process.
+    let _mute = [told.port, told.shard_ports[0]]
+        .map(|port| until("a free port", || TcpListener::bind((&*told.host, port)).ok()));
+    let producer = client.producer(ProducerConfig::default()).expect("a producer");
+    let sent = tokio::time::timeout(Duration::from_secs(2), producer.send(Record::to("t").value(b"v"))).await;
+    assert_eq!(sent.expect("within two seconds").expect("acknowledged").offset, Offset(0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_has_missed_deletion_and_compaction_catches_up_and_leads() {
+    let mut nodes = Nodes::new([1; 3]);
+    let configs =
+        [("cleanup.policy", "compact,delete"), ("segment.bytes", "1MiB"), ("min.cleanable.dirty.ratio", "0.1")];
+    let topic = nodes.create("t", 1, &configs);
+    let absent = nodes.leader(topic, 0);
+    nodes.stop(absent);
+    let mut leader = nodes.native(nodes.leader(topic, 0));
+    for offset in 0..40u8 {
+        let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
+        // All records but the first four have the same key.
+        builder.push(1000, Some(&[offset.min(4)]), Some(&vec![offset; 300_000]), &[]);
+        assert_eq!(leader.produce(-1, &[(topic, 0, &builder.build().expect("a batch"))])[0].error, ErrorCode::None);
+    }
+    let partitions = [DeleteRecordsPartition { partition_index: 0, offset: 2 }].into();
+    leader.control(
+        2,
+        &DeleteRecordsRequest { topics: [DeleteRecordsTopic { name: "t", partitions }].into(), timeout_ms: 1000 },
+    );
+    until("compaction", || (leader.describe("t").partitions[0].bytes < 4_000_000).then_some(()));
+    nodes.start(absent);
+    nodes.make_leader(absent, topic, 0);
+
+    let mut consumer = connect(&nodes, absent).await.consumer(ConsumerConfig::default()).expect("a consumer");
+    in_time(consumer.assign("t", Partitions::All, StartAt::Earliest)).await;
+    let mut offsets = Vec::new();
+    while offsets.last() != Some(&39) {
+        let record = in_time(consumer.next()).await;
+        assert!(record.value == Some(vec![record.offset.0 as u8; 300_000].into()));
+        offsets.push(record.offset.0);
+    }
+    assert!(offsets.starts_with(&[2, 3]) && offsets.len() < 14, "{offsets:?}");
+}
+
+#[test]
+fn a_node_returns_with_more_shards_or_with_a_copied_or_emptied_directory() {
+    support::log::keep();
+    let mut nodes = Nodes::new([1, 2, 1]);
+    let topic = nodes.create("t", 4, &[]);
+    // The set of this partition lives on the second shard of a node that has two.
+    let (partition, changes) = (3, ["more shards", "fewer shards", "copied", "emptied"]);
+    let node = nodes.leader(topic, partition);
+    for (round, change) in changes.into_iter().enumerate() {
+        let copy = nodes.configs[node].data_dir.with_file_name(change);
+        nodes.stop(node);
+        nodes.native(nodes.leader(topic, partition)).produced(topic, partition, &[change]);
+        let config = &mut nodes.configs[node];
+        match change {
+            "more shards" => config.shards = 2,
+            "fewer shards" => config.shards = 1,
+            "copied" => {
+                let copied = std::process::Command::new("cp").arg("-a").args([&config.data_dir, &copy]).status();
+                assert!(copied.expect("cp runs").success());
+                config.data_dir = copy;
+            }
+            _ => config.data_dir = copy,
+        }
+        nodes.start(node);
+        nodes.make_leader(node, topic, partition);
+        assert_eq!(nodes.native(node).read_all(topic, partition, 0), numbered(0, &changes[..=round]), "{change}");
+        let copies = support::log::lines_with("is a copy and gets a new id").len();
+        assert_eq!(copies, usize::from(round >= 2), "{change}");
+    }
+}
+
+#[test]
+fn peer_ports_refuse_strangers_and_client_ports_refuse_peers() {
+    let nodes = Nodes::new([1; 3]);
+    let hello = peer::Hello { cluster_id: 7, replica: None, shard: ShardIndex(0), features: 0 };
+    let (mut of_peer, mut of_client) = (Vec::new(), Vec::new());
+    peer::encode_frame(&mut peer::Message::Hello(hello), &mut of_peer);
+    append_request(&mut of_client, 12, 1, Some("test"), &all_topics()).expect("a request");
+    let mut damaged = of_peer.clone();
+    *damaged.last_mut().expect("bytes") ^= 1;
+    let addresses = nodes.broker(0).addresses();
+    let (peer, kafka) = (addresses.peer().expect("a peer port"), addresses.kafka.expect("a Kafka port"));
+    for (address, bytes) in [
+        (peer, &vec![0xff; 64]),
+        (peer, &of_client),
+        (peer, &damaged),
+        (peer, &of_peer),
+        (kafka, &of_peer),
+        (addresses.native, &of_peer),
+    ] {
+        let mut stream = support::raw(address);
+        stream.write_all(bytes).expect("the node reads");
+        assert!(support::ends(&mut stream), "{address} {bytes:?}");
+    }
+    let topic = nodes.create("t", 1, &[]);
+    assert_eq!(nodes.native(nodes.leader(topic, 0)).produced(topic, 0, &["a"]), 0);
+}

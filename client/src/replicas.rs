@@ -1,0 +1,39 @@
+//! The nodes that store the partitions of a topic. Producers and consumers need only the leaders, so the native
+//! metadata has no more. This module asks for Kafka's metadata.
+
+use std::collections::BTreeMap;
+
+use ouzel_protocol::kafka::{Array, MetadataRequest, MetadataRequestTopic, MetadataResponse};
+use ouzel_protocol::{NodeId, PartitionIndex, TopicId};
+
+use crate::admin::Admin;
+use crate::control::version;
+use crate::error::ClientError;
+
+/// The nodes that store one partition.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Replicas {
+    /// All of them, the preferred leader first.
+    pub nodes: Vec<NodeId>,
+    /// Those that run and keep up with the leader.
+    pub in_sync: Vec<NodeId>,
+}
+
+impl Admin {
+    /// Returns the replicas of each partition of a topic. A topic that the broker does not know has none.
+    ///
+    /// # Errors
+    /// If the broker cannot be reached within the operation timeout.
+    pub async fn replicas(&self, topic_id: TopicId) -> Result<BTreeMap<PartitionIndex, Replicas>, ClientError> {
+        let topics = Some(vec![MetadataRequestTopic { topic_id, name: None }].into());
+        let request = MetadataRequest { topics, ..MetadataRequest::default() };
+        let response = self.cluster().retried(|| self.cluster().ask(version::METADATA, &request)).await?;
+        let topic = response.only(&response.decode::<MetadataResponse<'_>>()?.topics)?;
+        let ids = |nodes: &Array<'_, i32>| nodes.iter().map(|node| NodeId(node.cast_unsigned())).collect();
+        let rows = topic.partitions.iter().map(|partition| {
+            let replicas = Replicas { nodes: ids(&partition.replica_nodes), in_sync: ids(&partition.isr_nodes) };
+            (PartitionIndex(partition.partition_index.cast_unsigned()), replicas)
+        });
+        Ok(rows.collect())
+    }
+}

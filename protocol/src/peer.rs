@@ -1,0 +1,13 @@
+//! The protocol between the nodes of a cluster. Owns its bytes, and never decides on their content. No listener for
+//! clients accepts it. Fields have the encodings of the native protocol. Any core.
+
+mod frame;
+mod message;
+mod rows;
+
+pub use frame::{PEER_HEADER_BYTES, PEER_VERSION, PeerHeader, decode_frame, decode_frame_trusting, encode_frame};
+pub use message::{
+    Call, CopyRequest, Extent, Gossip, Hello, LogEntry, Manifest, Members, Message, Payload, RaftKind, RaftMessage,
+    Refusal, ReplicaState, Request, Response, SetStatus, Snapshot, Write,
+};
+pub use rows::{Row, rows, write_batch, write_log_start};

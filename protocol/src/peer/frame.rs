@@ -1,0 +1,119 @@
+//! The frame of a message between nodes: a header, the message, and its payloads one after another.
+//!
+//! | Bytes | Header field |
+//! |---|---|
+//! | 0..2 | magic `OP` |
+//! | 2..4 | version = 1 |
+//! | 4..8 | bytes behind the header |
+//! | 8..12 | bytes of the message |
+//! | 12..16 | CRC-32C of the message, which has the length and the CRC-32C of each payload |
+
+use bytes::Bytes;
+
+use super::message::Message;
+use crate::crc::crc32c;
+use crate::native::{DecodeError, Field, Reader};
+
+/// Size of the header of a frame.
+pub const PEER_HEADER_BYTES: usize = 16;
+/// The version that this code speaks.
+pub const PEER_VERSION: u16 = 1;
+const MAGIC: u16 = u16::from_le_bytes(*b"OP");
+
+/// The header of a received frame.
+#[derive(Clone, Copy, Debug)]
+pub struct PeerHeader {
+    /// Bytes behind the header.
+    pub body_bytes: usize,
+    message_bytes: usize,
+    checksum: u32,
+}
+
+impl PeerHeader {
+    /// Reads the header of a frame whose body may have `body_bytes_max` bytes.
+    ///
+    /// # Errors
+    /// The sender speaks another protocol or version, or the frame is too large.
+    pub fn parse(bytes: &[u8], body_bytes_max: usize) -> Result<Self, DecodeError> {
+        let mut reader = Reader::new("frame of a peer", bytes);
+        for (what, wanted, expected) in [("magic", MAGIC, "the protocol of peers"), ("version", PEER_VERSION, "1")] {
+            let got: u16 = reader.read(what)?;
+            if got != wanted {
+                return Err(reader.unknown(what, expected, got));
+            }
+        }
+        let body_bytes = reader.length("body", body_bytes_max)?;
+        Ok(Self {
+            body_bytes,
+            message_bytes: reader.length("message", body_bytes)?,
+            checksum: reader.read("checksum")?,
+        })
+    }
+}
+
+/// Appends the header and the message. The caller sends [`Message::payloads`] behind them.
+pub fn encode_frame(message: &mut Message, out: &mut Vec<u8>) {
+    MAGIC.write(out);
+    PEER_VERSION.write(out);
+    let at = out.len();
+    out.extend_from_slice(&[0; 12]);
+    message.write(out);
+    let (header, encoded) = out[at..].split_at_mut(12);
+    let body_bytes = encoded.len() + message.payloads().map(|payload| payload.length).sum::<usize>();
+    let fields = [u32::try_from(body_bytes).expect("frames are limited"), encoded.len() as u32, crc32c(encoded)];
+    header.copy_from_slice(fields.map(u32::to_le_bytes).as_flattened());
+}
+
+/// Reads the body of a frame and checks every checksum (rule G8). The payloads share the memory of `body`.
+///
+/// # Errors
+/// The frame is malformed or damaged.
+pub fn decode_frame(header: &PeerHeader, body: &Bytes) -> Result<Message, DecodeError> {
+    decode_frame_trusting(header, body, false)
+}
+
+/// Does the same as [`decode_frame`]. With `is_trusting`, breaks rule G8 for the simulator.
+#[doc(hidden)]
+pub fn decode_frame_trusting(header: &PeerHeader, body: &Bytes, is_trusting: bool) -> Result<Message, DecodeError> {
+    let mut frame = Reader::new("frame of a peer", body);
+    let mut checked = |what, length, checksum| {
+        let bytes = frame.take(what, length)?;
+        let got = crc32c(bytes);
+        if got == checksum || is_trusting { Ok(bytes) } else { Err(frame.unknown(what, "the sender's checksum", got)) }
+    };
+    let mut reader = Reader::new("message of a peer", checked("message", header.message_bytes, header.checksum)?);
+    let mut message: Message = reader.read("kind")?;
+    reader.finish()?;
+    for payload in message.payloads() {
+        payload.bytes = body.slice_ref(checked("payload", payload.length, payload.checksum)?);
+    }
+    frame.finish()?;
+    Ok(message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::peer::{Call, Payload, Request};
+
+    fn decode(frame: &[u8]) -> Option<Message> {
+        let header = PeerHeader::parse(frame, 1024).ok()?;
+        decode_frame(&header, &Bytes::copy_from_slice(frame[PEER_HEADER_BYTES..].get(..header.body_bytes)?)).ok()
+    }
+
+    #[test]
+    fn a_frame_reads_back_and_every_flipped_bit_is_noticed() {
+        let mut message = Message::Request(Request { id: 7, call: Call::Copy, body: Payload::new("123456789") });
+        let mut frame = Vec::new();
+        encode_frame(&mut message, &mut frame);
+        message.payloads().for_each(|payload| frame.extend_from_slice(payload.bytes()));
+        assert_eq!(frame[..12], *b"OP\x01\0\x1b\0\0\0\x12\0\0\0");
+        assert_eq!(frame[16..], *b"\x06\x07\0\0\0\0\0\0\0\x03\x09\0\0\0\x83\x92\x06\xe3123456789");
+        assert_eq!(decode(&frame), Some(message));
+        for bit in 0..8 * frame.len() {
+            let mut flipped = frame.clone();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(decode(&flipped), None, "bit {bit}");
+        }
+    }
+}

@@ -1,0 +1,298 @@
+//! The messages between nodes. Their tables are their layouts.
+
+use bytes::Bytes;
+
+use crate::crc::crc32c;
+use crate::error_code::ErrorCode;
+use crate::ids::{MetadataVersion, NodeId, Offset, PartitionId, ReplicaId, SetId, ShardIndex};
+use crate::native::table::structures;
+use crate::native::{DecodeError, Field, Reader};
+
+/// Defines enums whose encoding is a byte for the variant, and then its content.
+macro_rules! choices {
+    ($($(#[$attribute:meta])* $name:ident {$($(#[$doc:meta])* $number:literal: $variant:ident $(($value:ident: $type:ty))?;)*})*) => {$(
+        $(#[$attribute])*
+        #[allow(missing_docs, reason = "the names of most variants need no comment")]
+        #[derive(Debug, Clone, PartialEq, Eq)]
+        pub enum $name {$($(#[$doc])* $variant $(($type))?,)*}
+
+        impl Field for $name {
+            const BYTES_MIN: usize = 1;
+
+            fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
+                let start = *reader;
+                match reader.read::<u8>(what)? {
+                    $($number => Ok(Self::$variant $((reader.read(stringify!($value))?))?),)*
+                    got => Err(start.unknown(what, concat!("a kind of ", stringify!($name)), got)),
+                }
+            }
+
+            fn write(&self, out: &mut Vec<u8>) {
+                match self {$(Self::$variant $(($value))? => {
+                    out.push($number);
+                    $($value.write(out);)?
+                })*}
+            }
+        }
+    )*};
+}
+
+choices! {
+    /// The content of a frame.
+    Message {
+        1: Hello(hello: Hello);
+        /// The response to a hello that is not accepted.
+        2: Refusal(refusal: Refusal);
+        /// Shows that a quiet link is alive.
+        3: Ping;
+        4: Raft(raft: RaftMessage);
+        5: Gossip(gossip: Gossip);
+        6: Request(request: Request);
+        7: Response(response: Response);
+    }
+
+    /// The kinds of messages in Raft.
+    #[derive(Copy)]
+    RaftKind {
+        1: Append;
+        2: AppendResponse;
+        3: Heartbeat;
+        4: HeartbeatResponse;
+        5: PreVote;
+        6: PreVoteResponse;
+        7: Vote;
+        8: VoteResponse;
+        9: Snapshot;
+        /// Tells a follower to take over.
+        10: TimeoutNow;
+    }
+
+    /// The kinds of requests.
+    #[derive(Copy)]
+    Call {
+        /// Has commands for the leader of the metadata. The response has their outcomes.
+        1: Propose;
+        /// Has the id and the registration of a new member. The response is a snapshot of the metadata.
+        2: Join;
+        /// Has a [`CopyRequest`]. The response has [`rows`](super::rows()).
+        3: Copy;
+    }
+}
+
+structures! {
+    /// The first message in each direction of a connection.
+    #[derive(Copy)]
+    Hello {
+        /// 0 if the sender has no cluster yet.
+        cluster_id: u128;
+        /// `None` if the sender only wants to join.
+        replica: Option<ReplicaId>;
+        shard: ShardIndex;
+        /// One bit for each optional kind of message that the sender understands. There is none yet.
+        features: u64;
+    }
+
+    /// The reason why a connection is closed.
+    Refusal {
+        /// Set if another data directory has taken the place of the receiver.
+        is_replaced: bool;
+        reason: String, cut TEXT_BYTES_MAX;
+    }
+
+    /// A message between two replicas of a set. The fields without a comment are those of Raft.
+    RaftMessage {
+        set: SetId;
+        kind: RaftKind;
+        from: ReplicaId;
+        to: ReplicaId;
+        term: u64;
+        log_term: u64;
+        index: u64;
+        commit: u64;
+        commit_term: u64;
+        reject: bool;
+        reject_hint: u64;
+        /// Set in a vote request that the leader has asked for.
+        is_handover: bool;
+        /// Set while the sender wants neither a snapshot nor the leadership: it has a snapshot, is not fit, or stops.
+        is_copying: bool;
+        /// The leader's clock in milliseconds. A follower sends the last value back, which extends the leader's lease.
+        /// The messages of a handover have the time of its end.
+        stamp_ms: u64;
+        /// Every replica has the entries up to this index.
+        everywhere: u64;
+        /// The entries behind `index`.
+        entries: Vec<LogEntry>;
+        snapshot: Option<Snapshot>;
+    }
+
+    /// An entry in the log of a replica set.
+    LogEntry {
+        term: u64;
+        /// Set if the body is a change of the members.
+        is_membership: bool;
+        body: Payload;
+    }
+
+    /// The members of a replica set.
+    #[derive(Default)]
+    Members {
+        voters: Vec<ReplicaId>;
+        learners: Vec<ReplicaId>;
+    }
+
+    /// The state of a replica set at an index, for a follower that is too far behind for entries.
+    Snapshot {
+        index: u64;
+        term: u64;
+        members: Members;
+        /// A [`Manifest`], or the metadata itself. It may be newer than `index`.
+        content: Payload;
+    }
+
+    /// The durable state of a replica, without its entries.
+    ReplicaState = "state of a replica" {
+        term: u64;
+        vote: Option<ReplicaId>;
+        commit: u64;
+        applied: u64;
+        applied_term: u64;
+        /// The members as of `applied`.
+        members: Members;
+    }
+
+    /// The records that a follower must copy before it installs a snapshot.
+    Manifest = "manifest" {
+        /// Partitions that were deleted up to this version are left out.
+        version: MetadataVersion;
+        partitions: Vec<Extent>;
+    }
+
+    /// A range of offsets in a partition.
+    #[derive(Copy)]
+    Extent {
+        partition: PartitionId;
+        from: Offset;
+        end: Offset;
+    }
+
+    /// A request for committed records.
+    CopyRequest = "copy request" {
+        bytes_max: usize;
+        partitions: Vec<Extent>;
+    }
+
+    /// News of one node for all others.
+    Gossip {
+        /// The version of the metadata that all shards of the sender have applied.
+        version: MetadataVersion;
+        /// Replica sets that the sender leads or has led.
+        sets: Vec<SetStatus>;
+    }
+
+    /// A replica set as the leader of one term sees it.
+    SetStatus {
+        set: SetId;
+        term: u64;
+        /// Rises with each status of the term.
+        sequence: u64;
+        /// `None` if the leader has resigned.
+        leader: Option<NodeId>;
+        /// The voters that keep up, the leader included.
+        in_sync: Vec<NodeId>;
+        /// Committed entries that the slowest replica lacks.
+        lag_entries: u64;
+    }
+
+    /// A request to a peer.
+    Request {
+        id: u64;
+        call: Call;
+        body: Payload;
+    }
+
+    /// The response to the request with the same id. After an error, the body is a message for people.
+    Response {
+        id: u64;
+        error: ErrorCode;
+        body: Payload;
+    }
+}
+
+/// A change of a replica's durable state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the comments of the variants name the fields")]
+pub enum Write {
+    /// Stores an entry in place of all entries from `index` on.
+    Entry { index: u64, entry: LogEntry },
+    /// Stores the state, and drops the applied entries. A snapshot drops all entries.
+    State { state: ReplicaState, is_snapshot: bool },
+}
+
+impl Write {
+    /// Returns the most bytes that the entry's body or the encoded state has.
+    pub fn bytes_max(&self) -> usize {
+        match self {
+            Self::Entry { entry, .. } => entry.body.length,
+            Self::State { state: ReplicaState { members, .. }, .. } => {
+                ReplicaState::BYTES_MIN + ReplicaId::BYTES_MIN * (1 + members.voters.len() + members.learners.len())
+            }
+        }
+    }
+}
+
+/// Bytes that travel behind their message, without a copy. The message has their length and their CRC-32C.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Payload {
+    pub(super) bytes: Bytes,
+    pub(super) length: usize,
+    pub(super) checksum: u32,
+}
+
+impl Payload {
+    /// Takes bytes and computes their checksum.
+    pub fn new(bytes: impl Into<Bytes>) -> Self {
+        let bytes = bytes.into();
+        Self { length: bytes.len(), checksum: crc32c(&bytes), bytes }
+    }
+
+    /// Takes the bytes and the checksum of an earlier payload.
+    pub fn from_parts(bytes: Bytes, checksum: u32) -> Self {
+        Self { length: bytes.len(), checksum, bytes }
+    }
+
+    /// Returns the bytes.
+    pub fn bytes(&self) -> &Bytes {
+        &self.bytes
+    }
+
+    /// Returns the CRC-32C of the bytes.
+    pub fn checksum(&self) -> u32 {
+        self.checksum
+    }
+}
+
+impl Field for Payload {
+    const BYTES_MIN: usize = 8;
+
+    fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
+        Ok(Self { bytes: Bytes::new(), length: reader.read(what)?, checksum: reader.read(what)? })
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        self.length.write(out);
+        self.checksum.write(out);
+    }
+}
+
+impl Message {
+    /// Returns the payloads in the order of the wire.
+    pub fn payloads(&mut self) -> impl Iterator<Item = &mut Payload> {
+        let (entries, last): (&mut [LogEntry], _) = match self {
+            Self::Raft(raft) => (&mut raft.entries, raft.snapshot.as_mut().map(|snapshot| &mut snapshot.content)),
+            Self::Request(Request { body, .. }) | Self::Response(Response { body, .. }) => (&mut [], Some(body)),
+            Self::Hello(_) | Self::Refusal(_) | Self::Ping | Self::Gossip(_) => (&mut [], None),
+        };
+        entries.iter_mut().map(|entry| &mut entry.body).chain(last)
+    }
+}

@@ -1,0 +1,66 @@
+//! Changes of partitions, one after another: the body of an entry of a replica set, or copied records.
+//!
+//! | Field | Type |
+//! |---|---|
+//! | kind | u8: 1 batch, 2 log start |
+//! | partition | u64 |
+//! | kind 1: length, and the batch as it is stored | u32, bytes |
+//! | kind 2: the new log start | u64 |
+
+use crate::batch::{BATCH_HEADER_BYTES, BatchHeader, parse_header};
+use crate::ids::{Offset, PartitionId};
+use crate::native::{DecodeError, Field, Reader};
+
+const BATCH: u8 = 1;
+const LOG_START: u8 = 2;
+
+/// One change of a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the names say it")]
+pub enum Row<'a> {
+    /// A batch with its final offset and epoch. `position` is its place in the body.
+    Batch {
+        header: BatchHeader,
+        bytes: &'a [u8],
+        position: usize,
+    },
+    LogStart(Offset),
+}
+
+/// Appends a batch, with `header` in place of its own.
+pub fn write_batch(partition: PartitionId, header: &BatchHeader, batch: &[u8], out: &mut Vec<u8>) {
+    out.reserve(13 + batch.len());
+    BATCH.write(out);
+    partition.write(out);
+    batch.len().write(out);
+    out.extend_from_slice(&header.to_bytes());
+    out.extend_from_slice(&batch[BATCH_HEADER_BYTES..]);
+}
+
+/// Appends a new log start.
+pub fn write_log_start(partition: PartitionId, offset: Offset, out: &mut Vec<u8>) {
+    LOG_START.write(out);
+    partition.write(out);
+    offset.write(out);
+}
+
+/// Returns the rows of a body. The caller must stop at the first error.
+pub fn rows(body: &[u8]) -> impl Iterator<Item = Result<(PartitionId, Row<'_>), DecodeError>> {
+    let mut reader = Reader::new("rows of a replica set", body);
+    std::iter::from_fn(move || (reader.place().1 < body.len()).then(|| read_row(&mut reader)))
+}
+
+fn read_row<'a>(reader: &mut Reader<'a>) -> Result<(PartitionId, Row<'a>), DecodeError> {
+    let (kind, partition): (u8, _) = (reader.read("kind")?, reader.read("partition")?);
+    match kind {
+        BATCH => {
+            let length = reader.read("length")?;
+            let (position, bytes) = (reader.place().1, reader.take("batch", length)?);
+            let header = parse_header(bytes).ok().filter(|header| header.total_bytes() == length);
+            let header = header.ok_or_else(|| reader.unknown("length", "the length of one batch", length as u64))?;
+            Ok((partition, Row::Batch { header, bytes, position }))
+        }
+        LOG_START => Ok((partition, Row::LogStart(reader.read("log start")?))),
+        _ => Err(reader.unknown("kind", "1 or 2", kind)),
+    }
+}

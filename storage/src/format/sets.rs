@@ -1,0 +1,160 @@
+//! The durable part of a replica set's log: its state, and the entries that are not applied yet. Owns their bytes in
+//! journal entries and checkpoints, and the effect of each write. Any thread may call these functions.
+//!
+//! | Journal entry | Partition field | Base offset | Segment base | Position | Payload |
+//! |---|---|---|---|---|---|
+//! | set entry | set | index | term | 1 for a change of members | the body |
+//! | set state | set | 0 | 0 | 1 for a snapshot | `ReplicaState` |
+//! | applied | as in a data entry | | | | [`Origin`] |
+//!
+//! In a checkpoint: u32 x (set u32, optional `ReplicaState`, u32 x (index u64, term u64, change of members u8, length
+//! u32, body)).
+
+use std::collections::BTreeMap;
+
+use ouzel_protocol::native::{DecodeError, Field, Reader};
+use ouzel_protocol::peer::{LogEntry, Payload, ReplicaState, Write};
+use ouzel_protocol::{LeaderEpoch, Offset, PartitionId, SetId};
+
+use super::commit::{EntryHeader, EntryKind};
+
+/// The replica sets of one journal or one node.
+pub type StoredSets = BTreeMap<SetId, StoredSet>;
+
+/// See the module.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StoredSet {
+    /// `None` before the first state is written.
+    pub state: Option<ReplicaState>,
+    /// The entries by index, each with the number of its journal file. That is 0 if only a checkpoint has the entry.
+    pub entries: BTreeMap<u64, (u64, LogEntry)>,
+}
+
+/// The place of a batch in an entry of a replica set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the names say it")]
+pub struct Origin {
+    pub set: SetId,
+    pub index: u64,
+    /// Byte in the entry's body.
+    pub position: usize,
+    pub bytes: usize,
+}
+
+impl Origin {
+    pub(crate) fn encode(self) -> Vec<u8> {
+        let mut out = Vec::with_capacity(20);
+        ((self.set, self.index), (self.position, self.bytes)).write(&mut out);
+        out
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let ((set, index), (position, bytes)) = Reader::new("applied batch", bytes).read("origin")?;
+        Ok(Self { set, index, position, bytes })
+    }
+
+    /// Returns the batch, if `sets` has its entry.
+    pub(crate) fn find(self, sets: &StoredSets) -> Option<&[u8]> {
+        let (_, entry) = sets.get(&self.set)?.entries.get(&self.index)?;
+        entry.body.bytes().get(self.position..self.position + self.bytes)
+    }
+}
+
+impl StoredSet {
+    /// Applies a write that is durable in journal file `file`.
+    pub fn apply(&mut self, write: Write, file: u64) {
+        match write {
+            Write::Entry { index, entry } => {
+                while let Some(last) = self.entries.last_entry().filter(|last| *last.key() >= index) {
+                    last.remove();
+                }
+                self.entries.insert(index, (file, entry));
+            }
+            Write::State { state, is_snapshot } => {
+                while let Some(first) =
+                    self.entries.first_entry().filter(|first| is_snapshot || *first.key() <= state.applied)
+                {
+                    first.remove();
+                }
+                self.state = Some(state);
+            }
+        }
+    }
+
+    /// Returns the state and the entries behind it; `None` if one of them is missing.
+    pub fn into_log(self) -> Option<(ReplicaState, Vec<LogEntry>)> {
+        let state = self.state?;
+        let entries = self.entries.into_iter().zip(state.applied.checked_add(1)?..);
+        let entries = entries.map(|((index, (_, entry)), expected)| (index == expected).then_some(entry));
+        Some((state, entries.collect::<Option<_>>()?))
+    }
+}
+
+/// Returns the journal entry of a write.
+pub(crate) fn encode_write(set: SetId, write: &Write) -> (EntryHeader, Payload) {
+    let (kind, index, term, flag, payload) = match write {
+        Write::Entry { index, entry } => {
+            (EntryKind::SetEntry, *index, entry.term, entry.is_membership, entry.body.clone())
+        }
+        Write::State { state, is_snapshot } => {
+            let mut bytes = Vec::with_capacity(write.bytes_max());
+            state.encode(&mut bytes);
+            (EntryKind::SetState, 0, 0, *is_snapshot, Payload::new(bytes))
+        }
+    };
+    let header = EntryHeader {
+        kind,
+        first_fragment: true,
+        last_fragment: true,
+        partition: PartitionId(set.0.into()),
+        base_offset: Offset(index),
+        end_offset: Offset(index),
+        segment_base: Offset(term),
+        position: flag.into(),
+        ownership_epoch: 0,
+        leader_epoch: LeaderEpoch(0),
+    };
+    (header, payload)
+}
+
+pub(crate) fn decode_write(header: &EntryHeader, payload: Vec<u8>) -> Result<(SetId, Write), DecodeError> {
+    let (index, term, flag) = (header.base_offset.0, header.segment_base.0, header.position != 0);
+    let write = match header.kind {
+        EntryKind::SetEntry => {
+            Write::Entry { index, entry: LogEntry { term, is_membership: flag, body: Payload::new(payload) } }
+        }
+        _ => Write::State { state: ReplicaState::decode(&payload)?, is_snapshot: flag },
+    };
+    Ok((SetId(header.partition.0 as u32), write))
+}
+
+/// Returns the part of a checkpoint behind its partitions, which is empty without sets.
+pub(super) fn encode_all(sets: &StoredSets) -> Vec<u8> {
+    let mut out = Vec::new();
+    if !sets.is_empty() {
+        sets.len().write(&mut out);
+    }
+    for (id, set) in sets {
+        ((*id, set.state.clone()), set.entries.len()).write(&mut out);
+        for (index, (_, entry)) in &set.entries {
+            ((*index, entry.term), (entry.is_membership, entry.body.bytes().len())).write(&mut out);
+            out.extend_from_slice(entry.body.bytes());
+        }
+    }
+    out
+}
+
+pub(super) fn decode_all(bytes: &[u8]) -> Result<StoredSets, DecodeError> {
+    let (mut reader, mut sets) = (Reader::new("replica sets", bytes), StoredSets::new());
+    for _ in 0..reader.read::<usize>("sets")? {
+        let ((id, state), count): (_, usize) = reader.read("set")?;
+        let mut entries = BTreeMap::new();
+        for _ in 0..count {
+            let ((index, term), (is_membership, length)) = reader.read("entry")?;
+            let body = Payload::new(reader.take("body", length)?.to_vec());
+            entries.insert(index, (0, LogEntry { term, is_membership, body }));
+        }
+        sets.insert(id, StoredSet { state, entries });
+    }
+    reader.finish().map(|()| sets)
+}

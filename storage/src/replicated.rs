@@ -1,0 +1,230 @@
+//! The part of the store that replica sets use. Lives on the owner shard.
+//!
+//! A batch of a replicated partition takes three steps:
+//! 1. The leader *stages* it: the batch gets its offset, and its producer is remembered. The log does not change.
+//! 2. Every replica writes the entry that has the batch into its journal.
+//! 3. Once the entry is committed, every replica *applies* the batch: the partition takes its bytes, and readers see
+//!    them. The journal only gets a reference to the entry, with the next commit that is written anyway.
+//!
+//! So a partition has only committed bytes, and nothing is ever cut from it (rule G4).
+
+use bytes::Bytes;
+use ouzel_protocol::peer::Write;
+use ouzel_protocol::producer::restamp;
+use ouzel_protocol::{BatchHeader, Durability, LeaderEpoch, Offset, PartitionId, ProducerStamp, SetId, parse_header};
+
+use crate::ack::Ack;
+use crate::admission::Reservation;
+use crate::append::{PartitionHandle, admit_producer, check_batch, place};
+use crate::entry::QueuedEntry;
+use crate::error::StorageError;
+use crate::format::commit::EntryKind;
+use crate::format::sets::{Origin, StoredSets, encode_write};
+use crate::partition::{Partition, Phase, Slices};
+use crate::retention::{self, Retention};
+use crate::store::Store;
+use crate::truncate::raise_log_start;
+
+/// A batch that a leader has accepted.
+#[derive(Clone, Copy, Debug)]
+pub struct Staged {
+    /// The header with the batch's offset and epoch.
+    pub header: BatchHeader,
+    /// Set if the producer has sent the batch before. It must not be proposed again.
+    pub is_duplicate: bool,
+    /// The log start of the partition.
+    pub log_start: Offset,
+}
+
+impl Store {
+    /// Returns the durable logs of this shard's replica sets.
+    pub fn stored_sets(&self) -> StoredSets {
+        self.0.sets.durable()
+    }
+
+    /// Waits for room in the journal for a write of a replica set, ahead of all producers. Cancel-safe.
+    ///
+    /// # Errors
+    /// The log is poisoned or closed, or the journal is too small for this many bytes.
+    pub async fn reserve_for_set(&self, bytes: usize) -> Result<Reservation, StorageError> {
+        self.0.permit(bytes).await
+    }
+
+    /// Queues a write of a replica set. Unless it `is_urgent`, it waits a while for a commit that is written anyway.
+    pub fn write_for_set(&self, reservation: Reservation, set: SetId, write: Write, is_urgent: bool) -> Ack {
+        let (core, (header, payload)) = (&self.0, encode_write(set, &write));
+        let index = core.journal.enqueue(QueuedEntry::of_set(header, &payload, is_urgent), reservation);
+        core.sets.note_queued(set, write, index, core.journal.current_number());
+        core.admit_waiting();
+        Ack { core: core.clone(), index, durability: Durability::Disk }
+    }
+
+    /// Gives a checked batch the next offset of a partition that this shard leads. Every committed batch must have
+    /// been applied or staged here.
+    ///
+    /// # Errors
+    /// The errors of [`Store::append`].
+    pub fn stage(
+        &self,
+        set: SetId,
+        partition: &PartitionHandle,
+        epoch: LeaderEpoch,
+        header: &BatchHeader,
+    ) -> Result<Staged, StorageError> {
+        let mut partition = partition.0.borrow_mut();
+        check_batch(&self.0, &partition, header.total_bytes())?;
+        assert!(epoch >= partition.leader_epoch, "epochs never fall (rule G10)");
+        let next = partition.staged.map_or(partition.end_offset, |(_, end)| end);
+        let first = admit_producer(&self.0, &mut partition, header, next).map_err(|error| match error {
+            // This error says that the batch is stored, but it may be only staged (rule G15).
+            StorageError::DuplicateSequence { partition: id, producer, expected, got }
+                if partition
+                    .producers
+                    .producer(producer)
+                    .is_some_and(|known| known.batches()[0].base_offset > partition.end_offset) =>
+            {
+                StorageError::OutOfOrderSequence { partition: id, producer, expected, got }
+            }
+            error => error,
+        })?;
+        let header =
+            BatchHeader { base_offset: first.map_or(next, |first| first.base_offset), leader_epoch: epoch, ..*header };
+        if first.is_none() {
+            partition.staged = Some((set, header.end_offset()));
+        }
+        Ok(Staged { header, is_duplicate: first.is_some(), log_start: partition.log_start })
+    }
+
+    /// Forgets the offsets and producers of all staged batches of a set that are not applied (rule G5).
+    pub fn unstage(&self, set: SetId) {
+        for handle in self.0.partitions.all() {
+            let mut partition = handle.borrow_mut();
+            if partition.staged.take_if(|(of, _)| *of == set).is_some() {
+                self.0.change(&mut partition, |held| held.producers.roll_back(held.end_offset));
+            }
+        }
+    }
+
+    /// Applies a committed batch, unless the partition has it already (rule G9). `origin` is its place in an entry that
+    /// was written here. Waits for memory, ahead of producers. Cancel-safe.
+    ///
+    /// # Errors
+    /// [`StorageError::OffsetOutOfRange`] if the batch does not follow the last one. The errors of [`Store::reserve`].
+    pub async fn apply(
+        &self,
+        id: PartitionId,
+        header: &BatchHeader,
+        batch: &[u8],
+        origin: Option<Origin>,
+    ) -> Result<(), StorageError> {
+        let core = &self.0;
+        // No handle is held during the wait. If the partition is dropped, a handle would keep the awaited memory.
+        let reservation = core.reserve_first(batch.len()).await?;
+        let handle = core.partitions.find(id)?;
+        let mut partition = handle.borrow_mut();
+        if partition.phase != Phase::Open {
+            return Err(StorageError::UnknownPartition { partition: id });
+        }
+        if header.end_offset() <= partition.end_offset {
+            return Ok(());
+        }
+        if header.base_offset != partition.end_offset {
+            return Err(partition.out_of_range(header.base_offset, partition.end_offset));
+        }
+        if partition.staged.is_none_or(|(_, end)| end <= header.base_offset) && header.producer().is_some() {
+            let may_grow = core.partitions.sizes().producers < core.config.producers_max;
+            let follow = |held: &mut Partition| {
+                held.producers.follow(header, core.shard.wall_ms(), may_grow, core.config.producers)
+            };
+            core.change(&mut partition, follow);
+        }
+        partition.is_replica = true;
+        let mut entry = place(core, &handle, &mut partition, header.leader_epoch, header, batch);
+        if let Some((origin, file)) = origin.and_then(|origin| Some((origin, core.sets.file_of(origin)?))) {
+            partition.cover(file, entry.end);
+            let body = Bytes::from(origin.encode());
+            entry.header.kind = EntryKind::Applied;
+            entry = QueuedEntry {
+                parts: Slices::new(),
+                payload_bytes: body.len(),
+                checksum: None,
+                body,
+                is_urgent: false,
+                ..entry
+            };
+            core.meter.count(|stats| stats.payload_bytes += batch.len() as u64);
+        }
+        partition.moved.notify_all();
+        drop(partition);
+        core.journal.enqueue(entry, reservation);
+        core.admit_waiting();
+        core.evict();
+        Ok(())
+    }
+
+    /// Moves the end of a partition up to `end` with batches without records, because the leader has removed these
+    /// records already. Cancel-safe.
+    ///
+    /// # Errors
+    /// The errors of [`Store::apply`].
+    pub async fn fill(&self, id: PartitionId, end: Offset) -> Result<(), StorageError> {
+        while self.end_offset(id)? < end {
+            let filler =
+                BatchHeader::filler(self.end_offset(id)?, end, self.0.partitions.find(id)?.borrow().leader_epoch);
+            tracing::debug!(partition = id.0, from = filler.base_offset.0, end = end.0, "filling removed offsets");
+            self.apply(id, &filler, &filler.to_bytes(), None).await?;
+        }
+        Ok(())
+    }
+
+    /// Appends a batch that was read from another replica, behind fillers for the offsets before it. Cancel-safe.
+    ///
+    /// # Errors
+    /// The errors of [`Store::apply`].
+    pub async fn import(&self, id: PartitionId, header: &BatchHeader, batch: &[u8]) -> Result<(), StorageError> {
+        // The gaps of two replicas need not begin at the same offset.
+        if header.is_filler() && (header.producer().is_none() || header.base_offset < self.end_offset(id)?) {
+            return self.fill(id, header.end_offset()).await;
+        }
+        self.fill(id, header.base_offset).await?;
+        let leader_epoch = header.leader_epoch.max(self.0.partitions.find(id)?.borrow().leader_epoch);
+        self.apply(id, &BatchHeader { leader_epoch, ..*header }, batch, None).await
+    }
+
+    /// Returns a filler for each batch that a partition would recognise as a retry, in the order of the log. Each has
+    /// the producer and the sequences of its batch. If the batch is removed, another replica imports the filler.
+    ///
+    /// # Errors
+    /// The errors of [`Store::producers`].
+    pub fn stand_ins(&self, id: PartitionId) -> Result<Vec<BatchHeader>, StorageError> {
+        let mut headers = Vec::new();
+        for (id, producer) in self.producers(id)?.producers {
+            headers.extend(producer.batches().iter().map(|batch| {
+                let mut bytes =
+                    BatchHeader::filler(batch.base_offset, batch.last_offset().next(), LeaderEpoch(0)).to_bytes();
+                restamp(&mut bytes, ProducerStamp { id, epoch: producer.epoch, base_sequence: batch.base_sequence });
+                parse_header(&bytes).expect("a filler is a batch")
+            }));
+        }
+        headers.sort_unstable_by_key(|header| header.base_offset);
+        Ok(headers)
+    }
+
+    /// Raises the log start durably. [`Store::tidy`] removes the segments below it.
+    ///
+    /// # Errors
+    /// The errors of [`Store::advance_log_start`].
+    pub async fn raise_log_start(&self, id: PartitionId, to: Offset) -> Result<(), StorageError> {
+        raise_log_start(&self.0, id, to).await.map(drop)
+    }
+
+    /// Does the same as [`Store::expire`], but leaves the log start to the partition's leader. Returns the log start
+    /// that the rules want, if it is a new one.
+    ///
+    /// # Errors
+    /// The errors of [`Store::expire`].
+    pub async fn tidy(&self, id: PartitionId, keep: Retention) -> Result<Option<Offset>, StorageError> {
+        let wanted = retention::roll(&self.0, id, keep)?;
+        retention::remove_expired(&self.0, id).await.map(|_| wanted)
+    }
+}

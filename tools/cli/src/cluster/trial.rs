@@ -1,0 +1,248 @@
+//! `ouzel cluster try`: runs the nodes of a cluster as child processes, and prints the leaders whenever they change.
+//! The nodes are ordinary brokers: this module only starts them and asks them as any client can.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use ouzel_bench::admin_port::{CLUSTER_PATH, Http};
+use ouzel_bench::embedded::default_parent;
+use ouzel_client::{ErrorCode, NewTopic};
+use serde::Serialize;
+use serde_json::Value;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{sleep, timeout};
+
+use super::child::{ChildNode, Port};
+use super::replication::Replication;
+use crate::args::BrokerArgs;
+use crate::cluster_args::TryArgs;
+use crate::connect::{block_on, connect};
+use crate::output::{listed, print_json, print_line, table};
+
+const TOPIC: &str = "demo";
+/// Most topics whose partitions are shown.
+const TOPIC_COUNT_MAX: usize = 5;
+/// Most partitions of one topic that are named in a row. More are only counted.
+const NAMED_COUNT_MAX: usize = 8;
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// Time after which another node is asked, because this one may be frozen.
+const RESPONSE_WAIT: Duration = Duration::from_millis(500);
+const START_WAIT: Duration = Duration::from_secs(60);
+
+/// Runs a cluster until a signal ends it, or until a node fails by itself.
+pub(crate) fn run(args: &TryArgs, json: bool) -> Result<()> {
+    let temporary;
+    let directory = if let Some(given) = &args.data_dir {
+        std::fs::create_dir_all(given).with_context(|| format!("cannot create {}", given.display()))?;
+        given.as_path()
+    } else {
+        let created = tempfile::Builder::new().prefix("ouzel-try-").tempdir_in(default_parent());
+        temporary = created.context("cannot create a temporary directory; choose one with --data-dir")?;
+        temporary.path()
+    };
+    let ids = (0..).take_while(|id| *id < args.nodes || ChildNode::exists(directory, *id));
+    let nodes = ids.map(|id| ChildNode::new(directory, id)).collect::<Result<Vec<_>>>()?;
+    let ports = nodes.iter().map(|node| Http::new(&node.address(Port::Admin))).collect();
+    let mut trial = Trial { args, directory, nodes, ports, is_founded: false };
+    block_on(async {
+        let (mut interrupt, mut terminate, mut hangup) =
+            (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?, signal(SignalKind::hangup())?);
+        let outcome = tokio::select! {
+            outcome = trial.watch(json) => outcome,
+            _ = interrupt.recv() => Ok(()),
+            _ = terminate.recv() => Ok(()),
+            _ = hangup.recv() => Ok(()),
+        };
+        ChildNode::stop_all(&mut trial.nodes).await;
+        outcome
+    })
+}
+
+struct Trial<'a> {
+    args: &'a TryArgs,
+    directory: &'a Path,
+    nodes: Vec<ChildNode>,
+    /// The admin ports. The first one is asked, until it does not respond.
+    ports: Vec<Http>,
+    /// Set once the cluster exists. From then on, even node 0 joins it if its directory is deleted.
+    is_founded: bool,
+}
+
+/// The printed state of the cluster.
+#[derive(PartialEq, Serialize)]
+struct Report {
+    kafka: String,
+    native: String,
+    data_dir: String,
+    whole: bool,
+    summary: String,
+    metadata_leader: Option<u32>,
+    nodes: Vec<NodeRow>,
+}
+
+#[derive(PartialEq, Serialize)]
+struct NodeRow {
+    id: u32,
+    pid: Option<u32>,
+    state: &'static str,
+    admin: String,
+    /// The partitions that the node leads, by topic.
+    leads: BTreeMap<String, Vec<u32>>,
+}
+
+impl Trial<'_> {
+    async fn watch(&mut self, json: bool) -> Result<()> {
+        if !json {
+            print_line(&format!("Starting {} nodes. Data and logs: {}", self.nodes.len(), self.directory.display()))?;
+        }
+        self.until_whole().await?;
+        self.is_founded = true;
+        self.create_topic().await?;
+        self.until_whole().await?;
+        let (begun, mut shown) = (Instant::now(), None);
+        loop {
+            self.keep_running()?;
+            if let Some(report) = self.report().await.filter(|report| shown.as_ref() != Some(report)) {
+                match shown {
+                    _ if json => print_json(&report)?,
+                    None => print_line(&format!("\n{}\n\n{}", report.text(), self.hints(&report)))?,
+                    Some(_) => print_line(&format!("\n{:.1} s: {}", begun.elapsed().as_secs_f64(), report.text()))?,
+                }
+                shown = Some(report);
+            }
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Waits until every node sees the whole cluster.
+    async fn until_whole(&mut self) -> Result<()> {
+        let begun = Instant::now();
+        for index in 0..self.ports.len() {
+            loop {
+                self.keep_running()?;
+                let seen = replication(&mut self.ports[index]).await;
+                if seen.as_ref().is_some_and(|seen| seen.nodes.len() >= self.nodes.len() && seen.is_whole()) {
+                    break;
+                }
+                ensure!(
+                    begun.elapsed() < START_WAIT,
+                    "the cluster did not form within a minute (node {index}: {}); with --data-dir the logs are kept",
+                    seen.map_or_else(|| "no response".to_owned(), |seen| seen.summary())
+                );
+                sleep(LOOK_EVERY / 4).await;
+            }
+        }
+        Ok(())
+    }
+
+    fn keep_running(&mut self) -> Result<()> {
+        // A node that is still joining admits no other, so all ask the founder at first.
+        let peers = if self.is_founded { self.addresses(Port::Peer) } else { self.nodes[0].address(Port::Peer) };
+        let pause = Duration::from_secs(self.args.restart_seconds.into());
+        for node in &mut self.nodes {
+            node.keep_running((self.is_founded || node.id > 0).then_some(&peers), pause)?;
+        }
+        Ok(())
+    }
+
+    async fn create_topic(&self) -> Result<()> {
+        let admin = connect(&BrokerArgs { bootstrap: self.addresses(Port::Native) }).await?.admin();
+        match admin.create_topic(NewTopic::named(TOPIC).partitions(2 * self.args.nodes)).await {
+            Err(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => Err(error.into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the cluster as one node sees it; `None` if that node does not respond.
+    async fn report(&mut self) -> Option<Report> {
+        let rows = self.nodes.iter().map(|node| NodeRow {
+            id: node.id,
+            pid: node.pid(),
+            state: "down",
+            admin: node.address(Port::Admin),
+            leads: [].into(),
+        });
+        let mut report = Report {
+            kafka: self.addresses(Port::Kafka),
+            native: self.addresses(Port::Native),
+            data_dir: self.directory.display().to_string(),
+            whole: false,
+            summary: "no node is up".to_owned(),
+            metadata_leader: None,
+            nodes: rows.collect(),
+        };
+        if report.nodes.iter().any(|node| node.pid.is_some()) && report.fill(&mut self.ports[0]).await.is_none() {
+            self.ports.rotate_left(1);
+            return None;
+        }
+        Some(report)
+    }
+
+    fn addresses(&self, port: Port) -> String {
+        self.nodes.iter().map(|node| node.address(port)).collect::<Vec<_>>().join(",")
+    }
+
+    fn hints(&self, Report { kafka, native, nodes, .. }: &Report) -> String {
+        let (admin, seconds) = (&nodes[0].admin, self.args.restart_seconds);
+        let kill = nodes[1].pid.map_or_else(|| "PID".to_owned(), |pid| pid.to_string());
+        let data = if self.args.data_dir.is_some() { "keeps" } else { "deletes" };
+        format!(
+            "The topic {TOPIC} has three copies. In another shell:
+
+  export BROKERS={kafka}
+  seq 1000 | kcat -b $BROKERS -P -t {TOPIC}
+  kcat -b $BROKERS -C -t {TOPIC} -e -q | wc -l
+
+  export OUZEL_BOOTSTRAP={native}
+  ouzel topic describe {TOPIC}
+  ouzel cluster status --admin {admin}
+
+Kill node 1 with `kill -9 {kill}`. It starts again after {seconds} s and catches up.
+The console is at http://{admin}/#/cluster
+Ctrl-C stops the nodes and {data} their data."
+        )
+    }
+}
+
+impl Report {
+    async fn fill(&mut self, port: &mut Http) -> Option<()> {
+        let seen = replication(port).await?;
+        (self.whole, self.summary, self.metadata_leader) = (seen.is_whole(), seen.summary(), seen.metadata_leader());
+        self.nodes.iter_mut().for_each(|node| node.state = seen.state_of(node.id));
+        let mut object = async |path: &str| serde_json::from_slice::<Value>(&get(port, path).await?).ok();
+        let topics = object("/api/v1/topics").await?;
+        let names = topics["topics"].as_array()?.iter().filter_map(|topic| topic["topic"].as_str());
+        for name in names.filter(|name| !name.starts_with("__")).take(TOPIC_COUNT_MAX) {
+            let topic = object(&format!("/api/v1/topics/{name}")).await?;
+            for (index, partition) in (0..).zip(topic["partitions"].as_array()?) {
+                if let Some(node) = self.nodes.iter_mut().find(|node| partition["leader"] == node.id) {
+                    node.leads.entry(name.to_owned()).or_default().push(index);
+                }
+            }
+        }
+        Some(())
+    }
+
+    fn text(&self) -> String {
+        let rows = self.nodes.iter().map(|node| {
+            let topics = node.leads.iter().map(|(topic, partitions)| match partitions.len() {
+                ..=NAMED_COUNT_MAX => format!("{topic} {}", listed(partitions)),
+                count => format!("{count} partitions of {topic}"),
+            });
+            let metadata = (self.metadata_leader == Some(node.id)).then(|| "metadata".to_owned());
+            let leads = topics.chain(metadata).collect::<Vec<_>>().join("; ");
+            vec![node.id.to_string(), listed(node.pid.as_slice()), node.state.to_owned(), leads]
+        });
+        format!("{}\n{}", self.summary, table(&["node", "pid", "state", "leads"], &[0, 1], rows))
+    }
+}
+
+async fn replication(port: &mut Http) -> Option<Replication> {
+    Replication::parse(&get(port, CLUSTER_PATH).await?).ok()
+}
+
+async fn get(port: &mut Http, path: &str) -> Option<bytes::Bytes> {
+    timeout(RESPONSE_WAIT, port.get(path)).await.ok()?.ok()
+}

@@ -1,0 +1,38 @@
+//! The command line of `ouzel cluster`. This module only parses.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+/// `ouzel cluster ...`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum ClusterCommand {
+    /// Show nodes, replica sets and leaders, and the activity of each shard of one node
+    #[command(after_help = "Examples:\n  ouzel cluster status\n  ouzel cluster status --admin 10.0.0.7:9191 --json")]
+    Status(AdminArgs),
+    /// Run a small cluster on this host until Ctrl-C, to try replication and fail-over
+    #[command(after_help = "Examples:\n  ouzel cluster try\n  ouzel cluster try --nodes 5 --data-dir ./five-nodes")]
+    Try(TryArgs),
+}
+
+/// The admin port that a command reads.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct AdminArgs {
+    /// Admin port of the broker, host:port
+    #[arg(long, env = "OUZEL_ADMIN", default_value = "127.0.0.1:9191", value_name = "HOST:PORT")]
+    pub(crate) admin: String,
+}
+
+/// `ouzel cluster try`.
+#[derive(Debug, Args)]
+pub(crate) struct TryArgs {
+    /// Number of nodes, each a process with one shard
+    #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u32).range(3..=9))]
+    pub(crate) nodes: u32,
+    /// Keep data and logs here, and continue with the cluster that is here [default: a temporary directory]
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data_dir: Option<PathBuf>,
+    /// Time after which a killed node is started again
+    #[arg(long, default_value_t = 10, value_name = "S")]
+    pub(crate) restart_seconds: u32,
+}

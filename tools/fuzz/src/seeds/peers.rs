@@ -1,0 +1,83 @@
+//! Seeds of the protocol between nodes: a frame of every kind, and the bodies of payloads.
+
+use ouzel_protocol::batch::parse_header;
+use ouzel_protocol::native::Field;
+use ouzel_protocol::peer::*;
+use ouzel_protocol::{ErrorCode, MetadataVersion, NodeId, Offset, PartitionId, ReplicaId, SetId, ShardIndex};
+
+const REPLICA: ReplicaId = ReplicaId::first(NodeId(1));
+
+pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
+    let partitions = vec![Extent { partition: PartitionId(1), from: Offset(2), end: Offset(9) }];
+    let mut body = Vec::new();
+    match target {
+        "peer-frame" => return Some(messages().into_iter().map(frame).collect()),
+        "peer-rows" => body = two_rows(),
+        "peer-commands" => super::metadata::cluster_commands().write(&mut body),
+        "peer-manifest" => Manifest { version: MetadataVersion(4), partitions }.write(&mut body),
+        "peer-copy-request" => CopyRequest { bytes_max: 4096, partitions }.write(&mut body),
+        _ => return None,
+    }
+    Some(vec![body])
+}
+
+pub(super) fn state() -> ReplicaState {
+    let members = Members { voters: vec![REPLICA], learners: vec![REPLICA.next()] };
+    ReplicaState { term: 3, vote: Some(REPLICA), commit: 5, applied: 4, applied_term: 2, members }
+}
+
+pub(super) fn entry() -> LogEntry {
+    LogEntry { term: 3, is_membership: false, body: Payload::new(two_rows()) }
+}
+
+fn two_rows() -> Vec<u8> {
+    let (batch, mut body) = (super::store::stored(20), Vec::new());
+    write_batch(PartitionId(2), &parse_header(&batch).expect("it was built"), &batch, &mut body);
+    write_log_start(PartitionId(2), Offset(10), &mut body);
+    body
+}
+
+fn messages() -> Vec<Message> {
+    let (set, body) = (SetId(1), Payload::new("body"));
+    let raft = |kind, entries, snapshot| {
+        Message::Raft(RaftMessage {
+            set,
+            kind,
+            from: REPLICA,
+            to: REPLICA.next(),
+            term: 3,
+            log_term: 2,
+            index: 4,
+            commit: 4,
+            commit_term: 2,
+            reject: false,
+            reject_hint: 0,
+            is_handover: false,
+            is_copying: false,
+            stamp_ms: 77,
+            everywhere: 3,
+            entries,
+            snapshot,
+        })
+    };
+    let snapshot = Snapshot { index: 4, term: 2, members: state().members, content: body.clone() };
+    let status =
+        SetStatus { set, term: 3, sequence: 1, leader: Some(NodeId(1)), in_sync: vec![NodeId(1)], lag_entries: 2 };
+    vec![
+        Message::Hello(Hello { cluster_id: 7, replica: Some(REPLICA), shard: ShardIndex(1), features: 0 }),
+        Message::Refusal(Refusal { is_replaced: true, reason: "replaced".to_owned() }),
+        Message::Ping,
+        raft(RaftKind::Append, vec![entry(), entry()], None),
+        raft(RaftKind::Snapshot, Vec::new(), Some(snapshot)),
+        Message::Gossip(Gossip { version: MetadataVersion(4), sets: vec![status] }),
+        Message::Request(Request { id: 1, call: Call::Copy, body: body.clone() }),
+        Message::Response(Response { id: 1, error: ErrorCode::NotLeader, body }),
+    ]
+}
+
+fn frame(mut message: Message) -> Vec<u8> {
+    let mut out = Vec::new();
+    encode_frame(&mut message, &mut out);
+    message.payloads().for_each(|payload| out.extend_from_slice(payload.bytes()));
+    out
+}

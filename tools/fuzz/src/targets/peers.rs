@@ -1,0 +1,47 @@
+//! Targets of the protocol between nodes: frames, the messages behind their checksums, and the bodies of payloads.
+
+use std::fmt::Debug;
+
+use bytes::Bytes;
+use ouzel_protocol::native::{Field, Reader};
+use ouzel_protocol::peer::{self, PEER_HEADER_BYTES, PeerHeader, Row, decode_frame, encode_frame};
+
+use crate::oracle::{Heap, bounded, settles};
+
+/// Memory for nested lists. Each level may claim all remaining bytes, and a command takes about 100 bytes for 3.
+const NESTED: Heap = Heap { fixed: 256, times: 64 };
+
+pub(super) fn frame(bytes: &[u8]) -> bool {
+    let decode = |bytes: &[u8]| {
+        let header = PeerHeader::parse(bytes, bytes.len())?;
+        decode_frame(&header, &Bytes::copy_from_slice(&bytes[PEER_HEADER_BYTES..]))
+    };
+    settles(NESTED, bytes, decode, |message, out| {
+        let mut message = message.clone();
+        encode_frame(&mut message, out);
+        message.payloads().for_each(|payload| out.extend_from_slice(payload.bytes()));
+    })
+}
+
+/// Checks the body of a payload that is one value.
+pub(super) fn body<T: Field + Debug + PartialEq>(bytes: &[u8]) -> bool {
+    settles(NESTED, bytes, |bytes| Reader::new("payload", bytes).read::<T>("body"), T::write)
+}
+
+pub(super) fn rows(bytes: &[u8]) -> bool {
+    if !bounded(Heap::NONE, bytes.len(), || peer::rows(bytes).all(|row| row.is_ok())) {
+        return false;
+    }
+    let mut written = Vec::new();
+    for (partition, row) in peer::rows(bytes).flatten() {
+        match row {
+            Row::LogStart(offset) => peer::write_log_start(partition, offset, &mut written),
+            Row::Batch { header, bytes: batch, position } => {
+                assert!(bytes[position..].starts_with(batch), "a batch is not at its position");
+                peer::write_batch(partition, &header, batch, &mut written);
+            }
+        }
+    }
+    assert!(written == bytes, "{bytes:02x?} was read and came back as {written:02x?}");
+    true
+}
