@@ -22,7 +22,7 @@ ALLOWED = {
     "ouzel-client": "ouzel-protocol",
     "ouzel-bench": "ouzel-client ouzel-protocol",
     "ouzel": "ouzel-protocol ouzel-runtime ouzel-storage ouzel-broker-core ouzel-broker ouzel-client ouzel-bench",
-    "ouzel-sim": "ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol",
+    "ouzel-sim": "ouzel-broker ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol",
     "ouzel-fuzz": "ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol",
     "ouzel-vdisk": "",
 }

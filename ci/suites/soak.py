@@ -1,14 +1,36 @@
-"""Runs ci/sanitize once, then ci/crash, ci/power-cut and ci/fuzz in turn, with a new seed each time, until the time is
-used up or one of them fails.
+"""Runs ci/sanitize once, then ci/crash, ci/power-cut, ci/fuzz and the simulators of replication in turn, with a new seed
+each time, until the time is used up or one of them fails.
 
-Fuzzing takes a tenth of the time in each turn, five minutes at most; without a nightly toolchain it is skipped. The
-last line is `N passed, N failed, N skipped`, in tests, rounds and fuzz targets.
+Fuzzing and the simulators each take a tenth of the time in each turn, five minutes at most; without a nightly toolchain
+fuzzing is skipped. The last line is `N passed, N failed, N skipped`, in tests, rounds, fuzz targets and simulators.
 """
 import os
 import random
+import subprocess
 
 from suites import command
 from suites.results import Steps
+
+
+def simulate(steps, replicas, cluster):
+    """Runs both simulators, each with its words. Only the dev profile has the mutations, and survives a panic."""
+    simulator = command.built("ouzel-sim", "ouzel-sim", "dev")
+    for words in (["replicas", *replicas], ["cluster", *cluster]):
+        steps.step(" ".join(map(str, ["ouzel-sim", *words])), simulator, *words)
+
+
+def simulate_meanwhile(replicas, cluster):
+    """Starts both simulators in the idle time of the cores. Returns their titles and their processes."""
+    start = ["chrt", "--idle", "0", "timeout", "900", command.built("ouzel-sim", "ouzel-sim", "dev")]
+    runs = [list(map(str, words)) for words in (["replicas", *replicas], ["cluster", *cluster])]
+    return [(" ".join(["ouzel-sim", *words]), subprocess.Popen([*start, *words], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True))
+            for words in runs]
+
+
+def explore(steps, seconds):
+    """Gives each simulator new seeds for half of the time."""
+    seed, limit = random.randrange(1 << 40), ["--seconds", seconds // 2]
+    simulate(steps, ["--seed", seed, *limit], ["--first", seed, *limit])
 
 
 def main():
@@ -17,8 +39,18 @@ def main():
                         "finished. ci/sanitize, which takes the time of its build, is not counted")
     parser.add_argument("--rounds", type=int, default=50, help="rounds of each suite in a turn (default: 50)")
     parser.add_argument("--data-dir", type=os.path.abspath, help="as in ci/crash")
+    parser.add_argument("--only", choices=["sim"], help="sim: `ouzel-sim replicas` and `ouzel-sim cluster`, each for half of the time")
+    parser.add_argument("--mutations", action="store_true", help="with --only sim: break each rule G in turn; each fault must be caught")
     asked, steps = parser.parse_args(), Steps()
+    if asked.mutations and not asked.only:
+        parser.error("--mutations needs --only sim")
     os.chdir(command.ROOT)
+    if asked.mutations:
+        simulate(steps, ["--mutations", "--seeds", 10_000], ["--mutations"])
+        return steps.end()
+    if asked.only:
+        explore(steps, 60 * asked.minutes)
+        return steps.end()
     steps.suite("ci/sanitize", "ci/sanitize")
     end_s = steps.seconds() + 60 * asked.minutes
     place = ["--data-dir", asked.data_dir] if asked.data_dir else []
@@ -28,4 +60,6 @@ def main():
                       ["fuzz", "--seconds", min(6 * asked.minutes, 300)]):
             if not steps.failed:
                 steps.suite(" ".join(map(str, words)), f"ci/{words[0]}", *words[1:])
+        if not steps.failed:
+            explore(steps, min(6 * asked.minutes, 300))
     return steps.end()

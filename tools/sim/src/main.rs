@@ -2,6 +2,7 @@
 //! the output. The rounds are in `round.rs`, and the promises in `ledger.rs`. Uses one thread.
 #![forbid(unsafe_code)]
 
+mod cluster;
 mod full_disk;
 mod io_errors;
 mod ledger;
@@ -11,6 +12,7 @@ mod node;
 mod payload;
 mod plan;
 mod recorded;
+mod replicas;
 mod report;
 mod round;
 mod steps;
@@ -42,6 +44,10 @@ enum Command {
     IoErrors(IoErrors),
     /// The disk is full from the Nth operation that needs space, for N = 1, 2, 3, ...
     FullDisk(Steps),
+    /// The state machines of one replica set over drawn time, links, flushes and crashes.
+    Replicas(replicas::Options),
+    /// Three real nodes and their clients on simulated disks and a simulated network, under random faults.
+    Cluster(cluster::Options),
 }
 
 #[derive(Args, Clone)]
@@ -90,7 +96,9 @@ fn main() -> ExitCode {
         Command::PowerCut(args) if args.steps => power_cut_steps(&args),
         Command::PowerCut(args) => power_cut(&args),
         Command::IoErrors(args) => Ok(is_kept(io_errors(&args))),
+        Command::Cluster(options) => cluster::run(&options),
         Command::FullDisk(steps) => Ok(is_kept(full_disk(steps))),
+        Command::Replicas(options) => replicas::run(&options),
     };
     match result {
         Ok(true) => ExitCode::SUCCESS,

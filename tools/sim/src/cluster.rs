@@ -1,0 +1,134 @@
+//! `ouzel-sim cluster`: three real nodes and their clients in a simulated world, from a seed. This file owns the
+//! command line and the output. A broken promise is a panic, so each seed has a thread of its own.
+
+mod admin;
+mod catch_up;
+mod clients;
+mod connection;
+mod events;
+mod ledger;
+mod nemesis;
+mod nodes;
+mod round;
+
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use ouzel_broker_core::replica::mutation::{self, Rule};
+
+use events::Counts;
+
+/// Seeds that have found a bug. They run first. A change of the code or of the scenario can change their schedules.
+const KEPT_SEEDS: &[u64] = &[2, 16, 54, 58, 67, 216, 218, 1810];
+/// The seed of `--catch-up` that every run plays.
+const CATCH_UP_SEED: u64 = 1;
+/// The rules that the broker keeps outside of the state machine of a replica.
+const RULES: [Rule; 6] = [Rule::G5, Rule::G8, Rule::G9, Rule::G10, Rule::G13, Rule::G15];
+/// Seeds in which a broken rule must be noticed.
+const MUTATION_SEEDS: u64 = 500;
+/// One of this many seeds is played twice, to compare the traces.
+const REPLAY_EVERY: u64 = 50;
+/// Failed seeds after which a run ends.
+const FAILURE_COUNT_MAX: u64 = 12;
+
+#[derive(Args, Clone)]
+pub(crate) struct Options {
+    /// Seeds to play, besides those that have ever failed.
+    #[arg(long, default_value_t = 100)]
+    seeds: u64,
+    /// The first of these seeds.
+    #[arg(long, default_value_t = 1)]
+    first: u64,
+    /// Play seeds for this long instead.
+    #[arg(long, conflicts_with = "seeds")]
+    seconds: Option<u64>,
+    /// Play this seed alone, and print the faults and the logs of the nodes.
+    #[arg(long, conflicts_with_all = ["seeds", "seconds", "first"])]
+    seed: Option<u64>,
+    /// Let a follower catch up under load with the smallest journal, instead of random faults.
+    #[arg(long)]
+    catch_up: bool,
+    /// Break each rule in turn; passes only if every fault is caught.
+    #[arg(long, conflicts_with_all = ["seed", "seeds", "seconds", "catch_up"])]
+    mutations: bool,
+    /// Seeds that are played at the same time.
+    #[arg(long, default_value_t = 2)]
+    threads: usize,
+}
+
+/// Plays the seeds. Returns false if a promise was broken.
+pub(crate) fn run(options: &Options) -> anyhow::Result<bool> {
+    events::install(options.seed.is_some())?;
+    if options.mutations {
+        anyhow::ensure!(mutation::IS_AVAILABLE && cfg!(panic = "unwind"), "--mutations needs the dev profile");
+        return Ok(std::thread::scope(|scope| {
+            let searches = RULES.map(|rule| scope.spawn(move || is_caught(rule, options)));
+            searches.into_iter().all(|search| search.join().unwrap_or(false))
+        }));
+    }
+    let (begun, totals) = (Instant::now(), Mutex::new((0_u64, 0, Counts::new())));
+    let (kept, count) = match (options.seed, options.seconds) {
+        (Some(_), _) => (options.seed.as_slice(), 0),
+        (None, seconds) => {
+            (if options.catch_up { &[] } else { KEPT_SEEDS }, seconds.map_or(options.seeds, |_| u64::MAX))
+        }
+    };
+    let fresh = (options.first..options.first.saturating_add(count)).filter(|seed| !kept.contains(seed));
+    let seeds = Mutex::new(kept.iter().copied().chain(fresh));
+    let next = || seeds.lock().ok()?.next();
+    let work = || {
+        while let Some(seed) = next() {
+            let played = play_checked(seed, options);
+            let (seeds, failed, counts) = &mut *totals.lock().expect("no panic holds the lock");
+            (*seeds, *failed) = (*seeds + 1, *failed + u64::from(played.is_none()));
+            played.into_iter().flatten().for_each(|(name, count)| *counts.entry(name).or_default() += count);
+            if *failed >= FAILURE_COUNT_MAX
+                || begun.elapsed() > options.seconds.map_or(Duration::MAX, Duration::from_secs)
+            {
+                return;
+            }
+        }
+    };
+    std::thread::scope(|scope| (0..options.threads.max(1)).for_each(|_| drop(scope.spawn(work))));
+    let (seeds, mut failed, counts) = totals.into_inner()?;
+    if options.seed.is_none()
+        && !options.catch_up
+        && play(CATCH_UP_SEED, None, &Options { catch_up: true, ..options.clone() }).is_none()
+    {
+        println!("that was a seed of --catch-up");
+        failed += 1;
+    }
+    counts.iter().for_each(|(name, count)| println!("{count:>10}  {name}"));
+    let verdict =
+        if failed == 0 { "every promise held".to_owned() } else { format!("{failed} FAILED; see one with --seed") };
+    println!("{seeds} seeds in {:.1} s: {verdict}", begun.elapsed().as_secs_f64());
+    Ok(failed == 0)
+}
+
+fn is_caught(rule: Rule, options: &Options) -> bool {
+    let seed = (options.first..options.first + MUTATION_SEEDS).find(|seed| play(*seed, Some(rule), options).is_none());
+    let is_caught = seed.is_some_and(|seed| play(seed, None, options).is_some());
+    println!("{rule:?}: {}", if is_caught { "caught" } else { "NOT CAUGHT" });
+    is_caught
+}
+
+fn play_checked(seed: u64, options: &Options) -> Option<Counts> {
+    let played = play(seed, None, options)?;
+    if seed.is_multiple_of(REPLAY_EVERY) && play(seed, None, options)? != played {
+        println!("seed {seed}: a second run has another trace");
+        return None;
+    }
+    Some(played.1)
+}
+
+/// Returns the hash of the trace and the counts of events; `None` after a panic.
+fn play(seed: u64, broken: Option<Rule>, options: &Options) -> Option<(u64, Counts)> {
+    let scenario = if options.catch_up { catch_up::play } else { round::play };
+    let name = broken.map_or(format!("seed {seed}"), |rule| format!("seed {seed} without {rule:?}"));
+    let thread = std::thread::Builder::new().name(name).spawn(move || {
+        mutation::set(broken);
+        (scenario(seed), events::take())
+    });
+    thread.expect("there can be one more thread").join().ok()
+}

@@ -1,0 +1,170 @@
+//! Idempotent producers that retry for ever, and consumers. Each is a task on the machine of the clients, and works on
+//! one partition.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::Duration;
+
+use ouzel_protocol::native::{
+    Api, FetchPartition, FetchRequest, FetchResponse, ProducePartition, ProduceRequest, ProduceResponse,
+};
+use ouzel_protocol::{ErrorCode, Offset};
+use ouzel_runtime::Shard;
+
+use super::connection::{Connection, encoded};
+use super::events;
+use super::ledger::Ledger;
+
+pub(super) type SharedLedger = Rc<RefCell<Ledger>>;
+
+/// The load of a producer.
+#[derive(Clone, Copy)]
+pub(super) enum Load {
+    /// Bursts of batches of any size, with pauses of up to `pause_ms_max`.
+    Random { pause_ms_max: u64 },
+    /// Batches of one size at a fixed rate.
+    Steady { bytes: usize, every: Duration },
+}
+
+/// The state that all clients share.
+pub(super) struct Clients {
+    pub(super) shard: Shard,
+    pub(super) ledgers: RefCell<Vec<SharedLedger>>,
+    /// Set when each producer should send one last batch.
+    pub(super) is_ending: Cell<bool>,
+    /// Tasks that have not ended.
+    pub(super) busy: Cell<usize>,
+    /// Produce requests with new batches so far, and the node that gets the last one.
+    pub(super) sent: Cell<(u64, usize)>,
+}
+
+/// A batch that is not acknowledged.
+struct Pending {
+    sequence: u32,
+    records: u32,
+    request: Vec<u8>,
+}
+
+impl Clients {
+    pub(super) fn new(shard: Shard) -> Rc<Self> {
+        let (ledgers, is_ending, busy, sent) = Default::default();
+        Rc::new(Self { shard, ledgers, is_ending, busy, sent })
+    }
+
+    /// Starts a task that must end once the cluster is whole and `is_ending` is set.
+    pub(super) fn spawn(self: &Rc<Self>, task: impl AsyncFnOnce(Rc<Self>) + 'static) {
+        let clients = Rc::clone(self);
+        self.busy.update(|busy| busy + 1);
+        self.shard.spawn(async move {
+            task(Rc::clone(&clients)).await;
+            clients.busy.update(|busy| busy - 1);
+        });
+    }
+
+    /// Draws a number below `end`.
+    pub(super) fn draw(&self, end: u64) -> u64 {
+        self.shard.random() as u64 % end
+    }
+
+    pub(super) async fn pause(&self, ms_max: u64) {
+        self.shard.sleep(Duration::from_micros(self.draw(ms_max * 1_000))).await;
+    }
+
+    pub(super) async fn produce(&self, ledger: &SharedLedger, producer: u32, load: Load) {
+        let (mut connection, mut due) = (Connection::new(&self.shard), self.shard.now());
+        // A partition without replicas takes any sequence from a new producer, so its first batch travels alone.
+        let mut burst = if ledger.borrow().replicas > 1 && matches!(load, Load::Random { .. }) { 3 } else { 1 };
+        loop {
+            let is_last = self.is_ending.get();
+            let pending = (0..burst).map(|_| self.next_batch(&mut ledger.borrow_mut(), producer, load)).collect();
+            self.sent.update(|(count, _)| (count + 1, connection.node));
+            deliver(&mut connection, ledger, producer, pending).await;
+            if is_last || ledger.borrow().is_void {
+                return;
+            }
+            match load {
+                Load::Random { pause_ms_max } => {
+                    burst = 1 + self.draw(3);
+                    self.pause(if self.draw(3) == 0 { 1 } else { pause_ms_max }).await;
+                }
+                Load::Steady { every, .. } => {
+                    due += every;
+                    self.shard.sleep_until(due).await;
+                }
+            }
+        }
+    }
+
+    fn next_batch(&self, ledger: &mut Ledger, producer: u32, load: Load) -> Pending {
+        let bytes = match load {
+            Load::Random { .. } => self.draw(if self.draw(10) == 0 { 24_000 } else { 1_500 }) as usize,
+            Load::Steady { bytes, .. } => bytes,
+        };
+        let records = 1 + self.draw(3) as u32;
+        let (sequence, batch) = ledger.next_batch(producer, records, bytes, self.shard.wall_ms());
+        let row = ProducePartition { topic_id: ledger.topic_id, partition: ledger.partition, batch: batch.into() };
+        let request = ProduceRequest { acks: -1, timeout_ms: 30_000, timings: false, partitions: vec![row] };
+        Pending { sequence, records, request: encoded(|out| request.encode(out)) }
+    }
+
+    /// Follows a partition, and sometimes goes back.
+    pub(super) async fn consume(&self, ledger: &SharedLedger) {
+        let (mut connection, mut offset) = (Connection::new(&self.shard), 0);
+        while !self.is_ending.get() {
+            let Ledger { topic_id, partition, floor, .. } = *ledger.borrow();
+            let partitions = vec![FetchPartition { topic_id, partition, offset: Offset(offset), max_bytes: 32_000 }];
+            let request = FetchRequest { max_wait_ms: 200, min_bytes: 1, max_bytes: 32_000, partitions };
+            let response = connection.call(Api::Fetch, &[encoded(|out| request.encode(out))]).await.pop();
+            match response.map(|body| FetchResponse::decode(body).expect("a fetch response").partitions.remove(0)) {
+                _ if ledger.borrow().is_void => return,
+                Some(row) if matches!(row.error, ErrorCode::None | ErrorCode::OffsetOutOfRange) => {
+                    events::count("fetch checked", 1);
+                    ledger.borrow_mut().note_range(floor, row.log_start.0, row.high_watermark.0);
+                    offset = ledger.borrow_mut().note_read(offset, &row.records.concat()).max(row.log_start.0);
+                    offset = if self.draw(8) == 0 { self.draw(offset + 1) } else { offset };
+                    connection.misses = 0;
+                    self.pause(300).await;
+                }
+                refused => {
+                    refused.inspect(|row| check_refusal(row.error));
+                    connection.move_on().await;
+                }
+            }
+        }
+    }
+}
+
+/// Sends batches until all are acknowledged.
+async fn deliver(connection: &mut Connection, ledger: &SharedLedger, producer: u32, mut pending: VecDeque<Pending>) {
+    let floor = ledger.borrow().floor;
+    connection.misses = 0;
+    loop {
+        let requests: Vec<_> = pending.iter().map(|batch| batch.request.clone()).collect();
+        let responses = connection.call(Api::Produce, &requests).await;
+        if ledger.borrow().is_void {
+            return;
+        }
+        for response in responses {
+            let row = ProduceResponse::decode(&response).expect("a produce response").partitions[0];
+            if !row.error.is_none() {
+                check_refusal(row.error);
+                break;
+            }
+            let Pending { sequence, records, .. } = pending.pop_front().expect("each response has a request");
+            let (mut ledger, offset, node) = (ledger.borrow_mut(), row.base_offset.0, connection.node);
+            tracing::debug!(kind = ?ledger.kind, producer, sequence, offset, node, "batch acknowledged");
+            (0..records).for_each(|at| ledger.note(offset + u64::from(at), (producer, sequence + at)));
+            ledger.note_leader(floor, node, row.leader_epoch.0);
+        }
+        if pending.is_empty() {
+            return;
+        }
+        connection.move_on().await;
+    }
+}
+
+fn check_refusal(error: ErrorCode) {
+    let is_passing = error.is_retriable() || error == ErrorCode::UnknownTopicId;
+    assert!(is_passing && error != ErrorCode::OutOfOrderSequence, "a client was refused with {error:?}");
+}

@@ -1,0 +1,65 @@
+//! Counts the events of a seed, to show which paths have run. The log lines of the nodes are events too. An error in
+//! the log ends the seed, unless a fault explains it.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fmt::{Debug, Write};
+
+use ouzel_runtime::sim::World;
+use tracing::field::Field;
+use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
+
+pub(super) type Counts = BTreeMap<String, u64>;
+
+/// Parts of the errors that a full disk or a crash causes.
+const EXPLAINED: [&str; 3] = ["metadata log repaired from its copy", "disk full", "No space left"];
+
+thread_local! {
+    static COUNTS: RefCell<Counts> = RefCell::default();
+}
+
+/// Takes over the log and the reports of panics.
+pub(super) fn install(is_verbose: bool) -> anyhow::Result<()> {
+    if !is_verbose {
+        std::panic::set_hook(Box::new(|panic| {
+            println!("{}: {}", std::thread::current().name().unwrap_or_default(), panic.to_string().replace('\n', " "));
+        }));
+    }
+    Ok(tracing::subscriber::set_global_default(tracing_subscriber::registry().with(Log { is_verbose }))?)
+}
+
+pub(super) fn count(name: &str, count: u64) {
+    COUNTS.with_borrow_mut(|counts| *counts.entry(name.to_owned()).or_default() += count);
+}
+
+pub(super) fn counted(name: &str) -> u64 {
+    COUNTS.with_borrow(|counts| counts.get(name).copied().unwrap_or(0))
+}
+
+pub(super) fn take() -> Counts {
+    COUNTS.take()
+}
+
+struct Log {
+    is_verbose: bool,
+}
+
+impl<S: Subscriber> Layer<S> for Log {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        let (mut message, mut fields, level) = (String::new(), String::new(), *event.metadata().level());
+        event.record(&mut |field: &Field, value: &dyn Debug| match field.name() {
+            "message" => message = format!("{value:?}"),
+            name if self.is_verbose || level <= Level::WARN => _ = write!(fields, " {name}={value:?}"),
+            _ => {}
+        });
+        if self.is_verbose {
+            let (at, machine, core) = World::last_turn();
+            println!("{:.4} {machine}/{core} {level} {message}{fields}", at.as_secs_f64());
+        }
+        count(&message, 1);
+        let is_explained = || EXPLAINED.iter().any(|part| message.contains(part) || fields.contains(part));
+        let is_error = level == Level::ERROR || (level == Level::WARN && message.contains("failed"));
+        assert!(!is_error || is_explained(), "a node has logged an error: {message}{fields}");
+    }
+}

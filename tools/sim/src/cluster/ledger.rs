@@ -1,0 +1,175 @@
+//! The promises about one partition. Every acknowledgement and every record that was read goes into its ledger, which
+//! panics at a contradiction.
+
+use std::collections::BTreeMap;
+
+use ouzel_protocol::{BatchBuilder, Codec, DecodeLimits, DecodedBatch, Dialect, PartitionIndex, TopicId, batches};
+
+/// A record replaces the one of its producer that is this much older, in a compacted topic.
+const KEY_COUNT: u32 = 4;
+/// One of this many records has a key of its own.
+const UNIQUE_EVERY: u32 = 11;
+
+/// The kinds of topics. There is at most one topic of each kind at a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kind {
+    Plain,
+    /// DeleteRecords moves its log start.
+    Trimmed,
+    Retained,
+    Compacted,
+    /// It has one replica.
+    Single,
+    /// It is deleted and created again, with one replica or three.
+    Recreated,
+}
+
+/// The producer of a record, and the record's sequence.
+pub(super) type RecordId = (u32, u32);
+
+/// The facts that a request must find if they were known when it was sent.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Floor {
+    pub(super) end: u64,
+    pub(super) log_start: u64,
+    pub(super) epoch: u32,
+}
+
+#[derive(Debug)]
+pub(super) struct Ledger {
+    pub(super) kind: Kind,
+    pub(super) topic_id: TopicId,
+    pub(super) partition: PartitionIndex,
+    pub(super) replicas: u16,
+    pub(super) floor: Floor,
+    /// The highest log start that was asked for.
+    pub(super) log_start_max: u64,
+    /// Set once the records may be gone: the topic is being deleted, or the only replica may be lost.
+    pub(super) is_void: bool,
+    /// The node that has acknowledged records in each epoch.
+    pub(super) leaders: BTreeMap<u32, usize>,
+    /// The next sequence of each producer.
+    sent: BTreeMap<u32, u32>,
+    records: BTreeMap<u64, RecordId>,
+    offsets: BTreeMap<RecordId, u64>,
+    /// The epoch of each record that was read.
+    epochs: BTreeMap<u64, u32>,
+}
+
+impl Ledger {
+    pub(super) fn new(kind: Kind, topic_id: TopicId, partition: PartitionIndex, replicas: u16) -> Self {
+        let (floor, is_void, leaders, sent, records, offsets, epochs) = Default::default();
+        let log_start_max = if kind == Kind::Retained { u64::MAX } else { 0 };
+        Self {
+            kind,
+            topic_id,
+            partition,
+            replicas,
+            floor,
+            log_start_max,
+            is_void,
+            leaders,
+            sent,
+            records,
+            offsets,
+            epochs,
+        }
+    }
+
+    /// Returns the first sequence and the bytes of a producer's next batch.
+    pub(super) fn next_batch(&mut self, producer: u32, records: u32, bytes: usize, now_ms: i64) -> (u32, Vec<u8>) {
+        let next = self.sent.entry(producer).or_default();
+        let first = std::mem::replace(next, *next + records);
+        let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
+        builder.set_producer(producer.into(), 0, first.cast_signed());
+        for sequence in first..*next {
+            let pair = |second: u32| [producer.to_le_bytes(), second.to_le_bytes()].concat();
+            let value = pair(sequence).repeat(1 + bytes / 8 / records as usize);
+            builder.push(now_ms, Some(&pair(key(sequence))), Some(&value), &[]);
+        }
+        (first, builder.build().expect("the batch is small"))
+    }
+
+    /// Notes that a record is committed at an offset.
+    pub(super) fn note(&mut self, offset: u64, id: RecordId) {
+        let kind = self.kind;
+        assert_eq!(
+            *self.records.entry(offset).or_insert(id),
+            id,
+            "{kind:?}: the record at offset {offset} has changed"
+        );
+        assert_eq!(*self.offsets.entry(id).or_insert(offset), offset, "{kind:?}: record {id:?} is duplicated");
+        let before = self.offsets.range((id.0, 0)..id).next_back().is_none_or(|(_, at)| *at < offset);
+        let after = self.offsets.range(id..(id.0 + 1, 0)).nth(1).is_none_or(|(_, at)| *at > offset);
+        assert!(before && after, "{kind:?}: record {id:?} at offset {offset} is out of order");
+        self.floor.end = self.floor.end.max(offset + 1);
+    }
+
+    /// Notes the epoch in which a node has acknowledged a new batch.
+    pub(super) fn note_leader(&mut self, asked: Floor, node: usize, epoch: u32) {
+        let kind = self.kind;
+        assert!(epoch >= asked.epoch, "{kind:?}: the epoch has fallen from {} to {epoch}", asked.epoch);
+        assert_eq!(*self.leaders.entry(epoch).or_insert(node), node, "{kind:?}: epoch {epoch} has two leaders");
+        self.floor.epoch = self.floor.epoch.max(epoch);
+    }
+
+    /// Notes the log start and the high watermark of a response.
+    pub(super) fn note_range(&mut self, asked: Floor, log_start: u64, end: u64) {
+        let kind = self.kind;
+        assert!(end >= asked.end, "{kind:?}: the high watermark has fallen from {} to {end}", asked.end);
+        let allowed = asked.log_start..=self.log_start_max.min(end);
+        assert!(allowed.contains(&log_start), "{kind:?}: log start {log_start} is not in {allowed:?}");
+        (self.floor.log_start, self.floor.end) = (self.floor.log_start.max(log_start), self.floor.end.max(end));
+    }
+
+    /// Notes the batches of a read from offset `from`. Returns the offset of the next read.
+    pub(super) fn note_read(&mut self, from: u64, bytes: &[u8]) -> u64 {
+        let (kind, mut next) = (self.kind, from);
+        for batch in batches(bytes) {
+            let (header, bytes) = batch.expect("a node returns batches");
+            let batch = DecodedBatch::decode(bytes, &DecodeLimits::default()).expect("a batch is undamaged");
+            for record in batch.records().map(|record| record.expect("a record is undamaged")) {
+                let (offset, epoch) = (record.offset.0, header.leader_epoch.0);
+                let words = record.value.expect("a record has a value").as_chunks().0;
+                self.note(offset, (u32::from_le_bytes(words[0]), u32::from_le_bytes(words[1])));
+                assert_eq!(
+                    *self.epochs.entry(offset).or_insert(epoch),
+                    epoch,
+                    "{kind:?}: offset {offset} has two epochs"
+                );
+                let earlier = self.epochs.range(..offset).next_back();
+                assert!(earlier.is_none_or(|(_, earlier)| *earlier <= epoch), "{kind:?}: the epoch falls at {offset}");
+                if offset >= from {
+                    self.check_gap(next, offset);
+                    next = offset + 1;
+                }
+            }
+            self.check_gap(next, header.end_offset().0);
+            next = header.end_offset().0;
+        }
+        next
+    }
+
+    /// Checks that compaction explains offsets without records.
+    fn check_gap(&self, from: u64, end: u64) {
+        let kind = self.kind;
+        assert!(
+            from == end || (from < end && kind == Kind::Compacted),
+            "{kind:?}: offset {end} comes instead of {from}"
+        );
+        for (offset, (producer, sequence)) in self.records.range(from..end) {
+            let is_replaced = (sequence + 1..self.sent[producer]).any(|later| key(later) == key(*sequence));
+            assert!(is_replaced, "{kind:?}: the record at offset {offset} has vanished");
+        }
+    }
+
+    /// Checks that every record has taken one offset. Call it when all producers have their responses.
+    pub(super) fn check_total(&self) {
+        let sent = u64::from(self.sent.values().sum::<u32>());
+        assert_eq!(self.floor.end, sent, "{:?}: the end offset is not the number of records", self.kind);
+    }
+}
+
+fn key(sequence: u32) -> u32 {
+    if sequence.is_multiple_of(UNIQUE_EVERY) { KEY_COUNT + sequence } else { sequence % KEY_COUNT }
+}

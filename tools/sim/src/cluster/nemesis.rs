@@ -1,0 +1,114 @@
+//! The faults. Several can last at the same time, and a cluster must survive all of them without a loss.
+
+use std::time::Duration;
+
+use rand::Rng;
+use rand::rngs::SmallRng;
+
+use super::nodes::{Cluster, NODE_COUNT};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::VariantArray)]
+pub(super) enum Fault {
+    Kill,
+    PowerCut,
+    PowerCutOfAll,
+    /// The node loses power in its next start too.
+    PowerCutInStart,
+    Stop,
+    Freeze,
+    DiskStall,
+    FullDisk,
+    EmptyDisk,
+    OneWayCut,
+    Isolation,
+    Reset,
+    DamagedPacket,
+}
+
+/// Begins a fault, if possible while a batch is on its way.
+pub(super) fn strike(cluster: &mut Cluster, rng: &mut SmallRng, fault: Fault) {
+    if fault == Fault::EmptyDisk {
+        heal(cluster, rng);
+        cluster.expect(Cluster::flaw);
+    }
+    let sent = cluster.clients.sent.get();
+    cluster.world.run_until(Duration::from_millis(100), || cluster.clients.sent.get() != sent);
+    cluster.world.run_for(Duration::from_micros(rng.random_range(0..4_000)));
+    let node = if rng.random() { cluster.clients.sent.get().1 } else { rng.random_range(0..NODE_COUNT) };
+    let other = (node + rng.random_range(1..NODE_COUNT)) % NODE_COUNT;
+    tracing::info!(node, other, "fault: {fault:?}");
+    let (machines, machine, peer) = (cluster.machines, cluster.machines[node], cluster.machines[other]);
+    match fault {
+        Fault::Kill | Fault::PowerCut => crash(cluster, rng, node, fault, 30),
+        Fault::PowerCutOfAll => {
+            crash(cluster, rng, node, fault, 30);
+            (0..NODE_COUNT).for_each(|node| cluster.count(node));
+            machines.into_iter().for_each(|machine| cluster.world.cut_power(machine));
+        }
+        Fault::PowerCutInStart => {
+            crash(cluster, rng, node, Fault::Kill, 30);
+            restart(cluster, rng, node);
+            crash(cluster, rng, node, fault, 600);
+        }
+        Fault::Stop => {
+            cluster.count(node);
+            cluster.world.thaw(machine);
+            cluster.nodes.of(node).stop();
+            cluster.expect(|cluster| cluster.world.is_running(machine).then(|| format!("node {node} does not stop")));
+        }
+        Fault::Freeze => cluster.world.freeze(machine),
+        Fault::DiskStall => cluster.world.stall_disk(machine, Duration::from_millis(rng.random_range(20..1_500))),
+        Fault::FullDisk => cluster.world.disk(machine).fill_at_nth(rng.random_range(1..20)),
+        Fault::EmptyDisk => replace_disk(cluster, rng, node),
+        Fault::OneWayCut => cluster.world.cut_link(machine, peer),
+        Fault::Isolation => {
+            for peer in machines {
+                cluster.world.cut_link(machine, peer);
+                cluster.world.cut_link(peer, machine);
+            }
+        }
+        Fault::Reset => cluster.world.reset_connections(machine, peer),
+        Fault::DamagedPacket => cluster.world.damage_packet(machine, peer),
+    }
+}
+
+/// Ends all faults.
+pub(super) fn heal(cluster: &mut Cluster, rng: &mut SmallRng) {
+    tracing::info!("faults healed");
+    cluster.world.heal_links();
+    for (node, machine) in cluster.machines.into_iter().enumerate() {
+        cluster.world.thaw(machine);
+        cluster.world.disk(machine).heal();
+        restart(cluster, rng, node);
+    }
+}
+
+/// Starts a node unless it runs, sometimes with another number of shards.
+pub(super) fn restart(cluster: &mut Cluster, rng: &mut SmallRng, node: usize) {
+    if !cluster.world.is_running(cluster.machines[node]) {
+        if rng.random_ratio(1, 3) {
+            cluster.shards[node] = rng.random_range(1..=2);
+        }
+        cluster.start(node);
+    }
+}
+
+/// Ends a node at one of its next disk events.
+fn crash(cluster: &mut Cluster, rng: &mut SmallRng, node: usize, fault: Fault, events_max: u64) {
+    let (machine, disk) = (cluster.machines[node], cluster.world.disk(cluster.machines[node]));
+    let last = disk.stats().events + rng.random_range(0..events_max);
+    cluster.world.run_until(Duration::from_millis(events_max), || disk.stats().events >= last);
+    cluster.count(node);
+    if fault == Fault::Kill { cluster.world.kill(machine) } else { cluster.world.cut_power(machine) }
+}
+
+/// Gives a node an empty disk. Later faults begin once it has joined, and may hit it while it catches up.
+fn replace_disk(cluster: &mut Cluster, rng: &mut SmallRng, node: usize) {
+    for ledger in cluster.clients.ledgers.borrow().iter().filter(|ledger| ledger.borrow().replicas == 1) {
+        ledger.borrow_mut().is_void = true;
+    }
+    cluster.count(node);
+    cluster.world.replace_disk(cluster.machines[node]);
+    restart(cluster, rng, node);
+    cluster.expect(|cluster| cluster.nodes.of(node).shards().is_empty().then(|| format!("node {node} does not join")));
+}

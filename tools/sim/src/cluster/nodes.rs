@@ -1,0 +1,203 @@
+//! The cluster in its world: starts nodes, waits until they are whole, and compares their replicas at the end.
+
+use std::cell::RefCell;
+use std::mem::ManuallyDrop;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use ouzel_broker::{BrokerConfig, SimulatedNode, SimulatedShard};
+use ouzel_protocol::{NodeId, Offset, PartitionId};
+use ouzel_runtime::sim::{MachineId, World};
+use ouzel_storage::{Store, StoreConfig};
+
+use super::clients::{Clients, SharedLedger};
+use super::events;
+use super::ledger::Ledger;
+
+pub(super) const NODE_COUNT: usize = 3;
+const PEER_PORT: u16 = 9292;
+/// Time in which a cluster without faults must do anything that is expected of it.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+static DEFAULTS: LazyLock<BrokerConfig> = LazyLock::new(|| BrokerConfig::new("/data"));
+
+pub(super) fn native_address(node: usize) -> SocketAddr {
+    SocketAddr::from(([10, 0, 0, 1 + node as u8], 9192))
+}
+
+/// The last start of each node.
+#[derive(Default)]
+pub(super) struct Processes(RefCell<[Rc<SimulatedNode>; NODE_COUNT]>);
+
+impl Processes {
+    pub(super) fn of(&self, node: usize) -> Rc<SimulatedNode> {
+        Rc::clone(&self.0.borrow()[node])
+    }
+
+    /// Returns the shards of all nodes that serve.
+    pub(super) fn shards(&self) -> Vec<SimulatedShard> {
+        self.0.borrow().iter().filter(|node| node.has_started()).flat_map(|node| node.shards()).collect()
+    }
+}
+
+pub(super) struct Cluster {
+    /// Not dropped after a panic, because a destructor might panic again.
+    pub(super) world: ManuallyDrop<World>,
+    pub(super) machines: [MachineId; NODE_COUNT],
+    pub(super) nodes: Rc<Processes>,
+    pub(super) clients: Rc<Clients>,
+    /// The shards of each node at its next start.
+    pub(super) shards: [u16; NODE_COUNT],
+    store: StoreConfig,
+    is_founded: bool,
+}
+
+impl Cluster {
+    /// Starts all nodes, and waits until they have joined.
+    pub(super) fn found(seed: u64, shards: [u16; NODE_COUNT], store: StoreConfig) -> Self {
+        let mut world = ManuallyDrop::new(World::new(seed));
+        let machines = std::array::from_fn(|node| world.add_machine(native_address(node).ip()));
+        let (machine, mut clients) = (world.add_machine([10, 0, 1, 1]), None);
+        world.start(machine, 0, |shard| {
+            clients = Some(Clients::new(shard));
+            std::future::pending::<()>()
+        });
+        let clients = clients.expect("a core starts at once");
+        let mut cluster = Self { world, machines, nodes: Rc::default(), clients, shards, store, is_founded: false };
+        (0..NODE_COUNT).for_each(|node| cluster.start(node));
+        cluster.is_founded = true;
+        cluster.expect(Self::unstarted);
+        cluster
+    }
+
+    /// Starts a node unless it runs.
+    pub(super) fn start(&mut self, node: usize) {
+        if self.world.is_running(self.machines[node]) {
+            return;
+        }
+        let (shards, native) = (self.shards[node], native_address(node));
+        let mut config = BrokerConfig {
+            node: NodeId(node as u32),
+            native,
+            shards,
+            memory_bytes_max: u64::from(shards) * BrokerConfig::MEMORY_BYTES_MIN,
+            journal_bytes_max: u64::from(shards) * BrokerConfig::JOURNAL_BYTES_MIN,
+            ..DEFAULTS.clone()
+        };
+        let seeds = if self.is_founded { 0..NODE_COUNT } else { 0..node.min(1) };
+        config.cluster.join = seeds.map(|seed| (native_address(seed).ip().to_string(), PEER_PORT)).collect();
+        config.cluster.peer = Some(SocketAddr::new(native.ip(), PEER_PORT));
+        config.topic_defaults.retention_check_ms = 200;
+        tracing::info!(node, shards, "start");
+        self.nodes.0.borrow_mut()[node] =
+            SimulatedNode::start(&mut self.world, self.machines[node], &config, &self.store);
+    }
+
+    /// Adds the counters of a node's stores to the events. Call it once, before the node ends.
+    pub(super) fn count(&self, node: usize) {
+        for stats in self.nodes.of(node).shards().iter().map(|shard| shard.store().stats()) {
+            events::count("journal file reused", stats.wraps_files);
+            events::count("tail carried", stats.carries);
+        }
+    }
+
+    /// Runs until `flaw` finds nothing.
+    pub(super) fn expect(&mut self, flaw: impl Fn(&Self) -> Option<String>) {
+        let deadline = self.world.now() + PATIENCE;
+        while let Some(flaw) = flaw(self) {
+            if self.world.now() > deadline {
+                self.nodes.shards().iter().for_each(SimulatedShard::log);
+                panic!("after {PATIENCE:?} without faults: {flaw}");
+            }
+            self.world.run_for(Duration::from_millis(25));
+        }
+    }
+
+    fn unstarted(&self) -> Option<String> {
+        (0..NODE_COUNT)
+            .find(|node| !self.nodes.of(*node).has_started())
+            .map(|node| format!("node {node} has not started"))
+    }
+
+    /// Returns the first reason why the cluster is not whole.
+    pub(super) fn flaw(&self) -> Option<String> {
+        let shards = self.nodes.shards();
+        let differs = shards.iter().any(|shard| shard.image().version() != shards[0].image().version());
+        let flaw = self.unstarted().or_else(|| differs.then(|| "the nodes have different metadata".to_owned()));
+        flaw.or_else(|| shards.iter().find_map(SimulatedShard::flaw))
+    }
+
+    /// Checks that every partition takes records, and that every replica has them all. Returns the hash of the trace.
+    pub(super) fn finish(mut self) -> u64 {
+        self.clients.is_ending.set(true);
+        let busy = |cluster: &Self| (cluster.clients.busy.get() > 0).then(|| "a client still waits".to_owned());
+        self.expect(|cluster| cluster.flaw().or_else(|| busy(cluster)));
+        for ledger in self.clients.ledgers.take().iter().filter(|ledger| !ledger.borrow().is_void) {
+            self.expect(|cluster| cluster.lag(&ledger.borrow()));
+            let replicas = self.replicas(&ledger.borrow());
+            assert_eq!(replicas.len(), usize::from(ledger.borrow().replicas));
+            let known: Vec<_> = replicas.iter().map(|(shard, id)| remembered(&shard.store(), *id)).collect();
+            assert!(known.iter().all(|one| *one == known[0]), "replicas would recognise different retries: {known:?}");
+            for (shard, id) in replicas {
+                let mut read = shard.spawn(read_all(shard.store(), id, Rc::clone(ledger)));
+                assert!(self.world.run_until(PATIENCE, || read.try_recv().is_some()), "a read does not end");
+            }
+            ledger.borrow().check_total();
+        }
+        (0..NODE_COUNT).for_each(|node| self.count(node));
+        events::count("simulated milliseconds", World::last_turn().0.as_millis() as u64);
+        drop(self.clients);
+        ManuallyDrop::into_inner(self.world).end()
+    }
+
+    fn lag(&self, ledger: &Ledger) -> Option<String> {
+        let replicas = self.replicas(ledger);
+        let log_start_max =
+            replicas.iter().map(|(shard, id)| range(&shard.store(), *id).0).fold(ledger.floor.log_start, u64::max);
+        replicas.iter().find_map(|(shard, id)| {
+            let (log_start, end) = range(&shard.store(), *id);
+            let is_behind = log_start < log_start_max || end < ledger.floor.end;
+            is_behind.then(|| format!("{:?}: a replica has {log_start}..{end} of {:?}", ledger.kind, ledger.floor))
+        })
+    }
+
+    fn replicas(&self, ledger: &Ledger) -> Vec<(SimulatedShard, PartitionId)> {
+        let stored = |shard: SimulatedShard| {
+            let id = shard.image().partition(ledger.topic_id, ledger.partition).expect("a topic stays").partition_id;
+            shard.store().has_partition(id).then_some((shard, id))
+        };
+        self.nodes.shards().into_iter().filter_map(stored).collect()
+    }
+}
+
+fn range(store: &Store, id: PartitionId) -> (u64, u64) {
+    (store.log_start(id).expect("the partition is open").0, store.durable_end(id).expect("the partition is open").0)
+}
+
+/// Returns the offsets of the batches that a replica recognises if a producer sends them again.
+fn remembered(store: &Store, id: PartitionId) -> Vec<u64> {
+    let known = store.producers(id).expect("the partition is open").producers;
+    known.iter().flat_map(|(_, producer)| producer.batches()).map(|batch| batch.base_offset.0).collect()
+}
+
+async fn read_all(store: Store, id: PartitionId, ledger: SharedLedger) {
+    let mut offset = 0;
+    loop {
+        let (log_start, end) = range(&store, id);
+        ledger.borrow_mut().note_range(Default::default(), log_start, end);
+        let from = log_start.max(offset);
+        if from == end {
+            return;
+        }
+        let plan = store.plan_read(id, Offset(from), 1 << 20, true).expect("the offset is in range");
+        match store.read(plan).await {
+            Ok(bytes) => {
+                offset = ledger.borrow_mut().note_read(from, &bytes.concat());
+                assert!(offset > from, "a replica returns nothing at offset {from} of {end}");
+            }
+            Err(error) => assert!(range(&store, id).0 > from, "a replica cannot be read: {error}"),
+        }
+    }
+}

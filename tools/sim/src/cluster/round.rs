@@ -1,0 +1,67 @@
+//! One seed with random faults. The seed also chooses sizes, topics and load. Journals, memory and segments are so
+//! small that a few hundred batches reach every limit.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use ouzel_storage::StoreConfig;
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
+use strum::VariantArray;
+
+use super::admin;
+use super::clients::Load;
+use super::ledger::Kind;
+use super::nemesis::{self, Fault};
+use super::nodes::{Cluster, NODE_COUNT};
+
+const KIB: usize = 1024;
+const KINDS: [Kind; 6] = [Kind::Plain, Kind::Trimmed, Kind::Retained, Kind::Compacted, Kind::Single, Kind::Recreated];
+
+/// Plays a seed, and returns the hash of its trace.
+pub(super) fn play(seed: u64) -> u64 {
+    let rng = &mut SmallRng::seed_from_u64(seed);
+    let shards = std::array::from_fn(|_| 1 + u16::from(rng.random_ratio(1, 5)));
+    let mut cluster = Cluster::found(rng.random(), shards, draw_store(rng));
+    let topics = rng.random_range(1..=3);
+    // Few seeds have a heavy load, because it takes most of the time.
+    let pause_ms = if rng.random_ratio(1, 10) { 15..80 } else { 150..500 };
+    let load = Load::Random { pause_ms_max: topics as u64 * rng.random_range(pause_ms) };
+    for &kind in KINDS.choose_multiple(rng, topics) {
+        let nodes = Rc::clone(&cluster.nodes);
+        cluster.clients.spawn(async move |clients| admin::run_topic(&clients, &nodes, kind, load).await);
+    }
+    cluster.world.run_for(Duration::from_millis(rng.random_range(0..800)));
+    // In the long seeds, terms drift apart and deposed leaders return.
+    let faults = if seed.is_multiple_of(20) { 20 } else { rng.random_range(1..=4) };
+    for _ in 0..faults {
+        let fault = *Fault::VARIANTS.choose(rng).expect("there are faults");
+        nemesis::strike(&mut cluster, rng, fault);
+        let ms_max = if rng.random_ratio(1, 3) { 50 } else { 1_200 };
+        cluster.world.run_for(Duration::from_millis(rng.random_range(0..ms_max)));
+        match rng.random_range(0..3 * NODE_COUNT) {
+            node @ 0..NODE_COUNT => nemesis::restart(&mut cluster, rng, node),
+            _ => nemesis::heal(&mut cluster, rng),
+        }
+        cluster.world.run_for(Duration::from_millis(rng.random_range(0..400)));
+    }
+    nemesis::heal(&mut cluster, rng);
+    cluster.finish()
+}
+
+fn draw_store(rng: &mut SmallRng) -> StoreConfig {
+    let (journal_file_bytes, dirty_bytes_max) = (64 * KIB as u64, rng.random_range(1..=6) * 64 * KIB);
+    StoreConfig {
+        journal_bytes_max: rng.random_range(4..=6) * journal_file_bytes,
+        journal_file_bytes,
+        commit_bytes_max: rng.random_range(1..=2) * 8 * KIB,
+        dirty_bytes_max,
+        cache_bytes_max: dirty_bytes_max + rng.random_range(0..3) * 64 * KIB,
+        segment_bytes_max: rng.random_range(8..80) * KIB as u64,
+        segments_open_max: rng.random_range(2..=16),
+        syncs_apart_max: rng.random_range(0..4),
+        seal_after_ms: rng.random_range(1..=100),
+        ..StoreConfig::default()
+    }
+}

@@ -1,0 +1,110 @@
+//! `ouzel-sim replicas`: the real state machines of one replica set over drawn time, links, disks and crashes. A
+//! schedule takes milliseconds, because it has no shards, files or sockets. This file owns the command line and the
+//! output. The course of a schedule is in `schedule.rs`, and the promises are in `history.rs`. Uses one thread.
+
+mod dice;
+mod faults;
+mod history;
+mod membership;
+mod node;
+mod schedule;
+mod world;
+
+use std::time::Instant;
+
+use ouzel_broker_core::replica::mutation::{self, Rule};
+
+use history::Counts;
+
+/// Seeds that have found a bug. They run before all others.
+const KEPT_SEEDS: &[u64] = &[
+    3_767, // A leader had a lease while its successor was elected.
+    1_661, 2_506, 2_803, 12_634, 22_975, // Five voters split their votes after a kill.
+    17_107, // Restarted followers had forgotten a promotion, and never had a majority again.
+];
+/// The rules that `broker/core` keeps. `ouzel-sim cluster` breaks the others.
+const RULES: [Rule; 10] =
+    [Rule::G1, Rule::G2, Rule::G3, Rule::G4, Rule::G6, Rule::G7, Rule::G11, Rule::G12, Rule::G14, Rule::G16];
+/// One of this many seeds is played twice, to show that the seed decides everything.
+const REPLAY_STRIDE: u64 = 32;
+
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// Schedules to play; schedule i has seed SEED + i [default: 1000, or no limit with --seconds].
+    #[arg(long, value_name = "N")]
+    seeds: Option<u64>,
+    /// Seed of the first schedule.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Begin no schedule after this time.
+    #[arg(long, value_name = "T")]
+    seconds: Option<u64>,
+    /// Break each rule in turn; passes only if every fault is caught and the unbroken code passes.
+    #[arg(long)]
+    mutations: bool,
+    /// Print every event, and leave out the seeds that always run.
+    #[arg(long)]
+    verbose: bool,
+}
+
+impl Options {
+    fn seeds(&self) -> impl Iterator<Item = u64> {
+        let (begun, count) = (Instant::now(), self.seeds.unwrap_or(self.seconds.map_or(1_000, |_| u64::MAX)));
+        let in_time = (0..count).take_while(move |_| self.seconds.is_none_or(|max| begun.elapsed().as_secs() < max));
+        KEPT_SEEDS.iter().copied().filter(|_| !self.verbose).chain(in_time.map(|index| self.seed.wrapping_add(index)))
+    }
+}
+
+/// Plays the schedules. Returns false if a promise was broken, or a mutation was not caught.
+pub(crate) fn run(options: &Options) -> anyhow::Result<bool> {
+    let can_mutate = mutation::IS_AVAILABLE && cfg!(panic = "unwind");
+    anyhow::ensure!(can_mutate || !options.mutations, "--mutations needs a build in the dev profile");
+    let is_kept = play_all(options) && (!options.mutations || catch_mutations(options));
+    drop(std::panic::take_hook());
+    Ok(is_kept)
+}
+
+fn play_all(options: &Options) -> bool {
+    let (begun, mut played, mut totals) = (Instant::now(), 0, Counts::default());
+    for seed in options.seeds() {
+        // The hook also runs in a build whose panics end the process.
+        std::panic::set_hook(Box::new(move |panic| {
+            println!("FAILED: {panic}\nto repeat: ouzel-sim replicas --seed {seed} --seeds 1 --verbose");
+            println!("add the seed to KEPT_SEEDS in {}", file!());
+        }));
+        let play = || {
+            let outcome = schedule::play(seed, options.verbose);
+            if seed.is_multiple_of(REPLAY_STRIDE) {
+                assert_eq!(outcome, schedule::play(seed, false), "a seed has two outcomes");
+            }
+            outcome.0
+        };
+        let Ok(counts) = std::panic::catch_unwind(play) else { return false };
+        counts.into_iter().for_each(|(name, count)| *totals.entry(name).or_default() += count);
+        played += 1;
+    }
+    let totals: Vec<_> = totals.iter().map(|(name, count)| format!("{count} {name}")).collect();
+    println!("{played} schedules in {:.1?}: {}; every promise held", begun.elapsed(), totals.join(", "));
+    true
+}
+
+fn catch_mutations(options: &Options) -> bool {
+    std::panic::set_hook(Box::new(|_| {}));
+    let play = |seed, rule| {
+        mutation::set(rule);
+        std::panic::catch_unwind(|| schedule::play(seed, false))
+    };
+    let mut are_caught = true;
+    for rule in RULES {
+        let failure = options.seeds().find_map(|seed| Some((seed, play(seed, Some(rule)).err()?)));
+        if let Some((seed, panic)) = failure.filter(|(seed, _)| play(*seed, None).is_ok()) {
+            let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
+            println!("{rule:?}: caught by seed {seed}: {}", text.and_then(|text| text.lines().next()).unwrap_or(""));
+        } else {
+            println!("FAILED: the mutation of {rule:?} was not caught");
+            are_caught = false;
+        }
+    }
+    mutation::set(None);
+    are_caught
+}

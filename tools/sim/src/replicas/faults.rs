@@ -1,0 +1,122 @@
+//! The faults of a schedule, and the changes of its members. Each fault ends by itself.
+
+use ouzel_broker_core::replica::{Replica, ReplicaConfig};
+use ouzel_protocol::SetId;
+
+use super::node::{Disk, Node};
+use super::world::{Event, NODES_MAX, World};
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Fault {
+    /// A process ends, and its port refuses connections.
+    Kill,
+    /// A node falls silent and loses its memory.
+    PowerCut,
+    /// All nodes lose power.
+    Blackout,
+    /// A node hands over and stops.
+    Retire,
+    Freeze,
+    /// A node takes no records, as with a full disk.
+    Unfit,
+    StallDisk,
+    /// A connection breaks.
+    Reset,
+    /// One direction of a connection delivers nothing.
+    Cut,
+    /// All connections of a node break.
+    Isolate,
+    /// A node comes back with an empty data directory.
+    Empty,
+}
+
+impl Fault {
+    pub(super) const ALL: [Self; 11] = [
+        Self::Kill,
+        Self::PowerCut,
+        Self::Blackout,
+        Self::Retire,
+        Self::Freeze,
+        Self::Unfit,
+        Self::StallDisk,
+        Self::Reset,
+        Self::Cut,
+        Self::Isolate,
+        Self::Empty,
+    ];
+}
+
+/// Lets a fault hit a node, often the leader.
+pub(super) fn inject(world: &mut World, fault: Fault) {
+    let count = world.nodes.len();
+    let node = world.leader().filter(|_| world.dice.chance(40)).unwrap_or_else(|| world.dice.index(count));
+    let (peer, until) = (world.dice.index(count), world.now + world.dice.outage());
+    if !world.is_awake(node) {
+        return;
+    }
+    world.log(node, format_args!("fault {fault:?}, peer {peer}, until {until}"));
+    match fault {
+        Fault::Kill => restart(world, node, true),
+        Fault::PowerCut => restart(world, node, false),
+        Fault::Blackout if world.dice.chance(25) => (0..count).for_each(|node| restart(world, node, false)),
+        Fault::Retire => {
+            world.change(node, Replica::retire);
+            world.at(until, node, Event::Stop);
+        }
+        Fault::Freeze => world.process(node).frozen_until = until,
+        Fault::Unfit => world.process(node).unfit_until = until,
+        Fault::StallDisk => world.process(node).disk_stalled_until = until,
+        Fault::Reset => reset(world, node, peer, until),
+        Fault::Cut => world.links[node][peer].cut_until = until.max(world.links[node][peer].cut_until),
+        Fault::Isolate => (0..count).for_each(|peer| reset(world, node, peer, until)),
+        Fault::Empty if can_lose_a_disk(world) => {
+            restart(world, node, true);
+            register(world, node);
+            let emptied = &mut world.nodes[node];
+            (emptied.config.id, emptied.plan) = (world.membership.id(node), world.membership.plan());
+            emptied.disk = Disk::default();
+            world.history.count("emptied directories");
+        }
+        Fault::Blackout | Fault::Empty => {}
+    }
+}
+
+/// Adds a node, if the set is that of the metadata.
+pub(super) fn grow(world: &mut World) {
+    let node = world.nodes.len();
+    if world.membership.set == SetId::METADATA && node < NODES_MAX {
+        register(world, node);
+        let config = ReplicaConfig { id: world.membership.id(node), ..world.nodes[0].config };
+        world.nodes.push(Node::new(config, world.membership.plan()));
+        world.after_outage(node, Event::Start);
+        world.history.count("joins");
+    }
+}
+
+fn register(world: &mut World, node: usize) {
+    world.membership.register(node);
+    (0..world.nodes.len()).for_each(|peer| world.after_outage(peer, Event::LearnPlan));
+}
+
+/// Returns whether all planned members have the whole log. A set of one or two voters needs all of its disks.
+fn can_lose_a_disk(world: &mut World) -> bool {
+    let Some(leader) = world.leader() else { return false };
+    let replica = &world.process(leader).replica;
+    let (members, lag) = (replica.members().clone(), replica.last() - replica.committed() + replica.lag_entries());
+    members.voters.len() >= 3 && lag == 0 && world.membership.is_reached(&members)
+}
+
+fn restart(world: &mut World, node: usize, is_refusing: bool) {
+    if world.nodes[node].process.is_some() {
+        world.crash(node, is_refusing);
+        world.after_outage(node, Event::Start);
+    }
+}
+
+fn reset(world: &mut World, node: usize, peer: usize, until: u64) {
+    for (from, to) in [(node, peer), (peer, node)] {
+        let link = &mut world.links[from][to];
+        link.queue.truncate(world.dice.index(link.queue.len() + 1));
+        link.down_until = until;
+    }
+}
