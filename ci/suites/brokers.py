@@ -17,6 +17,8 @@ from suites import wire
 from suites.program import Child
 
 READY_WITHIN_S = STOPPED_WITHIN_S = COMMAND_WITHIN_S = 120
+# Ports that this process has given to brokers, which may not listen yet.
+GIVEN_PORTS = set()
 
 
 def free_ports(count=1):
@@ -27,11 +29,14 @@ def free_ports(count=1):
         end = int(given.read().split()[0])
     while True:
         first = random.randrange(end // 2, end - count)
+        if GIVEN_PORTS.intersection(range(first, first + count)):
+            continue
         probes = []
         try:
             for port in range(first, first + count):
                 probes.append(socket.socket())
                 probes[-1].bind(("127.0.0.1", port))
+            GIVEN_PORTS.update(range(first, first + count))
             return first
         except OSError:
             continue
@@ -69,17 +74,24 @@ class Broker(Child):
     def start(self):
         """Starts the broker. Returns the seconds until it is ready."""
         started = time.monotonic()
+        self.spawn()
+        self.wait_until_ready()
+        return time.monotonic() - started
+
+    def spawn(self):
         command = (["taskset", "-c", str(self.cpus)] if self.cpus is not None else []) + self.command()
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(list(map(str, command)), stdout=subprocess.PIPE if self.says_ready else log, stderr=log,
                                             stdin=subprocess.PIPE, cwd=self.directory)
+
+    def wait_until_ready(self):
+        started = time.monotonic()
         while not self.is_ready():
             if self.process.poll() is not None:
                 raise RuntimeError(f"the broker ended with {self.process.returncode} before it was ready; its log: {self.log}")
             if time.monotonic() - started > READY_WITHIN_S:
                 self.kill()
                 raise RuntimeError(f"the broker is not ready after {READY_WITHIN_S} s; its log: {self.log}")
-        return time.monotonic() - started
 
     def is_ready(self):
         time.sleep(0.01)

@@ -2,11 +2,14 @@
 it.
 """
 import collections
+import contextlib
 import functools
 import time
 
 import confluent_kafka
 from confluent_kafka import TopicPartition, admin
+
+from suites import wire
 
 WITHIN_S = 90
 
@@ -19,27 +22,36 @@ STARTING = (confluent_kafka.KafkaError.COORDINATOR_LOAD_IN_PROGRESS, confluent_k
 def of_group(method):
     """Repeats a request about a group until its coordinator is ready."""
     @functools.wraps(method)
-    def asked(*words):
+    def asked(client, *words):
         end = time.monotonic() + WITHIN_S
         while True:
             try:
-                return method(*words)
+                return method(client, *words)
             except confluent_kafka.KafkaException as error:
                 if error.args[0].code() not in STARTING or time.monotonic() > end:
                     raise
                 time.sleep(0.1)
+                if error.args[0].code() == confluent_kafka.KafkaError.NOT_COORDINATOR:
+                    client.reconnect()
     return asked
 
 
 class Client:
-    def __init__(self, bootstrap):
-        self.bootstrap = bootstrap
+    def __init__(self, bootstrap, replicas=1):
+        self.bootstrap, self.replicas = bootstrap, replicas
         # Otherwise the library reports each lost connection, also when a check kills the broker. Without rebootstrap:
         # after the loss of its last broker, librdkafka 2.16 would use a coordinator that it has given up, and every
         # request about a group would time out.
         self.settings = {"bootstrap.servers": bootstrap, "log_level": 2, "reconnect.backoff.max.ms": 500,
                          "metadata.recovery.strategy": "none"}
+        # Replaced admin clients stay, because other threads may wait for their responses.
+        self.admins = []
+        self.reconnect()
+
+    def reconnect(self):
+        """Replaces the admin client, which caches the coordinator of a group and keeps waiting for a dead one."""
         self.admin = admin.AdminClient(self.settings)
+        self.admins.append(self.admin)
 
     def send(self, topic, records, **settings):
         """Produces records, each a dictionary with a `value` and optionally a `key`, `partition` and `timestamp`.
@@ -62,7 +74,7 @@ class Client:
                                          "auto.offset.reset": "earliest", **settings})
 
     def create(self, topic, partitions=1, **config):
-        only(self.admin.create_topics([admin.NewTopic(topic, partitions, 1, config=config)]))
+        only(self.admin.create_topics([admin.NewTopic(topic, partitions, self.replicas, config=config)]))
 
     def grow(self, topic, partitions):
         only(self.admin.create_partitions([admin.NewPartitions(topic, partitions)]))
@@ -139,6 +151,8 @@ class Client:
     @of_group
     def committed(self, group):
         """Returns all committed offsets of a group: place -> [offset, metadata]."""
+        if self.replicas > 1:
+            return committed_in_cluster(self.bootstrap, group)
         found = only(self.admin.list_consumer_group_offsets([confluent_kafka.ConsumerGroupTopicPartitions(group)], request_timeout=WITHIN_S))
         return {f"{p.topic}/{p.partition}": [p.offset, p.metadata] for p in found.topic_partitions}
 
@@ -159,6 +173,24 @@ class Client:
         found = only(self.admin.describe_consumer_groups([group], request_timeout=WITHIN_S))
         return found.state.name, {member.client_id: sorted(f"{p.topic}/{p.partition}" for p in
                                   (member.assignment.topic_partitions if member.assignment else [])) for member in found.members}
+
+
+def committed_in_cluster(bootstrap, group):
+    """Asks each node for the offsets of a group until one coordinates it. The admin client of librdkafka 2.16 can crash
+    in this request after the coordinator has moved.
+    """
+    end = time.monotonic() + WITHIN_S
+    while time.monotonic() < end:
+        for address in bootstrap.split(","):
+            with contextlib.suppress(ConnectionRefusedError), wire.Client(address) as client:
+                found, error = client.all_committed(group)
+                if not error:
+                    # confluent-kafka commits the metadata with the NUL of a C string.
+                    return {place: [offset, metadata.removesuffix("\0") or None] for place, (offset, metadata) in found.items()}
+                if error not in wire.NO_COORDINATOR_HERE:
+                    raise wire.Refused(f"OffsetFetch of group {group} has error {error}")
+        time.sleep(0.1)
+    raise RuntimeError(f"group {group} has no coordinator for {WITHIN_S} s")
 
 
 def only(futures):

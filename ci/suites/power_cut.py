@@ -10,7 +10,7 @@ import json
 import os
 import re
 
-from suites import command
+from suites import command, vdisk
 from suites.results import Steps
 
 # Mutations that the rounds with a real broker must notice.
@@ -49,7 +49,7 @@ def main():
     if not asked.real_only:
         mutate(asked, steps) if asked.mutations else simulate(asked, steps)
     if not asked.simulated_only:
-        why = vdisk_missing()
+        why = vdisk.missing()
         if why:
             steps.skip(f"real power cuts: {why}", len(REAL_MUTATIONS) if asked.mutations else asked.real_rounds + 2 * asked.faults)
         elif asked.mutations:
@@ -76,20 +76,6 @@ def report(output):
         return json.loads(output.rstrip().rpartition("\n")[2])
     except ValueError:
         return {}
-
-
-def vdisk_missing():
-    """Returns the reason why this machine can have no disk whose power can be cut (tools/vdisk), or None."""
-    if os.geteuid() != 0:
-        return "this needs root, to mount file systems"
-    if not os.path.exists("/dev/fuse") or not os.path.exists("/dev/loop-control"):
-        return "this machine has no /dev/fuse or no loop devices"
-    with open("/proc/filesystems") as known:
-        if "ext4" not in known.read().split():
-            return "this kernel has no ext4"
-    if command.prepared("install_programs", "mkfs.ext4:e2fsprogs", "losetup:mount") is None:
-        return "mkfs.ext4 (e2fsprogs) or losetup (mount) is missing"
-    return None
 
 
 def cut(asked, steps):

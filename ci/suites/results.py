@@ -144,12 +144,12 @@ class Cells(Results):
         return super().end()
 
 
-def until(expected, look, within_s=WITHIN_S):
+def until(expected, look, within_s=WITHIN_S, every_s=0.2):
     """Returns the first result of `look` that equals `expected`, or the last result before the time limit."""
     end = time.monotonic() + within_s
     found = look()
     while found != expected and time.monotonic() < end:
-        time.sleep(0.2)
+        time.sleep(every_s)
         found = look()
     return found
 

@@ -1,19 +1,22 @@
 """Runs every test with one command, from a clean clone of this repository on a Debian or Ubuntu machine.
 
 With one build in the dev profile: cargo test --workspace (unit, integration and doc tests), the checks of the structure
-(ci/deps), and the short forms of the other suites. Installs a C compiler (apt-get), the pinned toolchain (rustup) and
+(ci/deps), the simulators of replication, and the short forms of the other suites.
+
+Installs a C compiler (apt-get), the pinned toolchain (rustup) and
 Kafka's clients (see ci/clients) when they are missing. The last line, alone, is `N passed, N failed, N skipped`; the
 exit code is 0 only when nothing failed. CARGO_TARGET_DIR is honoured.
 """
 import os
 
-from suites import command
+from suites import command, soak
 from suites.results import Steps
 
 # After this many seconds the other suites are skipped. The whole run must end within 25 minutes on 2 cores.
-SUITES_START_S_MAX = 1080
+SUITES_START_S_MAX = 1260
 # Command, time limit, and words. The tests come first, so that a slow machine skips these and not the tests.
-SUITES = [("clients", 420), ("groups", 300), ("log-life", 300), ("ecosystem", 240, "--short"), ("console", 300), ("stall", 240, "--short"),
+SUITES = [("cluster", 240, "--rounds", 3, "--only", "confluent-kafka", "--only", "native"),
+          ("clients", 420), ("groups", 300), ("log-life", 300), ("ecosystem", 240, "--short"), ("console", 300), ("stall", 240, "--short"),
           ("crash", 300, "--rounds", 6), ("bit-rot", 300, "--short"), ("power-cut", 300, "--rounds", 20)]
 
 
@@ -52,10 +55,16 @@ def main():
         if steps.step("build of binaries and examples", "cargo", "build", "--quiet", "--locked", "--workspace", "--bins", "--examples", "--tests",
                       *features):
             os.environ["CI_PREBUILT"] = "yes"
+        # The tests mostly wait, so the simulators run meanwhile.
+        simulated = executor == executors[0] and "CI_PREBUILT" in os.environ and soak.simulate_meanwhile(["--seeds", 1000, "--mutations"], ["--seeds", 1000])
         steps.cargo_test("cargo test --workspace", *features)
         if executor == "own" and steps.seconds() <= start_s_max:
             # This builds only the runtime again, so the tests for every executor cost little.
             steps.cargo_test("cargo test -p ouzel-runtime", "--features", "glommio", "--test", "glommio", "--test", "many_sockets", "--test", "signals")
+        for title, child in simulated or []:
+            steps.heading(title)
+            print(child.communicate()[0], end="")
+            steps.check(child.returncode == 0, "every seed passes")
         for suite in SUITES:
             smoke(*suite, on=f" on {executor}")
     smoke("unit", 420)

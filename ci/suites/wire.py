@@ -6,6 +6,10 @@ import struct
 
 PRODUCE, FETCH, METADATA, OFFSET_COMMIT, OFFSET_FETCH, FIND_COORDINATOR, API_VERSIONS = 0, 1, 3, 8, 9, 10, 18
 OFFSET_OUT_OF_RANGE, CORRUPT_MESSAGE = 1, 2
+# LEADER_NOT_AVAILABLE and NOT_LEADER_OR_FOLLOWER.
+NO_LEADER_HERE = (5, 6)
+# COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE and NOT_COORDINATOR.
+NO_COORDINATOR_HERE = (14, 15, 16)
 WITHIN_MS = 60_000
 
 # The table of CRC-32C for one byte at a time.
@@ -113,7 +117,8 @@ class Reader:
 
 class Client:
     def __init__(self, address, within_s=WITHIN_MS / 1000):
-        host, _, port = address.rpartition(":")
+        """Connects to an address, or to the first of a list."""
+        host, _, port = address.partition(",")[0].rpartition(":")
         self.socket = socket.create_connection((host, int(port)), timeout=within_s)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
@@ -154,19 +159,23 @@ class Client:
 
     def partitions(self):
         """Returns every (topic, partition)."""
-        reader = self.call(METADATA, 1, struct.pack(">i", -1))
+        return sorted(self.leaders())
+
+    def leaders(self, topic=None):
+        """Returns (topic, partition) -> id of the leader, for one topic or for all."""
+        reader = self.call(METADATA, 1, array([text(topic)]) if topic else struct.pack(">i", -1))
         for _ in reader.rows():
             reader.take("i"), reader.text(), reader.take("i"), reader.text()
         reader.take("i")
-        found = []
+        found = {}
         for _ in reader.rows():
             _, name, _ = reader.take("h"), reader.text(), reader.take("b")
             for _ in reader.rows():
-                _, index, _ = reader.take("hii")
+                _, index, leader = reader.take("hii")
                 for _ in range(2):
                     reader.bytes(4 * reader.take("i"))
-                found.append((name, index))
-        return sorted(found)
+                found[name, index] = leader
+        return found
 
     def create(self, topic):
         """Creates a topic: requests its metadata until a record is taken."""
@@ -187,14 +196,23 @@ class Client:
         self.socket.sendall(frame)
         self.expect_produced()
 
+    def produced(self):
+        """Receives a produce response. Returns (error, offset)."""
+        return self.receive().only_row().take("ihq")[1:]
+
     def expect_produced(self):
-        _, error = self.receive().only_row().take("ih")
+        error, _ = self.produced()
         if error:
             raise Refused(f"records are refused with error {error}")
 
     def fetch(self, topic, partition, offset):
         """Returns (error, high watermark, records)."""
-        reader = self.ask(fetch_request(topic, 1 << 20, partition, offset))
+        self.socket.sendall(fetch_request(topic, 1 << 20, partition, offset))
+        return self.fetched()
+
+    def fetched(self):
+        """Receives a fetch response. Returns the same as `fetch`."""
+        reader = self.receive()
         reader.take("ihi")
         _, error, high, _, _ = reader.only_row().take("ihqqq")
         reader.bytes(16 * reader.take("i"))
@@ -207,11 +225,29 @@ class Client:
         reader.take("i")
         return reader.take("h")
 
+    def coordinator(self, group):
+        """Returns the id of the node that coordinates a group."""
+        error, node = self.call(FIND_COORDINATOR, 0, text(group)).take("hi")
+        if error:
+            raise Refused(f"group {group} has no coordinator: error {error}")
+        return node
+
     def commit(self, group, topic, offset, note):
         """Commits an offset of partition 0. Returns the error."""
         row = struct.pack(">iq", 0, offset) + text(note)
         body = text(group) + struct.pack(">i", -1) + text("") + struct.pack(">q", -1) + array([text(topic) + array([row])])
         return self.call(OFFSET_COMMIT, 2, body).only_row().take("ih")[1]
+
+    def all_committed(self, group):
+        """Returns all committed offsets of a group (place -> [offset, metadata]), and the error."""
+        reader, found, failed = self.call(OFFSET_FETCH, 2, text(group) + struct.pack(">i", -1)), {}, 0
+        for _ in reader.rows():
+            topic = reader.text()
+            for _ in reader.rows():
+                partition, offset = reader.take("iq")
+                found[f"{topic}/{partition}"] = [offset, reader.text()]
+                failed = reader.take("h") or failed
+        return found, reader.take("h") or failed
 
     def committed(self, group, topic):
         """Returns (offset, error) of partition 0."""

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Callable
 
-from suites.bars import samples as take
+from suites.bars import cluster, samples as take
 
 # A core with a higher share of use is the bottleneck (docs/rules.md M1).
 BOUND_SHARE = 0.9
@@ -33,7 +33,7 @@ class Bar:
     judge: Callable
 
 
-SAMPLES = take.SAMPLES
+SAMPLES = take.SAMPLES | cluster.SAMPLES
 
 
 def median(rounds, pick):
@@ -242,6 +242,36 @@ def judge_compaction(rounds):
     return verdict(ratio >= 1 and added <= 128 * 2**20, text)
 
 
+def judge_cluster_latency(rounds):
+    ratio = median(rounds, lambda s: s["three-nodes"]["p99_us"] / s["one-node"]["p99_us"])
+    three, one = ([samples[name]["p99_us"] / 1000 for samples in rounds] for name in ("three-nodes", "one-node"))
+    spread = max(one) / min(one)
+    text = f"{ratio:.2f} (p99 {statistics.median(three):.1f} ms, one node {statistics.median(one):.1f}, spread {spread:.1f} x)"
+    return Verdict("void", text) if spread > REFERENCE_SPREAD_MAX else verdict(ratio <= 2, text)
+
+
+def judge_cluster_stalls(rounds):
+    """Counts only if the same stalls raise the p99 of a single node above the limit. Otherwise noise hides them."""
+    ratio, control = (median(rounds, lambda s, at=at: s[at]["with_us"] / s["three-nodes-stalls"]["without_us"])
+                      for at in ("three-nodes-stalls", "one-node-stalls"))
+    shown = [median(rounds, lambda s, name=name, at=at: s[name][at]) / 1000
+             for name in ("three-nodes-stalls", "one-node-stalls") for at in ("with_us", "without_us")]
+    text = "{:.2f} (p99 {:.1f} ms with, {:.1f} without; one node {:.1f} and {:.1f})".format(ratio, *shown)
+    return Verdict("void", text) if control <= 1.5 else verdict(ratio <= 1.5, text)
+
+
+def judge_cluster_cpu(rounds):
+    ratio = median(rounds, lambda s: s["three-nodes"]["cpu_s_per_gb"] / s["one-node"]["cpu_s_per_gb"])
+    three, one = (median(rounds, lambda s, at=at: s[at]["cpu_s_per_gb"]) for at in ("three-nodes", "one-node"))
+    rate = median(rounds, lambda s: s["three-nodes"]["mb_per_s"])
+    return verdict(ratio <= 3.5, f"{ratio:.2f} ({three:.2f} of {one:.2f} s/GB at {rate:.0f} MB/s)")
+
+
+def judge_cluster_partitions(rounds):
+    idle, seconds, count = (median(rounds, lambda s, at=at: s["three-nodes-partitions"][at]) for at in ("idle_cpu", "fail_over_s", "partitions"))
+    return verdict(idle < 0.02 and seconds < 2.0, f"{idle:.2%} idle on the busiest node, {count:.0f} partitions fail over in {seconds:.2f} s")
+
+
 BARS = [
     Bar("partitions-1024", ">= 0.8 x one partition", ("produce-1", "produce-1024"), judge_compared("produce-1024", "produce-1", 0.8)),
     Bar("partitions-10000", ">= 0.5 x one partition", ("produce-1", "produce-10000"), judge_compared("produce-10000", "produce-1", 0.5)),
@@ -270,4 +300,8 @@ BARS = [
     Bar("partitions", "10,000 added < 10 s", ("partitions",), judge_partitions),
     Bar("clean-up", "produce p99 <= 1.5 x without", ("clean-up",), judge_clean_up),
     Bar("compaction", ">= 200 MB/s or fio copy / 2, 128 MiB", ("fio-copy", "compaction"), judge_compaction),
+    Bar("cluster-latency", "p99 <= 2 x one node", ("one-node", "three-nodes"), judge_cluster_latency),
+    Bar("cluster-stalls", "p99 <= 1.5 x without", ("one-node-stalls", "three-nodes-stalls"), judge_cluster_stalls),
+    Bar("cluster-cpu", "<= 3.5 x CPU/GB of one node", ("one-node", "three-nodes"), judge_cluster_cpu),
+    Bar("cluster-partitions", "< 2 % idle, fail-over < 2 s", ("three-nodes-partitions",), judge_cluster_partitions),
 ]

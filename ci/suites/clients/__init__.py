@@ -11,7 +11,7 @@ import os
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from suites import brokers, command, hosts, install
+from suites import brokers, command, hosts, install, nodes
 from suites.clients import features, matrix, native, table
 from suites.results import Cells
 
@@ -35,7 +35,11 @@ def arguments():
     parser.add_argument("--record", action="store_true", help="write the outcomes as the expected ones (expected.json)")
     parser.add_argument("--kills", type=int, default=5, help="default: 5")
     parser.add_argument("--seed", type=int, help="the seed of an earlier run with --kill")
-    return parser.parse_args()
+    parser.add_argument("--nodes", type=int, choices=[1, 3], default=1, help="3: a cluster of ouzel, and topics with three replicas")
+    asked = parser.parse_args()
+    if asked.nodes > 1 and (asked.broker != "ouzel" or asked.record or asked.kill):
+        parser.error("--nodes excludes --broker, --record and --kill; ci/cluster kills nodes")
+    return asked
 
 
 def main():
@@ -59,6 +63,8 @@ def main():
                 kill.run(asked, broker, results)
             else:
                 run(asked, installed, broker, results, directory)
+            if isinstance(broker, nodes.Cluster):
+                broker.wait_until_whole()
         finally:
             broker.stop()
     return results.end()
@@ -69,7 +75,7 @@ def broker_of(asked, binary, jars, directory):
         return brokers.Running(asked.bootstrap)
     if asked.broker == "kafka":
         return brokers.Kafka(jars, directory)
-    return brokers.Ouzel(binary, directory) if binary else brokers.Started(directory)
+    return nodes.ouzel(binary, directory, asked.nodes) if binary else brokers.Started(directory)
 
 
 def run(asked, installed, broker, results, logs):
@@ -79,7 +85,9 @@ def run(asked, installed, broker, results, logs):
             continue
         try:
             kind, words, environment = recipe()
-            client = kind(name, words, logs, broker.bootstrap, environment)
+            # A client gets the address of one node, and must find the others.
+            client = kind(name, words, logs, broker.bootstrap.rpartition(",")[2], environment)
+            client.nodes = asked.nodes
             client.start()
         except install.Unavailable as why:
             results.skip(f"{name}: {why}")
@@ -101,7 +109,7 @@ def run(asked, installed, broker, results, logs):
         count, codec_count = (100_000, 2_000) if asked.all else (10_000, 500)
         if not asked.feature or "matrix" in asked.feature:
             matrix.run(clients, helper, results, prefix, base, count, codec_count, logs)
-            if isinstance(broker, brokers.Ouzel):
+            if isinstance(broker, (brokers.Ouzel, nodes.Cluster)):
                 native.run(broker, helper, results, prefix, base)
             print(f"everything read by everyone after {time.monotonic() - started:.0f} s")
         run_features(asked, clients, results, prefix, base, logs)
@@ -111,7 +119,7 @@ def run(asked, installed, broker, results, logs):
     print(f"done after {time.monotonic() - started:.0f} s\n")
     shown = table.shown(results.cells)
     print(shown)
-    if asked.all and not asked.only and not asked.feature and not asked.bootstrap and asked.broker == "ouzel":
+    if asked.all and not asked.only and not asked.feature and not asked.bootstrap and asked.broker == "ouzel" and asked.nodes == 1:
         table.write(shown, DIFFERS)
 
 
@@ -121,7 +129,7 @@ def helper_of(clients, logs, name):
     """
     first = next((c for c in clients if c.name == "confluent-kafka"), None) or next(c for c in clients if c.profile == "full")
     helper = type(first)(first.name, first.command[:-1], logs, first.bootstrap, first.environment)
-    helper.log = os.path.join(logs, f"helper-{name}.log")
+    helper.log, helper.nodes = os.path.join(logs, f"helper-{name}.log"), first.nodes
     helper.start()
     return helper
 
@@ -157,6 +165,7 @@ def run_features(asked, clients, results, prefix, base, logs):
                      if differs["feature"] == name and client.name in differs["clients"]]
             if wanted is not None:
                 wanted = wanted | {differs["step"]: differs["clients"][client.name] for _, differs in known}
+                wanted = {step: features.on_cluster(name, outcome, asked.nodes) for step, outcome in wanted.items()}
             if not can:
                 results.cells.setdefault((client.name, name), "–")
             elif wanted is None:

@@ -30,6 +30,8 @@ class Steps:
         has that outcome, because earlier changes may not be visible yet (Kafka announces a change of a topic a moment
         after its response).
         """
+        if verb == "create":
+            arguments.setdefault("replicas", self.helper.nodes)
         for attempt in range(20):
             response = self.client.call(verb, **arguments)
             outcome = self.outcome(response, show)
@@ -59,7 +61,7 @@ class Steps:
     def made(self, topic, partitions=2, **configs):
         """Creates a topic for the next steps. The helper creates it, because the creation is not under test."""
         spelled = {name.replace("_", "."): value for name, value in configs.items()}
-        response = self.helper.call("create", topic=topic, partitions=partitions, configs=spelled)
+        response = self.helper.call("create", topic=topic, partitions=partitions, replicas=self.helper.nodes, configs=spelled)
         if "error" in response:
             self.outcomes["topic made for it"] = self.outcome(response, str)
             return
@@ -81,6 +83,19 @@ def done(_):
     return "done"
 
 
+def partition_rows(found):
+    return [[p["id"], p["replicas"], p["isr"], p["leader"] >= 0] for p in found["partitions"]]
+
+
+def on_cluster(name, outcome, nodes):
+    """Converts an outcome of a feature on one broker to the outcome on a cluster: more brokers and more replicas."""
+    if name != "list and describe" or isinstance(outcome, (str, bool)):
+        return outcome
+    if isinstance(outcome, dict):
+        return outcome | {"brokers": outcome["brokers"] * nodes}
+    return [[index, replicas * nodes, in_sync * nodes, has_leader] for index, replicas, in_sync, has_leader in outcome]
+
+
 @feature
 def create(s):
     t = s.topic()
@@ -91,7 +106,7 @@ def create(s):
     s.step("the name ..", "create", done, topic="..", partitions=1)
     s.step("a name that differs by . for _", "create", done, topic=t.replace("-", "."), partitions=1)
     s.step("0 partitions", "create", done, topic=t + "-none", partitions=0)
-    s.step("2 replicas on one broker", "create", done, topic=t + "-two", partitions=1, replicas=2)
+    s.step("more replicas than brokers", "create", done, topic=t + "-two", partitions=1, replicas=s.helper.nodes + 1)
     s.step("unknown config", "create", done, topic=t + "-odd", partitions=1, configs={"no.such.thing": "1"})
     s.step("config out of range", "create", done, topic=t + "-range", partitions=1, configs={"max.message.bytes": "-1"})
     s.step("default count of partitions", "create", done, topic=t + "-default", partitions=-1, replicas=-1)
@@ -101,9 +116,8 @@ def create(s):
 def list_and_describe(s):
     s.made(s.topic(), 3)
     s.step("the topic is listed", "list", lambda names: s.topic() in names)
-    s.step("its partitions", "describe", lambda found: [[p["id"], p["replicas"], p["isr"], p["leader"] >= 0] for p in found["partitions"]],
-           topic=s.topic())
-    s.step("a topic that is not there", "describe", topic=s.topic("-absent"))
+    s.step("its partitions", "describe", partition_rows, topic=s.topic())
+    s.step("a topic that is not there", "describe", partition_rows, topic=s.topic("-absent"))
     s.step("the cluster", "cluster")
 
 

@@ -24,9 +24,9 @@ def run(clients, helper, results, prefix, base, count, codec_count, logs):
 
 
 def one(producer, codec, topic, readers, helper, results, base, seed, count, logs):
-    made = producer.call("create", topic=topic, partitions=PARTITIONS)
+    made = producer.call("create", topic=topic, partitions=PARTITIONS, replicas=helper.nodes)
     if "unsupported" in made:
-        made = helper.call("create", topic=topic, partitions=PARTITIONS)
+        made = helper.call("create", topic=topic, partitions=PARTITIONS, replicas=helper.nodes)
     settle(helper, topic)
     response = producer.call("produce", topic=topic, count=count, seed=seed, base=base, partitions=PARTITIONS, codec=codec,
                           profile=producer.profile) if "ok" in made else made

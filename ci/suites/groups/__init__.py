@@ -11,7 +11,7 @@ import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor
 
-from suites import brokers, command, hosts, install, wire
+from suites import brokers, command, hosts, install, nodes, wire
 from suites.groups import self_test
 from suites.results import Cells, Results, table
 
@@ -37,7 +37,12 @@ def arguments():
     parser.add_argument("--broker", choices=["ouzel", "kafka"], default="ouzel", help="kafka: Apache Kafka, which is installed from its jars")
     parser.add_argument("--rounds", type=int, default=10, help="kills with --kill (default: 10)")
     parser.add_argument("--seed", type=int, help="the seed of an earlier run with --kill")
-    return parser, parser.parse_args()
+    parser.add_argument("--nodes", type=int, choices=[1, 3], default=1, help="3: a cluster of ouzel; --kill then hits the coordinator "
+                        "of a group, and the groups must recover before that node returns")
+    asked = parser.parse_args()
+    if asked.nodes > 1 and asked.broker != "ouzel":
+        parser.error("--nodes excludes --broker")
+    return parser, asked
 
 
 def main():
@@ -68,6 +73,8 @@ def main():
         print(f"{broker.name} at {broker.bootstrap}, ready after {broker.start():.2f} s; logs: {directory}")
         try:
             Run(asked, installed, broker, results, directory).play()
+            if asked.nodes > 1:
+                broker.wait_until_whole()
         finally:
             broker.stop()
     return results.end()
@@ -79,7 +86,7 @@ def broker_of(asked, jars, directory):
     # A broker without the new protocol does not have its settings either.
     known = subprocess.run([asked.ouzel, "config", "--explain"], stdout=subprocess.PIPE, text=True, check=True).stdout
     # Two shards, so that a coordinator and its topics can be on different shards.
-    return brokers.Ouzel(asked.ouzel, directory, shards=2, settings={name: value for name, value in SETTINGS.items() if name in known})
+    return nodes.ouzel(asked.ouzel, directory, asked.nodes, shards=2, settings={name: value for name, value in SETTINGS.items() if name in known})
 
 
 class Run:
@@ -89,7 +96,7 @@ class Run:
         from suites import kafka
         from suites.groups import scenarios, stage
         self.asked, self.installed, self.broker, self.results, self.logs = asked, installed, broker, results, logs
-        self.kafka, self.scenarios, self.stage = kafka.Client(broker.bootstrap), scenarios, stage
+        self.kafka, self.scenarios, self.stage = kafka.Client(broker.bootstrap, asked.nodes), scenarios, stage
         self.clients = {}
         with wire.Client(broker.bootstrap) as client:
             self.offers_consumer = CONSUMER_GROUP_HEARTBEAT in client.apis()

@@ -1,7 +1,7 @@
 """ci/groups --kill: the broker is killed with -9 at random moments, in the middle of rebalances and commits. It is
 started again with the same data and port, while the members of its groups go on. After the restart every acknowledged
 commit must be there, and no committed offset may go back. The groups must recover, and in the end every record must be
-processed.
+processed. In a cluster, the coordinator of a group is killed, and all of this must hold before that node returns.
 """
 import random
 import time
@@ -27,31 +27,56 @@ def run(asked, clients, broker, kafka, results):
     groups = [Group(client, kafka, random.Random(seed + at), results) for at, client in enumerate(clients)]
     chance = random.Random(seed - 1)
     try:
-        rounds(asked.rounds, groups, broker, chance)
+        rounds(asked.rounds, fail_over if asked.nodes > 1 else restart, groups, broker, chance)
     finally:
         for group in groups:
             group.stage.end()
 
 
-def rounds(count, groups, broker, chance):
+def rounds(count, play, groups, broker, chance):
     for group in groups:
         group.began()
     for number in range(1, count + 1):
-        doing = [group.change() for group in groups]
-        moment_s, down_s = chance.random() * MOMENT_S_MAX, chance.random() * DOWN_S_MAX
-        time.sleep(moment_s)
-        broker.kill()
-        time.sleep(down_s)
-        ready_s = broker.start()
-        for group in groups:
-            group.compare(number)
-        began = time.monotonic()
-        for group in groups:
-            group.recovered(number)
-        print(f"round {number}: {', '.join(doing)}; killed {moment_s * 1000:.0f} ms later, down {down_s:.2f} s, ready after {ready_s:.2f} s, "
-              f"groups recovered after {time.monotonic() - began:.1f} s")
+        print(f"round {number}: {play(number, groups, broker, chance)}")
     for group in groups:
         group.ended()
+
+
+def restart(number, groups, broker, chance):
+    """Plays a round with one broker. Returns its description."""
+    killed = kill(groups, broker, chance)
+    down_s = chance.random() * DOWN_S_MAX
+    time.sleep(down_s)
+    ready_s = broker.start()
+    return f"{killed}, down {down_s:.2f} s, ready after {ready_s:.2f} s, groups recovered after {recover(number, groups):.1f} s"
+
+
+def fail_over(number, groups, cluster, chance):
+    """Plays a round with a cluster. Returns its description."""
+    node = cluster.coordinator(chance.choice(groups).stage.group)
+    killed = kill(groups, node, chance)
+    cluster.wait_for_successors(node)
+    groups[0].stage.kafka.reconnect()
+    recovered_s = recover(number, groups)
+    return f"{killed}, groups recovered without node {node.id} after {recovered_s:.1f} s, back in sync after {cluster.start():.2f} s"
+
+
+def kill(groups, broker, chance):
+    """Kills a broker during a change of each group. Returns a description."""
+    doing, moment_s = [group.change() for group in groups], chance.random() * MOMENT_S_MAX
+    time.sleep(moment_s)
+    broker.kill()
+    return f"{', '.join(doing)}; killed {moment_s * 1000:.0f} ms later"
+
+
+def recover(number, groups):
+    """Checks the commits and waits for the groups. Returns the seconds until they have recovered."""
+    began = time.monotonic()
+    for group in groups:
+        group.compare(number)
+    for group in groups:
+        group.recovered(number)
+    return time.monotonic() - began
 
 
 class Group:

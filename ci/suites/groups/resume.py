@@ -3,6 +3,8 @@ has one group that lives through the restart, and one that leaves before it and 
 """
 from concurrent.futures import ThreadPoolExecutor
 
+from suites import nodes
+
 NAME = "resume"
 
 
@@ -63,4 +65,7 @@ def play(plays, broker, judge):
     step(before)
     broker.stop()
     broker.start()
+    if isinstance(broker, nodes.Cluster):
+        # If a coordinator moves later, a member may repeat records whose commit was refused.
+        broker.wait_for_preferred_leaders()
     step(after)

@@ -28,7 +28,9 @@ import java.util.TreeMap;
 import java.util.TreeSet;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
+import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.TimeUnit;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.AlterConfigOp;
@@ -68,6 +70,7 @@ public class JavaClient {
     static final long OFFSET_WAIT_S = 8;
     static String bootstrap;
     static Admin admin;
+    static Stream stream;
 
     static class Unsupported extends RuntimeException {
         Unsupported(String what) {
@@ -122,6 +125,11 @@ public class JavaClient {
                 thread.start();
                 return null;
             }
+            case "stream":
+                stream = new Stream(c);
+                return null;
+            case "stream_end":
+                return stream.end();
             case "close":
                 MEMBERS.get(c.path("name").asText()).closing = true;
                 return null;
@@ -423,6 +431,56 @@ public class JavaClient {
             return Map.of("count", count, "content", hex.formatHex(content.digest()), "times", hex.formatHex(times.digest()));
         }
     }
+
+    // The producer and the consumer of ci/cluster. cluster/ledger.py describes their ledger.
+    static class Stream {
+        final List<TopicPartition> places = new ArrayList<>();
+        final ScheduledExecutorService clock = Executors.newSingleThreadScheduledExecutor();
+        final KafkaProducer<byte[], byte[]> producer;
+        final PrintStream ledger;
+        int turns;
+
+        Stream(JsonNode c) throws Exception {
+            for (int p = 0; p < c.path("partitions").asInt(); p++) places.add(new TopicPartition(c.path("topic").asText(), p));
+            ledger = new PrintStream(new FileOutputStream(c.path("ledger").asText(), true));
+            Map<String, Object> more = c.hasNonNull("timeout_ms") ? Map.of("request.timeout.ms", c.path("timeout_ms").asInt()) : Map.of();
+            producer = new KafkaProducer<>(settings(more), new ByteArraySerializer(), new ByteArraySerializer());
+            clock.scheduleWithFixedDelay(this::produce, 0, c.path("turn_ms").asLong(), TimeUnit.MILLISECONDS);
+            new Thread(this::consume).start();
+        }
+
+        void produce() {
+            byte[] number = text("" + turns++);
+            for (TopicPartition place : places)
+                producer.send(new ProducerRecord<>(place.topic(), place.partition(), null, number), (placed, error) -> {
+                    if (error == null) note("acked", place.partition(), number, placed.offset());
+                    else ledger.println("failed " + error);
+                });
+        }
+
+        void consume() {
+            try (var consumer = consumer()) {
+                consumer.assign(places);
+                for (TopicPartition place : places) consumer.seek(place, 0);
+                while (true)
+                    for (var found : consumer.poll(Duration.ofSeconds(1))) note("read", found.partition(), found.value(), found.offset());
+            } catch (RuntimeException error) {
+                ledger.println("failed " + error);
+            }
+        }
+
+        void note(String event, int partition, byte[] number, long offset) {
+            ledger.println(event + " " + partition + " " + new String(number, StandardCharsets.UTF_8) + " " + offset + " " + System.nanoTime());
+        }
+
+        int end() throws Exception {
+            clock.shutdown();
+            clock.awaitTermination(WAIT_S, TimeUnit.SECONDS);
+            producer.close();
+            return turns;
+        }
+    }
+
     // A member of a group. member.py describes its ledger.
     static class Member implements Runnable, ConsumerRebalanceListener {
         final String name;

@@ -1,6 +1,7 @@
 """confluent-kafka, which uses librdkafka. Arguments: bootstrap address."""
 import functools
 import sys
+import threading
 import time
 
 import confluent_kafka
@@ -162,6 +163,14 @@ class Verbs(Members):
         kind, timestamp = message.timestamp()
         return {"offset": message.offset(), "time_type": {1: "create", 2: "append"}.get(kind), "timestamp": timestamp}
 
+    def do_stream(self, **settings):
+        self.stream = Stream(**settings)
+
+    def do_stream_end(self):
+        self.stream.ending.set()
+        self.stream.producing.join()
+        return self.stream.turns
+
     def member(self, settings, ledger, closing):
         consumer = Consumer(configuration(settings))
 
@@ -221,6 +230,43 @@ class Verbs(Members):
         consumer.close()
         if ledger.owned:
             ledger.owns([])
+
+
+class Stream:
+    """The producer and the consumer of ci/cluster. cluster/ledger.py describes their ledger."""
+
+    def __init__(self, topic, partitions, turn_ms, ledger, timeout_ms):
+        self.topic, self.partitions, self.turn_s, self.ledger = topic, range(partitions), turn_ms / 1000, open(ledger, "ab", buffering=0)
+        self.turns, self.ending = 0, threading.Event()
+        # A successful connection does not reset this back-off. It would grow to 10 s over the rounds.
+        common = {"bootstrap.servers": BOOTSTRAP, "reconnect.backoff.max.ms": 500}
+        early = {"socket.timeout.ms": timeout_ms} if timeout_ms else {}
+        self.producer = Producer({**common, **early, "enable.idempotence": True})
+        self.consumer = Consumer({**common, "group.id": "never-joined", "enable.auto.commit": False, "auto.offset.reset": "error"})
+        self.producing = threading.Thread(target=self.produce, daemon=True)
+        self.producing.start()
+        threading.Thread(target=self.consume, daemon=True).start()
+
+    def produce(self):
+        while not self.ending.is_set():
+            for partition in self.partitions:
+                self.producer.produce(self.topic, b"%d" % self.turns, partition=partition, on_delivery=functools.partial(self.note, "acked"))
+            self.turns += 1
+            due = time.monotonic() + self.turn_s
+            while (left_s := due - time.monotonic()) > 0.001:
+                self.producer.poll(left_s)
+        self.producer.flush()
+
+    def consume(self):
+        self.consumer.assign([TopicPartition(self.topic, partition, 0) for partition in self.partitions])
+        while True:
+            if (message := self.consumer.poll(1)) is not None:
+                self.note("read", message.error(), message)
+
+    def note(self, event, error, message):
+        offset = -1 if message.offset() is None else message.offset()
+        line = f"failed {error}" if error else f"{event} {message.partition()} {int(message.value())} {offset} {time.monotonic_ns()}"
+        self.ledger.write(f"{line}\n".encode())
 
 
 def only(futures):

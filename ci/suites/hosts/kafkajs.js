@@ -6,6 +6,7 @@
 const { createHash } = require('crypto')
 const fs = require('fs')
 const readline = require('readline')
+const { setTimeout: sleep } = require('timers/promises')
 const { Kafka, CompressionTypes, CompressionCodecs, ConfigResourceTypes, Partitioners, logLevel } = require('kafkajs')
 const Cluster = require('kafkajs/src/cluster')
 const { createLogger } = require('kafkajs/src/loggers')
@@ -28,9 +29,9 @@ CompressionCodecs[CompressionTypes.ZSTD] = () => ({
 })
 const CODECS = { none: 0, gzip: 1, snappy: 2, lz4: 3, zstd: 4 }
 
-const bootstrap = process.argv[2]
+const brokers = process.argv[2].split(',')
 const onStderr = () => ({ namespace, level, log }) => process.stderr.write(JSON.stringify({ namespace, level, ...log }) + '\n')
-const common = { brokers: [bootstrap], logLevel: logLevel.INFO, logCreator: onStderr, retry: { retries: 4 } }
+const common = { brokers, logLevel: logLevel.INFO, logCreator: onStderr, retry: { retries: 4 } }
 const kafka = new Kafka({ clientId: 'clients', ...common })
 const admin = kafka.admin()
 
@@ -93,7 +94,7 @@ class Unsupported extends Error {}
 async function withCluster(work) {
   const cluster = new Cluster({
     logger: createLogger({ level: logLevel.INFO, logCreator: onStderr }), retry: common.retry, offsets: new Map(),
-    socketFactory: defaultSocketFactory(), brokers: [bootstrap], clientId: 'clients', connectionTimeout: 5000,
+    socketFactory: defaultSocketFactory(), brokers, clientId: 'clients', connectionTimeout: 5000,
     requestTimeout: 30000, enforceRequestTimeout: true, metadataMaxAge: 300000, allowAutoTopicCreation: false,
     maxInFlightRequests: null, isolationLevel: 0,
   })
@@ -119,6 +120,8 @@ async function fetchFrom(cluster, topic, partition, offset) {
 const verbs = {
   start: async settings => inBackground(start(settings), settings.name),
   close: async ({ name }) => inBackground(close(name), name),
+  stream: async settings => { endStream = await stream(settings); return null },
+  stream_end: () => endStream(),
   hello: async () => ({ name: 'kafkajs', version: require('kafkajs/package.json').version, codecs: ['gzip', 'snappy', 'lz4', 'zstd'] }),
 
   create: async ({ topic, partitions, replicas = 1, configs = {} }) => {
@@ -229,11 +232,73 @@ const verbs = {
   }),
 }
 
+let endStream
+
+// Starts the producers and consumers of ci/cluster. cluster/ledger.py describes their ledger. Returns a function that
+// ends the producers.
+async function stream({ topic, partitions, turn_ms, ledger, timeout_ms }) {
+  const file = fs.openSync(ledger, 'a')
+  const note = (...words) => fs.writeSync(file, `${words.join(' ')} ${process.hrtime.bigint()}\n`)
+  const failed = error => note('failed', error)
+  const retry = { initialRetryTime: 100, maxRetryTime: 250, retries: Number.MAX_SAFE_INTEGER }
+  const client = new Kafka({ ...common, retry, ...(timeout_ms ? { requestTimeout: timeout_ms } : {}) })
+  let turns = 0
+  let ending = false
+  const clock = setInterval(() => turns++, turn_ms)
+
+  // kafkajs has no queue of records. It keeps their order only if each call waits for the previous one.
+  async function produce(partition) {
+    const producer = client.producer({ idempotent: true, retry })
+    await producer.connect()
+    for (let next = 0; !ending || next < turns; await sleep(2 * turn_ms)) {
+      const messages = []
+      while (next < turns) messages.push({ partition, value: String(next++) })
+      if (messages.length === 0) continue
+      const [placed] = await persist(() => producer.send({ topic, messages }))
+      messages.forEach(({ value }, index) => note('acked', partition, value, Number(placed.baseOffset) + index))
+    }
+  }
+
+  const consume = partition => withCluster(async cluster => {
+    await cluster.addTargetTopic(topic)
+    for (let at = 0; ;) {
+      for (const { value, offset } of await persist(() => fetchFrom(cluster, topic, partition, at), () => cluster.refreshMetadata())) {
+        note('read', partition, value, offset)
+        at = Number(offset) + 1
+      }
+    }
+  })
+
+  const all = [...Array(partitions).keys()]
+  const producing = all.map(partition => produce(partition).catch(failed))
+  all.forEach(partition => consume(partition).catch(failed))
+  return async () => {
+    clearInterval(clock)
+    ending = true
+    await Promise.all(producing)
+    return turns
+  }
+}
+
+// Repeats a call until it succeeds, or until the broker responds with an error that is not retriable.
+async function persist(call, repair = async () => {}) {
+  for (;;) {
+    try {
+      return await call()
+    } catch (error) {
+      if (codeOf(error) !== null && !error.retriable) throw error
+      process.stderr.write(`${error}\n`)
+      await sleep(100)
+      await repair().catch(error => process.stderr.write(`${error}\n`))
+    }
+  }
+}
+
 const members = new Map()
 
 // Starts a member of a group. member.py describes its ledger.
 async function start(settings) {
-  const kafka = new Kafka({ clientId: settings.name, brokers: [bootstrap], logLevel: logLevel.INFO, logCreator: onStderr,
+  const kafka = new Kafka({ clientId: settings.name, brokers, logLevel: logLevel.INFO, logCreator: onStderr,
     retry: { initialRetryTime: 100, maxRetryTime: 500, retries: 60 } })
   const consumer = kafka.consumer({ groupId: settings.group, sessionTimeout: settings.session_ms, heartbeatInterval: 500,
     rebalanceTimeout: 10000, maxWaitTimeInMs: 100, metadataMaxAge: 5000 })

@@ -1,0 +1,136 @@
+"""The samples that compare three nodes with one. Each node has one shard. Nodes and generator share all cores, so the
+rates are far below saturation. ci/cluster --bars measures the gaps of a fail-over under load."""
+
+import collections
+import contextlib
+import os
+import struct
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor, wait
+from functools import partial
+
+from suites import command, nodes, vdisk, wire
+from suites.bars.run import Missing
+
+TOPIC = "load"
+# 1,000 requests a second with acks=all.
+LIGHT = ["--batch-bytes", 1024, "--rate", 1000, "--warmup", 1]
+# 50 MB a second.
+HEAVY = ["--batch-bytes", "64KiB", "--rate", 50_000]
+# Records of 1 KiB that fill the journal three times (rule M2).
+WARM_UP_RECORDS = 3 * 64 * 1024
+STALL_MS, STALL_SHARE = 20, 0.02
+MANY = 10_000
+FAIL_OVER_S_MAX = 30
+
+
+@contextlib.contextmanager
+def started(machine, count, partitions, on_vdisks=False):
+    """Starts `count` nodes, with a topic that has a replica on each. Topics with one replica bypass replication."""
+    if on_vdisks and (why := vdisk.missing()):
+        raise Missing(why)
+    program = on_vdisks and command.built("ouzel-vdisk", "ouzel-vdisk", "dist")
+    try:
+        with tempfile.TemporaryDirectory(prefix="data-", dir=machine.directory) as directory, contextlib.ExitStack() as stack:
+            disks = [stack.enter_context(vdisk.Disk(program, os.path.join(directory, f"disk-{number}"), "--memory"))
+                     for number in range(count) if on_vdisks]
+            cluster = stack.enter_context(nodes.Cluster(machine.binary, directory, count, disks, settings=vdisk.SETTINGS))
+            cluster.run("topic", "create", TOPIC, "--partitions", partitions)
+            cluster.wait_until_whole()
+            yield cluster
+    except RuntimeError as error:
+        raise Missing(str(error)) from error
+
+
+def produce(machine, cluster, *words):
+    report = machine.bench("produce", "--topic", TOPIC, "--bootstrap", cluster.native, *words)
+    if report["errors"]:
+        raise Missing(f"{report['errors']} errors, first: {report['first_error']}")
+    return report
+
+
+def warm_up(machine, cluster):
+    produce(machine, cluster, "--batch-bytes", "64KiB", "--in-flight", 48, "--records", 4096 if machine.is_quick else WARM_UP_RECORDS)
+
+
+def cpu_during(cluster, work):
+    """Returns the result of a call, and the CPU seconds that each node used meanwhile."""
+    before = [node.cpu_s() for node in cluster.nodes]
+    result = work()
+    return result, [node.cpu_s() - earlier for node, earlier in zip(cluster.nodes, before)]
+
+
+def loads(count, machine, _):
+    """Measures the latency of a light load, and the CPU time of a heavy one. Each of three nodes leads a partition."""
+    with started(machine, count, 3) as cluster:
+        warm_up(machine, cluster)
+        light = produce(machine, cluster, *LIGHT, "--seconds", machine.seconds)
+        heavy, cpu_s = cpu_during(cluster, lambda: produce(machine, cluster, *HEAVY, "--seconds", machine.seconds))
+    return {"p50_us": light["p50_us"], "p99_us": light["p99_us"], "cpu_s_per_gb": sum(cpu_s) / (heavy["bytes"] / 1e9), "mb_per_s": heavy["mb_per_s"]}
+
+
+def stalls(count, machine, _):
+    """Measures the light load without and with stalls of the leader's disk. The topic has one partition: with more
+    leaders, less than 1 % of the requests would meet a stall."""
+    with started(machine, count, 1, on_vdisks=True) as cluster, ThreadPoolExecutor(1) as pool:
+        load = partial(produce, machine, cluster, *LIGHT, "--seconds", machine.seconds)
+        without = load()
+        disk, during = cluster.node(cluster.nodes[0].leaders(TOPIC)[0]).disk, pool.submit(load)
+        while not wait([during], STALL_MS / 1000 * (1 / STALL_SHARE - 1)).done:
+            # The delay is withdrawn before the first slow flush ends, so that only this flush is slow.
+            disk.send(f"latency flushes {STALL_MS}")
+            time.sleep(0.75 * STALL_MS / 1000)
+            disk.send("latency flushes 0")
+        return {"without_us": without["p99_us"], "with_us": during.result()["p99_us"]}
+
+
+def many_partitions(machine, _):
+    """Measures idle nodes with a record in each partition. Then kills a node, and measures the time until each of its
+    partitions has acknowledged another record."""
+    with started(machine, 3, MANY) as cluster:
+        produce_to_each(cluster, range(MANY))
+        time.sleep(1)
+        _, cpu_s = cpu_during(cluster, lambda: time.sleep(machine.seconds))
+        # The first node leads the metadata as well.
+        victim = cluster.nodes[0]
+        led = [partition for partition, leader in victim.leaders(TOPIC).items() if leader == victim.id]
+        if not led:
+            raise Missing(f"node {victim.id} leads no partition")
+        killed = time.monotonic()
+        victim.kill()
+        produce_to_each(cluster, led)
+        return {"idle_cpu": max(cpu_s) / machine.seconds, "fail_over_s": time.monotonic() - killed, "partitions": len(led)}
+
+
+def produce_to_each(cluster, partitions):
+    """Sends a record to the leader of each partition, until all are acknowledged."""
+    left, deadline = set(partitions), time.monotonic() + FAIL_OVER_S_MAX
+    while left:
+        if time.monotonic() > deadline:
+            raise Missing(f"{len(left)} partitions take no record within {FAIL_OVER_S_MAX} s")
+        leaders, led = cluster.nodes[-1].leaders(TOPIC), collections.defaultdict(list)
+        for partition in left:
+            led[leaders.get(partition)].append(partition)
+        for node in cluster.nodes:
+            if node.runs() and led[node.id]:
+                left.difference_update(acknowledged(node, led[node.id]))
+
+
+def acknowledged(node, partitions):
+    """Sends one request with a record for each partition. Returns the partitions that have no error."""
+    batch = wire.batch(b"one")
+    rows = wire.array([struct.pack(">ii", partition, len(batch)) + batch for partition in partitions])
+    with wire.Client(node.bootstrap) as client:
+        reader = client.call(wire.PRODUCE, 3, struct.pack(">hhi", -1, -1, wire.WITHIN_MS) + wire.array([wire.text(TOPIC) + rows]))
+    reader.take("i"), reader.text()
+    return [partition for partition, error, *_ in (reader.take("ihqq") for _ in reader.rows()) if not error]
+
+
+SAMPLES = {
+    "one-node": partial(loads, 1),
+    "three-nodes": partial(loads, 3),
+    "one-node-stalls": partial(stalls, 1),
+    "three-nodes-stalls": partial(stalls, 3),
+    "three-nodes-partitions": many_partitions,
+}

@@ -1,0 +1,102 @@
+"""The faults of ci/cluster. Each is a context: the node is away during the block, and can be started afterwards."""
+import contextlib
+import signal
+import time
+
+from suites import wire
+
+# The topic of the suite's own requests.
+PROBE = "probe"
+SUCCESSOR_WITHIN_S = 30
+# Longest wait of a power cut for the next write or flush.
+CUT_WITHIN_MS = 200
+
+
+@contextlib.contextmanager
+def kill(cluster, node, chance):
+    node.kill()
+    yield
+
+
+@contextlib.contextmanager
+def term(cluster, node, chance):
+    if not node.stop():
+        raise RuntimeError(f"node {node.id} ended with {node.process.returncode} after SIGTERM; its log: {node.log}")
+    yield
+
+
+@contextlib.contextmanager
+def power_cut(cluster, node, chance):
+    node.disk.send(f"cut on {chance.choice(['write', 'flush'])} {CUT_WITHIN_MS}")
+    lose_power([node])
+    yield
+    node.disk.send("power-on")
+
+
+@contextlib.contextmanager
+def blackout(cluster, node, chance):
+    """Cuts the power of all nodes, so that no record survives in memory. The others return before the leader."""
+    others = [other for other in cluster.nodes if other is not node]
+    others[0].disk.send(f"cut on flush {CUT_WITHIN_MS}")
+    for other in [*others[1:], node]:
+        other.disk.send("cut")
+    lose_power(cluster.nodes)
+    for other in others:
+        other.disk.send("power-on")
+        other.spawn()
+    for other in others:
+        other.wait_until_ready()
+    yield
+    node.disk.send("power-on")
+
+
+def lose_power(nodes):
+    """Kills nodes whose disks are dead. Their exit codes do not count: a node may have noticed its disk first."""
+    for node in nodes:
+        node.kill()
+        node.process = None
+
+
+@contextlib.contextmanager
+def stop(cluster, node, chance):
+    """Freezes a node, and checks that it is fenced: it refuses requests that are in its sockets when it wakes."""
+    with contextlib.ExitStack() as stack:
+        clients = {partition: [stack.enter_context(wire.Client(node.bootstrap)) for _ in range(2)] for partition in led_by(node)}
+        for client in sum(clients.values(), []):
+            client.apis()
+        node.process.send_signal(signal.SIGSTOP)
+        yield
+        for partition, (producer, consumer) in clients.items():
+            offset = produce_elsewhere(cluster, node, partition)
+            producer.socket.sendall(wire.produce_request(PROBE, wire.batch(b"stale"), partition))
+            # The frozen node lacks this offset. OFFSET_OUT_OF_RANGE would make a consumer go back.
+            consumer.socket.sendall(wire.fetch_request(PROBE, 1 << 20, partition, offset + 1))
+        node.process.send_signal(signal.SIGCONT)
+        for partition, (producer, consumer) in clients.items():
+            errors = producer.produced()[0], consumer.fetched()[0]
+            if not set(errors) <= set(wire.NO_LEADER_HERE):
+                raise RuntimeError(f"node {node.id} is not fenced: produce and fetch of {PROBE}/{partition} have the errors {errors}")
+
+
+def led_by(node):
+    return [partition for partition, leader in node.leaders(PROBE).items() if leader == node.id]
+
+
+def produce_elsewhere(cluster, away, partition, topic=PROBE):
+    """Offers a record to the other nodes in turn, until one of them acknowledges it. Returns its offset."""
+    deadline = time.monotonic() + SUCCESSOR_WITHIN_S
+    while time.monotonic() < deadline:
+        cluster.expect_running(but=[away])
+        for node in cluster.nodes:
+            if node is not away:
+                with wire.Client(node.bootstrap) as client:
+                    client.socket.sendall(wire.produce_request(topic, wire.batch(b"probe"), partition))
+                    error, offset = client.produced()
+                if not error:
+                    return offset
+        time.sleep(0.01)
+    raise RuntimeError(f"{topic}/{partition} has no leader {SUCCESSOR_WITHIN_S} s after node {away.id} went away")
+
+
+FAULTS = {"kill": kill, "stop": stop, "term": term, "power-cut": power_cut, "blackout": blackout}
+NEED_DISKS = ("power-cut", "blackout")

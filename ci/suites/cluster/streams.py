@@ -1,0 +1,54 @@
+"""The clients of ci/cluster. Each runs one stream (ledger.py) through all rounds."""
+import os
+import time
+
+from suites.cluster.ledger import Ledger
+from suites.nodes import LOOK_S
+from suites.results import until
+
+TURN_MS = 40
+# Time limit for a client to go on after a fault. Only a failed run reaches it.
+WITHIN_S = 30
+
+
+class Stream:
+    """A host program with its ledger. Its topic has the name of the client."""
+
+    def __init__(self, host, partitions, directory):
+        self.host, self.name, self.partitions = host, host.name, partitions
+        self.ledger, self.path, self.position = Ledger(partitions), os.path.join(directory, f"{host.name}.ledger"), 0
+
+    def start(self, timeout_ms):
+        """Starts the load. If `timeout_ms` is None, the client keeps its default timeouts."""
+        self.host.start()
+        self.call("stream", topic=self.name, partitions=self.partitions, turn_ms=TURN_MS, ledger=self.path, timeout_ms=timeout_ms)
+
+    def call(self, verb, **arguments):
+        response = self.host.call(verb, WITHIN_S, **arguments)
+        if "ok" not in response:
+            raise RuntimeError(f"{self.name}, {verb}: {response}")
+        return response["ok"]
+
+    def current(self):
+        """Returns the ledger with all lines that the host has written."""
+        with open(self.path, errors="replace") as file:
+            file.seek(self.position)
+            self.ledger.add(file.read())
+            self.position = file.tell()
+        return self.ledger
+
+    def wait_for(self, kind, since):
+        """Waits until each partition has an event of this kind after a time."""
+        if silent := until([], lambda: self.current().silent(kind, since), WITHIN_S, LOOK_S):
+            raise RuntimeError(f"{self.name}: no record of the partitions {silent} was {kind} for {time.monotonic() - since:.0f} s; "
+                               f"failures: {self.ledger.failed[:1]}; its log: {self.host.log}")
+
+    def end(self):
+        self.turns = self.call("stream_end")
+
+    def faults(self, kafka):
+        """Reads the topic of an ended stream with a new consumer. Returns rule -> violations."""
+        found = kafka.messages(self.name)
+        logs = [[(int(message.value()), message.offset()) for message in found[partition]] for partition in range(self.partitions)]
+        until(True, lambda: all(len(read) >= len(log) for read, log in zip(self.current().read, logs)), WITHIN_S, LOOK_S)
+        return self.ledger.faults(logs, self.turns)

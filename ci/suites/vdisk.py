@@ -1,0 +1,55 @@
+"""A disk with ext4 that can stall or lose its power under a real process: tools/vdisk as a child process."""
+import os
+import socket
+import subprocess
+
+from suites import command
+from suites.program import Child
+
+# Settings with which a broker fits on such a disk.
+SETTINGS = {"journal.bytes.max": "64MiB"}
+
+
+class Disk(Child):
+    """A disk that is mounted during a `with` block. All files on it must be closed before the block ends."""
+
+    def __init__(self, program, directory, *flags):
+        self.command = [program, "run", "--stop-with-stdin", "--size", "4GiB", "--dir", directory, *map(str, flags)]
+        self.mount, self.control = os.path.join(directory, "mnt"), os.path.join(directory, "control")
+
+    def __enter__(self):
+        # In a process group of its own, the disk outlives Ctrl-C until the brokers on it have ended.
+        self.process = subprocess.Popen(self.command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True)
+        if not self.process.stdout.readline().startswith(b"ouzel-vdisk ready"):
+            raise RuntimeError("ouzel-vdisk did not create a disk; see its error above")
+        return self
+
+    def __exit__(self, *_):
+        self.stop()
+
+    def ask_to_end(self):
+        self.process.stdin.close()
+
+    def send(self, line):
+        """Runs a command of `ouzel-vdisk send`. Returns the response."""
+        with socket.socket(socket.AF_UNIX) as connection, connection.makefile() as responses:
+            connection.connect(self.control)
+            connection.sendall(f"{line}\n".encode())
+            status, _, rest = responses.readline().strip().partition(" ")
+        if status != "ok":
+            raise RuntimeError(f"the disk refused `{line}`: {rest}")
+        return rest
+
+
+def missing():
+    """Returns the reason why this machine can have no such disk, or None."""
+    if os.geteuid() != 0:
+        return "this needs root, to mount file systems"
+    if not os.path.exists("/dev/fuse") or not os.path.exists("/dev/loop-control"):
+        return "this machine has no /dev/fuse or no loop devices"
+    with open("/proc/filesystems") as known:
+        if "ext4" not in known.read().split():
+            return "this kernel has no ext4"
+    if command.prepared("install_programs", "mkfs.ext4:e2fsprogs", "losetup:mount") is None:
+        return "mkfs.ext4 (e2fsprogs) or losetup (mount) is missing"
+    return None
