@@ -347,7 +347,8 @@ impl<'a> Run<'a> {
 
     /// Writes the records that stay into a new segment, and makes it durable.
     async fn write(&mut self, group: &[Segment], new: SegmentId) -> Result<Written, StorageError> {
-        let mut output = Output::new(Rc::clone(self.core), self.core.segments.create_apart(new).await?);
+        let mut output =
+            Output::new(Rc::clone(self.core), self.core.segments.create_apart(new).await?, self.dirty_bytes);
         for segment in group {
             let mut reader = self.read(segment).await?;
             while let Some(batch) = reader.next().await? {

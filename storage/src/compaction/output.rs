@@ -2,6 +2,7 @@
 //! it is part of the log. Owner shard.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use ouzel_protocol::{BatchHeader, Offset};
 use ouzel_runtime::TailChunk;
@@ -9,14 +10,19 @@ use ouzel_runtime::TailChunk;
 use crate::block_checksums;
 use crate::config::{BLOCK, SEGMENT_WRITE_BYTES_MAX};
 use crate::core::Core;
-use crate::error::StorageError;
+use crate::error::{During, StorageError};
 use crate::partition::{BatchRef, Slices, align_up};
 use crate::segment::{Growth, OpenSegment};
+
+/// Size of a write while somebody appends. The fsync of the next commit makes the disk flush these bytes too.
+const BESIDE_TAIL_BYTES: usize = 64 * 1024;
 
 /// A segment that is being written.
 pub(super) struct Output {
     core: Rc<Core>,
     open: OpenSegment,
+    /// Bytes that the whole run has to compact.
+    backlog_bytes: u64,
     /// Bytes in the file.
     written: u64,
     /// Bytes that are not in the file yet.
@@ -36,11 +42,12 @@ pub(super) struct Written {
 }
 
 impl Output {
-    pub(super) fn new(core: Rc<Core>, open: OpenSegment) -> Self {
+    pub(super) fn new(core: Rc<Core>, open: OpenSegment, backlog_bytes: u64) -> Self {
         let end_offset = open.id.base;
         Self {
             core,
             open,
+            backlog_bytes,
             written: 0,
             chunk: TailChunk::with_capacity(SEGMENT_WRITE_BYTES_MAX),
             batches: Vec::new(),
@@ -70,13 +77,18 @@ impl Output {
     }
 
     async fn write(&mut self) -> Result<(), StorageError> {
+        if self.core.background.is_tail_busy() {
+            // A read and a write do not fit into one gap between commits.
+            self.core.background.pause(Duration::ZERO, self.backlog_bytes).await;
+        }
         let turn = self.core.background.turn().await;
-        let next = TailChunk::with_capacity(turn.bytes(SEGMENT_WRITE_BYTES_MAX));
+        let next =
+            TailChunk::with_capacity(if turn.is_beside_tail() { BESIDE_TAIL_BYTES } else { SEGMENT_WRITE_BYTES_MAX });
         let chunk = std::mem::replace(&mut self.chunk, next);
         let piece = chunk.slice(0..chunk.len());
         let checksums = block_checksums::of_bytes(&piece);
         let parts: Slices = [piece].into_iter().collect();
-        self.open.write(self.written, parts, &checksums, 0, &self.batches, Growth::Exact).await?;
+        self.open.write(self.written, parts, &checksums, 0, &self.batches, Growth::Steps).await?;
         self.core.background.spend(chunk.len() as u64);
         self.written += chunk.len() as u64;
         self.batches.clear();
@@ -90,6 +102,8 @@ impl Output {
             self.chunk.append(&[0; BLOCK][..(align_up(bytes) - bytes) as usize]);
             self.write().await?;
         }
+        // The file has grown in steps.
+        self.open.data.truncate(self.written).await.during("trim segment", &self.open.path)?;
         self.open.sync().await?;
         Ok(Written { bytes, end_offset: self.end_offset, max_timestamp: self.max_timestamp })
     }
