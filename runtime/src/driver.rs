@@ -32,8 +32,9 @@ pub(crate) struct SimFile(pub(crate) u64);
 pub(crate) enum FileOp {
     /// Reads up to `bytes` bytes at `offset` into `buf`. The count is smaller only at the end of the file.
     Read { buf: ReadBuf, bytes: usize, offset: u64 },
-    /// Writes `buf[start..]` at `offset`, which already includes `start`. The count may be smaller.
-    Write { buf: WriteBuf, start: usize, offset: u64 },
+    /// Writes `buf[start..]` at `offset`, which already includes `start`. The count may be smaller. Only the ring
+    /// honours `is_synced`.
+    Write { buf: WriteBuf, start: usize, offset: u64, is_synced: bool },
     /// Makes the data and the size durable.
     Datasync,
     /// Makes the data and all metadata durable.

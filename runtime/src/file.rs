@@ -68,7 +68,24 @@ impl File {
     /// undefined, and it may be written again. Any other error of the disk is sticky: every later write and sync of
     /// this file fails with the same kind, because the content of the disk is unknown.
     pub async fn write_at(&self, buf: AlignedBuf, offset: u64) -> (io::Result<()>, AlignedBuf) {
-        let (result, buf) = self.inner.write_all(WriteBuf::Aligned(buf), offset).await;
+        self.write_aligned(buf, offset, false).await
+    }
+
+    /// Does the same as [`write_at`](Self::write_at), and makes these bytes durable in the same operation (RWF_DSYNC).
+    /// Unlike [`fdatasync`](Self::fdatasync), it promises nothing about earlier writes.
+    ///
+    /// # Errors
+    /// As [`write_at`](Self::write_at).
+    pub async fn write_synced_at(&self, buf: AlignedBuf, offset: u64) -> (io::Result<()>, AlignedBuf) {
+        match self.write_aligned(buf, offset, true).await {
+            // The simulator takes two steps, as a disk with a cache does. The power may fail between them.
+            (Ok(()), buf) if matches!(self.inner.handle, Handle::Sim(_)) => (self.fdatasync().await, buf),
+            written => written,
+        }
+    }
+
+    async fn write_aligned(&self, buf: AlignedBuf, offset: u64, is_synced: bool) -> (io::Result<()>, AlignedBuf) {
+        let (result, buf) = self.inner.write_all(WriteBuf::Aligned(buf), offset, is_synced).await;
         let WriteBuf::Aligned(buf) = buf else { unreachable!("a write gave back another kind of buffer") };
         (result, buf)
     }
@@ -162,7 +179,7 @@ impl fmt::Debug for File {
 }
 
 impl FileInner {
-    async fn write_all(self: &Rc<Self>, buf: WriteBuf, offset: u64) -> (io::Result<()>, WriteBuf) {
+    async fn write_all(self: &Rc<Self>, buf: WriteBuf, offset: u64, is_synced: bool) -> (io::Result<()>, WriteBuf) {
         if let Err(error) = check_aligned(buf.as_ptr(), buf.len(), offset).and_then(|()| self.check_failed()) {
             return (Err(error), buf);
         }
@@ -170,7 +187,7 @@ impl FileInner {
         let mut start = 0;
         let mut stalled = 0;
         while start < buf.len() {
-            let done = self.submit(FileOp::Write { buf, start, offset: offset + start as u64 }).await;
+            let done = self.submit(FileOp::Write { buf, start, offset: offset + start as u64, is_synced }).await;
             let FileBuf::Write(returned) = done.buf else {
                 unreachable!("a write gave back another operation's memory")
             };
@@ -231,7 +248,8 @@ impl FileInner {
             let end = begin + part.len();
             if end > written {
                 let rest = part.slice(written.max(begin) - begin..part.len());
-                let (result, _) = self.write_all(WriteBuf::Shared(rest), offset + written.max(begin) as u64).await;
+                let (result, _) =
+                    self.write_all(WriteBuf::Shared(rest), offset + written.max(begin) as u64, false).await;
                 result?;
             }
             begin = end;
@@ -286,8 +304,8 @@ impl FileInner {
     ) -> FileDone {
         match op {
             FileOp::Read { buf, bytes, offset } => self.read_on_ring(driver, buf, bytes, offset).await,
-            FileOp::Write { buf, start, offset } => {
-                let (result, buf) = driver.start(Op::write(self, buf, start, offset)).await;
+            FileOp::Write { buf, start, offset, is_synced } => {
+                let (result, buf) = driver.start(Op::write(self, buf, start, offset, is_synced)).await;
                 FileDone { result: result.map(|count| count as u64), buf: FileBuf::Write(buf) }
             }
             FileOp::Datasync => self.sync_on_ring(driver, FsyncFlags::DATASYNC).await,

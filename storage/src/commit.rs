@@ -1,10 +1,11 @@
 //! The commit loop: all entries that are queued while a commit is in flight become the next commit. Lives on the owner
 //! shard.
 //!
-//! Each commit is one aligned write. If a producer waits for the disk, an fdatasync follows at once. Commits that hold
+//! Each commit is one aligned write. Usually all its entries wait for the disk, and all earlier commits are durable. The
+//! write then syncs itself. Otherwise an fdatasync follows: at once if a producer waits for the disk. Commits that hold
 //! only `written` batches share an fdatasync, which ends within their flush interval if the disk is fast enough
-//! (`Pace`). `durable_index` covers a commit only after an fdatasync returned that was issued after the commit's write
-//! had completed (rule J2). A failed write or fdatasync poisons the log.
+//! (`Pace`). An fdatasync covers a commit only if it was issued after the commit's write had completed (rule J2). A
+//! failed write or fdatasync poisons the log.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -38,6 +39,15 @@ struct Unsynced {
     pace: Pace,
     sequence: u64,
     file: Option<JournalFile>,
+}
+
+impl Unsynced {
+    /// Returns whether the write of the commit that was just built can make all entries durable. That saves a round trip
+    /// through the kernel.
+    fn may_sync_with_write(&self) -> bool {
+        let is_mutated = [Mutation::NoFdatasync, Mutation::AckAtWrite].into_iter().any(mutation::is);
+        self.sequence == 0 && self.effects.iter().all(|effect| effect.sync_by.is_none()) && !is_mutated
+    }
 }
 
 /// Recent durations of a commit's write and of an fdatasync on this disk. Each is the longest one of late, and decays
@@ -139,7 +149,11 @@ async fn commit(
     let begun = core.shard.now();
     let built = core.journal.build_commit(&core.config, &mut image, &mut unsynced.effects, begun, core.shard.wall_ms());
     image.set_len(built.bytes);
-    let (written, image) = built.file.file.write_at(image, built.position).await;
+    let (is_synced, issued) = (unsynced.may_sync_with_write(), core.shard.now());
+    let (written, image) = match is_synced {
+        true => built.file.file.write_synced_at(image, built.position).await,
+        false => built.file.file.write_at(image, built.position).await,
+    };
     if let Err(error) = written {
         return (Err(StorageError::io("journal write", &built.file.path, error)), image);
     }
@@ -165,6 +179,9 @@ async fn commit(
     }
     // Entries take less room than their permits covered.
     core.admit_waiting();
+    if is_synced {
+        note_synced(core, unsynced, issued);
+    }
     (Ok(()), image)
 }
 
@@ -184,19 +201,25 @@ async fn ensure_room(core: &Rc<Core>, unsynced: &mut Unsynced) -> Result<(), Sto
     Ok(())
 }
 
-/// Issues one fdatasync. Then applies, in order, the effects of all entries that were written before it.
+/// Issues one fdatasync for all commits that were written.
 async fn sync(core: &Rc<Core>, unsynced: &mut Unsynced) -> Result<(), StorageError> {
-    let Some(journal_file) = unsynced.file.take() else { return Ok(()) };
+    let Some(journal_file) = &unsynced.file else { return Ok(()) };
     let issued = core.shard.now();
     if !mutation::is(Mutation::NoFdatasync) {
         journal_file.file.fdatasync().await.during("journal fdatasync", &journal_file.path)?;
     }
+    note_synced(core, unsynced, issued);
+    Ok(())
+}
+
+/// Applies, in order, the effects of all entries that were written. Their sync was `issued` at this time, and has ended.
+fn note_synced(core: &Rc<Core>, unsynced: &mut Unsynced, issued: Instant) {
     let ended = core.shard.now();
     core.meter.journal_sync.time(issued, ended);
     unsynced.pace.note_sync(ended - issued);
     core.meter.count(|stats| stats.fdatasyncs += 1);
     let sequence = std::mem::take(&mut unsynced.sequence);
-    unsynced.sync_by = None;
+    (unsynced.sync_by, unsynced.file) = (None, None);
     let mut durable_index = None;
     let mut effects = unsynced.effects.drain(..);
     loop {
@@ -213,7 +236,6 @@ async fn sync(core: &Rc<Core>, unsynced: &mut Unsynced) -> Result<(), StorageErr
         core.background.note_gap(ended);
     }
     core.flush_if_ready();
-    Ok(())
 }
 
 fn apply(core: &Rc<Core>, effect: Effect) {

@@ -131,10 +131,17 @@ impl Op<ReadBuf> {
 }
 
 impl Op<WriteBuf> {
-    /// Writes `buf[start..]` at `offset`.
-    pub(crate) fn write<F: DiskFile + 'static>(file: &Rc<F>, buf: WriteBuf, start: usize, offset: u64) -> Self {
-        let source = &buf[start..];
-        let entry = opcode::Write::new(fd(file), source.as_ptr(), length(source.len())).offset(offset).build();
+    /// Writes `buf[start..]` at `offset`. With `is_synced`, completes when these bytes are durable.
+    pub(crate) fn write<F: DiskFile + 'static>(
+        file: &Rc<F>,
+        buf: WriteBuf,
+        start: usize,
+        offset: u64,
+        is_synced: bool,
+    ) -> Self {
+        let (source, flags) = (&buf[start..], if is_synced { libc::RWF_DSYNC } else { 0 });
+        let entry =
+            opcode::Write::new(fd(file), source.as_ptr(), length(source.len())).offset(offset).rw_flags(flags).build();
         // SAFETY: every kind of `WriteBuf` owns a block on the heap, and `source` is a part of it.
         unsafe { Self::new(entry, Memory::Write(buf), Owner::File(file.clone())) }
     }

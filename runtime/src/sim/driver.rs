@@ -288,7 +288,7 @@ fn file_request(file: FileId, op: FileOp, pace: Pace) -> (Request, FileBuf, u32)
         FileOp::Read { buf, bytes, offset } => {
             (Request::Read { file, offset, bytes }, FileBuf::Read(buf), pace.read_us)
         }
-        FileOp::Write { buf, start, offset } => {
+        FileOp::Write { buf, start, offset, .. } => {
             let bytes = buf[start..].into();
             (Request::Write { file, offset, bytes }, FileBuf::Write(buf), pace.write_us)
         }

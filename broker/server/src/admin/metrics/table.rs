@@ -108,9 +108,9 @@ metrics! {
     JOURNAL_BYTES = Counter "ouzel_journal_written_bytes_total" ["shard"] "Bytes written into the journal, padding included.";
     JOURNAL_COMMITS = Counter "ouzel_journal_commits_total" ["shard"] "Commits written.";
     COMMIT_BATCHES = CountHistogram "ouzel_journal_commit_batches" [] "Batches that one commit made durable together.";
-    JOURNAL_WRITE = SecondsHistogram "ouzel_journal_write_seconds" [] "Time to build and write one commit.";
-    JOURNAL_SYNCS = Counter "ouzel_journal_syncs_total" ["shard"] "fdatasyncs of the journal.";
-    JOURNAL_SYNC = SecondsHistogram "ouzel_journal_sync_seconds" [] "Duration of one fdatasync of the journal.";
+    JOURNAL_WRITE = SecondsHistogram "ouzel_journal_write_seconds" [] "Time to build and write one commit. Most writes include their sync.";
+    JOURNAL_SYNCS = Counter "ouzel_journal_syncs_total" ["shard"] "Syncs of the journal.";
+    JOURNAL_SYNC = SecondsHistogram "ouzel_journal_sync_seconds" [] "Duration of one sync of the journal: a write that syncs itself, or an fdatasync.";
     JOURNAL_USED = Gauge "ouzel_journal_used_bytes" ["shard"] "Bytes of the journal that a recovery would read.";
     JOURNAL_LIMIT = Gauge "ouzel_journal_limit_bytes" ["shard"] "Capacity of the journal in bytes.";
     JOURNAL_OCCUPANCY = Gauge "ouzel_journal_occupancy_ratio" ["shard"] "Share of the journal in use, from 0 to 1; producers are slowed down before it is full.";
