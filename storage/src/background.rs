@@ -40,6 +40,13 @@ const BACKLOG_BYTES_MAX: u64 = 32 << 30;
 /// The longest wait for a gap between two commits. There is no wait if the last gap began longer ago than this.
 const GAP_WAIT_MAX: Duration = Duration::from_millis(3);
 
+/// Size of a segment write while the journal trickles. The disk stores it within a gap.
+pub(crate) const TRICKLE_WRITE_BYTES: usize = 32 * 1024;
+/// Largest commit that counts as small. One segment write in each gap is four times as fast as such commits.
+const TRICKLE_COMMIT_BYTES_MAX: usize = TRICKLE_WRITE_BYTES / 4;
+/// Small commits after which the journal trickles.
+const TRICKLE_COMMITS_MIN: u32 = 8;
+
 /// Returns how long to pause after background work while somebody appends. The more work is left, the shorter the
 /// pause. With `backlog_bytes_max` left, there is none.
 pub(crate) fn pause_after(worked: Duration, backlog_bytes: u64, backlog_bytes_max: u64) -> Duration {
@@ -72,6 +79,8 @@ pub(crate) struct Background {
     turns: Semaphore,
     /// Time of the last commit that completed an entry.
     committed_at: Cell<Option<Instant>>,
+    /// Number of recent small commits. A large one halves it.
+    small_commits: Cell<u32>,
     /// Time at which the journal last ran out of work.
     gap_at: Cell<Option<Instant>>,
     /// Gives each gap to one task.
@@ -89,6 +98,7 @@ impl Background {
             shard: shard.clone(),
             turns: Semaphore::new(TURNS),
             committed_at: Cell::new(None),
+            small_commits: Cell::new(0),
             gap_at: Cell::new(None),
             gap: Notify::new(),
             bytes_per_second_max,
@@ -97,8 +107,11 @@ impl Background {
         }
     }
 
-    /// Notes that a commit has completed an entry.
-    pub(crate) fn note_commit(&self, now: Instant) {
+    /// Notes that a commit of this size has completed an entry.
+    pub(crate) fn note_commit(&self, now: Instant, bytes: usize) {
+        let count =
+            if bytes <= TRICKLE_COMMIT_BYTES_MAX { self.small_commits.get() + 1 } else { self.small_commits.get() / 2 };
+        self.small_commits.set(count.min(4 * TRICKLE_COMMITS_MIN));
         self.committed_at.set(Some(now));
     }
 
@@ -111,16 +124,28 @@ impl Background {
     /// Pauses after work beside the tail. `backlog_bytes` are still to be compacted or freed.
     pub(crate) async fn pause(&self, worked: Duration, backlog_bytes: u64) {
         self.shard.sleep(pause_after(worked, backlog_bytes, BACKLOG_BYTES_MAX)).await;
-        let now = self.shard.now();
-        if backlog_bytes < BACKLOG_BYTES_MAX / 2 && self.gap_at.get().is_some_and(|at| now <= at + GAP_WAIT_MAX) {
-            let deadline = now + GAP_WAIT_MAX;
-            // A gap for which nobody waited leaves a signal behind.
-            while self.gap_at.get() < Some(now) && timeout_at(&self.shard, deadline, self.gap.notified()).await.is_ok()
-            {
-            }
-            // The responses for the commit are sent first.
-            self.shard.yield_now().await;
+        if backlog_bytes < BACKLOG_BYTES_MAX / 2 && self.has_gaps() {
+            self.next_gap().await;
         }
+    }
+
+    fn has_gaps(&self) -> bool {
+        self.gap_at.get().is_some_and(|at| self.shard.now() <= at + GAP_WAIT_MAX)
+    }
+
+    /// Returns whether the journal gets a steady stream of small commits, with gaps between them.
+    pub(crate) fn is_trickling(&self) -> bool {
+        self.small_commits.get() >= TRICKLE_COMMITS_MIN && self.has_gaps()
+    }
+
+    /// Waits for the start of a gap, but not for long.
+    pub(crate) async fn next_gap(&self) {
+        let now = self.shard.now();
+        let next = || timeout_at(&self.shard, now + GAP_WAIT_MAX, self.gap.notified());
+        // A gap for which nobody waited leaves a signal behind.
+        while self.gap_at.get() < Some(now) && next().await.is_ok() {}
+        // The responses for the commit are sent first.
+        self.shard.yield_now().await;
     }
 
     /// Returns whether somebody appends.
@@ -214,6 +239,21 @@ mod tests {
                 crate::both::both(commit, work).await;
             });
         }
+    }
+
+    #[test]
+    fn the_journal_trickles_only_while_small_commits_follow_one_another() {
+        duration_ms(async |lane| {
+            for (count, bytes, expected) in
+                [(1, 4096, false), (99, 4096, true), (1, 65_536, true), (2, 65_536, false), (9, 4096, true)]
+            {
+                (0..count).for_each(|_| lane.note_commit(lane.shard.now(), bytes));
+                lane.note_gap(lane.shard.now());
+                assert_eq!(lane.is_trickling(), expected, "after {count} commits of {bytes} bytes");
+            }
+            lane.shard.sleep(2 * GAP_WAIT_MAX).await;
+            assert!(!lane.is_trickling());
+        });
     }
 
     #[test]

@@ -174,7 +174,7 @@ async fn commit(
     let sync_by = effects.iter().map(|effect| effect.sync_by.unwrap_or(now)).min().unwrap_or(now);
     unsynced.sync_by = Some(unsynced.sync_by.map_or(sync_by, |earlier| earlier.min(sync_by)));
     if let Some(last) = effects.last() {
-        core.background.note_commit(now);
+        core.background.note_commit(now, built.bytes);
         core.journal.note_written(last.index);
     }
     // Entries take less room than their permits covered.

@@ -9,6 +9,8 @@ use std::rc::Rc;
 
 use ouzel_protocol::PartitionId;
 
+use crate::background::TRICKLE_WRITE_BYTES;
+use crate::config::SEGMENT_WRITE_BYTES_MAX;
 use crate::core::Core;
 use crate::error::StorageError;
 use crate::partition::{Phase, SharedPartition};
@@ -84,12 +86,13 @@ pub(crate) async fn flush_partitions(core: &Rc<Core>, ids: Vec<PartitionId>, lim
 async fn write_pieces(core: &Rc<Core>, partition: &SharedPartition) -> Result<u64, StorageError> {
     let mut total = 0;
     loop {
+        let bytes_max = pace(core, partition).await;
         let (piece, id, start, written_before) = {
             let partition = partition.borrow();
             if partition.phase == Phase::Dropped {
                 return Ok(total);
             }
-            let Some(piece) = partition.next_flush() else { return Ok(total) };
+            let Some(piece) = partition.next_flush(bytes_max) else { return Ok(total) };
             let segment = partition
                 .segments
                 .iter()
@@ -119,4 +122,18 @@ async fn write_pieces(core: &Rc<Core>, partition: &SharedPartition) -> Result<u6
             core.change(&mut partition, |held| held.write_to(piece.end));
         }
     }
+}
+
+/// Waits for the moment of the next write, and returns its largest size. One large write would delay several small
+/// commits. A majority does not hide that delay, because all replicas of a partition flush at the same time.
+async fn pace(core: &Core, partition: &SharedPartition) -> usize {
+    let is_pressed = allowed(core) > 1 || core.permits.has_waiting();
+    if is_pressed
+        || !core.background.is_trickling()
+        || partition.borrow().flushable_bytes() <= TRICKLE_WRITE_BYTES as u64
+    {
+        return SEGMENT_WRITE_BYTES_MAX;
+    }
+    core.background.next_gap().await;
+    TRICKLE_WRITE_BYTES
 }

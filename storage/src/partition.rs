@@ -32,7 +32,7 @@ use ouzel_runtime::sync::Notify;
 use ouzel_runtime::{ChunkLedger, prefetch};
 
 use crate::block_checksums::BlockChecksums;
-use crate::config::{BLOCK, PartitionConfig, SEGMENT_WRITE_BYTES_MAX};
+use crate::config::{BLOCK, PartitionConfig};
 use crate::error::StorageError;
 use crate::format::check::SegmentId;
 use crate::meter::{PartitionSegments, PartitionTraffic};
@@ -445,8 +445,8 @@ impl Partition {
         self.assert_positions();
     }
 
-    /// Returns the next piece to write into a segment file: durable whole blocks, at most one segment write.
-    pub(crate) fn next_flush(&self) -> Option<FlushPiece> {
+    /// Returns the next piece to write into a segment file: durable whole blocks, at most `bytes_max`.
+    pub(crate) fn next_flush(&self, bytes_max: usize) -> Option<FlushPiece> {
         let segment = self.segments.iter().find(|segment| align_up(segment.end) > self.written)?;
         let segment_limit = align_up(segment.end);
         let sealed = segment.base != self.segments.back().expect("not empty").base;
@@ -455,7 +455,7 @@ impl Partition {
         } else {
             align_down(self.durable).min(segment_limit)
         };
-        let end = align_down(limit.min(self.written + SEGMENT_WRITE_BYTES_MAX as u64));
+        let end = align_down(limit.min(self.written + bytes_max as u64));
         if end <= self.written {
             return None;
         }
