@@ -117,6 +117,8 @@ fn the_steady_paths_neither_allocate_for_records_nor_copy_more_than_they_must() 
     let small = produce(&mut owner, topic, 8, 100);
     let few = produce(&mut owner, topic, 1, 60 * 1024);
     let many = produce(&mut owner, topic, 60, 1024);
+    // Background work differs a little between two runs. Divided by this many records, that difference vanishes.
+    let tiny = produce(&mut owner, topic, 2_001, 18);
     let read = owner.created("read", 1, &[]);
     let whole = batch(60, 1024);
     let row = [(read, 0, whole.as_slice())];
@@ -155,7 +157,7 @@ fn the_steady_paths_neither_allocate_for_records_nor_copy_more_than_they_must() 
     let (produced_by_kafka, fetched_by_kafka) = (cheapest(|costs| costs.0), cheapest(|costs| costs.1));
     let by_kafka = of_partitions.iter().map(|costs| costs.1.copies.max(costs.2.copies)).fold(0.0, f64::max);
     println!("by kafka {of_partitions:?}; native {small:?} {many:?} {fetched:?}");
-    let per_record = (many.allocations - few.allocations).max(0.0) / 59.0;
+    let per_record = (tiny.allocations - few.allocations).max(0.0) / 2_000.0;
     println!(
         "costs {{\"allocations_per_record\":{per_record:.3},\"allocations_produce_small\":{:.2},\
          \"allocations_produce\":{:.2},\"allocations_fetch\":{:.2},\"copies_produce_small\":{:.2},\"copies_produce\":{:.2},\
@@ -174,7 +176,7 @@ fn the_steady_paths_neither_allocate_for_records_nor_copy_more_than_they_must() 
         small.allocations <= 2.0 && many.allocations <= 2.0 && few.allocations <= 2.0,
         "{small:?} {few:?} {many:?}"
     );
-    assert!(per_record <= 0.01, "{per_record} allocations a record");
+    assert!(per_record < 0.0005, "{per_record} allocations a record");
     assert!(fetched.allocations <= 2.0, "{fetched:?}");
     assert!(small.copies <= 2.02 && few.copies <= 2.02 && many.copies <= 2.02, "{small:?} {few:?} {many:?}");
     assert!(by_kafka <= 1.0, "{by_kafka} copies of each byte that Kafka's clients are sent");

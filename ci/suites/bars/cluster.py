@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from functools import partial
 
 from suites import command, nodes, vdisk, wire
-from suites.bars.run import Missing
+from suites.bars.run import Missing, kernel_workers
 
 TOPIC = "load"
 # 1,000 requests a second with acks=all.
@@ -65,8 +65,12 @@ def loads(count, machine, _):
     """Measures the latency of a light load, and the CPU time of a heavy one. Each of three nodes leads a partition."""
     with started(machine, count, 3) as cluster:
         warm_up(machine, cluster)
-        light = produce(machine, cluster, *LIGHT, "--seconds", machine.seconds)
+        # The disk is slow for a while after these writes, and three nodes have written three times as much.
+        time.sleep(2 * machine.seconds)
+        light = produce(machine, cluster, *LIGHT, "--seconds", 2 * machine.seconds)
+        workers_s = kernel_workers()
         heavy, cpu_s = cpu_during(cluster, lambda: produce(machine, cluster, *HEAVY, "--seconds", machine.seconds))
+        cpu_s.append(workers_s())
     return {"p50_us": light["p50_us"], "p99_us": light["p99_us"], "cpu_s_per_gb": sum(cpu_s) / (heavy["bytes"] / 1e9), "mb_per_s": heavy["mb_per_s"]}
 
 

@@ -2,6 +2,7 @@
 that it starts, and judges nothing."""
 
 import contextlib
+import glob
 import json
 import os
 import re
@@ -53,6 +54,20 @@ def run(program, core=None, **kwargs):
         last = (done.stderr.strip().splitlines() or ["no message"])[-1]
         raise Missing(f"{os.path.basename(str(program[0]))} {program[1] if len(program) > 1 else ''} failed: {last}")
     return done.stdout
+
+
+def kernel_workers():
+    """Returns a function that returns the CPU seconds of the kernel's workers since this call. They complete the writes
+    that sync themselves, and no process is charged for that."""
+    def read():
+        times = {}
+        for directory in glob.glob("/proc/[0-9]*"):
+            with contextlib.suppress(OSError), open(f"{directory}/comm") as name, open(f"{directory}/schedstat") as stat:
+                if name.read().startswith("kworker/"):
+                    times[directory] = int(stat.read().split()[0]) / 1e9
+        return times
+    before = read()
+    return lambda: sum(seconds - before.get(worker, 0) for worker, seconds in read().items())
 
 
 class Machine:

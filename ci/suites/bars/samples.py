@@ -8,7 +8,7 @@ import tempfile
 import time
 
 from suites.bars import keyed
-from suites.bars.run import BROKER_CORE, GENERATOR_CORE, Missing, Serve, run, staying_on
+from suites.bars.run import BROKER_CORE, GENERATOR_CORE, Missing, Serve, kernel_workers, run, staying_on
 
 # All partition comparisons use the same records in flight, batches per request and records per batch (docs/rules.md
 # M3).
@@ -198,11 +198,11 @@ def kafka_16k(machine, _, *options):
     with directory_of(machine) as data_dir, Serve(machine, data_dir, {"journal.bytes.max": f"{machine.journal_mib}MiB"}) as broker:
         broker.bench("produce", "--partitions", 1, "--records", 3 * machine.journal_mib * 1024)
         broker.run("topic", "create", "wire")
-        before = broker.cpu_s()
+        before, workers_s = broker.cpu_s(), kernel_workers()
         program = [machine.confluent(), "-m", "suites.bars.librdkafka", broker.bootstrap, 2 * machine.seconds, 16, "consume", *options]
         sent = json.loads(run(program, core=GENERATOR_CORE))
         gigabytes = sent["records"] * RECORD_BYTES / 1e9
-        return {"cpu_s_per_gb": (broker.cpu_s() - before) / gigabytes, "mb_per_s": 1000 * gigabytes / sent["seconds"]}
+        return {"cpu_s_per_gb": (broker.cpu_s() - before + workers_s()) / gigabytes, "mb_per_s": 1000 * gigabytes / sent["seconds"]}
 
 
 @contextlib.contextmanager
