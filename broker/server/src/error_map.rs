@@ -187,11 +187,11 @@ pub(crate) fn of_metadata(error: &MetadataError) -> ErrorCode {
         | MetadataError::FixedSetting { .. } => ErrorCode::InvalidConfig,
         MetadataError::LimitReached { .. } => ErrorCode::PolicyViolation,
         MetadataError::NoNode => ErrorCode::LeaderNotAvailable,
-        MetadataError::TopicIdTaken { .. } => ErrorCode::Overloaded,
+        // The next attempt draws another id, or names the present member.
+        MetadataError::TopicIdTaken { .. } | MetadataError::Replaced { .. } => ErrorCode::Overloaded,
         MetadataError::StaleIncarnation { .. }
         | MetadataError::InvalidShards { .. }
         | MetadataError::ClusterNamed { .. }
-        | MetadataError::Replaced { .. }
         | MetadataError::Malformed { .. }
         | MetadataError::DoesNotFit { .. } => ErrorCode::Unknown,
     }
@@ -324,7 +324,7 @@ mod tests {
             }, false;
             E::InvalidShards { .. } => E::InvalidShards { got: 0, max: 1 }, false;
             E::ClusterNamed { .. } => E::ClusterNamed { cluster_id: ClusterId(1) }, false;
-            E::Replaced { .. } => E::Replaced { node: NodeId(0) }, false;
+            E::Replaced { .. } => E::Replaced { node: NodeId(0) }, true;
             E::Malformed { .. } => E::Malformed { what: "record", at: 0, detail: String::new() }, false;
             E::DoesNotFit { .. } => E::DoesNotFit { version: 1, detail: String::new() }, false;
         }}

@@ -12,12 +12,12 @@ use crate::{Endpoint, ListenerProtocol, MetadataError};
 const REGISTRATION: &str =
     "07000000000000000000000000000000 01 010061 01000000 010070 03 01 010068 0900 02000000 0900 0a00";
 
-fn register(node: u32, directory: u128, rack: Option<&str>, is_joining: bool) -> Command {
+fn register(node: u32, directory: u128, rack: Option<&str>, replaces: Option<ReplicaId>) -> Command {
     let (listener, host) = ("p".to_owned(), Some("h".to_owned()));
     let endpoints =
         vec![Endpoint { listener, protocol: ListenerProtocol::Peer, host, port: 9, shard_ports: vec![9, 10] }];
     let registration = Registration { directory_id: DirectoryId(directory), rack: rack.map(str::to_owned), endpoints };
-    Command::RegisterNode { node: NodeId(node), registration, is_joining }
+    Command::RegisterNode { node: NodeId(node), registration, replaces }
 }
 
 fn create(id: u32, partitions: u32, replication_factor: u16) -> Command {
@@ -37,7 +37,7 @@ fn run(image: &mut MetadataImage, command: Command) {
 }
 
 fn join(image: &mut MetadataImage, node: u32, rack: Option<&str>) {
-    run(image, register(node, 7, rack, true));
+    run(image, register(node, 7, rack, None));
     run(image, Command::NodeStarted { node: NodeId(node), incarnation: Incarnation(1), shards: 2 });
 }
 
@@ -69,10 +69,10 @@ fn assert_few_partners(image: &MetadataImage) {
 
 #[test]
 fn the_bytes_of_members_and_sets_are_the_golden_ones() {
-    let (mut image, command) = (MetadataImage::new(), register(3, 7, Some("a"), true));
+    let (mut image, command) = (MetadataImage::new(), register(3, 7, Some("a"), None));
     let (member, sets) =
         (format!("0300000001000000 {REGISTRATION}"), "01000000 01000000 03000000 0000 01000000 0300000001000000");
-    assert_golden(&encode(&command), &format!("09 03000000 {REGISTRATION} 01"));
+    assert_golden(&encode(&command), &format!("09 03000000 {REGISTRATION} 00"));
     assert_golden(&image.propose(command.clone()).unwrap().encode(), &format!("0200 09 {member}"));
     run(&mut image, command);
     assert_golden(&Record::SetsFounded { sets: image.sets.to_vec() }.encode(), &format!("0200 0a {sets}"));
@@ -126,11 +126,22 @@ fn a_damaged_snapshot_of_a_cluster_never_yields_a_broken_image() {
 #[test]
 fn another_data_directory_is_another_member_and_the_old_one_is_refused() {
     let (mut image, node) = (cluster(3), NodeId(1));
-    run(&mut image, register(1, 7, Some("moved"), false));
+    run(&mut image, register(1, 7, Some("moved"), None));
     assert_eq!(image.members()[&node].id, ReplicaId::first(node));
-    run(&mut image, register(1, 8, None, true));
+    run(&mut image, register(1, 8, None, Some(ReplicaId::first(node))));
     assert_eq!(image.members()[&node].id, ReplicaId::first(node).next());
-    assert_eq!(image.propose(register(1, 7, None, false)), Err(MetadataError::Replaced { node }));
+    assert_eq!(image.propose(register(1, 7, None, None)), Err(MetadataError::Replaced { node }));
+}
+
+#[test]
+fn a_late_request_to_join_does_not_displace_its_successor() {
+    let (mut image, node) = (cluster(3), NodeId(3));
+    for (directory, replaces) in [(10, None), (20, Some(ReplicaId::first(node)))] {
+        run(&mut image, register(3, directory, None, replaces));
+        assert_eq!(image.propose(register(3, directory - 1, None, replaces)), Err(MetadataError::Replaced { node }));
+        let retried = image.propose(register(3, directory, None, replaces)).unwrap();
+        assert!(!image.is_changed_by(&retried));
+    }
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! Their rules are in `propose.rs`.
 
 use ouzel_protocol::native::{DecodeError, Field, Reader};
-use ouzel_protocol::{ClusterId, Incarnation, NodeId, TopicId};
+use ouzel_protocol::{ClusterId, Incarnation, NodeId, ReplicaId, TopicId};
 
 use super::cluster::Registration;
 
@@ -35,8 +35,9 @@ pub enum Command {
     NameCluster { cluster_id: ClusterId },
     /// Takes a block of ids for idempotent producers.
     AllocateProducerIds { count: u32 },
-    /// Adds a node to the cluster, or updates its addresses. Only a node that `is_joining` may have a new directory.
-    RegisterNode { node: NodeId, registration: Registration, is_joining: bool },
+    /// Adds a node to the cluster, or updates its addresses. A new directory of a known node must name the present
+    /// member in `replaces`, so that a late command cannot displace a newer member.
+    RegisterNode { node: NodeId, registration: Registration, replaces: Option<ReplicaId> },
 }
 
 impl Command {
@@ -92,5 +93,5 @@ encodings! {
     6 NodeStarted: node, incarnation, shards;
     7 NameCluster: cluster_id;
     8 AllocateProducerIds: count;
-    9 RegisterNode: node, registration, is_joining;
+    9 RegisterNode: node, registration, replaces;
 }

@@ -27,9 +27,7 @@ impl MetadataImage {
             return next.propose(command);
         }
         match command {
-            Command::RegisterNode { node, registration, is_joining } => {
-                self.propose_member(node, registration, is_joining)
-            }
+            Command::RegisterNode { node, registration, replaces } => self.propose_member(node, registration, replaces),
             Command::CreateTopic { name, topic_id, partitions, replication_factor, configs } => {
                 self.propose_create(name, topic_id, partitions, replication_factor, &configs)
             }
@@ -74,7 +72,7 @@ impl MetadataImage {
         &self,
         node: NodeId,
         registration: Registration,
-        is_joining: bool,
+        replaces: Option<ReplicaId>,
     ) -> Result<Record, MetadataError> {
         if !registration.is_sound() {
             return Err(MetadataError::InvalidShards { got: registration.shards(), max: limits::SHARD_COUNT_MAX });
@@ -82,7 +80,7 @@ impl MetadataImage {
         let id = match self.members.get(&node) {
             Some(known) if known.registration.directory_id == registration.directory_id => known.id,
             Some(known) if is_broken(Rule::G2) => known.id,
-            Some(known) if is_joining => known.id.next(),
+            Some(known) if replaces == Some(known.id) => known.id.next(),
             Some(_) => return Err(MetadataError::Replaced { node }),
             None if self.members.len() < limits::NODE_COUNT_MAX => ReplicaId::first(node),
             None => return Err(MetadataError::LimitReached { what: "nodes", limit: limits::NODE_COUNT_MAX }),

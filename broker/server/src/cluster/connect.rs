@@ -56,16 +56,17 @@ async fn greet(member: &Rc<Member>, mut wire: Wire, place: Permit) -> io::Result
     if let Some(refusal) = refusal(member, &theirs) {
         return wire.send(Message::Refusal(refusal)).await;
     }
+    let greeted = member.state.topics.image();
     wire.send(hello(member)).await?;
     // The dialer may have given up while its connection waited. Its next message shows that it has not.
     match (theirs.replica, receive(&mut wire).await?) {
         (Some(replica), Message::Ping) => {
-            drop(place);
+            drop((place, greeted));
             serve(member, (replica.node(), theirs.shard), wire).await;
             Ok(())
         }
         (None, Message::Request(Request { id, call: Call::Join, body })) => {
-            wire.send(response(id, join::admit(member, body.bytes()).await)).await
+            wire.send(response(id, join::admit(member, &greeted, body.bytes()).await)).await
         }
         _ => Err(io::ErrorKind::InvalidData.into()),
     }

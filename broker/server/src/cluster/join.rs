@@ -82,7 +82,10 @@ async fn ask(shard: &Shard, (host, port): (&str, u16), hello: Hello, request: Ve
 }
 
 /// Handles the request of a node that wants to join. A new data directory may replace only a node that is down.
-pub(super) async fn admit(member: &Member, request: &[u8]) -> Responded {
+///
+/// `greeted` is the metadata from before this node's hello. The joining process still ran after that hello. It may have
+/// ended since, so a member that is newer than `greeted` may be its successor, and is not replaced.
+pub(super) async fn admit(member: &Member, greeted: &MetadataImage, request: &[u8]) -> Responded {
     let (state, read) = (&member.state, Reader::new("request to join", request).read("node"));
     let (node, registration) = read.map_err(|error| (ErrorCode::InvalidRequest, error.to_string()))?;
     if state.topics.leaders().is_live(node) {
@@ -103,7 +106,8 @@ pub(super) async fn admit(member: &Member, request: &[u8]) -> Responded {
             ));
         }
     }
-    propose(state, Command::RegisterNode { node, registration, is_joining: true }).await?;
+    let replaces = greeted.members().get(&node).map(|known| known.id);
+    propose(state, Command::RegisterNode { node, registration, replaces }).await?;
     Ok(state.topics.image().encode_snapshot().into())
 }
 
@@ -115,7 +119,7 @@ pub(super) async fn announce_start(member: Rc<Member>) {
     let start = Command::NodeStarted { node, incarnation: state.topics.incarnation, shards: registration.shards() };
     let mut is_logged = false;
     while !state.topics.leaders().is_started || registered() != registration {
-        let register = Command::RegisterNode { node, registration: registration.clone(), is_joining: false };
+        let register = Command::RegisterNode { node, registration: registration.clone(), replaces: None };
         if let Err((_, reason)) =
             propose(state, if registered() == registration { start.clone() } else { register }).await
         {

@@ -229,7 +229,7 @@ pub(crate) async fn commit_start(
     if setup.cluster.peer.is_some() {
         commit(
             plane,
-            Command::RegisterNode { node: setup.node, registration: identity.registration.clone(), is_joining: true },
+            Command::RegisterNode { node: setup.node, registration: identity.registration.clone(), replaces: None },
         )
         .await?;
     }

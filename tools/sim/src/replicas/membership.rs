@@ -32,7 +32,9 @@ impl Membership {
         let endpoints = vec![Endpoint { listener, protocol, host: None, port: 1, shard_ports: vec![1] }];
         let registration =
             Registration { directory_id: DirectoryId(self.image.version().0.into()), rack: None, endpoints };
-        let command = Command::RegisterNode { node: NodeId(node as u32), registration, is_joining: true };
+        let node = NodeId(node as u32);
+        let replaces = self.image.members().get(&node).map(|known| known.id);
+        let command = Command::RegisterNode { node, registration, replaces };
         let record = self.image.propose(command).expect("a node may join");
         self.image.apply(&record).expect("a proposed record fits");
     }
