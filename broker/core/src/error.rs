@@ -49,6 +49,11 @@ pub enum MetadataError {
     InvalidShards { got: u16, max: u16 },
     #[error("another data directory has taken the place of node {node}")]
     Replaced { node: NodeId },
+    #[error(
+        "the data directory is empty, but node {node} has the only replica of partitions in these topics: {topics}; \
+         start the node with its old data directory, or once with --accept-loss to give those records up"
+    )]
+    OnlyReplica { node: NodeId, topics: String },
     /// The id that was drawn for a new topic is taken. The caller can draw another one.
     #[error("topic id {topic_id} is taken")]
     TopicIdTaken { topic_id: TopicId },

@@ -76,7 +76,8 @@ pub struct BrokerConfig {
     pub topic_config: TopicConfig,
     /// Settings of consumer groups.
     pub groups: GroupConfig,
-    /// Starts without acknowledged records that are damaged in the journal, instead of refusing to start.
+    /// Starts without acknowledged records that are damaged in the journal, instead of refusing to start. Also lets
+    /// an empty data directory replace a node that has the only replica of a partition.
     pub accept_loss: bool,
     /// All settings as the operator gave them. They are only displayed.
     pub settings: Vec<ShownSetting>,

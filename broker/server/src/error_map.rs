@@ -185,7 +185,7 @@ pub(crate) fn of_metadata(error: &MetadataError) -> ErrorCode {
         MetadataError::UnknownConfig { .. }
         | MetadataError::InvalidConfig { .. }
         | MetadataError::FixedSetting { .. } => ErrorCode::InvalidConfig,
-        MetadataError::LimitReached { .. } => ErrorCode::PolicyViolation,
+        MetadataError::LimitReached { .. } | MetadataError::OnlyReplica { .. } => ErrorCode::PolicyViolation,
         MetadataError::NoNode => ErrorCode::LeaderNotAvailable,
         // The next attempt draws another id, or names the present member.
         MetadataError::TopicIdTaken { .. } | MetadataError::Replaced { .. } => ErrorCode::Overloaded,
@@ -325,6 +325,7 @@ mod tests {
             E::InvalidShards { .. } => E::InvalidShards { got: 0, max: 1 }, false;
             E::ClusterNamed { .. } => E::ClusterNamed { cluster_id: ClusterId(1) }, false;
             E::Replaced { .. } => E::Replaced { node: NodeId(0) }, true;
+            E::OnlyReplica { .. } => E::OnlyReplica { node: NodeId(0), topics: String::new() }, false;
             E::Malformed { .. } => E::Malformed { what: "record", at: 0, detail: String::new() }, false;
             E::DoesNotFit { .. } => E::DoesNotFit { version: 1, detail: String::new() }, false;
         }}

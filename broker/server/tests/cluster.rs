@@ -284,6 +284,23 @@ fn a_node_returns_with_more_shards_or_with_a_copied_or_emptied_directory() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_directory_replaces_the_only_replica_of_a_partition_only_if_the_loss_is_accepted() {
+    let mut nodes = Nodes::new([1; 3]);
+    let admin = connect(&nodes, 0).await.admin();
+    in_time(admin.create_topic(NewTopic::named("single").partitions(1).replication_factor(1))).await;
+    nodes.create("replicated", 3, &[]);
+    let topic = nodes.native(0).topic("single").topic_id;
+    let node = nodes.leader(topic, 0);
+    nodes.stop(node);
+    nodes.configs[node].data_dir.set_file_name("emptied");
+    let refusal = nodes.try_start(node).expect_err("the start is refused").to_string();
+    assert!(refusal.contains("these topics: single;") && refusal.contains("--accept-loss"), "{refusal}");
+    nodes.configs[node].accept_loss = true;
+    nodes.start(node);
+    assert_eq!(nodes.leader(topic, 0), node);
+}
+
 #[test]
 fn peer_ports_refuse_strangers_and_client_ports_refuse_peers() {
     let nodes = Nodes::new([1; 3]);

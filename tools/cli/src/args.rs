@@ -149,7 +149,8 @@ Examples:
 pub(crate) struct ServeArgs {
     #[command(flatten)]
     pub(crate) settings: SettingArgs,
-    /// Start without acknowledged records that are damaged in the journal; the log names each lost range
+    /// Start without acknowledged records that are damaged in the journal; the log names each lost range. Also lets an
+    /// empty data directory replace a node that has the only replica of a partition
     #[arg(long)]
     pub(crate) accept_loss: bool,
     /// Keep the replicas of a data directory that was moved while its node was stopped; never for a backup

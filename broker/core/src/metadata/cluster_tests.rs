@@ -17,7 +17,7 @@ fn register(node: u32, directory: u128, rack: Option<&str>, replaces: Option<Rep
     let endpoints =
         vec![Endpoint { listener, protocol: ListenerProtocol::Peer, host, port: 9, shard_ports: vec![9, 10] }];
     let registration = Registration { directory_id: DirectoryId(directory), rack: rack.map(str::to_owned), endpoints };
-    Command::RegisterNode { node: NodeId(node), registration, replaces }
+    Command::RegisterNode { node: NodeId(node), registration, replaces, may_lose: false }
 }
 
 fn create(id: u32, partitions: u32, replication_factor: u16) -> Command {
@@ -72,7 +72,7 @@ fn the_bytes_of_members_and_sets_are_the_golden_ones() {
     let (mut image, command) = (MetadataImage::new(), register(3, 7, Some("a"), None));
     let (member, sets) =
         (format!("0300000001000000 {REGISTRATION}"), "01000000 01000000 03000000 0000 01000000 0300000001000000");
-    assert_golden(&encode(&command), &format!("09 03000000 {REGISTRATION} 00"));
+    assert_golden(&encode(&command), &format!("09 03000000 {REGISTRATION} 00 00"));
     assert_golden(&image.propose(command.clone()).unwrap().encode(), &format!("0200 09 {member}"));
     run(&mut image, command);
     assert_golden(&Record::SetsFounded { sets: image.sets.to_vec() }.encode(), &format!("0200 0a {sets}"));

@@ -36,8 +36,9 @@ pub enum Command {
     /// Takes a block of ids for idempotent producers.
     AllocateProducerIds { count: u32 },
     /// Adds a node to the cluster, or updates its addresses. A new directory of a known node must name the present
-    /// member in `replaces`, so that a late command cannot displace a newer member.
-    RegisterNode { node: NodeId, registration: Registration, replaces: Option<ReplicaId> },
+    /// member in `replaces`, so that a late command cannot displace a newer member. Unless it `may_lose`
+    /// records, it cannot replace a member that has the only replica of a partition.
+    RegisterNode { node: NodeId, registration: Registration, replaces: Option<ReplicaId>, may_lose: bool },
 }
 
 impl Command {
@@ -93,5 +94,5 @@ encodings! {
     6 NodeStarted: node, incarnation, shards;
     7 NameCluster: cluster_id;
     8 AllocateProducerIds: count;
-    9 RegisterNode: node, registration, replaces;
+    9 RegisterNode: node, registration, replaces, may_lose;
 }

@@ -27,7 +27,9 @@ impl MetadataImage {
             return next.propose(command);
         }
         match command {
-            Command::RegisterNode { node, registration, replaces } => self.propose_member(node, registration, replaces),
+            Command::RegisterNode { node, registration, replaces, may_lose } => {
+                self.propose_member(node, registration, replaces, may_lose)
+            }
             Command::CreateTopic { name, topic_id, partitions, replication_factor, configs } => {
                 self.propose_create(name, topic_id, partitions, replication_factor, &configs)
             }
@@ -73,6 +75,7 @@ impl MetadataImage {
         node: NodeId,
         registration: Registration,
         replaces: Option<ReplicaId>,
+        may_lose: bool,
     ) -> Result<Record, MetadataError> {
         if !registration.is_sound() {
             return Err(MetadataError::InvalidShards { got: registration.shards(), max: limits::SHARD_COUNT_MAX });
@@ -80,12 +83,32 @@ impl MetadataImage {
         let id = match self.members.get(&node) {
             Some(known) if known.registration.directory_id == registration.directory_id => known.id,
             Some(known) if is_broken(Rule::G2) => known.id,
-            Some(known) if replaces == Some(known.id) => known.id.next(),
+            Some(known) if replaces == Some(known.id) => {
+                if !may_lose {
+                    self.check_replicated(node)?;
+                }
+                known.id.next()
+            }
             Some(_) => return Err(MetadataError::Replaced { node }),
             None if self.members.len() < limits::NODE_COUNT_MAX => ReplicaId::first(node),
             None => return Err(MetadataError::LimitReached { what: "nodes", limit: limits::NODE_COUNT_MAX }),
         };
         Ok(Record::NodeRegistered { member: Member { id, registration } })
+    }
+
+    /// Fails if `node` has the only replica of a partition.
+    fn check_replicated(&self, node: NodeId) -> Result<(), MetadataError> {
+        const NAMED_COUNT_MAX: usize = 10;
+        let alone = self.partitions().filter(|(.., partition)| self.replicas(partition) == [node]);
+        let names: BTreeSet<&str> = alone.map(|(topic, ..)| topic.name.as_str()).collect();
+        if names.is_empty() {
+            return Ok(());
+        }
+        let mut topics = names.iter().copied().take(NAMED_COUNT_MAX).collect::<Vec<_>>().join(", ");
+        if names.len() > NAMED_COUNT_MAX {
+            topics = format!("{topics} and {} more", names.len() - NAMED_COUNT_MAX);
+        }
+        Err(MetadataError::OnlyReplica { node, topics })
     }
 
     fn existing(&self, name: &str) -> Result<&Topic, MetadataError> {

@@ -18,16 +18,18 @@ use crate::setup::ShardSetup;
 use crate::shard::metadata_changes::propose;
 
 const RETRY: Duration = Duration::from_millis(100);
-/// Longest time for one attempt, and the time between two log lines. Refusals are retried for as long, because the
+/// Longest time for one attempt, and the time between two log lines. Most refusals are retried for as long, because the
 /// cluster may not have noticed yet that the node's last process has ended.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Asks the nodes of `--join` and of `known` to admit this one, until one does or refuses. Returns its metadata.
+/// [`Command::RegisterNode`] explains `may_lose`.
 pub(crate) async fn join(
     shard: &Shard,
     setup: &ShardSetup,
     known: &MetadataImage,
     registration: Registration,
+    may_lose: bool,
 ) -> Result<MetadataImage, StartError> {
     let others = known.members().values().filter(|member| member.id.node() != setup.node);
     let others =
@@ -38,13 +40,16 @@ pub(crate) async fn join(
     let hello =
         Hello { cluster_id: known.cluster_id().map_or(0, |id| id.0), replica: None, shard: setup.index, features: 0 };
     let mut request = Vec::new();
-    (setup.node, registration).write(&mut request);
+    ((setup.node, registration), may_lose).write(&mut request);
     let (begun, mut logged) = (shard.now(), shard.now());
+    let is_final = |code: ErrorCode| {
+        code == ErrorCode::PolicyViolation || (!code.is_retriable() && shard.now() > begun + PATIENCE)
+    };
     for (host, port) in seeds.iter().cycle() {
         let reason =
             match timeout_at(shard, shard.now() + PATIENCE, ask(shard, (host, *port), hello, request.clone())).await {
                 Ok(Ok(Ok(snapshot))) => return Ok(MetadataImage::decode_snapshot(&snapshot)?),
-                Ok(Ok(Err((code, reason)))) if !code.is_retriable() && shard.now() > begun + PATIENCE => {
+                Ok(Ok(Err((code, reason)))) if is_final(code) => {
                     return Err(StartError::Join(format!("{host}:{port} refuses: {reason}")));
                 }
                 Ok(Ok(Err((_, reason)))) => reason,
@@ -87,7 +92,7 @@ async fn ask(shard: &Shard, (host, port): (&str, u16), hello: Hello, request: Ve
 /// ended since, so a member that is newer than `greeted` may be its successor, and is not replaced.
 pub(super) async fn admit(member: &Member, greeted: &MetadataImage, request: &[u8]) -> Responded {
     let (state, read) = (&member.state, Reader::new("request to join", request).read("node"));
-    let (node, registration) = read.map_err(|error| (ErrorCode::InvalidRequest, error.to_string()))?;
+    let ((node, registration), may_lose) = read.map_err(|error| (ErrorCode::InvalidRequest, error.to_string()))?;
     if state.topics.leaders().is_live(node) {
         return Err((ErrorCode::InvalidRequest, format!("node {node} is running: choose another --node-id")));
     }
@@ -107,7 +112,7 @@ pub(super) async fn admit(member: &Member, greeted: &MetadataImage, request: &[u
         }
     }
     let replaces = greeted.members().get(&node).map(|known| known.id);
-    propose(state, Command::RegisterNode { node, registration, replaces }).await?;
+    propose(state, Command::RegisterNode { node, registration, replaces, may_lose }).await?;
     Ok(state.topics.image().encode_snapshot().into())
 }
 
@@ -119,7 +124,8 @@ pub(super) async fn announce_start(member: Rc<Member>) {
     let start = Command::NodeStarted { node, incarnation: state.topics.incarnation, shards: registration.shards() };
     let mut is_logged = false;
     while !state.topics.leaders().is_started || registered() != registration {
-        let register = Command::RegisterNode { node, registration: registration.clone(), replaces: None };
+        let register =
+            Command::RegisterNode { node, registration: registration.clone(), replaces: None, may_lose: false };
         if let Err((_, reason)) =
             propose(state, if registered() == registration { start.clone() } else { register }).await
         {

@@ -75,7 +75,9 @@ pub(crate) async fn establish(
         return Ok(Identity { registration, is_new_member, fingerprint });
     }
     let registration = Registration { directory_id: drawn, ..registration };
-    let image = join(shard, setup, plane.image(), registration.clone()).await?;
+    // A copy brings the partitions without replicas along.
+    let may_lose = setup.accept_loss || file.state().is_some();
+    let image = join(shard, setup, plane.image(), registration.clone(), may_lose).await?;
     plane.install(image, &[]).await.map_err(StartError::MetadataLog)?;
     Ok(Identity { registration, is_new_member, fingerprint })
 }

@@ -229,7 +229,12 @@ pub(crate) async fn commit_start(
     if setup.cluster.peer.is_some() {
         commit(
             plane,
-            Command::RegisterNode { node: setup.node, registration: identity.registration.clone(), replaces: None },
+            Command::RegisterNode {
+                node: setup.node,
+                registration: identity.registration.clone(),
+                replaces: None,
+                may_lose: false,
+            },
         )
         .await?;
     }

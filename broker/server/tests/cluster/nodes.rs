@@ -63,11 +63,16 @@ impl Nodes {
     }
 
     pub(crate) fn start(&mut self, node: usize) {
+        self.try_start(node).expect("the node starts");
+    }
+
+    pub(crate) fn try_start(&mut self, node: usize) -> Result<(), StartError> {
         self.brokers[node] = Some(until("a start", || match support::try_start(self.configs[node].clone()) {
             // The threads of a dropped broker have not released the lock or the port yet.
             Err(StartError::Locked { .. } | StartError::PortInUse { .. }) => None,
-            started => Some(started.expect("the node starts")),
-        }));
+            started => Some(started),
+        })?);
+        Ok(())
     }
 
     pub(crate) fn stop(&mut self, node: usize) {

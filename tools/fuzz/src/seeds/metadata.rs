@@ -54,7 +54,12 @@ pub(super) fn cluster_commands() -> Vec<Command> {
     let (listener, host) = ("peer".to_owned(), Some("host".to_owned()));
     let endpoints = vec![Endpoint { listener, protocol: ListenerProtocol::Peer, host, port: 9, shard_ports: vec![9] }];
     let registration = Registration { directory_id: DirectoryId(7), rack: Some("a".to_owned()), endpoints };
-    let join = |node| Command::RegisterNode { node: NodeId(node), registration: registration.clone(), replaces: None };
+    let join = |node| Command::RegisterNode {
+        node: NodeId(node),
+        registration: registration.clone(),
+        replaces: None,
+        may_lose: false,
+    };
     let start = Command::NodeStarted { node: NodeId(0), incarnation: Incarnation(1), shards: 1 };
     let (name, topic_id) = ("orders".to_owned(), TopicId(9));
     let create = Command::CreateTopic { name, topic_id, partitions: 2, replication_factor: 3, configs: Vec::new() };

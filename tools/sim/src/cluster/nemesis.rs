@@ -109,6 +109,7 @@ fn replace_disk(cluster: &mut Cluster, rng: &mut SmallRng, node: usize) {
     }
     cluster.count(node);
     cluster.world.replace_disk(cluster.machines[node]);
+    cluster.accepts_loss = true;
     restart(cluster, rng, node);
     cluster.expect(|cluster| cluster.nodes.of(node).shards().is_empty().then(|| format!("node {node} does not join")));
 }

@@ -50,6 +50,8 @@ pub(super) struct Cluster {
     pub(super) clients: Rc<Clients>,
     /// The shards of each node at its next start.
     pub(super) shards: [u16; NODE_COUNT],
+    /// Whether the next start has `--accept-loss`.
+    pub(super) accepts_loss: bool,
     store: StoreConfig,
     is_founded: bool,
 }
@@ -65,7 +67,16 @@ impl Cluster {
             std::future::pending::<()>()
         });
         let clients = clients.expect("a core starts at once");
-        let mut cluster = Self { world, machines, nodes: Rc::default(), clients, shards, store, is_founded: false };
+        let mut cluster = Self {
+            world,
+            machines,
+            nodes: Rc::default(),
+            clients,
+            shards,
+            accepts_loss: false,
+            store,
+            is_founded: false,
+        };
         (0..NODE_COUNT).for_each(|node| cluster.start(node));
         cluster.is_founded = true;
         cluster.expect(Self::unstarted);
@@ -84,6 +95,7 @@ impl Cluster {
             shards,
             memory_bytes_max: u64::from(shards) * BrokerConfig::MEMORY_BYTES_MIN,
             journal_bytes_max: u64::from(shards) * BrokerConfig::JOURNAL_BYTES_MIN,
+            accept_loss: std::mem::take(&mut self.accepts_loss),
             ..DEFAULTS.clone()
         };
         let seeds = if self.is_founded { 0..NODE_COUNT } else { 0..node.min(1) };

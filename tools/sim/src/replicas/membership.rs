@@ -34,7 +34,7 @@ impl Membership {
             Registration { directory_id: DirectoryId(self.image.version().0.into()), rack: None, endpoints };
         let node = NodeId(node as u32);
         let replaces = self.image.members().get(&node).map(|known| known.id);
-        let command = Command::RegisterNode { node, registration, replaces };
+        let command = Command::RegisterNode { node, registration, replaces, may_lose: false };
         let record = self.image.propose(command).expect("a node may join");
         self.image.apply(&record).expect("a proposed record fits");
     }
