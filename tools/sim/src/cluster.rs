@@ -5,6 +5,7 @@ mod admin;
 mod catch_up;
 mod clients;
 mod connection;
+mod deadlines;
 mod events;
 mod ledger;
 mod nemesis;
@@ -21,8 +22,8 @@ use events::Counts;
 
 /// Seeds that have found a bug. They run first. A change of the code or of the scenario can change their schedules.
 const KEPT_SEEDS: &[u64] = &[2, 16, 54, 58, 67, 216, 218, 1810];
-/// The seed of `--catch-up` that every run plays.
-const CATCH_UP_SEED: u64 = 1;
+/// The seed of `--catch-up` and of `--deadlines` that every run plays.
+const SCENARIO_SEED: u64 = 1;
 /// The rules that the broker keeps outside of the state machine of a replica.
 const RULES: [Rule; 6] = [Rule::G5, Rule::G8, Rule::G9, Rule::G10, Rule::G13, Rule::G15];
 /// Seeds in which a broken rule must be noticed.
@@ -49,8 +50,11 @@ pub(crate) struct Options {
     /// Let a follower catch up under load with the smallest journal, instead of random faults.
     #[arg(long)]
     catch_up: bool,
+    /// Check the time limits of a cluster, instead of random faults.
+    #[arg(long, conflicts_with = "catch_up")]
+    deadlines: bool,
     /// Break each rule in turn; passes only if every fault is caught.
-    #[arg(long, conflicts_with_all = ["seed", "seeds", "seconds", "catch_up"])]
+    #[arg(long, conflicts_with_all = ["seed", "seeds", "seconds", "catch_up", "deadlines"])]
     mutations: bool,
     /// Seeds that are played at the same time.
     #[arg(long, default_value_t = 2)]
@@ -68,11 +72,10 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<bool> {
         }));
     }
     let (begun, totals) = (Instant::now(), Mutex::new((0_u64, 0, Counts::new())));
+    let is_random = !options.catch_up && !options.deadlines;
     let (kept, count) = match (options.seed, options.seconds) {
         (Some(_), _) => (options.seed.as_slice(), 0),
-        (None, seconds) => {
-            (if options.catch_up { &[] } else { KEPT_SEEDS }, seconds.map_or(options.seeds, |_| u64::MAX))
-        }
+        (None, seconds) => (if is_random { KEPT_SEEDS } else { &[] }, seconds.map_or(options.seeds, |_| u64::MAX)),
     };
     let fresh = (options.first..options.first.saturating_add(count)).filter(|seed| !kept.contains(seed));
     let seeds = Mutex::new(kept.iter().copied().chain(fresh));
@@ -92,12 +95,14 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<bool> {
     };
     std::thread::scope(|scope| (0..options.threads.max(1)).for_each(|_| drop(scope.spawn(work))));
     let (seeds, mut failed, counts) = totals.into_inner()?;
-    if options.seed.is_none()
-        && !options.catch_up
-        && play(CATCH_UP_SEED, None, &Options { catch_up: true, ..options.clone() }).is_none()
-    {
-        println!("that was a seed of --catch-up");
-        failed += 1;
+    for (flag, scenario) in [
+        ("--catch-up", Options { catch_up: true, ..options.clone() }),
+        ("--deadlines", Options { deadlines: true, ..options.clone() }),
+    ] {
+        if options.seed.is_none() && is_random && play(SCENARIO_SEED, None, &scenario).is_none() {
+            println!("that was a seed of {flag}");
+            failed += 1;
+        }
     }
     counts.iter().for_each(|(name, count)| println!("{count:>10}  {name}"));
     let verdict =
@@ -124,7 +129,13 @@ fn play_checked(seed: u64, options: &Options) -> Option<Counts> {
 
 /// Returns the hash of the trace and the counts of events; `None` after a panic.
 fn play(seed: u64, broken: Option<Rule>, options: &Options) -> Option<(u64, Counts)> {
-    let scenario = if options.catch_up { catch_up::play } else { round::play };
+    let scenario = if options.catch_up {
+        catch_up::play
+    } else if options.deadlines {
+        deadlines::play
+    } else {
+        round::play
+    };
     let name = broken.map_or(format!("seed {seed}"), |rule| format!("seed {seed} without {rule:?}"));
     let thread = std::thread::Builder::new().name(name).spawn(move || {
         mutation::set(broken);

@@ -131,12 +131,18 @@ impl CoordinatorRef {
     }
 
     async fn read_log(self) {
+        // An append of the previous coordinator may have timed out, and may still be committed.
+        let set = self.state().topics.owned(self.coordinator.at).ok().and_then(|partition| partition.set);
+        if let Some(replica) = set.and_then(|set| self.state().replica(set)) {
+            replica.drained().await;
+        }
         let groups = {
             let _turn = self.groups.loading.acquire(1).await;
             load::groups(self.state(), self.coordinator.at, self.state().group_config).await
         };
         match groups {
             _ if self.coordinator.is_gone() => {}
+            _ if !self.coordinator.is_current(self.state()) => self.coordinator.give_up(),
             Ok(Loaded { mut groups, tail_bytes, snapshot_bytes, snapshot_offset, .. }) => {
                 groups.set_topics(self.state().topics.image());
                 let serving = Serving {

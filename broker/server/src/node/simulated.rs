@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ouzel_broker_core::replica::Role;
 use ouzel_broker_core::{Command, MetadataImage};
-use ouzel_protocol::{ErrorCode, Offset, PartitionIndex, ShardIndex, TopicId};
+use ouzel_protocol::{ErrorCode, Offset, PartitionIndex, SetId, ShardIndex, TopicId};
 use ouzel_runtime::sim::{MachineId, World};
 use ouzel_runtime::sync::{Event, oneshot};
 use ouzel_storage::{Store, StoreConfig};
@@ -89,6 +89,17 @@ impl SimulatedShard {
     /// Returns the metadata that the shard has applied.
     pub fn image(&self) -> Arc<MetadataImage> {
         self.0.topics.image()
+    }
+
+    /// Returns the sets that this shard leads.
+    pub fn led(&self) -> Vec<SetId> {
+        self.0
+            .replicas
+            .borrow()
+            .iter()
+            .filter(|(_, replica)| replica.role() == Role::Leading)
+            .map(|(set, _)| *set)
+            .collect()
     }
 
     /// Returns the first reason why this shard does not see a whole cluster.

@@ -115,6 +115,7 @@ impl LocalReplica {
         if let Some(error) = self.store.poisoned() {
             return self.fail(&error);
         }
+        self.proposals.borrow_mut().tick();
         self.event(|replica| replica.tick(self.now_ms(), !self.store.refuses_appends()));
         if self.role() == Role::Leading {
             self.announce();
@@ -239,12 +240,23 @@ impl LocalReplica {
     /// batches for other sets wait behind the caller. Cancel-safe.
     pub(crate) async fn room(&self) -> Result<(), ErrorCode> {
         while self.role() == Role::Leading && !self.has_room() {
-            if self.state().in_sync().count() <= self.state().members().voters.len() / 2 {
+            if self.state().in_sync().count() <= self.state().members().voters.len() / 2
+                || self.proposals.borrow().is_stuck()
+            {
                 return Err(self.refuse());
             }
             self.moved.notified().await;
         }
         Ok(())
+    }
+
+    /// Waits until all rows so far are applied, or their term is over. Has no deadline. Cancel-safe.
+    pub(crate) async fn drained(&self) {
+        self.close_entry();
+        let last = self.state().last();
+        while self.proposals.borrow().is_pending(last) {
+            self.moved.notified().await;
+        }
     }
 
     /// Lets `write` add about `bytes` bytes to the open entry. If it adds none, the result stands for all earlier rows.
@@ -283,14 +295,19 @@ impl LocalReplica {
 
 impl Proposed {
     /// Waits until the rows are on the disks of a majority, and applied here. After an error, they may still be
-    /// committed by the next leader. Cancel-safe.
+    /// committed: by the next leader, or after a timeout by this one. Cancel-safe.
     pub(crate) async fn committed(self) -> Result<(), ErrorCode> {
         self.fate.decided.wait().await;
-        let (index, replica) = (self.fate.index.get().ok_or(ErrorCode::NotLeader)?, self.replica);
+        let replica = self.replica;
+        let index = replica.proposals.borrow().outcome(&self.fate)?;
         let majority = replica.state().members().voters.len() / 2 + 1;
         while self.copies_min > majority && replica.state().copies(index) < self.copies_min {
             if replica.state().in_sync().count() < self.copies_min {
                 return Err(ErrorCode::NotEnoughReplicasAfterAppend);
+            }
+            // A leader counts as in sync although its own disk hangs.
+            if replica.proposals.borrow().is_overdue(&self.fate) {
+                return Err(ErrorCode::RequestTimedOut);
             }
             replica.moved.notified().await;
         }

@@ -7,19 +7,25 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
+use ouzel_broker_core::replica::TICK_MS;
 use ouzel_broker_core::replica::mutation::{Rule, is_broken};
+use ouzel_protocol::ErrorCode;
 use ouzel_protocol::peer::Payload;
 use ouzel_runtime::Instant;
 use ouzel_runtime::sync::Event;
 
 /// Time between two entries while an earlier one is on its way.
 const ENTRY_PAUSE: Duration = Duration::from_micros(250);
+/// Ticks after which the requests of an entry time out. Kafka's clients wait twice as long by default.
+const COMMIT_TICKS_MAX: u64 = 15_000 / TICK_MS;
 
 /// The fate of one entry.
 #[derive(Debug, Default)]
 pub(crate) struct Fate {
-    /// The index at which the entry was applied. Stays `None` if the leader was deposed before.
-    pub(super) index: Cell<Option<u64>>,
+    /// The index at which the entry was applied. Stays `None` if the leader was deposed or the deadline passed before.
+    index: Cell<Option<u64>>,
+    /// The tick at which requests stop waiting. Set when the entry closes.
+    deadline: Cell<Option<u64>>,
     pub(super) decided: Event,
 }
 
@@ -38,6 +44,7 @@ pub(super) struct Proposals {
     closed: VecDeque<(u64, u64, Rc<Fate>)>,
     /// Time and size of the last closed entry.
     last: Option<(Instant, usize)>,
+    ticks: u64,
 }
 
 impl Proposals {
@@ -59,7 +66,7 @@ impl Proposals {
             _ if !self.open.is_empty() => Rc::clone(&self.open_fate),
             Some((_, _, fate)) => Rc::clone(fate),
             None => {
-                let fate = Fate::default();
+                let fate = Fate { deadline: Cell::new(Some(self.ticks + COMMIT_TICKS_MAX)), ..Fate::default() };
                 fate.decide(Some(applied));
                 Rc::new(fate)
             }
@@ -80,7 +87,36 @@ impl Proposals {
         }
         self.last = Some((now, body.len()));
         let (term, index) = propose(Payload::new(body));
+        self.open_fate.deadline.set(Some(self.ticks + COMMIT_TICKS_MAX));
         self.closed.push_back((term, index, std::mem::take(&mut self.open_fate)));
+    }
+
+    /// Ends the waits for entries whose deadline is this tick. The entries stay, because they may still be committed.
+    pub(super) fn tick(&mut self) {
+        self.ticks += 1;
+        let overdue = self.closed.range(..self.closed.partition_point(|(.., fate)| self.is_overdue(fate)));
+        overdue.rev().take_while(|(.., fate)| !fate.decided.is_set()).for_each(|(.., fate)| fate.decide(None));
+    }
+
+    pub(super) fn is_overdue(&self, fate: &Fate) -> bool {
+        fate.deadline.get().is_some_and(|deadline| deadline <= self.ticks)
+    }
+
+    /// Returns whether the oldest entry is overdue.
+    pub(super) fn is_stuck(&self) -> bool {
+        self.closed.front().is_some_and(|(.., fate)| self.is_overdue(fate))
+    }
+
+    /// Returns the index at which a decided entry was applied.
+    pub(super) fn outcome(&self, fate: &Fate) -> Result<u64, ErrorCode> {
+        fate.index
+            .get()
+            .ok_or_else(|| if self.is_overdue(fate) { ErrorCode::RequestTimedOut } else { ErrorCode::NotLeader })
+    }
+
+    /// Returns whether a closed entry up to `index` may still be applied in its term.
+    pub(super) fn is_pending(&self, index: u64) -> bool {
+        self.closed.front().is_some_and(|(_, oldest, _)| *oldest <= index)
     }
 
     /// Drops the open entry (rule G14).

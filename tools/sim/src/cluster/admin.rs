@@ -68,7 +68,7 @@ pub(super) async fn create(clients: &Clients, nodes: &Processes, kind: Kind, par
 }
 
 /// Repeats a command on any shard until it succeeds, or until the error `done` shows that an earlier attempt has.
-async fn change(clients: &Clients, nodes: &Processes, command: Command, done: ErrorCode) {
+pub(super) async fn change(clients: &Clients, nodes: &Processes, command: Command, done: ErrorCode) {
     loop {
         let proposed = nodes.shards().get(clients.draw(6) as usize).map(|shard| shard.propose(command.clone()));
         if let Some(proposed) = proposed

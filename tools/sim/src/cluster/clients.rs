@@ -96,6 +96,16 @@ impl Clients {
         }
     }
 
+    /// Sends one batch to a node and waits for the response. Retries until it is acknowledged. Returns the first error.
+    pub(super) async fn produce_patiently(&self, ledger: &SharedLedger, node: usize) -> ErrorCode {
+        let mut connection = Connection::new(&self.shard);
+        (connection.node, connection.patience) = (node, Duration::from_secs(60));
+        let batch = self.next_batch(&mut ledger.borrow_mut(), 0, Load::Steady { bytes: 100, every: Duration::ZERO });
+        let response = connection.call(Api::Produce, std::slice::from_ref(&batch.request)).await.remove(0);
+        deliver(&mut connection, ledger, 0, [batch].into()).await;
+        ProduceResponse::decode(&response).expect("a produce response").partitions[0].error
+    }
+
     fn next_batch(&self, ledger: &mut Ledger, producer: u32, load: Load) -> Pending {
         let bytes = match load {
             Load::Random { .. } => self.draw(if self.draw(10) == 0 { 24_000 } else { 1_500 }) as usize,

@@ -14,7 +14,7 @@ pub(super) struct Connection {
     shard: Shard,
     pub(super) node: usize,
     sockets: [Option<Socket>; NODE_COUNT],
-    patience: Duration,
+    pub(super) patience: Duration,
     /// Nodes that were tried since the last success.
     pub(super) misses: usize,
 }

@@ -141,11 +141,16 @@ impl Cluster {
         flaw.or_else(|| shards.iter().find_map(SimulatedShard::flaw))
     }
 
+    /// Runs until the cluster is whole and all clients have ended.
+    pub(super) fn settle(&mut self) {
+        let busy = |cluster: &Self| (cluster.clients.busy.get() > 0).then(|| "a client still waits".to_owned());
+        self.expect(|cluster| cluster.flaw().or_else(|| busy(cluster)));
+    }
+
     /// Checks that every partition takes records, and that every replica has them all. Returns the hash of the trace.
     pub(super) fn finish(mut self) -> u64 {
         self.clients.is_ending.set(true);
-        let busy = |cluster: &Self| (cluster.clients.busy.get() > 0).then(|| "a client still waits".to_owned());
-        self.expect(|cluster| cluster.flaw().or_else(|| busy(cluster)));
+        self.settle();
         for ledger in self.clients.ledgers.take().iter().filter(|ledger| !ledger.borrow().is_void) {
             self.expect(|cluster| cluster.lag(&ledger.borrow()));
             let replicas = self.replicas(&ledger.borrow());
