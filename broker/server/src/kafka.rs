@@ -151,7 +151,8 @@ pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequ
     }
     // The size of these responses is known only once they are made. So only a few are made at once, and none while many
     // wait to be sent.
-    let _one_of_few = state.describing.acquire(1).await;
+    let permits = if is_change(connection, request)? { &state.changing } else { &state.describing };
+    let _one_of_few = permits.acquire(1).await;
     state.memory.responses_allowed().await;
     match request.api {
         ApiKey::Metadata => metadata::handle(connection, request, ticket).await,
@@ -177,4 +178,18 @@ pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequ
         ApiKey::ListPartitionReassignments => cluster::list_reassignments(connection, request, ticket),
         _ => Err(Fault::Protocol("an api without a handler")),
     }
+}
+
+/// Returns whether a request asks for a change that a majority of the nodes must commit.
+fn is_change(connection: &KafkaConnection, request: &KafkaRequest) -> Result<bool, Fault> {
+    Ok(match request.api {
+        ApiKey::Metadata => metadata::creates_topics(&connection.state, &request.message()?),
+        ApiKey::CreateTopics
+        | ApiKey::DeleteTopics
+        | ApiKey::CreatePartitions
+        | ApiKey::AlterConfigs
+        | ApiKey::IncrementalAlterConfigs
+        | ApiKey::DeleteRecords => true,
+        _ => false,
+    })
 }

@@ -114,6 +114,8 @@ pub(crate) const UNACKNOWLEDGED_MS_MAX: u64 = 60_000;
 /// Requests for descriptions that a shard handles at once. The size of their responses is known only once they are
 /// made.
 pub(crate) const DESCRIBING_COUNT_MAX: usize = 16;
+/// Requests for administrative changes that a shard handles at once.
+pub(crate) const CHANGING_COUNT_MAX: usize = 16;
 /// Partitions whose log start one request moves at once.
 pub(crate) const DELETING_COUNT_MAX: usize = 256;
 /// Longest time that a fetch waits for records. Clients cannot ask for more.

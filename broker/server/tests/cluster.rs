@@ -6,7 +6,7 @@ mod support;
 
 use std::io::Write;
 use std::net::TcpListener;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nodes::{Nodes, PATIENCE, until};
 use ouzel_client::{
@@ -162,6 +162,20 @@ fn requests_that_need_more_nodes_get_codes_that_clients_retry() {
     let metadata: MetadataResponse<'_> = response.decode();
     assert_eq!(first(&first(&metadata.topics).partitions).error_code, KafkaError::LEADER_NOT_AVAILABLE);
     assert_eq!(metadata.brokers.len(), 3, "a node without a majority names all nodes");
+
+    // Each change waits three seconds for a leader. There are more of them than a shard handles at once.
+    let mut admins: Vec<_> = (0..40).map(|_| nodes.kafka(leader)).collect();
+    let row = CreatableTopic { name: "new", num_partitions: -1, replication_factor: -1, ..Default::default() };
+    let create = CreateTopicsRequest { topics: [row].into(), timeout_ms: 30_000, ..Default::default() };
+    for admin in &mut admins {
+        admin.ask(0, &ApiVersionsRequest::default());
+        admin.send(7, &create);
+    }
+    let topics = Some([MetadataRequestTopic { name: Some("new"), ..Default::default() }].into());
+    let begun = Instant::now();
+    let response = kafka.ask(12, &MetadataRequest { topics, allow_auto_topic_creation: true, ..Default::default() });
+    assert!(begun.elapsed() < Duration::from_secs(2), "Metadata has waited for changes");
+    assert_eq!(first(&response.decode::<MetadataResponse<'_>>().topics).error_code, KafkaError::LEADER_NOT_AVAILABLE);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -64,6 +64,20 @@ pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequ
     ticket.respond(connection, &response)
 }
 
+/// Returns whether a request would try to create a topic now.
+pub(super) fn creates_topics(state: &ShardState, asked: &MetadataRequest<'_>) -> bool {
+    let mut named = asked.topics.iter().flatten().filter_map(|topic| topic.name);
+    asked.allow_auto_topic_creation
+        && state.topic_defaults.auto_create
+        && has_controller(state)
+        && named.any(|name| names::topic(state, name).is_none())
+}
+
+/// Returns whether this node is alone, or knows a leader of the metadata.
+fn has_controller(state: &ShardState) -> bool {
+    state.topics.image().members().is_empty() || state.topics.leaders().leader(SetId::METADATA).is_some()
+}
+
 /// Operations that every client may do with a topic, as bits of Kafka's `AclOperation`: read (3), write (4), create
 /// (5), delete (6), alter (7), describe (8), and describe (10) and alter (11) its configurations.
 pub(super) const TOPIC_OPERATIONS: i32 = 0b1101_1111_1000;
@@ -116,6 +130,10 @@ async fn find(state: &ShardState, asked: &MetadataRequestTopic<'_>, may_create: 
     }
     if !(may_create && state.topic_defaults.auto_create) {
         return refused(KafkaError::UNKNOWN_TOPIC_OR_PARTITION);
+    }
+    // The client needs the rest of the response to find other nodes, so the request does not wait for an election.
+    if !has_controller(state) {
+        return refused(KafkaError::LEADER_NOT_AVAILABLE);
     }
     match create_with_defaults(state, name).await {
         Ok(topic) => Found::Known(topic),

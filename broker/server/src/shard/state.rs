@@ -58,6 +58,8 @@ pub(crate) struct ShardState {
     pub(crate) inspecting: Inspecting,
     /// Limits the requests for descriptions that are handled at once.
     pub(crate) describing: Semaphore,
+    /// Limits the requests for administrative changes. They may wait for other nodes, so they have their own permits.
+    pub(crate) changing: Semaphore,
     /// Set when the broker stops. No further records are appended then, and long polls end.
     pub(crate) stopping: Event,
     pub(crate) serving_since: Instant,
@@ -93,6 +95,7 @@ impl ShardState {
             group_config: setup.groups,
             inspecting: Inspecting::new(shard),
             describing: Semaphore::new(limits::DESCRIBING_COUNT_MAX),
+            changing: Semaphore::new(limits::CHANGING_COUNT_MAX),
             stopping: Event::new(),
             serving_since: shard.now(),
             meter: Meter::default(),
