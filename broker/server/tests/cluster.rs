@@ -9,12 +9,15 @@ use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 use nodes::{Nodes, PATIENCE, until};
+use ouzel_broker_core::Command;
 use ouzel_client::{
     Client, ClientConfig, ConsumerConfig, GroupConsumerConfig, NewTopic, OffsetReset, OutOfRange, Partitions,
     ProducerConfig, Record, StartAt, Subscription, TopicPartition,
 };
 use ouzel_protocol::kafka::*;
-use ouzel_protocol::{BatchBuilder, Codec, Dialect, ErrorCode, Offset, OffsetSpec, PartitionIndex, ShardIndex, peer};
+use ouzel_protocol::{
+    BatchBuilder, Codec, Dialect, ErrorCode, Offset, OffsetSpec, PartitionIndex, ShardIndex, TopicId, peer,
+};
 use support::kafka::{fetch_request, produce_request, row_of_produce};
 use support::{batch, numbered};
 
@@ -313,6 +316,36 @@ async fn an_empty_directory_replaces_the_only_replica_of_a_partition_only_if_the
     nodes.configs[node].accept_loss = true;
     nodes.start(node);
     assert_eq!(nodes.leader(topic, 0), node);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_offsets_of_a_topic_that_is_deleted_while_their_group_has_no_coordinator_are_removed() {
+    let mut nodes = Nodes::new([1; 3]);
+    // With one replica, the group has no coordinator for as long as its node is down.
+    let Command::CreateTopic { name, partitions, configs, .. } = Command::create_offsets_topic(TopicId(2)) else {
+        unreachable!("the command creates a topic")
+    };
+    let offsets = NewTopic::named(name).partitions(partitions).replication_factor(1);
+    let admin = connect(&nodes, 0).await.admin();
+    in_time(admin.create_topic(configs.into_iter().fold(offsets, |topic, (key, value)| topic.config(key, value))))
+        .await;
+    let at = |topic| TopicPartition::new(topic, PartitionIndex(0));
+    for topic in ["deleted", "kept"] {
+        nodes.create(topic, 1, &[]);
+        in_time(admin.reset_offsets("g", &[OffsetReset { at: at(topic), from: None, to: Offset(0) }])).await;
+    }
+    let found = nodes.kafka(0).ask(3, &FindCoordinatorRequest { key: "g", ..Default::default() });
+    let coordinator = found.decode::<FindCoordinatorResponse<'_>>().node_id as usize;
+    nodes.stop(coordinator);
+    in_time(connect(&nodes, (coordinator + 1) % 3).await.admin().delete_topic("deleted")).await;
+    nodes.start(coordinator);
+    let mut kafka = nodes.kafka(coordinator);
+    until("only the offsets of the other topic are left", || {
+        let groups = [OffsetFetchGroup { group_id: "g", topics: None, ..Default::default() }].into();
+        let response = kafka.ask(8, &OffsetFetchRequest { groups, ..Default::default() });
+        let group = first(&response.decode::<OffsetFetchResponse<'_>>().groups);
+        group.topics.iter().map(|topic| topic.name).eq(["kept"]).then_some(())
+    });
 }
 
 #[test]

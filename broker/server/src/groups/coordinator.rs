@@ -28,6 +28,7 @@ use crate::groups::Groups;
 use crate::limits;
 use crate::partitions::owner;
 use crate::rows::{AppendRow, NO_STAMP, PartitionRef};
+use crate::shard::metadata_changes::catch_up;
 use crate::shard::state::ShardState;
 
 pub(crate) struct Coordinator {
@@ -156,10 +157,6 @@ impl CoordinatorRef {
                 let now = clock::now(self.state());
                 let _ = self.with(|serving| {
                     let effects = serving.groups.start(now);
-                    // The metadata of a cluster's node may be behind, so an unknown topic may be a new one (rule G13).
-                    if self.state().topics.image().members().is_empty() {
-                        serving.groups.drop_unknown_topics();
-                    }
                     serving.take(effects, None);
                 });
                 self.stored().snapshot_bytes.set(snapshot_bytes);
@@ -173,6 +170,29 @@ impl CoordinatorRef {
             }
         }
         self.coordinator.loaded.set();
+        self.drop_deleted_topics().await;
+    }
+
+    /// Removes the offsets of topics that were deleted while the groups had no coordinator.
+    async fn drop_deleted_topics(&self) {
+        let state = self.state();
+        // The metadata of a cluster's node may be behind, so an unknown topic may be a new one (rule G13).
+        while !state.topics.image().members().is_empty() {
+            if !self.look(|groups| groups.offset_count() > 0).unwrap_or(false) {
+                return;
+            }
+            if catch_up(state).await {
+                break;
+            }
+            if state.stops_within(Duration::from_millis(limits::GROUP_RETRY_MS.into())).await {
+                return;
+            }
+        }
+        // If the coordinator was given up, its successor removes the offsets.
+        let _ = self.with(|serving| {
+            serving.groups.set_topics(state.topics.image());
+            serving.groups.drop_unknown_topics();
+        });
     }
 
     /// Runs `work` on the state. Then starts to write the effects that `work` queued, and tells the clock the next
