@@ -432,7 +432,10 @@ impl Replica {
             if let Some(leading) = &mut self.leading {
                 self.elections.heard_leader(self.config.id, 0);
                 leading.hand_over(&mut self.node, self.elections.is_fit);
-                self.everywhere = self.node.raft.prs().iter().map(|(_, progress)| progress.matched).min().unwrap_or(0);
+                // A replica that has not responded in this term still has the entries that the last leader saw there.
+                let matched = self.node.raft.prs().iter().map(|(_, progress)| progress.matched);
+                self.everywhere =
+                    matched.map(|index| if index == 0 { self.everywhere } else { index }).min().unwrap_or(0);
             }
             if self.node.has_ready() {
                 self.take_ready(out);
@@ -463,6 +466,8 @@ impl Replica {
             // Every replica skips the same impossible changes.
             if let Some(members) = changed {
                 self.node.mut_store().state.members = convert::from_members(&members);
+                // A new member has no entries.
+                self.everywhere = 0;
             }
             // Followers store the commit with an empty entry. Until then, a restart brings the old members back, who
             // may have no majority. If a handover refuses the entry, the successor's first entry does the same.

@@ -138,6 +138,25 @@ fn a_leader_hands_over_at_a_clean_stop_and_followers_name_its_successor() {
 }
 
 #[test]
+fn a_new_leader_counts_only_the_entries_that_an_absent_replica_has_missed() {
+    let mut nodes = Nodes::new([1; 3]);
+    let topic = nodes.create("t", 1, &[("min.insync.replicas", "3")]);
+    let old = nodes.leader(topic, 0);
+    let mut leader = nodes.kafka(old);
+    for _ in 0..20 {
+        let response = leader.ask(8, &produce_request("t", 0, &batch(&["a"]), -1));
+        assert_eq!(row_of_produce(&response).error_code, KafkaError::NONE);
+    }
+    nodes.kill(old);
+    nodes.settle();
+    let admin = nodes.broker(nodes.leader(topic, 0)).addresses().admin.expect("an admin port");
+    let cluster = support::http::json(admin, "/api/v1/cluster");
+    let sets = &cluster["replica_sets"].as_array().expect("sets")[1..];
+    let lag = sets.iter().filter_map(|set| set["lag_entries"].as_u64()).max();
+    assert!(matches!(lag, Some(1..10)), "{sets:?}");
+}
+
+#[test]
 fn requests_that_need_more_nodes_get_codes_that_clients_retry() {
     let mut nodes = Nodes::new([1; 3]);
     let topic = nodes.create("t", 1, &[("min.insync.replicas", "3")]);
