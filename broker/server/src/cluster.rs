@@ -19,6 +19,7 @@ use ouzel_protocol::SetId;
 use ouzel_runtime::{Inbox, Listener, timeout_at};
 use ouzel_storage::StoredSet;
 
+use crate::replication::local::LocalReplica;
 use crate::replication::machine::Machine;
 use crate::replication::tasks;
 use crate::shard::metadata_messages::PlaneMessage;
@@ -60,11 +61,15 @@ pub(crate) async fn hand_over(member: &Member) {
     let replicas: Vec<_> = state.replicas.borrow().values().cloned().collect();
     replicas.iter().for_each(|replica| replica.event(Replica::retire));
     let deadline = state.shard.now() + HANDOVER_WAIT;
-    for replica in replicas {
-        while replica.role() == Role::Elected
-            && timeout_at(&state.shard, deadline, replica.moved.notified()).await.is_ok()
-        {}
+    let leads = |replica: &&Rc<LocalReplica>| matches!(replica.role(), Role::Elected | Role::Leading);
+    while let Some(replica) = replicas.iter().find(|replica| replica.role() == Role::Elected)
+        && timeout_at(&state.shard, deadline, replica.moved.notified()).await.is_ok()
+    {
+        // A leader that was elected a moment ago knows its successors only now.
+        replicas.iter().filter(leads).for_each(|replica| replica.event(Replica::retire));
     }
+    let kept = replicas.iter().filter(leads).count();
+    tracing::info!(kept, shard = state.index.0, "the handover of leaderships has ended");
 }
 
 async fn follow_metadata(member: Rc<Member>, mut metadata: Option<Rc<dyn Machine>>) {

@@ -5,7 +5,7 @@ each replica is read and compared with the others, and `ouzel inspect --verify` 
 
   kill       SIGKILL
   stop       SIGSTOP; after SIGCONT the node must refuse the requests that waited for it
-  term       SIGTERM, a clean stop
+  term       SIGTERM; the node must hand its leaderships over before its listener closes
   power-cut  the node's disk (tools/vdisk) drops, tears and reorders writes that were not synced; needs root
   blackout   a power cut of all nodes; the leader returns last
 

@@ -1,15 +1,19 @@
 """The faults of ci/cluster. Each is a context: the node is away during the block, and can be started afterwards."""
 import contextlib
+import os
 import signal
 import time
 
 from suites import wire
+from suites.results import until
 
 # The topic of the suite's own requests.
 PROBE = "probe"
 SUCCESSOR_WITHIN_S = 30
 # Longest wait of a power cut for the next write or flush.
 CUT_WITHIN_MS = 200
+# The log line of a shard that stops and leads no replica set any more.
+HANDED_OVER = b"the handover of leaderships has ended kept=0 "
 
 
 @contextlib.contextmanager
@@ -20,9 +24,26 @@ def kill(cluster, node, chance):
 
 @contextlib.contextmanager
 def term(cluster, node, chance):
-    if not node.stop():
+    """Stops a node, and checks that each shard has handed its leaderships over when the Kafka port first refuses."""
+    with open(node.log, "rb") as log:
+        log.seek(0, os.SEEK_END)
+        node.ask_to_end()
+        if until(False, lambda: listens(node), node.stopped_within_s, 0.001):
+            raise RuntimeError(f"node {node.id} still listens after SIGTERM; its log: {node.log}")
+        if log.read().count(HANDED_OVER) != node.shards:
+            raise RuntimeError(f"node {node.id} closed its listener while it was a leader; its log: {node.log}")
+    if node.process.wait(node.stopped_within_s) != 0:
         raise RuntimeError(f"node {node.id} ended with {node.process.returncode} after SIGTERM; its log: {node.log}")
     yield
+
+
+def listens(node):
+    try:
+        with wire.Client(node.bootstrap):
+            return True
+    except ConnectionError as error:
+        # A reset comes from the listener of one shard. Other shards may still listen.
+        return not isinstance(error, ConnectionRefusedError)
 
 
 @contextlib.contextmanager
