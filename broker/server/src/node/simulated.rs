@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ouzel_broker_core::replica::Role;
 use ouzel_broker_core::{Command, MetadataImage};
-use ouzel_protocol::{ErrorCode, Offset, PartitionIndex, SetId, ShardIndex, TopicId};
+use ouzel_protocol::{ErrorCode, NodeId, Offset, PartitionIndex, SetId, ShardIndex, TopicId};
 use ouzel_runtime::sim::{MachineId, World};
 use ouzel_runtime::sync::{Event, oneshot};
 use ouzel_storage::{Store, StoreConfig};
@@ -100,6 +100,11 @@ impl SimulatedShard {
             .filter(|(_, replica)| replica.role() == Role::Leading)
             .map(|(set, _)| *set)
             .collect()
+    }
+
+    /// Returns the leader that this shard names to clients.
+    pub fn leader(&self, set: SetId) -> Option<NodeId> {
+        self.0.topics.leaders().leader(set)
     }
 
     /// Returns the first reason why this shard does not see a whole cluster.

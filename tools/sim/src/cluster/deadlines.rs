@@ -1,11 +1,13 @@
 //! Checks the time limits of a cluster, one fault after the other. The clock is simulated, so the limits are exact.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
 use ouzel_broker::{BrokerConfig, SimulatedShard};
 use ouzel_broker_core::Command;
-use ouzel_protocol::{ErrorCode, SetId};
+use ouzel_protocol::{ErrorCode, NodeId, SetId};
+use ouzel_runtime::sim::{MachineId, World};
 use ouzel_storage::StoreConfig;
 
 use super::admin;
@@ -14,6 +16,10 @@ use super::nodes::{Cluster, NODE_COUNT};
 
 /// A little longer than a batch may wait for its copies.
 const STALL: Duration = Duration::from_secs(16);
+/// Time from the failure of a node until the others have replaced it as a leader.
+const FAIL_OVER: Duration = Duration::from_secs(2);
+/// Time from an election until every shard names the new leader.
+const NEWS: Duration = Duration::from_millis(100);
 
 /// Plays a seed, and returns the hash of its trace.
 pub(super) fn play(seed: u64) -> u64 {
@@ -29,6 +35,8 @@ pub(super) fn play(seed: u64) -> u64 {
     });
     a_batch_times_out(&mut cluster, |node, leader| node != leader);
     a_batch_times_out(&mut cluster, |node, leader| node == leader);
+    nodes_hear_who_leads(&mut cluster, World::kill);
+    nodes_hear_who_leads(&mut cluster, World::freeze);
     cluster.finish()
 }
 
@@ -47,6 +55,28 @@ fn a_batch_times_out(cluster: &mut Cluster, is_stalled: fn(usize, usize) -> bool
         assert_eq!(clients.produce_patiently(&ledger, leader).await, ErrorCode::RequestTimedOut);
     });
     cluster.world.run_for(STALL);
+}
+
+/// Takes the node with the most leaderships away. All shards of the other nodes must name each successor in time.
+fn nodes_hear_who_leads(cluster: &mut Cluster, fault: fn(&mut World, MachineId)) {
+    cluster.settle();
+    let away = (0..NODE_COUNT).max_by_key(|node| led(cluster, *node).len()).expect("there are nodes");
+    let others = [1, 2].map(|step| (away + step) % NODE_COUNT);
+    let (mut unheard, mut elected, begun) = (led(cluster, away), BTreeMap::new(), cluster.world.now());
+    fault(&mut cluster.world, cluster.machines[away]);
+    while !unheard.is_empty() {
+        cluster.world.run_for(Duration::from_millis(1));
+        let now = cluster.world.now();
+        assert!(now < begun + FAIL_OVER, "the sets {unheard:?} have no new leader");
+        unheard.retain(|set| {
+            let Some(leader) = others.into_iter().find(|node| led(cluster, *node).contains(set)) else { return true };
+            assert!(now < *elected.entry(*set).or_insert(now) + NEWS, "a shard has not heard who leads set {set}");
+            let mut shards = others.iter().flat_map(|node| cluster.nodes.of(*node).shards());
+            shards.any(|shard| shard.leader(*set) != Some(NodeId(leader as u32)))
+        });
+    }
+    cluster.world.thaw(cluster.machines[away]);
+    cluster.start(away);
 }
 
 fn led(cluster: &Cluster, node: usize) -> Vec<SetId> {
