@@ -151,9 +151,22 @@ impl Socket {
     /// As for [`recv`](Self::recv).
     pub async fn recv_direct(&self, buf: BytesMut, bytes: usize) -> io::Result<BytesMut> {
         match &*self.handle {
-            Handle::Ring(state) => state.recv_up_to(buf, bytes, 0).await,
-            Handle::Sim(sim) => sim.recv_up_to(buf, bytes).await,
+            Handle::Ring(state) => state.recv_up_to(buf, (bytes, bytes), 0).await,
+            Handle::Sim(sim) => sim.recv_up_to(buf, (bytes, bytes)).await,
         }
+    }
+
+    /// Receives like [`recv_direct`](Self::recv_direct), but returns as soon as any of the `bytes_max` bytes are there.
+    ///
+    /// # Errors
+    /// As for [`recv_exact`](Self::recv_exact).
+    pub async fn recv_some(&self, buf: BytesMut, bytes_max: usize) -> io::Result<BytesMut> {
+        let before = buf.len();
+        let buf = match &*self.handle {
+            Handle::Ring(state) => state.recv_up_to(buf, (1, bytes_max), 0).await?,
+            Handle::Sim(sim) => sim.recv_up_to(buf, (1, bytes_max)).await?,
+        };
+        if buf.len() == before { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(buf) }
     }
 
     /// Sends all of `bytes`. Not cancel-safe: if the future is dropped after the send has begun, the connection can no

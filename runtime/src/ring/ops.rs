@@ -185,11 +185,17 @@ impl Op<()> {
 }
 
 impl Op<BytesMut> {
-    /// Receives `bytes` bytes to the end of `buf`, fewer only if the stream ends or fails.
-    pub(crate) fn receive<S: Connection + 'static>(socket: &Rc<S>, mut buf: BytesMut, bytes: usize) -> Self {
+    /// Receives up to `bytes` bytes to the end of `buf`. With `is_exact`, fewer only if the stream ends or fails.
+    pub(crate) fn receive<S: Connection + 'static>(
+        socket: &Rc<S>,
+        mut buf: BytesMut,
+        bytes: usize,
+        is_exact: bool,
+    ) -> Self {
         buf.reserve(bytes);
+        let flags = if is_exact { libc::MSG_WAITALL } else { 0 };
         let target = buf.spare_capacity_mut()[..bytes].as_mut_ptr().cast();
-        let entry = opcode::Recv::new(fd(socket), target, length(bytes)).flags(libc::MSG_WAITALL).build();
+        let entry = opcode::Recv::new(fd(socket), target, length(bytes)).flags(flags).build();
         // SAFETY: `target` has room for `bytes` bytes on the heap, in the spare memory of `buf`.
         unsafe { Self::new(entry, Memory::Receive(buf), Owner::Other(Some(socket.clone()))) }
     }

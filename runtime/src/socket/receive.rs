@@ -140,25 +140,25 @@ impl SocketState {
 
     pub(super) async fn recv_exact(self: &Rc<Self>, buf: BytesMut, bytes: usize) -> io::Result<BytesMut> {
         let wanted = buf.len() + bytes;
-        let buf = self.recv_up_to(buf, bytes, DIRECT_BYTES_MIN).await?;
+        let buf = self.recv_up_to(buf, (bytes, bytes), DIRECT_BYTES_MIN).await?;
         if buf.len() < wanted { Err(errors::ended_early(wanted - buf.len())) } else { Ok(buf) }
     }
 
-    /// Receives `bytes` bytes, fewer only if the stream ends. Cancels a multishot receive while `direct_bytes_min`
-    /// bytes or more are missing.
+    /// Receives `least` to `most` bytes, fewer only if the stream ends. Cancels a multishot receive while
+    /// `direct_bytes_min` bytes or more are missing.
     pub(super) async fn recv_up_to(
         self: &Rc<Self>,
         mut buf: BytesMut,
-        bytes: usize,
+        (least, most): (usize, usize),
         direct_bytes_min: usize,
     ) -> io::Result<BytesMut> {
         let _turn = self.begin_receive()?;
         self.receive.borrow_mut().exact = true;
-        buf.reserve(bytes);
-        let mut missing = bytes;
+        buf.reserve(most);
+        let mut missing = most;
         loop {
             missing -= self.take_unread(&mut buf, missing);
-            if missing == 0 {
+            if missing == 0 || most - missing >= least {
                 return Ok(buf);
             }
             self.check_receive()?;
@@ -172,7 +172,7 @@ impl SocketState {
             if armed {
                 self.until_more(missing >= direct_bytes_min).await;
             } else {
-                let received = self.receive_into(buf, missing).await?;
+                let received = self.receive_into(buf, missing, least == most).await?;
                 missing -= received.1;
                 buf = received.0;
             }
@@ -220,9 +220,14 @@ impl SocketState {
     }
 
     /// Receives at most `wanted` bytes directly into the free end of `buf`. Returns the buffer and the count.
-    async fn receive_into(self: &Rc<Self>, buf: BytesMut, wanted: usize) -> io::Result<(BytesMut, usize)> {
+    async fn receive_into(
+        self: &Rc<Self>,
+        buf: BytesMut,
+        wanted: usize,
+        is_exact: bool,
+    ) -> io::Result<(BytesMut, usize)> {
         let unfinished = BreakOnDrop(self);
-        let (result, buf) = self.driver.start(Op::receive(self, buf, wanted)).await;
+        let (result, buf) = self.driver.start(Op::receive(self, buf, wanted, is_exact)).await;
         std::mem::forget(unfinished);
         match result {
             Ok(count) => {

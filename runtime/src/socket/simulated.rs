@@ -47,15 +47,16 @@ impl SimSocket {
 
     pub(super) async fn recv_exact(&self, buf: BytesMut, bytes: usize) -> io::Result<BytesMut> {
         let wanted = buf.len() + bytes;
-        let buf = self.recv_up_to(buf, bytes).await?;
+        let buf = self.recv_up_to(buf, (bytes, bytes)).await?;
         if buf.len() < wanted { Err(errors::ended_early(wanted - buf.len())) } else { Ok(buf) }
     }
 
-    /// Receives `missing` bytes, fewer only if the stream ends.
-    pub(super) async fn recv_up_to(&self, mut buf: BytesMut, mut missing: usize) -> io::Result<BytesMut> {
+    /// Receives `least` to `most` bytes, fewer only if the stream ends.
+    pub(super) async fn recv_up_to(&self, mut buf: BytesMut, (least, most): (usize, usize)) -> io::Result<BytesMut> {
         let _turn = self.begin_receive()?;
-        buf.reserve(missing);
-        while missing > 0 {
+        buf.reserve(most);
+        let mut missing = most;
+        while missing > 0 && most - missing < least {
             self.receive_unfinished.set(true);
             let result = poll_fn(|cx| self.stream.poll_read(missing, cx)).await;
             self.receive_unfinished.set(false);

@@ -2,12 +2,15 @@
 
 use std::cell::Cell;
 use std::io;
+use std::mem;
 use std::rc::Rc;
 
-use bytes::BytesMut;
+use bytes::{Buf, BufMut, BytesMut};
 use ouzel_broker_core::replica::mutation::{Rule, is_broken};
 use ouzel_protocol::peer::{Message, PEER_HEADER_BYTES, PeerHeader, decode_frame_trusting, encode_frame};
-use ouzel_runtime::{Outgoing, PoolBuf, Shard, Socket};
+use ouzel_runtime::{Outgoing, Shard, Socket};
+
+use crate::peers::buffers::{Buffers, REUSED_BYTES};
 
 /// Largest frame before the hello is accepted.
 pub(crate) const HELLO_BYTES_MAX: usize = 8 * 1024;
@@ -18,13 +21,16 @@ pub(crate) struct Wire {
     pub(crate) socket: Socket,
     /// Set whenever bytes arrive.
     pub(crate) is_heard: Rc<Cell<bool>>,
-    chunk: Option<PoolBuf>,
-    header: BytesMut,
+    unread: BytesMut,
+    /// Size of the buffer of `unread`.
+    buffer_bytes: usize,
+    buffers: Buffers,
 }
 
 impl Wire {
     pub(crate) fn new(socket: Socket) -> Self {
-        Self { socket, is_heard: Rc::default(), chunk: None, header: BytesMut::new() }
+        let (is_heard, unread, buffers) = Default::default();
+        Self { socket, is_heard, unread, buffer_bytes: *REUSED_BYTES.start(), buffers }
     }
 
     /// Connects to the first address of a host that accepts. Returns the error of the last one.
@@ -49,32 +55,44 @@ impl Wire {
     /// Receives a message of at most `bytes_max` bytes. Not cancel-safe.
     pub(crate) async fn receive(&mut self, bytes_max: usize) -> io::Result<Message> {
         let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
-        self.header.clear();
-        while !take(&mut self.chunk, &mut self.header, PEER_HEADER_BYTES) {
-            self.chunk = Some(self.socket.recv().await?.ok_or(io::ErrorKind::UnexpectedEof)?);
+        while self.unread.len() < PEER_HEADER_BYTES {
+            let room = self.buffer_bytes - self.unread.len();
+            self.unread = self.socket.recv_some(mem::take(&mut self.unread), room).await?;
         }
-        let header = PeerHeader::parse(&self.header, bytes_max).map_err(invalid)?;
-        let mut body = BytesMut::with_capacity(header.body_bytes);
+        let header = PeerHeader::parse(&self.unread[..PEER_HEADER_BYTES], bytes_max).map_err(invalid)?;
+        self.unread.advance(PEER_HEADER_BYTES);
+        let mut body = self.begin_body(header.body_bytes);
         loop {
             self.is_heard.set(true);
-            if take(&mut self.chunk, &mut body, header.body_bytes) {
-                return decode_frame_trusting(&header, &body.freeze(), is_broken(Rule::G8)).map_err(invalid);
+            if body.len() == header.body_bytes {
+                let body = self.buffers.lend(body.freeze());
+                return decode_frame_trusting(&header, &body, is_broken(Rule::G8)).map_err(invalid);
             }
             let step = (header.body_bytes - body.len()).min(STEP_BYTES);
             body = self.socket.recv_exact(body, step).await?;
         }
     }
-}
 
-/// Moves bytes from `chunk` until `to` has `bytes`. Returns whether it has.
-fn take(chunk: &mut Option<PoolBuf>, to: &mut BytesMut, bytes: usize) -> bool {
-    if let Some(from) = chunk {
-        let count = from.len().min(bytes - to.len());
-        to.extend_from_slice(&from[..count]);
-        from.advance(count);
+    /// Returns a buffer for a body of `bytes` bytes, with the part that has arrived. A body that is about as large as
+    /// the last one stays where it was received.
+    fn begin_body(&mut self, bytes: usize) -> BytesMut {
+        let arrived = self.unread.len().min(bytes);
+        let copied = |unread: &mut BytesMut| {
+            let mut body = BytesMut::with_capacity(bytes);
+            body.put(unread.take(arrived));
+            body
+        };
+        if !REUSED_BYTES.contains(&bytes) {
+            return copied(&mut self.unread);
+        }
+        let fits = (self.buffer_bytes / 4 * 3..=self.unread.capacity()).contains(&bytes);
+        // The bytes behind this body may need more room than the next one.
+        self.buffer_bytes = (bytes + bytes / 16).max(self.unread.len() - arrived);
+        let mut old = mem::replace(&mut self.unread, self.buffers.take(self.buffer_bytes));
+        self.unread.extend_from_slice(&old[arrived..]);
+        old.truncate(arrived);
+        if fits { old } else { copied(&mut old) }
     }
-    chunk.take_if(|chunk| chunk.is_empty());
-    to.len() == bytes
 }
 
 /// Appends the frame of a message. Its payloads are not copied.

@@ -14,6 +14,8 @@ use ouzel_protocol::peer::Payload;
 use ouzel_runtime::Instant;
 use ouzel_runtime::sync::Event;
 
+use crate::peers::buffers::Buffers;
+
 /// Time between two entries while an earlier one is on its way.
 const ENTRY_PAUSE: Duration = Duration::from_micros(250);
 /// Ticks after which the requests of an entry time out. Kafka's clients wait twice as long by default.
@@ -39,6 +41,7 @@ impl Fate {
 #[derive(Default)]
 pub(super) struct Proposals {
     open: Vec<u8>,
+    buffers: Buffers,
     open_fate: Rc<Fate>,
     /// Term, index and fate of each closed entry.
     closed: VecDeque<(u64, u64, Rc<Fate>)>,
@@ -54,8 +57,8 @@ impl Proposals {
 
     /// Returns the body of the open entry.
     pub(super) fn body(&mut self) -> &mut Vec<u8> {
-        if self.open.is_empty() {
-            self.open.reserve(self.last.map_or(0, |(_, bytes)| bytes));
+        if self.open.capacity() == 0 {
+            self.open = self.buffers.take(self.last.map_or(0, |(_, bytes)| bytes)).into();
         }
         &mut self.open
     }
@@ -86,7 +89,7 @@ impl Proposals {
             body.shrink_to_fit();
         }
         self.last = Some((now, body.len()));
-        let (term, index) = propose(Payload::new(body));
+        let (term, index) = propose(Payload::new(self.buffers.lend(body.into())));
         self.open_fate.deadline.set(Some(self.ticks + COMMIT_TICKS_MAX));
         self.closed.push_back((term, index, std::mem::take(&mut self.open_fate)));
     }
