@@ -72,7 +72,7 @@ fn the_bytes_of_members_and_sets_are_the_golden_ones() {
     let (mut image, command) = (MetadataImage::new(), register(3, 7, Some("a"), None));
     let (member, sets) =
         (format!("0300000001000000 {REGISTRATION}"), "01000000 01000000 03000000 0000 01000000 0300000001000000");
-    assert_golden(&encode(&command), &format!("09 03000000 {REGISTRATION} 00 00"));
+    assert_golden(&encode(&command), &format!("0a 03000000 {REGISTRATION} 00 00"));
     assert_golden(&image.propose(command.clone()).unwrap().encode(), &format!("0200 09 {member}"));
     run(&mut image, command);
     assert_golden(&Record::SetsFounded { sets: image.sets.to_vec() }.encode(), &format!("0200 0a {sets}"));

@@ -71,6 +71,11 @@ macro_rules! encodings {
             fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
                 match reader.read::<u8>(what)? {
                     $($number => Ok(Self::$kind { $($field: reader.read(stringify!($field))?),* }),)*
+                    // The first layout of a registration. It names no member, so it replaces none.
+                    9 => {
+                        let ((node, registration), _): (_, bool) = reader.read("registration")?;
+                        Ok(Self::RegisterNode { node, registration, replaces: None, may_lose: false })
+                    }
                     got => Err(reader.unknown(what, "a kind of command", got)),
                 }
             }
@@ -94,5 +99,5 @@ encodings! {
     6 NodeStarted: node, incarnation, shards;
     7 NameCluster: cluster_id;
     8 AllocateProducerIds: count;
-    9 RegisterNode: node, registration, replaces, may_lose;
+    10 RegisterNode: node, registration, replaces, may_lose;
 }
