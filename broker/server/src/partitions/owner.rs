@@ -172,10 +172,14 @@ fn propose(
         return Err(ErrorCode::NotEnoughReplicas);
     }
     let (staged, mut proposed) = replica.propose(batch.len(), |body| {
-        let staged = state
-            .store
-            .stage(set, to.handle, to.partition.leader_epoch, header)
-            .map_err(|error| refused(state, &error))?;
+        let staged =
+            state.store.stage(set, to.handle, to.partition.leader_epoch, header).map_err(|error| {
+                match refused(state, &error) {
+                    // A successor may have the missing batches. This error would make the producer reset its sequences.
+                    ErrorCode::OutOfOrderSequence if !replica.has_lease() => ErrorCode::NotLeader,
+                    code => code,
+                }
+            })?;
         if !staged.is_duplicate {
             write_batch(to.partition.partition_id, &staged.header, batch, body);
         }
@@ -415,7 +419,8 @@ async fn delete_records_of(state: &ShardState, at: PartitionRef, to: Option<Offs
     if topic.is_internal() {
         return Err(ErrorCode::InvalidTopic);
     }
-    let id = partition.partition_id;
+    // Without a lease, the high watermark may be an old one.
+    let id = state.readable(at)?.partition_id;
     let code = |error: StorageError| error_map::of_storage(&error);
     let high_watermark = state.store.durable_end(id).map_err(code)?;
     let to = to.unwrap_or(high_watermark);
