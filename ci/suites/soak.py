@@ -1,6 +1,7 @@
 """Runs ci/sanitize once, then ci/crash, ci/power-cut, ci/fuzz and the simulators of replication in turn, with a new seed
 each time, until the time is used up or one of them fails.
 
+100,000 schedules of the replicas and the mutations of the cluster run once before the turns, however long they take.
 Fuzzing and the simulators each take a tenth of the time in each turn, five minutes at most; without a nightly toolchain
 fuzzing is skipped. The last line is `N passed, N failed, N skipped`, in tests, rounds, fuzz targets and simulators.
 """
@@ -52,6 +53,7 @@ def main():
         explore(steps, 60 * asked.minutes)
         return steps.end()
     steps.suite("ci/sanitize", "ci/sanitize")
+    simulate(steps, ["--seed", random.randrange(1 << 40), "--seeds", 100_000], ["--mutations"])
     end_s = steps.seconds() + 60 * asked.minutes
     place = ["--data-dir", asked.data_dir] if asked.data_dir else []
     while steps.seconds() < end_s and not steps.failed:
