@@ -24,9 +24,6 @@ const TAIL_QUIET: Duration = Duration::from_millis(20);
 /// Largest operation while somebody appends, in bytes. Two reads of 256 KiB make the p99 of the tail 1.7 to 2.4 times
 /// as long as it is without them. One read of 128 KiB does not change it.
 const BESIDE_TAIL_BYTES_MAX: usize = 128 * 1024;
-/// Least time between the starts of two operations beside small commits: about 500 MB/s. On a faster disk, checking and
-/// sending the records would take most of the shard's core, and could use up a CPU quota.
-const BESIDE_TAIL_SPACING: Duration = Duration::from_micros(250);
 
 /// The longest wait of one operation for the budget. Reads without a turn, as when groups are loaded, would exceed it.
 const DEBT_MAX: Duration = Duration::from_secs(2);
@@ -82,9 +79,6 @@ pub(crate) struct Background {
     turns: Semaphore,
     /// Time of the last commit that completed an entry.
     committed_at: Cell<Option<Instant>>,
-    /// Size of that commit.
-    commit_bytes: Cell<usize>,
-    next_turn_at: Cell<Instant>,
     /// Number of recent small commits. A large one halves it.
     small_commits: Cell<u32>,
     /// Time at which the journal last ran out of work.
@@ -104,8 +98,6 @@ impl Background {
             shard: shard.clone(),
             turns: Semaphore::new(TURNS),
             committed_at: Cell::new(None),
-            commit_bytes: Cell::new(0),
-            next_turn_at: Cell::new(shard.now()),
             small_commits: Cell::new(0),
             gap_at: Cell::new(None),
             gap: Notify::new(),
@@ -121,7 +113,6 @@ impl Background {
             if bytes <= TRICKLE_COMMIT_BYTES_MAX { self.small_commits.get() + 1 } else { self.small_commits.get() / 2 };
         self.small_commits.set(count.min(4 * TRICKLE_COMMITS_MIN));
         self.committed_at.set(Some(now));
-        self.commit_bytes.set(bytes);
     }
 
     /// Notes that a commit is durable and no other one is queued.
@@ -172,14 +163,7 @@ impl Background {
                 self.shard.sleep(debt - CREDIT_MAX).await;
             }
         }
-        let turn = self.urgent_turn().await;
-        // Behind large commits, a consumer needs all the speed that it can get to catch up.
-        let is_spaced = turn.is_beside_tail && self.commit_bytes.get() < BESIDE_TAIL_BYTES_MAX / 2;
-        if is_spaced && self.shard.now() < self.next_turn_at.get() {
-            self.shard.sleep_until(self.next_turn_at.get()).await;
-        }
-        self.next_turn_at.set(self.shard.now() + BESIDE_TAIL_SPACING);
-        BackgroundTurn { _budget: budget, ..turn }
+        BackgroundTurn { _budget: budget, ..self.urgent_turn().await }
     }
 
     /// Waits for a turn, but not for the budget.
@@ -270,19 +254,6 @@ mod tests {
             lane.shard.sleep(2 * GAP_WAIT_MAX).await;
             assert!(!lane.is_trickling());
         });
-    }
-
-    #[test]
-    fn turns_are_spaced_only_beside_small_commits() {
-        for (commit_bytes, expected_ms) in [(None, 0), (Some(4096), 10), (Some(1 << 20), 0)] {
-            let ms = duration_ms(async |lane| {
-                commit_bytes.into_iter().for_each(|bytes| lane.note_commit(lane.shard.now(), bytes));
-                for _ in 0..=40 {
-                    lane.turn().await;
-                }
-            });
-            assert_eq!(ms, expected_ms, "{commit_bytes:?}");
-        }
     }
 
     #[test]
