@@ -1,7 +1,7 @@
 //! The commit loop: all entries that are queued while a commit is in flight become the next commit. Lives on the owner
 //! shard.
 //!
-//! Each commit is one aligned write. Usually all its entries wait for the disk, and all earlier commits are durable. The
+//! Each commit is one aligned write. Usually all its entries wait for the disk, and earlier commits are durable. The
 //! write then syncs itself. Otherwise an fdatasync follows: at once if a producer waits for the disk. Commits that hold
 //! only `written` batches share an fdatasync, which ends within their flush interval if the disk is fast enough
 //! (`Pace`). An fdatasync covers a commit only if it was issued after the commit's write had completed (rule J2). A
@@ -42,8 +42,8 @@ struct Unsynced {
 }
 
 impl Unsynced {
-    /// Returns whether the write of the commit that was just built can make all entries durable. That saves a round trip
-    /// through the kernel.
+    /// Returns whether the write of the commit that was just built can make all entries durable. That saves a round
+    /// trip through the kernel.
     fn may_sync_with_write(&self) -> bool {
         let is_mutated = [Mutation::NoFdatasync, Mutation::AckAtWrite].into_iter().any(mutation::is);
         self.sequence == 0 && self.effects.iter().all(|effect| effect.sync_by.is_none()) && !is_mutated
@@ -212,7 +212,7 @@ async fn sync(core: &Rc<Core>, unsynced: &mut Unsynced) -> Result<(), StorageErr
     Ok(())
 }
 
-/// Applies, in order, the effects of all entries that were written. Their sync was `issued` at this time, and has ended.
+/// Applies, in order, the effects of all entries that were written. Their sync began at `issued`, and has ended.
 fn note_synced(core: &Rc<Core>, unsynced: &mut Unsynced, issued: Instant) {
     let ended = core.shard.now();
     core.meter.journal_sync.time(issued, ended);

@@ -172,14 +172,13 @@ fn propose(
         return Err(ErrorCode::NotEnoughReplicas);
     }
     let (staged, mut proposed) = replica.propose(batch.len(), |body| {
-        let staged =
-            state.store.stage(set, to.handle, to.partition.leader_epoch, header).map_err(|error| {
-                match refused(state, &error) {
-                    // A successor may have the missing batches. This error would make the producer reset its sequences.
-                    ErrorCode::OutOfOrderSequence if !replica.has_lease() => ErrorCode::NotLeader,
-                    code => code,
-                }
-            })?;
+        let staged = state.store.stage(set, to.handle, to.partition.leader_epoch, header).map_err(|error| {
+            match refused(state, &error) {
+                // A successor may have the missing batches. This error would make the producer reset its sequences.
+                ErrorCode::OutOfOrderSequence if !replica.has_lease() => ErrorCode::NotLeader,
+                code => code,
+            }
+        })?;
         if !staged.is_duplicate {
             write_batch(to.partition.partition_id, &staged.header, batch, body);
         }
