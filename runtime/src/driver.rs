@@ -17,7 +17,7 @@ use crate::time::Instant;
 /// The driver of a run.
 #[derive(Clone)]
 pub(crate) enum Driver {
-    /// One io_uring with real time, files and sockets.
+    /// One io_uring, or epoll in its place, with real time, files and sockets.
     Ring(Rc<crate::ring::RingDriver>),
     /// A simulated clock and disk.
     Sim(Rc<dyn SimDriver>),

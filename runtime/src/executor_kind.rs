@@ -7,20 +7,24 @@ use std::str::FromStr;
 /// The executor whose run queue holds the tasks of a shard. Operations, timers and wakers are the same on all of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ExecutorKind {
-    /// The runtime's own executor: one loop over tasks and ring.
+    /// The runtime's own executor: one loop over tasks and ring. Uses epoll if the host denies io_uring.
     Own,
-    /// The executor of glommio, which then also parks the thread. Needs the cargo feature `glommio`.
+    /// The own executor on io_uring only.
+    IoUring,
+    /// The own executor on epoll, with threads for files.
+    Epoll,
+    /// The executor of glommio, which then also parks the thread. Needs io_uring and the cargo feature `glommio`.
     Glommio,
 }
 
 impl ExecutorKind {
     /// The executors that this build contains, the default one first.
     pub const COMPILED: &'static [Self] = if cfg!(feature = "glommio-default") {
-        &[Self::Glommio, Self::Own]
+        &[Self::Glommio, Self::Own, Self::IoUring, Self::Epoll]
     } else if cfg!(feature = "glommio") {
-        &[Self::Own, Self::Glommio]
+        &[Self::Own, Self::IoUring, Self::Epoll, Self::Glommio]
     } else {
-        &[Self::Own]
+        &[Self::Own, Self::IoUring, Self::Epoll]
     };
 
     /// Returns the name that [`from_str`](FromStr::from_str) accepts.
@@ -28,6 +32,8 @@ impl ExecutorKind {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Own => "own",
+            Self::IoUring => "io_uring",
+            Self::Epoll => "epoll",
             Self::Glommio => "glommio",
         }
     }
@@ -61,7 +67,7 @@ impl fmt::Display for ExecutorKind {
 
 /// The error for a name that no executor has.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("no executor is called \"{name}\"; valid names are \"own\" and \"glommio\"")]
+#[error("no executor is called \"{name}\"; valid names are \"own\", \"io_uring\", \"epoll\" and \"glommio\"")]
 pub struct UnknownExecutor {
     /// The unknown name.
     pub name: String,
@@ -70,7 +76,7 @@ pub struct UnknownExecutor {
 impl FromStr for ExecutorKind {
     type Err = UnknownExecutor;
     fn from_str(name: &str) -> Result<Self, UnknownExecutor> {
-        [Self::Own, Self::Glommio]
+        [Self::Own, Self::IoUring, Self::Epoll, Self::Glommio]
             .into_iter()
             .find(|kind| kind.name() == name)
             .ok_or_else(|| UnknownExecutor { name: name.to_owned() })
@@ -83,7 +89,7 @@ mod tests {
 
     #[test]
     fn only_the_exact_name_of_an_executor_is_parsed() {
-        for kind in [ExecutorKind::Own, ExecutorKind::Glommio] {
+        for kind in [ExecutorKind::Own, ExecutorKind::IoUring, ExecutorKind::Epoll, ExecutorKind::Glommio] {
             assert_eq!(kind.to_string().parse(), Ok(kind));
         }
         assert!("Own".parse::<ExecutorKind>().is_err() && "".parse::<ExecutorKind>().is_err());

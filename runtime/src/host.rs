@@ -13,4 +13,4 @@ pub use direct_io::{DirectIoLack, direct_io};
 pub use flush::{FlushPlan, FlushStage, FlushTimes, measure_flushes};
 pub use kernel::{KERNEL_MIN, kernel_is_too_old, kernel_release};
 pub use probe::{ProbeError, ProbeReport, probe};
-pub use ring::{RingLack, ring_lacks};
+pub use ring::{ON_EPOLL, RingLack, choose_executor};

@@ -10,7 +10,7 @@
 //! | `shard`, `run_config` | Turns the calling thread into a shard. |
 //! | `executor`, `current`, `wake`, `time` | Run tasks and timers. |
 //! | `executor_kind` | Names the executors: our own, and glommio with the cargo feature `glommio`. |
-//! | `driver`, `ring` | Submit operations to io_uring and complete them. `driver` is the seam to the simulator. |
+//! | `driver`, `ring` | Submit operations to io_uring or epoll and complete them. `driver` is the simulator's seam. |
 //! | `socket`, `listener`, `bound_listener`, `pool_buf`, `outgoing` | Accept connections, receive and send. |
 //! | `file`, `buf` | Read and write files with direct I/O and aligned memory. |
 //! | `fs`, `helper` | Open, rename and delete files on a thread that may block. |

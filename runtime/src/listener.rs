@@ -69,9 +69,9 @@ impl Listener {
         let inside = match (&core.driver, listener.0) {
             (Driver::Ring(driver), Bound::Kernel(listener)) => {
                 // The ring waits only on a blocking socket. On a non-blocking one, the accept would complete with
-                // EAGAIN.
-                if let Err(error) = listener.set_nonblocking(false) {
-                    tracing::error!(%address, %error, "cannot make the listening socket blocking");
+                // EAGAIN. Epoll needs that result.
+                if let Err(error) = listener.set_nonblocking(driver.is_on_epoll()) {
+                    tracing::error!(%address, %error, "cannot set the mode of the listening socket");
                 }
                 let fd = OwnedFd::from(listener);
                 let state = ListenerState { fd, driver: Rc::clone(driver), accept: RefCell::default() };

@@ -162,7 +162,7 @@ impl Outgoing {
             [one] => Aim::Run { address: one.iov_base.cast_const().cast(), bytes: length },
             _ => {
                 header.msg_iov = vectors.as_mut_ptr();
-                header.msg_iovlen = vectors.len();
+                header.msg_iovlen = vectors.len() as _;
                 Aim::Vectors(header)
             }
         }

@@ -3,14 +3,19 @@
 //!
 //! One rule makes cancelling safe: an operation's memory stays in the slab ([`slab`]) from submission to its last
 //! completion. A dropped future only requests the cancellation.
+//!
+//! Without io_uring, [`epoll`] takes the kernel's side of the ring, under the same rule.
 
 mod completion;
+mod entries;
+mod epoll;
 #[cfg(feature = "glommio")]
 pub(crate) mod hosted;
 pub(crate) mod ops;
 pub(crate) mod owner;
 pub(crate) mod piece;
 pub(crate) mod recv_pool;
+mod setup;
 pub(crate) mod slab;
 mod teardown;
 
@@ -29,7 +34,7 @@ use std::time::Duration;
 
 use io_uring::squeue::{Entry, Flags};
 use io_uring::types::{Fd, SubmitArgs, Timespec};
-use io_uring::{IoUring, cqueue, opcode};
+use io_uring::{IoUring, opcode};
 
 use crate::executor_kind::ExecutorKind;
 use crate::run_config::RunConfig;
@@ -37,14 +42,13 @@ use crate::sys;
 use crate::time::Instant;
 use crate::wake::ShardShared;
 
+use entries::Completion;
+use epoll::Epoll;
 use ops::{Detached, Memory, Op};
 use owner::Connection;
 use recv_pool::RecvPool;
 use slab::{OpKey, OpSlab, Token};
 
-/// The completion queue is this many times as long as the submission queue, because multishot operations complete
-/// often.
-const COMPLETIONS_PER_SUBMISSION: u32 = 4;
 /// Time after which a shard that was sent a message, and has not looked yet, is notified again (docs/rules.md T2).
 const RENOTIFY: Duration = Duration::from_millis(10);
 /// Pause of [`RingDriver::relieve`] after it has freed nothing.
@@ -71,7 +75,7 @@ pub(crate) struct RingDriver {
     /// Time of the last completion. Spinning is limited from this moment on.
     last_completion: Cell<Instant>,
     /// Completions between the queue and their targets. Kept to reuse its memory.
-    scratch: RefCell<Vec<cqueue::Entry>>,
+    scratch: RefCell<Vec<Completion>>,
     /// Connections that hold their maximum of receive buffers. They are checked before the kernel can add another one.
     crowded: RefCell<Vec<Rc<dyn Connection>>>,
     /// Every connection that may have unread buffers, for [`relieve`](Self::relieve).
@@ -90,8 +94,10 @@ struct Told {
 }
 
 struct Inner {
-    /// `None` after the ring was closed.
+    /// `None` on epoll, and after the ring was closed.
     ring: Option<IoUring>,
+    /// The substitute for `ring`, until the end of the run.
+    epoll: Option<Box<Epoll>>,
     ops: OpSlab,
     /// Entries for which the submission queue had no room.
     backlog: VecDeque<Entry>,
@@ -100,29 +106,13 @@ struct Inner {
 impl RingDriver {
     /// Creates a ring for the calling thread.
     pub(crate) fn new(config: &RunConfig, shared: &Arc<ShardShared>) -> io::Result<Rc<Self>> {
-        let entries = config.ring_entries.clamp(8, 32_768);
-        let ring = IoUring::builder()
-            .setup_single_issuer()
-            .setup_defer_taskrun()
-            .setup_coop_taskrun()
-            .setup_taskrun_flag()
-            .setup_submit_all()
-            .setup_clamp()
-            .setup_cqsize(entries.saturating_mul(COMPLETIONS_PER_SUBMISSION))
-            .build(entries)?;
-        let params = ring.params();
-        if !(params.is_feature_nodrop() && params.is_feature_ext_arg() && params.is_feature_skip_cqe_on_success()) {
-            return Err(io::Error::new(
-                io::ErrorKind::Unsupported,
-                "this kernel's io_uring is too old: 6.1 or newer is needed",
-            ));
-        }
         let pool = RecvPool::new(config.recv_buffer_count, config.recv_buffer_bytes)?;
         // SAFETY: the driver owns both, and drops the ring first: `shut` does, and `inner` is declared before `pool`.
-        unsafe { pool.register(&ring.submitter())? };
-        shared.ring_fd.store(ring.as_raw_fd(), Ordering::SeqCst);
+        let ring = unsafe { setup::ring(config, &pool)? };
+        let epoll = if ring.is_none() { Some(Box::new(Epoll::new(config.shard, &pool)?)) } else { None };
+        shared.ring_fd.store(ring.as_ref().map_or(-1, AsRawFd::as_raw_fd), Ordering::SeqCst);
         let driver = Rc::new(Self {
-            inner: RefCell::new(Inner { ring: Some(ring), ops: OpSlab::default(), backlog: VecDeque::new() }),
+            inner: RefCell::new(Inner { ring, epoll, ops: OpSlab::default(), backlog: VecDeque::new() }),
             shared: Arc::clone(shared),
             pool,
             spin: Duration::from_micros(u64::from(config.spin_us)),
@@ -135,10 +125,15 @@ impl RingDriver {
             relief_due: Cell::new(Instant::monotonic()),
             closed: Cell::new(false),
         });
-        if config.executor == ExecutorKind::Own {
+        if config.executor != ExecutorKind::Glommio {
             driver.watch_event();
         }
         Ok(driver)
+    }
+
+    /// Returns whether epoll performs the operations. Sockets that listen or connect must then be non-blocking.
+    pub(crate) fn is_on_epoll(&self) -> bool {
+        self.inner.borrow().epoll.is_some()
     }
 
     /// Returns the pool of receive buffers.
@@ -186,7 +181,7 @@ impl RingDriver {
     /// Asks the kernel to end an operation. Its last completion arrives in any case.
     pub(crate) fn cancel(&self, key: OpKey) {
         let mut inner = self.inner.borrow_mut();
-        if inner.ring.is_some() {
+        if inner.ring.is_some() || inner.epoll.is_some() {
             let entry = opcode::AsyncCancel::new(Token::Op(key).encode()).build();
             // SAFETY: a cancel request uses neither memory nor a descriptor.
             unsafe { inner.push(entry.user_data(Token::Nothing.encode())) };
@@ -280,7 +275,7 @@ impl RingDriver {
     /// Returns whether there is anything to submit, or work that the kernel must do on this thread.
     fn wants_enter(&self) -> bool {
         let mut inner = self.inner.borrow_mut();
-        let Some(ring) = inner.ring.as_mut() else { return false };
+        let Some(ring) = inner.ring.as_mut() else { return inner.epoll.is_some() };
         let queue = ring.submission();
         !queue.is_empty() || queue.taskrun() || queue.cq_overflow()
     }
@@ -289,25 +284,28 @@ impl RingDriver {
     /// (`Some(None)`: no limit).
     fn enter(&self, wait: Option<Option<Duration>>) {
         let mut inner = self.inner.borrow_mut();
-        let Some(ring) = inner.ring.as_mut() else { return };
-        crate::counting::entered();
-        // The queue publishes its tail when it is dropped, and the submitter reads the published value.
-        ring.submission().sync();
-        let submitter = ring.submitter();
-        let result = match wait {
-            None => submitter.submit_and_wait(0),
-            Some(None) => submitter.submit_and_wait(1),
-            Some(Some(limit)) => {
-                let limit = Timespec::from(limit);
-                submitter.submit_with_args(1, &SubmitArgs::new().timespec(&limit))
+        let result = if let Some(ring) = inner.ring.as_mut() {
+            // The queue publishes its tail when it is dropped, and the submitter reads the published value.
+            ring.submission().sync();
+            let submitter = ring.submitter();
+            match wait {
+                None => submitter.submit_and_wait(0),
+                Some(None) => submitter.submit_and_wait(1),
+                Some(Some(limit)) => submitter.submit_with_args(1, &SubmitArgs::new().timespec(&Timespec::from(limit))),
             }
+            .map(drop)
+        } else {
+            let Some(epoll) = inner.epoll.as_mut() else { return };
+            epoll.enter(wait.unwrap_or(Some(Duration::ZERO)))
         };
+        crate::counting::entered();
         let Err(error) = result else { return };
         match error.raw_os_error() {
             // A signal arrived, or the time is up.
             Some(libc::EINTR | libc::ETIME) => {}
             // Either the caller must drain the completion queue first, which it does, or memory is short for a moment.
             Some(libc::EBUSY | libc::EAGAIN | libc::ENOMEM) => std::thread::yield_now(),
+            _ if inner.epoll.is_some() => fatal(&format!("epoll failed: {error}")),
             _ => fatal(&format!("io_uring_enter failed: {error}")),
         }
     }
@@ -423,10 +421,17 @@ impl Drop for RingDriver {
 impl Inner {
     /// Puts an operation into the slab and queues its entry.
     fn submit<M>(&mut self, op: Op<M>) -> OpKey {
+        let is_on_disk = op.is_on_disk();
         let (entry, memory, owner) = op.into_parts();
         let key = self.ops.insert(memory, owner);
+        let entry = entry.user_data(Token::Op(key).encode());
         // SAFETY: the slab owns all that the entry points to until the operation's last completion.
-        unsafe { self.push(entry.user_data(Token::Op(key).encode())) };
+        unsafe {
+            match &mut self.epoll {
+                Some(epoll) if is_on_disk => epoll.start_on_disk(entry),
+                _ => self.push(entry),
+            }
+        }
         key
     }
 
@@ -444,6 +449,10 @@ impl Inner {
     /// # Safety
     /// The memory and the descriptor that the entry uses must stay valid until its last completion.
     unsafe fn push(&mut self, entry: Entry) {
+        if let Some(epoll) = &mut self.epoll {
+            // SAFETY: as the caller promises.
+            return unsafe { epoll.push(entry) };
+        }
         // SAFETY: as the caller promises.
         if !self.backlog.is_empty() || !unsafe { self.try_push(&entry) } {
             self.backlog.push_back(entry);

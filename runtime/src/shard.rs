@@ -31,8 +31,8 @@ use crate::wake::ShardShared;
 /// operation and waits for its end, and closes the ring (docs/rules.md T3).
 ///
 /// # Errors
-/// If the host has no usable io_uring ([`probe`](crate::probe()) gives the reason), if the thread already runs a shard,
-/// or if this build does not contain the executor of `config` (`Unsupported`).
+/// If the executor needs io_uring and the host denies it ([`probe`](crate::probe()) gives the reason), if the thread
+/// already runs a shard, or if this build does not contain the executor of `config` (`Unsupported`).
 pub fn run<F, T>(config: RunConfig, main: impl FnOnce(Shard) -> F) -> io::Result<T>
 where
     F: Future<Output = T>,
@@ -51,10 +51,12 @@ where
     let core = Core::new(config.shard, Driver::Ring(Rc::clone(&driver)), shared);
     let main = main(Shard::of(&core));
     let output = match config.executor {
-        ExecutorKind::Own => current::run_core(&core, |core| match core.block_on(main) {
-            Ok(output) => Ok(output),
-            Err(halt) => unreachable!("only the simulator halts a run: {halt:?}"),
-        }),
+        ExecutorKind::Own | ExecutorKind::IoUring | ExecutorKind::Epoll => {
+            current::run_core(&core, |core| match core.block_on(main) {
+                Ok(output) => Ok(output),
+                Err(halt) => unreachable!("only the simulator halts a run: {halt:?}"),
+            })
+        }
         #[cfg(feature = "glommio")]
         ExecutorKind::Glommio => {
             current::run_core(&core, |core| crate::executor::hosted::block_on(core, &driver, main))
@@ -187,7 +189,7 @@ impl Shard {
                 return Ok(Socket::in_sim(stream));
             }
         };
-        let fd = Rc::new(sys::tcp_socket(&address)?);
+        let fd = Rc::new(sys::tcp_socket(&address, !driver.is_on_epoll())?);
         let (result, ()) = driver.start(Op::connect(&fd, &address)).await;
         result?;
         let fd = Rc::into_inner(fd).expect("only the operation held the socket");

@@ -93,7 +93,7 @@ struct Receive {
 }
 
 impl Socket {
-    /// Takes over a connected, blocking TCP socket.
+    /// Takes over a connected TCP socket. On io_uring, the socket must be blocking.
     pub(crate) fn adopt(driver: &Rc<RingDriver>, fd: OwnedFd) -> io::Result<Self> {
         let stream = TcpStream::from(fd);
         let peer = stream.peer_addr()?;

@@ -9,8 +9,14 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::ptr::NonNull;
 
+/// The number of a resource that has a limit.
+#[cfg(target_env = "gnu")]
+type Resource = libc::__rlimit_resource_t;
+#[cfg(not(target_env = "gnu"))]
+type Resource = libc::c_int;
+
 /// Converts the result of a call that returns a negative number on failure.
-fn checked(result: libc::c_int) -> io::Result<libc::c_int> {
+pub(crate) fn checked(result: libc::c_int) -> io::Result<libc::c_int> {
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
 }
 
@@ -18,7 +24,7 @@ fn checked(result: libc::c_int) -> io::Result<libc::c_int> {
 ///
 /// # Safety
 /// `fd` must be a new descriptor, which nothing else owns, or negative.
-unsafe fn owned(fd: libc::c_int) -> io::Result<OwnedFd> {
+pub(crate) unsafe fn owned(fd: libc::c_int) -> io::Result<OwnedFd> {
     let fd = checked(fd)?;
     // SAFETY: as the caller promises.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
@@ -113,11 +119,12 @@ pub(crate) fn pin_to_cpu(cpu: usize) -> io::Result<()> {
     Ok(())
 }
 
-/// Creates a blocking TCP socket for the address family of `address`.
-pub(crate) fn tcp_socket(address: &SocketAddr) -> io::Result<OwnedFd> {
+/// Creates a TCP socket for the address family of `address`.
+pub(crate) fn tcp_socket(address: &SocketAddr, is_blocking: bool) -> io::Result<OwnedFd> {
+    let flags = if is_blocking { 0 } else { libc::SOCK_NONBLOCK };
     let domain = if address.is_ipv4() { libc::AF_INET } else { libc::AF_INET6 };
     // SAFETY: no memory is passed, and the descriptor is new.
-    unsafe { owned(libc::socket(domain, libc::SOCK_STREAM | libc::SOCK_CLOEXEC, 0)) }
+    unsafe { owned(libc::socket(domain, libc::SOCK_STREAM | libc::SOCK_CLOEXEC | flags, 0)) }
 }
 
 /// A socket address in the kernel's format.
@@ -242,7 +249,7 @@ fn c_path(path: &Path) -> io::Result<CString> {
 }
 
 /// Returns the soft and the hard limit of a resource.
-pub(crate) fn resource_limit(resource: libc::__rlimit_resource_t) -> io::Result<(u64, u64)> {
+pub(crate) fn resource_limit(resource: Resource) -> io::Result<(u64, u64)> {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: `limit` is a writable rlimit.
     checked(unsafe { libc::getrlimit(resource, &raw mut limit) })?;
@@ -250,7 +257,7 @@ pub(crate) fn resource_limit(resource: libc::__rlimit_resource_t) -> io::Result<
 }
 
 /// Sets the soft and the hard limit of a resource.
-pub(crate) fn set_resource_limit(resource: libc::__rlimit_resource_t, soft: u64, hard: u64) -> io::Result<()> {
+pub(crate) fn set_resource_limit(resource: Resource, soft: u64, hard: u64) -> io::Result<()> {
     let limit = libc::rlimit { rlim_cur: soft, rlim_max: hard };
     // SAFETY: `limit` is a readable rlimit.
     checked(unsafe { libc::setrlimit(resource, &raw const limit) }).map(drop)

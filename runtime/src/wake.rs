@@ -13,7 +13,7 @@ use crate::sys;
 pub(crate) struct ShardShared {
     /// Unique in this process. Names the target of a failed message between rings.
     pub(crate) id: u32,
-    /// The ring that receives messages. Negative before the ring exists and after it was closed.
+    /// The ring that receives messages. Negative on epoll, before the ring exists and after it was closed.
     pub(crate) ring_fd: AtomicI32,
     /// Always valid, even if the shard has ended. On our own executor, the ring reads it. A shard on another executor
     /// sleeps on it, and its ring signals it as well.
@@ -32,7 +32,7 @@ struct Remote {
 
 impl ShardShared {
     pub(crate) fn new(executor: ExecutorKind) -> io::Result<Arc<Self>> {
-        Ok(Self::with_event(Arc::new(sys::eventfd(executor == ExecutorKind::Own)?)))
+        Ok(Self::with_event(Arc::new(sys::eventfd(executor != ExecutorKind::Glommio)?)))
     }
 
     /// Creates the state of a simulated shard. Such shards never park, so they share one eventfd that nobody writes.

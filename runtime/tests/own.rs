@@ -2,6 +2,8 @@
 
 #[path = "conformance/mod.rs"]
 mod conformance;
+#[path = "own/fallback.rs"]
+mod fallback;
 
 /// The executor under test.
 const EXECUTOR: ouzel_runtime::ExecutorKind = ouzel_runtime::ExecutorKind::Own;

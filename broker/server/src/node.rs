@@ -20,7 +20,7 @@ use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 
 use ouzel_protocol::{Incarnation, ShardIndex};
-use ouzel_runtime::{RunConfig, Signals, block_on_thread, probe};
+use ouzel_runtime::{ExecutorKind, RunConfig, Signals, block_on_thread, probe};
 use ouzel_storage::RecoveryProgress;
 
 use crate::admin::AdminServer;
@@ -50,6 +50,7 @@ pub struct RunningBroker {
     /// Receives the index of each shard that ends, once.
     exits: mpsc::Receiver<u16>,
     data_dir: DataDir,
+    executor: ExecutorKind,
     admin: Option<AdminServer>,
 }
 
@@ -87,10 +88,11 @@ impl Broker {
     }
 
     /// Starts a broker as [`Broker::start`] does. `progress` shows the progress of recovery meanwhile.
-    fn start_watched(config: BrokerConfig, progress: Arc<RecoveryProgress>) -> Result<RunningBroker, StartError> {
+    fn start_watched(mut config: BrokerConfig, progress: Arc<RecoveryProgress>) -> Result<RunningBroker, StartError> {
         config.check()?;
         let data_dir = DataDir::lock(&config.data_dir)?;
-        let report = probe(data_dir.path())?;
+        let report = probe(data_dir.path(), config.executor)?;
+        config.executor = report.executor;
         for warning in &report.warnings {
             tracing::warn!(%warning, "host");
         }
@@ -109,7 +111,8 @@ impl Broker {
                 if let Some(admin) = &admin {
                     admin.serving(shards.iter().map(|up| up.mailboxes.clone()).collect());
                 }
-                Ok(RunningBroker { shards, threads, addresses, summary, incarnation, exits, data_dir, admin })
+                let executor = config.executor;
+                Ok(RunningBroker { shards, threads, addresses, summary, incarnation, exits, data_dir, admin, executor })
             }
             Err(error) => {
                 // A shard ends when the sender of its control messages is dropped.
@@ -236,8 +239,14 @@ impl RunningBroker {
     /// too long. The caller must end the process then. All acknowledged records are durable. If a shard ends by itself,
     /// the others are stopped. `stopping` is called when the stop begins.
     pub fn stop_on(mut self, signals: Signals, stopping: impl FnOnce()) -> Result<(), StopError> {
-        let small =
-            RunConfig { shard: u16::MAX, spin_us: 0, ring_entries: 8, recv_buffer_count: 1, ..RunConfig::default() };
+        let small = RunConfig {
+            shard: u16::MAX,
+            spin_us: 0,
+            ring_entries: 8,
+            recv_buffer_count: 1,
+            executor: self.executor,
+            ..RunConfig::default()
+        };
         let (_, none) = mpsc::channel();
         let exits = std::mem::replace(&mut self.exits, none);
         let supervised = ouzel_runtime::run(small, |shard| supervise::supervise(shard, signals, exits, stopping, self));

@@ -244,6 +244,8 @@ const OF_BROKERS: &[Setting] = &[
         .explain("Time that a shard polls before it sleeps; never while a disk operation is in flight")
         .why("an idle broker uses no CPU; on a dedicated core, 50 avoids the wake-up between consecutive requests"),
     Setting::of_node("executor", Kind::Executor, ExecutorKind::COMPILED[0].name())
-        .explain("Executor for the tasks of a shard: own, or glommio in a build with the cargo feature of that name")
-        .why("the faster one in our benchmarks, see docs/decisions/0007"),
+        .explain(
+            "Executor of a shard: own uses io_uring if the host allows it, else epoll; either name forces that one",
+        )
+        .why("the fastest one that the host allows, see docs/decisions/0007 and 0016"),
 ];

@@ -3,8 +3,9 @@
 
 use std::path::Path;
 
-use super::{KERNEL_MIN, direct_io, kernel_is_too_old, kernel_release, ring_lacks};
+use super::{KERNEL_MIN, ON_EPOLL, choose_executor, direct_io, kernel_is_too_old, kernel_release};
 use crate::buf::ALIGN;
+use crate::executor_kind::ExecutorKind;
 use crate::sys;
 
 /// Below this limit of open files, the report contains a warning.
@@ -17,6 +18,8 @@ const MEMLOCK_COMFORTABLE: u64 = 8 << 20;
 pub struct ProbeReport {
     /// The kernel's release.
     pub kernel: String,
+    /// The executor for all shards: the wanted one, with the choice between io_uring and epoll made.
+    pub executor: ExecutorKind,
     /// The alignment in bytes that direct I/O needs in the data directory.
     pub direct_io_align: usize,
     /// Files that the process may open, after the soft limit was raised.
@@ -38,7 +41,7 @@ pub struct ProbeError {
 ///
 /// # Errors
 /// All lacks, not only the first one (operator).
-pub fn probe(data_dir: &Path) -> Result<ProbeReport, ProbeError> {
+pub fn probe(data_dir: &Path, executor: ExecutorKind) -> Result<ProbeReport, ProbeError> {
     let mut lacks = Vec::new();
     let mut warnings = Vec::new();
     let kernel = kernel_release();
@@ -46,15 +49,22 @@ pub fn probe(data_dir: &Path) -> Result<ProbeReport, ProbeError> {
         let (major, minor) = KERNEL_MIN;
         lacks.push(format!("Linux {kernel} is too old: {major}.{minor} or newer is needed; upgrade the kernel."));
     }
-    lacks.extend(ring_lacks().iter().map(|lack| format!("{lack}; {}.", lack.remedy())));
-    warnings.extend(memlock_warning());
+    let (executor, denials) = choose_executor(executor);
+    if executor != ExecutorKind::Epoll {
+        lacks.extend(denials.iter().map(|lack| format!("{lack}; {}.", lack.remedy())));
+        warnings.extend(memlock_warning());
+    } else if let Some(lack) = denials.first() {
+        warnings.push(format!("{lack}, so {ON_EPOLL}. For full speed, {}.", lack.remedy()));
+    } else {
+        warnings.push(format!("As the setting `executor` demands, {ON_EPOLL}."));
+    }
     let open_files_max = raise_open_files(&mut warnings);
     let direct_io_align = direct_io(data_dir).unwrap_or_else(|lack| {
         lacks.push(format!("{lack}; {}.", lack.remedy()));
         ALIGN
     });
     if lacks.is_empty() {
-        Ok(ProbeReport { kernel, direct_io_align, open_files_max, warnings })
+        Ok(ProbeReport { kernel, executor, direct_io_align, open_files_max, warnings })
     } else {
         Err(ProbeError { lacks })
     }
@@ -96,7 +106,8 @@ mod tests {
 
     #[test]
     fn the_error_names_a_missing_directory_and_a_remedy() {
-        let error = probe(Path::new("/nowhere/at/all")).expect_err("there is no such directory").to_string();
+        let error =
+            probe(Path::new("/nowhere/at/all"), ExecutorKind::Own).expect_err("there is no such directory").to_string();
         assert!(error.contains("/nowhere/at/all") && error.contains("writable"), "{error}");
     }
 }

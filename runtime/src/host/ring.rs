@@ -4,6 +4,12 @@ use std::io;
 
 use io_uring::{IoUring, Probe, opcode};
 
+use super::kernel::{RING_KERNEL_MIN, is_older, kernel_release};
+use crate::executor_kind::ExecutorKind;
+
+/// The words of the log and of `ouzel doctor` for a broker without io_uring.
+pub const ON_EPOLL: &str = "the broker uses epoll, which is slower and equally durable (see docs/containers.md)";
+
 /// A reason why a shard cannot have its ring.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages name the fields")]
@@ -62,9 +68,23 @@ impl RingLack {
     }
 }
 
-/// Returns everything that prevents a shard's ring, or an empty list if a ring can be created.
+/// Returns the executor that `wanted` means on this host, and the reasons against io_uring. Unless the executor is
+/// epoll, any reason prevents a start. If epoll is wanted, io_uring is not tried: a filter may kill the process for it.
 #[must_use]
-pub fn ring_lacks() -> Vec<RingLack> {
+pub fn choose_executor(wanted: ExecutorKind) -> (ExecutorKind, Vec<RingLack>) {
+    let lacks = if wanted == ExecutorKind::Epoll { Vec::new() } else { ring_lacks() };
+    match wanted {
+        ExecutorKind::Own if lacks.is_empty() => (ExecutorKind::IoUring, lacks),
+        ExecutorKind::Own => (ExecutorKind::Epoll, lacks),
+        _ => (wanted, lacks),
+    }
+}
+
+/// Returns everything that prevents a shard's ring, or an empty list if a ring can be created.
+fn ring_lacks() -> Vec<RingLack> {
+    if is_older(&kernel_release(), RING_KERNEL_MIN) {
+        return vec![RingLack::TooOld { what: "the features of Linux 6.1".to_owned() }];
+    }
     let ring: io::Result<IoUring> = IoUring::builder()
         .setup_single_issuer()
         .setup_defer_taskrun()
@@ -81,7 +101,7 @@ pub fn ring_lacks() -> Vec<RingLack> {
         lacks.push(RingLack::TooOld { what: "NODROP, EXT_ARG or CQE_SKIP".to_owned() });
     }
     let mut operations = Probe::new();
-    if let Err(error) = ring.submitter().register_probe(&mut operations) {
+    if let Err(error) = ring.submitter().register_probe(&mut operations).and_then(|()| ring.submit()) {
         lacks.push(denied(&error, io_uring_disabled(), has_seccomp_filter()));
         return lacks;
     }

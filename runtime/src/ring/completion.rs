@@ -5,8 +5,7 @@ use std::os::fd::{FromRawFd, OwnedFd};
 use std::rc::Rc;
 use std::task::Waker;
 
-use io_uring::cqueue;
-
+use super::entries::Completion;
 use super::ops::Memory;
 use super::owner::Owner;
 use super::piece::Piece;
@@ -20,12 +19,15 @@ impl RingDriver {
         let mut completions = std::mem::take(&mut *self.scratch.borrow_mut());
         {
             let mut inner = self.inner.borrow_mut();
-            let Some(ring) = inner.ring.as_mut() else { return 0 };
-            let queue = ring.completion();
-            if queue.overflow() > 0 {
-                fatal("io_uring lost completions");
+            if let Some(ring) = inner.ring.as_mut() {
+                let queue = ring.completion();
+                if queue.overflow() > 0 {
+                    fatal("io_uring lost completions");
+                }
+                completions.extend(queue.map(Completion::from));
+            } else if let Some(epoll) = inner.epoll.as_mut() {
+                completions.append(&mut epoll.completed);
             }
-            completions.extend(queue);
         }
         let count = completions.len();
         if count > 0 && !self.spin.is_zero() {
@@ -38,13 +40,13 @@ impl RingDriver {
         count
     }
 
-    fn dispatch(&self, completion: &cqueue::Entry) {
-        match Token::decode(completion.user_data()) {
+    fn dispatch(&self, completion: &Completion) {
+        match Token::decode(completion.user_data) {
             Token::Nothing => {}
             Token::MessageFailed(shard) => {
                 tracing::debug!(
                     shard,
-                    error = -completion.result(),
+                    error = -completion.result,
                     "a message between rings failed; the eventfd takes over"
                 );
                 self.told_in_vain(shard);
@@ -53,9 +55,9 @@ impl RingDriver {
         }
     }
 
-    fn dispatch_op(&self, key: OpKey, completion: &cqueue::Entry) {
-        let result = completion.result();
-        let last = !cqueue::more(completion.flags());
+    fn dispatch_op(&self, key: OpKey, completion: &Completion) {
+        let result = completion.result;
+        let last = completion.is_last;
         let mut inner = self.inner.borrow_mut();
         if last {
             // SAFETY: this is the operation's last completion. The kernel no longer uses its memory.
@@ -76,8 +78,7 @@ impl RingDriver {
                         (bytes > 0).then(|| Piece::from_heap(memory, bytes))
                     }
                     // SAFETY: this completion names the buffer, and only this line takes it.
-                    _ => cqueue::buffer_select(completion.flags())
-                        .map(|id| Piece::from_ring(unsafe { self.pool.take(id) }, bytes)),
+                    _ => completion.buffer.map(|id| Piece::from_ring(unsafe { self.pool.take(id) }, bytes)),
                 };
                 socket.received(result, piece, last);
             }

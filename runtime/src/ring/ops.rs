@@ -1,6 +1,6 @@
 //! The operations of the ring. Each constructor makes the entry for the kernel together with all memory that the entry
 //! points to and the owner of its descriptor. Only the ring takes them apart, so every operation is safe to start. This
-//! module submits nothing and knows no completion.
+//! module submits nothing and knows no completion. A new opcode or flag also needs its system call in `epoll.rs`.
 
 use std::any::Any;
 use std::marker::PhantomData;
@@ -24,7 +24,7 @@ use crate::wake::ShardShared;
 
 /// Bytes that one operation transfers at most. The kernel's own limit is just below 2 GiB.
 const TRANSFER_BYTES_MAX: usize = 1 << 30;
-/// If the peer is gone, the call returns an error instead of raising a signal. The kernel itself continues short sends.
+/// If the peer is gone, the call returns an error instead of raising a signal. io_uring itself continues short sends.
 const SEND_FLAGS: i32 = libc::MSG_NOSIGNAL | libc::MSG_WAITALL;
 
 /// An operation that was not started. Its future returns memory of the type `M`.
@@ -185,7 +185,7 @@ impl Op<()> {
 }
 
 impl Op<BytesMut> {
-    /// Receives up to `bytes` bytes to the end of `buf`. With `is_exact`, fewer only if the stream ends or fails.
+    /// Receives up to `bytes` bytes to the end of `buf`. With `is_exact`, io_uring waits for all of them.
     pub(crate) fn receive<S: Connection + 'static>(
         socket: &Rc<S>,
         mut buf: BytesMut,

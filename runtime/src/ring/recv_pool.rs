@@ -99,7 +99,18 @@ impl RecvPool {
         self.refill();
     }
 
-    fn refill(&self) {
+    /// Returns the id and the memory of the buffer at position `head` of the ring, as the kernel would find them.
+    /// Returns `None` if `head` has reached the tail.
+    pub(super) fn published_at(&self, head: u16) -> Option<(u16, *mut [u8])> {
+        let slot = usize::from(head & (self.count - 1));
+        // SAFETY: `slot` is below `count`, so the entry is inside the mapping. Only this thread writes entries.
+        let id = unsafe { (*self.entries.as_ptr().cast::<BufRingEntry>().add(slot)).bid() };
+        (head != self.tail.get())
+            .then(|| (id, std::ptr::slice_from_raw_parts_mut(self.address(id), self.bytes as usize)))
+    }
+
+    /// Publishes idle buffers until the kernel has its supply.
+    pub(super) fn refill(&self) {
         while self.published.get() < self.supply.get()
             && let Some(id) = self.idle.borrow_mut().pop()
         {

@@ -53,6 +53,7 @@ impl RingDriver {
         self.shared.ring_fd.store(-1, Ordering::SeqCst);
         let ring = self.inner.borrow_mut().ring.take();
         drop(ring);
+        self.inner.borrow_mut().epoll = None;
     }
 
     /// Returns whether nothing is in flight and nothing waits for submission.

@@ -100,7 +100,7 @@ fn examine(config: &BrokerConfig, plan: FlushPlan, progress: &Progress) -> Exami
         findings.push(honesty.look(mount.as_ref(), device.as_ref()));
     }
     findings.extend(space::look(&place, config));
-    findings.extend(kernel::look());
+    findings.extend(kernel::look(config.executor));
     findings.extend(limits::look(config));
     findings.extend(cores::look(config));
     findings.push(clock::look());

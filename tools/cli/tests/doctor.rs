@@ -59,6 +59,21 @@ fn a_directory_that_a_broker_uses_can_be_examined() {
 }
 
 #[test]
+fn a_broker_on_epoll_keeps_records_over_a_kill_and_the_doctor_warns_of_epoll() {
+    let (root, epoll) = (directory(), ["--executor", "epoll"]);
+    let words = [epoll, ["--shards", "2"]].concat();
+    let broker = Broker::start(root.path(), &words);
+    broker.stdout(&["topic", "create", "orders"]);
+    assert!(broker.produce(&["orders"], "kept\n").status.success());
+    let broker = broker.kill_and_restart(&words);
+    assert_eq!(broker.stdout(&["consume", "orders", "--from", "earliest", "--count", "1"]), "kept\n");
+    broker.stop();
+    let output = run(&[&["doctor", "--data-dir", root.path().to_str().expect("text")], SMALL, &epoll].concat());
+    let text = common::stdout_of(&output);
+    assert!(text.contains("uses epoll") && text.contains("docs/containers.md"), "{text}");
+}
+
+#[test]
 fn the_text_output_is_a_table_and_a_verdict() {
     let root = directory();
     let output = run(&[&["doctor", "--data-dir", root.path().to_str().expect("text")], SMALL].concat());

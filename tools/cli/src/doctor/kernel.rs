@@ -1,11 +1,12 @@
 //! Checks the kernel's version and its io_uring, and reports who denies io_uring. The runtime asks the kernel; this
 //! module words the findings.
 
-use ouzel_runtime::host::{KERNEL_MIN, kernel_is_too_old, kernel_release, ring_lacks};
+use ouzel_runtime::ExecutorKind;
+use ouzel_runtime::host::{KERNEL_MIN, ON_EPOLL, RingLack, choose_executor, kernel_is_too_old, kernel_release};
 
 use super::finding::Finding;
 
-pub(super) fn look() -> Vec<Finding> {
+pub(super) fn look(wanted: ExecutorKind) -> Vec<Finding> {
     let release = kernel_release();
     let (major, minor) = KERNEL_MIN;
     let kernel = if kernel_is_too_old(&release) {
@@ -17,11 +18,35 @@ pub(super) fn look() -> Vec<Finding> {
     } else {
         Finding::good("kernel", format!("Linux {release}"))
     };
-    let lacks = ring_lacks();
+    let (executor, lacks) = choose_executor(wanted);
     let mut findings = vec![kernel];
-    if lacks.is_empty() {
+    if wanted == ExecutorKind::Epoll {
+        let seen = format!("switched off by the setting `executor`, so {ON_EPOLL}");
+        findings.push(Finding::wanting("io_uring", seen, "set `executor` to own"));
+    } else if lacks.is_empty() {
         findings.push(Finding::good("io_uring", "allowed, with every operation that a shard uses"));
     }
-    findings.extend(lacks.iter().map(|lack| Finding::blocking("io_uring", lack.to_string(), lack.remedy())));
+    findings.extend(lacks.iter().map(|lack| judge(lack, executor)));
     findings
+}
+
+fn judge(lack: &RingLack, executor: ExecutorKind) -> Finding {
+    match executor {
+        ExecutorKind::Epoll => Finding::wanting("io_uring", format!("{lack}, so {ON_EPOLL}"), lack.remedy()),
+        _ => Finding::blocking("io_uring", lack.to_string(), lack.remedy()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::doctor::finding::State;
+
+    #[test]
+    fn a_denied_io_uring_blocks_only_if_it_is_required() {
+        let fallback = judge(&RingLack::Seccomp, ExecutorKind::Epoll);
+        assert_eq!(fallback.state, State::Wanting);
+        assert!(["seccomp", "epoll", "docs/containers.md"].iter().all(|word| fallback.seen.contains(word)));
+        assert_eq!(judge(&RingLack::Seccomp, ExecutorKind::IoUring).state, State::Blocking);
+    }
 }

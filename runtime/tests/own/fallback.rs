@@ -1,0 +1,65 @@
+//! Tests under a seccomp filter that denies io_uring, as a container's does.
+
+use std::process::Command;
+
+use ouzel_runtime::host::choose_executor;
+use ouzel_runtime::{ExecutorKind, RunConfig, probe, run};
+
+#[test]
+fn the_conformance_tests_pass_on_epoll() {
+    assert_eq!(choose_executor(crate::EXECUTOR).0, ExecutorKind::IoUring, "the other tests must run on io_uring");
+    without_io_uring(libc::SECCOMP_RET_ERRNO | libc::EPERM as u32, || {
+        let output = Command::new(std::env::current_exe().expect("own path")).arg("conformance::").output();
+        let output = output.expect("started");
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert!(output.status.success() && !text.contains("running 0 tests"), "{text}");
+    });
+}
+
+#[test]
+fn a_denied_io_uring_is_a_warning_unless_it_is_required() {
+    for error in [libc::EPERM, libc::ENOSYS] {
+        without_io_uring(libc::SECCOMP_RET_ERRNO | error as u32, || {
+            let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+            let report = probe(dir.path(), ExecutorKind::Own).expect("epoll is enough");
+            assert_eq!(report.executor, ExecutorKind::Epoll);
+            assert!(report.warnings.iter().any(|text| text.contains("epoll") && text.contains("docs/containers.md")));
+            assert!(probe(dir.path(), ExecutorKind::IoUring).is_err());
+            assert_eq!(start(ExecutorKind::IoUring).expect_err("denied").raw_os_error(), Some(error));
+        });
+    }
+}
+
+#[test]
+fn forced_epoll_never_tries_io_uring() {
+    without_io_uring(libc::SECCOMP_RET_KILL_PROCESS, || start(choose_executor(ExecutorKind::Epoll).0).expect("ran"));
+}
+
+fn start(executor: ExecutorKind) -> std::io::Result<()> {
+    run(RunConfig { executor, ..RunConfig::default() }, |shard| async move { shard.yield_now().await })
+}
+
+/// Runs `test` on a thread on which `io_uring_setup` has the seccomp `action`. Child processes inherit the filter.
+fn without_io_uring(action: u32, test: impl FnOnce() + Send) {
+    let step = |code: u32, jf, k| libc::sock_filter { code: code as u16, jt: 0, jf, k };
+    let mut steps = [
+        step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0),
+        step(libc::BPF_JMP | libc::BPF_JEQ, 1, libc::SYS_io_uring_setup as u32),
+        step(libc::BPF_RET, 0, action),
+        step(libc::BPF_RET, 0, libc::SECCOMP_RET_ALLOW),
+    ];
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let program = libc::sock_fprog { len: steps.len() as u16, filter: steps.as_mut_ptr() };
+            // SAFETY: the kernel only reads `program` and its steps, during the call.
+            unsafe {
+                assert_eq!(libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1_u64, 0_u64, 0_u64, 0_u64), 0);
+                assert_eq!(
+                    libc::prctl(libc::PR_SET_SECCOMP, u64::from(libc::SECCOMP_MODE_FILTER), &raw const program),
+                    0
+                );
+            }
+            test();
+        });
+    });
+}
