@@ -11,15 +11,19 @@ mod cluster;
 mod configuration;
 mod connections;
 mod console;
+mod group_summaries;
 mod groups;
 mod guard;
 mod health;
+mod history;
 pub(crate) mod lane;
 mod metrics;
 mod open_connections;
 mod reading;
 mod records;
+mod remote;
 mod routes;
+mod schemas;
 mod server;
 mod shards;
 mod topics;
@@ -34,11 +38,15 @@ use std::time::SystemTime;
 use ouzel_protocol::NodeId;
 use tokio::sync::oneshot;
 
+use crate::cluster_client::Connect;
 use crate::config::{BrokerConfig, ShownSetting};
 use crate::listeners::Addresses;
 use shards::Shards;
 
 pub(crate) use shards::Mailboxes;
+
+/// The stack of the admin thread. Decoders recurse up to their depth limits, with large frames if not optimized.
+const STACK_BYTES: usize = 16 << 20;
 
 /// State that all request handlers share.
 #[derive(Debug)]
@@ -49,6 +57,9 @@ struct Admin {
     started: SystemTime,
     last_known: metrics::LastKnown,
     settings: Vec<ShownSetting>,
+    history: history::History,
+    registry: Option<schemas::Registry>,
+    connect: Option<Connect>,
 }
 
 /// The thread of the admin server. Dropping it ends the thread.
@@ -76,10 +87,14 @@ impl AdminServer {
             started: SystemTime::now(),
             last_known: metrics::LastKnown::default(),
             settings: config.settings.clone(),
+            history: history::History::default(),
+            registry: config.schema_registry.as_deref().map(schemas::Registry::new),
+            connect: config.cluster_client,
         });
         let (end, ended) = oneshot::channel();
         let of_thread = Arc::clone(&admin);
-        let thread = std::thread::Builder::new().name("admin".to_owned()).spawn(move || {
+        let thread = std::thread::Builder::new().name("admin".to_owned()).stack_size(STACK_BYTES).spawn(move || {
+            runtime.spawn(history::record(Arc::clone(&of_thread)));
             runtime.block_on(server::serve(listener, of_thread, ended));
         })?;
         Ok(Self { admin, end: Some(end), thread: Some(thread) })

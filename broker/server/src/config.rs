@@ -15,6 +15,7 @@ use ouzel_runtime::ExecutorKind;
 use ouzel_storage::{SEGMENT_DESCRIPTORS, StoreConfig};
 
 use crate::advertise::{Advertised, ListenerConfig, Planned};
+use crate::cluster_client::Connect;
 use crate::limits;
 
 const MIB: u64 = 1024 * 1024;
@@ -79,6 +80,10 @@ pub struct BrokerConfig {
     /// Starts without acknowledged records that are damaged in the journal, instead of refusing to start. Also lets
     /// an empty data directory replace a node that has the only replica of a partition.
     pub accept_loss: bool,
+    /// URL of the schema registry with which the console decodes records.
+    pub schema_registry: Option<String>,
+    /// The client of the admin server. Without it, the console cannot produce, change groups or ask other nodes.
+    pub cluster_client: Option<Connect>,
     /// All settings as the operator gave them. They are only displayed.
     pub settings: Vec<ShownSetting>,
 }
@@ -224,6 +229,8 @@ impl BrokerConfig {
             topic_config: TopicConfig::default(),
             groups: GroupConfig::default(),
             accept_loss: false,
+            schema_registry: None,
+            cluster_client: None,
             settings: Vec::new(),
         }
     }
@@ -234,7 +241,17 @@ impl BrokerConfig {
         self.check_clients()?;
         self.check_listeners()?;
         self.check_cluster()?;
+        self.check_schema_registry()?;
         self.check_ports()
+    }
+
+    fn check_schema_registry(&self) -> Result<(), ImpossibleSetting> {
+        let Some(url) = &self.schema_registry else { return Ok(()) };
+        if url.starts_with("http://") && !url.contains(['@', '?', '#', ',']) && url.parse::<hyper::Uri>().is_ok() {
+            return Ok(());
+        }
+        let reason = "expected one URL like http://HOST:8081; for TLS or a password, use a proxy on this host";
+        impossible("schema.registry.url", reason.to_owned())
     }
 
     fn check_cluster(&self) -> Result<(), ImpossibleSetting> {
@@ -457,6 +474,15 @@ pub(crate) struct ConnectionBudget {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_plain_http_url_names_a_schema_registry() {
+        let check = |url: &str| BrokerConfig { schema_registry: Some(url.into()), ..BrokerConfig::new("d") }.check();
+        assert!(check("http://[::1]:8081/apis/ccompat/v7/").is_ok());
+        for url in ["a:8081", "https://a", "http://me:secret@a", "http://", "http://a,http://b"] {
+            assert_eq!(check(url).expect_err(url).key, "schema.registry.url");
+        }
+    }
 
     #[test]
     fn settings_that_cannot_work_are_refused_with_the_bound() {

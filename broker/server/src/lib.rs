@@ -26,6 +26,7 @@
 mod admin;
 mod advertise;
 mod cluster;
+pub mod cluster_client;
 mod config;
 mod connection;
 mod data_dir;

@@ -49,6 +49,8 @@ pub enum Kind {
     Peers,
     /// Any name, or `none`.
     Name,
+    /// The URL of an HTTP server, or `none`.
+    Url,
     /// Hosts, with optional ports and names of listeners.
     Advertised,
     /// A whole number. Its unit is shown beside the value.
@@ -189,6 +191,9 @@ const OF_BROKERS: &[Setting] = &[
     Setting::of_node("admin", Kind::Address, "127.0.0.1:9191")
         .explain("Address of the web console, metrics, health and the JSON API")
         .why("below the native port, out of the way of the shards' ports; this host only"),
+    Setting::of_node("schema.registry.url", Kind::Url, "none")
+        .explain("Schema registry with Confluent's API, with which the console decodes Avro, Protobuf and JSON records")
+        .why("the broker contacts no other server unless the operator names one"),
     Setting::of_node("advertise", Kind::Advertised, "auto")
         .explain(
             "Host advertised to clients, for use behind a published port, NAT or a load balancer; an optional port \

@@ -242,7 +242,8 @@ fn a_request_for_a_missing_thing_is_refused_with_its_name_and_a_reason() {
         ("GET", "/api/v2", 404),
         ("GET", "/metrics/more", 404),
         ("POST", "/metrics", 405),
-        ("DELETE", "/api/v1/groups/nobody", 405),
+        ("PUT", "/api/v1/groups/nobody", 405),
+        ("DELETE", "/api/v1/groups/nobody", 403),
         ("DELETE", "/api/v1/topics/nothing", 403),
     ] {
         let answer = http::try_request(admin, method, path).expect("an answer");

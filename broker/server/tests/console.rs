@@ -128,7 +128,14 @@ fn pages_of_other_sites_change_nothing_and_see_no_record() {
     let other_origin = [own[0], own[1], own[2], ("Origin", "http://evil.example")];
     let form = [own[0], ("Content-Type", "text/plain"), ("Origin", "http://evil.example")];
     for headers in [&rebound[..], &other_origin, &form, &own[..2], &[own[0], own[2]]] {
-        for (method, path) in [("DELETE", "/api/v1/topics/orders"), ("POST", "/api/v1/topics")] {
+        for (method, path) in [
+            ("DELETE", "/api/v1/topics/orders"),
+            ("POST", "/api/v1/topics"),
+            ("PATCH", "/api/v1/topics/orders"),
+            ("POST", "/api/v1/topics/orders/records"),
+            ("POST", "/api/v1/groups/readers/reset"),
+            ("DELETE", "/api/v1/groups/readers"),
+        ] {
             let answer = http::try_send(admin, method, path, headers, r#"{"topic":"evil"}"#).expect("an answer");
             assert_eq!(answer.status, 403, "{method} with {headers:?}: {}", answer.body);
         }
@@ -144,6 +151,10 @@ fn pages_of_other_sites_change_nothing_and_see_no_record() {
         "topics/orders/partitions/0/records",
         "groups",
         "groups/readers",
+        "cluster/groups",
+        "history",
+        "topics/orders/settings",
+        "topics/orders/groups",
         "connections",
         "configuration",
     ] {
@@ -255,6 +266,29 @@ fn records_are_read_from_an_offset_or_a_time_and_page_by_page() {
         assert_eq!(refused.status, status, "{place}?{query}: {}", refused.body);
         assert!(refused.json()["what"].is_string() && refused.json()["why"].is_string(), "{}", refused.body);
     }
+}
+
+#[test]
+fn a_search_ignores_case_and_scans_a_bounded_part_for_each_response() {
+    let directory = directory();
+    let (broker, admin) = start(directory.path());
+    let mut client = Client::connect(broker.addresses().native);
+    let topic_id = client.created("orders", 1, &[]);
+    client.produced(topic_id, 0, &["Grüne Äpfel", "a+b", "grüne äpfel", "pears"]);
+    for (query, expected) in [
+        ("search=NE+%C3%84", &[0, 2][..]),
+        ("search=%2B", &[1]),
+        ("search=pfel&end=2", &[0]),
+        ("since=1001&until=1002", &[1, 2]),
+        ("end=0", &[]),
+    ] {
+        assert_eq!(offsets(&shown(admin, "orders 0", query)), expected, "{query}");
+    }
+    for _ in 0..8 {
+        client.produced(topic_id, 0, &[&"x".repeat(MIB / 2)]);
+    }
+    let part = shown(admin, "orders 0", "search=nowhere");
+    assert!(part["scanned"] == part["next_offset"] && part["scanned"].as_u64() < Some(12), "{part}");
 }
 
 fn produce(client: &mut Client, topic_id: TopicId, codec: Codec, values: &[&[u8]]) {

@@ -1,8 +1,9 @@
 """Uses the web console in a real browser (Debian's Chromium without a window) with a real broker, as a person would.
-Takes screenshots of every page on a small and on a large screen, in target/console.
+Takes screenshots of every page on a small and on a large screen, light and dark, in target/console.
 
-Installs Chromium, its driver and kcat (apt-get) and selenium (PyPI) when they are missing. Without the browser
-everything is skipped, without kcat the check of headers. The last line is `N passed, N failed, N skipped`.
+Installs Chromium, its driver and kcat (apt-get) and selenium and Confluent's serializers (PyPI) when they are missing.
+Without the browser everything is skipped, without kcat the check of headers.
+The last line is `N passed, N failed, N skipped`.
 """
 import os
 import shutil
@@ -11,11 +12,13 @@ from suites import brokers, command, install
 from suites.results import Results
 
 SETTINGS = {"memory.bytes.max": "128MiB", "journal.bytes.max": "32MiB", "group.initial.rebalance.delay.ms": 0}
-SELENIUM = ("selenium", ("selenium==4.49.0",))
+SELENIUM = ("selenium", ("selenium==4.49.0", "confluent-kafka[avro,json,protobuf]==2.16.1"))
 
 
 def main():
-    asked, results = command.parser("ci/console", __doc__).parse_args(), Results()
+    parser = command.parser("ci/console", __doc__)
+    parser.add_argument("--picture", action="store_true", help="only write docs/console.png, the picture in README.md")
+    asked, results = parser.parse_args(), Results()
     command.prepared("install_programs", "chromium:chromium", "chromedriver:chromium-driver", "kcat:kcat")
     try:
         install.need("chromium")
@@ -25,25 +28,32 @@ def main():
         results.skip(why)
         return results.end()
     binary, pictures = command.ouzel(asked.profile), os.path.join(command.TARGET, "console")
-    shutil.rmtree(pictures, ignore_errors=True)
-    os.makedirs(pictures)
+    if not asked.picture:
+        shutil.rmtree(pictures, ignore_errors=True)
+    os.makedirs(pictures, exist_ok=True)
     with results.directory("console", asked.keep) as directory:
-        play(brokers.Ouzel(binary, directory, shards=2, settings=SETTINGS), driver, pictures, results)
+        play(brokers.Ouzel(binary, directory, shards=2, settings=SETTINGS), driver, pictures, results, asked.picture)
     print(f"screenshots are in {pictures}")
     return results.end()
 
 
-def play(broker, driver, pictures, results):
+def play(broker, driver, pictures, results, only_picture):
     """Runs the checks, one after the other."""
     # Only the interpreter of this environment has selenium.
     from selenium.common.exceptions import WebDriverException
-    from suites.console import browser as browsers, checks
+    from suites.console import browser as browsers, checks, picture, registry
+    schemas = registry.Registry()
+    broker.settings = {**broker.settings, "schema.registry.url": schemas.url}
     broker.start()
     try:
         browser = browsers.Browser(driver, os.path.join(broker.directory, "chromedriver.log"))
         try:
             browser.size(*checks.LARGE_SCREEN)
-            each = checks.Checks(browser, broker, pictures)
+            each = checks.Checks(browser, broker, pictures, schemas)
+            if only_picture:
+                picture.take(each, os.path.join(command.ROOT, "docs", "console.png"))
+                results.check(True, "docs/console.png is written")
+                return
             for name in checks.ALL:
                 check = getattr(each, name)
                 try:

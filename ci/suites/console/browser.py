@@ -11,6 +11,7 @@ from selenium.webdriver.support.ui import WebDriverWait
 
 # Time limit for a page, long enough for slow machines.
 PATIENCE_S = 30
+SCREENSHOT_HEIGHT_MAX = 1800
 
 
 class Failed(Exception):
@@ -40,7 +41,7 @@ class Browser:
     def until(self, what, script, *arguments):
         """Waits until the body of a function returns a true value in the page, and returns it."""
         try:
-            return WebDriverWait(self.driver, PATIENCE_S, 0.1).until(lambda _: self.run(script, *arguments))
+            return WebDriverWait(self.driver, PATIENCE_S, 0.03).until(lambda _: self.run(script, *arguments))
         except TimeoutException:
             raise Failed(f"{what}: not so within {PATIENCE_S} s") from None
 
@@ -73,10 +74,10 @@ class Browser:
         webdriver.ActionChains(self.driver, duration=0).send_keys(*keys).perform()
 
     def screenshot(self, path):
-        """Saves a screenshot of the whole page, as wide as the screen."""
+        """Saves a screenshot of the page, also below the screen."""
         width, height = self.run("return [innerWidth, Math.max(innerHeight, document.documentElement.scrollHeight)]")
-        clip = {"x": 0, "y": 0, "width": width, "height": height, "scale": 1}
-        data = self.cdp("Page.captureScreenshot", {"format": "png", "captureBeyondViewport": True, "clip": clip})["data"]
+        clip = {"x": 0, "y": 0, "width": width, "height": min(height, SCREENSHOT_HEIGHT_MAX), "scale": 1}
+        data = self.cdp("Page.captureScreenshot", {"format": "png", "optimizeForSpeed": True, "captureBeyondViewport": True, "clip": clip})["data"]
         with open(path, "wb") as file:
             file.write(base64.b64decode(data))
 

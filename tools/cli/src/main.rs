@@ -22,6 +22,7 @@ mod cluster_args;
 mod completions;
 mod config;
 mod connect;
+mod console_client;
 mod consume;
 mod doctor;
 mod group;

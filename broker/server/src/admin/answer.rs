@@ -5,7 +5,7 @@ use axum::extract::{FromRequestParts, Path};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use ouzel_protocol::ShardIndex;
+use ouzel_protocol::{ErrorCode, ShardIndex};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -33,6 +33,23 @@ impl Refusal {
     /// Returns an error response with this status.
     pub(super) fn of(status: StatusCode, what: impl Into<String>, why: impl Into<String>) -> Self {
         Self { status, what: what.into(), why: why.into() }
+    }
+
+    /// Returns a response with the status that suits an error code.
+    pub(super) fn of_code(error: ErrorCode, what: impl Into<String>, why: impl Into<String>) -> Self {
+        let status = match error {
+            ErrorCode::TopicAlreadyExists | ErrorCode::NonEmptyGroup => StatusCode::CONFLICT,
+            ErrorCode::UnknownTopicOrPartition | ErrorCode::GroupIdNotFound => StatusCode::NOT_FOUND,
+            error if error.is_retriable() => StatusCode::SERVICE_UNAVAILABLE,
+            ErrorCode::Unknown | ErrorCode::StorageError => StatusCode::SERVICE_UNAVAILABLE,
+            _ => StatusCode::BAD_REQUEST,
+        };
+        Self::of(status, what, why)
+    }
+
+    /// Returns a 404 response for a topic.
+    pub(super) fn no_topic(name: &str) -> Self {
+        Self::not_found(format!("there is no topic {name}"), "it was deleted, or it never existed")
     }
 
     /// Returns a 503 response: the request needs `shard`, which did not respond.

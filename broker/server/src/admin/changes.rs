@@ -1,5 +1,5 @@
-//! Creates and deletes topics over HTTP. Proposes the same commands as clients do, on shard 0. Owns their JSON and the
-//! status codes of refusals. The metadata state machine decides whether a command is possible.
+//! Changes over HTTP: of topics, of their records and of groups. Owns their JSON. Commands about topics are proposed on
+//! shard 0. Records and groups go through a client (`remote.rs`), so the checks for all clients apply.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,13 +9,16 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::StatusCode;
 use ouzel_broker_core::Command;
-use ouzel_protocol::{ErrorCode, ShardIndex, TopicId};
+use ouzel_protocol::{ShardIndex, TopicId};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use super::Admin;
 use super::answer::{Answer, Named, Refusal, json_of, with_status};
 use super::lane::Observed;
+use super::remote::Remote;
+use crate::cluster_client::{Failure, NewRecord, Reset};
 use crate::limits;
 use crate::shard::calls::Call;
 use crate::shard::metadata_changes;
@@ -31,11 +34,17 @@ struct NewTopic {
     configs: BTreeMap<String, String>,
 }
 
+/// A change of a topic: its new number of partitions, and settings. Null returns a setting to its default.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct TopicChange {
+    partitions: Option<u32>,
+    #[serde(default)]
+    configs: BTreeMap<String, Option<String>>,
+}
+
 pub(super) async fn create(State(admin): State<Arc<Admin>>, body: Bytes) -> Answer {
-    let NewTopic { topic, partitions, configs } = serde_json::from_slice(&body).map_err(|error| {
-        let what = "the request to create a topic is invalid";
-        Refusal::of(StatusCode::BAD_REQUEST, what, format!("{error}; valid fields are topic, partitions and configs"))
-    })?;
+    let NewTopic { topic, partitions, configs } = parse(&body, "create a topic")?;
     let topic_id = TopicId(rand::random::<u128>().max(1));
     let command = Command::CreateTopic {
         name: topic.clone(),
@@ -55,27 +64,60 @@ pub(super) async fn delete(State(admin): State<Arc<Admin>>, Named(topic): Named<
     Ok(json_of(&json!({ "topic": topic, "deleted": true, "shortfall": shortfall })))
 }
 
+pub(super) async fn alter(State(admin): State<Arc<Admin>>, Named(topic): Named<String>, body: Bytes) -> Answer {
+    let TopicChange { partitions, configs } = parse(&body, "change a topic")?;
+    let command = Command::AlterTopic { name: topic.clone(), partitions, configs: configs.into_iter().collect() };
+    let shortfall = propose(&admin, command, &topic, "changed").await?;
+    Ok(json_of(&json!({ "topic": topic, "changed": true, "shortfall": shortfall })))
+}
+
+pub(super) async fn produce(State(admin): State<Arc<Admin>>, Named(topic): Named<String>, body: Bytes) -> Answer {
+    let record: NewRecord = parse(&body, "produce a record")?;
+    let remote = Remote::new(&admin, limits::ADMIN_TASK_MS_MAX);
+    let produced = remote.ask(|client| client.produce(&topic, &record)).await;
+    let (partition, offset) = produced.map_err(|failure| failed("the record", "produced", failure))?;
+    Ok(with_status(StatusCode::CREATED, &json!({ "topic": topic, "partition": partition.0, "offset": offset.0 })))
+}
+
+pub(super) async fn reset_group(State(admin): State<Arc<Admin>>, Named(group): Named<String>, body: Bytes) -> Answer {
+    let reset: Reset = parse(&body, "reset offsets")?;
+    let remote = Remote::new(&admin, limits::ADMIN_TASK_MS_MAX);
+    let moved = remote.ask(|client| client.reset_offsets(&group, &reset)).await;
+    let mut moved = moved.map_err(|failure| failed(&format!("group {group}"), "reset", failure))?;
+    let left_out = moved.len().saturating_sub(limits::ADMIN_ROW_COUNT_MAX);
+    moved.truncate(limits::ADMIN_ROW_COUNT_MAX);
+    Ok(json_of(&json!({ "group": group, "dry_run": reset.dry_run, "offsets": moved, "left_out": left_out })))
+}
+
+pub(super) async fn delete_group(State(admin): State<Arc<Admin>>, Named(group): Named<String>) -> Answer {
+    let remote = Remote::new(&admin, limits::ADMIN_TASK_MS_MAX);
+    let deleted = remote.ask(|client| client.delete_group(&group)).await;
+    deleted.map_err(|failure| failed(&format!("group {group}"), "deleted", failure))?;
+    Ok(json_of(&json!({ "group": group, "deleted": true })))
+}
+
+fn parse<T: DeserializeOwned>(body: &[u8], purpose: &str) -> Result<T, Refusal> {
+    serde_json::from_slice(body).map_err(|error| {
+        Refusal::of(StatusCode::BAD_REQUEST, format!("the request to {purpose} is invalid"), error.to_string())
+    })
+}
+
 /// Proposes a command. Returns the part of the change that failed after the commit, as text for a person, usually
 /// empty. If the response does not arrive in time, the change may still be made.
 async fn propose(admin: &Admin, command: Command, topic: &str, done: &str) -> Result<String, Refusal> {
     let within = Duration::from_millis(limits::ADMIN_TASK_MS_MAX);
     let question = Call::<Observed>::in_task(async |here| metadata_changes::propose(&here.state, command).await);
     let answer = admin.shards.ask_within(within, ShardIndex(0), question).await;
-    let outcome = answer.map_err(|why| {
-        Refusal::unavailable(
-            format!("it is not known whether topic {topic} was {done}"),
-            format!("{why}; check the topic before you retry"),
-        )
-    })?;
-    outcome.map_err(|(error, why)| Refusal::of(status(error), format!("topic {topic} was not {done}"), why))
+    let refusal = |code, message| failed(&format!("topic {topic}"), done, Failure { code, message });
+    answer.map_err(|why| refusal(None, why.to_string()))?.map_err(|(error, why)| refusal(Some(error), why))
 }
 
-fn status(error: ErrorCode) -> StatusCode {
-    match error {
-        ErrorCode::TopicAlreadyExists => StatusCode::CONFLICT,
-        ErrorCode::UnknownTopicOrPartition => StatusCode::NOT_FOUND,
-        error if error.is_retriable() => StatusCode::SERVICE_UNAVAILABLE,
-        ErrorCode::Unknown | ErrorCode::StorageError => StatusCode::SERVICE_UNAVAILABLE,
-        _ => StatusCode::BAD_REQUEST,
+fn failed(subject: &str, done: &str, Failure { code, message }: Failure) -> Refusal {
+    match code {
+        Some(code) => Refusal::of_code(code, format!("{subject} was not {done}"), message),
+        None => Refusal::unavailable(
+            format!("it is not known whether {subject} was {done}"),
+            format!("{message}; check before you retry"),
+        ),
     }
 }

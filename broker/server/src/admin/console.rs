@@ -51,6 +51,12 @@ assets! {
     "/console/topics.js" = "topics.js" as SCRIPT;
     "/console/topic.js" = "topic.js" as SCRIPT;
     "/console/messages.js" = "messages.js" as SCRIPT;
+    "/console/scan.js" = "scan.js" as SCRIPT;
+    "/console/record.js" = "record.js" as SCRIPT;
+    "/console/produce.js" = "produce.js" as SCRIPT;
+    "/console/forms.js" = "forms.js" as SCRIPT;
+    "/console/settings.js" = "settings.js" as SCRIPT;
+    "/console/reset.js" = "reset.js" as SCRIPT;
     "/console/groups.js" = "groups.js" as SCRIPT;
     "/console/shards.js" = "shards.js" as SCRIPT;
     "/console/configuration.js" = "configuration.js" as SCRIPT;

@@ -1,21 +1,23 @@
 //! Groups as JSON, in the formats of `ouzel group list --json` and `ouzel group describe --json`, with their lag. Owns
 //! the computation of lag. The coordinators supply the committed offsets, and the owners of the partitions supply the
-//! end offsets. A node of a cluster shows only the groups that it coordinates.
+//! end offsets. The list has only the groups that this node coordinates; `group_summaries.rs` lists all.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::State;
 use ouzel_broker_core::Partition;
+use ouzel_broker_core::group::TopicName;
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_protocol::{AssignedTopic, MemberDescription, Offset, PartitionIndex, ShardIndex};
 use serde_json::{Value, json};
 
 use super::Admin;
 use super::answer::{Answer, Named, Refusal, json_of};
-use super::lane::{self, CommittedAt, GroupDetail};
+use super::lane::{self, CommittedAt, GroupDetail, GroupsSnapshot};
+use super::remote::{LOOK_MS_MAX, Remote};
 use super::shards::Asking;
-use super::topics::statuses;
+use super::topics::{of_topic, statuses};
 use super::view::View;
 use crate::groups::partition_of;
 use crate::limits::ADMIN_ROW_COUNT_MAX;
@@ -24,6 +26,13 @@ use crate::rows::Unavailable;
 use crate::shard::calls::Call;
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Answer {
+    let GroupsSnapshot { groups, group_count, unread_count, .. } = of_node(&admin).await?;
+    let left_out = group_count - groups.len();
+    Ok(json_of(&json!({ "groups": groups, "left_out": left_out, "coordinators_not_loaded": unread_count })))
+}
+
+/// Returns the groups that this node coordinates, sorted by id and without their offsets.
+pub(super) async fn of_node(admin: &Admin) -> Result<GroupsSnapshot, Refusal> {
     let question = || Call::in_turn(|here| lane::all_groups(here, ADMIN_ROW_COUNT_MAX, 0));
     let answers = admin.shards.asking().all(question).await;
     let mut groups = Vec::new();
@@ -36,32 +45,80 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Answer {
     }
     groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
     groups.truncate(ADMIN_ROW_COUNT_MAX);
-    let left_out = group_count - groups.len();
-    Ok(json_of(&json!({ "groups": groups, "left_out": left_out, "coordinators_not_loaded": unread_count })))
+    Ok(GroupsSnapshot { groups, group_count, unread_count, offsets_left_out: 0 })
+}
+
+/// The sources of one response about groups: the shards of this node, and the other nodes.
+pub(super) struct Sources<'a> {
+    admin: &'a Admin,
+    pub(super) view: View,
+    pub(super) remote: Remote<'a>,
+    /// The high watermarks of the topics that were looked up.
+    ends: BTreeMap<String, Vec<Option<Offset>>>,
+}
+
+impl<'a> Sources<'a> {
+    pub(super) async fn new(admin: &'a Admin) -> Result<Self, Refusal> {
+        let view = admin.shards.asking().view().await?;
+        Ok(Self { admin, view, remote: Remote::new(admin, LOOK_MS_MAX), ends: BTreeMap::new() })
+    }
+
+    /// Asks the coordinator of a group.
+    pub(super) async fn group(&self, group_id: &str) -> Result<GroupDetail, Refusal> {
+        let unknown =
+            || Refusal::not_found(format!("there is no group {group_id}"), "it was deleted, or it never existed");
+        let topic = self.view.image.topic_named(OFFSETS_TOPIC).ok_or_else(unknown)?;
+        let Partition { leader, shard, .. } =
+            self.view.resolve(topic.partition(partition_of(topic, group_id).partition).ok_or_else(unknown)?);
+        if leader != Some(self.view.node) {
+            return self.remote_group(group_id).await;
+        }
+        let asked = group_id.to_owned();
+        let answer = self.admin.shards.asking().one(shard, Call::in_turn(|here| lane::group(here, asked))).await;
+        let looked = answer.map_err(|why| Refusal::by_shard(shard, why))?;
+        let unread =
+            |why: Unavailable| Refusal::unavailable(format!("group {group_id} cannot be shown now"), why.sentence());
+        Ok(*looked.map_err(unread)?.ok_or_else(unknown)?)
+    }
+
+    async fn remote_group(&self, group_id: &str) -> Result<GroupDetail, Refusal> {
+        let subject = format!("group {group_id}");
+        let described = self.remote.look(&subject, |client| client.describe_group(group_id)).await?;
+        let offsets = self.remote.look(&subject, |client| client.committed_offsets(group_id)).await?;
+        let committed_count = offsets.len();
+        let committed = offsets.into_iter().take(ADMIN_ROW_COUNT_MAX);
+        let committed = committed.map(|(topic, partition, offset)| CommittedAt {
+            topic: TopicName::from(&*topic),
+            partition,
+            offset,
+        });
+        Ok(GroupDetail { describe: Box::new(|_, _| (described, 0)), committed: committed.collect(), committed_count })
+    }
+
+    /// Returns the high watermark of a partition; `None` if the partition is missing or offline.
+    pub(super) async fn end(
+        &mut self,
+        asking: &mut Asking<'_>,
+        (name, partition): (&str, PartitionIndex),
+    ) -> Option<Offset> {
+        if !self.ends.contains_key(name) {
+            let statuses = of_topic(asking, &self.remote, &self.view, self.view.image.topic_named(name)?).await;
+            let ends = statuses.iter().map(|status| status.is_known().then_some(status.end_offset));
+            self.ends.insert(name.to_owned(), ends.collect());
+        }
+        *self.ends.get(name)?.get(partition.0 as usize)?
+    }
 }
 
 pub(super) async fn describe(State(admin): State<Arc<Admin>>, Named(group_id): Named<String>) -> Answer {
-    let mut asking = admin.shards.asking();
-    let view = asking.view().await?;
-    let unknown =
-        || Refusal::not_found(format!("there is no group {group_id}"), "its coordinator has no group with this name");
-    let topic = view.image.topic_named(OFFSETS_TOPIC).ok_or_else(unknown)?;
-    let Partition { leader, shard, .. } =
-        view.resolve(topic.partition(partition_of(topic, &group_id).partition).ok_or_else(unknown)?);
-    if leader != Some(view.node) {
-        let what = format!("group {group_id} cannot be shown by this node");
-        return Err(Refusal::unavailable(what, view.referral("coordinator", leader)));
-    }
-    let asked = group_id.clone();
-    let answer = asking.one(shard, Call::in_turn(|here| lane::group(here, asked))).await;
-    let looked = answer.map_err(|why| Refusal::by_shard(shard, why))?;
-    let unread =
-        |why: Unavailable| Refusal::unavailable(format!("group {group_id} cannot be shown now"), why.sentence());
-    let group = looked.map_err(unread)?.ok_or_else(unknown)?;
-    let GroupDetail { describe, committed, committed_count } = *group;
-    let (described, members_left_out) = describe(&view.image, ADMIN_ROW_COUNT_MAX);
+    let mut sources = Sources::new(&admin).await?;
+    let GroupDetail { describe, committed, committed_count } = sources.group(&group_id).await?;
+    let (described, members_left_out) = describe(&sources.view.image, ADMIN_ROW_COUNT_MAX);
     let (rows, left_out) = rows(&described.members, &committed, committed_count);
-    let ends = ends(&mut asking, &view, rows.keys().copied()).await;
+    let (mut asking, mut ends) = (admin.shards.asking(), Vec::new());
+    for at in rows.keys() {
+        ends.push(sources.end(&mut asking, *at).await);
+    }
     let offsets: Vec<Value> = rows
         .iter()
         .zip(ends)
@@ -167,7 +224,6 @@ pub(super) async fn ends(
 
 #[cfg(test)]
 mod tests {
-    use ouzel_broker_core::group::TopicName;
     use ouzel_protocol::MemberEpoch;
 
     use super::*;

@@ -1,31 +1,44 @@
 //! Records of one partition as JSON. Reads them part by part from the owner (`reading.rs`) and decodes them here. Owns
 //! the limits for records and bytes of a response, and for the decompressed size of batches. Runs on the admin thread,
-//! so that no shard decompresses batches for the admin server.
+//! so that no shard decompresses batches for the admin server. A search is a series of such bounded responses: the
+//! browser continues at `next_offset`, and merges the partitions.
 
+mod from_leader;
 mod query;
 mod row;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
-use ouzel_broker_core::Topic;
-use ouzel_protocol::{BatchError, BatchHeader, DecodeLimits, DecodedBatch, ErrorCode, Offset, PartitionIndex, batches};
+use ouzel_broker_core::{ListenerProtocol, Topic};
+use ouzel_protocol::{
+    BatchError, BatchHeader, DecodeLimits, DecodedBatch, ErrorCode, Offset, PartitionIndex, Record, batches,
+};
 use ouzel_runtime::remote_oneshot;
 use serde_json::{Value, json};
 
 use super::Admin;
 use super::answer::{Answer, Named, Refusal, json_of};
 use super::reading::{self, ReadFrom, ReadPart};
+use super::remote::Remote;
+use super::schemas::{Decoded, Registry};
 use super::view::View;
 use crate::limits;
 use crate::rows::PartitionRef;
 use crate::shard::calls::Call;
-use query::Query;
+use query::{Filter, Query};
+
+/// The time after which a scan that skips or decodes records responds with the rows that it has.
+const SCAN_TIME_MAX: Duration = Duration::from_secs(1);
+/// The time after which a scan lets the other requests of the admin thread run.
+const TURN_TIME_MAX: Duration = Duration::from_millis(5);
 
 /// The rows of one response, and the counts that its limits apply to.
-struct Gathered {
+struct Gathered<'a> {
+    filter: Filter,
+    registry: Option<&'a Registry>,
     limit: usize,
     record_bytes: usize,
     rows: Vec<Value>,
@@ -35,6 +48,11 @@ struct Gathered {
     read_bytes: usize,
     opened_bytes: usize,
     next: Offset,
+    /// The number of examined records, and the timestamps of the first and the last one.
+    scanned: u64,
+    scanned_ms: Option<[i64; 2]>,
+    began: Instant,
+    turn_began: Instant,
 }
 
 pub(super) async fn list(
@@ -44,13 +62,13 @@ pub(super) async fn list(
 ) -> Answer {
     let query = Query::parse(query.as_deref().unwrap_or_default())?;
     let view = admin.shards.asking().view().await?;
-    let topic = view.image.topic_named(&name).ok_or_else(|| {
-        Refusal::not_found(format!("there is no topic {name}"), "the metadata has no topic of this name")
-    })?;
-    let mut gathered = Gathered::new(&query);
+    let topic = view.image.topic_named(&name).ok_or_else(|| Refusal::no_topic(&name))?;
     let mut from = query.from;
+    let mut gathered = Gathered::new(query, admin.registry.as_ref());
+    let mut first = None;
     loop {
         let part = read(&admin, &view, topic, PartitionIndex(partition), from, &mut gathered).await?;
+        let first = *first.get_or_insert(part.from);
         // If the offset has not moved, another read would not find more.
         let is_end = gathered.next >= part.high_watermark || gathered.next == part.from;
         if is_end || gathered.is_full() {
@@ -59,7 +77,10 @@ pub(super) async fn list(
                 "partition": partition,
                 "log_start_offset": part.log_start.0,
                 "end_offset": part.high_watermark.0,
+                "first_offset": first.0,
                 "next_offset": gathered.next.0,
+                "scanned": gathered.scanned,
+                "scanned_ms": gathered.scanned_ms,
                 "records": gathered.rows,
             })));
         }
@@ -67,32 +88,33 @@ pub(super) async fn list(
     }
 }
 
-/// Reads one part from the owner and decodes it. Releases the memory of its records before the next wait.
+/// Reads one part from the owner and decodes it. Releases the memory of its records before the next read.
 async fn read(
     admin: &Admin,
     view: &View,
     topic: &Topic,
     partition: PartitionIndex,
     from: ReadFrom,
-    gathered: &mut Gathered,
+    gathered: &mut Gathered<'_>,
 ) -> Result<ReadPart, Refusal> {
     let place = format!("partition {} of {}", partition.0, topic.name);
     let placed = topic.partition(partition).ok_or_else(|| {
         Refusal::not_found(format!("there is no {place}"), format!("the topic has {}", topic.partitions.len()))
     })?;
-    let shard = view.shard_here(placed).ok_or_else(|| {
-        Refusal::unavailable(
-            format!("{place} is not on this node"),
-            view.referral("leader", view.resolve(placed).leader),
-        )
-    })?;
     let at = PartitionRef { topic_id: topic.topic_id, partition };
     let (letting_go, held) = remote_oneshot::channel();
-    let question = Call::in_task(move |here| reading::read(here, at, from, held));
-    let within = Duration::from_millis(limits::ADMIN_TASK_MS_MAX);
-    let answer = admin.shards.ask_within(within, shard, question).await;
-    let mut part = answer.map_err(|why| Refusal::by_shard(shard, why))?.map_err(|error| refused(&place, error))?;
-    let opened = gathered.open(&part);
+    let mut part = if let Some(shard) = view.shard_here(placed) {
+        let question = Call::in_task(move |here| reading::read(here, at, from, held));
+        let within = Duration::from_millis(limits::ADMIN_TASK_MS_MAX);
+        let answer = admin.shards.ask_within(within, shard, question).await;
+        answer.map_err(|why| Refusal::by_shard(shard, why))?.map_err(|error| refused(&place, error))?
+    } else {
+        let leader = view.resolve(placed).leader.and_then(|node| view.address(node, ListenerProtocol::Native));
+        let leader = leader.ok_or_else(|| refused(&place, ErrorCode::LeaderNotAvailable))?;
+        let remote = Remote::new(admin, limits::ADMIN_TASK_MS_MAX);
+        remote.look(&place, |client| Box::pin(from_leader::read(client, &leader, &topic.name, at, from))).await?
+    };
+    let opened = gathered.open(&part).await;
     part.records.clear();
     drop(letting_go);
     let what = format!("{place} cannot be read at offset {}", part.from);
@@ -109,14 +131,36 @@ fn refused(place: &str, error: ErrorCode) -> Refusal {
     Refusal::of(status, what, error.sentence())
 }
 
-impl Gathered {
-    fn new(query: &Query) -> Self {
-        let Query { limit, record_bytes, .. } = *query;
-        Self { limit, record_bytes, rows: Vec::new(), row_bytes: 0, read_bytes: 0, opened_bytes: 0, next: Offset::ZERO }
+impl<'a> Gathered<'a> {
+    fn new(Query { limit, record_bytes, filter, .. }: Query, registry: Option<&'a Registry>) -> Self {
+        let began = Instant::now();
+        Self {
+            filter,
+            registry,
+            limit,
+            record_bytes,
+            rows: Vec::new(),
+            row_bytes: 0,
+            read_bytes: 0,
+            opened_bytes: 0,
+            next: Offset::ZERO,
+            scanned: 0,
+            scanned_ms: None,
+            began,
+            turn_began: began,
+        }
+    }
+
+    /// Returns whether the scan examines no further record. It examines at least one before its time ends.
+    fn is_done(&self) -> bool {
+        let is_costly = self.registry.is_some() || self.scanned > self.rows.len() as u64;
+        self.rows.len() >= self.limit
+            || self.filter.end.is_some_and(|end| self.next >= end)
+            || is_costly && self.scanned > 0 && self.began.elapsed() > SCAN_TIME_MAX
     }
 
     fn is_full(&self) -> bool {
-        self.rows.len() >= self.limit
+        self.is_done()
             || self.row_bytes >= limits::ADMIN_RESPONSE_BYTES_MAX
             || self.read_bytes >= limits::ADMIN_READ_BYTES_MAX
             || self.opened_bytes >= limits::ADMIN_OPENED_BYTES_MAX
@@ -124,7 +168,7 @@ impl Gathered {
 
     /// Decodes batches until the part ends or the response is full. Fails if the bytes are not a batch and no row
     /// precedes them.
-    fn open(&mut self, part: &ReadPart) -> Result<(), BatchError> {
+    async fn open(&mut self, part: &ReadPart) -> Result<(), BatchError> {
         self.next = part.from;
         let joined;
         let bytes: &[u8] = match part.records.as_slice() {
@@ -136,7 +180,7 @@ impl Gathered {
         };
         self.read_bytes += bytes.len();
         for batch in batches(bytes) {
-            if self.rows.len() >= self.limit || self.opened_bytes >= limits::ADMIN_OPENED_BYTES_MAX {
+            if self.is_done() || self.opened_bytes >= limits::ADMIN_OPENED_BYTES_MAX {
                 break;
             }
             let (header, batch) = match batch {
@@ -144,7 +188,7 @@ impl Gathered {
                 Err(why) if self.rows.is_empty() => return Err(why),
                 Err(_) => break,
             };
-            match self.open_batch(&header, batch, part.from) {
+            match self.open_batch(&header, batch).await {
                 Ok(true) => self.next = self.next.max(header.end_offset()),
                 Ok(false) => break,
                 Err(why) => {
@@ -161,7 +205,7 @@ impl Gathered {
     }
 
     /// Adds the records of one batch. Returns false if the response was full before the end of the batch.
-    fn open_batch(&mut self, header: &BatchHeader, batch: &[u8], from: Offset) -> Result<bool, BatchError> {
+    async fn open_batch(&mut self, header: &BatchHeader, batch: &[u8]) -> Result<bool, BatchError> {
         let opening = DecodeLimits { bytes_max: limits::ADMIN_BATCH_OPENED_BYTES_MAX, ..DecodeLimits::default() };
         let decoded = DecodedBatch::decode(batch, &opening)?;
         if header.is_control() {
@@ -169,16 +213,39 @@ impl Gathered {
         }
         for record in decoded.records() {
             let record = record?;
+            if self.turn_began.elapsed() > TURN_TIME_MAX {
+                tokio::task::yield_now().await;
+                self.turn_began = Instant::now();
+            }
             self.opened_bytes += record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len);
-            if record.offset < from.max(self.next) {
+            if record.offset < self.next {
                 continue;
             }
-            if self.rows.len() >= self.limit || !self.push(row::of(&record, self.record_bytes)) {
+            self.next = record.offset;
+            if self.is_done() || !self.examine(&record).await {
                 return Ok(false);
             }
             self.next = Offset(record.offset.0 + 1);
+            self.scanned += 1;
+            self.scanned_ms.get_or_insert([record.timestamp; 2])[1] = record.timestamp;
         }
         Ok(true)
+    }
+
+    /// Adds a record if it passes the filter. Returns false if the response has no room for it.
+    async fn examine(&mut self, record: &Record<'_>) -> bool {
+        if !self.filter.covers(record.timestamp) {
+            return true;
+        }
+        let decoded = match self.registry {
+            Some(registry) => [registry.decode(record.key).await, registry.decode(record.value).await],
+            None => [None, None],
+        };
+        let is_found = decoded.iter().zip([record.key, record.value]).any(|(decoded, bytes)| match decoded {
+            Some(Decoded { json: Ok((_, text)), .. }) => self.filter.finds(text.as_bytes()),
+            _ => self.filter.finds(bytes.unwrap_or_default()),
+        });
+        !is_found || self.push(row::of(record, &decoded, self.record_bytes))
     }
 
     /// Adds a row. Returns false if the response has no room for it. The first row always fits.

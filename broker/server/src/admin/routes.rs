@@ -7,11 +7,12 @@ use axum::Router;
 use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::{from_fn, from_fn_with_state, map_response};
 use axum::response::Response;
-use axum::routing::get;
+use axum::routing::{get, post};
 
 use super::answer::Refusal;
 use super::{
-    Admin, changes, cluster, configuration, connections, console, groups, guard, health, metrics, records, topics,
+    Admin, changes, cluster, configuration, connections, console, group_summaries, groups, guard, health, history,
+    metrics, records, topics,
 };
 
 /// The paths that supervisors request.
@@ -23,12 +24,18 @@ const READY: &str = "/ready";
 pub(super) fn router(admin: Arc<Admin>) -> Router {
     let api = Router::new()
         .route("/cluster", get(cluster::cluster))
+        .route("/cluster/groups", get(group_summaries::all))
+        .route("/history", get(history::list))
         .route("/shards", get(cluster::shards))
         .route("/topics", get(topics::list).post(changes::create))
-        .route("/topics/{topic}", get(topics::describe).delete(changes::delete))
+        .route("/topics/{topic}", get(topics::describe).patch(changes::alter).delete(changes::delete))
+        .route("/topics/{topic}/settings", get(topics::settings))
+        .route("/topics/{topic}/groups", get(group_summaries::of_topic))
+        .route("/topics/{topic}/records", post(changes::produce))
         .route("/topics/{topic}/partitions/{partition}/records", get(records::list))
         .route("/groups", get(groups::list))
-        .route("/groups/{group}", get(groups::describe))
+        .route("/groups/{group}", get(groups::describe).delete(changes::delete_group))
+        .route("/groups/{group}/reset", post(changes::reset_group))
         .route("/connections", get(connections::list))
         .route("/configuration", get(configuration::list))
         .route_layer(from_fn_with_state(Arc::clone(&admin), guard::own_pages));
@@ -57,7 +64,7 @@ async fn unknown(uri: Uri) -> Refusal {
     Refusal::not_found(
         format!("nothing is served at {}", uri.path()),
         "valid paths are the console at /, /metrics, /health, /ready and, under /api/v1, cluster, shards, topics, \
-         groups, connections and configuration",
+         groups, history, connections and configuration",
     )
 }
 
@@ -65,6 +72,6 @@ async fn not_allowed(method: Method, uri: Uri) -> Refusal {
     Refusal::of(
         StatusCode::METHOD_NOT_ALLOWED,
         format!("{method} is not allowed at {}", uri.path()),
-        "use GET to read, POST to create a topic and DELETE to delete one",
+        "the header `Allow` has the methods of this path",
     )
 }

@@ -3,14 +3,16 @@
 use std::sync::Arc;
 
 use axum::extract::State;
-use ouzel_broker_core::Topic;
+use ouzel_broker_core::{ConfigOrigin, Partition, Topic, TopicConfig};
 use ouzel_protocol::ShardIndex;
 use serde_json::{Map, Value, json};
 
 use super::Admin;
 use super::answer::{Answer, Named, Refusal, json_of};
 use super::lane;
+use super::remote::{LOOK_MS_MAX, Remote};
 use super::shards::Asking;
+use super::view::View;
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 use crate::rows::{PartitionRef, PartitionStatus};
 use crate::shard::calls::Call;
@@ -35,20 +37,11 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Answer {
 pub(super) async fn describe(State(admin): State<Arc<Admin>>, Named(name): Named<String>) -> Answer {
     let mut asking = admin.shards.asking();
     let view = asking.view().await?;
-    let topic = view.image.topic_named(&name).ok_or_else(|| {
-        Refusal::not_found(format!("there is no topic {name}"), "the metadata has no topic of this name")
-    })?;
-    let rows: Vec<PartitionRef> =
-        topic.indexed().map(|(partition, _)| PartitionRef { topic_id: topic.topic_id, partition }).collect();
-    let of_shards = topic.partitions.iter().map(|partition| view.shard_here(partition));
-    let statuses = statuses(&mut asking, rows.into_iter().zip(of_shards)).await;
+    let topic = view.image.topic_named(&name).ok_or_else(|| Refusal::no_topic(&name))?;
+    let statuses = of_topic(&mut asking, &Remote::new(&admin, LOOK_MS_MAX), &view, topic).await;
     let partitions = topic.indexed().zip(statuses).map(|((index, partition), status)| {
         let led = view.resolve(partition);
-        let state = match (led.leader, view.shard_here(partition)) {
-            (None, _) => PartitionStatus::OFFLINE.state,
-            (Some(_), None) => "remote",
-            (Some(_), Some(_)) => status.state,
-        };
+        let state = if led.leader.is_some() { status.state } else { PartitionStatus::OFFLINE.state };
         json!({
             "partition": index.0,
             "shard": led.shard.0,
@@ -72,6 +65,63 @@ pub(super) async fn describe(State(admin): State<Arc<Admin>>, Named(name): Named
         "configs": configs(topic),
         "partitions": partitions.collect::<Vec<_>>(),
     })))
+}
+
+/// Returns each setting with its value and source, and with the default that holds unless the topic overrides it.
+pub(super) async fn settings(State(admin): State<Arc<Admin>>, Named(name): Named<String>) -> Answer {
+    let image = admin.shards.asking().view().await?.image;
+    let topic = image.topic_named(&name).ok_or_else(|| Refusal::no_topic(&name))?;
+    let rows = TopicConfig::settings().iter().filter_map(|setting| {
+        let values = || topic.config.values(setting, ConfigOrigin::Topic);
+        let (value, origin) = values().next()?;
+        let (default, _) = values().find(|(_, origin)| *origin != ConfigOrigin::Topic)?;
+        let source = match origin {
+            ConfigOrigin::BuiltIn => "default",
+            ConfigOrigin::Node => "node",
+            ConfigOrigin::Cluster => "cluster",
+            ConfigOrigin::Topic => "topic",
+        };
+        Some(json!({
+            "key": setting.name,
+            "value": value,
+            "source": source,
+            "default": default,
+            "explain": setting.about,
+            "range": setting.expected(),
+        }))
+    });
+    Ok(json_of(&json!({ "topic": name, "settings": rows.collect::<Vec<_>>() })))
+}
+
+/// Returns the status of each partition of a topic. A partition without a copy on this node has the state `remote` and
+/// the numbers of its leader, or is offline if the leader does not respond.
+pub(super) async fn of_topic(
+    asking: &mut Asking<'_>,
+    remote: &Remote<'_>,
+    view: &View,
+    topic: &Topic,
+) -> Vec<PartitionStatus> {
+    let rows: Vec<_> = topic
+        .indexed()
+        .map(|(partition, placed)| (PartitionRef { topic_id: topic.topic_id, partition }, view.shard_here(placed)))
+        .collect();
+    let mut statuses = statuses(asking, rows.into_iter()).await;
+    let is_remote =
+        |partition: &Partition| view.shard_here(partition).is_none() && view.resolve(partition).leader.is_some();
+    if !topic.partitions.iter().any(is_remote) {
+        return statuses;
+    }
+    let Ok(described) = remote.ask(|client| client.describe_topic(&topic.name)).await else { return statuses };
+    for ((status, partition), row) in statuses.iter_mut().zip(&topic.partitions).zip(described.partitions) {
+        if is_remote(partition) && row.state != PartitionStatus::OFFLINE.state {
+            (status.log_start, status.end_offset, status.bytes) = (row.log_start, row.end_offset, row.bytes);
+            let segments = &mut status.segments;
+            (segments.count, segments.uncompacted_bytes) = (row.segments.into(), row.uncompacted_bytes);
+            (segments.oldest_ms, segments.newest_ms) = (row.oldest_ms, row.newest_ms);
+            status.state = "remote";
+        }
+    }
+    statuses
 }
 
 fn configs(topic: &Topic) -> Map<String, Value> {

@@ -1,5 +1,5 @@
 //! The cluster as this node sees it: the metadata, with the leaders and running nodes that it has heard of. The admin
-//! server never asks another node. It shows the local copy of a partition, and otherwise names the node to ask.
+//! server shows the local copy of a partition if there is one. Otherwise it asks the leader (`remote.rs`).
 
 use std::sync::Arc;
 
@@ -54,13 +54,6 @@ impl View {
         let endpoint = registration.endpoints.iter().find(|endpoint| endpoint.protocol == protocol)?;
         let (host, port) = (endpoint.host.as_deref().unwrap_or(registration.peer_address().0), endpoint.port);
         Some(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
-    }
-
-    /// Returns a sentence that sends a person to `node`, which is the leader or the coordinator.
-    pub(super) fn referral(&self, role: &str, node: Option<NodeId>) -> String {
-        let Some(node) = node else { return format!("it has no {role} at present") };
-        let address = self.address(node, ListenerProtocol::Admin);
-        format!("its {role} is node {node}{}", address.map(|at| format!(": ask http://{at}")).unwrap_or_default())
     }
 
     /// Returns all replica sets, that of the metadata first.

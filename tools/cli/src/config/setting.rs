@@ -35,6 +35,7 @@ pub(crate) fn unit(setting: &Setting) -> &'static str {
         Kind::Bytes { .. } => "bytes, like 65536, 64MiB or 1GiB",
         Kind::Cores => "numbers of cores, like 0,1",
         Kind::Executor | Kind::Name => "name",
+        Kind::Url => "URL",
         Kind::Switch => "switch",
         Kind::Topic(setting) => match setting.kind() {
             ConfigKind::Boolean => "switch",
@@ -54,6 +55,7 @@ pub(crate) fn range(setting: &Setting) -> String {
             "a name or address of this host, port 0 to 65535; 0 picks a free one".to_owned()
         }
         Kind::Peers => "the `peer` addresses of other nodes, or none".to_owned(),
+        Kind::Url => "http://HOST:PORT with an optional path, or none".to_owned(),
         Kind::Name => "1 to 255 bytes, or none".to_owned(),
         Kind::Advertised => "a name or address by which clients reach this host".to_owned(),
         Kind::Number { least, most, .. } => format!("{least} to {most}"),
@@ -80,7 +82,7 @@ pub(crate) fn check(setting: &Setting, text: &str) -> Result<(), String> {
     match setting.kind {
         Kind::Path if text.is_empty() => Err("a path must not be empty".to_owned()),
         Kind::Name if text.is_empty() => Err("a name must not be empty".to_owned()),
-        Kind::Path | Kind::Name => Ok(()),
+        Kind::Path | Kind::Name | Kind::Url => Ok(()),
         Kind::Peers => addresses::peers(text).map(drop),
         Kind::Address => addresses::check_address(text),
         Kind::Listeners => addresses::check_listeners(text),

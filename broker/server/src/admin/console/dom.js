@@ -45,6 +45,11 @@ export function notice(kind, what, why = "") {
   return el("p", { class: `notice ${kind}`, role: kind === "bad" ? "alert" : null }, el("strong", {}, what), why && ` ${why}`);
 }
 
+/** Returns the notice for a refusal or an error. */
+export function failure({ what, why, message }) {
+  return notice("bad", what ?? message, why);
+}
+
 /** Returns the text that replaces an empty list, with a hint. */
 export function empty(what, ...how) {
   return el("div", { class: "empty" }, el("p", {}, el("strong", {}, what)), el("p", { class: "quiet" }, how));
@@ -94,8 +99,6 @@ export function badge(word, kind = "") {
   return el("span", { class: `badge ${kind}` }, word);
 }
 
-export function select(options, chosen) {
-  const node = el("select", {}, options.map(([value, text]) => el("option", { value }, text)));
-  if (chosen !== undefined) node.value = chosen;
-  return node;
+export function select(options, properties = {}) {
+  return el("select", properties, options.map(([value, text = value]) => el("option", { value }, text)));
 }

@@ -4,7 +4,8 @@ const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
 
 export function bytes(value) {
   let unit = 0;
-  while (Math.abs(value) >= 1024 && unit < UNITS.length - 1) {
+  // A value that would be rounded to 1,024 takes the next unit too.
+  while (Math.abs(value) >= (unit === 0 ? 1023.5 : 1023.95) && unit < UNITS.length - 1) {
     value /= 1024;
     unit += 1;
   }

@@ -1,10 +1,12 @@
-// Consumer groups and their lag.
+// Consumer groups of all nodes and their lag: all groups, the groups of one topic, and one group.
 
 import { get } from "./api.js";
-import { badge, command, el, empty, facts, fill, link, pending, table } from "./dom.js";
+import { badge, command, el, empty, facts, fill, link, notice, pending, table } from "./dom.js";
 import { count } from "./format.js";
-import { EVERY_MS, by, sampler } from "./metrics.js";
-import { topicHash } from "./topics.js";
+import { deletion } from "./forms.js";
+import { EVERY_MS } from "./metrics.js";
+import { resetPanel } from "./reset.js";
+import { topicHash, topicPage } from "./topics.js";
 
 function groupHash(name) {
   return `#/groups/${encodeURIComponent(name)}`;
@@ -17,28 +19,35 @@ function stateBadge(state) {
 
 export function groups() {
   const node = pending("the groups");
-  const refresh = async () => fill(node, listOf(...await Promise.all([get("groups"), get("cluster")])));
+  const refresh = async () => fill(node, listOf(await get("cluster", "groups"), "There are no groups yet.", "orders"));
   return { title: "Groups", node, refresh, every_ms: EVERY_MS };
 }
 
-function listOf({ groups: all, left_out, coordinators_not_loaded }, { nodes }) {
+export function readers(topic) {
+  const node = pending("the groups");
+  const refresh = async () => fill(node, listOf(await get("topics", topic, "groups"), "No group reads this topic.", topic));
+  return topicPage(topic, "Groups", refresh, node);
+}
+
+function links(names, hash) {
+  return names.map((name, index) => [index > 0 && ", ", link(hash(name), name)]);
+}
+
+function listOf({ groups: all, unexamined, complete }, none, example) {
   const notes = [
-    nodes.length > 1 && el("p", { class: "quiet" }, "This page has only the groups that this node coordinates. See the ",
-      link("#/cluster", "other nodes"), ", or ", command("ouzel group list")),
-    left_out > 0 && el("p", { class: "quiet" }, `${count(left_out)} more are not shown; ouzel group list shows all.`),
-    coordinators_not_loaded > 0 && el("p", { class: "quiet" }, `${count(coordinators_not_loaded)} group logs are not loaded yet: their groups are missing here.`),
+    !complete && notice("", "Some groups may be missing.", "A coordinator is loading or does not respond, or there are too many groups."),
+    unexamined.length > 0 && el("p", { class: "quiet" }, "The details of these groups did not arrive in time: ", links(unexamined, groupHash)),
   ];
   if (all.length === 0) {
-    return [empty(nodes.length > 1 ? "This node has no groups." : "There are no groups yet.", "Consume in a group: ", command("ouzel consume orders --group readers")), notes];
+    return notes.some(Boolean) ? notes : empty(none, "Consume in a group: ", command(`ouzel consume ${example} --group readers`));
   }
-  const lags = sampler.latest?.families ? by(sampler.latest.families, "ouzel_consumergroup_lag_sum", "consumergroup") : new Map();
-  const lag = ({ group: name }) => (lags.has(name) ? count(lags.get(name)) : "–");
   return [
     table("Groups", [
       { name: "Group", of: ({ group: name }) => link(groupHash(name), name) },
       { name: "State", of: ({ state }) => stateBadge(state) },
       { name: "Members", kind: "number", of: ({ members }) => count(members) },
-      { name: "Lag", kind: "number", of: lag },
+      { name: "Lag", kind: "number", of: ({ lag }) => (lag === null ? "–" : count(lag)) },
+      { name: "Topics", of: ({ topics, topics_left_out: more }) => [links(topics, topicHash), more > 0 && ` and ${count(more)} more`] },
       { name: "Kind", of: ({ kind, protocol_type }) => (protocol_type && protocol_type !== "consumer" ? `${kind}, ${protocol_type}` : kind) },
     ], all),
     notes,
@@ -46,8 +55,10 @@ function listOf({ groups: all, left_out, coordinators_not_loaded }, { nodes }) {
 }
 
 export function group(name) {
-  const node = pending(name);
-  const refresh = async () => fill(node, described(await get("groups", name)));
+  const shown = pending(name);
+  const refresh = async () => fill(shown, described(await get("groups", name)));
+  const node = el("div", {}, shown, resetPanel(name, refresh),
+    deletion("group", name, "All committed offsets of the group are deleted. Stop its members first."));
   return { title: name, path: [link("#/groups", "Groups"), ` / ${name}`], node, refresh, every_ms: EVERY_MS };
 }
 
@@ -62,7 +73,7 @@ function described(shown) {
       ["Members", count(members.length)],
       ["Kind", kind],
       ["Assignor", assignor || "–"],
-      ["Epoch", String(epoch)],
+      ["Epoch", String(epoch ?? "–")],
     ]),
     el("h2", {}, "Lag"),
     offsets.length === 0 ? empty("Nothing is committed yet.", "A group's lag begins with its first commit.")

@@ -2,13 +2,13 @@
 // not respond, and the state of the broker at the top.
 
 import { get } from "./api.js";
-import { badge, el, fill, notice } from "./dom.js";
-import { sampler } from "./metrics.js";
+import { badge, el, failure, fill, notice } from "./dom.js";
 import { overview } from "./overview.js";
 import { topics } from "./topics.js";
 import { topic } from "./topic.js";
 import { messages } from "./messages.js";
-import { group, groups } from "./groups.js";
+import { group, groups, readers } from "./groups.js";
+import { settings } from "./settings.js";
 import { cluster } from "./cluster.js";
 import { shards } from "./shards.js";
 import { configuration } from "./configuration.js";
@@ -18,6 +18,8 @@ const ROUTES = [
   [/^topics$/, topics],
   [/^topics\/([^/]+)$/, topic],
   [/^topics\/([^/]+)\/messages$/, messages],
+  [/^topics\/([^/]+)\/groups$/, readers],
+  [/^topics\/([^/]+)\/settings$/, settings],
   [/^groups$/, groups],
   [/^groups\/([^/]+)$/, group],
   [/^cluster$/, cluster],
@@ -74,9 +76,12 @@ function refreshing(page, trouble) {
   const turn = async () => {
     try {
       if (!document.hidden) await page.refresh?.();
-      if (!isOver) fill(trouble);
+      fill(trouble);
+      page.node.hidden = false;
     } catch (refusal) {
-      if (!isOver) fill(trouble, notice("bad", refusal.what ?? "This page cannot be shown.", refusal.why ?? refusal.message));
+      fill(trouble, failure(refusal));
+      // A page about something that is missing, or that was never loaded, shows only the reason.
+      page.node.hidden = refusal.status === 404 || page.node.matches("[aria-busy], :has([aria-busy])");
     }
     if (!isOver && page.every_ms) timer = setTimeout(turn, page.every_ms);
   };
@@ -105,7 +110,6 @@ addEventListener("hashchange", () => {
   show();
   scrollTo(0, 0);
 });
-sampler.run();
 sayState();
 setInterval(() => document.hidden || sayState(), STATE_EVERY_MS);
 show();

@@ -1,200 +1,182 @@
-// The records of one partition, from the place that the reader chooses. Their content is always shown as text.
+// The records of a topic in one list. Owns the filter, which is also in the URL, the pages of a scan, and following.
 
-import { get, records } from "./api.js";
-import { badge, command, el, empty, field, fill, link, notice, pending, select } from "./dom.js";
-import { bytes, count, hexDump, hexOf, indentedJson, time, utcTime } from "./format.js";
-import { topicHash } from "./topics.js";
+import { get } from "./api.js";
+import { command, el, empty, failure, field, fill, notice, pending, select } from "./dom.js";
+import { count } from "./format.js";
+import { producePanel } from "./produce.js";
+import { record } from "./record.js";
+import { Scan } from "./scan.js";
+import { isInternal, messagesHash, topicPage } from "./topics.js";
 
-/** Longer values are shown in part at first. */
-const SHOWN_CHARACTERS = 400;
-const RECORD_BYTES_MAX = 458_752;
-const FOLLOW_EVERY_MS = 2000;
+const PAGE_COUNT = 50;
+/** Records in the list. A longer list loses those at the other end from the new ones. */
+const LIST_COUNT_MAX = 1000;
+const FOLLOW_EVERY_MS = 1000;
 
 export function messages(name, query) {
   const node = pending("the partitions");
-  const page = { title: `Messages of ${name}`, node };
-  page.path = [link("#/topics", "Topics"), " / ", link(topicHash(name), name), " / messages"];
-  let browser = null;
-  page.refresh = async () => {
-    if (browser === null) {
-      const { partitions } = await get("topics", name);
-      browser = new Browser(name, partitions.map(({ partition }) => partition), query.get("partition"));
-      fill(node, browser.node);
-      await browser.read();
-    } else if (browser.isFollowing) {
-      await browser.read();
-    }
+  let [browser, isOver] = [null, false];
+  const refresh = async () => {
+    if (browser) return browser.follow();
+    const { partitions } = await get("topics", name);
+    if (isOver) return;
+    browser = new Browser(name, partitions, query);
+    fill(node, browser.node);
+    browser.read();
   };
-  page.every_ms = FOLLOW_EVERY_MS;
-  return page;
+  const end = () => {
+    isOver = true;
+    browser?.end();
+  };
+  return { ...topicPage(name, "Messages", refresh, node), every_ms: FOLLOW_EVERY_MS, end };
+}
+
+/** Returns the form of the filter, with the values of `query`. */
+function filterForm(partitions, query, ...more) {
+  const moment = (name) => el("input", { name, type: "datetime-local", step: 1, min: "1970-01-02T00:00" });
+  const offset = (name) => el("input", { name, type: "number", min: 0 });
+  const range = el("div", { class: "bar range" }, field("From time", moment("since")), field("To time", moment("until")),
+    field("From offset", offset("first")), field("To offset", offset("last")));
+  range.hidden = !["since", "until", "first", "last"].some((name) => query.has(name));
+  const reveal = el("button", { type: "button", id: "range", hidden: !range.hidden, onclick: () => {
+    [range.hidden, reveal.hidden] = [false, true];
+    range.querySelector("input").focus();
+  } }, "Time and offset …");
+  const form = el("form", { id: "filter" }, el("div", { class: "bar" },
+    field("Search", el("input", { name: "search", type: "search", maxLength: 1000, autocomplete: "off", placeholder: "text in a key or a value" })),
+    field("Partition", select([["", "all"], ...partitions.map(({ partition }) => [partition])], { name: "partition" })),
+    field("Order", select([["", "newest first"], ["oldest", "oldest first"]], { name: "order" })),
+    reveal, el("button", { class: "main" }, "Read"), more), range);
+  for (const control of form.querySelectorAll("[name]")) control.value = query.get(control.name) ?? "";
+  return form;
 }
 
 class Browser {
   #topic;
-  #partition;
-  #from = select([["latest", "the newest, last first"], ["earliest", "the oldest"], ["offset", "an offset"], ["timestamp", "a time"]]);
-  #offset = el("input", { type: "number", min: 0, value: 0, required: true });
-  #timestamp = el("input", { type: "datetime-local", step: 1, required: true });
-  #limit = select([["20", "20"], ["50", "50"], ["100", "100"], ["500", "500"]], "50");
-  #view = select([["auto", "JSON or text"], ["text", "raw text"], ["hex", "hex"]]);
-  #follow = el("input", { type: "checkbox" });
-  #marks = el("p", { class: "quiet", role: "status" });
-  #list = el("div");
-  #next = el("button", { type: "button", onclick: () => this.#readNext() }, "Read on");
-  #isNewestFirst = true;
-  #answer = null;
-  #drawn = "";
+  #form;
+  #view = select([["text"], ["indented", "indented JSON"], ["hex"]], { onchange: () => this.#list.replaceChildren(...this.#items(this.#rows)) });
+  #follow = el("input", { type: "checkbox", id: "follow" });
+  #status = el("span", { role: "status" });
+  #progress = el("progress", { max: 1, hidden: true, "aria-label": "Share of the offsets that were scanned" });
+  #stop = el("button", { class: "small", id: "stop", hidden: true, onclick: () => this.#reading?.scan?.pause() }, "Stop");
+  #notes = el("div");
+  #list = el("ol", { class: "records" });
+  #more = el("button", { id: "more", hidden: true, onclick: () => this.#readMore(this.#reading) });
+  #rows = [];
+  /** The state of the last filter that was sent. Results of earlier ones are dropped. */
+  #reading = null;
+  /** The place of a produced record that this node has not shown yet. */
+  #awaited = null;
 
-  constructor(topic, partitions, chosen) {
+  constructor(topic, partitions, query) {
     this.#topic = topic;
-    this.#partition = select(partitions.map((partition) => [String(partition), String(partition)]), chosen ?? undefined);
-    if (this.#partition.value === "") this.#partition.value = String(partitions[0]);
-    const [offset, timestamp] = [field("Offset", this.#offset), field("Time", this.#timestamp, "your time zone")];
-    const adapt = () => {
-      offset.hidden = this.#offset.disabled = this.#from.value !== "offset";
-      timestamp.hidden = this.#timestamp.disabled = this.#from.value !== "timestamp";
-    };
-    adapt();
-    this.#from.addEventListener("change", adapt);
-    this.#view.addEventListener("change", () => this.#draw());
-    const submit = (event) => {
+    this.#form = filterForm(partitions, query, field("Values", this.#view), el("label", { class: "check" }, this.#follow, " Follow"));
+    this.#form.addEventListener("submit", (event) => {
       event.preventDefault();
-      this.#readSaying();
-    };
-    const form = el("form", { class: "bar", onsubmit: submit },
-      field("Partition", this.#partition), field("From", this.#from), offset, timestamp, field("At most", this.#limit),
-      field("Values", this.#view), el("button", { class: "main" }, "Read"),
-      el("label", { class: "check" }, this.#follow, " Follow"));
-    this.node = el("div", {}, form, this.#marks, this.#list, el("p", {}, this.#next));
-    this.#next.hidden = true;
+      this.read();
+    });
+    this.#form.addEventListener("change", ({ target }) => target.matches("select[name]") && this.#form.requestSubmit());
+    const columns = ["Time", "Partition", "Offset", "Key", "Value"].map((name) => el("span", { class: name.toLowerCase() }, name));
+    this.node = el("div", {}, !isInternal(topic) && producePanel(topic, (place) => { this.#awaited = place; }), this.#form,
+      el("p", { class: "scanning quiet" }, this.#stop, this.#progress, this.#status), this.#notes,
+      el("div", { class: "columns", "aria-hidden": "true" }, columns), this.#list, this.#more);
   }
 
-  get isFollowing() {
-    return this.#follow.checked;
+  end() {
+    this.#reading?.scan?.pause();
+    this.#reading?.newer?.pause();
+    this.#reading = null;
   }
 
-  /** Reads the records that the form selects. */
+  /** Begins a new list with the filter of the form. */
   async read() {
-    const begin = this.#from.value;
-    const query = { limit: this.#limit.value };
-    this.#isNewestFirst = begin === "latest";
-    if (begin === "offset") query.offset = this.#offset.value;
-    else if (begin === "timestamp") query.timestamp = String(new Date(this.#timestamp.value).getTime());
-    else query.from = begin;
-    await this.#show(query);
-  }
-
-  async #readSaying(reading = () => this.read()) {
+    this.end();
+    const asked = Object.fromEntries([...new FormData(this.#form)].filter(([, value]) => value !== ""));
+    history.replaceState(null, "", `${messagesHash(this.#topic)}?${new URLSearchParams(asked)}`.replace(/\?$/, ""));
+    const reading = (this.#reading = { asked, ends: new Map(), isBusy: true });
+    this.#follow.disabled = Boolean(asked.order);
+    this.#more.hidden = true;
+    this.#rows = [];
+    [this.#list, this.#status, this.#notes].forEach((node) => fill(node));
     try {
-      await reading();
+      const { partitions } = await get("topics", this.#topic);
+      if (reading !== this.#reading) return;
+      reading.scan = this.#scanOfNew(reading, partitions);
+      await this.#readMore(reading);
     } catch (refusal) {
-      this.#drawn = "";
-      this.#next.hidden = true;
-      fill(this.#list, notice("bad", refusal.what ?? refusal.message, refusal.why));
+      fill(this.#notes, failure(refusal));
     }
   }
 
-  #readNext() {
-    const query = { offset: String(this.#answer.next_offset), limit: this.#limit.value };
-    this.#from.value = "offset";
-    this.#offset.value = query.offset;
-    this.#from.dispatchEvent(new Event("change"));
-    this.#follow.checked = false;
-    this.#isNewestFirst = false;
-    this.#readSaying(() => this.#show(query));
-  }
-
-  async #show(query) {
-    this.#answer = await records(this.#topic, this.#partition.value, query);
-    // Unchanged records are not drawn again: the reader may have opened a value, or selected a part of it.
-    const text = JSON.stringify(this.#answer);
-    if (text !== this.#drawn) this.#draw();
-    this.#drawn = text;
-  }
-
-  #draw() {
-    if (this.#answer === null) return;
-    const { records: rows, log_start_offset, end_offset, next_offset, partition } = this.#answer;
-    const held = end_offset - log_start_offset;
-    fill(this.#marks, held === 0 ? `Partition ${partition} has no records.`
-      : `Partition ${partition} has offsets ${log_start_offset} to ${end_offset - 1}. Shown: ${count(rows.length)}.`);
-    this.#next.hidden = next_offset >= end_offset || rows.length === 0;
-    if (rows.length > 0) {
-      const ordered = this.#isNewestFirst ? rows.toReversed() : rows;
-      fill(this.#list, el("ol", { class: "records" }, ordered.map((row) => this.#row(row))));
-    } else if (held === 0) {
-      fill(this.#list, empty("There is nothing to show yet.", "Send something: ", command(`echo hello | ouzel produce ${this.#topic}`)));
-    } else {
-      fill(this.#list, empty("There are no records from this position.", `The last one has offset ${end_offset - 1}: read from the oldest, or from an earlier offset.`));
+  /** Puts new records at the top, if the reader follows the topic or has produced a record. */
+  async follow() {
+    const [reading, awaited] = [this.#reading, this.#awaited];
+    if (!(this.#follow.checked || awaited) || this.#follow.disabled || reading.isBusy) return;
+    const { partitions } = await get("topics", this.#topic);
+    if (awaited === this.#awaited && partitions[awaited?.partition]?.end_offset > awaited?.offset) this.#awaited = null;
+    const [rows, ends] = [[], new Map(reading.ends)];
+    reading.newer = this.#scanOfNew(reading, partitions);
+    await reading.newer.next(2 * PAGE_COUNT, (found) => rows.push(...found));
+    if (reading !== this.#reading) return;
+    if (reading.newer.failures.length > 0) {
+      reading.ends = ends;
+      throw reading.newer.failures[0];
     }
+    this.#rows.unshift(...rows);
+    this.#list.prepend(...this.#items(rows));
+    reading.hasGaps ||= !reading.newer.isDone || this.#rows.length > LIST_COUNT_MAX;
+    this.#rows.splice(LIST_COUNT_MAX).forEach(() => this.#list.lastChild.remove());
+    this.#say(reading);
   }
 
-  #row(row) {
-    if (row.unreadable) {
-      const which = row.last_offset > row.offset ? `Offsets ${row.offset} to ${row.last_offset}` : `Offset ${row.offset}`;
-      return el("li", {}, notice("bad", `${which} cannot be shown.`, row.unreadable));
-    }
-    return el("li", {},
-      el("div", { class: "head" },
-        el("span", { class: "offset" }, el("span", { class: "hidden" }, "Offset "), String(row.offset)),
-        el("time", { title: utcTime(row.timestamp) }, time(row.timestamp)),
-        el("span", { class: "key" }, el("span", { class: "name" }, "key "), short(row.key))),
-      el("div", {}, headers(row), this.#value(row)));
+  /** Returns a scan of the selected offsets that no earlier scan of this reading has covered. */
+  #scanOfNew(reading, partitions) {
+    const { asked: { partition: only, search = "", since, until, first = 0, last = Infinity, order }, ends } = reading;
+    const selected = partitions.filter(({ partition }) => only === undefined || partition === Number(only));
+    reading.offline = selected.filter(({ state }) => state === "offline").map(({ partition }) => partition);
+    reading.isEmpty = selected.every(({ log_start_offset, end_offset }) => log_start_offset === end_offset);
+    const ranges = selected.map(({ partition, log_start_offset, end_offset }) => {
+      const seen = ends.get(partition) ?? 0;
+      ends.set(partition, Math.max(seen, end_offset));
+      return { partition, low: Math.max(log_start_offset, seen, Number(first)), high: Math.min(end_offset, Number(last) + 1) };
+    });
+    // The form has whole seconds, and the last one is included.
+    const filter = { search, ...(since && { since: Date.parse(since) }), ...(until && { until: Date.parse(until) + 999 }) };
+    return new Scan(this.#topic, ranges, filter, !order);
   }
 
-  /** Returns the value in part, with a button for the rest of it. */
-  #value(row) {
-    if (row.value === null) return el("p", { class: "value" }, badge("null"));
-    if (row.value.bytes === 0) return el("p", { class: "value" }, badge("empty"));
-    const whole = el("div", { class: "value" });
-    const draw = (value, isWhole) => {
-      const text = shownAs(value, this.#view.value);
-      const part = isWhole || text.length <= SHOWN_CHARACTERS ? text : text.slice(0, SHOWN_CHARACTERS);
-      const isCut = part.length < text.length || (value.cut && !isWhole);
-      const showAll = async () => {
-        try {
-          draw(value.cut ? await this.#wholeValue(row.offset) : value, true);
-        } catch (refusal) {
-          fill(whole, notice("bad", refusal.what ?? refusal.message, refusal.why));
-        }
-      };
-      const isHex = value.hex !== undefined || this.#view.value === "hex";
-      fill(whole, el("pre", { class: isHex ? "hex" : "", tabIndex: 0, "aria-label": `Value at offset ${row.offset}` }, part + (isCut ? " …" : "")),
-        isCut && el("button", { type: "button", class: "small", onclick: showAll }, `Show all ${bytes(value.bytes)}`),
-        isWhole && value.cut && el("p", { class: "quiet" }, `These are the first ${bytes(RECORD_BYTES_MAX)} of ${bytes(value.bytes)}; all of it: `,
-          command(`ouzel consume ${this.#topic} --from ${row.offset} --count 1`)));
-    };
-    draw(row.value, false);
-    return whole;
+  async #readMore(reading) {
+    let left = PAGE_COUNT;
+    reading.isBusy = true;
+    await reading.scan.next(PAGE_COUNT, (rows) => {
+      if (reading !== this.#reading) return;
+      left -= rows.length;
+      this.#rows.push(...rows);
+      this.#list.append(...this.#items(rows));
+      this.#rows.splice(0, this.#rows.length - LIST_COUNT_MAX).forEach(() => this.#list.firstChild.remove());
+      this.#say(reading);
+    });
+    Object.assign(reading, { isBusy: false, isPaused: left > 0 && !reading.scan.isDone });
+    if (reading === this.#reading) this.#say(reading);
   }
 
-  async #wholeValue(offset) {
-    const query = { offset: String(offset), limit: "1", record_bytes: String(RECORD_BYTES_MAX) };
-    const { records: rows } = await records(this.#topic, String(this.#answer.partition), query);
-    const row = rows.find((row) => row.offset === offset);
-    if (!row) throw new Error(`Offset ${offset} no longer exists.`);
-    return row.value;
+  #items(rows) {
+    return rows.map((row) => record(this.#topic, row, this.#view.value));
   }
-}
 
-function headers({ headers: some, headers_left_out: more }) {
-  if (some.length === 0) return null;
-  return el("ul", { class: "headers", "aria-label": "Headers" },
-    some.map(({ key, value }) => el("li", {}, el("span", { class: "name" }, short(key)), " ", short(value))),
-    more > 0 && el("li", {}, `and ${count(more)} more`));
-}
-
-function shownAs(value, view) {
-  if (value.hex !== undefined) return hexDump(value.hex);
-  if (view === "hex") return hexDump(hexOf(value.text));
-  return (view === "auto" && !value.cut && indentedJson(value.text)) || value.text;
-}
-
-/** Returns a key or a header on one line. */
-function short(part) {
-  if (part === null) return badge("null");
-  if (part.bytes === 0) return badge("empty");
-  const text = part.text ?? `0x${part.hex}`;
-  const isCut = part.cut || text.length > SHOWN_CHARACTERS;
-  return el("code", {}, text.slice(0, SHOWN_CHARACTERS) + (isCut ? ` … (${bytes(part.bytes)})` : ""));
+  #say({ scan, asked, offline, isBusy, isPaused, isEmpty, hasGaps }) {
+    this.#stop.hidden = this.#progress.hidden = !isBusy;
+    this.#progress.value = scan.progress;
+    this.#more.hidden = isBusy || scan.isDone;
+    this.#more.textContent = isPaused ? "Continue the scan" : "Show more";
+    fill(this.#status, isBusy ? "Reading …" : `Shown: ${count(this.#rows.length)}.`,
+      (asked.search || isPaused) && ` Scanned ${count(scan.scanned)} records, ${Math.floor(100 * scan.progress)} % of the range.`,
+      !isBusy && isPaused && " The scan is paused.", hasGaps && " Records arrive faster than the list shows them, so it has gaps.");
+    const hasNone = !isBusy && scan.isDone && this.#rows.length + scan.failures.length + offline.length === 0;
+    const hint = `echo hello | ouzel produce ${this.#topic}${asked.partition ? ` --partition ${asked.partition}` : ""}`;
+    fill(this.#notes, offline.length > 0 && notice("bad", `Offline partitions: ${offline.join(", ")}.`, "Their records may be missing here."),
+      scan.failures.slice(0, 3).map(failure),
+      hasNone && (isEmpty ? empty("There is nothing to show yet.", !isInternal(this.#topic) && ["Produce a message above, or: ", command(hint)])
+        : empty("No record matches.", "Change the search, the partition, the times or the offsets.")));
+  }
 }

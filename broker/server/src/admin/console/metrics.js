@@ -1,10 +1,8 @@
-// The broker's metrics over time. Reads /metrics at intervals, keeps the data of the plots, and computes rates and
-// percentiles from two neighbouring samples. Runs on every page of the console, while its tab is visible.
+// The sizes and rates of topics. Reads /metrics, and computes rates from two neighbouring samples.
 
 import { metrics } from "./api.js";
 
 export const EVERY_MS = 2000;
-const SAMPLES_MAX = 150;
 
 /** Parses Prometheus' text format. Returns the samples by name, each with its labels and its value. */
 export function parse(text) {
@@ -33,7 +31,7 @@ export function sum(families, name, fits = () => true) {
 }
 
 /** Returns the sum of a metric for each value of one label. */
-export function by(families, name, label) {
+function by(families, name, label) {
   const found = new Map();
   for (const { labels, value } of families.get(name) ?? []) {
     found.set(labels[label], (found.get(labels[label]) ?? 0) + value);
@@ -41,96 +39,17 @@ export function by(families, name, label) {
   return found;
 }
 
-/** Returns the counts of produce requests, by the upper bounds of their times. */
-function produceBuckets(families) {
-  const buckets = new Map();
-  for (const { labels, value } of families.get("ouzel_request_seconds_bucket") ?? []) {
-    if (labels.api.toLowerCase() !== "produce") continue;
-    const end = labels.le === "+Inf" ? Infinity : Number(labels.le);
-    buckets.set(end, (buckets.get(end) ?? 0) + value);
-  }
-  return [...buckets].sort(([a], [b]) => a - b);
-}
-
-/**
- * Returns the time that this share of the requests between two samples did not exceed; null if there were no requests.
- */
-function percentile(before, after, share) {
-  const earlier = new Map(before);
-  const counts = after.map(([end, value]) => [end, value - (earlier.get(end) ?? 0)]);
-  const total = counts.at(-1)?.[1] ?? 0;
-  if (total <= 0) return null;
-  let [start, below] = [0, 0];
-  for (const [end, upTo] of counts) {
-    if (upTo >= share * total) {
-      return end === Infinity ? start : start + ((end - start) * (share * total - below)) / (upTo - below);
-    }
-    [start, below] = [end, upTo];
-  }
-  return start;
-}
-
-/** The last samples, and the functions to call after each new one. */
-class Sampler {
-  samples = [];
-  failure = null;
-  #listeners = new Set();
-
-  /** Calls `listener` after each sample. Returns a function that ends this. */
-  listen(listener) {
-    this.#listeners.add(listener);
-    return () => this.#listeners.delete(listener);
-  }
-
-  get latest() {
-    return this.samples.at(-1);
-  }
-
-  async run() {
-    for (;;) {
-      if (!document.hidden) await this.sample();
-      await new Promise((wake) => setTimeout(wake, EVERY_MS));
-    }
-  }
-
-  async sample() {
-    try {
-      const families = parse(await metrics());
-      this.#take(families);
-      this.failure = null;
-    } catch (failure) {
-      this.failure = failure;
-    }
-    this.#listeners.forEach((listener) => listener());
-  }
-
-  #take(families) {
-    const now = {
-      at: Date.now(),
-      families,
-      received: sum(families, "ouzel_network_received_bytes_total"),
-      sent: sum(families, "ouzel_network_sent_bytes_total"),
-      requests: sum(families, "ouzel_requests_total"),
-      connections: sum(families, "ouzel_connections"),
-      started: sum(families, "process_start_time_seconds"),
-      buckets: produceBuckets(families),
-    };
-    const before = this.latest;
-    const seconds = before && before.started === now.started ? (now.at - before.at) / 1000 : null;
-    const rate = (value) => (seconds ? Math.max(0, value(now) - value(before)) / seconds : null);
-    now.rates = {
-      received: rate((sample) => sample.received),
-      sent: rate((sample) => sample.sent),
-      requests: rate((sample) => sample.requests),
-      p50: seconds ? percentile(before.buckets, now.buckets, 0.5) : null,
-      p99: seconds ? percentile(before.buckets, now.buckets, 0.99) : null,
-    };
-    now.topics = topicRates(families, seconds ? before.families : null, seconds);
-    // The plots need only the numbers of earlier samples.
-    if (before) before.families = before.buckets = null;
-    this.samples.push(now);
-    if (this.samples.length > SAMPLES_MAX) this.samples.shift();
-  }
+/** Returns a function that reads the sizes of topics, and their rates since its last call. */
+export function topicSampler() {
+  let before = null;
+  return async () => {
+    const families = parse(await metrics());
+    const now = { at: Date.now(), families, started: sum(families, "process_start_time_seconds") };
+    const seconds = before?.started === now.started ? (now.at - before.at) / 1000 : null;
+    const rates = topicRates(families, seconds ? before.families : null, seconds);
+    before = now;
+    return rates;
+  };
 }
 
 function topicRates(families, earlier, seconds) {
@@ -141,5 +60,3 @@ function topicRates(families, earlier, seconds) {
   });
   return { read, written, stored: by(families, "ouzel_topic_stored_bytes", "topic") };
 }
-
-export const sampler = new Sampler();

@@ -1,52 +1,54 @@
 // The node at a glance: throughput, requests, produce latency and connections.
 
-import { get } from "./api.js";
+import { get, metrics } from "./api.js";
 import { troubles } from "./cluster.js";
-import { el, facts, fill, link, notice, pending } from "./dom.js";
+import { el, facts, field, fill, link, notice, pending, select } from "./dom.js";
 import { byteRate, bytes, count, duration, latency, rate } from "./format.js";
-import { EVERY_MS, sampler, sum } from "./metrics.js";
+import { EVERY_MS, parse, sum } from "./metrics.js";
 import { Plot } from "./plot.js";
 
-const SPAN_MS = 300_000;
+const SPANS_MS = [300_000, 900_000, 3_600_000];
 
 export function overview() {
-  const node = pending("the cluster");
-  const spread = { span_ms: SPAN_MS };
+  const summary = pending("the cluster");
   const plots = [
-    [new Plot("Throughput", [{ name: "in", kind: "a" }, { name: "out", kind: "b" }], byteRate, { ...spread, base: 1024 }),
-      ({ rates }) => [rates.received, rates.sent]],
-    [new Plot("Requests", [{ name: "requests", kind: "a" }], rate, spread), ({ rates }) => [rates.requests]],
-    [new Plot("Produce latency", [{ name: "p50", kind: "a" }, { name: "p99", kind: "b" }], latency, spread),
-      ({ rates }) => [rates.p50, rates.p99]],
-    [new Plot("Connections", [{ name: "open", kind: "a" }], count, { ...spread, isCount: true }), ({ connections }) => [connections]],
+    [new Plot("Throughput", [{ name: "in", kind: "a" }, { name: "out", kind: "b" }], byteRate, { base: 1024 }), ["received", "sent"]],
+    [new Plot("Requests", [{ name: "requests", kind: "a" }], rate), ["requests"]],
+    [new Plot("Produce latency", [{ name: "p50", kind: "a" }, { name: "p99", kind: "b" }], (us) => latency(us / 1e6), { least: 100 }),
+      ["p50_us", "p99_us"]],
+    [new Plot("Connections", [{ name: "open", kind: "a" }], count), ["connections"]],
   ];
+  let samples = [];
   const draw = () => {
-    const since = Date.now() - SPAN_MS;
-    const samples = sampler.samples.filter(({ at }) => at >= since);
-    for (const [plot, values] of plots) plot.show(samples.map((sample) => ({ at: sample.at, values: values(sample) })));
-  };
-  const end = sampler.listen(draw);
-  draw();
-  const summary = el("div");
-  const refresh = async () => {
-    const cluster = await get("cluster");
-    if (!node.contains(summary)) {
-      fill(node, summary, el("div", { class: "plots" }, plots.map(([plot]) => plot.node)),
-        el("p", { class: "quiet" }, `A point every ${EVERY_MS / 1000} s, while this page is open. Latency is from the first `,
-          "byte of a produce request until its acknowledgement was sent; without requests there is none."));
+    const age = ({ at_ms }) => samples.at(-1).at_ms - at_ms;
+    const span_ms = Number(span.value) || (SPANS_MS.find((ms) => samples.every((sample) => age(sample) <= ms)) ?? SPANS_MS.at(-1));
+    const shown = samples.filter((sample) => age(sample) <= span_ms);
+    for (const [plot, names] of plots) {
+      plot.show(shown.map((sample) => ({ at: sample.at_ms, values: names.map((name) => sample[name]) })), span_ms);
     }
-    fill(summary, troubles(cluster), summaryOf(cluster));
   };
-  return { title: "Overview", node, refresh, every_ms: EVERY_MS, end };
+  const span = select([["", "all, up to one hour"], ...SPANS_MS.map((ms) => [ms, `last ${ms / 60_000} minutes`])], { onchange: draw });
+  const node = el("div", {}, summary, el("div", { class: "bar" }, field("Period", span)),
+    el("div", { class: "plots" }, plots.map(([plot]) => plot.node)),
+    el("p", { class: "quiet" }, "The plots show this node. It keeps the last hour in memory. Latency is from the first ",
+      "byte of a produce request until its acknowledgement was sent; without requests there is none."));
+  const refresh = async () => {
+    const [cluster, history, text] = await Promise.all([get("cluster"), get("history"), metrics()]);
+    fill(summary, troubles(cluster), summaryOf(cluster, parse(text)));
+    ({ samples } = history);
+    draw();
+  };
+  return { title: "Overview", node, refresh, every_ms: EVERY_MS };
 }
 
-function summaryOf({ cluster_id, topics, partitions, nodes: [node] }) {
-  const families = sampler.latest?.families;
-  const stored = families ? bytes(sum(families, "ouzel_topic_stored_bytes")) : "–";
+function summaryOf({ cluster_id, topics, partitions, nodes }, families) {
+  const [node] = nodes;
+  const stored = bytes(sum(families, "ouzel_topic_stored_bytes"));
   const troubled = node.shards.filter((shard) => shard.state !== "online");
   return [
     troubled.map((shard) => notice("bad", `Shard ${shard.shard} is ${shard.state}.`, shard.reason)),
     facts([
+      ["Nodes", link("#/cluster", `${nodes.filter(({ live }) => live).length} of ${nodes.length} up`)],
       ["Topics", link("#/topics", count(topics))],
       ["Partitions", count(partitions)],
       ["Stored", stored],

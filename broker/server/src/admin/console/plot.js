@@ -1,4 +1,4 @@
-// A line plot of the last minutes, drawn as SVG. Knows values and times, but not their meaning.
+// A line plot of the last hour or a part of it, drawn as SVG. Knows values and times, but not their meaning.
 
 import { el } from "./dom.js";
 
@@ -14,12 +14,11 @@ function svg(name, attributes = {}, text) {
 }
 
 /**
- * Returns the next round number whose half is round too. For bytes it is round in units of 1024, and for counts it is
- * at least 2.
+ * Returns the next round number whose half is round too. For bytes it is round in units of 1024. It is at least
+ * `least`, whose half must have a label of its own.
  */
-function roundAbove(value, { base, isCount }) {
-  if (isCount) value = Math.max(value, 2);
-  if (!(value > 0)) return 1;
+function roundAbove(value, { base, least }) {
+  value = Math.max(value, least);
   const scale = base === 1024 ? 1024 ** Math.floor(Math.log(value) / Math.log(1024)) : 1;
   const rest = value / scale;
   const power = 10 ** Math.floor(Math.log10(rest));
@@ -33,17 +32,16 @@ export class Plot {
   #frame;
   #values = el("p", { class: "values" });
   #points = [];
-  #span_ms;
+  #span_ms = 3_600_000;
 
   /**
    * Creates a plot of `lines` as `{ name, kind }`, where `kind` is the class for the colour. `format` turns a value
    * into text.
    */
-  constructor(title, lines, format, { base = 10, isCount = false, span_ms }) {
+  constructor(title, lines, format, { base = 10, least = 2 } = {}) {
     this.#lines = lines;
     this.#format = format;
-    this.#axis = { base, isCount };
-    this.#span_ms = span_ms;
+    this.#axis = { base, least };
     this.#frame = el("div", { class: "frame" });
     this.node = el("section", { class: "plot" }, el("h2", {}, title), this.#values, this.#frame);
     new ResizeObserver(() => this.#draw()).observe(this.#frame);
@@ -52,7 +50,8 @@ export class Plot {
   }
 
   /** Draws points `{ at, values }`, the oldest first. A value of null is a gap. */
-  show(points) {
+  show(points, span_ms) {
+    this.#span_ms = span_ms;
     this.#points = points;
     this.#draw();
     this.#say(points.at(-1));
@@ -95,7 +94,7 @@ export class Plot {
       node.append(svg("text", { x: MARGIN.left - 6, y: y(value) + 4, "text-anchor": "end" }, label));
     }
     const minutes = this.#span_ms / 60_000;
-    for (let minute = 0; minute <= minutes; minute += width < 480 ? 2 : 1) {
+    for (let minute = 0; minute <= minutes; minute += minutes > 5 ? minutes / 3 : width < 480 ? 2 : 1) {
       const label = minute === 0 ? "now" : `−${minute} min`;
       const anchor = minute === 0 ? "end" : minute === minutes ? "start" : "middle";
       node.append(svg("text", { x: x(newest - minute * 60_000), y: HEIGHT - 3, "text-anchor": anchor }, label));

@@ -1,73 +1,56 @@
-// One topic: its partitions, its settings, and a form to delete it.
+// One topic: its partitions, and forms to add partitions and to delete the topic.
 
 import { change, get } from "./api.js";
 import { REPLICA_COLUMNS } from "./cluster.js";
 import { badge, el, facts, field, fill, link, notice, pending, table } from "./dom.js";
 import { bytes, count } from "./format.js";
-import { EVERY_MS } from "./metrics.js";
-import { isInternal, messagesHash } from "./topics.js";
+import { deletion, form, panel } from "./forms.js";
+import { isInternal, messagesHash, topicPage } from "./topics.js";
 
 export function topic(name) {
   const shown = pending(name);
-  const node = el("div", {}, shown, isInternal(name) ? null : deletion(name));
-  const refresh = async () => fill(shown, described(await get("topics", name)));
-  return { title: name, path: [link("#/topics", "Topics"), ` / ${name}`], node, refresh, every_ms: EVERY_MS };
+  const total = el("input", { type: "number", required: true, id: "grow-total" });
+  const refresh = async () => {
+    const topic = await get("topics", name);
+    total.min = total.placeholder = topic.partitions.length + 1;
+    fill(shown, described(topic));
+  };
+  const grow = async () => {
+    const { shortfall } = await change("PATCH", ["topics", name], { partitions: Number(total.value) });
+    await refresh();
+    return notice("good", `The topic has ${total.value} partitions now.`, shortfall);
+  };
+  return topicPage(name, "Partitions", refresh, shown, !isInternal(name) && [
+    panel("grow", "Add partitions", form(grow,
+      el("p", {}, "New records of a key may go to another partition than its old ones. Partitions cannot be removed."),
+      field("Partitions in all", total), el("button", { class: "main" }, "Add partitions"))),
+    deletion("topic", name, "All records of all partitions are deleted."),
+  ]);
 }
 
-function described({ topic: name, topic_id, partitions, configs }) {
+function described({ topic: name, topic_id, partitions }) {
   const total = (value) => partitions.reduce((sum, partition) => sum + value(partition), 0);
   const at = (partition) => `${messagesHash(name)}?partition=${partition}`;
-  const local = (name, say) => (partition) => (partition.state === "remote" ? "–" : say(partition[name]));
+  const known = (name, say) => (partition) => (partition.state === "offline" ? "–" : say(partition[name]));
   return [
-    partitions.some(({ state }) => state === "remote")
-      && notice("", "This node has no copy of the remote partitions.", "The sums leave them out."),
+    partitions.some(({ state }) => state === "offline")
+      && notice("bad", "Some partitions are offline.", "The sums leave them out."),
     facts([
       ["Records", count(total(({ end_offset, log_start_offset }) => end_offset - log_start_offset))],
       ["Stored", bytes(total((partition) => partition.bytes))],
       ["Partitions", count(partitions.length)],
       ["Id", topic_id],
     ]),
-    el("p", {}, el("a", { class: "button", href: messagesHash(name), "data-key": "messages" }, "Browse messages")),
-    el("h2", {}, "Partitions"),
     table("Partitions", [
       { name: "Partition", kind: "number", of: ({ partition }) => link(at(partition), String(partition)) },
-      { name: "First offset", kind: "number", of: local("log_start_offset", count) },
-      { name: "End offset", kind: "number", of: local("end_offset", count) },
-      { name: "Size", kind: "number", of: local("bytes", bytes) },
+      { name: "First offset", kind: "number", of: known("log_start_offset", count) },
+      { name: "End offset", kind: "number", of: known("end_offset", count) },
+      { name: "Size", kind: "number", of: known("bytes", bytes) },
       { name: "Shard", kind: "number", of: ({ shard }) => String(shard) },
       { name: "Leader", kind: "number", of: ({ leader }) => (leader === null ? "none" : String(leader)) },
       { name: "Epoch", kind: "number", of: ({ leader_epoch }) => String(leader_epoch) },
       ...(partitions[0].replicas.length > 1 ? REPLICA_COLUMNS : []),
       { name: "State", of: ({ state }) => badge(state, { online: "good", remote: "" }[state] ?? "bad") },
     ], partitions),
-    el("h2", {}, "Settings"),
-    table("Settings", [
-      { name: "Key", of: ([key]) => el("code", {}, key) },
-      { name: "Value", of: ([, value]) => el("code", {}, value) },
-    ], Object.entries(configs)),
   ];
-}
-
-function deletion(name) {
-  const typed = el("input", { autocomplete: "off", spellcheck: false, id: "delete-name" });
-  const said = el("div");
-  const button = el("button", { class: "danger", disabled: true }, "Delete topic");
-  typed.addEventListener("input", () => { button.disabled = typed.value !== name; });
-  const submit = async (event) => {
-    event.preventDefault();
-    if (typed.value !== name) return;
-    button.disabled = true;
-    try {
-      await change("DELETE", ["topics", name]);
-      location.hash = "#/topics";
-    } catch (refusal) {
-      fill(said, notice("bad", refusal.what ?? refusal.message, refusal.why));
-      button.disabled = false;
-    }
-  };
-  return el("details", { class: "panel" },
-    el("summary", {}, "Delete this topic"),
-    el("form", { onsubmit: submit, class: "form" },
-      el("p", {}, "All records of all partitions are deleted. This cannot be undone."),
-      field("Type the topic's name", typed), said, button));
 }

@@ -1,9 +1,10 @@
 // All topics, and a form to create one.
 
 import { change, get } from "./api.js";
-import { badge, command, el, empty, field, fill, link, notice, pending, select, table } from "./dom.js";
+import { badge, command, el, empty, field, fill, link, pending, select, table } from "./dom.js";
 import { byteRate, bytes, count } from "./format.js";
-import { EVERY_MS, sampler } from "./metrics.js";
+import { form, pairs, panel } from "./forms.js";
+import { EVERY_MS, topicSampler } from "./metrics.js";
 
 export function topicHash(name) {
   return `#/topics/${encodeURIComponent(name)}`;
@@ -11,6 +12,14 @@ export function topicHash(name) {
 
 export function messagesHash(name) {
   return `${topicHash(name)}/messages`;
+}
+
+/** Returns one page of a topic, with tabs that lead to the others. */
+export function topicPage(name, here, refresh, ...children) {
+  const tabs = Object.entries({ Partitions: "", Messages: "/messages", Groups: "/groups", Settings: "/settings" })
+    .map(([tab, path]) => el("a", { href: topicHash(name) + path, "aria-current": tab === here ? "page" : null }, tab));
+  const node = el("div", {}, el("nav", { class: "tabs", "aria-label": "Pages of the topic" }, tabs), children);
+  return { title: `${here} of ${name}`, path: [link("#/topics", "Topics"), ` / ${name}`], node, refresh, every_ms: EVERY_MS };
 }
 
 /** Returns whether the broker created the topic for its own use. */
@@ -22,35 +31,34 @@ export function topics() {
   const list = pending("the topics");
   const filter = el("input", { type: "search", autocomplete: "off", placeholder: "part of a name" });
   let known = null;
-  const draw = () => known && fill(list, listOf(known, filter.value.trim().toLowerCase()));
+  const draw = () => known && fill(list, listOf(...known, filter.value.trim().toLowerCase()));
   filter.addEventListener("input", draw);
-  const form = createForm();
-  const node = el("div", {}, form, el("div", { class: "bar" }, field("Filter", filter)), list);
+  const sample = topicSampler();
+  const node = el("div", {}, createForm(), el("div", { class: "bar" }, field("Filter", filter)), list);
   const refresh = async () => {
-    known = await get("topics");
+    known = await Promise.all([get("topics"), sample()]);
     draw();
   };
-  return { title: "Topics", node, refresh, every_ms: EVERY_MS, end: sampler.listen(draw) };
+  return { title: "Topics", node, refresh, every_ms: EVERY_MS };
 }
 
-function listOf({ topics: all, left_out }, wanted) {
+function listOf({ topics: all, left_out }, rates, wanted) {
   if (all.length === 0) {
     return empty("There are no topics yet.", "Create one above, or on a command line: ", command("ouzel topic create orders --partitions 6"));
   }
   const rows = all.filter(({ topic }) => topic.toLowerCase().includes(wanted));
   if (rows.length === 0) return empty("No topic matches the filter.", `There are ${count(all.length)}.`);
-  const rates = sampler.latest?.topics;
   const of = (map, topic, say) => {
-    const value = map?.get(topic);
+    const value = map.get(topic);
     return value === undefined || value === null ? "–" : say(value);
   };
   return [
     table("Topics", [
       { name: "Topic", of: ({ topic }) => [link(topicHash(topic), topic), isInternal(topic) && [" ", badge("internal")]] },
       { name: "Partitions", kind: "number", of: ({ partitions }) => count(partitions) },
-      { name: "Stored", kind: "number", of: ({ topic }) => of(rates?.stored, topic, bytes) },
-      { name: "In", kind: "number", of: ({ topic }) => of(rates?.written, topic, byteRate) },
-      { name: "Out", kind: "number", of: ({ topic }) => of(rates?.read, topic, byteRate) },
+      { name: "Stored", kind: "number", of: ({ topic }) => of(rates.stored, topic, bytes) },
+      { name: "In", kind: "number", of: ({ topic }) => of(rates.written, topic, byteRate) },
+      { name: "Out", kind: "number", of: ({ topic }) => of(rates.read, topic, byteRate) },
       { name: "Records", of: ({ topic }) => el("a", { href: messagesHash(topic), "data-key": messagesHash(topic), "aria-label": `Messages of ${topic}` }, "messages") },
     ], rows),
     left_out > 0 && el("p", { class: "quiet" }, `${count(left_out)} more are not shown; ouzel topic list shows all.`),
@@ -65,40 +73,18 @@ function createForm() {
     ["written", "written: survives a process crash, not a loss of power"],
   ]);
   durability.id = "create-durability";
-  const more = el("textarea", { rows: 2, spellcheck: false, placeholder: "segment.bytes=67108864", id: "create-more" });
-  const said = el("div");
-  const button = el("button", { class: "main" }, "Create topic");
-  const submit = async (event) => {
-    event.preventDefault();
-    button.disabled = true;
-    try {
-      const configs = settingsOf(more.value);
-      if (durability.value) configs["ouzel.durability"] = durability.value;
-      const topic = name.value.trim();
-      await change("POST", ["topics"], { topic, partitions: Number(partitions.value), configs });
-      location.hash = topicHash(topic);
-    } catch (refusal) {
-      fill(said, notice("bad", refusal.what ?? refusal.message, refusal.why));
-    } finally {
-      button.disabled = false;
-    }
+  const more = el("textarea", { rows: 2, spellcheck: false, placeholder: "segment.bytes=64MiB", id: "create-more" });
+  const send = async () => {
+    const configs = Object.fromEntries(pairs(more.value));
+    if (durability.value) configs["ouzel.durability"] = durability.value;
+    const topic = name.value.trim();
+    await change("POST", ["topics"], { topic, partitions: Number(partitions.value), configs });
+    location.hash = topicHash(topic);
   };
-  return el("details", { class: "panel" },
-    el("summary", {}, "Create a topic"),
-    el("form", { onsubmit: submit, class: "form" },
-      field("Name", name, "letters, digits, dots, underscores and hyphens"),
-      field("Partitions", partitions, "can be raised later, never lowered"),
-      field("Acknowledged when on", durability),
-      field("More settings", more, "one key=value per line"),
-      said, button));
-}
-
-function settingsOf(text) {
-  const settings = {};
-  for (const line of text.split("\n").map((line) => line.trim()).filter((line) => line !== "")) {
-    const at = line.indexOf("=");
-    if (at < 1) throw new Error(`“${line}” is not key=value.`);
-    settings[line.slice(0, at).trim()] = line.slice(at + 1).trim();
-  }
-  return settings;
+  return panel("create", "Create a topic", form(send,
+    field("Name", name, "letters, digits, dots, underscores and hyphens"),
+    field("Partitions", partitions, "can be raised later, never lowered"),
+    field("Acknowledged when on", durability),
+    field("More settings", more, "one key=value per line"),
+    el("button", { class: "main" }, "Create topic")));
 }

@@ -1,8 +1,9 @@
-//! The query of a request for records: the first offset, the number of records, and the shown bytes of each. Refuses
+//! The query of a request for records: their range, a filter, their number, and the shown bytes of each. Refuses
 //! unknown parameters and values instead of ignoring them.
 
 use axum::http::StatusCode;
 use ouzel_protocol::{Offset, OffsetSpec};
+use percent_encoding::percent_decode_str;
 
 use super::super::answer::Refusal;
 use super::super::reading::ReadFrom;
@@ -17,16 +18,57 @@ pub(super) struct Query {
     pub(super) limit: usize,
     /// The limit for the shown bytes of one record: key, headers and value together.
     pub(super) record_bytes: usize,
+    pub(super) filter: Filter,
+}
+
+/// The conditions for the records of a response.
+#[derive(Debug, Default)]
+pub(super) struct Filter {
+    /// The offset before which the scan ends.
+    pub(super) end: Option<Offset>,
+    /// The first and the last timestamp, in milliseconds since 1970.
+    since: Option<i64>,
+    until: Option<i64>,
+    /// Text in lower case that the key or the value must contain.
+    search: String,
+}
+
+impl Filter {
+    /// Returns whether a timestamp is in the range.
+    pub(super) fn covers(&self, timestamp: i64) -> bool {
+        self.since.is_none_or(|since| since <= timestamp) && self.until.is_none_or(|until| timestamp <= until)
+    }
+
+    /// Returns whether a key or a value contains the text, in upper or lower case.
+    pub(super) fn finds(&self, bytes: &[u8]) -> bool {
+        self.search.is_empty() || String::from_utf8_lossy(bytes).to_lowercase().contains(&self.search)
+    }
+
+    /// Sets a condition. Returns false if `key` names none.
+    fn set(&mut self, key: &str, value: &str) -> Result<bool, Refusal> {
+        let number = || number(key, value, 0, i64::MAX as u64);
+        match key {
+            "end" => self.end = Some(Offset(number()?)),
+            "since" => self.since = Some(number()?.cast_signed()),
+            "until" => self.until = Some(number()?.cast_signed()),
+            "search" => self.search = percent_decode_str(&value.replace('+', " ")).decode_utf8_lossy().to_lowercase(),
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
 }
 
 impl Query {
-    /// Parses `from=earliest`, `from=latest`, `offset=N` or `timestamp=MS`, and `limit=N`, `record_bytes=N`.
+    /// Parses `from=earliest`, `from=latest`, `offset=N` or `timestamp=MS`, `limit=N`, `record_bytes=N` and a filter.
     pub(super) fn parse(text: &str) -> Result<Self, Refusal> {
         let mut from = None;
         let (mut limit, mut record_bytes) = (ADMIN_RECORD_COUNT_DEFAULT, ADMIN_RECORD_BYTES_DEFAULT);
-        let mut latest = false;
+        let (mut latest, mut filter) = (false, Filter::default());
         for pair in text.split('&').filter(|pair| !pair.is_empty()) {
             let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
+            if filter.set(key, value)? {
+                continue;
+            }
             let begin = match (key, value) {
                 ("from", "earliest") => ReadFrom::At(OffsetSpec::Earliest),
                 ("from", "latest") => {
@@ -49,7 +91,8 @@ impl Query {
                 _ => {
                     return Err(illegal(
                         format!("{key}={value} is invalid"),
-                        "valid parameters are from=earliest, from=latest, offset, timestamp, limit and record_bytes",
+                        "valid parameters are from=earliest, from=latest, offset, timestamp, end, since, until, \
+                         search, limit and record_bytes",
                     ));
                 }
             };
@@ -59,7 +102,7 @@ impl Query {
         }
         let from =
             if latest { ReadFrom::Last(limit as u64) } else { from.unwrap_or(ReadFrom::At(OffsetSpec::Earliest)) };
-        Ok(Self { from, limit, record_bytes })
+        Ok(Self { from, limit, record_bytes, filter })
     }
 }
 

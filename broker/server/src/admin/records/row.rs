@@ -4,12 +4,13 @@
 use ouzel_protocol::{BatchError, BatchHeader, Record};
 use serde_json::{Value, json};
 
+use super::super::schemas::Decoded;
 use crate::limits::ADMIN_RECORD_HEADER_COUNT_MAX;
 
 /// Returns a record as JSON. Key, headers and value share `bytes_max`, in this order.
-pub(super) fn of(record: &Record<'_>, bytes_max: usize) -> Value {
+pub(super) fn of(record: &Record<'_>, [key, value]: &[Option<Decoded>; 2], bytes_max: usize) -> Value {
     let mut left = bytes_max;
-    let key = field(record.key, &mut left);
+    let key = payload(record.key, key.as_ref(), &mut left);
     let header_count = record.headers.len();
     let headers: Vec<Value> = record
         .headers
@@ -23,7 +24,7 @@ pub(super) fn of(record: &Record<'_>, bytes_max: usize) -> Value {
         "key": key,
         "headers_left_out": header_count - headers.len(),
         "headers": headers,
-        "value": field(record.value, &mut left),
+        "value": payload(record.value, value.as_ref(), &mut left),
     })
 }
 
@@ -34,6 +35,30 @@ pub(super) fn unreadable(header: &BatchHeader, why: &BatchError) -> Value {
         "last_offset": header.last_offset().0,
         "unreadable": why.to_string(),
     })
+}
+
+/// Returns a key or a value: the JSON that its schema gives, or else its bytes.
+fn payload(bytes: Option<&[u8]>, decoded: Option<&Decoded>, left: &mut usize) -> Value {
+    let Some(Decoded { id, json }) = decoded else { return field(bytes, left) };
+    let (mut shown, schema) = match json {
+        Ok((format, text)) => (field(Some(escaped(text).as_bytes()), left), json!({ "id": id, "format": format })),
+        Err(why) => (field(bytes, left), json!({ "id": id, "error": why })),
+    };
+    shown["bytes"] = bytes.map(<[u8]>::len).into();
+    shown["schema"] = schema;
+    shown
+}
+
+/// Writes the invisible characters of a JSON text as escapes, so that the text is not shown as hex.
+fn escaped(json: &str) -> String {
+    if is_shown(json) {
+        return json.to_owned();
+    }
+    let escape = |character: char| {
+        let text = character.to_string();
+        if is_shown(&text) { text } else { format!("\\u{:04x}", u32::from(character)) }
+    };
+    json.chars().map(escape).collect()
 }
 
 fn field(bytes: Option<&[u8]>, left: &mut usize) -> Value {

@@ -1,0 +1,45 @@
+// Forms that change something. Each shows its outcome, and cannot be sent twice at once.
+
+import { change } from "./api.js";
+import { el, failure, field, fill } from "./dom.js";
+
+/** Returns a form that calls `send` with the pressed button, and shows the returned nodes or the refusal. */
+export function form(send, ...children) {
+  const said = el("div", { class: "said", "aria-live": "polite" });
+  let isBusy = false;
+  const onsubmit = async (event) => {
+    event.preventDefault();
+    if (isBusy) return;
+    isBusy = true;
+    fill(said, el("p", { class: "quiet" }, "Waiting for the broker …"));
+    fill(said, await send(event.submitter).catch(failure));
+    isBusy = false;
+  };
+  return el("form", { class: "form", onsubmit }, children, said);
+}
+
+/** Returns a box that is closed at first. */
+export function panel(id, title, ...children) {
+  return el("details", { class: "panel", id }, el("summary", {}, title), children);
+}
+
+/** Returns a panel that deletes a topic or a group once the reader has typed its name. */
+export function deletion(kind, name, effect) {
+  const button = el("button", { class: "danger", disabled: true }, `Delete ${kind}`);
+  const oninput = ({ target }) => { button.disabled = target.value !== name; };
+  const send = async () => {
+    await change("DELETE", [`${kind}s`, name]);
+    location.hash = `#/${kind}s`;
+  };
+  return panel("delete", `Delete this ${kind}`, form(send, el("p", {}, `${effect} This cannot be undone.`),
+    field(`Type the ${kind}'s name`, el("input", { autocomplete: "off", spellcheck: false, id: "delete-name", oninput })), button));
+}
+
+/** Parses one key=value per line. */
+export function pairs(text) {
+  return text.split("\n").map((line) => line.trim()).filter((line) => line !== "").map((line) => {
+    const at = line.indexOf("=");
+    if (at < 1) throw new Error(`“${line}” is not key=value.`);
+    return [line.slice(0, at).trim(), line.slice(at + 1).trim()];
+  });
+}

@@ -1,0 +1,82 @@
+// One record in a list. Its content is always shown as text.
+
+import { records } from "./api.js";
+import { badge, command, el, failure, fill, notice } from "./dom.js";
+import { bytes, count, hexDump, hexOf, indentedJson, time, utcTime } from "./format.js";
+
+/** Longer values are shown in part at first. */
+const SHOWN_CHARACTERS = 400;
+const COLOURED_CHARACTERS_MAX = 20_000;
+const RECORD_BYTES_MAX = 458_752;
+
+/** Returns the item of a record. `view` is "text", "indented" or "hex". */
+export function record(topic, row, view) {
+  if (row.unreadable) {
+    const which = row.last_offset > row.offset ? `Offsets ${row.offset} to ${row.last_offset}` : `Offset ${row.offset}`;
+    return el("li", {}, notice("bad", `${which} of partition ${row.partition} cannot be shown.`, row.unreadable));
+  }
+  const cell = (name, ...content) => el("span", { class: name }, el("span", { class: "label" }, `${name} `), content);
+  return el("li", {}, el("time", { title: utcTime(row.timestamp) }, time(row.timestamp)),
+    cell("partition", String(row.partition)), cell("offset", String(row.offset)), cell("key", short(row.key)),
+    el("div", { class: "body" }, valueOf(topic, row, view), headers(row)));
+}
+
+/** Returns the value in part, with a button for all of it. */
+function valueOf(topic, row, view) {
+  if (!row.value?.bytes) return el("p", { class: "value" }, short(row.value));
+  const { partition, offset } = row;
+  const node = el("div", { class: "value" });
+  const toggle = async (isOpen) => {
+    try {
+      draw(isOpen && row.value.cut ? await wholeValue(topic, row) : row.value, isOpen);
+    } catch (refusal) {
+      fill(node, failure(refusal));
+    }
+  };
+  const draw = (value, isOpen) => {
+    const { id, format, error } = value.schema ?? {};
+    const isHex = value.hex !== undefined || (view === "hex" && !format);
+    const json = !isHex && !value.cut && indentedJson(value.text);
+    const text = isHex ? hexDump(value.hex ?? hexOf(value.text)) : ((isOpen || view === "indented") && json) || value.text;
+    const isCut = !isOpen && (value.cut || text.length > SHOWN_CHARACTERS);
+    const part = isCut ? `${text.slice(0, SHOWN_CHARACTERS)} …` : text;
+    const action = isOpen ? "Collapse" : isCut ? `Show all ${bytes(value.bytes)}` : json && json !== text && "Expand";
+    fill(node, el("pre", { class: isHex ? "hex" : "", tabIndex: 0, "aria-label": `Value at offset ${offset}` }, json ? coloured(part) : part),
+      format && badge(`${format} #${id}`),
+      action && el("button", { type: "button", class: "small plain", "data-key": "toggle", onclick: () => toggle(!isOpen) }, action),
+      error && el("p", { class: "hint" }, `Not decoded with schema ${id}: ${error}`),
+      isOpen && value.cut && el("p", { class: "quiet" }, `These are the first ${bytes(RECORD_BYTES_MAX)}; the whole record: `,
+        command(`ouzel consume ${topic} --partition ${partition} --from ${offset} --count 1`)));
+  };
+  draw(row.value, false);
+  return node;
+}
+
+async function wholeValue(topic, { partition, offset }) {
+  const { records: [row] } = await records(topic, partition, { offset, limit: 1, record_bytes: RECORD_BYTES_MAX });
+  if (row?.offset !== offset) throw new Error(`Offset ${offset} no longer exists.`);
+  return row.value;
+}
+
+/** Returns JSON text in which names and strings have colours. */
+function coloured(text) {
+  if (text.length > COLOURED_CHARACTERS_MAX) return text;
+  return text.split(/("(?:[^"\\]|\\.)*":?)/)
+    .map((part, index) => (index % 2 ? el("span", { class: part.endsWith(":") ? "property" : "string" }, part) : part));
+}
+
+function headers({ headers: some, headers_left_out: more }) {
+  if (some.length === 0) return null;
+  return el("ul", { class: "headers", "aria-label": "Headers" },
+    some.map(({ key, value }) => el("li", {}, el("span", { class: "name" }, short(key)), " ", short(value))),
+    more > 0 && el("li", {}, `and ${count(more)} more`));
+}
+
+/** Returns a key or a header on one line. */
+function short(part) {
+  if (part === null) return badge("null");
+  if (part.bytes === 0) return badge("empty");
+  const text = part.text ?? `0x${part.hex}`;
+  const isCut = part.cut || text.length > SHOWN_CHARACTERS;
+  return el("code", {}, text.slice(0, SHOWN_CHARACTERS) + (isCut ? ` … (${bytes(part.bytes)})` : ""));
+}

@@ -1,0 +1,88 @@
+//! The groups of all nodes as JSON, each with its topics and its total lag. Asks for one group after the other, for a
+//! limited time. Groups without details are still named.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::extract::State;
+use serde_json::{Value, json};
+
+use super::Admin;
+use super::answer::{Answer, Named, Refusal, json_of};
+use super::groups::{Sources, lag, of_node};
+use super::lane::GroupDetail;
+use super::remote::LOOK_MS_MAX;
+use crate::limits::ADMIN_ROW_COUNT_MAX;
+
+/// Topics that the summary of one group names.
+const TOPIC_COUNT_MAX: usize = 8;
+
+pub(super) async fn all(State(admin): State<Arc<Admin>>) -> Answer {
+    list(&admin, None).await
+}
+
+/// Returns the groups that have offsets or members in a topic, with their lag in that topic.
+pub(super) async fn of_topic(State(admin): State<Arc<Admin>>, Named(topic): Named<String>) -> Answer {
+    list(&admin, Some(&topic)).await
+}
+
+async fn list(admin: &Admin, topic: Option<&str>) -> Answer {
+    let mut sources = Sources::new(admin).await?;
+    if let Some(name) = topic {
+        sources.view.image.topic_named(name).ok_or_else(|| Refusal::no_topic(name))?;
+    }
+    let own = of_node(admin).await?;
+    let mut is_complete = own.unread_count == 0 && own.group_count == own.groups.len();
+    let mut names: BTreeSet<String> = own.groups.into_iter().map(|group| group.group_id).collect();
+    if sources.view.image.members().len() > 1 {
+        let listed = sources.remote.ask(|client| client.list_groups()).await;
+        is_complete &= listed.is_ok() && sources.view.sets().all(|set| set.leader.is_some());
+        names.extend(listed.unwrap_or_default());
+    }
+    is_complete &= names.len() <= ADMIN_ROW_COUNT_MAX;
+    let (mut groups, mut unexamined) = (Vec::new(), Vec::new());
+    let ends = Instant::now() + Duration::from_millis(LOOK_MS_MAX);
+    for name in names.into_iter().take(ADMIN_ROW_COUNT_MAX) {
+        let detail = if Instant::now() < ends { sources.group(&name).await.ok() } else { None };
+        match detail {
+            Some(detail) => groups.extend(summary(admin, &mut sources, &name, detail, topic).await),
+            None => unexamined.push(name),
+        }
+    }
+    Ok(json_of(&json!({ "groups": groups, "unexamined": unexamined, "complete": is_complete })))
+}
+
+/// Returns `None` if the group does not read `topic`. The lag is null unless all end offsets are known.
+async fn summary(
+    admin: &Admin,
+    sources: &mut Sources<'_>,
+    name: &str,
+    detail: GroupDetail,
+    topic: Option<&str>,
+) -> Option<Value> {
+    let GroupDetail { describe, committed, committed_count } = detail;
+    let (described, _) = describe(&sources.view.image, ADMIN_ROW_COUNT_MAX);
+    let mut topics: BTreeSet<&str> = committed.iter().map(|row| row.topic.as_str()).collect();
+    topics.extend(described.members.iter().flat_map(|member| &member.assignment).map(|assigned| &*assigned.name));
+    if topic.is_some_and(|topic| !topics.contains(topic)) {
+        return None;
+    }
+    let (mut asking, mut lags) = (admin.shards.asking(), Vec::new());
+    for row in &committed {
+        if topic.is_none_or(|topic| topic == row.topic.as_str()) {
+            lags.push(sources.end(&mut asking, row.at()).await.map(|end| lag(row.offset, end)));
+        }
+    }
+    let total = lags.into_iter().reduce(|sum, lag| Some(sum?.saturating_add(lag?))).flatten();
+    Some(json!({
+        "group": name,
+        "kind": described.kind,
+        "state": described.state,
+        "protocol_type": described.protocol_type,
+        "members": described.members.len(),
+        "topics": topics.iter().take(TOPIC_COUNT_MAX).collect::<Vec<_>>(),
+        "topics_left_out": topics.len().saturating_sub(TOPIC_COUNT_MAX),
+        "lag": total.filter(|_| committed_count == committed.len()),
+    }))
+}

@@ -1,0 +1,43 @@
+//! Reads a partition of which this node has no copy, with a fetch to its leader.
+
+use ouzel_protocol::native::{FetchPartition, FetchRequest};
+use ouzel_protocol::{ErrorCode, Offset, OffsetSpec};
+
+use super::super::reading::{ReadFrom, ReadPart};
+use crate::cluster_client::{ClusterClient, Failure};
+use crate::limits::ADMIN_READ_BYTES_MAX;
+use crate::rows::PartitionRef;
+
+/// Reads whole batches from the native listener at `address`, up to [`ADMIN_READ_BYTES_MAX`] unless the first is
+/// larger.
+pub(super) async fn read(
+    client: &dyn ClusterClient,
+    address: &str,
+    topic: &str,
+    at: PartitionRef,
+    from: ReadFrom,
+) -> Result<ReadPart, Failure> {
+    let PartitionRef { topic_id, partition } = at;
+    let found = |spec: OffsetSpec| async move {
+        client.list_offsets(topic, &[(partition, spec)]).await?.pop().ok_or_else(|| refused(ErrorCode::Unknown))
+    };
+    let from = match from {
+        ReadFrom::Offset(offset) => offset,
+        ReadFrom::At(spec) => found(spec).await?,
+        ReadFrom::Last(count) => {
+            Offset(found(OffsetSpec::Latest).await?.0.saturating_sub(count)).max(found(OffsetSpec::Earliest).await?)
+        }
+    };
+    let max_bytes = ADMIN_READ_BYTES_MAX as u32;
+    let partitions = vec![FetchPartition { topic_id, partition, offset: from, max_bytes }];
+    let request = FetchRequest { max_wait_ms: 0, min_bytes: 0, max_bytes, partitions };
+    let row = client.fetch(address, &request).await?.partitions.pop().ok_or_else(|| refused(ErrorCode::Unknown))?;
+    if row.error != ErrorCode::None {
+        return Err(refused(row.error));
+    }
+    Ok(ReadPart { from, log_start: row.log_start, high_watermark: row.high_watermark, records: row.records.to_vec() })
+}
+
+fn refused(error: ErrorCode) -> Failure {
+    Failure { code: Some(error), message: error.sentence().to_owned() }
+}

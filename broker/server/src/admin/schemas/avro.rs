@@ -1,0 +1,101 @@
+//! Avro payloads as JSON: fields in the order of the schema, unions as their value, decimals as text, bytes as Base64.
+
+use std::collections::BTreeMap;
+
+use apache_avro::reader::datum::GenericDatumReader;
+use apache_avro::schema::{NamesRef, ResolvedSchema};
+use apache_avro::types::Value;
+use apache_avro::{BigDecimal, Schema, util};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde::ser::{Error, Serialize, Serializer};
+
+use super::lookup::Source;
+use super::{Reason, json};
+
+/// The memory for one decoded payload. A few bytes can declare billions of nulls.
+const MEMORY_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// The levels of a payload. Unions and names of types count as levels.
+const DEPTH_MAX: usize = 96;
+/// The size of a decimal. The time to print one grows with the square of its size.
+const DECIMAL_BITS_MAX: u64 = 1024;
+
+/// An Avro schema with the schemas that it refers to.
+#[derive(Debug)]
+pub(super) struct Decoder {
+    root: Schema,
+    imports: Vec<Schema>,
+}
+
+impl Decoder {
+    pub(super) fn new(root: &Source, imports: &[Source]) -> Result<Self, Reason> {
+        // Both limits are global, and the first call sets them.
+        util::max_allocation_bytes(MEMORY_BYTES_MAX);
+        util::max_decode_recursion_depth(DEPTH_MAX);
+        let (root, imports) = Schema::parse_str_with_list(&root.schema, imports.iter().map(|source| &source.schema))?;
+        Ok(Self { root, imports })
+    }
+
+    pub(super) fn decode(&self, mut payload: &[u8]) -> Result<String, Reason> {
+        // Confluent's serializers write a payload of this type without its length.
+        if matches!(self.root, Schema::Bytes) {
+            return json::text(|out| BASE64_STANDARD.encode(payload).serialize(out));
+        }
+        let resolved = ResolvedSchema::new_with_schemata(self.imports.iter().chain([&self.root]).collect())?;
+        let names = resolved.get_names().clone();
+        let reader = GenericDatumReader::builder(&self.root).resolved_writer_schemata(resolved).build()?;
+        let value = reader.read_value(&mut payload)?;
+        if !payload.is_empty() {
+            return Err("the payload is longer than its schema says".into());
+        }
+        json::text(|out| Typed { value: &value, schema: &self.root, names: &names }.serialize(out))
+    }
+}
+
+/// A value with its schema, which has the scale of decimals.
+struct Typed<'a> {
+    value: &'a Value,
+    schema: &'a Schema,
+    names: &'a NamesRef<'a>,
+}
+
+impl Serialize for Typed<'_> {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        let typed = |value, schema| Typed { value, schema, names: self.names };
+        let unknown = || S::Error::custom("the schema lacks a type");
+        match (self.value, self.schema) {
+            (value, Schema::Ref { name }) => typed(value, *self.names.get(name).ok_or_else(unknown)?).serialize(out),
+            (Value::Union(index, value), Schema::Union(union)) => {
+                typed(value, union.variants().get(*index as usize).ok_or_else(unknown)?).serialize(out)
+            }
+            (Value::Record(values), Schema::Record(record)) => {
+                let fields = values.iter().zip(&record.fields);
+                out.collect_map(fields.map(|((name, value), field)| (name, typed(value, &field.schema))))
+            }
+            (Value::Array(values), Schema::Array(array)) => {
+                out.collect_seq(values.iter().map(|value| typed(value, &array.items)))
+            }
+            (Value::Map(values), Schema::Map(map)) => {
+                let sorted: BTreeMap<_, _> =
+                    values.iter().map(|(key, value)| (key, typed(value, &map.types))).collect();
+                sorted.serialize(out)
+            }
+            (Value::Decimal(digits), Schema::Decimal(schema)) => {
+                decimal(&BigDecimal::new(digits.clone().into(), schema.scale as i64), out)
+            }
+            (Value::BigDecimal(number), _) => decimal(number, out),
+            (Value::Bytes(bytes) | Value::Fixed(_, bytes), _) => out.serialize_str(&BASE64_STANDARD.encode(bytes)),
+            (Value::Float(number), _) if number.is_finite() => out.serialize_f32(*number),
+            (Value::Float(number), _) => out.collect_str(number),
+            (Value::Double(number), _) if !number.is_finite() => out.collect_str(number),
+            (value, _) => serde_json::Value::try_from(value.clone()).map_err(S::Error::custom)?.serialize(out),
+        }
+    }
+}
+
+fn decimal<S: Serializer>(number: &BigDecimal, out: S) -> Result<S::Ok, S::Error> {
+    let (digits, scale) = number.as_bigint_and_scale();
+    if digits.bits().max(scale.unsigned_abs()) > DECIMAL_BITS_MAX {
+        return Err(S::Error::custom("a decimal has too many digits"));
+    }
+    out.serialize_str(&number.to_plain_string())
+}

@@ -1,0 +1,91 @@
+//! Gets a schema and the schemas that it refers to from a registry with Confluent's HTTP API. Limits their number and
+//! their size. Follows no redirect.
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Empty, Limited};
+use hyper::client::conn::http1::handshake;
+use hyper::{Request, Uri, header};
+use hyper_util::rt::TokioIo;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
+use tokio::net::TcpStream;
+
+use super::Reason;
+
+/// The size of all responses for one schema.
+pub(super) const BYTES_MAX: usize = 1024 * 1024;
+const REFERENCE_COUNT_MAX: usize = 64;
+
+/// A schema as the registry has it.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Source {
+    /// The name under which another schema refers to this one.
+    #[serde(skip)]
+    pub(super) name: String,
+    pub(super) schema: String,
+    pub(super) schema_type: Option<String>,
+    references: Option<Vec<Reference>>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Reference {
+    name: String,
+    subject: String,
+    version: i32,
+}
+
+/// Returns a schema, and all schemas that it needs. Each of those follows the ones that it needs itself.
+pub(super) async fn sources(url: &str, id: u32) -> Result<(Source, Vec<Source>), Reason> {
+    let mut bytes_left = BYTES_MAX;
+    let mut current = get(&format!("{url}/schemas/ids/{id}"), &mut bytes_left).await?;
+    let format = match current.schema_type.as_deref() {
+        // The serialized format is a descriptor, so no parser of `.proto` files is needed.
+        Some("PROTOBUF") => {
+            current = get(&format!("{url}/schemas/ids/{id}?format=serialized"), &mut bytes_left).await?;
+            "&format=serialized"
+        }
+        Some("JSON") => return Ok((current, Vec::new())),
+        _ => "",
+    };
+    let (mut waiting, mut done) = (Vec::<Source>::new(), Vec::new());
+    loop {
+        let Some(Reference { name, subject, version }) = current.references.as_mut().and_then(Vec::pop) else {
+            let Some(parent) = waiting.pop() else { return Ok((current, done)) };
+            done.push(std::mem::replace(&mut current, parent));
+            continue;
+        };
+        if done.iter().any(|source| source.name == name) {
+            continue;
+        }
+        // A circle of references ends here too.
+        if waiting.len() + done.len() >= REFERENCE_COUNT_MAX {
+            return Err(format!("the schema has more than {REFERENCE_COUNT_MAX} references").into());
+        }
+        let subject = utf8_percent_encode(&subject, NON_ALPHANUMERIC);
+        let address = format!("{url}/subjects/{subject}/versions/{version}?deleted=true{format}");
+        let source = Source { name, ..get(&address, &mut bytes_left).await? };
+        waiting.push(std::mem::replace(&mut current, source));
+    }
+}
+
+async fn get(url: &str, bytes_left: &mut usize) -> Result<Source, Reason> {
+    let body = body(url, *bytes_left).await.map_err(|why| format!("cannot get {url}: {why}"))?;
+    *bytes_left -= body.len();
+    Ok(serde_json::from_slice(&body).map_err(|why| format!("{url} is no schema: {why}"))?)
+}
+
+async fn body(url: &str, bytes_max: usize) -> Result<Bytes, Reason> {
+    let uri: Uri = url.parse()?;
+    let (authority, path) = uri.authority().zip(uri.path_and_query()).ok_or("the URL has no host")?;
+    let stream = TcpStream::connect(format!("{}:{}", authority.host(), authority.port_u16().unwrap_or(80))).await?;
+    let (mut sender, connection) = handshake(TokioIo::new(stream)).await?;
+    // The task ends with the sender, and the sender gets its error too.
+    tokio::spawn(connection);
+    let request = Request::get(path.as_str()).header(header::HOST, authority.as_str()).body(Empty::<Bytes>::new())?;
+    let response = sender.send_request(request).await?;
+    if !response.status().is_success() {
+        return Err(response.status().to_string().into());
+    }
+    Ok(Limited::new(response.into_body(), bytes_max).collect().await?.to_bytes())
+}

@@ -1,0 +1,25 @@
+"""The picture of the console in README.md: the orders of a shop, in Avro."""
+import decimal
+import random
+import time
+
+from confluent_kafka import Producer
+
+from suites.console.registry import avro_record
+
+
+def take(checks, path):
+    broker, browser, draw = checks.broker, checks.browser, random.Random(7)
+    broker.run("topic", "create", "orders", "--partitions", 6)
+    total = {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}
+    serialize = checks.registry.avro("orders", avro_record("Order", status="string", city="string", items="int", total=total))
+    producer, at = Producer({"bootstrap.servers": broker.bootstrap}), int(time.time() - 3600) * 1000
+    for number in range(12_000):
+        at += draw.randrange(600)
+        order = {"status": draw.choice(["placed", "paid", "shipped"]), "city": draw.choice(["Lisbon", "Osaka", "Denver", "Nairobi", "Tromsø"]),
+                 "items": draw.randrange(1, 7), "total": decimal.Decimal(draw.randrange(900, 30_000)) / 100}
+        producer.produce("orders", serialize(order), f"order-{48_000 + number}", timestamp=at)
+    producer.flush()
+    browser.size(1280, 583)
+    checks.page("topics/orders/messages", "Shown: 50")
+    browser.driver.save_screenshot(path)
