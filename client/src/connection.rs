@@ -367,7 +367,7 @@ async fn hello(
             break frame;
         }
         if stream.read_buf(buf).await.map_err(|error| lost(address, error))? == 0 {
-            return Err(lost(address, "closed by the broker during hello"));
+            return Err(lost(address, "closed during the hello: the broker is stopping, is full, or is not ouzel"));
         }
     };
     if !header.is_response() || header.api != Api::Hello {

@@ -1,7 +1,7 @@
 //! The public interface to consume. This module owns the order of the returned records and the positions. The fetch
 //! state owns the prefetched batches, and the fetcher sends the requests.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use ouzel_protocol::{Offset, OffsetSpec, PartitionIndex, TopicId};
@@ -12,6 +12,7 @@ use crate::consumed::{ConsumedRecord, read_batch};
 use crate::error::ClientError;
 use crate::fetch_state::{FetchState, Slot};
 use crate::fetcher::{self, Shared};
+use crate::metadata::Topic;
 
 /// A consumer of assigned partitions. Partitions take turns, batch by batch.
 ///
@@ -26,6 +27,8 @@ pub struct Consumer {
     decoded_slot: Option<(Slot, Offset)>,
     /// The next offset to return, by slot.
     positions: Vec<Offset>,
+    /// The offsets of [`stop_at`](Self::stop_at) that are not reached yet.
+    stops: HashMap<Slot, Offset>,
 }
 
 impl std::fmt::Debug for Consumer {
@@ -46,7 +49,7 @@ impl Consumer {
         let state = FetchState::new(config, cluster.config.backoff());
         let shared = Arc::new(Shared::new(cluster, state));
         tokio::spawn(fetcher::run(Arc::clone(&shared)));
-        Consumer { shared, decoded: VecDeque::new(), decoded_slot: None, positions: Vec::new() }
+        Consumer { shared, decoded: VecDeque::new(), decoded_slot: None, positions: Vec::new(), stops: HashMap::new() }
     }
 
     /// Adds partitions of a topic and reads them from `start` on. The start offset is looked up before this returns. So
@@ -62,17 +65,44 @@ impl Consumer {
             Partitions::All => (0..known.partition_count()).map(PartitionIndex).collect(),
             Partitions::Only(partitions) => partitions,
         };
-        if let Some(&partition) = partitions.iter().find(|partition| !known.has(**partition)) {
-            let (topic, count) = (topic.to_owned(), known.partition_count());
-            return Err(ClientError::UnknownPartition { topic, partition, count });
-        }
+        check_partitions(&known, partitions.iter().copied())?;
         self.start_at(&known.name, None, &partitions, start).await
+    }
+
+    /// Adds partitions of a topic like [`assign`](Self::assign), each with its own start offset.
+    ///
+    /// # Errors
+    /// As for [`assign`](Self::assign).
+    pub async fn assign_offsets(
+        &mut self,
+        topic: &str,
+        starts: &[(PartitionIndex, Offset)],
+    ) -> Result<(), ClientError> {
+        let known = self.shared.cluster.fresh_topic(topic).await?;
+        check_partitions(&known, starts.iter().map(|(partition, _)| *partition))?;
+        self.move_to(&known.name, None, starts.iter().copied());
+        Ok(())
+    }
+
+    /// Stops reading an assigned partition before the offset `stop`. A seek removes the stop.
+    ///
+    /// # Errors
+    /// If the partition is not assigned.
+    pub fn stop_at(&mut self, topic: &str, partition: PartitionIndex, stop: Offset) -> Result<(), ClientError> {
+        let slot = self.shared.state.lock().slot(topic, partition).ok_or(ClientError::NothingAssigned)?;
+        self.stops.insert(slot, stop);
+        if self.positions[slot] >= stop {
+            self.release(topic, partition);
+        } else if self.decoded_slot.is_some_and(|(decoded, _)| decoded == slot) {
+            self.cut_decoded(topic, partition);
+        }
+        Ok(())
     }
 
     /// Stops reading a topic.
     pub fn unassign(&mut self, topic: &str) {
         let gone = self.shared.state.lock().unassign(topic);
-        self.forget_decoded(&gone);
+        self.forget(&gone);
     }
 
     /// Continues to read an assigned partition from `to`. Drops prefetched records.
@@ -108,7 +138,8 @@ impl Consumer {
     /// Stops reading one partition. Drops its prefetched records.
     pub(crate) fn release(&mut self, topic: &str, partition: PartitionIndex) {
         let gone = self.shared.state.lock().release(topic, partition);
-        self.forget_decoded(gone.as_slice());
+        self.forget(gone.as_slice());
+        self.shared.wake.notify_one();
     }
 
     /// Reads partitions from `start` on. With a `topic_id`, only the topic with that id is read
@@ -128,11 +159,21 @@ impl Consumer {
                 self.shared.cluster.list_offsets(topic, &wanted).await?
             }
         };
-        let mut slots = Vec::with_capacity(partitions.len());
+        self.move_to(topic, topic_id, partitions.iter().copied().zip(offsets));
+        Ok(())
+    }
+
+    fn move_to(
+        &mut self,
+        topic: &Arc<str>,
+        topic_id: Option<TopicId>,
+        starts: impl Iterator<Item = (PartitionIndex, Offset)>,
+    ) {
+        let mut slots = Vec::new();
         {
             let mut state = self.shared.state.lock();
-            for (partition, offset) in partitions.iter().zip(offsets) {
-                let slot = state.assign(topic, topic_id, *partition, offset);
+            for (partition, offset) in starts {
+                let slot = state.assign(topic, topic_id, partition, offset);
                 if self.positions.len() <= slot {
                     self.positions.resize(slot + 1, Offset::ZERO);
                 }
@@ -140,12 +181,15 @@ impl Consumer {
                 slots.push(slot);
             }
         }
-        self.forget_decoded(&slots);
+        self.forget(&slots);
         self.shared.wake.notify_one();
-        Ok(())
     }
 
-    fn forget_decoded(&mut self, slots: &[Slot]) {
+    /// Drops the decoded records and the stops of partitions.
+    fn forget(&mut self, slots: &[Slot]) {
+        for slot in slots {
+            self.stops.remove(slot);
+        }
         if self.decoded_slot.is_some_and(|(slot, _)| slots.contains(&slot)) {
             self.decoded.clear();
             self.decoded_slot = None;
@@ -164,6 +208,20 @@ impl Consumer {
             }
             self.wait_for_batch().await?;
         }
+    }
+
+    /// Like [`next`](Self::next), but returns `None` once no partition has a [stop](Self::stop_at) ahead. That needs no
+    /// record just before the stop, which compaction may have removed.
+    ///
+    /// # Errors
+    /// As for [`next`](Self::next).
+    pub async fn next_before_stop(&mut self) -> Result<Option<ConsumedRecord>, ClientError> {
+        while self.decoded.is_empty() && !self.stops.is_empty() {
+            if !self.read_chunk(true)? {
+                self.shared.arrived.notified().await;
+            }
+        }
+        Ok(self.pop())
     }
 
     /// Returns up to `records_max` records that have arrived, and at least one. Waits for the first. Cancel-safe like
@@ -244,8 +302,26 @@ impl Consumer {
             // The batch is a control batch or a filler, or all its records are below the position.
             self.positions[chunk.slot] = chunk.end;
         }
+        self.cut_decoded(topic, partition);
         Ok(true)
     }
+
+    /// If the decoded batch reaches the stop of its partition, drops the later records and ends the fetches.
+    fn cut_decoded(&mut self, topic: &str, partition: PartitionIndex) {
+        let Some((slot, end)) = self.decoded_slot else { return };
+        let Some(&stop) = self.stops.get(&slot).filter(|stop| end >= **stop) else { return };
+        self.stops.remove(&slot);
+        self.decoded.retain(|record| record.offset < stop);
+        self.decoded_slot = Some((slot, stop));
+        self.shared.state.lock().release(topic, partition);
+        // The dropped batches may have filled the buffer.
+        self.shared.wake.notify_one();
+    }
+}
+
+fn check_partitions(topic: &Topic, mut partitions: impl Iterator<Item = PartitionIndex>) -> Result<(), ClientError> {
+    let Some(partition) = partitions.find(|partition| !topic.has(*partition)) else { return Ok(()) };
+    Err(ClientError::UnknownPartition { topic: topic.name.to_string(), partition, count: topic.partition_count() })
 }
 
 #[cfg(test)]

@@ -92,6 +92,13 @@ impl Delivery {
     }
 }
 
+impl Clone for Delivery {
+    fn clone(&self) -> Delivery {
+        // The clone needs a waker of its own.
+        self.completion.delivery(self.index)
+    }
+}
+
 impl Future for Delivery {
     type Output = Result<RecordMetadata, ClientError>;
 

@@ -25,7 +25,7 @@ pub enum ClientError {
     #[error("a node does not respond, and other nodes have taken over from it")]
     Abandoned,
     /// The peer sent bytes that are not a frame of the native protocol.
-    #[error("{address} does not speak the native protocol: {source}; check that the port is the native one")]
+    #[error("{address} is neither the native nor the Kafka port of an ouzel broker; check the port")]
     Frame { address: Address, source: FrameError },
     /// The body of a response does not have its specified format. This is a bug of the broker.
     #[error("bad response from {address}: {source}")]
@@ -37,10 +37,10 @@ pub enum ClientError {
     #[error("{what} refused by {address}: {}", refusal(*code, message))]
     Refused { what: &'static str, address: Address, code: ErrorCode, message: String },
     /// The broker refused a request about one topic.
-    #[error("topic {topic}: {}", refusal(*code, message))]
+    #[error("{}", about("topic", topic, *code, message))]
     Topic { topic: String, code: ErrorCode, message: String },
     /// The broker refused a request about one group.
-    #[error("group {group}: {}", refusal(*code, message))]
+    #[error("{}", about("group", group, *code, message))]
     Group { group: String, code: ErrorCode, message: String },
     /// The broker refused one partition of a request.
     #[error("topic {topic} partition {partition}: {code}")]
@@ -57,6 +57,9 @@ pub enum ClientError {
     /// The record, with its overhead, is too large for any batch. This is a mistake of the caller.
     #[error("record of {bytes} bytes exceeds the limit of {bytes_max}")]
     RecordTooLarge { bytes: usize, bytes_max: usize },
+    /// The broker refused a batch because of its size.
+    #[error("topic {topic} partition {partition}: a batch of {bytes} bytes exceeds the topic's max.message.bytes")]
+    BatchTooLarge { topic: String, partition: PartitionIndex, bytes: usize },
     /// The records cannot be encoded as a batch.
     #[error("cannot build a batch for topic {topic} partition {partition}: {source}")]
     Batch { topic: String, partition: PartitionIndex, source: BatchError },
@@ -71,7 +74,9 @@ pub enum ClientError {
     Damaged { topic: String, partition: PartitionIndex, offset: Offset },
     /// The position is outside the log: its record was deleted or never existed. To continue, seek, or choose a policy
     /// in the consumer's configuration.
-    #[error("topic {topic} partition {partition}: offset {offset} is out of range; seek, or set a policy for it")]
+    #[error(
+        "topic {topic} partition {partition}: offset {offset} is not in the log; call `seek`, or set `out_of_range`"
+    )]
     OffsetOutOfRange { topic: String, partition: PartitionIndex, offset: Offset },
     /// A record was not acknowledged within the delivery timeout. It may or may not be in the log. `last` is the error
     /// of the last attempt.
@@ -79,7 +84,7 @@ pub enum ClientError {
     DeliveryTimeout { topic: String, partition: PartitionIndex, after: Duration, last: String },
     /// A group has no offset of a partition, and its configuration does not say where to start. Commit an offset, or
     /// choose a policy in the consumer's configuration.
-    #[error("group {group} has no offset of topic {topic} partition {partition}; commit one, or set a policy for it")]
+    #[error("group {group} has no offset of topic {topic} partition {partition}; commit one, or set `offset_reset`")]
     NoCommittedOffset { group: String, topic: String, partition: PartitionIndex },
     /// A setting or argument is invalid. This is a mistake of the caller.
     #[error("invalid {field}: {problem}")]
@@ -94,6 +99,18 @@ pub enum ClientError {
 
 fn refusal(code: ErrorCode, message: &str) -> String {
     if message.is_empty() { code.to_string() } else { message.to_owned() }
+}
+
+/// Returns a refusal that names its topic or group once. A message in Kafka's words may begin with that subject.
+fn about(kind: &str, name: &str, code: ErrorCode, message: &str) -> String {
+    let message = message.trim_end_matches('.');
+    match message.trim_start_matches("The ").split_once(' ') {
+        Some((subject, rest)) if subject.eq_ignore_ascii_case(kind) => {
+            let named = rest.split_once(' ').filter(|(word, _)| word.trim_matches('\'') == name);
+            format!("{kind} {name} {}", named.map_or(rest, |(_, rest)| rest))
+        }
+        _ => format!("{kind} {name}: {}", refusal(code, message)),
+    }
 }
 
 impl ClientError {
@@ -142,6 +159,7 @@ impl ClientError {
                 Some(ErrorCode::UnknownTopicOrPartition)
             }
             ClientError::OffsetOutOfRange { .. } => Some(ErrorCode::OffsetOutOfRange),
+            ClientError::BatchTooLarge { .. } => Some(ErrorCode::MessageTooLarge),
             ClientError::Damaged { .. } => Some(ErrorCode::CorruptMessage),
             _ => None,
         }

@@ -141,7 +141,7 @@ async fn send(shared: Arc<Shared>, dispatch: Dispatch) {
             request.partitions.iter().any(|row| image.owner(row.topic_id, row.partition) != owner.as_ref())
         };
         match shared.cluster.unless_outdated(Duration::ZERO, responded, has_moved).await {
-            Ok(response) => results(&batches, &failed, response),
+            Ok(response) => results(&batches, &failed, &request, response),
             Err(error) => vec![Err(error); request.partitions.len()],
         }
     };
@@ -211,6 +211,7 @@ fn build(shared: &Shared, batches: &mut [Sending]) -> (ProduceRequest, Vec<Optio
 fn results(
     batches: &[Sending],
     failed: &[Option<ClientError>],
+    request: &ProduceRequest,
     response: Option<ProduceResponse>,
 ) -> Vec<Result<BatchAck, ClientError>> {
     let sent = batches.iter().zip(failed).filter(|(_, failed)| failed.is_none());
@@ -231,6 +232,11 @@ fn results(
                     base_offset: row.base_offset,
                     leader_epoch: row.leader_epoch,
                     durability: Some(row.durability),
+                }),
+                Some(row) if row.error == ErrorCode::MessageTooLarge => Err(ClientError::BatchTooLarge {
+                    topic: sending.topic.to_string(),
+                    partition: sending.partition,
+                    bytes: request.partitions[index].batch.len(),
                 }),
                 Some(row) => Err(refused(row.error)),
                 None => Err(refused(ErrorCode::Unknown)),

@@ -99,5 +99,5 @@ async fn the_error_says_that_the_peer_does_not_speak_the_protocol() {
         stream.until_closed().await;
     });
     let error = Connection::connect(peer.address().await, &config()).await.unwrap_err();
-    assert!(error.to_string().contains("does not speak the native protocol"), "{error}");
+    assert!(error.to_string().contains("is neither the native nor the Kafka port"), "{error}");
 }
