@@ -83,16 +83,19 @@ pub struct VerifyArgs {
 /// Flags all loads share.
 #[derive(Clone, Debug, Args)]
 pub struct LoadArgs {
-    /// Bootstrap brokers with their native ports [env: OUZEL_BOOTSTRAP] [default: 127.0.0.1:9192]
+    /// Bootstrap brokers with their native or Kafka ports [env: OUZEL_BOOTSTRAP] [default: 127.0.0.1:9192]
     // clap does not read `OUZEL_BOOTSTRAP`: the variable may be set together with `--embedded`, but the flag may not.
-    #[arg(long, value_name = "HOST:PORT", conflicts_with = "embedded")]
-    pub(crate) bootstrap: Option<String>,
+    #[arg(short, long, value_name = "HOST:PORT", conflicts_with = "embedded")]
+    pub bootstrap: Option<String>,
+    /// Take the brokers from this profile [env: OUZEL_PROFILE]
+    #[arg(long, value_name = "PROFILE", conflicts_with = "embedded")]
+    pub profile: Option<String>,
     /// Admin port of that broker, for the counters of its storage [env: OUZEL_ADMIN] [default: none, without them]
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "embedded")]
     pub(crate) admin: Option<String>,
     /// Start a broker for the run, in a temporary directory and on free ports
     #[arg(long)]
-    pub(crate) embedded: bool,
+    pub embedded: bool,
     /// Shards of the embedded broker [default: the broker's]
     #[arg(long, value_name = "N", requires = "embedded", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) shards: Option<u16>,
@@ -154,10 +157,9 @@ pub struct LoadArgs {
 }
 
 impl LoadArgs {
-    /// Returns the bootstrap addresses: the flag, else `OUZEL_BOOTSTRAP`, else the default.
+    /// Returns the bootstrap addresses. If the flag is missing, the command line fills them in before the run.
     pub(crate) fn bootstrap(&self) -> String {
-        let given = self.bootstrap.clone().or_else(|| std::env::var("OUZEL_BOOTSTRAP").ok());
-        given.unwrap_or_else(|| "127.0.0.1:9192".to_owned())
+        self.bootstrap.clone().unwrap_or_default()
     }
 
     /// Returns the admin port: the flag, else `OUZEL_ADMIN`. There is no default, because it could be the port of

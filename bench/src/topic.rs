@@ -117,7 +117,7 @@ async fn create(admin: &Admin, name: &str, args: &LoadArgs) -> Result<()> {
     }
     match admin.create_topic(topic).await {
         Err(error) if args.topic.is_none() || error.code() != Some(ErrorCode::TopicAlreadyExists) => {
-            Err(error).with_context(|| format!("cannot create topic {name}"))
+            Err(error).context("cannot create the topic of the run")
         }
         _ => Ok(()),
     }

@@ -97,6 +97,11 @@ impl Connection {
         })
     }
 
+    /// Returns the state for a native client on the same socket. Call it before the first request is read.
+    pub(crate) fn to_native(&self) -> Rc<Self> {
+        Self::new(&self.state, &self.socket, self.peer, self.came_by, WireProtocol::Native)
+    }
+
     /// Starts the task that sends responses. [`Connection::finish`] waits for its end.
     pub(crate) fn start_sending(self: &Rc<Self>) -> TaskHandle {
         let connection = Rc::clone(self);

@@ -40,15 +40,12 @@ mod topic_partitions;
 
 use std::rc::Rc;
 
-use ouzel_broker_core::ListenerProtocol;
-use ouzel_protocol::ErrorCode;
 use ouzel_protocol::kafka::{ApiKey, FRAME_LENGTH_BYTES, HeaderError};
 
 use crate::connection::frame_reader::FrameReader;
+use crate::connection::read_request;
 use crate::connection::request::{Arrived, RequestResources};
-use crate::connection::told_host::address_of;
 use crate::connection::told_nodes::await_elections;
-use crate::connection::{Connection, read_request};
 use crate::fault::Fault;
 use crate::kafka::connection::KafkaConnection;
 use crate::wire_protocol::{RequestKind, WireProtocol};
@@ -63,11 +60,6 @@ pub(crate) async fn read_requests(connection: &Rc<KafkaConnection>, frames: &mut
         let place = connection.place().await?;
         let Some(bytes) = frames.kafka_frame(&state.shard, connection.watch()).await? else { return Ok(()) };
         if bytes > state.budget.frame_bytes_max {
-            if let Some(hello) = frames.native_hello(bytes) {
-                let held = RequestResources::new(place, state, state.shard.now());
-                connection.refuse(&hello, ErrorCode::UnsupportedVersion, &native_port(connection), held);
-                return Ok(());
-            }
             return Err(Fault::TooLarge { got: bytes, max: state.budget.frame_bytes_max });
         }
         state.meter.received(WireProtocol::Kafka, FRAME_LENGTH_BYTES + bytes);
@@ -117,14 +109,6 @@ fn handle_at_once(
         ApiKey::Fetch => fetch::handle_at_once(connection, header, arrived, frame),
         _ => Ok(Some(arrived)),
     }
-}
-
-/// Returns the message that tells a native client on this port the address of the native listener.
-fn native_port(connection: &Connection) -> String {
-    let listeners = &connection.state.addresses.listeners;
-    let native = listeners.iter().find(|listener| listener.endpoint.protocol == ListenerProtocol::Native);
-    let native = native.map(|listener| address_of(listener, connection.peer)).unwrap_or_default();
-    format!("this port is for Kafka's clients; the native protocol is served at {native}")
 }
 
 /// Handles every request except Produce and Fetch, of a connection of either protocol.

@@ -4,14 +4,15 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use clap::builder::TypedValueParser;
-use clap::{Args, Parser, Subcommand, ValueEnum};
-use ouzel_bench::args::{BenchCommand, acks, codec, parse_pair};
-use ouzel_client::{Acks, Codec};
+use clap::builder::RangedI64ValueParser;
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use ouzel_bench::args::{BenchCommand, parse_pair};
+use ouzel_broker_core::limits::TOPIC_PARTITION_COUNT_MAX;
 
 use crate::cluster_args::{AdminArgs, ClusterCommand};
 use crate::group_args::GroupCommand;
-use crate::units::parse_timestamp_ms;
+use crate::profile::ProfileCommand;
+use crate::record_args::{ConsumeArgs, ProduceArgs};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -45,12 +46,31 @@ pub(crate) struct Cli {
     pub(crate) global: GlobalArgs,
 }
 
+impl Cli {
+    /// Parses the arguments of the process.
+    pub(crate) fn from_words(words: &[OsString]) -> Result<Cli, clap::Error> {
+        let words = bootstrap_behind_command(words.to_vec());
+        Cli::from_arg_matches(&with_negative_values(Cli::command()).try_get_matches_from(words)?)
+    }
+}
+
+/// Makes `-5` after a flag the value of that flag, so that an error names the flag and its legal values.
+fn with_negative_values(command: clap::Command) -> clap::Command {
+    let takes_value = |flag: &clap::Arg| !flag.is_positional() && flag.get_action().takes_values();
+    let command = command.mut_args(|flag| if takes_value(&flag) { flag.allow_negative_numbers(true) } else { flag });
+    command.mut_subcommands(with_negative_values)
+}
+
 /// The brokers that a command asks.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct BrokerArgs {
-    /// Bootstrap brokers with their native ports, separated by commas
-    #[arg(long, global = true, env = "OUZEL_BOOTSTRAP", default_value = "127.0.0.1:9192", value_name = "HOST:PORT")]
-    pub(crate) bootstrap: String,
+    /// Brokers with their Kafka or native ports, separated by commas [env: OUZEL_BOOTSTRAP] [default: the profile in
+    /// use, or 127.0.0.1:9192]
+    #[arg(short, long, global = true, value_name = "HOST:PORT")]
+    pub(crate) bootstrap: Option<String>,
+    /// Take the brokers from this profile [env: OUZEL_PROFILE]
+    #[arg(long, global = true, value_name = "PROFILE")]
+    pub(crate) profile: Option<String>,
 }
 
 /// Flags that are valid after any subcommand.
@@ -64,19 +84,20 @@ pub(crate) struct GlobalArgs {
     pub(crate) log_level: Option<String>,
 }
 
-/// Moves `--bootstrap` from before the command to after it. Scripts write the flag in either place, but clap accepts it
-/// only after a command that connects to a broker.
+/// Moves `--bootstrap` and `--profile` from before the command to after it. Scripts write these flags in either place,
+/// but clap accepts them only after a command that connects to a broker.
 pub(crate) fn bootstrap_behind_command(words: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut words = words.into_iter();
     let mut line: Vec<OsString> = words.next().into_iter().collect();
     let mut moved = Vec::new();
     while let Some(word) = words.next() {
         let text = word.to_string_lossy().into_owned();
-        let target = if text.starts_with("--bootstrap") { &mut moved } else { &mut line };
+        let is_moved = matches!(text.split('=').next(), Some("--bootstrap" | "-b" | "--profile"));
+        let target = if is_moved { &mut moved } else { &mut line };
         target.push(word);
-        if text == "--bootstrap" || text == "--log-level" {
+        if (is_moved && !text.contains('=')) || text == "--log-level" {
             target.extend(words.next());
-        } else if !text.starts_with('-') {
+        } else if !text.starts_with('-') && !matches!(&*text, "bench" | "cluster") {
             break;
         }
     }
@@ -105,6 +126,9 @@ pub(crate) enum Command {
     Produce(ProduceArgs),
     /// Print records, one line each
     Consume(ConsumeArgs),
+    /// Keep the addresses of clusters under names, in ~/.config/ouzel
+    #[command(subcommand, after_help = "Examples:\n  ouzel profile set prod -b a.lan:9092\n  ouzel profile use prod")]
+    Profile(ProfileCommand),
     /// Measure and verify a broker
     #[command(
         subcommand,
@@ -214,9 +238,9 @@ pub(crate) enum TopicCommand {
     /// List all topics
     #[command(after_help = "Example:\n  ouzel topic list --json")]
     List,
-    /// Create a topic
+    /// Create topics
     #[command(after_help = "Examples:\n  ouzel topic create orders --partitions 6\n  \
-                            ouzel topic create clicks --config ouzel.durability=written")]
+                            ouzel topic create clicks views --config ouzel.durability=written")]
     Create(TopicCreateArgs),
     /// Show partitions, leaders, replicas, offsets, bytes and configuration of a topic
     #[command(after_help = "Example:\n  ouzel topic describe orders --json")]
@@ -226,7 +250,7 @@ pub(crate) enum TopicCommand {
                             ouzel topic alter orders --config ouzel.durability=written\n  \
                             ouzel topic alter orders --config ouzel.durability=      back to the default")]
     Alter(TopicAlterArgs),
-    /// Delete a topic and all its records
+    /// Delete topics and all their records
     #[command(after_help = "Example:\n  ouzel topic delete orders")]
     Delete(TopicDeleteArgs),
 }
@@ -263,9 +287,9 @@ pub(crate) struct TopicNameArgs {
 /// `ouzel topic delete`.
 #[derive(Debug, Args)]
 pub(crate) struct TopicDeleteArgs {
-    /// Name of the topic
-    #[arg(value_name = "TOPIC")]
-    pub(crate) topic: String,
+    /// Names of the topics
+    #[arg(value_name = "TOPIC", required = true)]
+    pub(crate) topics: Vec<String>,
     /// Delete even an internal topic, with all groups and offsets in it
     #[arg(long)]
     pub(crate) force: bool,
@@ -274,19 +298,19 @@ pub(crate) struct TopicDeleteArgs {
 /// `ouzel topic create`.
 #[derive(Debug, Args)]
 pub(crate) struct TopicCreateArgs {
-    /// Name of the topic: 1 to 249 of letters, digits, `.`, `_` and `-`
-    #[arg(value_name = "TOPIC")]
-    pub(crate) topic: String,
+    /// Names of the topics: 1 to 249 of letters, digits, `.`, `_` and `-`
+    #[arg(value_name = "TOPIC", required = true)]
+    pub(crate) topics: Vec<String>,
     /// Number of partitions [default: the broker's]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(short, long, value_name = "N", value_parser = partition_count())]
     pub(crate) partitions: Option<u32>,
     /// Number of replicas of each partition: 1, 3 or 5 [default: 3, or 1 with fewer than three nodes]
-    #[arg(long, value_name = "R", value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(short, long, value_name = "R", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) replication_factor: Option<u16>,
     /// Configuration of the topic, may be repeated: ouzel.durability (disk, written), ouzel.flush.interval.ms,
     /// segment.bytes, max.message.bytes, message.timestamp.type (CreateTime, LogAppendTime), and Kafka's other keys;
     /// `ouzel topic describe` shows every key
-    #[arg(long = "config", value_name = "KEY=VALUE", value_parser = parse_pair)]
+    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = parse_pair)]
     pub(crate) configs: Vec<(String, String)>,
     /// Succeed if the topic already exists
     #[arg(long)]
@@ -301,99 +325,11 @@ pub(crate) struct TopicAlterArgs {
     #[arg(value_name = "TOPIC")]
     pub(crate) topic: String,
     /// New number of partitions; it can only grow
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(short, long, value_name = "N", value_parser = partition_count())]
     pub(crate) partitions: Option<u32>,
     /// Configuration to change, may be repeated; an empty value restores the default
-    #[arg(long = "config", value_name = "KEY=VALUE", value_parser = parse_pair)]
+    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = parse_pair)]
     pub(crate) configs: Vec<(String, String)>,
-}
-
-/// `ouzel produce`.
-#[derive(Debug, Args)]
-#[command(after_help = "Exits 0 only when every line was acknowledged.\n\nExamples:\n  \
-                        seq 1 100000 | ouzel produce orders\n  \
-                        printf 'k1:a\\nk2:b\\n' | ouzel produce orders --key-separator :\n  \
-                        ouzel produce logs --compression zstd < app.log")]
-pub(crate) struct ProduceArgs {
-    /// Name of the topic
-    #[arg(value_name = "TOPIC")]
-    pub(crate) topic: String,
-    /// Text that separates key and value in a line; without it the whole line is the value
-    #[arg(long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
-    pub(crate) key_separator: Option<String>,
-    /// Codec of the batches
-    #[arg(long, value_name = "CODEC", default_value = "none", value_parser = codec())]
-    pub(crate) compression: Codec,
-    /// Which acknowledgement to wait for
-    #[arg(long, default_value = "all", value_parser = acks().try_map(|name| name.parse::<Acks>()))]
-    pub(crate) acks: Acks,
-    /// Send everything to this partition
-    #[arg(long, value_name = "P")]
-    pub(crate) partition: Option<u32>,
-    /// Disable idempotence: a line may be stored twice if its response is lost
-    #[arg(long)]
-    pub(crate) no_idempotence: bool,
-    #[command(flatten)]
-    pub(crate) broker: BrokerArgs,
-}
-
-/// Start position of a consumer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FromArg {
-    /// The first record that the partition keeps.
-    Earliest,
-    /// The next record that is written.
-    Latest,
-    /// An offset; needs a partition.
-    Offset(u64),
-    /// The first record at or after this time, in milliseconds since 1970.
-    Timestamp(i64),
-}
-
-/// How `consume` prints a record.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum FormatArg {
-    /// The value
-    #[default]
-    Value,
-    /// Key, tab, value
-    KeyValue,
-    /// One JSON object a line: topic, partition, offset, timestamp, key, value, headers
-    Json,
-}
-
-/// `ouzel consume`.
-#[derive(Debug, Args)]
-#[command(after_help = "By default, starts at the latest record and follows until Ctrl-C.\n\nExamples:\n  \
-                        ouzel consume orders --from earliest --count 100\n  \
-                        ouzel consume orders --partition 2 --from 4711 --format json\n  \
-                        ouzel consume orders --from 2026-01-01T00:00:00Z --timeout-ms 5000\n  \
-                        ouzel consume orders --group billing --from earliest")]
-pub(crate) struct ConsumeArgs {
-    /// Name of the topic
-    #[arg(value_name = "TOPIC")]
-    pub(crate) topic: String,
-    /// Where to start: earliest, latest, an offset (with --partition), or a time like 2026-01-01T00:00:00Z
-    #[arg(long, default_value = "latest", value_name = "POSITION", value_parser = parse_from)]
-    pub(crate) from: FromArg,
-    /// Read only this partition
-    #[arg(long, value_name = "P", conflicts_with = "group")]
-    pub(crate) partition: Option<u32>,
-    /// Read as a member of this group: partitions are shared with its other members, and offsets are committed. --from,
-    /// earliest or latest, applies to partitions without a committed offset
-    #[arg(long, value_name = "GROUP")]
-    pub(crate) group: Option<String>,
-    /// Exit after this many records
-    #[arg(long, value_name = "N")]
-    pub(crate) count: Option<u64>,
-    /// Exit when no record arrives for this long; exits 1 if --count was not reached
-    #[arg(long, value_name = "MS")]
-    pub(crate) timeout_ms: Option<u64>,
-    /// How to print a record
-    #[arg(long, value_enum, default_value_t)]
-    pub(crate) format: FormatArg,
-    #[command(flatten)]
-    pub(crate) broker: BrokerArgs,
 }
 
 /// `ouzel inspect`.
@@ -465,24 +401,12 @@ pub(crate) struct ManArgs {
     pub(crate) dir: PathBuf,
 }
 
-fn parse_from(text: &str) -> Result<FromArg, String> {
-    match text {
-        "earliest" => return Ok(FromArg::Earliest),
-        "latest" => return Ok(FromArg::Latest),
-        _ => {}
-    }
-    if let Ok(offset) = text.parse() {
-        return Ok(FromArg::Offset(offset));
-    }
-    parse_timestamp_ms(text).map(FromArg::Timestamp).ok_or_else(|| {
-        format!("`{text}` is neither earliest, latest, an offset nor a time like 2026-01-01T00:00:00Z (RFC 3339)")
-    })
+fn partition_count() -> RangedI64ValueParser<u32> {
+    clap::value_parser!(u32).range(1..=i64::from(TOPIC_PARTITION_COUNT_MAX))
 }
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
 
     #[test]
@@ -545,17 +469,8 @@ mod tests {
         ] {
             let line = bootstrap_behind_command([&["ouzel"], words].concat().into_iter().map(OsString::from));
             let cli = Cli::try_parse_from(line).expect("a command");
-            assert!(matches!(cli.command, Command::Topic(asking) if asking.broker.bootstrap == "h:1"));
+            assert!(matches!(cli.command, Command::Topic(asking) if asking.broker.bootstrap.as_deref() == Some("h:1")));
         }
-    }
-
-    #[test]
-    fn a_position_is_a_word_an_offset_or_a_time() {
-        assert_eq!(parse_from("earliest"), Ok(FromArg::Earliest));
-        assert_eq!(parse_from("17"), Ok(FromArg::Offset(17)));
-        assert_eq!(parse_from("1970-01-01T00:00:02Z"), Ok(FromArg::Timestamp(2000)));
-        assert!(parse_from("yesterday").is_err());
-        assert!(parse_from("-1").is_err());
     }
 
     #[test]

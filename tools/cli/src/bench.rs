@@ -17,6 +17,7 @@ use ouzel_bench::{consume, e2e, produce};
 use serde_json::json;
 
 use crate::output::{print_json, print_line, table};
+use crate::profile::Port;
 
 /// Interval between two updates of the progress line.
 const DRAW_EVERY: Duration = Duration::from_millis(200);
@@ -24,7 +25,8 @@ const DRAW_EVERY: Duration = Duration::from_millis(200);
 const EXIT_INTERRUPTED: i32 = 130;
 
 /// Runs one benchmark and prints its report.
-pub(crate) fn run(command: BenchCommand, json: bool) -> Result<()> {
+pub(crate) fn run(mut command: BenchCommand, json: bool) -> Result<()> {
+    choose_brokers(&mut command)?;
     let progress = Arc::new(Progress::default());
     let report = match &command {
         BenchCommand::Verify(args) => return verify(args, json),
@@ -37,6 +39,20 @@ pub(crate) fn run(command: BenchCommand, json: bool) -> Result<()> {
     if report.errors > 0 {
         let first = report.first_error.unwrap_or_default();
         bail!("{} errors, the first: {first}", grouped(report.errors));
+    }
+    Ok(())
+}
+
+fn choose_brokers(command: &mut BenchCommand) -> Result<()> {
+    let load = match command {
+        BenchCommand::Verify(_) => return Ok(()),
+        BenchCommand::Hold(args) => &mut args.load,
+        BenchCommand::Produce(args) => &mut args.load,
+        BenchCommand::Consume(args) => &mut args.load,
+        BenchCommand::EndToEnd(args) => &mut args.load,
+    };
+    if !load.embedded {
+        load.bootstrap = Some(Port::BOOTSTRAP.choose(load.bootstrap.as_deref(), load.profile.as_deref())?.0);
     }
     Ok(())
 }

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
+use crate::profile::Port;
+
 /// `ouzel cluster ...`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
@@ -18,9 +20,18 @@ pub(crate) enum ClusterCommand {
 /// The admin port that a command reads.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AdminArgs {
-    /// Admin port of the broker, host:port
-    #[arg(long, env = "OUZEL_ADMIN", default_value = "127.0.0.1:9191", value_name = "HOST:PORT")]
-    pub(crate) admin: String,
+    /// Admin port of the broker [env: OUZEL_ADMIN] [default: the profile in use, or 127.0.0.1:9191]
+    #[arg(long, value_name = "HOST:PORT")]
+    admin: Option<String>,
+    /// Take the admin port from this profile [env: OUZEL_PROFILE]
+    #[arg(long, value_name = "PROFILE")]
+    profile: Option<String>,
+}
+
+impl AdminArgs {
+    pub(crate) fn address(&self) -> anyhow::Result<String> {
+        Ok(Port::ADMIN.choose(self.admin.as_deref(), self.profile.as_deref())?.0)
+    }
 }
 
 /// `ouzel cluster try`.

@@ -1,21 +1,106 @@
-//! `ouzel completions`: prints the completions of a shell, generated from `args.rs`. Runs on the CLI's main thread.
+//! `ouzel completions`: prints the completions of a shell, generated from `args.rs`. For names of topics, groups and
+//! profiles, the scripts of bash, zsh and fish call this binary. Runs on the CLI's main thread.
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::CommandFactory;
-use clap_complete::generate;
+use clap_complete::{Shell, generate};
 use serde_json::json;
 
-use crate::args::{Cli, CompletionsArgs};
-use crate::output::{Output, print_json};
+use crate::args::{BrokerArgs, Cli, CompletionsArgs, bootstrap_behind_command};
+use crate::connect::{block_on, connect};
+use crate::output::{print_json, print_line};
+use crate::profile;
+
+/// The first argument of a call from a script. The words before the cursor follow it.
+pub(crate) const NAMES_COMMAND: &str = "__names";
+/// A word that stands for the cursor. No real argument can contain it.
+const CURSOR: &str = "\0";
+/// Longest time for which a shell waits for a broker.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// The start of the generated function in bash and zsh.
+const FUNCTION: &str = "_ouzel() {\n";
+/// bash splits `COMP_WORDS` at colons, so the words come from the line.
+const BASH: &str = r#"    local names typed line=${COMP_LINE:0:COMP_POINT}
+    IFS=$' \t' read -ra typed <<< "${line%"$2"}"
+    if [[ $2 != -* ]] && names=$("$1" __names "${typed[@]:1}" 2>/dev/null); then
+        COMPREPLY=($(compgen -W "$names" -- "$2"))
+        compopt +o default +o bashdefault 2>/dev/null
+        return 0
+    fi
+"#;
+const ZSH: &str = r#"    local names
+    if [[ $PREFIX != -* ]] && names=$($words[1] __names "${(@Q)words[2,CURRENT-1]}" 2>/dev/null); then
+        compadd -- ${(f)names}
+        return
+    fi
+"#;
+const FISH: &str = r#"function __fish_ouzel_names
+    set -l typed (commandline -opc)
+    not string match -q -- '-*' (commandline -ct)
+    and set -g __fish_ouzel_found ($typed[1] __names $typed[2..] 2>/dev/null)
+end
+complete -c ouzel -n __fish_ouzel_names -f -a '$__fish_ouzel_found'
+complete -c ouzel -n __fish_ouzel_names -s t -l topic -s g -l group -l profile -x -a '$__fish_ouzel_found'
+"#;
 
 pub(crate) fn run(args: &CompletionsArgs, json: bool) -> Result<()> {
     let mut script = Vec::new();
     generate(args.shell, &mut Cli::command(), "ouzel", &mut script);
+    let script = String::from_utf8(script).context("the completions are not UTF-8")?;
+    let script = match args.shell {
+        Shell::Bash => script.replacen(FUNCTION, &[FUNCTION, BASH].concat(), 1),
+        Shell::Zsh => script.replacen(FUNCTION, &[FUNCTION, ZSH].concat(), 1),
+        Shell::Fish => script + FISH,
+        _ => script,
+    };
     if json {
-        let script = String::from_utf8(script).context("the completions are not UTF-8")?;
         return print_json(&json!({ "shell": args.shell.to_string(), "script": script }));
     }
-    let mut output = Output::new();
-    output.write(&script)?;
-    output.flush()
+    print_line(script.trim_end())
+}
+
+/// Prints the names that can follow `words`. Fails without output if no name belongs there, or none can be found.
+pub(crate) fn print_names(words: &[OsString]) -> ExitCode {
+    let Some(mut names) = names_after(words.to_vec()) else { return ExitCode::FAILURE };
+    // Any client can choose the name of a group, and a shell would run the commands in it.
+    names.retain(|name| name.chars().all(|char| char.is_alphanumeric() || "._-/@+".contains(char)));
+    names.sort();
+    if print_line(&names.join("\n")).is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn names_after(mut words: Vec<OsString>) -> Option<Vec<String>> {
+    match words.last_mut() {
+        Some(flag) if flag.as_encoded_bytes().ends_with(b"=") => flag.push(CURSOR),
+        _ => words.push(CURSOR.into()),
+    }
+    let mut root = Cli::command().ignore_errors(true);
+    let all = root.try_get_matches_from_mut(bootstrap_behind_command(words)).ok()?;
+    let (mut command, mut matches) = (&root, &all);
+    while let Some((name, below)) = matches.subcommand() {
+        (command, matches) = (command.find_subcommand(name)?, below);
+    }
+    let values = |id: &str| matches.try_get_raw(id).ok().flatten().into_iter().flatten();
+    let argument = command.get_arguments().find(|known| values(known.get_id().as_str()).any(|word| word == CURSOR))?;
+    let flag = |id| values(id).next().map(|word| word.to_string_lossy().into_owned());
+    let broker = BrokerArgs { bootstrap: flag("bootstrap"), profile: flag("profile") };
+    match argument.get_value_names()?.first()?.as_str() {
+        "PROFILE" => profile::names().ok(),
+        kind @ ("TOPIC" | "GROUP") => {
+            block_on(async { tokio::time::timeout(PATIENCE, ask(&broker, kind)).await? }).ok()
+        }
+        _ => None,
+    }
+}
+
+async fn ask(broker: &BrokerArgs, kind: &str) -> Result<Vec<String>> {
+    let admin = connect(broker).await?.admin();
+    Ok(match kind {
+        "TOPIC" => admin.list_topics().await?.into_iter().map(|(name, ..)| name).collect(),
+        _ => admin.list_groups(&[], &[]).await?.into_iter().map(|group| group.group_id).collect(),
+    })
 }

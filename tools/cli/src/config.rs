@@ -21,8 +21,15 @@ use crate::units::parse_bytes;
 
 /// Variables that begin with `OUZEL_` and are not settings: flags of the command line, and variables of the tools
 /// around the binary.
-const ENVIRONMENT_OTHERS: &[&str] =
-    &["OUZEL_BOOTSTRAP", "OUZEL_LOG", "OUZEL_CONFIG", "OUZEL_BIN", "OUZEL_MUTATION", "OUZEL_MUTATIONS"];
+const ENVIRONMENT_OTHERS: &[&str] = &[
+    "OUZEL_BOOTSTRAP",
+    "OUZEL_PROFILE",
+    "OUZEL_LOG",
+    "OUZEL_CONFIG",
+    "OUZEL_BIN",
+    "OUZEL_MUTATION",
+    "OUZEL_MUTATIONS",
+];
 
 /// The source of a value that nobody has set.
 const DEFAULT: &str = "default";
@@ -149,6 +156,7 @@ impl Effective {
             let near = nearest::of_kafka(key).unwrap_or_else(|| nearest::suggestion(key, keys()));
             bail!("unknown configuration key `{key}` from {source}{near}; see `ouzel config --explain`");
         };
+        let text = setting::without_time_unit(setting, &text).unwrap_or(text);
         setting::check(setting, &text)
             .map_err(|why| anyhow!("`{key}` from {source}: {why}; see `ouzel config --explain`"))?;
         self.values.insert(setting.key, Value { text, source });
@@ -201,6 +209,14 @@ mod tests {
     }
 
     #[test]
+    fn every_time_takes_units() {
+        let file = "connections.max.idle.ms = \"2m\"\noffsets.retention.minutes = \"1d\"\n";
+        let effective = load(Some(file), &[], SettingArgs::default()).expect("valid");
+        assert_eq!(effective.number("connections.max.idle.ms"), Some(120_000));
+        assert_eq!(effective.number("offsets.retention.minutes"), Some(1440));
+    }
+
+    #[test]
     fn every_file_in_the_documents_is_accepted() {
         let text = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operations.md"));
         let text = text.expect("a document of the repository");
@@ -224,6 +240,10 @@ mod tests {
                 "`log.retention.ms`, with a value like 12h",
             ),
             (load(Some("advertised.listeners = \"a\""), &[], SettingArgs::default()), "use `advertise`"),
+            (load(Some("num.io.threads = 8"), &[], SettingArgs::default()), "`shards`"),
+            (load(Some("retention.ms = 8"), &[], SettingArgs::default()), "use `log.retention.ms`"),
+            (load(Some("zookeeper.connect = \"a\""), &[], SettingArgs::default()), "`join`"),
+            (load(Some("advertised.listeners=PLAINTEXT://a:1"), &[], SettingArgs::default()), "use `advertise`"),
         ] {
             let text = format!("{:#}", result.expect_err("unknown"));
             assert!(text.contains(word) && !text.contains('\n'), "{text}");

@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
-use ouzel_client::{Client, ClientConfig};
+use anyhow::{Result, anyhow};
+use ouzel_client::{Client, ClientConfig, ClientError};
 
 use crate::args::BrokerArgs;
+use crate::profile::Port;
 
 /// Timeout of an operation: after this time, an error helps a person more than further waiting.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(15);
@@ -27,5 +28,12 @@ pub(crate) async fn connect(broker: &BrokerArgs) -> Result<Client> {
         operation_timeout: OPERATION_TIMEOUT,
         ..ClientConfig::default()
     };
-    Ok(Client::connect(broker.bootstrap.as_str(), config).await?)
+    let (addresses, source) = Port::BOOTSTRAP.choose(broker.bootstrap.as_deref(), broker.profile.as_deref())?;
+    Client::connect(addresses, config).await.map_err(|error| match error {
+        ClientError::Connect { address, reason } => anyhow!(
+            "cannot connect to {address} (from {source}): {reason}; start a broker with `ouzel serve`, or name \
+             another with --bootstrap"
+        ),
+        error => anyhow!("{error} (the address is from {source})"),
+    })
 }

@@ -1,198 +1,191 @@
-//! `ouzel consume`: prints a line for each record. This module decides where to start, when to end, and how a record is
-//! printed. The client fetches the records. Runs on the CLI's main thread.
+//! `ouzel consume`: prints records until the end that the command line asks for. The client fetches the records. Runs
+//! on the CLI's main thread.
 
+mod format;
+mod ranges;
+mod selection;
+
+use std::io::IsTerminal;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use ouzel_client::{
-    Client, ClientError, ConsumedRecord, Consumer, ConsumerConfig, GroupConsumer, GroupConsumerConfig, Offset,
-    OutOfRange, PartitionIndex, Partitions, StartAt, Subscription,
-};
-use ouzel_protocol::check_topic_name;
-use serde_json::{Value, json};
+use ouzel_client::{Client, ClientError, ConsumedRecord, GroupConsumer, GroupConsumerConfig, OutOfRange};
+use tokio::time::{Instant, timeout};
 
-use crate::args::{ConsumeArgs, FormatArg, FromArg};
 use crate::connect::{block_on, connect};
-use crate::output::Output;
+use crate::output::{Output, print_note};
+use crate::position::Position;
+use crate::record_args::ConsumeArgs;
+use format::Format;
+use ranges::Ranges;
+use selection::Selection;
+
+/// Time without a record after which a terminal is told that the command waits.
+const SILENCE: Duration = Duration::from_millis(700);
+/// Interval between two looks at the clock while no record arrives.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// Number of records between two looks at the clock while records arrive without a pause.
+const LOOK_EVERY_RECORDS: u64 = 1024;
 
 /// Reason why reading ended.
 #[derive(Debug, PartialEq, Eq)]
 enum End {
-    Counted,
+    Reached,
     TimedOut,
     Interrupted,
 }
 
-/// Prints records until there are `--count` of them, none comes within `--timeout-ms`, or Ctrl-C is pressed.
-pub(crate) fn run(mut args: ConsumeArgs, json: bool) -> Result<()> {
-    check_topic_name(&args.topic)?;
-    if args.group.is_some() && !matches!(args.from, FromArg::Earliest | FromArg::Latest) {
-        bail!(
-            "a group resumes at its committed offsets: --from earliest or latest applies to partitions without one, \
-             and `ouzel group reset-offsets` moves the offsets"
-        );
-    }
-    if matches!(args.from, FromArg::Offset(_)) && args.partition.is_none() {
-        bail!("an offset belongs to one partition: name it with --partition, or start at earliest, latest or a time");
-    }
-    if json {
-        args.format = FormatArg::Json;
-    }
-    let mut output = Output::new();
-    let (end, printed) = block_on(async {
+/// Prints records until `--count` or `--until` is reached, none comes within `--timeout-ms`, or Ctrl-C is pressed.
+pub(crate) fn run(args: &ConsumeArgs, json: bool) -> Result<()> {
+    let selection = Selection::parse(args.names.iter().chain(&args.topics))?;
+    check_group(args)?;
+    let format = Format::new(args, json, std::io::stdout().is_terminal())?;
+    let may_tell = !args.quiet && std::io::stderr().is_terminal();
+    let mut printer = Printer { args, format, output: Output::new(), printed: 0, may_tell };
+    let end = block_on(async {
         let client = connect(&args.broker).await?;
+        // A member would wait for a missing topic, but its name is probably misspelt.
+        let topics = selection.existing(&client.admin()).await?;
         let mut source = match &args.group {
-            Some(group) => member_of(&client, group, &args).await?,
-            None => Source::Alone(assigned(&client, &args).await?),
+            Some(group) => Source::Member(Box::new(member_of(&client, group, args, &selection)?)),
+            None => Source::Alone(Box::new(Ranges::start(&client, args, &selection, topics).await?)),
         };
-        let mut printed = 0;
         let end = tokio::select! {
-            end = print_records(&args, &mut source, &mut output, &mut printed) => end?,
+            end = printer.print_records(&mut source) => end?,
             // Without this handler, Ctrl-C would end the process at once, with records in the buffer and the member in
             // its group.
             _ = tokio::signal::ctrl_c() => End::Interrupted,
         };
         // `close` commits the offsets, so the records are printed first.
-        output.flush()?;
+        printer.output.flush()?;
         if let Source::Member(consumer) = source {
             consumer.close().await?;
         }
-        Ok((end, printed))
+        Ok(end)
     })?;
-    match (end, args.count) {
-        (End::TimedOut, Some(count)) => {
-            let timeout_ms = args.timeout_ms.unwrap_or_default();
-            bail!("{printed} of {count} records came from topic {}, then none for {timeout_ms} ms", args.topic)
-        }
-        _ => Ok(()),
+    if let (End::TimedOut, Some(count), Some(timeout_ms)) = (end, args.count, args.timeout_ms) {
+        bail!(
+            "{} of {count} records came from {}, then none for {timeout_ms} ms; check --from, or raise --timeout-ms",
+            printer.printed,
+            [&args.names[..], &args.topics].concat().join(", ")
+        );
     }
+    Ok(())
+}
+
+/// Refuses positions that a member of a group cannot keep to.
+fn check_group(args: &ConsumeArgs) -> Result<()> {
+    if args.group.is_none() {
+        return Ok(());
+    }
+    if args.stop().is_some() {
+        bail!(
+            "--until and --last do not work with --group, because a member's partitions can change; end with --count \
+             or --timeout-ms, or leave --group out"
+        );
+    }
+    if !matches!(args.start(), Position::EARLIEST | Position::END) {
+        bail!(
+            "a group resumes at its committed offsets: --from earliest or latest applies to partitions without one, \
+             and `ouzel group reset-offsets` moves the offsets"
+        );
+    }
+    Ok(())
+}
+
+fn member_of(client: &Client, group: &str, args: &ConsumeArgs, selection: &Selection) -> Result<GroupConsumer> {
+    let offset_reset = if args.start() == Position::EARLIEST { OutOfRange::Earliest } else { OutOfRange::Latest };
+    let config = GroupConsumerConfig { offset_reset, ..GroupConsumerConfig::new(group, selection.subscription()) };
+    Ok(client.group_consumer(config)?)
 }
 
 /// Source of the records.
-enum Source {
+enum Source<'a> {
     /// Partitions that the command line names.
-    Alone(Consumer),
+    Alone(Box<Ranges<'a>>),
     /// Partitions that the group's coordinator assigns.
     Member(Box<GroupConsumer>),
 }
 
-impl Source {
-    async fn next(&mut self) -> Result<ConsumedRecord, ClientError> {
+impl Source<'_> {
+    /// Returns the next record; `None` after the last one. Cancel-safe.
+    async fn next(&mut self) -> Result<Option<ConsumedRecord>, ClientError> {
         match self {
-            Source::Alone(consumer) => consumer.next().await,
-            Source::Member(consumer) => consumer.recv().await,
+            Source::Alone(ranges) => ranges.next().await,
+            Source::Member(consumer) => consumer.recv().await.map(Some),
         }
     }
 }
 
-async fn assigned(client: &Client, args: &ConsumeArgs) -> Result<Consumer> {
-    let mut consumer = client.consumer(ConsumerConfig::default())?;
-    let partitions = match args.partition {
-        Some(partition) => Partitions::Only(vec![PartitionIndex(partition)]),
-        None => Partitions::All,
-    };
-    let start = match args.from {
-        FromArg::Earliest => StartAt::Earliest,
-        FromArg::Latest => StartAt::Latest,
-        FromArg::Offset(offset) => StartAt::Offset(Offset(offset)),
-        FromArg::Timestamp(timestamp) => StartAt::Timestamp(timestamp),
-    };
-    consumer.assign(&args.topic, partitions, start).await?;
-    Ok(consumer)
+/// The output of one run.
+struct Printer<'a> {
+    args: &'a ConsumeArgs,
+    format: Format,
+    output: Output,
+    printed: u64,
+    /// Whether the line about waiting is still to be printed.
+    may_tell: bool,
 }
 
-async fn member_of(client: &Client, group: &str, args: &ConsumeArgs) -> Result<Source> {
-    // A member would wait for a missing topic, but its name is probably misspelt.
-    client.admin().partition_count(&args.topic).await?;
-    let offset_reset = if args.from == FromArg::Earliest { OutOfRange::Earliest } else { OutOfRange::Latest };
-    let subscription = Subscription::topics([&args.topic]);
-    let config = GroupConsumerConfig { offset_reset, ..GroupConsumerConfig::new(group, subscription) };
-    Ok(Source::Member(Box::new(client.group_consumer(config)?)))
-}
+impl Printer<'_> {
+    async fn print_records(&mut self, source: &mut Source<'_>) -> Result<End> {
+        let mut line = Vec::new();
+        while self.args.count.is_none_or(|count| self.printed < count) {
+            let at_hand = tokio::select! {
+                biased;
+                record = source.next(), if !self.printed.is_multiple_of(LOOK_EVERY_RECORDS) => record?,
+                () = std::future::ready(()) => None,
+            };
+            let record = match at_hand {
+                Some(record) => record,
+                None => match self.wait(source).await? {
+                    Ok(record) => record,
+                    Err(end) => return Ok(end),
+                },
+            };
+            line.clear();
+            self.format.append(&record, &mut line)?;
+            self.output.write(&line)?;
+            self.printed += 1;
+        }
+        Ok(End::Reached)
+    }
 
-async fn print_records(args: &ConsumeArgs, source: &mut Source, output: &mut Output, printed: &mut u64) -> Result<End> {
-    let timeout = args.timeout_ms.map(Duration::from_millis);
-    let mut line = Vec::new();
-    while args.count.is_none_or(|count| *printed < count) {
-        let at_hand = tokio::select! {
-            biased;
-            record = source.next() => Some(record?),
-            () = std::future::ready(()) => None,
-        };
-        let record = match at_hand {
-            Some(record) => record,
-            None => {
-                // No record is ready, so the reader of stdout gets everything that has come so far.
-                if output.is_dirty() {
-                    output.flush()?;
-                }
-                match timeout {
-                    None => source.next().await?,
-                    Some(timeout) => match tokio::time::timeout(timeout, source.next()).await {
-                        Ok(record) => record?,
-                        Err(_) => return Ok(End::TimedOut),
-                    },
-                }
+    /// Waits for the next record, or for the end.
+    async fn wait(&mut self, source: &mut Source<'_>) -> Result<Result<ConsumedRecord, End>> {
+        // The reader of stdout gets everything that has come so far.
+        if self.output.is_dirty() {
+            self.output.flush()?;
+        }
+        let (since, patience) = (Instant::now(), self.args.timeout_ms.map_or(Duration::MAX, Duration::from_millis));
+        loop {
+            let pause = match source {
+                Source::Alone(ranges) => ranges.update().await.map(|()| LOOK_EVERY)?,
+                // A member repeats its requests after each interruption.
+                Source::Member(_) if self.may_tell => SILENCE,
+                Source::Member(_) => Duration::MAX,
+            };
+            if let Ok(record) = timeout(pause.min(patience.saturating_sub(since.elapsed())), source.next()).await {
+                return Ok(record?.ok_or(End::Reached));
             }
-        };
-        line.clear();
-        format(&record, args, &mut line)?;
-        output.write(&line)?;
-        *printed += 1;
-    }
-    Ok(End::Counted)
-}
-
-/// Appends a record and a newline to `line`.
-fn format(record: &ConsumedRecord, args: &ConsumeArgs, line: &mut Vec<u8>) -> Result<()> {
-    let (key, value) = (record.key.as_deref(), record.value.as_deref());
-    match args.format {
-        FormatArg::Value => line.extend_from_slice(value.unwrap_or_default()),
-        FormatArg::KeyValue => {
-            line.extend_from_slice(key.unwrap_or_default());
-            line.push(b'\t');
-            line.extend_from_slice(value.unwrap_or_default());
-        }
-        FormatArg::Json => {
-            let headers = record.headers.iter().map(|header| {
-                let name = String::from_utf8_lossy(header.key.as_ref());
-                with_bytes(json!({ "name": name }), "value", header.value.as_deref())
-            });
-            let object = json!({
-                "topic": args.topic,
-                "partition": record.partition.0,
-                "offset": record.offset.0,
-                "timestamp": record.timestamp,
-                "headers": headers.collect::<Vec<_>>(),
-            });
-            serde_json::to_writer(&mut *line, &with_bytes(with_bytes(object, "key", key), "value", value))?;
+            if since.elapsed() >= patience {
+                return Ok(Err(End::TimedOut));
+            }
+            if since.elapsed() >= SILENCE && std::mem::take(&mut self.may_tell) {
+                print_note(self.waiting_line());
+            }
         }
     }
-    line.push(b'\n');
-    Ok(())
-}
 
-/// Adds bytes to an object as text. Bytes that are not UTF-8 are added in hexadecimal, with `_hex` at the end of the
-/// name, so that nothing is lost.
-fn with_bytes(mut object: Value, name: &str, bytes: Option<&[u8]>) -> Value {
-    match bytes.map(|bytes| std::str::from_utf8(bytes).map_err(|_| bytes)) {
-        None => object[name] = Value::Null,
-        Some(Ok(text)) => object[name] = text.into(),
-        Some(Err(bytes)) => {
-            object[format!("{name}_hex")] = bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>().into();
+    fn waiting_line(&self) -> &'static str {
+        if self.args.stop().is_some() {
+            "waiting for records; Ctrl-C stops"
+        } else if self.args.group.is_some() {
+            "waiting for new records; `ouzel group describe` shows the offsets of the group"
+        } else if self.printed == 0 && self.args.start() != Position::EARLIEST {
+            "waiting for new records; --from earliest reads those that are there"
+        } else {
+            "waiting for new records; --until end stops after those that are there"
         }
-    }
-    object
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn bytes_that_are_not_utf_8_are_shown_in_hexadecimal() {
-        let object = with_bytes(json!({}), "a", Some(b"tea"));
-        let object = with_bytes(with_bytes(object, "b", Some(&[0xff, 0x01])), "c", None);
-        assert_eq!(object, json!({ "a": "tea", "b_hex": "ff01", "c": null }));
     }
 }

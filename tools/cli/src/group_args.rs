@@ -3,7 +3,7 @@
 
 use clap::{ArgGroup, Args, Subcommand};
 
-use crate::units::parse_timestamp_ms;
+use crate::position::parse_time;
 
 /// `ouzel group ...`.
 #[derive(Debug, Subcommand)]
@@ -53,7 +53,7 @@ pub(crate) struct GroupResetArgs {
     #[arg(value_name = "GROUP")]
     pub(crate) group: String,
     /// Only this topic, may be repeated [default: all topics with committed offsets]
-    #[arg(long = "topic", value_name = "TOPIC")]
+    #[arg(short, long = "topic", value_name = "TOPIC")]
     pub(crate) topics: Vec<String>,
     /// To the first record that is kept
     #[arg(long)]
@@ -64,8 +64,8 @@ pub(crate) struct GroupResetArgs {
     /// To this offset, or the nearest that a partition has
     #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(u64).range(..=i64::MAX as u64))]
     pub(crate) to_offset: Option<u64>,
-    /// To the first record at or after this time, like 2026-01-01T00:00:00Z
-    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    /// To the first record at or after this time, like -1h, 2026-01-01 or 2026-01-01T00:00:00Z
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = parse_time)]
     pub(crate) to_time: Option<i64>,
     /// By this many records; a negative number moves back
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
@@ -73,10 +73,6 @@ pub(crate) struct GroupResetArgs {
     /// Apply the reset instead of only showing it
     #[arg(long)]
     pub(crate) execute: bool,
-}
-
-fn parse_time(text: &str) -> Result<i64, String> {
-    parse_timestamp_ms(text).ok_or_else(|| format!("`{text}` is not a time like 2026-01-01T00:00:00Z (RFC 3339)"))
 }
 
 #[cfg(test)]

@@ -3,20 +3,28 @@
 use anyhow::{Context, Result, bail};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt};
 
-/// Reads the next line into `line`, without its newline. Returns false at the end. The last line needs no newline.
+/// Reads the next line into `line`, without its separator. Returns false at the end. The last line needs no separator.
 pub(crate) async fn next_line(
     source: impl AsyncBufRead + Unpin,
     line: &mut Vec<u8>,
+    separator: &[u8],
     line_bytes_max: u64,
 ) -> Result<bool> {
     line.clear();
-    let bytes = source.take(line_bytes_max + 1).read_until(b'\n', line).await.context("cannot read stdin")?;
-    if line.last() == Some(&b'\n') {
-        line.pop();
-    } else if bytes as u64 > line_bytes_max {
-        bail!("a line of stdin is longer than {line_bytes_max} bytes, the most a batch can hold");
+    let mut source = source.take(line_bytes_max + separator.len() as u64);
+    let last = *separator.last().expect("a separator is not empty");
+    while source.read_until(last, line).await.context("cannot read stdin")? > 0 {
+        if line.ends_with(separator) {
+            line.truncate(line.len() - separator.len());
+            return Ok(true);
+        }
     }
-    Ok(bytes > 0)
+    if line.len() as u64 > line_bytes_max {
+        bail!(
+            "a line of stdin is longer than {line_bytes_max} bytes, the most a batch can hold; check --record-separator"
+        );
+    }
+    Ok(!line.is_empty())
 }
 
 /// Splits a line into key and value at the first separator; `None` if there is no separator.
@@ -43,7 +51,7 @@ mod tests {
             for piece_bytes in 1..=text.len().max(1) {
                 let mut source = BufReader::with_capacity(piece_bytes, text);
                 let (mut line, mut lines) = (Vec::new(), Vec::new());
-                while next_line(&mut source, &mut line, 4).await.expect("a line") {
+                while next_line(&mut source, &mut line, b"\n", 4).await.expect("a line") {
                     lines.push(line.clone());
                 }
                 assert_eq!(lines, expected, "{piece_bytes}");
@@ -54,7 +62,7 @@ mod tests {
     #[tokio::test]
     async fn an_endless_line_is_refused_before_it_fills_the_memory() {
         let mut line = Vec::new();
-        let error = next_line(&[b'x'; 1000][..], &mut line, 100).await.expect_err("too long");
+        let error = next_line(&[b'x'; 1000][..], &mut line, b"\n", 100).await.expect_err("too long");
         assert!(error.to_string().contains("100 bytes"), "{error}");
         assert_eq!(line.len(), 101);
     }

@@ -3,7 +3,8 @@
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `args`, `cluster_args`, `group_args` | Define commands, flags and their help. |
+//! | `args`, `cluster_args`, `group_args`, `record_args` | Define commands, flags and their help. |
+//! | `profile`, `connect` | Choose a broker, and connect to it. |
 //! | `serve`, `notify`, `watchdog` | Run a broker, and report its state to systemd. |
 //! | `config`, `settings` | Combine flags, environment and file into settings, and print them. |
 //! | `topic`, `group`, `cluster`, `produce`, `consume` | Run commands against a broker. |
@@ -25,6 +26,7 @@ mod connect;
 mod console_client;
 mod consume;
 mod doctor;
+mod escapes;
 mod group;
 mod group_args;
 mod inspect;
@@ -33,10 +35,13 @@ mod logging;
 mod man;
 mod notify;
 mod output;
+mod position;
 mod printable;
 #[cfg(test)]
 mod printed_commands;
 mod produce;
+mod profile;
+mod record_args;
 mod refusal;
 mod serve;
 mod settings;
@@ -47,9 +52,7 @@ mod watchdog;
 
 use std::process::ExitCode;
 
-use clap::Parser;
-
-use crate::args::{Cli, Command, bootstrap_behind_command};
+use crate::args::{Cli, Command};
 use crate::cluster_args::ClusterCommand;
 
 /// Threads often free batches that another thread has allocated. mimalloc has a heap for each thread, so they do not
@@ -58,13 +61,18 @@ use crate::cluster_args::ClusterCommand;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let cli = match Cli::try_parse_from(bootstrap_behind_command(std::env::args_os())) {
+    let words: Vec<_> = std::env::args_os().collect();
+    if words.get(1).is_some_and(|word| word == completions::NAMES_COMMAND) {
+        return completions::print_names(&words[1..]);
+    }
+    let cli = match Cli::from_words(&words) {
         Ok(cli) => cli,
-        Err(error) => return refusal::report_usage(&error),
+        Err(error) => return refusal::report_usage(&error, &words),
     };
+    let json = cli.global.json;
     match run(cli) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => refusal::report(&error),
+        Err(error) => refusal::report(&error, json),
     }
 }
 
@@ -76,9 +84,10 @@ fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Cluster(ClusterCommand::Try(args)) => cluster::trial::run(&args, cli.global.json),
         Command::Topic(asking) => topic::run(asking.command, &asking.broker, cli.global.json),
         Command::Produce(args) => produce::run(&args, cli.global.json),
-        Command::Consume(args) => consume::run(args, cli.global.json),
+        Command::Consume(args) => consume::run(&args, cli.global.json),
+        Command::Profile(command) => profile::run(command, cli.global.json),
         Command::Group(asking) => group::run(asking.command, &asking.broker, cli.global.json),
-        Command::Cluster(ClusterCommand::Status(port)) => cluster::status(&port.admin, cli.global.json),
+        Command::Cluster(ClusterCommand::Status(port)) => cluster::status(&port.address()?, cli.global.json),
         Command::Top(args) => top::run(&args, cli.global.json),
         Command::Bench(command) => bench::run(command, cli.global.json),
         Command::Inspect(args) => inspect::run(&args, cli.global.json),

@@ -48,6 +48,12 @@ pub(crate) fn print_line(text: &str) -> Result<()> {
     output.flush()
 }
 
+/// Prints a line on stderr. The line may quote a name that a stranger has chosen.
+pub(crate) fn print_note(text: &str) {
+    // If stderr is closed, there is no place to report that.
+    let _ = writeln!(std::io::stderr(), "{}", printable(text));
+}
+
 /// Prints one object as one line of JSON.
 pub(crate) fn print_json<T: Serialize>(value: &T) -> Result<()> {
     print_line(&serde_json::to_string(value)?)

@@ -89,7 +89,10 @@ fn in_shell(text: &str) -> impl Iterator<Item = String> {
 /// correct.
 fn judge(place: &str, line: &str) -> Option<String> {
     let end = ENDS.iter().filter_map(|end| line.find(end)).min().unwrap_or(line.len());
-    let words = line[..end].split_whitespace().filter(|word| *word != "...");
+    let line = line[..end].split('\'').enumerate();
+    // A text in quotes is one word.
+    let words = line.flat_map(|(at, part)| if at % 2 == 1 { vec![part] } else { part.split_whitespace().collect() });
+    let words = words.filter(|word| *word != "...");
     let words: Vec<String> = words.map(filled_in).collect();
     // The ready line of a broker is no command.
     if words.get(1).is_some_and(|word| word == "ready") {

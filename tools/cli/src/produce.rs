@@ -1,29 +1,31 @@
 //! `ouzel produce`: sends each line of stdin as a record. This module turns lines into records, and reports lines that
 //! are refused or have to wait. The client does batching, order and retries.
 
+mod input;
+
 use std::io::IsTerminal;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use indicatif::{ProgressBar, ProgressStyle};
-use ouzel_client::{ClientError, Delivery, PartitionIndex, Producer, ProducerConfig, Record};
+use ouzel_client::{ClientError, Delivery, PartitionIndex, Producer, ProducerConfig, Record, RecordMetadata};
 use ouzel_protocol::check_topic_name;
+use ouzel_protocol::limits::BATCH_BYTES_MAX;
 use serde_json::json;
-use tokio::io::BufReader;
 use tokio::sync::mpsc;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::args::ProduceArgs;
 use crate::connect::{block_on, connect};
-use crate::lines::{next_line, split_key};
-use crate::output::print_json;
-use crate::printable::printable;
+use crate::lines::split_key;
+use crate::output::{print_json, print_line, print_note};
+use crate::record_args::ProduceArgs;
+use crate::refusal::explained;
+use crate::units::{exact_bytes, human_bytes};
+use input::{Input, name_of, unit_of};
 
-/// Most bytes that are read from stdin at once.
-const READ_BYTES: usize = 256 * 1024;
-/// Longest line, in bytes. A batch cannot be longer.
-const LINE_BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// Most records whose offsets `--verbose` has yet to print.
+const UNPRINTED_MAX: usize = 64 * 1024;
 /// Number of lines between two updates of the progress line.
 const DRAW_EVERY: u64 = 4096;
 /// Delivery timeout. It is so long that the user decides how long lines wait for a full disk or an unreachable broker.
@@ -38,98 +40,145 @@ const SETTLE_MAX: Duration = Duration::from_secs(5);
 /// The number of a refused line, and the reason.
 type Refusal = (u64, ClientError);
 
-/// Sends every line and waits until all are acknowledged.
+/// The number of records that were sent, and the bytes of their keys and values.
+#[derive(Default)]
+struct Sent {
+    records: u64,
+    bytes: u64,
+}
+
+/// Sends every record, waits until all are acknowledged, and prints a summary.
 pub(crate) fn run(args: &ProduceArgs, json: bool) -> Result<()> {
-    check_topic_name(&args.topic)?;
-    let sent = block_on(send(args))?;
+    let (topic, started) = (args.topic(), Instant::now());
+    check_topic_name(topic)?;
+    let Sent { records, bytes } = block_on(send(args, json))?;
     if json {
-        return print_json(&json!({ "topic": args.topic, "records": sent }));
+        return print_json(&json!({ "topic": topic, "records": records, "bytes": bytes }));
+    }
+    if !args.quiet {
+        let (plural, seconds) = (if records == 1 { "" } else { "s" }, started.elapsed().as_secs_f64());
+        print_note(&format!("sent {records} record{plural} ({}) to {topic} in {seconds:.2} s", human_bytes(bytes)));
     }
     Ok(())
 }
 
-async fn send(args: &ProduceArgs) -> Result<u64> {
+async fn send(args: &ProduceArgs, json: bool) -> Result<Sent> {
     let client = connect(&args.broker).await?;
     // Refuses an unknown topic before the first line is read, so that an interactive user learns of it before typing.
-    let topic = client.admin().describe_topic(&args.topic).await?;
+    let topic = client.admin().describe_topic(args.topic()).await?;
     let partition = args.partition.map(PartitionIndex);
     if let Some(partition) = partition
         && partition.0 as usize >= topic.partitions.len()
     {
         let count = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
-        return Err(ClientError::UnknownPartition { topic: args.topic.clone(), partition, count }.into());
+        return Err(ClientError::UnknownPartition { topic: topic.name, partition, count }.into());
     }
+    let limit = topic.configs.iter().find(|(key, ..)| key == "max.message.bytes");
+    let limit = limit.and_then(|(_, value, _)| value.parse().ok()).unwrap_or(BATCH_BYTES_MAX);
     let producer = client.producer(ProducerConfig {
         acks: args.acks,
         compression: args.compression,
         idempotence: !args.no_idempotence,
         delivery_timeout: DELIVERY_TIMEOUT,
+        // Small records must not add up to a batch that the topic refuses.
+        batch_bytes: (limit / 2).clamp(1, ProducerConfig::default().batch_bytes),
+        buffer_bytes: ProducerConfig::default().buffer_bytes.max(limit),
         ..ProducerConfig::default()
     })?;
 
-    let bar = progress_bar();
+    let bar = progress_bar(args);
     let (refusals, mut refused) = mpsc::channel(1);
+    let (deliveries, unprinted) = mpsc::channel(UNPRINTED_MAX);
+    let printing = tokio::spawn(print_offsets(topic.name, unprinted, json));
     let outcome = tokio::select! {
         biased;
         Some(refusal) = refused.recv() => Err(refusal),
-        sent = send_lines(args, &producer, &bar, refusals) => Ok(sent),
-        () = tell_of_obstacles(&producer, &bar) => unreachable!("it looks for ever"),
-    };
-    let refusal = match outcome {
-        Ok(Ok(sent)) => {
-            bar.finish_and_clear();
-            return Ok(sent);
-        }
-        // The last flush may fail before the refused line is known.
-        Ok(Err(error)) => match timeout(SETTLE_MAX, refused.recv()).await {
-            Ok(Some(refusal)) => refusal,
-            _ => return Err(error),
-        },
-        Err(refusal) => refusal,
+        sent = send_records(args, &producer, &bar, refusals, deliveries) => Ok(sent),
+        () = tell_of_obstacles(&producer, &bar, json) => unreachable!("it looks for ever"),
     };
     bar.finish_and_clear();
-    Err(stopped_at(refusal, producer).await)
+    let error = match outcome {
+        Ok(Ok(sent)) => return printing.await?.map(|()| sent),
+        // The last flush may fail before the refused line is known.
+        Ok(Err(error)) => match timeout(SETTLE_MAX, refused.recv()).await {
+            Ok(Some(refusal)) => stopped_at(args, refusal, limit, producer).await,
+            _ => error,
+        },
+        Err(refusal) => stopped_at(args, refusal, limit, producer).await,
+    };
+    // The offsets of the acknowledged records come before the error.
+    let _ = timeout(SETTLE_MAX, printing).await;
+    Err(error)
 }
 
-/// Reads and sends all lines of stdin, and waits until they are acknowledged.
-async fn send_lines(
+/// Reads and sends all records, and waits until they are acknowledged.
+async fn send_records(
     args: &ProduceArgs,
     producer: &Producer,
     bar: &ProgressBar,
     refusals: mpsc::Sender<Refusal>,
-) -> Result<u64> {
-    let mut stdin = BufReader::with_capacity(READ_BYTES, tokio::io::stdin());
-    let mut line = Vec::new();
-    let mut sent: u64 = 0;
-    while next_line(&mut stdin, &mut line, LINE_BYTES_MAX).await? {
-        let number = sent + 1;
-        let mut record = Record::to(&args.topic);
-        record.partition = args.partition.map(PartitionIndex);
-        record = match &args.key_separator {
-            None => record.value(&line),
+    deliveries: mpsc::Sender<Delivery>,
+) -> Result<Sent> {
+    let headers: Vec<_> = args.headers.iter().map(|text| parse_header(text)).collect();
+    let (partition, key) = (args.partition.map(PartitionIndex), args.key.as_deref().map(str::as_bytes));
+    let blank = Record { partition, key, headers: &headers, ..Record::to(args.topic()) };
+    let (mut input, mut line, mut sent) = (Input::new(args), Vec::new(), Sent::default());
+    while input.next(&mut line).await? {
+        let number = sent.records + 1;
+        let mut record = match &args.key_separator {
+            None => blank.value(&line),
             Some(separator) => {
-                let Some((key, value)) = split_key(&line, separator.as_bytes()) else {
+                let Some((key, value)) = split_key(&line, separator) else {
                     // The producer delivers the lines before this one, then the command fails.
                     producer.flush().await?;
-                    bail!("line {number} has no key separator `{separator}`; the {sent} lines before it were sent");
+                    let (name, separator) = (name_of(args, number), separator.escape_ascii());
+                    bail!("{name} has no key separator `{separator}`; the {} before it were sent", sent.records);
                 };
-                record.key(key).value(value)
+                blank.key(key).value(value)
             }
         };
-        let delivery = producer.enqueue(record).await.with_context(|| format!("cannot send line {number}"))?;
-        if delivery.opens_batch() {
-            tokio::spawn(watch(delivery, number, refusals.clone()));
+        if args.tombstone || args.empty_as_tombstone {
+            record.value.take_if(|value| value.is_empty());
         }
-        sent = number;
-        if sent.is_multiple_of(DRAW_EVERY) {
-            bar.set_position(sent);
+        let delivery =
+            producer.enqueue(record).await.with_context(|| format!("cannot send {}", name_of(args, number)))?;
+        if delivery.opens_batch() {
+            tokio::spawn(watch(delivery.clone(), number, refusals.clone()));
+        }
+        if args.verbose {
+            // If stdout is closed, the remaining records are still sent.
+            let _ = deliveries.send(delivery).await;
+        }
+        sent.records = number;
+        sent.bytes += (record.key.unwrap_or_default().len() + record.value.unwrap_or_default().len()) as u64;
+        if number.is_multiple_of(DRAW_EVERY) {
+            bar.set_position(number);
             // Lets the other futures run, which report refusals and obstacles. Lines may arrive without a pause.
             yield_now().await;
         }
     }
-    bar.set_position(sent);
+    bar.set_position(sent.records);
     producer.flush().await?;
     Ok(sent)
+}
+
+/// Splits a header at its first `=`, as kcat does, or `:`, as rpk does.
+fn parse_header(text: &str) -> (&str, Option<&[u8]>) {
+    text.split_once(['=', ':']).map_or((text, None), |(name, value)| (name, Some(value.as_bytes())))
+}
+
+/// Prints the partition and the offset of each acknowledged record, in the order of the input.
+async fn print_offsets(topic: String, mut deliveries: mpsc::Receiver<Delivery>, json: bool) -> Result<()> {
+    while let Some(delivery) = deliveries.recv().await {
+        let Ok(RecordMetadata { partition, offset, durability, .. }) = delivery.await else { continue };
+        let line = match durability.map(|_| offset.0) {
+            offset if json => json!({ "topic": topic, "partition": partition.0, "offset": offset }).to_string(),
+            Some(offset) => format!("{topic} partition {partition} offset {offset}"),
+            None => format!("{topic} partition {partition} offset unknown"),
+        };
+        print_line(&line)?;
+    }
+    Ok(())
 }
 
 /// Waits for a batch, and reports its first line if the batch is refused.
@@ -141,26 +190,37 @@ async fn watch(delivery: Delivery, line: u64, refusals: mpsc::Sender<Refusal>) {
 }
 
 /// Waits for the lines in flight. Returns an error that names the refused line and counts the others.
-async fn stopped_at((line, reason): Refusal, producer: Producer) -> anyhow::Error {
+async fn stopped_at(args: &ProduceArgs, (number, reason): Refusal, limit: usize, producer: Producer) -> anyhow::Error {
     // An error of this flush only repeats the refusal.
     let _ = timeout(SETTLE_MAX, producer.flush()).await;
     let status = producer.status();
+    let reason = match &reason {
+        ClientError::BatchTooLarge { topic, bytes, .. } => format!(
+            "{reason} of {limit}; use --compression, or raise the limit with `ouzel topic alter {topic} --config \
+             max.message.bytes={}`",
+            exact_bytes(bytes.next_power_of_two() as u64)
+        ),
+        reason => explained(reason),
+    };
     anyhow!(
-        "line {line} was refused: {reason}; lines acknowledged: {}, refused: {}",
+        "{} was refused: {reason}; {}s acknowledged: {}, refused: {}",
+        name_of(args, number),
+        unit_of(args),
         status.acknowledged,
         status.failed
     )
 }
 
 /// Prints why lines have to wait, once for each interruption.
-async fn tell_of_obstacles(producer: &Producer, bar: &ProgressBar) {
+async fn tell_of_obstacles(producer: &Producer, bar: &ProgressBar, json: bool) {
     let mut since = None;
     let mut is_told = false;
     loop {
         match producer.status().obstacle {
             None => (since, is_told) = (None, false),
             Some(obstacle) if !is_told && since.get_or_insert_with(Instant::now).elapsed() >= SILENCE => {
-                bar.suspend(|| eprintln!("waiting until this error clears: {}", printable(&obstacle.to_string())));
+                let line = format!("waiting until this error clears: {obstacle}");
+                bar.suspend(|| print_note(&if json { json!({ "warning": line }).to_string() } else { line }));
                 is_told = true;
             }
             Some(_) => {}
@@ -171,9 +231,8 @@ async fn tell_of_obstacles(producer: &Producer, bar: &ProgressBar) {
 
 /// Returns a progress line on stderr that counts lines. It is hidden if stderr is not a terminal, or if a user types
 /// the lines.
-fn progress_bar() -> ProgressBar {
-    if std::io::stdin().is_terminal() {
-        // A user types the lines.
+fn progress_bar(args: &ProduceArgs) -> ProgressBar {
+    if args.verbose || args.quiet || std::io::stdin().is_terminal() {
         return ProgressBar::hidden();
     }
     let bar = ProgressBar::new_spinner();

@@ -40,8 +40,8 @@ use crate::args::TopArgs;
 pub(crate) fn run(args: &TopArgs, is_json: bool) -> Result<()> {
     let interval = Duration::from_millis(args.interval_ms);
     if args.once || is_json || !std::io::stdout().is_terminal() {
-        once::run(&args.port.admin, interval, is_json)
+        once::run(&args.port.address()?, interval, is_json)
     } else {
-        live::run(&args.port.admin, interval)
+        live::run(&args.port.address()?, interval)
     }
 }

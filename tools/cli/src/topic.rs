@@ -2,46 +2,71 @@
 //! decides which requests are legal. Runs on the CLI's main thread.
 
 use std::collections::BTreeMap;
-use std::time::UNIX_EPOCH;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use ouzel_broker_core::metadata::internal::is_internal;
-use ouzel_client::{Admin, ErrorCode, NewTopic, Replicas, TopicChange};
+use ouzel_client::{Admin, ClientError, ErrorCode, NewTopic, Replicas, TopicChange};
 use ouzel_protocol::native::{DescribeTopicResponse, DescribedPartition};
 use ouzel_protocol::{PartitionIndex, check_topic_name};
 use serde_json::{Map, Value, json};
 
-use crate::args::{BrokerArgs, TopicAlterArgs, TopicCommand, TopicCreateArgs, TopicDeleteArgs};
+use crate::args::{BrokerArgs, TopicAlterArgs, TopicCommand, TopicCreateArgs};
 use crate::connect::{block_on, connect};
 use crate::output::{listed, print_json, print_line, table};
+use crate::position::now_ms;
+use crate::refusal::{explained, is_broken_pipe};
 use crate::units::{human_age, human_bytes};
 
 pub(crate) fn run(command: TopicCommand, broker: &BrokerArgs, json: bool) -> Result<()> {
     // Arguments that no broker could accept are refused without a connection.
     match &command {
         TopicCommand::List => {}
-        TopicCommand::Create(args) => check_topic_name(&args.topic)?,
+        TopicCommand::Create(args) => args.topics.iter().try_for_each(|topic| check_name(topic))?,
         TopicCommand::Alter(args) => check_topic_name(&args.topic)?,
         TopicCommand::Describe(args) => check_topic_name(&args.topic)?,
-        TopicCommand::Delete(args) => check_delete(args)?,
+        TopicCommand::Delete(args) => args.topics.iter().try_for_each(|topic| check_delete(topic, args.force))?,
     }
     block_on(async {
         let admin = connect(broker).await?.admin();
         match command {
             TopicCommand::List => list(&admin, json).await,
-            TopicCommand::Create(args) => create(&admin, args, json).await,
+            TopicCommand::Create(args) => for_each(&args.topics, |name| create(&admin, name, &args, json)).await,
             TopicCommand::Describe(args) => describe(&admin, &args.topic, json).await,
             TopicCommand::Alter(args) => alter(&admin, args, json).await,
-            TopicCommand::Delete(args) => delete(&admin, &args.topic, json).await,
+            TopicCommand::Delete(args) => for_each(&args.topics, |name| delete(&admin, name, json)).await,
         }
     })
 }
 
+/// Changes each topic. A topic that the broker refuses does not keep the others from being changed.
+async fn for_each<'a, F: Future<Output = Result<()>>>(
+    topics: &'a [String],
+    change: impl Fn(&'a str) -> F,
+) -> Result<()> {
+    let mut refusals = Vec::new();
+    for topic in topics {
+        let Err(error) = change(topic).await else { continue };
+        match error.downcast_ref() {
+            Some(ClientError::UnknownTopic { .. }) => {
+                refusals.push(format!("topic {topic} does not exist; see `ouzel topic list`"));
+            }
+            Some(refusal @ ClientError::Topic { .. }) => refusals.push(explained(refusal)),
+            _ if is_broken_pipe(&error) => {}
+            _ => return Err(error),
+        }
+    }
+    ensure!(refusals.is_empty(), "{}", refusals.join("; "));
+    Ok(())
+}
+
+fn check_name(topic: &str) -> Result<()> {
+    check_topic_name(topic).with_context(|| format!("invalid name `{topic}`"))
+}
+
 /// Refuses to delete one of the broker's own topics without `--force`.
-fn check_delete(args: &TopicDeleteArgs) -> Result<()> {
-    check_topic_name(&args.topic)?;
-    if is_internal(&args.topic) && !args.force {
-        let topic = &args.topic;
+fn check_delete(topic: &str, force: bool) -> Result<()> {
+    check_name(topic)?;
+    if is_internal(topic) && !force {
         bail!(
             "topic {topic} is internal, and deleting it deletes all groups and their offsets; to delete it anyway: \
              `ouzel topic delete {topic} --force`"
@@ -67,27 +92,27 @@ async fn list(admin: &Admin, json: bool) -> Result<()> {
     print_line(&table(&["topic", "partitions", "id"], &[1], rows))
 }
 
-async fn create(admin: &Admin, args: TopicCreateArgs, json: bool) -> Result<()> {
-    let mut topic = NewTopic::named(&args.topic);
+async fn create(admin: &Admin, name: &str, args: &TopicCreateArgs, json: bool) -> Result<()> {
+    let mut topic = NewTopic::named(name);
     if let Some(partitions) = args.partitions {
         topic = topic.partitions(partitions);
     }
     if let Some(replication_factor) = args.replication_factor {
         topic = topic.replication_factor(replication_factor);
     }
-    for (key, value) in args.configs {
+    for (key, value) in &args.configs {
         topic = topic.config(key, value);
     }
     match admin.create_topic(topic).await {
         Ok(topic_id) if json => {
-            print_json(&json!({ "topic": args.topic, "topic_id": topic_id.to_string(), "created": true }))
+            print_json(&json!({ "topic": name, "topic_id": topic_id.to_string(), "created": true }))
         }
-        Ok(topic_id) => print_line(&format!("created topic {} ({topic_id})", args.topic)),
+        Ok(topic_id) => print_line(&format!("created topic {name} ({topic_id})")),
         Err(error) if args.if_not_exists && error.code() == Some(ErrorCode::TopicAlreadyExists) => {
             if json {
-                return print_json(&json!({ "topic": args.topic, "created": false }));
+                return print_json(&json!({ "topic": name, "created": false }));
             }
-            print_line(&format!("topic {} already exists", args.topic))
+            print_line(&format!("topic {name} already exists"))
         }
         Err(error) => Err(error.into()),
     }
@@ -105,7 +130,7 @@ async fn describe(admin: &Admin, name: &str, json: bool) -> Result<()> {
     }
     let policy = topic.configs.iter().find(|(key, ..)| key == "cleanup.policy").map_or("", |(_, value, _)| value);
     let is_compacted = policy.split(',').any(|part| part == "compact");
-    let now_ms = UNIX_EPOCH.elapsed().map_or(0, |elapsed| elapsed.as_millis() as i64);
+    let now_ms = now_ms();
     let age = |ms: Option<i64>| {
         let age_ms = ms.and_then(|ms| u64::try_from(now_ms - ms).ok());
         age_ms.map_or_else(|| "-".to_string(), |ms| human_age(ms).split(' ').next().unwrap_or_default().to_string())

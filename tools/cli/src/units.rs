@@ -12,12 +12,20 @@ pub(crate) fn parse_timestamp_ms(text: &str) -> Option<i64> {
     i64::try_from(time.unix_timestamp_nanos() / 1_000_000).ok()
 }
 
+/// Formats milliseconds since 1970 with a fixed width, in UTC. A time outside the calendar stays a number.
+pub(crate) fn rfc_3339(ms: i64) -> String {
+    let Ok(time) = OffsetDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000) else { return ms.to_string() };
+    let (hour, minute, second, milli) = time.to_hms_milli();
+    format!("{}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z", time.date())
+}
+
 /// Formats a number of bytes in a unit that is easy to read, such as `1.5 KiB`.
 pub(crate) fn human_bytes(bytes: u64) -> String {
     const UNITS: &[&str] = &["B", "KiB", "MiB", "GiB", "TiB"];
     let mut value = bytes as f64;
     let mut unit = 0;
-    while value >= 1024.0 && unit + 1 < UNITS.len() {
+    // The unit is chosen for the rounded value, which must not be 1024.0.
+    while value >= 1023.95 && unit + 1 < UNITS.len() {
         value /= 1024.0;
         unit += 1;
     }
@@ -44,7 +52,7 @@ pub(crate) fn human_age(ms: u64) -> String {
 
 /// Formats a rate per second: as a whole number, but with one decimal below 10.
 pub(crate) fn human_rate(per_s: f64) -> String {
-    if per_s == 0.0 || per_s >= 10.0 { format!("{per_s:.0}") } else { format!("{per_s:.1}") }
+    if per_s == 0.0 || per_s >= 9.95 { format!("{per_s:.0}") } else { format!("{per_s:.1}") }
 }
 
 #[cfg(test)]
@@ -56,12 +64,14 @@ mod tests {
         assert_eq!(parse_timestamp_ms("1970-01-01T00:00:01Z"), Some(1000));
         assert_eq!(parse_timestamp_ms("1970-01-01T01:00:00.5+01:00"), Some(500));
         assert_eq!(parse_timestamp_ms("1970-01-01"), None);
+        assert_eq!(rfc_3339(61_020), "1970-01-01T00:01:01.020Z");
     }
 
     #[test]
     fn bytes_are_shown_in_a_readable_unit() {
         assert_eq!(human_bytes(0), "0 B");
         assert_eq!(human_bytes(1023), "1023 B");
+        assert_eq!([(1 << 20) - 1, (1 << 30) - 1].map(human_bytes), ["1.0 MiB", "1.0 GiB"]);
         assert_eq!(human_bytes(1536), "1.5 KiB");
         assert_eq!(human_bytes(1 << 30), "1.0 GiB");
     }

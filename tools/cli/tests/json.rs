@@ -13,7 +13,8 @@ fn object(line: &str) -> Value {
 }
 
 /// Returns one run of every command that ends by itself: the words that name the command, and its arguments. In this
-/// order, each command finds the topics, records and groups that it needs. `admin.rs` tests `cluster try --json`.
+/// order, each command finds the topics, records and groups that it needs. `admin.rs` tests `cluster try --json`,
+/// and `round_trip.rs` the commands that change profiles.
 fn runs(broker: &Broker, data_dir: &str, place: &str) -> Vec<(&'static str, Vec<String>)> {
     let ask = ["--bootstrap", &broker.native];
     let apart = [&["--data-dir", place, "--shards", "1"], SMALL].concat();
@@ -39,6 +40,7 @@ fn runs(broker: &Broker, data_dir: &str, place: &str) -> Vec<(&'static str, Vec<
         of("bench e2e", &["--records", "100"], &ask),
         of("bench hold", &["--kind", "idle", "--connections", "1", "--seconds", "0.1"], &ask),
         of("bench verify", &["--rounds", "1", "--shards", "1", "--data-dir", place], &[]),
+        of("profile list", &[], &[]),
         of("inspect", &[data_dir], &[]),
         of("config", &[], &apart),
         of("doctor", &[], &apart),
@@ -57,6 +59,7 @@ fn every_command_takes_json_and_prints_objects() {
     let runs = runs(&broker, data_dir, place);
 
     let mut tried: Vec<&str> = runs.iter().map(|(name, _)| *name).chain(["serve", "cluster try"]).collect();
+    tried.extend(["profile set", "profile use", "profile delete"]);
     tried.sort_unstable();
     let all: Vec<String> = commands().iter().map(|words| words.join(" ")).collect();
     let is_leaf = |name: &&String| !all.iter().any(|other| other.starts_with(&format!("{name} ")));

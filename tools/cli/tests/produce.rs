@@ -65,6 +65,7 @@ fn an_unreachable_broker_is_waited_for_and_reported_once() {
     stdin.write_all(b"after\n").expect("it reads");
     drop(stdin);
     assert!(child.wait().expect("it ends").success());
+    assert!(errors.next().expect("a summary").expect("text").starts_with("sent 3 records (20 B) to orders in "));
     assert_eq!(errors.next().transpose().expect("text"), None, "it is said once");
     let read = broker.stdout(&["consume", "orders", "--from", "earliest", "--count", "3"]);
     assert_eq!(read, "before\nmeanwhile\nafter\n");

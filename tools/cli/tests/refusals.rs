@@ -17,7 +17,10 @@ fn invalid_arguments_are_refused_with_a_hint() {
         (&["topic", "create"], "<TOPIC>"),
         (&["topic", "create", "orders", "--partitions", "0"], "--partitions"),
         (&["consume", "orders", "--from", "yesterday"], "RFC 3339"),
-        (&["consume", "orders", "--from", "17"], "--partition"),
+        (&["consume", "orders", "--format", "%x"], "`%x` is not a field"),
+        (&["consume", "orders", "--format", "yaml"], "key-value"),
+        (&["consume", "orders", "--group", "g", "--last", "1"], "--timeout-ms"),
+        (&["consume", "*"], "regular expression"),
         (&["bench", "produce", "--rate", "0"], "--rate"),
         (&["top", "--bootstrap", "127.0.0.1:9192"], "--bootstrap"),
         (&["topic", "delete", "__consumer_offsets"], "`ouzel topic delete __consumer_offsets --force`"),
@@ -70,12 +73,13 @@ fn an_unreachable_broker_is_named() {
 }
 
 #[test]
-fn the_kafka_port_refuses_native_clients_and_names_their_port() {
-    let directory = directory();
-    let broker = Broker::start(directory.path(), &["--shards", "1"]);
-    let kafka = broker.ready.split(' ').find_map(|word| word.strip_prefix("kafka=")).expect("an address");
-    assert_refused(&run(&["topic", "list", "--bootstrap", kafka]), &["Kafka's clients", &broker.native]);
-    broker.stop();
+fn errors_are_objects_with_json() {
+    for (flag, code) in [("--bogus", 2), ("--bootstrap=127.0.0.1:1", 1)] {
+        let output = run(&["topic", "list", flag, "--json"]);
+        let error: serde_json::Value = serde_json::from_slice(&output.stderr).expect("one object");
+        assert!(error["error"].is_string() && output.stdout.is_empty(), "{error}");
+        assert_eq!(output.status.code(), Some(code));
+    }
 }
 
 #[test]
@@ -129,10 +133,18 @@ fn unknown_names_and_values_are_refused_with_a_hint() {
     }
     assert_refused(&broker.produce(&["nothing"], "a\n"), &["nothing", "ouzel topic create"]);
     broker.stdout(&["topic", "create", "orders", "--partitions", "2"]);
-    assert_refused(&broker.run(&["topic", "create", "orders"]), &["orders"]);
+    let again = broker.run(&["topic", "create", "orders", "more", "-c", "segment.bytes=64MiB"]);
+    assert_refused(&again, &["error: topic orders already exists; ", "--if-not-exists"]);
+    assert_eq!(broker.json(&["topic", "describe", "more"])["configs"]["segment.bytes"], "67108864");
+    assert_refused(&broker.run(&["consume", "orders", "--from", "17"]), &["17", "ends at 0", "--from earliest"]);
+    assert_refused(&broker.run(&["consume", "ord*"]), &["no topic matches `ord*`"]);
+    assert_refused(&broker.run(&["group", "describe", "nobody"]), &["nobody", "`ouzel group list`"]);
     assert_refused(&broker.run(&["topic", "create", "t", "--config", "retention.weeks=1"]), &["retention.weeks"]);
     assert_refused(&broker.run(&["topic", "create", "t", "--config", "ouzel.durability=maybe"]), &["maybe"]);
-    assert_refused(&broker.run(&["topic", "alter", "orders", "--partitions", "1"]), &["orders"]);
+    assert_refused(
+        &broker.run(&["topic", "alter", "orders", "--partitions", "1"]),
+        &["error: topic orders currently has 2"],
+    );
     assert_refused(&broker.run(&["consume", "orders", "--partition", "7"]), &["partition 7"]);
     assert_refused(&broker.produce(&["orders", "--partition", "7"], "a\n"), &["partition 7"]);
     assert_refused(&broker.produce(&["orders", "--key-separator", ":"], "a:b\nc\n"), &["line 2", "`:`"]);

@@ -1,6 +1,12 @@
 //! From a line of stdin to a line of stdout, through a real broker, with and without a `kill -9` in between.
 
 mod common;
+#[path = "round_trip/finding.rs"]
+mod finding;
+#[path = "round_trip/records.rs"]
+mod records;
+#[path = "common/terminal.rs"]
+mod terminal;
 
 use std::collections::BTreeSet;
 use std::process::Command;

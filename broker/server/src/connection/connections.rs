@@ -80,8 +80,13 @@ pub(crate) struct ConnectionOpen {
 }
 
 impl ConnectionOpen {
-    /// Adds the connection to [`Connections::all`].
-    pub(crate) fn serves(&self, connection: &Rc<Connection>) {
+    /// Adds the connection to [`Connections::all`], and counts it for its protocol.
+    pub(crate) fn serves(&mut self, connection: &Rc<Connection>) {
+        if connection.protocol != self.protocol {
+            let meter = &self.connections.state.meter;
+            meter.connection_closed(std::mem::replace(&mut self.protocol, connection.protocol));
+            meter.connection_opened(self.protocol);
+        }
         self.connections.open.borrow_mut().insert(self.id, Some(Rc::clone(connection)));
     }
 }

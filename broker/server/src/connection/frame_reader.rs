@@ -63,14 +63,12 @@ impl FrameReader {
         usize::try_from(length).map(Some).map_err(|_| Fault::Protocol("a frame has a negative length"))
     }
 
-    /// Returns the header of a native Hello that was read as a Kafka frame of this many bytes. The two protocols have
-    /// different byte orders, so the length of a Hello looks larger than any frame.
-    pub(crate) fn native_hello(&self, kafka_bytes: usize) -> Option<FrameHeader> {
-        let mut header = [0; FRAME_HEADER_BYTES];
-        let (length, rest) = header.split_at_mut(FRAME_LENGTH_BYTES);
-        length.copy_from_slice(&u32::try_from(kafka_bytes).ok()?.to_be_bytes());
-        rest.copy_from_slice(self.whole(rest.len())?);
-        FrameHeader::parse(&header).ok().filter(|header| header.api == Api::Hello && !header.is_response())
+    /// Waits for the first bytes, and returns whether they are the header of a native Hello. Consumes nothing. In a
+    /// Kafka request these bytes would name API 256, which does not exist.
+    pub(crate) async fn begins_with_hello(&mut self, shard: &Shard, watch: &Watch) -> Result<bool, Fault> {
+        watch.receiving(Receiving::Next { since: shard.now() });
+        let first = self.chunk().await?.ok_or(Fault::Closed)?;
+        Ok(FrameHeader::parse(first).is_ok_and(|header| header.api == Api::Hello))
     }
 
     /// Reads the bytes before the body of the next frame: a native header or a Kafka length.

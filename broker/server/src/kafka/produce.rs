@@ -203,7 +203,12 @@ fn response_row<'a>(connection: &KafkaConnection, row: &Row, hints: &mut LeaderH
             error_code,
             current_leader: hints.of(connection, error_code, || row.at),
             base_offset: -1,
-            error_message: Some(outcome.error.sentence()),
+            error_message: Some(match outcome.error {
+                ErrorCode::MessageTooLarge => {
+                    "the batch is too large: send less, or raise the topic's max.message.bytes"
+                }
+                error => error.sentence(),
+            }),
             ..ProducePartitionResponse::default()
         }
     }

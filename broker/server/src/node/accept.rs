@@ -7,7 +7,7 @@ use std::time::Duration;
 use ouzel_runtime::{Listener, TaskHandle};
 
 use crate::connection::Connection;
-use crate::connection::connections::Connections;
+use crate::connection::connections::{ConnectionOpen, Connections};
 use crate::connection::frame_reader::FrameReader;
 use crate::groups::Groups;
 use crate::kafka;
@@ -67,12 +67,8 @@ async fn accept(
             Ok((socket, peer)) => match connections.open(peer.ip(), protocol) {
                 Some(open) => {
                     let connection = Connection::new(state, &socket, peer, came_by, protocol);
-                    let (groups, scratch) = (Rc::clone(&groups), Rc::clone(&scratch));
-                    drop(state.shard.spawn(async move {
-                        open.serves(&connection);
-                        serve(&connection, &groups, &scratch, FrameReader::new(socket)).await;
-                        drop(open);
-                    }));
+                    let frames = FrameReader::new(socket);
+                    drop(state.shard.spawn(serve(open, connection, Rc::clone(&groups), Rc::clone(&scratch), frames)));
                 }
                 None => socket.shutdown(),
             },
@@ -86,15 +82,33 @@ async fn accept(
     }
 }
 
-async fn serve(connection: &Rc<Connection>, groups: &Rc<Groups>, scratch: &Rc<Scratch>, mut frames: FrameReader) {
+/// Serves a connection until it ends. A Kafka listener serves native clients too, so one published port is enough.
+async fn serve(
+    mut open: ConnectionOpen,
+    mut connection: Rc<Connection>,
+    groups: Rc<Groups>,
+    scratch: Rc<Scratch>,
+    mut frames: FrameReader,
+) {
+    open.serves(&connection);
+    if connection.protocol == WireProtocol::Kafka {
+        match frames.begins_with_hello(&connection.state.shard, connection.watch()).await {
+            Ok(true) => {
+                connection = connection.to_native();
+                open.serves(&connection);
+            }
+            Ok(false) => {}
+            Err(fault) => return connection.fail(&fault),
+        }
+    }
     let sender = connection.start_sending();
     let read = match connection.protocol {
         WireProtocol::Native => {
-            let native = NativeConnection::new(connection, groups, scratch);
+            let native = NativeConnection::new(&connection, &groups, &scratch);
             native::read_requests(&native, &mut frames).await
         }
         WireProtocol::Kafka => {
-            let kafka = KafkaConnection::new(connection, groups, scratch);
+            let kafka = KafkaConnection::new(&connection, &groups, &scratch);
             kafka::read_requests(&kafka, &mut frames).await
         }
     };

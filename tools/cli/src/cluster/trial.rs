@@ -148,7 +148,8 @@ impl Trial<'_> {
     }
 
     async fn create_topic(&self) -> Result<()> {
-        let admin = connect(&BrokerArgs { bootstrap: self.addresses(Port::Native) }).await?.admin();
+        let admin =
+            connect(&BrokerArgs { bootstrap: Some(self.addresses(Port::Native)), profile: None }).await?.admin();
         match admin.create_topic(NewTopic::named(TOPIC).partitions(2 * self.args.nodes)).await {
             Err(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => Err(error.into()),
             _ => Ok(()),

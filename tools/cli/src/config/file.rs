@@ -7,6 +7,8 @@ use anyhow::{Context, Result, anyhow, bail};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
+use super::nearest::of_kafka;
+
 /// One value of a file.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Entry {
@@ -29,7 +31,10 @@ pub(super) fn read(path: &Path) -> Result<Vec<Entry>> {
 fn parse(place: &str, text: &str) -> Result<Vec<Entry>> {
     let table = DeTable::parse(text).map_err(|error| {
         let line = error.span().map_or(1, |span| line_of(text, span.start));
-        anyhow!("{place}:{line} is not TOML: {}", error.message())
+        // The line may come from Kafka's server.properties.
+        let pair = text.lines().nth(line - 1).and_then(|line| line.split_once('='));
+        let hint = pair.and_then(|(key, _)| of_kafka(key.trim())).unwrap_or_default();
+        anyhow!("{place}:{line} is not TOML: {}{hint}", error.message())
     })?;
     let mut entries = Vec::new();
     flatten(place, text, "", table.get_ref(), &mut entries)?;

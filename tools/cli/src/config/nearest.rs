@@ -1,5 +1,7 @@
 //! Suggestions for an unknown key: the nearest known key, or the name here of one of Kafka's settings. Pure.
 
+use ouzel_broker_core::TopicConfig;
+
 /// Largest edit distance at which a known key is suggested.
 const DISTANCE_MAX: usize = 3;
 
@@ -15,22 +17,41 @@ pub(super) fn suggestion<'a>(word: &str, known: impl Iterator<Item = &'a str>) -
 
 /// Kafka's settings that have another name here: Kafka's name, the name here, and a hint for the value.
 const OF_KAFKA: &[(&str, &str, &str)] = &[
-    ("advertised.listeners", "advertise", ""),
+    ("advertised.listeners", "advertise", ", with a value like \"broker.example:9092\""),
     ("broker.id", "node.id", ""),
     ("broker.rack", "rack", ""),
-    ("listeners", "kafka", ""),
+    ("listeners", "kafka", ", with a value like \"0.0.0.0:9092\""),
     ("log.dir", "data_dir", ""),
     ("log.dirs", "data_dir", ""),
     ("log.retention.hours", "log.retention.ms", ", with a value like 12h or 7d"),
     ("log.retention.minutes", "log.retention.ms", ", with a value like 30m or 7d"),
     ("log.roll.hours", "log.roll.ms", ", with a value like 12h or 7d"),
     ("log.roll.jitter.hours", "log.roll.jitter.ms", ", with a value like 2h"),
+    ("max.connections", "connections.max", ""),
+    ("max.connections.per.ip", "connections.per.source.max", ""),
 ];
 
-/// Returns `; use ...` for one of Kafka's settings that has another name here.
+/// Families of Kafka's settings that have no counterpart: parts of their names, and the reason.
+const NOT_NEEDED: &[(&[&str], &str)] = &[
+    (&["zookeeper.", "controller.", "process.roles", "inter.broker."], "nodes find each other with `peer` and `join`"),
+    (&[".threads", ".fetchers"], "`shards` is the number of threads"),
+    (&["transaction.", "share."], "this version has neither transactions nor share groups"),
+    (&["replication.factor"], "topics get three replicas from three nodes on"),
+    (&["ssl.", "sasl.", "security.", "authorizer."], "this version has no encryption and no authentication"),
+    (&["socket."], "the kernel sizes the buffers of sockets, and `memory.bytes.max` limits requests"),
+];
+
+/// Returns `; use ...` for one of Kafka's settings that has another name here, or the reason to remove it.
 pub(super) fn of_kafka(word: &str) -> Option<String> {
-    let (_, name, hint) = OF_KAFKA.iter().find(|(known, ..)| *known == word)?;
-    Some(format!("; use `{name}`{hint}"))
+    if let Some((_, name, hint)) = OF_KAFKA.iter().find(|(known, ..)| *known == word) {
+        return Some(format!("; use `{name}`{hint}"));
+    }
+    if let Some(setting) = TopicConfig::settings().iter().find(|setting| setting.name == word) {
+        let of_topic = || "; set it for each topic, with `ouzel topic alter`".to_owned();
+        return Some(setting.broker_name.map_or_else(of_topic, |name| format!("; use `{name}`")));
+    }
+    let (_, reason) = NOT_NEEDED.iter().find(|(parts, _)| parts.iter().any(|part| word.contains(part)))?;
+    Some(format!("; remove it: {reason}"))
 }
 
 /// Returns the number of letters to insert, drop or replace to turn one word into the other.

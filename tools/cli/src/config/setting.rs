@@ -3,6 +3,7 @@
 
 use ouzel_broker::{Kind, Scope, Setting};
 use ouzel_broker_core::ConfigKind;
+use ouzel_protocol::units::parse_ms;
 use ouzel_runtime::ExecutorKind;
 
 use super::addresses;
@@ -72,6 +73,16 @@ pub(crate) fn range(setting: &Setting) -> String {
 
 fn takes_auto(setting: &Setting) -> bool {
     setting.default == "auto"
+}
+
+/// Converts a time like `2h` into the unit of its setting. Returns `None` for any other text or setting.
+pub(super) fn without_time_unit(setting: &Setting, text: &str) -> Option<String> {
+    let unit_ms = match setting.kind {
+        Kind::Number { unit: "ms", .. } => 1,
+        Kind::Number { unit: "minutes", .. } if text.ends_with(char::is_alphabetic) => 60_000,
+        _ => return None,
+    };
+    parse_ms(text).ok().filter(|ms| ms.is_multiple_of(unit_ms)).map(|ms| (ms / unit_ms).to_string())
 }
 
 /// Checks a value alone, without regard to other settings.

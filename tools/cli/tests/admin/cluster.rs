@@ -73,7 +73,7 @@ fn a_killed_node_returns_and_all_nodes_die_with_the_trial() {
     let mut trial = Following::start(&["cluster", "try", "--json", "--restart-seconds", "0", "--data-dir", path]);
     let first = parsed(&trial.line());
     let ask = |words: &[&str]| {
-        stdout_of(&run_with_input(&[words, &["--bootstrap", text(&first["native"])]].concat(), b"a\nb\n"))
+        stdout_of(&run_with_input(&[words, &["--bootstrap", text(&first["kafka"])]].concat(), b"a\nb\n"))
     };
     ask(&["topic", "create", "single", "--partitions", "3", "--replication-factor", "1"]);
     send(first["nodes"][1]["pid"].clone(), Signal::KILL);
@@ -82,6 +82,8 @@ fn a_killed_node_returns_and_all_nodes_die_with_the_trial() {
         let report = parsed(&trial.line());
         report["whole"] == true && report["nodes"][1]["pid"] != first["nodes"][1]["pid"]
     });
+    let one_port = text(&first["kafka"]).split(',').next().expect("an address");
+    assert_eq!(stdout_of(&run(&["consume", "demo", "single", "-e", "-b", one_port])), "a\nb\n");
     let inspect = |node| parsed(&stdout_of(&run(&["inspect", "--json", &format!("{path}/node-{node}")])));
     (0..3).for_each(|node| until(|| inspect(node)["partitions"][0]["end_offset"] == 2));
 

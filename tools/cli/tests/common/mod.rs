@@ -18,7 +18,7 @@ pub(crate) fn directory() -> TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory")
 }
 
-/// Returns a command of the binary, without the `OUZEL_*` variables of the environment.
+/// Returns a command of the binary, without the `OUZEL_*` variables of the environment and the user's profiles.
 pub(crate) fn ouzel(words: &[&str]) -> Command {
     let mut command = Command::new(OUZEL);
     for (name, _) in std::env::vars_os() {
@@ -26,7 +26,7 @@ pub(crate) fn ouzel(words: &[&str]) -> Command {
             command.env_remove(name);
         }
     }
-    command.args(words).stdin(Stdio::null());
+    command.env("XDG_CONFIG_HOME", "/nonexistent").args(words).stdin(Stdio::null());
     command
 }
 

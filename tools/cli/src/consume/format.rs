@@ -1,0 +1,158 @@
+//! Formats a record as JSON or as text. Format strings and the flags for plain output become the same pieces. Pure.
+
+use std::io::Write;
+
+use anyhow::{Context, Result, bail};
+use bytes::Bytes;
+use ouzel_client::ConsumedRecord;
+use serde_json::{Value, json};
+
+use crate::escapes::unescape;
+use crate::record_args::{ConsumeArgs, Field};
+use crate::units::rfc_3339;
+
+/// The form in which records are printed.
+pub(super) struct Format {
+    pieces: Vec<Piece>,
+    null_key: String,
+    null_value: String,
+}
+
+enum Piece {
+    Text(Bytes),
+    Field(Field),
+    Json,
+}
+
+impl Format {
+    pub(super) fn new(args: &ConsumeArgs, json: bool, is_terminal: bool) -> Result<Format> {
+        let end = Piece::Text(args.record_separator.clone().unwrap_or("\n".into()));
+        let pieces = match if json { "json" } else { &args.format } {
+            "json" => vec![Piece::Json, end],
+            "value" | "key-value" => plain(args, end),
+            text if !text.contains('%') => {
+                bail!(r"--format `{text}` has no field; use value, key-value, json or a format string like '%k %v\n'")
+            }
+            _ if !args.print.is_empty() || args.key_separator.is_some() || args.record_separator.is_some() => {
+                bail!("a format string has its own fields and separators; leave out --print, -K and -D")
+            }
+            text => parse(text).context("invalid --format")?,
+        };
+        let tombstone = if is_terminal || !args.print.is_empty() { "(tombstone)" } else { "" };
+        let null = |default: &str| args.null.as_deref().unwrap_or(default).to_owned();
+        Ok(Format { pieces, null_key: null(""), null_value: null(tombstone) })
+    }
+
+    /// Appends a record to `line`.
+    pub(super) fn append(&self, record: &ConsumedRecord, line: &mut Vec<u8>) -> Result<()> {
+        for piece in &self.pieces {
+            match piece {
+                Piece::Text(text) => line.extend_from_slice(text),
+                Piece::Field(field) => self.append_field(*field, record, line)?,
+                Piece::Json => serde_json::to_writer(&mut *line, &as_json(record))?,
+            }
+        }
+        Ok(())
+    }
+
+    fn append_field(&self, field: Field, record: &ConsumedRecord, line: &mut Vec<u8>) -> std::io::Result<()> {
+        let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(-1, |bytes| bytes.len() as i64);
+        match field {
+            Field::Topic => write!(line, "{}", record.topic),
+            Field::Partition => write!(line, "{}", record.partition),
+            Field::Offset => write!(line, "{}", record.offset),
+            Field::Timestamp => write!(line, "{}", rfc_3339(record.timestamp)),
+            Field::Milliseconds => write!(line, "{}", record.timestamp),
+            Field::Key => line.write_all(record.key.as_deref().unwrap_or(self.null_key.as_bytes())),
+            Field::Value => line.write_all(record.value.as_deref().unwrap_or(self.null_value.as_bytes())),
+            Field::KeyBytes => write!(line, "{}", length(&record.key)),
+            Field::ValueBytes => write!(line, "{}", length(&record.value)),
+            Field::Headers => {
+                let headers = record.headers.iter().map(|header| match &header.value {
+                    Some(value) => [&header.key[..], b"=", value].concat(),
+                    None => header.key.to_vec(),
+                });
+                line.write_all(&headers.collect::<Vec<_>>().join(&b','))
+            }
+        }
+    }
+}
+
+/// Returns the fields of `--print` and the value, with their separators.
+fn plain(args: &ConsumeArgs, end: Piece) -> Vec<Piece> {
+    let mut fields = args.print.clone();
+    let has_key = args.format == "key-value" || (args.key_separator.is_some() && fields.is_empty());
+    let implied = has_key.then_some(Field::Key).into_iter().chain([Field::Value]);
+    fields.extend(implied.filter(|field| !args.print.contains(field)));
+    let between = args.key_separator.clone().unwrap_or("\t".into());
+    let pieces = fields.into_iter().flat_map(|field| [Piece::Text(between.clone()), Piece::Field(field)]);
+    pieces.skip(1).chain([end]).collect()
+}
+
+/// Parses a format string.
+fn parse(mut text: &str) -> Result<Vec<Piece>> {
+    let literal = |text| unescape(text).map(Piece::Text).map_err(anyhow::Error::msg);
+    let mut pieces = Vec::new();
+    while let Some((before, rest)) = text.split_once('%') {
+        let (letter, after) = rest.split_at(rest.ceil_char_boundary(1));
+        let piece = match letter {
+            "t" => Piece::Field(Field::Topic),
+            "p" => Piece::Field(Field::Partition),
+            "o" => Piece::Field(Field::Offset),
+            "k" => Piece::Field(Field::Key),
+            // kcat names the value `s`.
+            "v" | "s" => Piece::Field(Field::Value),
+            "V" | "S" => Piece::Field(Field::ValueBytes),
+            "K" => Piece::Field(Field::KeyBytes),
+            "h" => Piece::Field(Field::Headers),
+            "d" => Piece::Field(Field::Timestamp),
+            "T" => Piece::Field(Field::Milliseconds),
+            "%" => Piece::Text("%".into()),
+            _ => bail!("`%{letter}` is not a field; use %t %p %o %k %v %h %d %T %K %V, or %% for a percent sign"),
+        };
+        pieces.extend([literal(before)?, piece]);
+        text = after;
+    }
+    pieces.push(literal(text)?);
+    Ok(pieces)
+}
+
+fn as_json(record: &ConsumedRecord) -> Value {
+    let headers = record.headers.iter().map(|header| {
+        let name = String::from_utf8_lossy(header.key.as_ref());
+        with_bytes(json!({ "name": name }), "value", header.value.as_deref())
+    });
+    let object = json!({
+        "topic": &*record.topic,
+        "partition": record.partition.0,
+        "offset": record.offset.0,
+        "timestamp": record.timestamp,
+        "headers": headers.collect::<Vec<_>>(),
+    });
+    with_bytes(with_bytes(object, "key", record.key.as_deref()), "value", record.value.as_deref())
+}
+
+/// Adds bytes to an object as text. Bytes that are not UTF-8 are added in hexadecimal, with `_hex` at the end of the
+/// name, so that nothing is lost.
+fn with_bytes(mut object: Value, name: &str, bytes: Option<&[u8]>) -> Value {
+    match bytes.map(|bytes| std::str::from_utf8(bytes).map_err(|_| bytes)) {
+        None => object[name] = Value::Null,
+        Some(Ok(text)) => object[name] = text.into(),
+        Some(Err(bytes)) => {
+            object[format!("{name}_hex")] = bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>().into();
+        }
+    }
+    object
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bytes_that_are_not_utf_8_are_shown_in_hexadecimal() {
+        let object = with_bytes(json!({}), "a", Some(b"tea"));
+        let object = with_bytes(with_bytes(object, "b", Some(&[0xff, 0x01])), "c", None);
+        assert_eq!(object, json!({ "a": "tea", "b_hex": "ff01", "c": null }));
+    }
+}

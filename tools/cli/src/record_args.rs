@@ -1,0 +1,185 @@
+//! The command lines of `ouzel produce` and `ouzel consume`. Short flags are those of kcat and rpk. This module only
+//! parses.
+
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use clap::builder::TypedValueParser;
+use clap::{Args, ValueEnum};
+use ouzel_bench::args::{acks, codec};
+use ouzel_client::{Acks, Codec};
+use ouzel_protocol::units::parse_ms;
+
+use crate::args::BrokerArgs;
+use crate::escapes::parse_separator;
+use crate::position::Position;
+
+/// `ouzel produce`.
+#[derive(Debug, Args)]
+#[command(after_help = r"Exits 0 only when every record was acknowledged. Separators take \n, \t, \r, \0, \xNN and \\.
+
+Examples:
+  seq 1 100000 | ouzel produce orders
+  printf 'k1:a\nk2:b\n' | ouzel produce orders --key-separator :
+  echo tea | ouzel produce orders -k alice -H source=shop -v
+  ouzel produce orders --key alice --tombstone
+  ouzel produce pictures --file logo.png
+  ouzel produce logs --compression zstd < app.log")]
+pub(crate) struct ProduceArgs {
+    /// Name of the topic
+    #[arg(value_name = "TOPIC", required_unless_present = "topic")]
+    name: Option<String>,
+    /// The topic, as a flag
+    #[arg(short, long, value_name = "TOPIC", conflicts_with = "name")]
+    topic: Option<String>,
+    /// Key of every record
+    #[arg(short, long, conflicts_with = "key_separator")]
+    pub(crate) key: Option<String>,
+    /// Text that separates key and value in a line; without it the whole line is the value
+    #[arg(short = 'K', long, value_name = "TEXT", allow_hyphen_values = true, value_parser = parse_separator)]
+    pub(crate) key_separator: Option<Bytes>,
+    /// Text that ends a record [default: a newline]
+    #[arg(short = 'D', long, value_name = "TEXT", allow_hyphen_values = true, value_parser = parse_separator)]
+    pub(crate) record_separator: Option<Bytes>,
+    /// Header of every record, may be repeated; NAME:VALUE works too, and a name alone has a null value
+    #[arg(short = 'H', long = "header", value_name = "NAME=VALUE")]
+    pub(crate) headers: Vec<String>,
+    /// Send this whole file as one record instead of reading lines, may be repeated; - is stdin
+    #[arg(long = "file", value_name = "FILE", conflicts_with_all = ["key_separator", "record_separator"])]
+    pub(crate) files: Vec<PathBuf>,
+    /// Send one tombstone for the key instead of reading lines
+    #[arg(long, requires = "key", conflicts_with_all = ["files", "key_separator", "record_separator"])]
+    pub(crate) tombstone: bool,
+    /// Send each empty value as a tombstone
+    #[arg(short = 'Z', long)]
+    pub(crate) empty_as_tombstone: bool,
+    /// Codec of the batches
+    #[arg(short = 'z', long, value_name = "CODEC", default_value = "none", value_parser = codec())]
+    pub(crate) compression: Codec,
+    /// Which acknowledgement to wait for
+    #[arg(long, default_value = "all", value_parser = acks().try_map(|name| name.parse::<Acks>()))]
+    pub(crate) acks: Acks,
+    /// Send everything to this partition
+    #[arg(short, long, value_name = "P")]
+    pub(crate) partition: Option<u32>,
+    /// Disable idempotence: a line may be stored twice if its response is lost
+    #[arg(long)]
+    pub(crate) no_idempotence: bool,
+    /// Print partition and offset of each record when it is acknowledged
+    #[arg(short, long)]
+    pub(crate) verbose: bool,
+    /// Print no summary on stderr
+    #[arg(short, long)]
+    pub(crate) quiet: bool,
+    #[command(flatten)]
+    pub(crate) broker: BrokerArgs,
+}
+
+impl ProduceArgs {
+    pub(crate) fn topic(&self) -> &str {
+        self.name.as_ref().or(self.topic.as_ref()).expect("clap requires one of the two")
+    }
+}
+
+/// `ouzel consume`.
+#[derive(Debug, Args)]
+#[command(after_help = r"By default, starts at the end and follows until Ctrl-C.
+
+Positions, in each partition:
+  earliest, end            the first record; the end at the start of the command
+  4711, -5, +5             an offset; five before the end; five after the first record
+  -1h, -90s, -2d, now      a time before now
+  2026-01-01T08:00         a date, with or without time and zone; UTC by default
+  @1767254400000           milliseconds since 1970
+
+Format strings:
+  %t topic   %p partition   %o offset   %k key   %v value   %h headers   %d date   %T milliseconds
+  %K bytes of the key   %V bytes of the value   %% a percent sign   \n \t \r \0 \xNN \\
+
+Examples:
+  ouzel consume orders --from earliest --count 100
+  ouzel consume orders payments --last 5 --format '%t %p/%o %k: %v\n'
+  ouzel consume 'orders.*' --from -1h --until end
+  ouzel consume orders --print timestamp,headers,key
+  ouzel consume -t orders -p 2 -o 4711 -n 1 -f json
+  ouzel consume orders --group billing --from earliest")]
+pub(crate) struct ConsumeArgs {
+    /// Names of topics, or regular expressions that match whole names, like 'orders.*'
+    #[arg(value_name = "TOPIC", required_unless_present = "topics")]
+    pub(crate) names: Vec<String>,
+    /// A topic or a regular expression, as a flag; may be repeated
+    #[arg(short, long = "topic", value_name = "TOPIC")]
+    pub(crate) topics: Vec<String>,
+    /// Where to start [default: end; earliest if there is a position to stop at]
+    #[arg(short = 'o', long, alias = "offset", value_name = "POSITION", allow_hyphen_values = true)]
+    pub(crate) from: Option<Position>,
+    /// Stop before this position, and exit
+    #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
+    pub(crate) until: Option<Position>,
+    /// Stop at the end, like --until end
+    #[arg(short = 'e', conflicts_with = "until")]
+    pub(crate) until_end: bool,
+    /// Print the last N records of each partition, and exit; --from -N keeps following
+    #[arg(long, value_name = "N", conflicts_with = "from")]
+    pub(crate) last: Option<u64>,
+    /// Read only these partitions, separated by commas
+    #[arg(short, long = "partition", value_name = "P", value_delimiter = ',', conflicts_with = "group")]
+    pub(crate) partitions: Vec<u32>,
+    /// Read as a member of this group: partitions are shared with its other members, and offsets are committed. --from,
+    /// earliest or latest, applies to partitions without a committed offset
+    #[arg(short, short_alias = 'G', long, value_name = "GROUP")]
+    pub(crate) group: Option<String>,
+    /// Exit after this many records
+    #[arg(short = 'n', short_alias = 'c', long, value_name = "N")]
+    pub(crate) count: Option<u64>,
+    /// Exit when no record arrives for this long, like 500 or 5s; exits 1 if --count was not reached
+    #[arg(long, value_name = "MS", value_parser = parse_ms)]
+    pub(crate) timeout_ms: Option<u64>,
+    /// How to print a record: value, key-value, json, or a format string
+    #[arg(short, long, default_value = "value", allow_hyphen_values = true)]
+    pub(crate) format: String,
+    /// Print these fields before the value, separated by commas
+    #[arg(long, value_name = "FIELD", value_delimiter = ',')]
+    pub(crate) print: Vec<Field>,
+    /// Text between the fields; without other fields, prints the key before the value [default: a tab]
+    #[arg(short = 'K', long, value_name = "TEXT", allow_hyphen_values = true, value_parser = parse_separator)]
+    pub(crate) key_separator: Option<Bytes>,
+    /// Text after each record [default: a newline]
+    #[arg(short = 'D', long, value_name = "TEXT", allow_hyphen_values = true, value_parser = parse_separator)]
+    pub(crate) record_separator: Option<Bytes>,
+    /// Text for a null key or value [default: nothing; with --print or on a terminal, a null value is (tombstone)]
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) null: Option<String>,
+    /// Print no line on a terminal while waiting for records
+    #[arg(short, long)]
+    pub(crate) quiet: bool,
+    #[command(flatten)]
+    pub(crate) broker: BrokerArgs,
+}
+
+impl ConsumeArgs {
+    /// Returns the position at which reading starts. `--last` counts from the position at which it stops instead.
+    pub(crate) fn start(&self) -> Position {
+        self.from.unwrap_or(if self.stop().is_some() { Position::EARLIEST } else { Position::END })
+    }
+
+    /// Returns the position at which reading stops, if there is one.
+    pub(crate) fn stop(&self) -> Option<Position> {
+        self.until.or((self.until_end || self.last.is_some()).then_some(Position::END))
+    }
+}
+
+/// A printable part of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Field {
+    Topic,
+    Partition,
+    Offset,
+    Timestamp,
+    Headers,
+    Key,
+    Value,
+    Milliseconds,
+    KeyBytes,
+    ValueBytes,
+}

@@ -1,0 +1,49 @@
+//! Words errors of the client library for a user of the command line: the remedy is a flag or a command. Pure.
+
+use ouzel_client::{ClientError, ErrorCode};
+
+/// Returns the problem, its place and its remedy.
+pub(crate) fn explained(error: &ClientError) -> String {
+    match error {
+        ClientError::OffsetOutOfRange { topic, partition, offset } => format!(
+            "topic {topic} partition {partition} no longer has offset {offset}: the records were deleted; start again \
+             with --from earliest"
+        ),
+        ClientError::Damaged { topic, partition, offset } => format!(
+            "topic {topic} partition {partition}: the records at offset {offset} are damaged on the broker's disk; \
+             the broker's log names their end, so continue there with --partition {partition} and --from"
+        ),
+        ClientError::Partition { topic, code: ErrorCode::InvalidTopic, .. } => {
+            format!("topic {topic} is internal, and only the broker writes to it; choose another topic")
+        }
+        _ => remedy(error).map_or_else(|| error.to_string(), |remedy| format!("{error}; {remedy}")),
+    }
+}
+
+fn remedy(error: &ClientError) -> Option<&'static str> {
+    Some(match error {
+        ClientError::UnknownPartition { .. } => "the first partition has the number 0",
+        ClientError::Corrupt { .. } => "continue after it with --partition and --from",
+        ClientError::RecordTooLarge { .. } => "split it into smaller records",
+        ClientError::ConnectionLost { .. } | ClientError::Timeout { .. } | ClientError::Abandoned => {
+            "check that the broker runs, and try again"
+        }
+        _ => match error.code()? {
+            ErrorCode::TopicAlreadyExists => "choose another name, or add --if-not-exists",
+            ErrorCode::InvalidPartitions => "give the wanted total with --partitions, which can only grow",
+            ErrorCode::InvalidReplicationFactor => "leave --replication-factor out, or add nodes",
+            ErrorCode::GroupIdNotFound => "see `ouzel group list`",
+            ErrorCode::NonEmptyGroup => "`ouzel group describe` shows the members to stop",
+            ErrorCode::MissingKey => "add --key or --key-separator",
+            ErrorCode::InvalidTimestamp => "check the clocks of this host and of the broker",
+            ErrorCode::DiskFull => "free some space, or delete a topic",
+            ErrorCode::StorageError => "see the broker's log",
+            ErrorCode::LeaderNotAvailable
+            | ErrorCode::NotLeader
+            | ErrorCode::NotController
+            | ErrorCode::NotEnoughReplicas
+            | ErrorCode::CoordinatorNotAvailable => "`ouzel cluster status` shows the nodes that are down",
+            _ => return None,
+        },
+    })
+}

@@ -1,0 +1,58 @@
+//! How a command finds its broker, and how a shell finds the names in that broker.
+
+use std::process::Command;
+
+use crate::common::{Broker, OUZEL, assert_refused, directory, ouzel, stdout_of};
+
+#[test]
+fn flags_win_over_variables_and_variables_over_the_profile_in_use() {
+    let (directory, home) = (directory(), directory());
+    let broker = Broker::start(directory.path(), &["--shards", "2"]);
+    let kafka = broker.ready.split(' ').find_map(|word| word.strip_prefix("kafka=")).expect("an address");
+    let run = |line: &str, variables: &[(&str, &str)]| {
+        let mut command = ouzel(&line.split(' ').collect::<Vec<_>>());
+        command.env_remove("XDG_CONFIG_HOME").env("HOME", home.path()).envs(variables.to_vec()).output().expect("runs")
+    };
+    let profile = |line: &str| -> serde_json::Value {
+        serde_json::from_str(&stdout_of(&run(&format!("profile {line} --json"), &[]))).expect("one object")
+    };
+    profile(&format!("set here -b {kafka}"));
+    profile(&format!("set here --admin {}", broker.admin));
+    profile("set away -b 127.0.0.1:1");
+    assert_eq!(profile("use away")["current"], "away");
+    assert!(home.path().join(".config/ouzel/profiles.toml").exists());
+
+    assert_refused(&run("topic list", &[]), &["127.0.0.1:1", "profile away"]);
+    assert_refused(&run("cluster status", &[]), &["profile away", "--admin"]);
+    assert_refused(&run("profile use typo", &[]), &["typo"]);
+    stdout_of(&run("topic list", &[("OUZEL_PROFILE", "here")]));
+    stdout_of(&run("topic list", &[("OUZEL_PROFILE", "away"), ("OUZEL_BOOTSTRAP", kafka)]));
+    for command in ["group list", "cluster status", "bench e2e --records 10"] {
+        stdout_of(&run(&format!("--profile here {command}"), &[("OUZEL_BOOTSTRAP", "127.0.0.1:1")]));
+    }
+    assert!(profile("delete away")["current"].is_null());
+    broker.stop();
+}
+
+#[test]
+fn bash_completes_topics_and_groups_but_never_a_command_in_a_name() {
+    let directory = directory();
+    let broker = Broker::start(directory.path(), &["--shards", "1"]);
+    broker.let_billing_read_four_of_six_orders();
+    broker.stdout(&["group", "reset-offsets", "$(echo bad)", "-t", "orders", "--to-time", "-1h", "--execute"]);
+    let script = r#"source <("$0" completions bash); COMP_LINE="ouzel $1$2"; COMP_POINT=${#COMP_LINE}
+        COMP_WORDS=("$0" $1 "$2"); COMP_CWORD=$((${#COMP_WORDS[@]} - 1)); _ouzel "$0" "$2"; echo "${COMPREPLY[*]}""#;
+    for (command, before, word, expected) in [
+        ("consume", "first --last 5 ", "or", "orders"),
+        ("produce", "-t ", "or", "orders"),
+        ("topic describe", "", "or", "orders"),
+        ("group describe", "", "", "billing"),
+        ("consume", "--group=", "b", "billing"),
+        ("consume", "", "--unt", "--until"),
+    ] {
+        let line = format!("{command} -b {} {before}", broker.native);
+        let output = Command::new("bash").args(["-c", script, OUZEL, &line, word]).output().expect("bash");
+        assert_eq!(stdout_of(&output).trim(), expected, "{line}");
+    }
+    broker.stop();
+}
