@@ -72,6 +72,13 @@ pub(crate) struct ShardListener {
     pub(crate) protocol: Option<WireProtocol>,
 }
 
+impl ShardListener {
+    /// Takes the socket for peers out of the listeners of a shard.
+    pub(crate) fn take_peer(listeners: &mut Vec<Self>) -> Option<Listening> {
+        listeners.extract_if(.., |listener| listener.protocol.is_none()).next().map(|peer| peer.socket)
+    }
+}
+
 /// All addresses and sockets that are bound.
 #[derive(Debug)]
 pub(crate) struct Bound {

@@ -1,5 +1,6 @@
 //! Makes a data directory a member of a cluster, and tells the cluster of each start. Lives on shard 0.
 
+use std::convert::Infallible;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
@@ -7,8 +8,8 @@ use std::time::Duration;
 use ouzel_broker_core::{Command, MetadataImage, Registration};
 use ouzel_protocol::native::{FRAME_BYTES_MAX, Field, Reader};
 use ouzel_protocol::peer::{Call, Hello, Message, Payload, Request};
-use ouzel_protocol::{ErrorCode, SetId};
-use ouzel_runtime::{Shard, timeout_at};
+use ouzel_protocol::{ErrorCode, SetId, ShardIndex};
+use ouzel_runtime::{Listener, Shard, timeout_at};
 
 use super::member::Member;
 use crate::error::StartError;
@@ -21,22 +22,28 @@ const RETRY: Duration = Duration::from_millis(100);
 /// Longest time for one attempt, and the time between two log lines. Most refusals are retried for as long, because the
 /// cluster may not have noticed yet that the node's last process has ended.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// Longest wait of an empty node for a hello. The node handles one connection at a time.
+const GREETING_WAIT: Duration = Duration::from_secs(1);
 
 /// Asks the nodes of `--join` and of `known` to admit this one, until one does or refuses. Returns its metadata.
 /// [`Command::RegisterNode`] explains `may_lose`.
+///
+/// Returns `None` if this node is to found the cluster: it is the first node of `--join`, and all others have said that
+/// they are empty. A node that does not respond may have the cluster's data, so it prevents that.
 pub(crate) async fn join(
     shard: &Shard,
     setup: &ShardSetup,
     known: &MetadataImage,
     registration: Registration,
     may_lose: bool,
-) -> Result<MetadataImage, StartError> {
+) -> Result<Option<MetadataImage>, StartError> {
     let others = known.members().values().filter(|member| member.id.node() != setup.node);
     let others =
         others.map(|member| member.registration.peer_address()).map(|(host, ports)| (host.to_owned(), ports[0]));
     let (own_host, own_ports) = registration.peer_address();
     let is_other = |(host, port): &(String, u16)| host != own_host || !own_ports.contains(port);
     let seeds: Vec<_> = setup.cluster.join.iter().cloned().chain(others).filter(is_other).collect();
+    let may_found = known.members().is_empty() && setup.cluster.join.first().is_some_and(|first| !is_other(first));
     let hello =
         Hello { cluster_id: known.cluster_id().map_or(0, |id| id.0), replica: None, shard: setup.index, features: 0 };
     let mut request = Vec::new();
@@ -45,17 +52,24 @@ pub(crate) async fn join(
     let is_final = |code: ErrorCode| {
         code == ErrorCode::PolicyViolation || (!code.is_retriable() && shard.now() > begun + PATIENCE)
     };
+    let mut empty_in_a_row = 0;
     for (host, port) in seeds.iter().cycle() {
-        let reason =
-            match timeout_at(shard, shard.now() + PATIENCE, ask(shard, (host, *port), hello, request.clone())).await {
-                Ok(Ok(Ok(snapshot))) => return Ok(MetadataImage::decode_snapshot(&snapshot)?),
-                Ok(Ok(Err((code, reason)))) if is_final(code) => {
-                    return Err(StartError::Join(format!("{host}:{port} refuses: {reason}")));
-                }
-                Ok(Ok(Err((_, reason)))) => reason,
-                Ok(Err(error)) => error.to_string(),
-                Err(_) => "no response".to_owned(),
-            };
+        let asked = timeout_at(shard, shard.now() + PATIENCE, ask(shard, (host, *port), hello, request.clone())).await;
+        empty_in_a_row = if matches!(asked, Ok(Ok(None))) { empty_in_a_row + 1 } else { 0 };
+        if may_found && empty_in_a_row == seeds.len() {
+            tracing::info!("all other nodes of --join are empty: founding a cluster");
+            return Ok(None);
+        }
+        let reason = match asked {
+            Ok(Ok(Some(Ok(snapshot)))) => return Ok(Some(MetadataImage::decode_snapshot(&snapshot)?)),
+            Ok(Ok(Some(Err((code, reason))))) if is_final(code) => {
+                return Err(StartError::Join(format!("{host}:{port} refuses: {reason}")));
+            }
+            Ok(Ok(Some(Err((_, reason))))) => reason,
+            Ok(Ok(None)) => "that node waits to join too".to_owned(),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "no response".to_owned(),
+        };
         if shard.now() >= logged + PATIENCE {
             logged = shard.now();
             tracing::warn!(
@@ -70,19 +84,45 @@ pub(crate) async fn join(
     Err(StartError::Join("--join names no other node; leave it out to found a cluster".to_owned()))
 }
 
-async fn ask(shard: &Shard, (host, port): (&str, u16), hello: Hello, request: Vec<u8>) -> io::Result<Responded> {
+/// Asks one node to admit this one. Returns `None` if that node is empty.
+async fn ask(
+    shard: &Shard,
+    (host, port): (&str, u16),
+    hello: Hello,
+    request: Vec<u8>,
+) -> io::Result<Option<Responded>> {
     let mut wire = Wire::connect(shard, host, port).await?;
     wire.send(Message::Hello(hello)).await?;
-    if let Message::Refusal(refusal) = wire.receive(HELLO_BYTES_MAX).await? {
-        return Ok(Err((
-            ErrorCode::InvalidRequest,
-            format!("{}; only an empty data directory can join it", refusal.reason),
-        )));
+    match wire.receive(HELLO_BYTES_MAX).await? {
+        Message::Refusal(refusal) => {
+            let reason = format!("{}; only an empty data directory can join it", refusal.reason);
+            return Ok(Some(Err((ErrorCode::InvalidRequest, reason))));
+        }
+        Message::Hello(Hello { cluster_id: 0, .. }) => return Ok(None),
+        _ => {}
     }
     wire.send(Message::Request(Request { id: 0, call: Call::Join, body: Payload::new(request) })).await?;
     match wire.receive(FRAME_BYTES_MAX).await? {
-        Message::Response(response) => Ok(opened(response)),
+        Message::Response(response) => Ok(Some(opened(response))),
         _ => Err(io::ErrorKind::InvalidData.into()),
+    }
+}
+
+/// Tells other nodes that want to join that this node belongs to no cluster either.
+pub(crate) async fn greet_as_empty(shard: &Shard, listener: &Listener) -> Infallible {
+    let hello = Hello { cluster_id: 0, replica: None, shard: ShardIndex(0), features: 0 };
+    loop {
+        let Ok((socket, address)) = listener.accept().await else {
+            shard.sleep(RETRY).await;
+            continue;
+        };
+        let mut wire = Wire::new(socket);
+        let theirs = timeout_at(shard, shard.now() + GREETING_WAIT, wire.receive(HELLO_BYTES_MAX)).await;
+        if matches!(theirs, Ok(Ok(Message::Hello(Hello { replica: None, .. }))))
+            && let Err(error) = wire.send(Message::Hello(hello)).await
+        {
+            tracing::debug!(%address, %error, "a node that wants to join has not waited for the hello");
+        }
     }
 }
 

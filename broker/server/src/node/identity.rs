@@ -1,13 +1,16 @@
 //! The identity of a node: checks that node state, metadata log and settings belong together, and notices a copied data
 //! directory. `ouzel_storage` owns the file. Runs on shard 0 before the broker serves.
 
+use std::pin::pin;
+
+use futures_util::future::{Either, select};
 use ouzel_broker_core::{MetadataImage, Registration};
 use ouzel_protocol::{DirectoryId, Incarnation};
-use ouzel_runtime::Shard;
+use ouzel_runtime::{Listener, Shard};
 use ouzel_storage::NodeStateFile;
 use ouzel_storage::format::node_state::{Fingerprint, NodeState};
 
-use crate::cluster::join::join;
+use crate::cluster::join::{greet_as_empty, join};
 use crate::error::{MetadataMismatch, StartError};
 use crate::listeners::Addresses;
 use crate::setup::ShardSetup;
@@ -45,6 +48,7 @@ pub(crate) async fn establish(
     shard: &Shard,
     setup: &ShardSetup,
     addresses: &Addresses,
+    peer: Option<&Listener>,
     file: &NodeStateFile,
     plane: &mut MetadataPlane,
 ) -> Result<Identity, StartError> {
@@ -77,7 +81,17 @@ pub(crate) async fn establish(
     let registration = Registration { directory_id: drawn, ..registration };
     // A copy brings the partitions without replicas along.
     let may_lose = setup.accept_loss || file.state().is_some();
-    let image = join(shard, setup, plane.image(), registration.clone(), may_lose).await?;
+    let image = {
+        let joining = pin!(join(shard, setup, plane.image(), registration.clone(), may_lose));
+        match peer.filter(|_| plane.image().cluster_id().is_none()) {
+            Some(listener) => match select(joining, pin!(greet_as_empty(shard, listener))).await {
+                Either::Left((image, _)) => image?,
+                Either::Right((never, _)) => match never {},
+            },
+            None => joining.await?,
+        }
+    };
+    let Some(image) = image else { return Ok(Identity { registration, is_new_member: false, fingerprint }) };
     plane.install(image, &[]).await.map_err(StartError::MetadataLog)?;
     Ok(Identity { registration, is_new_member, fingerprint })
 }

@@ -11,7 +11,7 @@ use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::Incarnation;
 use ouzel_runtime::remote_oneshot::Sender;
 use ouzel_runtime::sync::Event;
-use ouzel_runtime::{Inbox, Mailbox, Shard, timeout_at};
+use ouzel_runtime::{BoundListener, Inbox, Listener, Mailbox, Shard, timeout_at};
 use ouzel_storage::{NodeStateFile, RecoveredShard, RecoveryProgress, StorageError, Store};
 
 use crate::admin::Mailboxes;
@@ -46,6 +46,8 @@ pub(crate) enum Control {
     /// Shard 0 only: load the metadata and recover every partition.
     Recover {
         addresses: Arc<Addresses>,
+        /// The socket for peers. A node needs it while it waits to join a cluster.
+        peer: Option<BoundListener>,
         progress: Arc<RecoveryProgress>,
         response: Sender<Result<NodeRecovered, StartError>>,
     },
@@ -106,6 +108,7 @@ pub(crate) fn begin(
         plane: None,
         node_state: None,
         member: None,
+        peer: None,
         listeners: Vec::new(),
         store: None,
         running: None,
@@ -149,6 +152,8 @@ struct Life {
     plane: Option<MetadataPlane>,
     node_state: Option<(NodeStateFile, Identity)>,
     member: Option<Rc<Member>>,
+    /// The listener for peers of shard 0, until the shard serves.
+    peer: Option<Listener>,
     /// The listeners for clients, until they accept.
     listeners: Vec<ShardListener>,
     store: Option<Store>,
@@ -182,7 +187,8 @@ impl Life {
     /// Does one step. Returns true if it was the last.
     async fn step(&mut self, message: Control) -> bool {
         match message {
-            Control::Recover { addresses, progress, response } => {
+            Control::Recover { addresses, peer, progress, response } => {
+                self.peer = peer.map(|socket| self.shard.adopt_listener(socket));
                 report(response, self.recover(&addresses, &progress).await)
             }
             Control::OpenStore { incarnation, partitions, response } => {
@@ -224,7 +230,9 @@ impl Life {
         if node_state.state().is_none() {
             data_dir::sync_name(&self.shard.fs(), &self.setup.data_dir).await;
         }
-        let identity = identity::establish(&self.shard, &self.setup, addresses, &node_state, &mut plane).await?;
+        let identity =
+            identity::establish(&self.shard, &self.setup, addresses, self.peer.as_ref(), &node_state, &mut plane)
+                .await?;
         let mut recovered = recovery::recover(&self.shard, &self.setup, &node_state, plane.image(), progress).await?;
         if identity.is_new_member {
             recovered.shards.iter_mut().for_each(|shard| shard.sets.clear());
@@ -295,9 +303,10 @@ impl Life {
                 link.send_dispatched(|| state.topics.version()).await;
             }));
         }
-        if let Some(peer) = listeners.extract_if(.., |listener| listener.protocol.is_none()).next() {
+        let peer = ShardListener::take_peer(&mut listeners).map(|socket| self.shard.adopt_listener(socket));
+        if let Some(peer) = peer.or(self.peer.take()) {
             let member = self.member.insert(Member::new(&state, &self.setup, &self.failed));
-            cluster::start(member, self.shard.adopt_listener(peer.socket), self.plane.take().zip(Some(plane)));
+            cluster::start(member, peer, self.plane.take().zip(Some(plane)));
             self.spawn_vital(&state, "leaders of groups", groups::follow_leaders(Rc::clone(&groups)));
         } else if let Some(metadata) = self.plane.take() {
             self.spawn_vital(&state, "metadata plane", metadata.run(plane, Rc::clone(&state.links)));

@@ -16,13 +16,14 @@ use crate::shard::state::StartedNode;
 /// Starts all shards, and returns when they serve.
 pub(crate) async fn bring_up(
     shards: &[ShardUp],
-    listeners: Vec<Vec<ShardListener>>,
+    mut listeners: Vec<Vec<ShardListener>>,
     addresses: &Arc<Addresses>,
     progress: Arc<RecoveryProgress>,
 ) -> Result<(RecoverySummary, Incarnation), StartError> {
     let first = shards.first().expect("a broker has a shard");
+    let peer = ShardListener::take_peer(&mut listeners[0]);
     let NodeRecovered { summary, incarnation, shards: of_shards } =
-        step(first, |response| Control::Recover { addresses: Arc::clone(addresses), progress, response }).await?;
+        step(first, |response| Control::Recover { addresses: Arc::clone(addresses), peer, progress, response }).await?;
     summary.log(incarnation);
     // The stores open at the same time. Each carries the tails of its partitions into its new journal.
     let open =

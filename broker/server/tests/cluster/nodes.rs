@@ -54,10 +54,11 @@ impl Nodes {
             };
             config
         });
-        let mut nodes = Self { brokers: [None, None, None], configs, _directory: directory };
-        let join = std::mem::take(&mut nodes.configs[0].cluster.join);
-        (0..3).for_each(|node| nodes.start(node));
-        nodes.configs[0].cluster.join = join;
+        // All nodes have the same `join`. The first one founds the cluster when the others wait.
+        let starting = configs.clone().map(|config| std::thread::spawn(|| support::try_start(config)));
+        until("all nodes have started", || starting.iter().all(|thread| thread.is_finished()).then_some(()));
+        let brokers = starting.map(|thread| Some(thread.join().expect("no panic").expect("the node starts")));
+        let nodes = Self { brokers, configs, _directory: directory };
         nodes.settle();
         nodes
     }
