@@ -133,7 +133,14 @@ unsafe fn perform(op: &Submission) -> i32 {
     result_of(|| unsafe {
         match op.opcode {
             Read::CODE => libc::pread(op.fd, whole.iov_base, whole.iov_len, op.offset),
-            Write::CODE => libc::pwritev2(op.fd, &raw const whole, 1, op.offset, op.flags),
+            Write::CODE => match libc::pwritev2(op.fd, &raw const whole, 1, op.offset, op.flags) {
+                // Emulators such as qemu-user lack RWF_DSYNC. Nothing was written then.
+                -1 if op.flags == libc::RWF_DSYNC && *libc::__errno_location() == libc::EOPNOTSUPP => {
+                    let written = libc::pwrite(op.fd, whole.iov_base, whole.iov_len, op.offset);
+                    if written < 0 || libc::fdatasync(op.fd) == 0 { written } else { -1 }
+                }
+                written => written,
+            },
             Writev::CODE => libc::pwritev2(op.fd, op.pointer(), op.length.cast_signed(), op.offset, op.flags),
             Fsync::CODE if op.flags.cast_unsigned() == FsyncFlags::DATASYNC.bits() => libc::fdatasync(op.fd) as isize,
             Fsync::CODE => libc::fsync(op.fd) as isize,
