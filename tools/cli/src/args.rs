@@ -180,6 +180,10 @@ pub(crate) struct ServeArgs {
     /// Keep the replicas of a data directory that was moved while its node was stopped; never for a backup
     #[arg(long)]
     pub(crate) moved: bool,
+    /// File outside of the data directory that remembers it; the start is refused if the data are gone, as on a missing
+    /// mount
+    #[arg(long, value_name = "FILE")]
+    pub(crate) witness: Option<PathBuf>,
     /// Stop when stdin is closed: for programs that start a broker and must not leave it behind
     #[arg(long, hide = true)]
     pub(crate) stop_with_stdin: bool,

@@ -77,11 +77,20 @@ pub(crate) fn mount_in_memory(data_dir: &Path) -> Option<PathBuf> {
     Mount::of(&Place::find(data_dir).measured).filter(Mount::is_in_memory).map(|mount| mount.point)
 }
 
+/// Fails if `/etc/fstab` puts the data directory on a file system that is not mounted.
+pub(crate) fn check_mounted(data_dir: &Path) -> Result<()> {
+    match mount::look_for_missing(&Place::find(data_dir).resolved()) {
+        Some(Finding { seen, remedy, .. }) => bail!("{seen}; {}", remedy.unwrap_or_default()),
+        None => Ok(()),
+    }
+}
+
 fn examine(config: &BrokerConfig, plan: FlushPlan, progress: &Progress) -> Examination {
     let place = Place::find(&config.data_dir);
     let mount = Mount::of(&place.measured);
     let device = Device::of(&place.measured, mount.as_ref());
     let on_mount = mount.as_ref().map(|mount| mount::look(mount, &place.data_dir));
+    let on_mount = mount::look_for_missing(&place.resolved()).or(on_mount);
     let mut findings: Vec<Finding> = place.look().into_iter().chain(on_mount).collect();
     // If a problem is known to block, the remaining checks of the disk would only report it again.
     let mut times = None;

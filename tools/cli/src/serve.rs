@@ -1,6 +1,8 @@
 //! `ouzel serve`: starts a broker from the settings, reports when it is ready, and ends with it. This module prints the
 //! ready line and notifies systemd; the broker is a library. Runs on the process's main thread, which only waits.
 
+mod witness;
+
 use std::io::Read;
 use std::path::Path;
 
@@ -10,9 +12,10 @@ use ouzel_storage::StorageError;
 use rustix::process::{Signal, getpid, kill_process, set_parent_process_death_signal};
 use serde_json::{Value, json};
 
+use self::witness::Witness;
 use crate::args::ServeArgs;
 use crate::config::Effective;
-use crate::doctor::mount_in_memory;
+use crate::doctor::{check_mounted, mount_in_memory};
 use crate::notify::notify;
 use crate::output::{print_json, print_line};
 use crate::units::human_bytes;
@@ -35,6 +38,8 @@ pub(crate) fn run(args: &ServeArgs, json: bool) -> Result<()> {
     let mut config = BrokerConfig { accept_loss: args.accept_loss, ..effective.broker_config()? };
     config.cluster.is_moved = args.moved;
     let data_dir = config.data_dir.clone();
+    check_mounted(&data_dir)?;
+    let witness = args.witness.as_ref().map(|file| Witness::check(file, &data_dir)).transpose()?;
     warn_of_data_in_memory(&data_dir);
     warn_of_unreachable_addresses(&config);
     let stop_with_stdin = args.stop_with_stdin;
@@ -47,7 +52,12 @@ pub(crate) fn run(args: &ServeArgs, json: bool) -> Result<()> {
             bytes_told = progress.bytes();
             notify(&word);
         },
-        |broker| ready(broker, stop_with_stdin, json),
+        |broker| {
+            if let Some(Err(error)) = witness.as_ref().map(Witness::record) {
+                tracing::warn!(%error, "cannot write the file of --witness: a missing mount may go unnoticed");
+            }
+            ready(broker, stop_with_stdin, json);
+        },
         || notify("STOPPING=1\nSTATUS=finishing requests"),
     );
     served.map_err(|error| with_next_step(error, &data_dir))?;

@@ -1,4 +1,4 @@
-//! The file system of the data: its type, and its mount options. This module reads `/proc/self/mountinfo`.
+//! The file system of the data: its type, and its mount options. Reads `/proc/self/mountinfo` and `/etc/fstab`.
 
 use std::path::{Path, PathBuf};
 
@@ -68,6 +68,25 @@ fn unescape(text: &str) -> String {
     [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")]
         .iter()
         .fold(text.to_owned(), |text, (code, character)| text.replace(code, character))
+}
+
+/// Reports a file system that should hold `data_dir` and is not mounted.
+pub(super) fn look_for_missing(data_dir: &Path) -> Option<Finding> {
+    let read = |path| std::fs::read_to_string(path).ok();
+    let point = missing(&read("/etc/fstab")?, &read("/proc/self/mountinfo")?, data_dir)?.display().to_string();
+    Some(Finding::blocking(
+        "file system",
+        format!("the data directory {} is on {point}, which is in /etc/fstab but is not mounted", data_dir.display()),
+        format!("mount {}, or remove its line from /etc/fstab", shell_word(&point)),
+    ))
+}
+
+/// Returns a mount point of fstab(5) that is nearer to `dir` than the mount that holds `dir` now.
+fn missing(fstab: &str, mountinfo: &str, dir: &Path) -> Option<PathBuf> {
+    let mounted = Mount::find(mountinfo, dir)?.point;
+    let entries = fstab.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let mut points = entries.filter_map(|line| Some(PathBuf::from(unescape(line.split_whitespace().nth(1)?))));
+    points.find(|point| dir.starts_with(point) && !mounted.starts_with(point))
 }
 
 /// Checks the file system that holds `data_dir`.
@@ -147,6 +166,21 @@ mod tests {
             "{remedy}"
         );
         assert!(remedy.ends_with("/etc/fstab: /dev/DISK /srv/a\\040b xfs defaults 0 2"), "{remedy}");
+    }
+
+    #[test]
+    fn a_mount_point_of_fstab_above_the_directory_must_be_mounted() {
+        let fstab = "a / ext4\n #b /home xfs\nc\t/srv xfs\nd /mnt/ ext4\ne /mnt/x\\040y xfs\nf none swap\n\n";
+        for (dir, expected) in [
+            ("/home/data", None),
+            ("/mnt/data", None),
+            ("/srv2", None),
+            ("/srv/a b/data", None),
+            ("/srv", Some("/srv")),
+            ("/mnt/x y/data", Some("/mnt/x y")),
+        ] {
+            assert_eq!(missing(fstab, MOUNTS, Path::new(dir)), expected.map(PathBuf::from), "{dir}");
+        }
     }
 
     #[test]

@@ -47,6 +47,14 @@ impl Place {
         Self { data_dir: absolute, measured: PathBuf::from("/"), fault }
     }
 
+    /// Returns the path of the data directory without symbolic links.
+    pub(super) fn resolved(&self) -> PathBuf {
+        match (self.measured.canonicalize(), self.data_dir.strip_prefix(&self.measured)) {
+            (Ok(existing), Ok(rest)) => existing.iter().chain(rest).collect(),
+            _ => self.data_dir.clone(),
+        }
+    }
+
     fn exists(&self) -> bool {
         self.data_dir == self.measured
     }
