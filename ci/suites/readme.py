@@ -1,12 +1,12 @@
 """Runs the commands of README.md as a reader would, so that they stay correct.
 
-Fenced blocks marked `sh run` are run in order in one shell, in an empty directory. A block marked `sh serve` is one
-command that is started in the background and must print its ready line. Blocks marked only `sh` are not run. Uses the
-default ports if they are free, and other free ports otherwise.
+A fenced block marked `sh install` is run in this clone, and cargo installs into a temporary directory. If OUZEL_BIN names
+a binary, that one is used instead. A block marked `sh serve` is one command that is started in the background and must
+print its ready line. Blocks marked `sh run` are run in order in one shell, in an empty directory. Blocks marked only
+`sh` are not run. Uses the default ports if they are free, and other free ports otherwise.
 """
 import os
 import re
-import shutil
 import signal
 import socket
 import subprocess
@@ -24,32 +24,37 @@ def main():
     parser.add_argument("--list", action="store_true", help="print the commands instead of running them")
     parser.add_argument("file", nargs="?", default=os.path.join(command.ROOT, "README.md"), help="another document (default: README.md)")
     asked = parser.parse_args()
-    serve, commands = ("".join(re.findall(rf"^```sh {kind}\n(.*?)^```", install.contents(asked.file), re.MULTILINE | re.DOTALL)) for kind in ("serve", "run"))
+    installation, serve, commands = ("".join(re.findall(rf"^```sh {kind}\n(.*?)^```", install.contents(asked.file), re.MULTILINE | re.DOTALL))
+                                     for kind in ("install", "serve", "run"))
     if asked.list:
-        print(serve + commands, end="")
+        print(installation + serve + commands, end="")
         return 0
     if not commands:
         raise SystemExit(f"ci/readme: no command to run in {asked.file}")
     command.prepared("prepare_toolchain")
-    command.built("ouzel", "ouzel", "release")
     with tempfile.TemporaryDirectory() as place:
+        put_binary(installation, place)
         return run(asked.file, serve, commands, place)
 
 
+def put_binary(installation, place):
+    """Makes `bin/ouzel` in this directory."""
+    binary = os.path.join(place, "bin", "ouzel")
+    if not installation or os.environ.get("OUZEL_BIN"):
+        os.mkdir(os.path.dirname(binary))
+        os.symlink(command.ouzel("release"), binary)
+        print(f"ci/readme: installing nothing, using {os.readlink(binary)}")
+        return
+    done = subprocess.run(["bash", "-exc", installation], cwd=command.ROOT, env={**os.environ, "CARGO_INSTALL_ROOT": place})
+    if done.returncode or not os.path.exists(binary):
+        raise SystemExit("ci/readme: the installation has failed")
+
+
 def run(document, serve, commands, place):
-    # For the commands, the directory of the run looks like a clone: it has `target`, and cargo finds the workspace.
-    clone, shim = os.path.join(place, "clone"), os.path.join(place, "cargo")
-    os.mkdir(clone)
-    os.symlink(command.TARGET, os.path.join(clone, "target"))
-    with open(shim, "w") as file:
-        file.write(f"""#!/bin/sh
-command=$1
-shift
-exec "{shutil.which("cargo")}" "$command" --quiet --locked --manifest-path "{command.ROOT}/Cargo.toml" "$@"
-""")
-    os.chmod(shim, 0o755)
-    channel = re.search(r'^channel = "(.+)"$', install.contents(os.path.join(command.ROOT, "rust-toolchain.toml")), re.MULTILINE)[1]
-    options = {"cwd": clone, "env": {**os.environ, "PATH": f"{place}:{os.environ['PATH']}", "RUSTUP_TOOLCHAIN": channel}}
+    options = {"cwd": os.path.join(place, "empty"), "env": {**os.environ, "PATH": f"{place}/bin:{os.environ['PATH']}"}}
+    os.mkdir(options["cwd"])
+    # A profile of the user must not send the commands to another cluster.
+    options["env"] |= {"XDG_CONFIG_HOME": place, "OUZEL_PROFILE": ""}
     broker = None
     try:
         if serve:
@@ -62,7 +67,7 @@ exec "{shutil.which("cargo")}" "$command" --quiet --locked --manifest-path "{com
                                 stdin=subprocess.DEVNULL, **options).returncode
     finally:
         if broker:
-            # The broker has a process group of its own, together with cargo. Only that group is ended.
+            # The broker has a process group of its own. Only that group is ended.
             os.killpg(broker.pid, signal.SIGTERM)
             broker.wait()
     print(f"ci/readme: a command of {document} ended with exit code {status}" if status else f"ci/readme: every command of {document} passed")

@@ -67,6 +67,6 @@ def main():
             steps.check(child.returncode == 0, "every seed passes")
         for suite in SUITES:
             smoke(*suite, on=f" on {executor}")
-    smoke("unit", 420)
+    smoke("unit", 420, "--short")
     steps.heading("done")
     return steps.end()

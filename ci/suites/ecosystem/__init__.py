@@ -14,11 +14,11 @@ from suites.results import Results
 
 # Each tool is a module with a function `run`. The first one is the short form.
 TOOLS = {"streams": "Kafka Streams", "connect": "Kafka Connect", "debezium": "Debezium", "flink": "Apache Flink",
-         "mirror": "MirrorMaker 2", "faust": "Faust", "quix": "Quix Streams"}
+         "mirror": "MirrorMaker 2", "migration": "Migration from Apache Kafka", "faust": "Faust", "quix": "Quix Streams"}
 
 
-def broker_of(asked, found, directory):
-    if asked.broker == "ouzel":
+def broker_of(kind, asked, found, directory):
+    if kind == "ouzel":
         return brokers.Ouzel(asked.ouzel, directory, shards=2, settings={"log.retention.check.interval.ms": 100})
     # By default Kafka looks for records to compact every 15 s and for records to delete every 5 min, and creates 50
     # partitions for committed offsets.
@@ -37,9 +37,9 @@ def try_tool(name, asked, found, checks, directory):
     print(TOOLS[name])
     os.makedirs(directory)
 
-    def start(subdirectory):
+    def start(subdirectory, kind=asked.broker):
         """Starts a broker, which runs until the checks end. Returns its client."""
-        broker = broker_of(asked, found, os.path.join(directory, subdirectory))
+        broker = broker_of(kind, asked, found, os.path.join(directory, subdirectory))
         running.callback(broker.stop)
         broker.start()
         client = kafka.Client(broker.bootstrap)

@@ -78,14 +78,18 @@ def without_repetitions(partitions):
     return {partition: list(dict.fromkeys(records)) for partition, records in partitions.items()}
 
 
+def both_ways(clusters):
+    """Returns the properties with which the clusters copy each other."""
+    of_workers = {f"{cluster.name}.{setting}": value for cluster in clusters
+                  for setting, value in {"bootstrap.servers": cluster.kafka.bootstrap, **WORKER_SETTINGS}.items()}
+    return "".join(f"{setting}={value}\n" for setting, value in (SETTINGS | of_workers).items())
+
+
 class MirrorMaker:
-    def __init__(self, clusters, jars, directory):
+    def __init__(self, properties, jars, directory):
         config = os.path.join(directory, "mirror.properties")
         with open(config, "w") as file:
-            file.writelines(f"{setting}={value}\n" for setting, value in SETTINGS.items())
-            for cluster in clusters:
-                settings = {"bootstrap.servers": cluster.kafka.bootstrap, **WORKER_SETTINGS}
-                file.writelines(f"{cluster.name}.{setting}={value}\n" for setting, value in settings.items())
+            file.write(properties)
         self.program = Jvm("org.apache.kafka.connect.mirror.MirrorMaker", os.path.join(jars, "*"),
                                    os.path.join(directory, "mirror.log"), [config])
 
@@ -134,7 +138,7 @@ def check_group(a, b, checks):
 def run(kafka, found, checks, directory):
     jars = found.jars(*packages.MIRROR)
     a, b = Cluster("A", kafka, 3), Cluster("B", kafka.start_another("other-broker"), 2)
-    mirror = MirrorMaker([a, b], jars, directory)
+    mirror = MirrorMaker(both_ways([a, b]), jars, directory)
     checks.equal("records are acknowledged at both clusters", a.produce() + b.produce(), [])
     mirror.program.start()
     try:

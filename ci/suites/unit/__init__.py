@@ -1,12 +1,13 @@
 """Tests the service and the package as an operator uses them: the unit with systemd-analyze; the Debian package, which
 is built, installed, started as its user, upgraded, removed and purged; the service under a running systemd; and `ouzel
-doctor` on file systems that are not suitable for data.
+doctor` on file systems that are not suitable for data. Then all other files of tools/release, made from the same binary:
+the archive, the RPM, the SBOM, and the image with the compose files and the Kubernetes manifest.
 
-Installs cargo-deb (tools/debian/build names the version) and systemd (apt-get) when they are missing. Checks that need
-root, a Debian system or namespaces are skipped elsewhere; so is the package where ouzel is installed or has data
-already. The systemd that runs the service is one of our own, in namespaces (ci/suites/unit/boot). Leaves the machine as
-it was. The last line is `N passed, N failed, N skipped`.
+Installs systemd, rpm, buildah and Podman (apt-get) and validators (PyPI) when they are missing. Checks that need root, a
+Debian system or namespaces are skipped elsewhere; so is the package where ouzel is installed or has data already.
+systemd and Podman run in namespaces of their own. The last line is `N passed, N failed, N skipped`.
 """
+import glob
 import os
 import pwd
 import re
@@ -17,7 +18,7 @@ import subprocess
 from suites import command, install
 from suites.program import Child
 from suites.results import Results
-from suites.unit import systemd
+from suites.unit import artefacts, systemd
 
 # The highest accepted exposure, in tenths.
 EXPOSURE_MAX = 14
@@ -25,7 +26,8 @@ SERVICE = os.path.join(command.ROOT, "tools", "systemd", "ouzel.service")
 INSTALLED = ["/usr/bin/ouzel", "/etc/ouzel/ouzel.toml", "/usr/lib/sysusers.d/ouzel.conf", "/usr/lib/tmpfiles.d/ouzel.conf",
              "/usr/share/bash-completion/completions/ouzel", "/usr/share/zsh/vendor-completions/_ouzel",
              "/usr/share/fish/vendor_completions.d/ouzel.fish"]
-LEFTOVERS = ["/etc/ouzel", "/var/lib/ouzel", "/usr/bin/ouzel", "/usr/share/doc/ouzel", "/etc/systemd/system/multi-user.target.wants/ouzel.service"]
+LEFTOVERS = ["/etc/ouzel", "/var/lib/ouzel", "/var/lib/ouzel-witness", "/usr/bin/ouzel", "/usr/share/doc/ouzel",
+             "/etc/systemd/system/multi-user.target.wants/ouzel.service"]
 
 
 def setting(name):
@@ -57,6 +59,8 @@ class Unit(Results):
         try:
             found = check(*words, **options)
             return self.check(found is not False, title)
+        except install.Unavailable as why:
+            return self.skip(f"{title}: {why}")
         except (AssertionError, OSError) as fault:
             return self.check(False, f"{title}: {fault}")
 
@@ -75,46 +79,46 @@ class Unit(Results):
 
 
 def main():
-    asked = command.parser("ci/unit", __doc__).parse_args()
+    parser = command.parser("ci/unit", __doc__)
+    parser.add_argument("--short", action="store_true", help="only the service and the Debian package, as in ci/test")
+    parser.add_argument("--packages", metavar="DIR", type=os.path.abspath, help="only run the files that tools/release has written to DIR")
+    asked = parser.parse_args()
     os.chdir(command.ROOT)
     if command.prepared("prepare_host") is None or command.prepared("prepare_toolchain") is None:
         return 1
     command.prepared("install_programs", "systemd-analyze:systemd")
     # The result of dpkg and of the package's scripts must not depend on the user's environment.
     os.environ["DEBIAN_FRONTEND"] = "noninteractive"
-    built, counted = command.built("ouzel", "ouzel", asked.profile), Results()
+    built, counted = None if asked.packages else command.ouzel(asked.profile), Results()
     with counted.directory("unit", asked.keep) as place:
         os.chmod(place, 0o755)
         unit = Unit(built, place)
         try:
-            if shutil.which("dpkg-deb"):
-                unit.holds("the package is built", packages, unit, asked.profile)
-            analyze(unit)
-            doctor(unit)
-            systemd.check(unit)
-            package(unit)
+            if asked.packages:
+                artefacts.check(unit, asked.packages)
+            else:
+                check_build(unit, asked.short)
         finally:
             counted.add(unit.passed, unit.failed, unit.skipped)
     return counted.end()
 
 
-def packages(unit, profile):
-    """Builds two revisions of the package. In the dev profile, cargo-deb is compiled as quickly as possible and
-    installed beside the build, and tools/debian/build finds the existing binary in the place of its own one.
-    """
-    environment = dict(os.environ)
-    if profile == "dev":
-        tools = os.path.join(command.TARGET, "tools")
-        environment |= {"PATH": f"{tools}/bin:{os.environ['PATH']}", "CARGO_INSTALL_ROOT": tools, "CARGO_PROFILE_RELEASE_OPT_LEVEL": "0",
-                        "CARGO_PROFILE_RELEASE_LTO": "off", "CARGO_PROFILE_RELEASE_CODEGEN_UNITS": "16", "CARGO_PROFILE_RELEASE_DEBUG": "false"}
-        version = re.search(r"^cargo_deb=(.*)$", install.contents("tools/debian/build"), re.MULTILINE)[1]
-        unit.says("timeout", "--kill-after=10", 300, "cargo", "install", "--quiet", "--locked", "--version", version, "cargo-deb",
-                  env={**environment, "CARGO_TARGET_DIR": f"{tools}/build"})
-        os.mkdir(unit.path("target"))
-        os.symlink(os.path.dirname(unit.built), unit.path("target", "dist"))
-        environment |= {"CI_PREBUILT": "yes", "CARGO_TARGET_DIR": unit.path("target")}
-    unit.says("tools/debian/build", "--output", unit.path("first.deb"), env=environment)
-    unit.says("tools/debian/build", "--revision", 2, "--output", unit.path("second.deb"), env=environment)
+def check_build(unit, is_short):
+    if shutil.which("dpkg-deb"):
+        unit.holds("the package is built", packages, unit)
+    analyze(unit)
+    doctor(unit)
+    systemd.check(unit, systemd.use)
+    package(unit)
+    if not is_short and unit.does("all files of a release are built", "tools/release", "--binary", unit.built, "--output", unit.path("release")):
+        artefacts.check(unit, unit.path("release"))
+
+
+def packages(unit):
+    """Builds two revisions of the Debian package."""
+    for revision, name in enumerate(("first.deb", "second.deb"), 1):
+        unit.says("tools/release", "--binary", unit.built, "--only", "deb", "--revision", revision, "--output", unit.place)
+        os.rename(*glob.glob(unit.path("ouzel_*.deb")), unit.path(name))
 
 
 def analyze(unit):
@@ -178,6 +182,7 @@ def package(unit):
     finally:
         service.kill()
         subprocess.run(["dpkg", "--purge", "ouzel"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        shutil.rmtree("/var/lib/ouzel", ignore_errors=True)
         if made_user:
             for program in ("userdel", "groupdel"):
                 subprocess.run([program, "ouzel"], stderr=subprocess.DEVNULL)
@@ -255,5 +260,7 @@ def use_package(unit, service):
     unit.holds("and stops in good order", service.stop)
     unit.holds("settings and data are kept", lambda: os.path.exists("/etc/ouzel/ouzel.toml") and os.path.isdir("/var/lib/ouzel/metadata"))
     unit.does("it is installed again, on the kept data", "dpkg", "--install", second)
-    unit.does("the package is purged", "dpkg", "--purge", "ouzel")
-    unit.holds("nothing of it is left", lambda: not any(map(os.path.lexists, LEFTOVERS)))
+    unit.holds("a purge says how to delete the records", lambda: "rm -r /var/lib/ouzel\n" in unit.says("dpkg", "--purge", "ouzel"))
+    unit.does("it has kept them", unit.built, "inspect", "--verify", "/var/lib/ouzel")
+    unit.does("that command deletes them", "rm", "-r", "/var/lib/ouzel")
+    unit.holds("nothing else is left", lambda: not any(map(os.path.lexists, LEFTOVERS)))

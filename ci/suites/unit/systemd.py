@@ -6,6 +6,7 @@ import os
 import re
 import shutil
 import subprocess
+import tempfile
 import time
 
 from suites import install
@@ -60,7 +61,9 @@ class Systemd:
     """A systemd in namespaces of its own. The directory `place` is /run/ouzel-ci there."""
 
     def __init__(self, unit):
-        self.unit, self.place, self.cgroup, self.process, self.first, self.service = unit, unit.path("systemd"), own_cgroup(), None, None, None
+        self.unit, self.cgroup, self.process, self.first, self.service = unit, own_cgroup(), None, None, None
+        self.place = tempfile.mkdtemp(prefix="systemd-", dir=unit.place)
+        os.chmod(self.place, 0o755)
 
     def start(self):
         os.mkdir(self.cgroup)
@@ -172,11 +175,33 @@ class Systemd:
 
     def purge(self):
         self.says("dpkg", "--purge", "ouzel")
-        self.says("sh", "-c", 'test ! -e /etc/ouzel && test ! -e /usr/bin/ouzel && test -z "$(ls -A /var/lib/ouzel)"')
+        self.says("sh", "-c", 'test ! -e /etc/ouzel && test ! -e /usr/bin/ouzel && test ! -e /var/lib/ouzel-witness')
+        return self.has_records()
+
+    def has_records(self):
+        return "orders" in self.unit.says(self.unit.client, "inspect", f"{self.place}/data")
+
+    def without_mount(self):
+        """Starts the service while its file system is not mounted, and then with it."""
+        self.says("sh", "-ec", "systemctl stop ouzel; umount /var/lib/ouzel")
+        try:
+            self.says("systemctl", "start", "ouzel", status=1)
+            assert "does not have the data of the last start" in install.contents(f"{self.place}/broker.log")
+            assert self.says("ls", "-A", "/var/lib/ouzel") == ""
+        finally:
+            self.says("sh", "-c", "systemctl stop ouzel; systemctl reset-failed ouzel; mount --bind data /var/lib/ouzel; systemctl start ouzel")
+        return self.runs()
+
+    def without_mount_of_fstab(self):
+        self.says("sh", "-ec", "echo '/dev/absent /srv/disk xfs noauto 0 0' >/etc/fstab")
+        for name in ("serve", "doctor"):
+            said = self.says("timeout", "10", "ouzel", name, "--data-dir", "/srv/disk/ouzel", status=1)
+            assert "mount /srv/disk" in said, said
+        self.says("test", "!", "-e", "/srv/disk/ouzel")
 
 
-def check(unit):
-    """Checks the service under systemd. Uses the packages if they were built, and the binary otherwise."""
+def check(unit, checks, *words):
+    """Runs a function with checks under a new systemd."""
     why = missing()
     if why:
         unit.skip(f"the service under systemd: {why}")
@@ -184,16 +209,16 @@ def check(unit):
     one = Systemd(unit)
     try:
         if unit.holds("a systemd starts, in namespaces of its own", one.start):
-            use(unit, one)
+            with open(f"{one.place}/ci.conf", "w") as file:
+                file.write(DROP_IN)
+            one.says("install", "-D", "-m", "0644", "-t", "/etc/systemd/system/ouzel.service.d", "ci.conf")
+            checks(unit, one, *words)
     finally:
         one.end()
 
 
 def use(unit, one):
-    one.says("mkdir", "/etc/systemd/system/ouzel.service.d")
-    with open(f"{one.place}/ci.conf", "w") as file:
-        file.write(DROP_IN)
-    one.says("cp", "ci.conf", "/etc/systemd/system/ouzel.service.d/")
+    """Checks the service. Uses the packages if they were built, and the binary otherwise."""
     has_package = os.path.exists(unit.path("second.deb"))
     if has_package:
         for name in ("first.deb", "second.deb"):
@@ -210,10 +235,13 @@ def use(unit, one):
         unit.skip("a program under the unit: there is no /usr/bin/python3")
     unit.holds("the watchdog ends a broker that hangs, and another one starts", one.hang)
     unit.holds("with the stored records", unit.consume)
+    unit.holds("without its mount the service begins no new cluster; with the mount it starts again", one.without_mount)
+    unit.holds("with the stored records", unit.consume)
+    unit.holds("serve and doctor refuse a directory on a missing mount of /etc/fstab", one.without_mount_of_fstab)
     if has_package:
         unit.holds("an upgrade restarts it", one.upgrade)
         unit.holds("with the stored records", unit.consume)
         unit.holds("removing the package stops it in good order", one.remove)
-        unit.holds("and purging it leaves nothing", one.purge)
+        unit.holds("and purging it leaves only the records", one.purge)
     else:
         unit.holds("systemctl stops it in good order", one.stop)

@@ -1,0 +1,239 @@
+"""Runs the image, the compose files and the pods of the Kubernetes manifest with Podman.
+
+Podman runs in namespaces of its own, so it touches neither the ports, the firewall nor the containers of the host.
+"""
+import json
+import os
+import re
+import subprocess
+
+from suites import command, install
+from suites.program import Program
+from suites.results import until
+
+PROGRAMS = ("podman:podman", "crun:crun", "catatonit:catatonit", "iptables:iptables", "ip:iproute2", "kcat:kcat", "curl:curl",
+            "/usr/lib/podman/netavark:netavark", "/usr/lib/podman/aardvark-dns:aardvark-dns")
+TOOLS = ("containers", ("podman-compose==1.6.0", "check-jsonschema==0.39.0", "kubernetes-validate==1.37.0", "cyclonedx-python-lib==11.12.0"))
+MANIFEST = "tools/kubernetes/ouzel.yaml"
+UNSHARE = ["unshare", "--net", "--mount", "--pid", "--cgroup", "--fork", "--kill-child", "--mount-proc"]
+# $0 is the directory for Podman's files. crun refuses a mix of both versions of cgroups, even if it uses none.
+BOOT = """ip link set lo up
+for directory in /run /dev/shm; do mount -t tmpfs tmpfs $directory; done
+mount --bind "$0" /var/lib
+mount -t tmpfs tmpfs /sys/fs/cgroup
+mount -t cgroup2 cgroup2 /sys/fs/cgroup
+echo ready
+exec catatonit -P"""
+# The limit of locked memory is the usual one of containers.
+SETTINGS = """[containers]
+cgroups = "disabled"
+log_driver = "k8s-file"
+default_ulimits = ["nofile=4096:4096", "nproc=4096:4096", "memlock=8388608:8388608"]
+[network]
+network_backend = "netavark"
+network_config_dir = "/var/lib/networks"
+[engine]
+runtime = "crun"
+cgroup_manager = "cgroupfs"
+events_logger = "none"
+"""
+RECORDS = 30
+
+
+def tool(name):
+    """Returns the path of a program of TOOLS, which is installed if it is missing."""
+    return os.path.join(os.path.dirname(install.Installed().python(*TOOLS)), name)
+
+
+class Client:
+    """The command line of ouzel, and the records that it has produced."""
+
+    def __init__(self, unit, ouzel, bootstrap="127.0.0.1:9192"):
+        self.unit, self.ouzel, self.bootstrap, self.records = unit, ouzel, bootstrap, []
+
+    def says(self, *words, **options):
+        return self.unit.says("timeout", "--signal=KILL", 90, *self.ouzel, *words, **options)
+
+    def begin(self):
+        self.says("topic", "create", "orders", "--partitions", 6, "--bootstrap", self.bootstrap)
+        self.go_on()
+
+    def go_on(self):
+        """Produces more records, and checks that all are there."""
+        new = [f"record-{len(self.records) + number:04}" for number in range(RECORDS)]
+        self.says("produce", "orders", "--key-separator", ":", "--compression", "zstd", "--bootstrap", self.bootstrap,
+                  stdin=None, input="".join(f"{number}:{record}\n" for number, record in enumerate(new)))
+        self.records += new
+        self.compare(self.says("consume", "orders", "--from", "earliest", "--count", len(self.records), "--bootstrap", self.bootstrap))
+
+    def compare(self, read):
+        assert sorted(re.findall(r"record-\d+", read)) == self.records, read
+
+
+class Host(Program):
+    """The first process of the namespaces. All containers end with it."""
+
+    def __init__(self, unit):
+        self.unit, self.place, self.image = unit, unit.path("podman"), None
+        super().__init__([*UNSHARE, "sh", "-ec", BOOT, self.place], unit.path("podman.log"), answers=True)
+
+    def load(self, archive):
+        os.mkdir(self.place)
+        with open(f"{self.place}/containers.conf", "w") as file:
+            file.write(SETTINGS)
+        self.start()
+        assert self.process.stdout.readline(), install.contents(self.log)
+        self.image = self.podman("load", "--quiet", "--input", archive).split()[-1]
+
+    def words(self, *words):
+        first = install.contents(f"/proc/{self.process.pid}/task/{self.process.pid}/children").split()[0]
+        return ["nsenter", "--target", first, "--net", "--mount", "--pid", "--cgroup", "env", "-i", f"--chdir={command.ROOT}", "HOME=/run",
+                "PATH=/usr/sbin:/usr/bin:/sbin:/bin", "CONTAINERS_CONF=/var/lib/containers.conf", "STORAGE_DRIVER=vfs", *words]
+
+    def says(self, *words, **options):
+        return self.unit.says(*self.words("timeout", 120, *words), **options)
+
+    def podman(self, *words, **options):
+        return self.says("podman", *words, **options)
+
+    def get(self, address, path):
+        """Waits until an admin port responds with success. Returns the body."""
+        return self.says("curl", "--silent", "--fail", "--max-time", 5, "--retry", 60, "--retry-delay", 1, "--retry-all-errors", address + path)
+
+    def settle(self, admins):
+        """Waits until the nodes of these admin ports are in sync with each other."""
+        for admin in admins:
+            self.get(admin, "/ready")
+            sets = lambda: json.loads(self.get(admin, "/api/v1/cluster"))["replica_sets"]
+            assert len(admins) == 1 or until(True, lambda: {len(one["in_sync"]) for one in sets()} == {len(admins)}), sets()
+
+    def has_ring(self, container):
+        process = self.podman("inspect", "--format={{.State.Pid}}", container).strip()
+        seen = self.says("sh", "-c", f"ls -l /proc/{process}/fd; cat /proc/{process}/status")
+        assert "\nSeccomp:\t2\n" in seen and "\nUid:\t65532\t" in seen, seen
+        return "[io_uring]" in seen
+
+    def clear(self):
+        """Removes all containers and volumes. Their logs go to the log of the host."""
+        with open(self.log, "a") as log:
+            log.writelines(self.podman("logs", "--names", container) for container in self.podman("ps", "--all", "--quiet").split())
+        self.podman("rm", "--all", "--force", "--time=0")
+        self.podman("volume", "rm", "--all")
+
+
+def check(unit, archive):
+    files = {"tools/container/compose.yaml": 1, "tools/container/compose-cluster.yaml": 3}
+    unit.holds("the compose files follow the Compose specification",
+               lambda: unit.says(tool("check-jsonschema"), "--builtin-schema", "vendor.compose-spec", *files))
+    unit.holds("the manifest follows the schemas of Kubernetes", lambda: unit.says(tool("kubernetes-validate"), "--strict", MANIFEST))
+    if subprocess.run([*UNSHARE, "true"], stderr=subprocess.DEVNULL).returncode or command.prepared("install_programs", *PROGRAMS) is None:
+        unit.skip("the image in containers: this needs root, namespaces and Podman")
+        return
+    host = Host(unit)
+    try:
+        if not unit.holds("Podman loads the image", host.load, archive):
+            return
+        for title, *run in [("under the usual seccomp profile, the image runs on epoll and says so", alone, host, False),
+                            ("under the shipped profile, it runs on io_uring", alone, host, True),
+                            *((f"{file} serves clients on the host, and keeps records over down and up", compose, host, file, nodes)
+                              for file, nodes in files.items()),
+                            ("the pods of the manifest form a cluster, which survives new addresses and a lost volume", pods, host)]:
+            unit.holds(title, *run)
+            host.clear()
+    finally:
+        host.kill()
+
+
+def alone(host, has_profile):
+    """Runs the `docker run` of the documentation, with or without its seccomp profile."""
+    line = re.search(r"^docker (run .*)", install.contents("docs/containers.md").replace("\\\n", ""), re.MULTILINE)[1]
+    host.podman(*(line if has_profile else re.sub(r"--security-opt \S+", "", line)).split())
+    host.settle(["127.0.0.1:9191"])
+    assert host.has_ring("ouzel") == has_profile
+    client = Client(host.unit, host.words(host.unit.client))
+    client.begin()
+    read_with_kcat(host, client)
+    for said in (host.podman("logs", "ouzel"), host.podman("exec", "ouzel", "ouzel", "doctor")):
+        assert ("epoll" in said) != has_profile and (not has_profile or "os error 38" not in said), said
+    host.podman("stop", "ouzel")
+    assert host.podman("wait", "ouzel") == "0\n", "SIGTERM does not stop it in good order"
+
+
+def read_with_kcat(host, client):
+    client.compare(host.says("kcat", "-b", "localhost:9092", "-C", "-t", "orders", "-e", "-q"))
+
+
+def compose(host, file, nodes):
+    directory, name = os.path.split(file)
+    client = Client(host.unit, host.words(host.unit.client))
+    run = lambda *words: host.says("env", "--chdir", directory, tool("podman-compose"), "--in-pod=false", "--file", name, *words)
+    for use in (client.begin, client.go_on):
+        said = run("up", "--detach")
+        containers = host.podman("ps", "--quiet").split()
+        assert len(containers) == nodes and all(map(host.has_ring, containers)), said
+        host.settle([f"127.0.0.1:{9191 + 100 * node}" for node in range(nodes)])
+        host.podman("healthcheck", "run", containers[0])
+        use()
+        read_with_kcat(host, client)
+        run("down")
+
+
+class Pods:
+    """Starts the containers of the StatefulSet as a kubelet would: each time with the same name and a new address."""
+
+    def __init__(self, host):
+        as_json = "import json, sys, yaml; print(json.dumps(list(yaml.safe_load_all(open(sys.argv[1])))))"
+        objects = json.loads(host.unit.says(tool("python"), "-c", as_json, MANIFEST))
+        [self.set] = [one["spec"] for one in objects if one["kind"] == "StatefulSet"]
+        [self.container] = self.set["template"]["spec"]["containers"]
+        self.host, self.admins, self.addresses = host, {}, (f"10.99.0.{last}" for last in range(100, 255))
+        host.podman("network", "create", "--subnet=10.99.0.0/24", "pods")
+
+    def name(self, index):
+        return f"ouzel-{index}.{self.set['serviceName']}.shop.svc.cluster.local"
+
+    def start(self, *indexes):
+        for index in indexes:
+            fields, variables = {"metadata.namespace": "shop", "metadata.labels['apps.kubernetes.io/pod-index']": str(index)}, {}
+            expand = lambda text: re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], text)
+            for one in self.container["env"]:
+                variables[one["name"]] = expand(one["value"]) if "value" in one else fields[one["valueFrom"]["fieldRef"]["fieldPath"]]
+            address = next(self.addresses)
+            self.admins[index] = f"{address}:9191"
+            self.host.podman("run", "--detach", f"--name=pod-{index}", "--network=pods", f"--ip={address}", f"--network-alias={self.name(index)}",
+                             "--read-only", "--read-only-tmpfs=false", "--cap-drop=ALL", "--security-opt=no-new-privileges",
+                             f"--volume=data-{index}:{self.container['volumeMounts'][0]['mountPath']}",
+                             *(f"--env={name}={value}" for name, value in variables.items()),
+                             self.container["image"], *map(expand, self.container["args"]))
+
+    def kill(self, *indexes):
+        for index in indexes:
+            self.host.podman("rm", "--force", "--time=0", f"pod-{index}")
+            del self.admins[index]
+
+    def settle(self):
+        self.host.settle(self.admins.values())
+
+
+def pods(host):
+    nodes = Pods(host)
+    client = Client(host.unit, host.words("podman", "run", "--rm", "--interactive", "--network=pods", host.image), f"{nodes.name(0)}:9192")
+    nodes.start(*range(nodes.set["replicas"]))
+    nodes.settle()
+    for probe in ("startupProbe", "readinessProbe", "livenessProbe"):
+        host.get(nodes.admins[0], nodes.container[probe]["httpGet"]["path"])
+    client.begin()
+    nodes.kill(1)
+    nodes.settle()
+    client.go_on()
+    nodes.start(1)
+    nodes.settle()
+
+    # The first node has lost its volume and reaches no other node. It must not found a second cluster.
+    nodes.kill(0, 1, 2)
+    host.podman("volume", "rm", "data-0")
+    nodes.start(0)
+    assert until(True, lambda: "waiting to join" in host.podman("logs", "pod-0"), every_s=1), host.podman("logs", "pod-0")
+    nodes.start(1, 2)
+    nodes.settle()
+    client.go_on()

@@ -1,0 +1,13 @@
+# The image of ouzel. `tools/release --only image` makes the context and builds this file.
+# The binary is static, so the image needs no distribution: it has no shell, no package manager and no libraries.
+FROM scratch
+LABEL org.opencontainers.image.title=ouzel org.opencontainers.image.licenses=Apache-2.0
+COPY root/ /
+# A new volume gets the owner of this directory. 65532 is the user `nonroot` of distroless images.
+COPY --chown=65532:65532 data/ /var/lib/ouzel/
+USER 65532:65532
+ENV PATH=/usr/bin OUZEL_CONFIG=/etc/ouzel/ouzel.toml
+VOLUME /var/lib/ouzel
+EXPOSE 9092 9191 9192
+ENTRYPOINT ["/usr/bin/ouzel"]
+CMD ["serve"]

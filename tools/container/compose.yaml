@@ -1,0 +1,26 @@
+# One node. Kafka clients use localhost:9092 on this host, and ouzel:9092 in other services. See docs/containers.md.
+name: ouzel
+services:
+  ouzel:
+    image: localhost/ouzel:0.1.0
+    # Each shard has a port above the native one. For more shards, publish more ports.
+    command:
+      - serve
+      - --shards=2
+      - --kafka=0.0.0.0:9092,host-kafka=0.0.0.0:19092
+      - --native=0.0.0.0:9192,host-native=0.0.0.0:19192
+    security_opt: ["seccomp=./seccomp.json", "no-new-privileges"]
+    cap_drop: [ALL]
+    read_only: true
+    healthcheck:
+      test: [CMD, ouzel, topic, list]
+      interval: 5s
+      start_period: 60s
+    restart: unless-stopped
+    stop_grace_period: 70s
+    environment:
+      OUZEL_ADVERTISE: ouzel,host-kafka=127.0.0.1:9092,host-native=127.0.0.1:9192
+    ports: ["127.0.0.1:9092:19092", "127.0.0.1:9191:9191", "127.0.0.1:9192-9194:19192-19194"]
+    volumes: ["data:/var/lib/ouzel"]
+volumes:
+  data:
