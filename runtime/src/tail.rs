@@ -26,7 +26,7 @@ pub struct TailChunk {
 /// `filled`, which only grows.
 struct ChunkMemory {
     block: ManuallyDrop<Block>,
-    /// The ledger that counts the chunk. `None` for memory that was an [`AlignedBuf`] before.
+    /// The ledger that counts the chunk. `None` for an [`AlignedBuf`] that nobody counts.
     ledger: Option<Arc<ChunkLedger>>,
 }
 
@@ -173,6 +173,15 @@ pub struct SharedSlice {
 }
 
 impl SharedSlice {
+    /// Shares a whole buffer. `ledger` counts its memory until the last slice is dropped.
+    #[must_use]
+    pub fn counted_in(buf: AlignedBuf, ledger: &Arc<ChunkLedger>) -> Self {
+        let bytes = buf.len();
+        reuse::adopt(buf.capacity(), ledger);
+        let memory = ChunkMemory { block: ManuallyDrop::new(buf.into_block()), ledger: Some(Arc::clone(ledger)) };
+        Self { memory: Arc::new(memory), start: 0, bytes }
+    }
+
     /// Returns a part of this slice.
     ///
     /// # Panics

@@ -18,9 +18,10 @@ use ouzel_runtime::sync::{Notify, Permit, Semaphore};
 use ouzel_runtime::{Instant, Shard, timeout_at};
 
 /// Operations in flight while nobody appends.
-const TURNS: usize = 2;
-/// The tail counts as quiet if no commit completed an entry for this long.
-const TAIL_QUIET: Duration = Duration::from_millis(20);
+const TURNS: usize = 4;
+/// The tail counts as quiet if no commit completed an entry for this long. This must be longer than the large
+/// operations of a quiet time. Otherwise they would delay the commits, and the tail would seem quiet again.
+const TAIL_QUIET: Duration = Duration::from_millis(100);
 /// Largest operation while somebody appends, in bytes. Two reads of 256 KiB make the p99 of the tail 1.7 to 2.4 times
 /// as long as it is without them. One read of 128 KiB does not change it.
 const BESIDE_TAIL_BYTES_MAX: usize = 128 * 1024;
@@ -151,6 +152,16 @@ impl Background {
     /// Returns whether somebody appends.
     pub(crate) fn is_tail_busy(&self) -> bool {
         self.committed_at.get().is_some_and(|at| self.shard.now() <= at + TAIL_QUIET)
+    }
+
+    /// Returns whether reads may use the whole disk: nobody appends, and there is no budget.
+    pub(crate) fn is_wide(&self) -> bool {
+        !self.is_tail_busy() && self.bytes_per_second_max.is_none()
+    }
+
+    /// Returns the size of a consumer's read in bytes. `most` is its size while the lane is wide.
+    pub(crate) fn read_bytes(&self, most: usize) -> usize {
+        if self.is_wide() { most } else { most.min(BESIDE_TAIL_BYTES_MAX) }
     }
 
     /// Waits for the budget and for a turn. A task with a turn must not wait for another one.

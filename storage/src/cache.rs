@@ -6,8 +6,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use ouzel_protocol::PartitionId;
-use ouzel_runtime::ChunkLedger;
 use ouzel_runtime::sync::Notify;
+use ouzel_runtime::{AlignedBuf, ChunkLedger, SharedSlice};
 
 use crate::config::{CHUNK_BYTES_MAX, CHUNK_BYTES_MIN};
 
@@ -33,6 +33,16 @@ impl Cache {
     /// Returns the ledger that the chunks of a new partition are counted in.
     pub(crate) fn ledger(&self) -> Arc<ChunkLedger> {
         self.ledger.clone()
+    }
+
+    /// Counts a buffer of the read cache like a chunk.
+    pub(crate) fn adopt(&self, buf: AlignedBuf) -> SharedSlice {
+        SharedSlice::counted_in(buf, &self.ledger)
+    }
+
+    /// Returns the bytes that the read cache keeps however much the tails want. It may also use memory that is free.
+    pub(crate) fn read_share(&self) -> usize {
+        self.ledger.budget() / 4
     }
 
     /// Returns the memory of all chunks, in bytes.

@@ -21,6 +21,7 @@ use crate::life::{Life, Stage};
 use crate::meter::{Meter, StoreStats};
 use crate::partition::{Partition, align_up};
 use crate::partitions::{Partitions, Sizes};
+use crate::read_cache::ReadCache;
 use crate::reserve::Reserve;
 use crate::segment::{OpenSegment, SegmentFiles};
 use crate::set_logs::SetLogs;
@@ -45,6 +46,7 @@ pub(crate) struct Core {
     pub(crate) flushing: Flushing,
     pub(crate) segments: SegmentFiles,
     pub(crate) cache: Cache,
+    pub(crate) reads: ReadCache,
     pub(crate) space: Space,
     pub(crate) background: Background,
     pub(crate) freeing: Freeing,
@@ -70,6 +72,7 @@ impl Core {
             flushing: Flushing::default(),
             segments: SegmentFiles::new(shard, &data_dir, config.segments_open_max),
             cache: Cache::new(config.cache_bytes_max),
+            reads: ReadCache::default(),
             space: Space::new(Reserve::new(shard, &data_dir, shard_index, config.reserve_step_bytes())),
             background: Background::new(shard, config.background_bytes_per_second_max),
             freeing: Freeing::default(),
@@ -203,11 +206,19 @@ impl Core {
         self.flushing.queue_biggest(&self.partitions, wanted);
     }
 
-    /// Evicts clean chunks while chunks take too much memory. Chunks that responses still hold count too, so the cache
-    /// shrinks for them.
+    /// Evicts clean chunks and extents while they take too much memory. Those that responses still hold count too, so
+    /// the caches shrink for them.
     pub(crate) fn evict(&self) {
         while self.wants_memory() {
-            let Some(id) = self.cache.next_clean() else { return self.cache.work.notify_all() };
+            if self.reads.bytes() > self.cache.read_share() && self.reads.evict_one() {
+                continue;
+            }
+            let Some(id) = self.cache.next_clean() else {
+                if self.lacks_memory() && self.reads.evict_one() {
+                    continue;
+                }
+                return self.cache.work.notify_all();
+            };
             let Ok(partition) = self.partitions.find(id) else { continue };
             let mut partition = partition.borrow_mut();
             while self.wants_memory() && self.change(&mut partition, |held| held.tail.evict_one(held.synced)) {}
@@ -215,6 +226,17 @@ impl Core {
                 self.cache.put_back(id);
             }
         }
+    }
+
+    /// Returns the memory that the caches have evicted and that responses in flight still hold, in bytes.
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.cache.live_bytes().saturating_sub(self.partitions.sizes().cached_bytes + self.reads.bytes())
+    }
+
+    /// Counts bytes that were read from a segment, and takes them from the background budget.
+    pub(crate) fn note_read(&self, bytes: usize) {
+        self.background.spend(bytes as u64);
+        self.meter.count(|stats| stats.read_bytes += bytes as u64);
     }
 
     /// Ends the active segment of a partition, so that all of it can be flushed.
@@ -228,7 +250,7 @@ impl Core {
         let (counted, sizes, journal_files) = (self.meter.stats(), self.partitions.sizes(), self.journal.file_count());
         StoreStats {
             dirty_bytes: sizes.dirty_bytes,
-            cache_bytes: sizes.cached_bytes as u64,
+            cache_bytes: (sizes.cached_bytes + self.reads.bytes()) as u64,
             producers: sizes.producers as u64,
             partitions: self.partitions.count() as u64,
             journal_occupancy: self.journal.occupancy(&self.config),

@@ -22,6 +22,7 @@
 //! | `space`, `reserve`, `full_disk` | Hold disk space back, and use it when the disk is full. |
 //! | `background` | Limits all disk operations that can wait. |
 //! | `read`, `view`, `timestamps` | Find and read records, by offset and by time. |
+//! | `fetch`, `read_cache` | Read ahead for consumers that are behind, and share the bytes among them. |
 //! | `retention`, `compaction`, `truncate` | Remove records by age, by key, or from the end. |
 //! | `removal`, `freeing`, `strays` | Remove segment files, free their space in steps, and find files that no log knows. |
 //! | `recover`, `recovered`, `scan`, `replay` | Recover partitions after a start. |
@@ -49,6 +50,7 @@ mod core;
 mod create;
 mod entry;
 mod error;
+mod fetch;
 mod flush;
 mod flushing;
 pub mod format;
@@ -68,6 +70,7 @@ mod permits;
 pub mod producers;
 mod ranks;
 mod read;
+mod read_cache;
 mod recover;
 mod recovered;
 mod recycle;

@@ -109,8 +109,12 @@ impl Core {
 
     /// Returns whether chunks take too much memory, or more than the first waiting producer leaves them.
     pub(crate) fn wants_memory(&self) -> bool {
-        self.cache.is_tight()
-            || self.permits.batches.front_wants(|reserved, bytes| !self.cache.has_room(reserved, bytes))
+        self.cache.is_tight() || self.lacks_memory()
+    }
+
+    /// Returns whether the first waiting producer waits for memory.
+    pub(crate) fn lacks_memory(&self) -> bool {
+        self.permits.batches.front_wants(|reserved, bytes| !self.cache.has_room(reserved, bytes))
     }
 
     /// Returns the journal bytes that producers leave free, so that recycling can carry remainders instead of ending

@@ -14,6 +14,7 @@ use crate::config::INDEX_INTERVAL_BYTES;
 use crate::core::Core;
 use crate::error::StorageError;
 use crate::format::check::SegmentId;
+use crate::format::index::IndexMap;
 use crate::partition::{Partition, Phase, Slices, align_up};
 use crate::segment::{OpenSegment, Wanted};
 
@@ -31,17 +32,24 @@ enum Kind {
 }
 
 #[derive(Debug)]
-struct DiskPlan {
-    segment: SegmentId,
+pub(crate) struct DiskPlan {
+    pub(crate) segment: SegmentId,
     /// How often the log had been cut when the plan was made.
-    cuts: u64,
-    wanted: Wanted,
+    pub(crate) cuts: u64,
+    pub(crate) wanted: Wanted,
 }
 
 impl ReadPlan {
     /// Returns whether the plan needs the disk.
     pub fn needs_disk(&self) -> bool {
-        matches!(self.0, Kind::Disk(_))
+        self.disk().is_some()
+    }
+
+    pub(crate) fn disk(&self) -> Option<&DiskPlan> {
+        match &self.0 {
+            Kind::Memory(_) => None,
+            Kind::Disk(disk) => Some(disk),
+        }
     }
 }
 
@@ -214,11 +222,11 @@ async fn read_around(
 
 async fn read_ranges(core: &Core, open: &OpenSegment, plan: &Wanted) -> Result<Vec<Bytes>, StorageError> {
     let mut position = open.index.borrow().floor_by_offset(plan.from).map_or(0, |slot| slot.position).min(plan.valid);
-    let mut wanted = plan.bytes_max as u64 + INDEX_INTERVAL_BYTES;
+    let mut wanted = first_read_bytes(&open.index.borrow(), position, plan);
     while position < plan.valid {
         let to = (position + wanted).min(plan.valid);
         let (buf, start, bytes) = open.read(position, to).await?;
-        core.background.spend(bytes as u64);
+        core.note_read(bytes);
         let window = Bytes::from(buf).slice(..bytes);
         // Range in the window of the whole batches from the first that contains `from` or a later offset.
         let mut take: Option<(usize, usize)> = None;
@@ -271,6 +279,18 @@ async fn read_ranges(core: &Core, open: &OpenSegment, plan: &Wanted) -> Result<V
         }
     }
     read_straddle(plan, Vec::new())
+}
+
+/// Returns how many bytes to read from the indexed batch at `position` on: all of a large first batch, and little of a
+/// large batch that does not fit. Batches without a slot begin within an interval after the slot before them.
+fn first_read_bytes(index: &IndexMap, position: u64, plan: &Wanted) -> u64 {
+    let wish = position + plan.bytes_max as u64 + INDEX_INTERVAL_BYTES;
+    let end = match index.next_start_after(wish) {
+        Some(_) => wish.min(index.last_start_within(wish).unwrap_or(0) + INDEX_INTERVAL_BYTES),
+        None => wish,
+    };
+    let first_end = index.next_start_after(position).filter(|_| plan.at_least_one).unwrap_or(0);
+    end.max(first_end).saturating_sub(position).max(INDEX_INTERVAL_BYTES)
 }
 
 fn taken_bytes(window: &Bytes, take: Option<(usize, usize)>) -> Vec<Bytes> {

@@ -21,6 +21,7 @@ use crate::config::{CARRY_BYTES_MAX, PartitionConfig, StoreConfig};
 use crate::core::Core;
 use crate::create::create;
 use crate::error::StorageError;
+use crate::fetch;
 use crate::flush::flush_partition;
 use crate::format::producers::ProducerSnapshot;
 use crate::life::Stage;
@@ -288,6 +289,26 @@ impl Store {
         read::execute(&self.0, plan).await
     }
 
+    /// Plans and reads for a consumer that is behind. Waits for a turn among the background work, shares the bytes
+    /// with other consumers, and reads ahead. Returns little at a time while somebody appends. Cancel-safe.
+    ///
+    /// # Errors
+    /// The errors of [`Store::read`].
+    pub async fn fetch(
+        &self,
+        id: PartitionId,
+        from: Offset,
+        bytes_max: usize,
+        at_least_one: bool,
+    ) -> Result<Vec<Bytes>, StorageError> {
+        fetch::fetch(&self.0, id, from, bytes_max, at_least_one).await
+    }
+
+    /// Begins the disk read of a [`fetch`](Self::fetch) that follows soon, if the disk and the cache are free for it.
+    pub fn prefetch(&self, id: PartitionId, from: Offset, bytes_max: usize) {
+        fetch::prefetch(&self.0, id, from, bytes_max);
+    }
+
     /// Reads up to `bytes_max` bytes of stored records from offset `from` on, or one batch, and checks them. Returns
     /// the offset to continue at, or `None` if memory still has the records from there on. Skips damaged records and
     /// logs them once.
@@ -400,7 +421,7 @@ impl Store {
 
     /// Returns the memory of chunks that the cache has evicted and that responses in flight still hold, in bytes.
     pub fn held_bytes(&self) -> usize {
-        self.0.cache.live_bytes().saturating_sub(self.0.partitions.sizes().cached_bytes)
+        self.0.held_bytes()
     }
 
     /// Sets the memory budget of chunks in bytes, within half of `cache_bytes_max` and all of it.

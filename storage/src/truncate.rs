@@ -386,6 +386,7 @@ pub(crate) async fn drop_partition(core: &Rc<Core>, id: PartitionId) -> Result<(
         core.flushing.ended.notified().await;
     }
     core.partitions.remove(id);
+    core.reads.forget(id);
     core.resize(Sizes::of(&handle.borrow()), Sizes::default());
     remove_partition_files(core, &handle).await
 }

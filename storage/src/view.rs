@@ -56,11 +56,7 @@ impl SegmentView {
 
     /// Returns the start of a batch at or below a byte position.
     pub(crate) fn floor_by_position(&self, position: u64) -> u64 {
-        self.floor(|open| {
-            let index = open.index.borrow();
-            let after = index.slots().partition_point(|slot| slot.position <= position);
-            index.slots().get(after.checked_sub(1)?).map(|slot| slot.position)
-        })
+        self.floor(|open| open.index.borrow().last_start_within(position))
     }
 
     fn floor(&self, find: impl Fn(&OpenSegment) -> Option<u64>) -> u64 {

@@ -264,8 +264,11 @@ impl Node {
         let mut expected = model.batches.iter().skip_while(|batch| batch.1 <= model.log_start);
         while at < model.end() {
             let bytes_max = self.rng.random_range(1..100_000);
-            let plan = store.plan_read(id, at, bytes_max, true).expect("in range");
-            let parts = store.read(plan).await.expect("readable");
+            let parts = match bytes_max % 2 {
+                0 => store.read(store.plan_read(id, at, bytes_max, true).expect("in range")).await,
+                _ => store.fetch(id, at, bytes_max, true).await,
+            };
+            let parts = parts.expect("readable");
             let joined: Vec<u8> = parts.iter().flat_map(|part| part.iter().copied()).collect();
             assert!(!joined.is_empty(), "no bytes at {at} of {id}, end {}", model.end());
             for batch in batches(&joined) {

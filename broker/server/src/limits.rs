@@ -46,8 +46,8 @@ pub(crate) const DISK_READER_COUNT_MAX: usize = 8;
 /// Time after which a fetch reads no more partitions of a shard. The client must get its response before it gives up,
 /// also if the disk is slow or the background budget is small.
 pub(crate) const READ_TIME_MAX: Duration = Duration::from_secs(1);
-/// Bytes that one read from disk returns to a consumer that is behind. A larger batch is returned alone.
-pub(crate) const CATCH_UP_BYTES_MAX: usize = 256 * 1024;
+/// Partitions of one fetch whose disk reads begin at once.
+pub(crate) const PREFETCH_COUNT_MAX: usize = 16;
 /// Time for which the records of a batch are inspected before other tasks run (rule Q2).
 pub(crate) const INSPECTING_SLICE: Duration = Duration::from_micros(250);
 /// Largest compressed batch that is inspected in the receive buffer. Gzip decompresses this much within a slice.

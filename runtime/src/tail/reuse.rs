@@ -41,6 +41,12 @@ pub(super) fn take(bytes: usize, ledger: &Arc<ChunkLedger>) -> Block {
     block
 }
 
+/// Counts memory that was allocated elsewhere as live in `ledger`. Frees kept memory to stay within the budget.
+pub(super) fn adopt(bytes: usize, ledger: &ChunkLedger) {
+    REUSED.with_borrow_mut(|reused| reused.trim(ledger.excess(bytes)));
+    ledger.made(bytes);
+}
+
 /// Takes back the memory of a chunk after its last holder was dropped. Keeps it for reuse or frees it.
 pub(super) fn give_back(block: Block, home: &Arc<ChunkLedger>) {
     home.gone(block.len());

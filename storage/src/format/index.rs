@@ -180,6 +180,17 @@ impl IndexMap {
         self.slots.get(after.checked_sub(1)?).copied()
     }
 
+    /// Returns the position of the last indexed batch that begins at or before a byte position.
+    pub(crate) fn last_start_within(&self, position: u64) -> Option<u64> {
+        let after = self.slots.partition_point(|slot| slot.position <= position);
+        self.slots.get(after.checked_sub(1)?).map(|slot| slot.position)
+    }
+
+    /// Returns the position of the first indexed batch that begins after a byte position.
+    pub(crate) fn next_start_after(&self, position: u64) -> Option<u64> {
+        self.slots.get(self.slots.partition_point(|slot| slot.position <= position)).map(|slot| slot.position)
+    }
+
     /// Forgets every slot at or beyond a byte position of the segment.
     pub fn truncate(&mut self, bytes: u64) {
         let keep = self.slots.partition_point(|slot| slot.position < bytes);

@@ -214,7 +214,11 @@ impl Load {
                 return self.violate(format!("partition {id}: plan at {from}, visible to {visible}: {error}"));
             }
         };
-        match open.store.read(plan).await {
+        let read = match bytes_max % 2 {
+            0 => open.store.read(plan).await,
+            _ => open.store.fetch(id, from, bytes_max, true).await,
+        };
+        match read {
             Ok(parts) => match parse(&parts) {
                 Ok(seen) => self.node.world.ledger.borrow_mut().shown(id, from, &expected, &seen),
                 Err(what) => self.violate(format!("partition {id}: read at {from}: {what}")),

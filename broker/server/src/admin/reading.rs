@@ -77,7 +77,7 @@ pub(super) async fn read(
 async fn stored(state: &ShardState, partition: Partition, from: Offset) -> Result<Vec<Bytes>, StorageError> {
     let plan = state.store.plan_read(partition.partition_id, from, ADMIN_READ_BYTES_MAX, true)?;
     if plan.needs_disk() {
-        return owner::catch_up(state, partition.partition_id, from, ADMIN_READ_BYTES_MAX, true).await;
+        return state.store.fetch(partition.partition_id, from, ADMIN_READ_BYTES_MAX, true).await;
     }
     state.store.read(plan).await
 }

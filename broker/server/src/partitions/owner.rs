@@ -10,7 +10,6 @@ use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
 
-use bytes::Bytes;
 use futures_util::future::{join_all, select_all};
 use ouzel_broker_core::Partition;
 use ouzel_protocol::peer::{write_batch, write_log_start};
@@ -246,6 +245,7 @@ pub(crate) async fn read(
 ) -> Vec<ReadOutcome> {
     let mut outcomes = Vec::with_capacity(rows.len());
     let (mut used, mut deadline) = (0, None);
+    let mut prefetched = 0;
     for row in rows {
         let left = bytes_max.saturating_sub(used).min(row.bytes_max);
         let outcome = match read_one(state, row, left, at_least_one && used == 0).await {
@@ -258,9 +258,26 @@ pub(crate) async fn read(
         {
             bytes_max = 0;
         }
+        if outcome.is_from_disk && outcomes.len() >= prefetched {
+            let later = outcomes.len() + 1;
+            prefetched = later + prefetch(state, &rows[later..], bytes_max.saturating_sub(used));
+        }
         outcomes.push(outcome);
     }
     outcomes
+}
+
+/// Begins the disk reads of the first rows at once, as far as `bytes_max` is sure to reach. Returns their number.
+fn prefetch(state: &ShardState, rows: &[ReadRow], mut bytes_max: usize) -> usize {
+    let mut count = 0;
+    for row in rows.iter().take(limits::PREFETCH_COUNT_MAX) {
+        let Some(left) = bytes_max.checked_sub(row.bytes_max) else { break };
+        if let Ok(partition) = state.readable(row.at) {
+            state.store.prefetch(partition.partition_id, row.offset, row.bytes_max);
+        }
+        (bytes_max, count) = (left, count + 1);
+    }
+    count
 }
 
 /// Appends the records of a row to `pieces` if they are in memory. The returned outcome has no records. If the disk is
@@ -324,7 +341,7 @@ async fn read_one(
     };
     outcome.is_from_disk = plan.needs_disk();
     let read = if outcome.is_from_disk {
-        catch_up(state, id, row.offset, bytes_max, at_least_one).await
+        store.fetch(id, row.offset, bytes_max, at_least_one).await
     } else {
         store.read(plan).await
     };
@@ -344,21 +361,6 @@ async fn read_one(
         }
     }
     Ok(outcome)
-}
-
-/// Reads from disk for a consumer that is behind. The read waits for its turn and is small, because the responses of
-/// many large reads that leave together would hold up the clients at the tail. It is planned after the wait.
-pub(crate) async fn catch_up(
-    state: &ShardState,
-    id: PartitionId,
-    offset: Offset,
-    bytes_max: usize,
-    at_least_one: bool,
-) -> Result<Vec<Bytes>, StorageError> {
-    let turn = state.store.background_turn().await;
-    let bytes_max = bytes_max.min(turn.bytes(limits::CATCH_UP_BYTES_MAX));
-    let plan = state.store.plan_read(id, offset, bytes_max, at_least_one)?;
-    state.store.read(plan).await
 }
 
 /// Looks up offsets: the earliest, the latest, that of the newest timestamp, or the first at or after a time.
