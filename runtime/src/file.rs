@@ -17,7 +17,7 @@ use crate::helper;
 use crate::ring::RingDriver;
 use crate::ring::ops::Op;
 use crate::ring::owner::DiskFile;
-use crate::sync::oneshot;
+use crate::sync::{Semaphore, oneshot};
 use crate::sys;
 use crate::tail::SharedSlice;
 
@@ -36,6 +36,8 @@ pub(crate) struct FileInner {
     handle: Handle,
     /// The first write or sync that failed. From then on, the content of the disk is unknown (docs/rules.md).
     failed: Cell<Option<Failure>>,
+    /// One permit. Of two syncs in flight, the kernel reports a failure to only one.
+    syncing: Semaphore,
 }
 
 enum Handle {
@@ -52,11 +54,25 @@ struct Failure {
 impl File {
     pub(crate) fn on_ring(core: &Rc<Core>, driver: &Rc<RingDriver>, file: std::fs::File) -> Self {
         let handle = Handle::Ring { driver: Rc::clone(driver), file: Some(Arc::new(file)) };
-        Self { inner: Rc::new(FileInner { core: Rc::clone(core), handle, failed: Cell::new(None) }) }
+        Self {
+            inner: Rc::new(FileInner {
+                core: Rc::clone(core),
+                handle,
+                failed: Cell::new(None),
+                syncing: Semaphore::new(1),
+            }),
+        }
     }
 
     pub(crate) fn in_sim(core: &Rc<Core>, file: SimFile) -> Self {
-        Self { inner: Rc::new(FileInner { core: Rc::clone(core), handle: Handle::Sim(file), failed: Cell::new(None) }) }
+        Self {
+            inner: Rc::new(FileInner {
+                core: Rc::clone(core),
+                handle: Handle::Sim(file),
+                failed: Cell::new(None),
+                syncing: Semaphore::new(1),
+            }),
+        }
     }
 
     /// Writes the whole of `buf` at `offset`. Both, and the buffer's address, must be multiples of [`ALIGN`]. The
@@ -79,8 +95,11 @@ impl File {
     pub async fn write_synced_at(&self, buf: AlignedBuf, offset: u64) -> (io::Result<()>, AlignedBuf) {
         match self.write_aligned(buf, offset, true).await {
             // The simulator takes two steps, as a disk with a cache does. The power may fail between them.
-            (Ok(()), buf) if matches!(self.inner.handle, Handle::Sim(_)) => (self.fdatasync().await, buf),
-            written => written,
+            (Ok(()), buf) if matches!(self.inner.handle, Handle::Sim(_)) => {
+                (self.inner.sync(FileOp::Datasync).await, buf)
+            }
+            // A sync that failed meanwhile may have lost these bytes too.
+            (written, buf) => (written.and_then(|()| self.inner.check_failed()), buf),
         }
     }
 
@@ -136,6 +155,7 @@ impl File {
     /// # Errors
     /// The disk's error, which is sticky, as for [`write_at`](Self::write_at).
     pub async fn fdatasync(&self) -> io::Result<()> {
+        let _one_at_a_time = self.inner.syncing.acquire(1).await;
         self.inner.sync(FileOp::Datasync).await
     }
 
@@ -144,6 +164,7 @@ impl File {
     /// # Errors
     /// As [`fdatasync`](Self::fdatasync).
     pub async fn sync_all(&self) -> io::Result<()> {
+        let _one_at_a_time = self.inner.syncing.acquire(1).await;
         self.inner.sync(FileOp::Sync).await
     }
 
@@ -272,7 +293,7 @@ impl FileInner {
         if let Err(error) = &result {
             self.poison(error);
         }
-        result
+        result.and_then(|()| self.check_failed())
     }
 
     fn check_failed(&self) -> io::Result<()> {

@@ -61,8 +61,12 @@ pub(crate) fn append(
     let mut entry = place(core, handle, &mut partition, epoch, header, batch);
     entry.sync_within_ms = (durability == Durability::Written).then_some(partition.config.flush_interval_ms);
     let last_offset = Offset(partition.end_offset.0 - 1);
+    let may_end_run = partition.appended - partition.durable >= core.config.run_bytes_min as u64;
     drop(partition);
     let index = core.journal.enqueue(entry, reservation);
+    if may_end_run {
+        core.journal.hint_run(index);
+    }
     // In a commit with other entries, a batch takes less than its permit covers. So a waiting batch may join the same
     // commit.
     core.admit_waiting();

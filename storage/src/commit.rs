@@ -6,14 +6,20 @@
 //! only `written` batches share an fdatasync, which ends within their flush interval if the disk is fast enough
 //! (`Pace`). An fdatasync covers a commit only if it was issued after the commit's write had completed (rule J2). A
 //! failed write or fdatasync poisons the log.
+//!
+//! On a disk that serves writes in parallel (`overlap.rs`), further tasks write commits while the loop's own synced
+//! write is in flight. Their writes sync themselves too. Commits take effect in their order, whichever ends first.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use ouzel_runtime::sync::Notify;
 use ouzel_runtime::{AlignedBuf, Instant, prefetch, timeout_at};
 
 use crate::config::BLOCK;
 use crate::core::Core;
+use crate::direct::write_runs;
 use crate::error::{During, StorageError};
 use crate::format::commit::EntryKind;
 use crate::journal::{Effect, JournalFile, LOOK_AHEAD};
@@ -31,7 +37,35 @@ enum Step {
     Stop,
 }
 
+/// The order among the commits in flight.
+#[derive(Default)]
+struct Flight {
+    /// Sequence of the last commit that was built, and of the last that has *landed*: its write and all earlier ones
+    /// have ended.
+    built: Cell<u64>,
+    landed: Cell<u64>,
+    moved: Notify,
+    /// Set while other commits may join the synced write of the commit loop.
+    is_open: Cell<bool>,
+}
+
+impl Flight {
+    async fn wait_landed(&self, sequence: u64) {
+        while self.landed.get() < sequence {
+            self.moved.notified().await;
+        }
+    }
+}
+
+/// The task that writes a commit.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Writer {
+    Loop,
+    Overlap,
+}
+
 /// Entries that were written and not yet synced.
+#[derive(Default)]
 struct Unsynced {
     effects: Vec<Effect>,
     /// Time by which the fdatasync of all of them must have ended.
@@ -74,15 +108,24 @@ impl Pace {
 }
 
 /// Runs until the store is closed and drained, or poisoned.
-pub(crate) async fn commit_loop(core: Rc<Core>) {
+pub(crate) async fn commit_loop(core: Rc<Core>, commits_in_flight: usize) {
+    let flight = Rc::new(Flight::default());
+    for _ in 1..commits_in_flight {
+        core.shard.spawn(overlap_loop(core.clone(), flight.clone()));
+    }
     // All producers wait for this task.
     core.shard.prefer(true);
     let mut image = AlignedBuf::zeroed(core.config.commit_bytes_max);
-    let mut unsynced = Unsynced { effects: Vec::new(), sync_by: None, pace: Pace::default(), sequence: 0, file: None };
+    let mut unsynced = Unsynced::default();
     let mut quiet_since = core.shard.now();
     let mut sealed = true;
     loop {
         let result = match next_step(&core, &unsynced, quiet_since, sealed) {
+            // A seal proves only the commits that are durable before it.
+            Step::Stop | Step::Seal if flight.landed.get() < flight.built.get() => {
+                flight.moved.notified().await;
+                continue;
+            }
             Step::Stop => break,
             Step::Wait(None) => {
                 core.journal.work.notified().await;
@@ -95,8 +138,13 @@ pub(crate) async fn commit_loop(core: Rc<Core>) {
             Step::Sync => sync(&core, &mut unsynced).await,
             step @ (Step::Commit | Step::Seal) => {
                 sealed = matches!(step, Step::Seal);
-                let (result, buf) = commit(&core, image, &mut unsynced).await;
-                image = buf;
+                let mut result = prepare(&core, &flight, &mut unsynced).await;
+                if result.is_ok() {
+                    sealed &= !core.journal.has_queued();
+                    flight.is_open.set(!sealed && commits_in_flight > 1);
+                    (result, image) = commit(&core, &flight, Writer::Loop, image, &mut unsynced).await;
+                    flight.is_open.set(false);
+                }
                 quiet_since = core.shard.now();
                 result
             }
@@ -107,6 +155,25 @@ pub(crate) async fn commit_loop(core: Rc<Core>) {
         }
     }
     core.end();
+}
+
+/// Writes commits beside that of the commit loop. Runs until the store stops.
+async fn overlap_loop(core: Rc<Core>, flight: Rc<Flight>) {
+    core.shard.prefer(true);
+    let (journal, mut unsynced) = (&core.journal, Unsynced::default());
+    let mut image = AlignedBuf::zeroed(core.config.commit_bytes_max);
+    while core.life.is_running() {
+        if flight.is_open.get()
+            && journal.has_urgent()
+            && !journal.may_have_runs()
+            && journal.has_commit_room(&core.config)
+        {
+            // A failure has poisoned the log.
+            (_, image) = commit(&core, &flight, Writer::Overlap, image, &mut unsynced).await;
+        } else {
+            journal.work.notified().await;
+        }
+    }
 }
 
 fn next_step(core: &Core, unsynced: &Unsynced, quiet_since: Instant, sealed: bool) -> Step {
@@ -138,24 +205,35 @@ fn next_step(core: &Core, unsynced: &Unsynced, quiet_since: Instant, sealed: boo
 /// empty.
 async fn commit(
     core: &Rc<Core>,
+    flight: &Flight,
+    writer: Writer,
     mut image: AlignedBuf,
     unsynced: &mut Unsynced,
 ) -> (Result<(), StorageError>, AlignedBuf) {
-    if let Err(error) = ensure_room(core, unsynced).await {
-        return (Err(error), image);
-    }
     image.set_len(core.config.commit_bytes_max);
     let earlier = unsynced.effects.len();
     let begun = core.shard.now();
     let built = core.journal.build_commit(&core.config, &mut image, &mut unsynced.effects, begun, core.shard.wall_ms());
     image.set_len(built.bytes);
-    let (is_synced, issued) = (unsynced.may_sync_with_write(), core.shard.now());
+    let (is_synced, issued) = (writer == Writer::Overlap || unsynced.may_sync_with_write(), core.shard.now());
+    flight.built.set(built.sequence);
+    flight.is_open.set(flight.is_open.get() && is_synced);
+    if flight.is_open.get() && core.journal.has_urgent() {
+        core.journal.work.notify_all();
+    }
     let (written, image) = match is_synced {
         true => built.file.file.write_synced_at(image, built.position).await,
         false => built.file.file.write_at(image, built.position).await,
     };
     if let Err(error) = written {
-        return (Err(StorageError::io("journal write", &built.file.path, error)), image);
+        core.poison(StorageError::io("journal write", &built.file.path, error));
+    }
+    flight.wait_landed(built.sequence - 1).await;
+    flight.landed.set(built.sequence);
+    flight.moved.notify_all();
+    // The failed commit may be another one.
+    if let Err(error) = core.life.check_poison() {
+        return (Err(error), image);
     }
     core.meter.count(|stats| {
         stats.journal_commits += 1;
@@ -167,7 +245,7 @@ async fn commit(
     core.meter.journal_write.time(begun, now);
     unsynced.pace.note_write(now - begun);
     let effects = &unsynced.effects[earlier..];
-    let batches = effects.iter().filter(|effect| matches!(effect.kind, EntryKind::Data | EntryKind::Applied)).count();
+    let batches = effects.iter().map(|effect| effect.batches).sum::<usize>();
     if batches > 0 {
         core.meter.commit_batches.count(batches as u64);
     }
@@ -185,11 +263,21 @@ async fn commit(
     (Ok(()), image)
 }
 
-/// Takes the next journal file if the current one has no room for a commit: a commit never spans two files.
-async fn ensure_room(core: &Rc<Core>, unsynced: &mut Unsynced) -> Result<(), StorageError> {
+/// Writes the runs of the next commit. Takes the next journal file if the current one has no room for the commit,
+/// because a commit never spans two files.
+async fn prepare(core: &Rc<Core>, flight: &Flight, unsynced: &mut Unsynced) -> Result<(), StorageError> {
+    if core.journal.may_have_runs() {
+        let runs = core.journal.find_runs(&core.config);
+        if !runs.is_empty() {
+            // Runs may take longer than the flush interval of earlier commits.
+            sync(core, unsynced).await?;
+            write_runs(core, runs).await?;
+        }
+    }
     if core.journal.has_commit_room(&core.config) {
         return Ok(());
     }
+    flight.wait_landed(flight.built.get()).await;
     // An fdatasync covers one file, so the old file is synced before the new one is written.
     if unsynced.sequence > 0 {
         sync(core, unsynced).await?;
@@ -247,7 +335,7 @@ fn apply(core: &Rc<Core>, effect: Effect) {
                 partition.advance_durable(effect.end, effect.end_offset);
                 core.meter.count(|stats| stats.payload_bytes += effect.payload_bytes as u64);
             }
-            EntryKind::Applied => partition.advance_durable(effect.end, effect.end_offset),
+            EntryKind::Applied | EntryKind::Run => partition.advance_durable(effect.end, effect.end_offset),
             EntryKind::Carry => {
                 partition.cover_by_carry(effect.first_file, effect.end);
                 partition.replay_from = partition.replay_from.max(effect.first_sequence);
@@ -259,7 +347,7 @@ fn apply(core: &Rc<Core>, effect: Effect) {
             EntryKind::LogStart => partition.log_start = partition.log_start.max(effect.end_offset),
             EntryKind::Drop | EntryKind::Handoff | EntryKind::SetEntry | EntryKind::SetState => {}
         }
-        if matches!(effect.kind, EntryKind::Data | EntryKind::Applied) {
+        if effect.batches > 0 {
             core.flushing.note_grown(&mut partition);
         }
     }

@@ -81,6 +81,11 @@ pub struct StoreConfig {
     pub journal_file_bytes: u64,
     /// Largest commit of the journal: one aligned write.
     pub commit_bytes_max: usize,
+    /// Commits that may be in flight at once, up to 4. With `None`, each start measures the disk and chooses.
+    pub commits_in_flight: Option<usize>,
+    /// Smallest run that is written straight into its segment (rule J12). The runs of one commit must have twice as
+    /// much together.
+    pub run_bytes_min: usize,
     /// Limit of appended bytes that are not yet in a segment. Producers wait beyond it.
     pub dirty_bytes_max: usize,
     /// Limit of the tail cache, dirty bytes included. Beyond it, clean chunks are evicted.
@@ -123,6 +128,8 @@ impl StoreConfig {
             journal_bytes_max,
             journal_file_bytes,
             commit_bytes_max: (journal_file_bytes as usize / 2 / BLOCK * BLOCK).min(1024 * 1024),
+            commits_in_flight: None,
+            run_bytes_min: 256 * 1024,
             dirty_bytes_max: memory_bytes_max / 2,
             cache_bytes_max: memory_bytes_max / 8 * 5,
             compaction_bytes_max: (memory_bytes_max / 4).min(COMPACTION_BYTES_MAX),

@@ -210,11 +210,11 @@ impl Core {
     /// the caches shrink for them.
     pub(crate) fn evict(&self) {
         while self.wants_memory() {
-            if self.reads.bytes() > self.cache.read_share() && self.reads.evict_one() {
+            if self.reads.bytes() > self.cache.read_share() && self.reads.evict_one(self.shard.random() as u64) {
                 continue;
             }
             let Some(id) = self.cache.next_clean() else {
-                if self.lacks_memory() && self.reads.evict_one() {
+                if self.lacks_memory() && self.reads.evict_one(self.shard.random() as u64) {
                     continue;
                 }
                 return self.cache.work.notify_all();

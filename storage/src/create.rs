@@ -19,6 +19,7 @@ use crate::full_disk::space_watch;
 use crate::journal::{Journal, JournalFile};
 use crate::journal_files::create_file;
 use crate::memory::reclaimer;
+use crate::overlap;
 use crate::partition::{POSITION_MIN, Partition, Segment};
 use crate::recover::journal_dir;
 use crate::recovered::{RecoveredPartition, RecoveredShard};
@@ -50,8 +51,13 @@ pub(crate) async fn create(
     core.sets.restore(sets);
     core.space.reserve.adopt().await?;
     core.with_space(async || prepare_directories(shard, data_dir, &core.journal.directory).await).await?;
-    core.journal.end_file(Some(first_file(&core).await?));
-    shard.spawn(commit_loop(core.clone()));
+    let first = first_file(&core).await?;
+    let commits_in_flight = match core.config.commits_in_flight {
+        Some(commits) => commits.min(overlap::COMMITS_IN_FLIGHT_MAX),
+        None => overlap::measure(shard, &first).await?,
+    };
+    core.journal.end_file(Some(first));
+    shard.spawn(commit_loop(core.clone(), commits_in_flight));
     for rank in 0..FLUSHERS {
         shard.spawn(flusher(core.clone(), rank));
     }

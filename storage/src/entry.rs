@@ -21,6 +21,8 @@ pub(crate) struct QueuedEntry {
     /// Unset if nobody waits for the entry, so that it needs no commit of its own.
     pub(crate) is_urgent: bool,
     pub(crate) payload_bytes: usize,
+    /// Number of batches that the entry appends.
+    pub(crate) batches: usize,
     /// Checksum of the payload, if it is known.
     pub(crate) checksum: Option<u32>,
     /// Log position after the payload, for data and carries.
@@ -53,6 +55,7 @@ impl QueuedEntry {
             is_urgent: true,
             payload_bytes: parts.iter().map(|part| part.len()).sum(),
             parts,
+            batches: usize::from(kind == EntryKind::Data),
             checksum: None,
             end: u64::MAX,
             sync_within_ms: None,
@@ -68,6 +71,7 @@ impl QueuedEntry {
             body: payload.bytes().clone(),
             is_urgent,
             payload_bytes: payload.bytes().len(),
+            batches: 0,
             checksum: Some(payload.checksum()),
             end: u64::MAX,
             sync_within_ms: None,

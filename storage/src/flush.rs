@@ -14,6 +14,7 @@ use crate::config::SEGMENT_WRITE_BYTES_MAX;
 use crate::core::Core;
 use crate::error::StorageError;
 use crate::partition::{Phase, SharedPartition};
+use crate::removal::trim;
 use crate::segment::Growth;
 use crate::sync::{for_each_limited, make_room_for_segment};
 
@@ -104,17 +105,22 @@ async fn write_pieces(core: &Rc<Core>, partition: &SharedPartition) -> Result<u6
         make_room_for_segment(core).await?;
         let segment = core.settled(core.open_segment(id).await)?;
         let bytes = piece.end - written_before;
-        let write = async || {
-            let growth = if core.space.is_full() { Growth::Exact } else { Growth::Steps };
-            segment.write(piece.position, piece.parts.clone(), &piece.checksums, start, &piece.batches, growth).await
-        };
-        // While the journal has room, the write waits for its turn among all background work. Later it goes at once.
-        let turn = if allowed(core) == 1 { Some(core.background.urgent_turn().await) } else { None };
-        core.settled(core.with_space(write).await)?;
-        core.background.spend_urgently(bytes);
-        drop(turn);
+        if let Some(parts) = piece.parts {
+            let write = async || {
+                let growth = if core.space.is_full() { Growth::Exact } else { Growth::Steps };
+                segment.write_blocks(piece.position, parts.clone(), growth).await
+            };
+            // While the journal has room, the write waits for its turn among all background work.
+            let _turn = if allowed(core) == 1 { Some(core.background.urgent_turn().await) } else { None };
+            core.settled(core.with_space(write).await)?;
+            core.background.spend_urgently(bytes);
+            core.meter.count(|stats| stats.segment_bytes += bytes);
+        }
+        segment.note_blocks(piece.position, &piece.checksums, start, &piece.batches);
+        if piece.is_last && segment.surplus() > 0 {
+            core.shard.spawn(trim(core.clone(), segment));
+        }
         core.life.forget_failures();
-        core.meter.count(|stats| stats.segment_bytes += bytes);
         total += bytes;
         {
             let mut partition = partition.borrow_mut();

@@ -6,6 +6,7 @@
 //! (rule J5).
 
 mod build;
+mod runs;
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -26,6 +27,7 @@ use crate::partition::SharedPartition;
 use crate::room::ENTRY_OVERHEAD;
 
 pub(crate) use build::LOOK_AHEAD;
+pub(crate) use runs::Run;
 
 /// A file of the journal, open for writing.
 #[derive(Clone)]
@@ -65,6 +67,7 @@ pub(crate) struct Effect {
     pub(crate) end: u64,
     pub(crate) end_offset: Offset,
     pub(crate) payload_bytes: usize,
+    pub(crate) batches: usize,
     pub(crate) first_sequence: u64,
     pub(crate) first_file: u64,
     pub(crate) sync_by: Option<Instant>,
@@ -76,6 +79,7 @@ struct JournalState {
     queue: VecDeque<PlacedEntry>,
     /// Bytes of the payloads and entry headers that are not in a commit yet.
     queued_bytes: usize,
+    search: runs::Search,
     /// Index of the newest queued entry. The first entry has index 1.
     queued_index: u64,
     /// Index of the newest entry that somebody waits for.
@@ -120,6 +124,8 @@ pub(crate) struct Journal {
     checkpointing: Semaphore,
     /// The checkpoint that was written last: its generation, and its size in bytes.
     checkpoint: Cell<(u64, u64)>,
+    /// Bytes of runs since the last checkpoint for them.
+    pub(crate) run_bytes: Cell<u64>,
 }
 
 impl Journal {
@@ -133,6 +139,7 @@ impl Journal {
             recycle_work: Notify::new(),
             checkpointing: Semaphore::new(1),
             checkpoint: Cell::new((0, 0)),
+            run_bytes: Cell::new(0),
         }
     }
 

@@ -15,6 +15,7 @@
 //! | `append`, `entry`, `producers` | Append a batch, unless an idempotent producer repeats it, and build its journal entry. |
 //! | `replicated`, `set_logs` | Store the logs of replica sets, and apply their committed batches. |
 //! | `journal`, `journal_files`, `commit` | Queue entries, write them together and sync them. |
+//! | `direct`, `overlap` | Write large runs straight into segments, and find out whether commits should overlap. |
 //! | `flushing`, `ranks`, `flush` | Write tails into segments, the largest first when memory is short. |
 //! | `segment`, `block_checksums`, `sync` | Read, write and sync segments and their side files. |
 //! | `recycle`, `checkpoint` | Release journal files after a checkpoint. |
@@ -48,6 +49,7 @@ mod compaction;
 pub mod config;
 mod core;
 mod create;
+mod direct;
 mod entry;
 mod error;
 mod fetch;
@@ -64,6 +66,7 @@ pub mod metadata_log;
 mod meter;
 pub mod mutation;
 mod node_state;
+mod overlap;
 mod partition;
 mod partitions;
 mod permits;

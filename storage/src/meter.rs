@@ -91,6 +91,8 @@ pub struct StoreStats {
     pub segment_bytes: u64,
     /// Batch bytes made durable.
     pub payload_bytes: u64,
+    /// Batch bytes that went straight into segments, and not through the journal.
+    pub run_bytes: u64,
     /// Bytes read from segments for consumers and for the scrub.
     pub read_bytes: u64,
     pub checkpoints: u64,

@@ -20,11 +20,15 @@ pub enum Mutation {
     LateLogStart,
     /// Recycling carries remainders even if the journal has no room for them.
     CarryWithoutRoom,
+    /// The journal refers to a run whose blocks are not synced.
+    RunWithoutSync,
+    /// The journal refers to a run in a file whose name is not synced.
+    RunWithoutName,
 }
 
 impl Mutation {
     /// Every mutation of storage with its name on the command line.
-    pub const ALL: [(&'static str, Mutation); 8] = [
+    pub const ALL: [(&'static str, Mutation); 10] = [
         ("no_fdatasync", Mutation::NoFdatasync),
         ("ack_at_write", Mutation::AckAtWrite),
         ("ack_out_of_order", Mutation::AckOutOfOrder),
@@ -33,6 +37,8 @@ impl Mutation {
         ("no_truncate_entry", Mutation::NoTruncateEntry),
         ("late_log_start", Mutation::LateLogStart),
         ("carry_without_room", Mutation::CarryWithoutRoom),
+        ("run_without_sync", Mutation::RunWithoutSync),
+        ("run_without_name", Mutation::RunWithoutName),
     ];
 }
 

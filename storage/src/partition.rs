@@ -19,17 +19,19 @@
 //!
 //! The padding of a rolled segment is written with it, so `written` may exceed `durable` by less than a block.
 
+mod pieces;
 mod tail;
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use ouzel_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use ouzel_protocol::{LeaderEpoch, Offset, PartitionId, SetId};
 use ouzel_runtime::sync::Notify;
-use ouzel_runtime::{ChunkLedger, prefetch};
+use ouzel_runtime::{ChunkLedger, Instant, prefetch};
 
 use crate::block_checksums::BlockChecksums;
 use crate::config::{BLOCK, PartitionConfig};
@@ -92,22 +94,6 @@ pub(crate) struct Placed {
     pub(crate) parts: Slices,
     /// Checksum of the stored bytes. `None` for a small batch, which is read again faster.
     pub(crate) checksum: Option<u32>,
-}
-
-/// A block-aligned piece of the log on its way into a segment file.
-#[derive(Debug)]
-pub(crate) struct FlushPiece {
-    pub(crate) segment_base: Offset,
-    /// Byte position in the segment.
-    pub(crate) position: u64,
-    /// The bytes of the piece, chunk by chunk. Each part consists of whole blocks.
-    pub(crate) parts: Slices,
-    /// Checksum of each block of the piece.
-    pub(crate) checksums: Vec<u32>,
-    /// Batches that start in the piece, for the index.
-    pub(crate) batches: Vec<BatchRef>,
-    /// Log position after the piece.
-    pub(crate) end: u64,
 }
 
 /// The bytes of a partition that are not synced in segments, to be journaled again.
@@ -180,6 +166,10 @@ pub(crate) struct Partition {
     coverage: VecDeque<(u64, u64)>,
     /// Checksums of the bytes from `written` on.
     checksums: BlockChecksums,
+    /// Blocks beyond `written` that runs have put into the segment files already (`direct.rs`), in order.
+    runs: VecDeque<Range<u64>>,
+    /// When the last run was written.
+    pub(crate) run_at: Option<Instant>,
     /// The idempotent producers, as of the end of the log.
     pub(crate) producers: ProducerState,
     /// Counts of the batches appended since the start.
@@ -217,6 +207,8 @@ impl Partition {
             tail: Tail::new(ledger),
             coverage: VecDeque::new(),
             checksums: BlockChecksums::starting_at(POSITION_MIN),
+            runs: VecDeque::new(),
+            run_at: None,
             producers: ProducerState::default(),
             traffic: PartitionTraffic::default(),
             moved: Rc::new(Notify::new()),
@@ -432,6 +424,7 @@ impl Partition {
         assert!(end >= self.written);
         self.written = end;
         self.checksums.forget(end);
+        while self.runs.pop_front_if(|run| run.end <= end).is_some() {}
         self.assert_positions();
     }
 
@@ -443,33 +436,6 @@ impl Partition {
             self.coverage.pop_front();
         }
         self.assert_positions();
-    }
-
-    /// Returns the next piece to write into a segment file: durable whole blocks, at most `bytes_max`.
-    pub(crate) fn next_flush(&self, bytes_max: usize) -> Option<FlushPiece> {
-        let segment = self.segments.iter().find(|segment| align_up(segment.end) > self.written)?;
-        let segment_limit = align_up(segment.end);
-        let sealed = segment.base != self.segments.back().expect("not empty").base;
-        let limit = if sealed && self.durable >= segment.end && self.appended >= segment_limit {
-            segment_limit
-        } else {
-            align_down(self.durable).min(segment_limit)
-        };
-        let end = align_down(limit.min(self.written + bytes_max as u64));
-        if end <= self.written {
-            return None;
-        }
-        let from = self.tail.batches.partition_point(|batch| batch.position < self.written);
-        let to = self.tail.batches.partition_point(|batch| batch.position < end);
-        let batches = self.tail.batches.range(from..to).copied().collect();
-        Some(FlushPiece {
-            segment_base: segment.base,
-            position: self.written - segment.start,
-            parts: self.tail.slices(self.written, end),
-            checksums: self.checksums.of(self.written, end),
-            batches,
-            end,
-        })
     }
 
     /// Moves the durable end forward. Called in the order of commits.
@@ -522,6 +488,7 @@ impl Partition {
     /// Sets the state of a log that ends at `written` and has nothing in memory. Recovery and truncation then restore
     /// the tail.
     pub(crate) fn reset_to(&mut self, segments: VecDeque<Segment>, written: u64, end_offset: Offset) {
+        assert!(self.runs.is_empty(), "a log is flushed before it is cut");
         self.cuts += 1;
         self.segments = segments;
         self.tail.clear();

@@ -111,13 +111,17 @@ impl ReadCache {
         state.put((content, end), extent);
     }
 
-    /// Drops one extent. Returns false if there is none.
-    pub(crate) fn evict_one(&self) -> bool {
+    /// Drops any of the older extents. In strict order, a range slightly larger than the cache would never hit. Returns
+    /// false if the cache is empty.
+    pub(crate) fn evict_one(&self, random: u64) -> bool {
         let mut state = self.state.borrow_mut();
         let queue =
             if state.protected.memory > state.unprotected.memory { &state.protected } else { &state.unprotected };
-        let oldest = queue.keys.values().next().copied();
-        oldest.and_then(|key| state.take(key)).is_some()
+        let (Some(oldest), Some(newest)) = (queue.keys.keys().next(), queue.keys.keys().next_back()) else {
+            return false;
+        };
+        let older = queue.keys.range(..=oldest + random % ((newest - oldest) / 2 + 1)).next_back();
+        older.map(|(_, key)| *key).and_then(|key| state.take(key)).is_some()
     }
 
     /// Drops the extents of a partition.

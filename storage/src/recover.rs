@@ -49,6 +49,7 @@
 //! | m | drop | forget the partition's state |
 //! | n | entry or state of a replica set | as when it became durable (`format/sets.rs`) |
 //! | o | applied batch | as data, with the bytes of its set's entry; as row d if that entry is gone |
+//! | p | run | as data, but note the checksums of its blocks, which the segment has already; refuse if its file is too short |
 //!
 //! Everything accepted is synced before recovery returns (J3): journals before they are read, segments at the end.
 
@@ -126,7 +127,7 @@ pub async fn recover_watched(
             }
             sets.append(&mut replay.sets);
             report.lost.extend(replay.lost());
-            for (id, recovered) in replay.finish().await? {
+            for (id, recovered) in replay.finish(losses).await? {
                 if partitions.insert(id, recovered).is_some() {
                     let detail = format!("partition {id} appears in two journals of one start");
                     return Err(StorageError::corrupt("journal", &directory, 0, detail));

@@ -38,6 +38,12 @@ const CARRY_GROUP_BYTES: usize = 512 * 1024;
 pub(crate) async fn recycler(core: Rc<Core>) {
     let mut granted = None;
     while core.life.is_running() {
+        if core.journal.run_bytes.get() >= core.config.journal_bytes_max {
+            if let Err(error) = checkpoint_runs(&core).await {
+                core.background_failed(error).await;
+            }
+            continue;
+        }
         // No file can be created on a full disk, so the existing ones must be free for the remaining entries.
         let is_due = core.space.is_full() || core.awaits_recycling() || core.journal.is_recycling_due(&core.config);
         // The previous recycling granted no permit although somebody waits for room, so this one releases all full
@@ -57,6 +63,14 @@ pub(crate) async fn recycler(core: Rc<Core>) {
         }
         core.admit();
     }
+}
+
+/// Writes a checkpoint that covers the runs so far. Runs hardly fill the journal, so recycling alone would leave the
+/// side files of very many segments to replay.
+async fn checkpoint_runs(core: &Rc<Core>) -> Result<(), StorageError> {
+    core.journal.run_bytes.set(0);
+    sync_where(core, |partition| partition.run_at.is_some()).await?;
+    write_checkpoint(core, core.journal.before_oldest()).await
 }
 
 /// Returns the newest file that the next recycling releases: the last one of the older half, or the last full one. It

@@ -4,7 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use ouzel_protocol::Offset;
+use ouzel_protocol::{Offset, PartitionId};
 use ouzel_runtime::OpenMode;
 
 use crate::core::Core;
@@ -12,16 +12,22 @@ use crate::error::{During, StorageError, if_there};
 use crate::format::check::SegmentId;
 use crate::freeing::Deleted;
 use crate::partition::SharedPartition;
-use crate::segment::{partition_dir, segment_path};
+use crate::segment::{OpenSegment, SPARE_KIND, Spare, partition_dir, segment_path};
 
 /// Bytes that are freed in one step while somebody appends, ...
 const STEP_BYTES: u64 = 128 << 10;
 /// ... and while nobody does.
 const QUIET_STEP_BYTES: u64 = 32 << 20;
-/// Pause before the next look at a segment that somebody still reads.
-const READ_PAUSE: Duration = Duration::from_millis(100);
+/// Pause before the next look at a segment that somebody still reads, or at the spare files.
+const LOOK_PAUSE: Duration = Duration::from_millis(100);
 /// Largest segment that is removed with the directory of its partition. The blocks of larger ones are freed in steps.
 const FREED_AT_ONCE_BYTES: u64 = 4 << 20;
+/// Limit of a shard's spare files, in bytes: two segments of the default size, with their preallocated ends.
+const SPARE_BYTES_MAX: u64 = 2100 << 20;
+/// The disk must have this many times as much free space as the spare files take.
+const SPARE_FREE_FACTOR: u64 = 4;
+/// Time after a partition's last run for which it keeps spare files.
+const SPARE_TIME: Duration = Duration::from_secs(2);
 
 /// Removes the files of segments that are neither in the log nor in the last checkpoint.
 pub(crate) async fn remove_leaving(
@@ -39,14 +45,54 @@ pub(crate) async fn remove_leaving(
 /// Removes the files of a segment that no checkpoint names any more. The next sync of segments makes the removal
 /// durable. After an earlier power cut, the files may be back, and the next start removes them (`strays.rs`).
 pub(crate) async fn remove_segment_files(core: &Core, id: SegmentId) -> Result<(), StorageError> {
-    let deleted = take_segment(core, id).await;
+    let deleted = match take_segment(core, id).await {
+        Some(deleted) if keep_as_spare(core, id, &deleted).await => None,
+        deleted => deleted,
+    };
     core.segments.remove_files(id).await?;
     deleted.into_iter().for_each(|segment| core.freeing.add(segment));
     Ok(())
 }
 
+/// Renames the data file of an expired segment, if its partition will soon need another one. Returns whether it did.
+async fn keep_as_spare(core: &Core, id: SegmentId, deleted: &Deleted) -> bool {
+    // A power cut may restore the old name. No later segment has that name if it is below the log start.
+    let is_expired = core.partitions.find(id.partition).is_ok_and(|handle| id.base < handle.borrow().log_start);
+    let bytes = core.segments.spares.bytes() + deleted.bytes;
+    if !is_expired || deleted.is_read() || bytes > SPARE_BYTES_MAX || !wants_spares(core, id.partition) {
+        return false;
+    }
+    let (fs, path) = (core.shard.fs(), segment_path(&core.data_dir, id, SPARE_KIND));
+    let is_kept = fs.free_bytes(&core.data_dir).await.is_ok_and(|free| free / SPARE_FREE_FACTOR >= bytes)
+        && fs.rename(&segment_path(&core.data_dir, id, "segment"), &path).await.is_ok();
+    if is_kept {
+        core.segments.spares.add(Spare { partition: id.partition, path, bytes: deleted.bytes });
+        core.freeing.work.notify_all();
+    }
+    is_kept
+}
+
+/// Returns whether producers wait for the syncs of a partition's segments.
+fn wants_spares(core: &Core, id: PartitionId) -> bool {
+    let run_at = core.partitions.find(id).ok().and_then(|handle| handle.borrow().run_at);
+    run_at.is_some_and(|at| core.shard.now() < at + SPARE_TIME) && !core.space.is_full() && core.life.is_running()
+}
+
+/// Removes the spare files that nobody wants any more. After a failure, the next start removes the file.
+pub(crate) async fn remove_spares(core: &Core) {
+    while let Some(Spare { path, bytes, .. }) = core.segments.spares.take(|id| !wants_spares(core, id)) {
+        let fs = core.shard.fs();
+        if let Ok(file) = fs.open(&path, OpenMode::ReadWrite).await
+            && fs.remove_file(&path).await.is_ok()
+        {
+            core.freeing.add(Deleted { file, bytes, open: None });
+        }
+    }
+}
+
 /// Removes the files of a dropped partition.
 pub(crate) async fn remove_partition_files(core: &Core, handle: &SharedPartition) -> Result<(), StorageError> {
+    remove_spares(core).await;
     let id = handle.borrow().id;
     let large: Vec<SegmentId> = {
         let partition = handle.borrow();
@@ -83,12 +129,14 @@ async fn take_segment(core: &Core, id: SegmentId) -> Option<Deleted> {
 /// Runs until the store stops. The remaining segments are then freed by closing their files.
 pub(crate) async fn freer(core: Rc<Core>) {
     while core.life.is_running() {
+        remove_spares(&core).await;
         let next = core.freeing.next();
         match next {
+            None if core.segments.spares.bytes() > 0 || !core.life.is_running() => core.shard.sleep(LOOK_PAUSE).await,
             None => core.freeing.work.notified().await,
             Some(deleted) if deleted.is_read() => {
                 core.freeing.put_back(deleted);
-                core.shard.sleep(READ_PAUSE).await;
+                core.shard.sleep(LOOK_PAUSE).await;
             }
             Some(deleted) => free(&core, deleted).await,
         }
@@ -118,4 +166,17 @@ async fn free(core: &Core, deleted: Deleted) {
         }
     }
     core.freeing.note_freed(left);
+}
+
+/// Frees, in steps, the part of a reused file that its sealed segment has not filled.
+pub(crate) async fn trim(core: Rc<Core>, segment: Rc<OpenSegment>) {
+    while segment.surplus() > 0 && core.life.is_running() {
+        let turn = core.background.urgent_turn().await;
+        let (begun, step) = (core.shard.now(), if turn.is_beside_tail() { STEP_BYTES } else { QUIET_STEP_BYTES });
+        if segment.trim(step).await.is_err() {
+            return;
+        }
+        drop(turn);
+        core.background.pause(core.shard.now() - begun, 0).await;
+    }
 }

@@ -2,6 +2,7 @@
 //! and comments here name its rows. Runs only during recovery, on one shard. Memory stays within the dirty budget,
 //! because replay writes the full blocks of large tails into their segments.
 
+mod blocks;
 mod partition;
 
 use std::collections::BTreeMap;
@@ -10,23 +11,23 @@ use std::path::Path;
 use ouzel_protocol::batch::{batches, parse_header};
 use ouzel_protocol::native::DecodeError;
 use ouzel_protocol::{Offset, PartitionId};
-use ouzel_runtime::{Shard, TailChunk};
+use ouzel_runtime::Shard;
 
-use crate::block_checksums;
-use crate::config::{BLOCK, CARRY_BYTES_MAX, PartitionConfig, SEGMENT_WRITE_BYTES_MAX, StoreConfig};
+use crate::config::{BLOCK, CARRY_BYTES_MAX, PartitionConfig, StoreConfig};
 use crate::error::StorageError;
 use crate::format::FormatError;
-use crate::format::check::SegmentId;
 use crate::format::checkpoint::Checkpoint;
 use crate::format::commit::{EntryHeader, EntryKind, parse_commit, split_carried};
 use crate::format::producers::ProducerSnapshot;
+use crate::format::run::Reference;
 use crate::format::sets::{StoredSets, decode_write};
-use crate::partition::{BatchRef, Slices, align_up};
+use crate::partition::{BatchRef, align_down, align_up};
 use crate::producers::{ProducerLimits, ProducerState};
 use crate::recovered::{AssignedIds, LostRecords, RecoveredPartition, RecoveredSegment};
-use crate::scan::CommitRef;
-use crate::segment::{Growth, SegmentFiles};
+use crate::scan::{CommitRef, Losses};
+use crate::segment::SegmentFiles;
 
+use blocks::{cut_half_batch, flush_blocks, note_blocks, open_last};
 use partition::{Assembled, Replayed, assemble, orphan, resolve, restore};
 
 pub(crate) struct Replay<'a> {
@@ -132,8 +133,8 @@ impl<'a> Replay<'a> {
                 match payload.map_or(Assembled::Orphan, |payload| assemble(&mut partition.open, &header, payload)) {
                     Assembled::Whole(header, payload) => {
                         let problem = apply(&self.files, partition, &header, &payload, commit.sequence).await?;
-                        if problem.is_none() && header.kind == EntryKind::Data {
-                            partition.roll_producers(&payload, written_at_ms, self.limits);
+                        if problem.is_none() {
+                            partition.roll_producers(&header, &payload, written_at_ms, self.limits);
                         }
                         problem
                     }
@@ -179,10 +180,26 @@ impl<'a> Replay<'a> {
     }
 
     /// Writes large tails into their segments, syncs everything and returns the partitions.
-    pub(crate) async fn finish(mut self) -> Result<Vec<(PartitionId, RecoveredPartition)>, StorageError> {
+    pub(crate) async fn finish(
+        mut self,
+        losses: Losses,
+    ) -> Result<Vec<(PartitionId, RecoveredPartition)>, StorageError> {
         for partition in self.partitions.values_mut() {
+            let is_kept = |base| partition.state.segments.iter().any(|segment| segment.base == base);
+            match partition.missing_run.take().filter(|(base, _)| is_kept(*base)) {
+                Some((_, error)) if losses == Losses::Refuse => return Err(error),
+                Some((_, error)) => tracing::error!(%error, "acknowledged records are lost"),
+                None => {}
+            }
             if partition.state.tail.len() >= CARRY_BYTES_MAX {
                 flush_blocks(&self.files, partition).await?;
+            }
+            partition.reopen_unwritten();
+            if self.has_gaps && partition.state.tail.is_empty() && partition.valid_bytes() > 0 {
+                let open = open_last(&self.files, partition).await?;
+                if let Err(error) = cut_half_batch(&open, partition).await {
+                    tracing::error!(%error, "the end of a segment is damaged too");
+                }
             }
         }
         for segment in self.files.dirty(|_| true) {
@@ -190,7 +207,6 @@ impl<'a> Replay<'a> {
         }
         self.files.with_reserves_of_before(async || self.files.sync_directories().await).await?;
         let partitions = self.partitions.into_iter().map(|(id, mut partition)| {
-            partition.reopen_unwritten();
             let valid = partition.valid_bytes();
             let tail_bytes = partition.state.tail.len();
             partition.state.tail_first_batch =
@@ -216,6 +232,7 @@ async fn apply(
 ) -> Result<Option<&'static str>, StorageError> {
     match header.kind {
         EntryKind::Data => apply_data(files, partition, header, payload).await,
+        EntryKind::Run => apply_run(files, partition, header, payload).await,
         EntryKind::Carry => apply_carry(files, partition, header, payload).await, // row j: carry
         EntryKind::Truncate => {
             (partition.replay_from, partition.begun) = (sequence, sequence);
@@ -294,14 +311,49 @@ async fn apply_data(
     } else {
         return Ok(Some("position leaves a gap or an overlap")); // row i: a gap
     }
-    let state = &mut partition.state;
-    state.end_offset = state.end_offset.max(header.end_offset);
-    state.leader_epoch = state.leader_epoch.max(header.leader_epoch);
-    state.ownership_epoch = state.ownership_epoch.max(header.ownership_epoch);
-    if let Some(segment) = state.segments.last_mut() {
-        segment.end_offset = segment.end_offset.max(header.end_offset);
-        segment.max_timestamp = segment.max_timestamp.max(batch.max_timestamp);
+    partition.note_batch(header, &batch);
+    Ok(None)
+}
+
+/// Applies row p. Never writes the blocks of the run: a torn write would destroy their only copy.
+async fn apply_run(
+    files: &SegmentFiles,
+    partition: &mut Replayed,
+    header: &EntryHeader,
+    payload: &[u8],
+) -> Result<Option<&'static str>, StorageError> {
+    let Ok(run) = Reference::decode(payload, header.position) else { return Ok(Some("payload is not a run")) };
+    let offsets =
+        run.batches.first().zip(run.batches.last()).map(|(first, last)| (first.base_offset, last.end_offset()));
+    if offsets != Some((header.base_offset, header.end_offset)) {
+        return Ok(Some("run and entry disagree"));
     }
+    if enter_segment(files, partition, header.segment_base).await?.is_none() {
+        return Ok(None);
+    }
+    let from = align_down(header.position);
+    let to = from + (run.checksums.len() * BLOCK) as u64;
+    if partition.valid_bytes() < to + run.remainder.len() as u64 {
+        let follows = header.position == partition.tail_end() && header.base_offset == partition.state.end_offset;
+        let is_begun = header.position < partition.valid_bytes() && partition.state.tail.is_empty();
+        if !follows && !is_begun {
+            return Ok(Some("run leaves a gap or an overlap"));
+        }
+        flush_blocks(files, partition).await?;
+        let (valid, mut position) = (partition.valid_bytes(), header.position);
+        for batch in &run.batches {
+            partition.batches.extend((position >= valid).then(|| BatchRef::of(batch, position)));
+            position += batch.total_bytes() as u64;
+        }
+        let open = open_last(files, partition).await?;
+        if open.allocated() < to {
+            let error = open.corrupt(valid, "the file lacks records that the journal refers to");
+            partition.missing_run = Some((header.segment_base, error));
+        }
+        note_blocks(&open, partition, &run.checksums[(valid - from) as usize / BLOCK..]);
+        partition.state.tail = run.remainder;
+    }
+    run.batches.iter().for_each(|batch| partition.note_batch(header, batch));
     Ok(None)
 }
 
@@ -401,40 +453,6 @@ async fn apply_truncate(
         segment.end_offset = header.end_offset.max(segment.base);
     }
     Ok(problem)
-}
-
-/// Writes every whole block of the tail into the last segment. The rest stays in the tail.
-async fn flush_blocks(files: &SegmentFiles, partition: &mut Replayed) -> Result<(), StorageError> {
-    let whole = partition.state.tail.len() / BLOCK * BLOCK;
-    if whole == 0 {
-        return Ok(());
-    }
-    let segment = partition.state.segments.last().expect("a tail belongs to a segment");
-    let id = SegmentId { partition: partition.state.id, base: segment.base, generation: segment.generation };
-    let extent = || Ok((segment.bytes, segment.max_timestamp));
-    let open = files.with_reserves_of_before(async || files.get(id, extent).await).await?;
-    let mut position = segment.bytes;
-    for piece in partition.state.tail[..whole].chunks(SEGMENT_WRITE_BYTES_MAX) {
-        let end = position + piece.len() as u64;
-        let mut chunk = TailChunk::with_capacity(piece.len());
-        chunk.append(piece);
-        let starting: Vec<BatchRef> = partition
-            .batches
-            .iter()
-            .filter(|batch| batch.position >= position && batch.position < end)
-            .copied()
-            .collect();
-        let parts: Slices = [chunk.slice(0..piece.len())].into_iter().collect();
-        let checksums = block_checksums::of_bytes(piece);
-        // Exact growth, because the disk may be full and other partitions need space too.
-        let write = async || open.write(position, parts.clone(), &checksums, 0, &starting, Growth::Exact).await;
-        files.with_reserves_of_before(write).await?;
-        position = end;
-    }
-    partition.state.tail.drain(..whole);
-    partition.batches.retain(|batch| batch.position >= position);
-    partition.state.segments.last_mut().expect("still there").bytes = position;
-    Ok(())
 }
 
 #[cfg(test)]

@@ -445,6 +445,9 @@ fn decide(
     let path = files.get(file).map_or_else(PathBuf::new, |file| file.path.clone());
     let later = found.range(next..).next().map(|(sequence, _)| *sequence);
     let detail = match (suspect, later, foreign) {
+        (Some((_, _, salvage)), Some(later), _) => {
+            Some(format!("commit {next}: {salvage}; the commits from {later} on are cut with it"))
+        }
         (Some((_, _, salvage)), ..) => Some(format!("commit {next}: {salvage}")),
         (None, Some(later), _) => Some(format!("commit {next} is missing before commit {later}")),
         (None, None, Some(_)) => Some("bytes of a commit whose beginning is lost".to_owned()),

@@ -8,6 +8,7 @@
 mod damage;
 mod files;
 mod side;
+mod spares;
 mod survey;
 
 use std::cell::{Cell, RefCell};
@@ -15,7 +16,8 @@ use std::path::{Path, PathBuf};
 
 use ouzel_protocol::batch::parse_header;
 use ouzel_protocol::{Offset, PartitionId};
-use ouzel_runtime::{AlignedBuf, File};
+use ouzel_runtime::sync::Semaphore;
+use ouzel_runtime::{AlignedBuf, File, Fs, SharedSlice};
 
 use side::Side;
 
@@ -29,10 +31,14 @@ use crate::partition::{BatchRef, Slices};
 
 pub(crate) use damage::Wanted;
 pub(crate) use files::SegmentFiles;
+pub(crate) use spares::{SPARE_KIND, Spare};
 
 /// Largest step in which segment files grow. The first steps are smaller, so that small partitions stay small.
 const GROW_BYTES_MAX: u64 = 16 * 1024 * 1024;
 const GROW_BYTES_MIN: u64 = 256 * 1024;
+
+/// Most buffers that the kernel takes in one write (IOV_MAX).
+const WRITE_PARTS_MAX: usize = 1024;
 
 /// The files of a segment, by their extension.
 pub(crate) const SEGMENT_FILE_KINDS: [&str; 3] = ["segment", "check", "index"];
@@ -91,37 +97,76 @@ pub(crate) struct OpenSegment {
     index_side: RefCell<Option<Side>>,
     /// Bytes of the data file with allocated space.
     allocated: Cell<u64>,
+    /// One permit. A flush and a run may both enlarge the file, and a step that fails shortens it again.
+    growing: Semaphore,
+    /// End of the furthest write, and at least of the valid bytes.
+    used: Cell<u64>,
+    is_name_synced: Cell<bool>,
     /// Set if data was written since the last sync.
     dirty: Cell<bool>,
     max_timestamp: Cell<i64>,
 }
 
 impl OpenSegment {
-    /// Writes one aligned piece to its position. Then notes its checksums, one for each block, and its index slots in
-    /// memory.
-    pub(crate) async fn write(
-        &self,
-        position: u64,
-        parts: Slices,
-        checksums: &[u32],
-        start: u64,
-        batches: &[BatchRef],
-        growth: Growth,
-    ) -> Result<(), StorageError> {
-        let end = position + parts.iter().map(|part| part.len() as u64).sum::<u64>();
-        assert_eq!((end - position) as usize, checksums.len() * BLOCK, "whole blocks, each with its checksum");
-        self.grow_to(end, growth).await?;
-        self.data.write_parts_at(parts.into_vec(), position).await.during("write segment", &self.path)?;
-        // Set only now, because a sync that began meanwhile does not cover this write.
-        self.dirty.set(true);
-        self.note_check(position, checksums);
-        for batch in batches {
-            self.note_batch(batch.base_offset, batch.position - start, batch.max_timestamp);
+    /// Writes whole blocks to their position. They are not part of the segment until they are noted.
+    pub(crate) async fn write_blocks(&self, position: u64, parts: Slices, growth: Growth) -> Result<(), StorageError> {
+        self.grow_to(position + bytes_of(&parts), growth).await?;
+        let mut position = position;
+        for parts in parts.chunks(WRITE_PARTS_MAX) {
+            self.data.write_parts_at(parts.to_vec(), position).await.during("write segment", &self.path)?;
+            position += bytes_of(parts);
         }
         Ok(())
     }
 
+    /// Notes the next written blocks in memory: a checksum for each, and the batches that start in them. `start` is the
+    /// log position of the segment.
+    pub(crate) fn note_blocks(&self, position: u64, checksums: &[u32], start: u64, batches: &[BatchRef]) {
+        // Set only after the write, because a sync that began meanwhile does not cover it.
+        self.dirty.set(true);
+        self.used.set(self.used.get().max(position + (checksums.len() * BLOCK) as u64));
+        self.note_check(position, checksums);
+        for batch in batches {
+            self.note_batch(batch.base_offset, batch.position - start, batch.max_timestamp);
+        }
+    }
+
+    /// Makes the written blocks durable, without the side file.
+    pub(crate) async fn sync_data(&self) -> Result<(), StorageError> {
+        self.data.fdatasync().await.during("fdatasync segment", &self.path)
+    }
+
+    /// Makes the names of the data file and of its directory durable, unless an earlier call has done so.
+    pub(crate) async fn sync_name(&self, fs: &Fs) -> Result<(), StorageError> {
+        if !self.is_name_synced.get() {
+            for directory in self.path.ancestors().skip(1).take(2) {
+                fs.sync_dir(directory).await.during("sync directory", directory)?;
+            }
+            self.is_name_synced.set(true);
+        }
+        Ok(())
+    }
+
+    /// Returns the length of the data file.
+    pub(crate) fn allocated(&self) -> u64 {
+        self.allocated.get()
+    }
+
+    /// Returns the unused bytes of the data file beyond one step of growth. Only a reused file has any.
+    pub(crate) fn surplus(&self) -> u64 {
+        self.allocated.get().saturating_sub(self.used.get() + self.used.get().clamp(GROW_BYTES_MIN, GROW_BYTES_MAX))
+    }
+
+    /// Frees up to `bytes` of the surplus. The segment must be sealed, and all of its blocks noted.
+    pub(crate) async fn trim(&self, bytes: u64) -> std::io::Result<()> {
+        let _one_at_a_time = self.growing.acquire(1).await;
+        self.allocated.set(self.allocated.get() - bytes.min(self.surplus()));
+        self.data.truncate(self.allocated.get()).await
+    }
+
     async fn grow_to(&self, end: u64, growth: Growth) -> Result<(), StorageError> {
+        let _one_at_a_time = self.growing.acquire(1).await;
+        self.used.set(self.used.get().max(end));
         let allocated = self.allocated.get();
         if end <= allocated {
             return Ok(());
@@ -339,6 +384,10 @@ impl OpenSegment {
         }
         Ok(())
     }
+}
+
+fn bytes_of(parts: &[SharedSlice]) -> u64 {
+    parts.iter().map(|part| part.len() as u64).sum()
 }
 
 /// Reads the whole content of a small file.

@@ -29,6 +29,7 @@ use crate::meter::{PartitionSegments, PartitionTraffic, StoreMeasures, StoreStat
 use crate::partition::Partition;
 use crate::read::{self, ReadPlan};
 use crate::recovered::RecoveredShard;
+use crate::removal::remove_spares;
 use crate::retention::{self, Retention};
 use crate::strays::remove_strays;
 use crate::sync::sync_segments;
@@ -455,7 +456,11 @@ impl Store {
                 flush_partition(core, id).await?;
             }
         }
+        remove_spares(core).await;
         sync_segments(core).await?;
         write_checkpoint(core, core.journal.before_oldest()).await
     }
 }
+
+#[cfg(test)]
+mod tests;

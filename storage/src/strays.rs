@@ -9,7 +9,7 @@ use ouzel_protocol::PartitionId;
 use crate::core::Core;
 use crate::error::StorageError;
 use crate::format::check::SegmentId;
-use crate::segment::{SEGMENT_FILE_KINDS, partition_dir};
+use crate::segment::{SEGMENT_FILE_KINDS, SPARE_KIND, partition_dir};
 
 /// Removes the strays of every partition, and logs how many there were. A failure costs disk space only: the next start
 /// tries again.
@@ -64,5 +64,5 @@ async fn remove_strays_of(core: &Rc<Core>, id: PartitionId) -> Result<(u64, u64)
 /// Parses the name of a segment's file.
 fn segment_of(partition: PartitionId, name: &str) -> Option<SegmentId> {
     let (stem, kind) = name.split_once('.')?;
-    SegmentId::parse_file_stem(partition, stem).filter(|_| SEGMENT_FILE_KINDS.contains(&kind))
+    SegmentId::parse_file_stem(partition, stem).filter(|_| SEGMENT_FILE_KINDS.contains(&kind) || kind == SPARE_KIND)
 }

@@ -171,8 +171,7 @@ impl Node {
         let (mut at, end) = (from, store.durable_end(PARTITION).expect("open"));
         let mut found = Vec::new();
         while at < end {
-            let plan = store.plan_read(PARTITION, at, self.draw(1..50_000), true).expect("in range");
-            let bytes = store.read(plan).await.expect("readable").concat();
+            let bytes = store.fetch(PARTITION, at, self.draw(1..50_000), true).await.expect("readable").concat();
             assert!(!bytes.is_empty(), "a reader is stuck at {at} before {end}");
             found.extend(records_of(&bytes).into_iter().filter(|record| record.offset >= at.0));
             at = batches(&bytes).last().expect("not empty").expect("whole").0.end_offset();

@@ -50,6 +50,8 @@ fn config() -> StoreConfig {
         commit_bytes_max: 2 * BLOCK,
         dirty_bytes_max: 64 * 1024,
         cache_bytes_max: 96 * 1024,
+        commits_in_flight: Some(1),
+        run_bytes_min: usize::MAX,
         compaction_bytes_max: 0,
         background_bytes_per_second_max: None,
         segments_open_max: 8,
@@ -587,7 +589,7 @@ fn a_commit_of_another_version_is_refused_and_never_cut() {
     let scene = scene(History::Short, &[(0, 1_000)]);
     let (path, range) = &scene.last;
     let mut commit = scene.disk.read_file(path).expect("there")[range.clone()].to_vec();
-    commit[4] = 2;
+    commit[4] = 3;
     commit[44..48].fill(0);
     let checksum = ouzel_protocol::crc::crc32c(&commit).to_le_bytes();
     commit[44..48].copy_from_slice(&checksum);
@@ -599,7 +601,7 @@ fn a_commit_of_another_version_is_refused_and_never_cut() {
     match run(&disk, async |shard| recovered(shard).await) {
         Err(StorageError::Corrupt { path: named, position, detail, .. }) => {
             assert_eq!((&named, position as usize), (path, range.start));
-            assert!(detail.contains("version 2"), "{detail}");
+            assert!(detail.contains("version 3"), "{detail}");
         }
         other => panic!("{other:?}"),
     }

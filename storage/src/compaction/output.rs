@@ -88,7 +88,8 @@ impl Output {
         let piece = chunk.slice(0..chunk.len());
         let checksums = block_checksums::of_bytes(&piece);
         let parts: Slices = [piece].into_iter().collect();
-        self.open.write(self.written, parts, &checksums, 0, &self.batches, Growth::Steps).await?;
+        self.open.write_blocks(self.written, parts, Growth::Steps).await?;
+        self.open.note_blocks(self.written, &checksums, 0, &self.batches);
         self.core.background.spend(chunk.len() as u64);
         self.written += chunk.len() as u64;
         self.batches.clear();

@@ -8,7 +8,7 @@
 //! | Bytes | Header field | Why here |
 //! |---|---|---|
 //! | 0..4 | magic `OZJC` | tells a commit from blank or foreign bytes before any other field is read |
-//! | 4..6 | version = 1 | |
+//! | 4..6 | version = 1, or 2 with a run | |
 //! | 6..8 | flags: bit 0 seal | set in a commit without entries |
 //! | 8..16 | journal id | random per journal directory: old bytes of another journal never chain |
 //! | 16..24 | incarnation | raised at every start before the first write (J1) |
@@ -42,8 +42,10 @@ use super::{BLOCK, FormatError, checksum_with_hole, is_blank, padded_to_block};
 
 /// First bytes of every commit.
 pub const COMMIT_MAGIC: [u8; 4] = *b"OZJC";
-/// The version that this code writes, and the only one that it reads.
+/// The version of a commit without runs.
 pub const COMMIT_VERSION: u16 = 1;
+/// The version of a commit with a run. Older readers would take the unknown entry for damage, and might cut it.
+const COMMIT_VERSION_WITH_RUNS: u16 = 2;
 /// Size of the header of a commit.
 pub const COMMIT_HEADER_BYTES: usize = 64;
 /// Largest padded commit that a reader accepts. This limits the bytes that are read because of a damaged length.
@@ -125,6 +127,7 @@ pub struct CommitWriter<'a> {
     fields: CommitHeaderFields,
     /// End of the last entry; always a multiple of [`ENTRY_ALIGN`].
     at: usize,
+    version: u16,
     entry_count: u32,
     /// Checksum of the bytes after the header so far, computed while they are in the core's cache.
     checksum: u32,
@@ -137,7 +140,7 @@ impl<'a> CommitWriter<'a> {
         assert!(!buf.is_empty() && buf.len().is_multiple_of(BLOCK) && buf.len() <= COMMIT_BYTES_MAX);
         assert!(fields.sequence >= 1 && fields.durable_sequence < fields.sequence, "{fields:?}");
         assert!(fields.sequence > 1 || fields.previous_checksum == 0, "{fields:?}");
-        Self { buf, fields, at: COMMIT_HEADER_BYTES, entry_count: 0, checksum: 0 }
+        Self { buf, fields, at: COMMIT_HEADER_BYTES, version: COMMIT_VERSION, entry_count: 0, checksum: 0 }
     }
 
     /// Returns the payload bytes that fit into one more entry. Also returns 0 if no entry fits at all.
@@ -182,6 +185,9 @@ impl<'a> CommitWriter<'a> {
         }
         self.put(&[0; ENTRY_ALIGN][..padded - length]);
         self.entry_count += 1;
+        if header.kind == EntryKind::Run {
+            self.version = COMMIT_VERSION_WITH_RUNS;
+        }
         Ok(())
     }
 
@@ -194,7 +200,7 @@ impl<'a> CommitWriter<'a> {
         let behind = crc::crc32c_append(self.checksum, &commit[self.at..]);
         let mut header = HeaderBytes {
             magic: COMMIT_MAGIC,
-            version: U16::new(COMMIT_VERSION),
+            version: U16::new(self.version),
             flags: U16::new(if self.entry_count == 0 { FLAG_SEAL } else { 0 }),
             journal_id: U64::new(self.fields.journal_id),
             incarnation: U64::new(self.fields.incarnation.0),
@@ -284,7 +290,7 @@ pub fn parse_commit(bytes: &[u8]) -> Result<Commit<'_>, CommitError> {
     FormatError::equal("checksum of commit", computed, header.checksum)?;
 
     let raw = HeaderBytes::read_from_bytes(first).map_err(|_| CommitError::NeedMore { bytes: BLOCK })?;
-    if raw.version.get() != COMMIT_VERSION {
+    if ![COMMIT_VERSION, COMMIT_VERSION_WITH_RUNS].contains(&raw.version.get()) {
         return Err(CommitError::UnknownVersion { got: raw.version.get() });
     }
     let fields = &header.fields;

@@ -37,7 +37,8 @@ impl Journal {
         let mut guard = self.state.borrow_mut();
         let state = &mut *guard;
         state.sequence += 1;
-        let used = state.used.back_mut().expect("ensure_room took a file");
+        let index_max = state.search.index_max();
+        let used = state.used.back_mut().expect("the commit loop took a file");
         let remaining = (used.journal_file.bytes - used.position) as usize;
         let limit = image.len().min(remaining);
         let fields = CommitHeaderFields {
@@ -49,7 +50,7 @@ impl Journal {
             written_at_ms: now_ms,
         };
         let mut writer = CommitWriter::new(&mut image[..limit], fields);
-        while !state.queue.is_empty() {
+        while state.queue.front().is_some_and(|first| first.index <= index_max) {
             if let Some(later) = state.queue.get(LOOK_AHEAD).and_then(|later| later.entry.partition.as_deref()) {
                 prefetch(later);
             }
@@ -76,6 +77,7 @@ impl Journal {
                 break;
             }
         }
+        state.queued_bytes -= state.search.release(state.queue.front());
         let (padded, checksum) = writer.finish();
         let position = used.position;
         used.position += padded as u64;
@@ -121,7 +123,7 @@ fn push_fragment(writer: &mut CommitWriter<'_>, placed: &mut PlacedEntry, bytes:
         counting::copied(bytes);
     }
     placed.sent_bytes += bytes;
-    if matches!(placed.entry.header.kind, EntryKind::Data | EntryKind::Carry | EntryKind::Truncate)
+    if matches!(placed.entry.header.kind, EntryKind::Data | EntryKind::Run | EntryKind::Carry | EntryKind::Truncate)
         && let Some(partition) = &placed.entry.partition
     {
         // Replay needs the whole entry, so every file that holds a fragment stays until all of its bytes are synced.
@@ -138,6 +140,7 @@ fn effect_of(placed: PlacedEntry, now: Instant) -> Effect {
         end: entry.end,
         end_offset: entry.header.end_offset,
         payload_bytes: entry.payload_bytes,
+        batches: entry.batches,
         first_sequence: placed.first_sequence,
         first_file: placed.first_file,
         sync_by: entry.sync_within_ms.map(|ms| now + Duration::from_millis(u64::from(ms))),

@@ -3,13 +3,15 @@
 use std::borrow::Cow;
 use std::collections::VecDeque;
 
-use ouzel_protocol::batch::parse_header;
+use ouzel_protocol::batch::{BatchHeader, parse_header};
 use ouzel_protocol::{Offset, PartitionId};
 
+use crate::error::StorageError;
 use crate::format::FormatError;
 use crate::format::checkpoint::PartitionCheckpoint;
 use crate::format::commit::{EntryHeader, EntryKind};
 use crate::format::producers::ProducerSnapshot;
+use crate::format::run::Reference;
 use crate::format::sets::{Origin, StoredSets};
 use crate::partition::BatchRef;
 use crate::producers::{ProducerLimits, ProducerState};
@@ -35,6 +37,8 @@ pub(super) struct Replayed {
     pub(super) producers_end: Offset,
     /// Offset after the last record that could not be appended, because records before it are lost.
     pub(super) lost_end: Offset,
+    /// The last segment whose file lacks a run. That is an error unless a later entry removes the segment.
+    pub(super) missing_run: Option<(Offset, StorageError)>,
 }
 
 impl Replayed {
@@ -49,6 +53,7 @@ impl Replayed {
             open: None,
             producers_end: Offset::ZERO,
             lost_end: Offset::ZERO,
+            missing_run: None,
         }
     }
 
@@ -73,7 +78,7 @@ impl Replayed {
     pub(super) fn misses_records_before(&self, header: &EntryHeader) -> bool {
         let end_offset = self.state.end_offset;
         match (header.kind, self.state.segments.last()) {
-            (EntryKind::Data, _) => header.base_offset > end_offset,
+            (EntryKind::Data | EntryKind::Run, _) => header.base_offset > end_offset,
             (EntryKind::Carry, Some(last)) if last.base == header.segment_base => header.position > self.tail_end(),
             (EntryKind::Carry, last) if last.is_none_or(|last| last.base < header.segment_base) => {
                 header.segment_base > end_offset || (header.segment_base == end_offset && header.position > 0)
@@ -82,13 +87,38 @@ impl Replayed {
         }
     }
 
-    /// Updates the producers with one batch of the log. Carries need no such update, because they repeat batches that
-    /// came as data.
-    pub(super) fn roll_producers(&mut self, payload: &[u8], written_at_ms: i64, limits: ProducerLimits) {
-        let Ok(batch) = parse_header(payload) else { return };
-        if batch.base_offset >= self.producers_end {
-            self.state.producers.replay(&batch, written_at_ms, limits);
-            self.producers_end = batch.end_offset();
+    /// Updates the producers with the batches of an entry. Carries need no such update, because they repeat batches.
+    pub(super) fn roll_producers(
+        &mut self,
+        header: &EntryHeader,
+        payload: &[u8],
+        written_at_ms: i64,
+        limits: ProducerLimits,
+    ) {
+        let roll = |batch: BatchHeader| {
+            if batch.base_offset >= self.producers_end {
+                self.state.producers.replay(&batch, written_at_ms, limits);
+                self.producers_end = batch.end_offset();
+            }
+        };
+        match header.kind {
+            EntryKind::Data => parse_header(payload).into_iter().for_each(roll),
+            EntryKind::Run => {
+                Reference::decode(payload, header.position).into_iter().flat_map(|run| run.batches).for_each(roll)
+            }
+            _ => {}
+        }
+    }
+
+    /// Raises offsets, epochs and timestamps for a batch that an entry has in the last segment.
+    pub(super) fn note_batch(&mut self, header: &EntryHeader, batch: &BatchHeader) {
+        let state = &mut self.state;
+        state.end_offset = state.end_offset.max(batch.end_offset());
+        state.leader_epoch = state.leader_epoch.max(batch.leader_epoch);
+        state.ownership_epoch = state.ownership_epoch.max(header.ownership_epoch);
+        if let Some(segment) = state.segments.last_mut() {
+            segment.end_offset = segment.end_offset.max(batch.end_offset());
+            segment.max_timestamp = segment.max_timestamp.max(batch.max_timestamp);
         }
     }
 

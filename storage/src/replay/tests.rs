@@ -84,7 +84,7 @@ fn a_truncation_also_removes_a_carry_before_it_in_the_same_commit() {
         let mut replay = Replay::new(&shard, data_dir, &store, &checkpoint(), &live, assigned, &truncated)?;
         let commit = CommitRef::new(0, 0, &parse_commit(&bytes).expect("whole"));
         replay.apply_commit(&bytes, &commit, Path::new("/data/journal")).await.expect("applied");
-        Ok::<_, FormatError>(replay.finish().await.expect("finished"))
+        Ok::<_, FormatError>(replay.finish(crate::Losses::Refuse).await.expect("finished"))
     });
     let SimOutcome::Done(Ok(partitions)) = outcome else { panic!("the run ends well") };
     let [(_, found)] = partitions.as_slice() else { panic!("{partitions:?}") };

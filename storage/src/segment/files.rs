@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use ouzel_protocol::{Offset, PartitionId};
 use ouzel_runtime::sync::{Notify, Permit, Semaphore};
-use ouzel_runtime::{FileSystem, Instant, OpenMode, Shard};
+use ouzel_runtime::{File, FileSystem, Instant, OpenMode, Shard};
 
 use super::side::{Side, create_file};
+use super::spares::{SPARE_KIND, Spares};
 use super::{OpenSegment, SEGMENT_FILE_KINDS, partition_dir, read_all, segment_path};
 use crate::error::{During, StorageError, if_there};
 use crate::format::check::{CheckMap, SegmentId};
@@ -42,6 +43,7 @@ pub(crate) struct SegmentFiles {
     synced_apart_until: Cell<Instant>,
     /// The file system of the segments, once it is open.
     file_system: RefCell<Option<Rc<FileSystem>>>,
+    pub(crate) spares: Spares,
 }
 
 /// Partition, base offset and generation.
@@ -79,6 +81,7 @@ impl SegmentFiles {
             syncing: Semaphore::new(1),
             synced_apart_until: Cell::new(shard.now()),
             file_system: RefCell::new(None),
+            spares: Spares::default(),
         }
     }
 
@@ -234,6 +237,8 @@ impl SegmentFiles {
         // If a new segment of this name begins now, it waits until the old files are removed.
         self.opening.borrow_mut().insert(key, false);
         let _opening = Opening { files: self, key };
+        let spare = segment_path(&self.data_dir, id, SPARE_KIND);
+        if_there(self.shard.fs().remove_file(&spare).await).during("remove segment", &spare)?;
         self.remove_files(id).await?;
         Ok(true)
     }
@@ -273,7 +278,7 @@ impl SegmentFiles {
             self.directories.borrow_mut().insert(id.partition);
             self.unsynced_directories.borrow_mut().insert(self.data_dir.join("partitions"));
         }
-        let data = create_file(&fs, &path).await?;
+        let (data, allocated) = self.data_file(id, &path).await?;
         let check_path = segment_path(&self.data_dir, id, "check");
         let check = Side { file: Some(create_file(&fs, &check_path).await?), ..self.absent(id, "check") };
         // An index of an earlier start would be taken for ours.
@@ -288,10 +293,32 @@ impl SegmentFiles {
             index: RefCell::new(IndexMap::new(id)),
             check_side: RefCell::new(Some(check)),
             index_side: RefCell::new(Some(index)),
-            allocated: Cell::new(0),
+            allocated: Cell::new(allocated),
+            growing: Semaphore::new(1),
+            is_name_synced: Cell::new(false),
+            used: Cell::new(0),
             dirty: Cell::new(true),
             max_timestamp: Cell::new(i64::MIN),
         })
+    }
+
+    /// Returns the data file of a segment without valid bytes, and its length. An existing file is kept, because runs
+    /// may have written into it.
+    async fn data_file(&self, id: SegmentId, path: &Path) -> Result<(File, u64), StorageError> {
+        let fs = self.shard.fs();
+        match fs.open(path, OpenMode::Create).await {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+            created => {
+                let created = created.during("create segment", path)?;
+                let spare = self.spares.take(|partition| partition == id.partition && id.generation == 0);
+                let Some(spare) = spare else { return Ok((created, 0)) };
+                if_there(fs.rename(&spare.path, path).await).during("reuse segment", path)?;
+                tracing::debug!(path = %path.display(), "reusing the file of an expired segment");
+            }
+        }
+        let file = fs.open(path, OpenMode::ReadWrite).await.during("open segment", path)?;
+        let bytes = file.len().await.during("size segment", path)?;
+        Ok((file, bytes))
     }
 
     fn absent(&self, id: SegmentId, kind: &str) -> Side {
@@ -360,6 +387,9 @@ impl SegmentFiles {
             check_side: RefCell::new(Some(check_side)),
             index_side: RefCell::new(Some(index_side)),
             allocated: Cell::new(allocated),
+            growing: Semaphore::new(1),
+            is_name_synced: Cell::new(false),
+            used: Cell::new(valid_bytes),
             dirty: Cell::new(false),
             max_timestamp: Cell::new(max_timestamp),
         };

@@ -5,7 +5,7 @@
 //!
 //! | Bytes | Entry field | Why here |
 //! |---|---|---|
-//! | 0 | kind: 1 data, 2 carry, 3 truncate, 4 log start, 5 drop, 6 handoff, 7 to 9 of replica sets | see `format/sets.rs` |
+//! | 0 | kind: 1 data, 2 carry, 3 truncate, 4 log start, 5 drop, 6 handoff, 7 to 9 of replica sets, 10 run | see `format/sets.rs`, `format/run.rs` |
 //! | 1 | flags: bit 0 first, bit 1 last fragment | a batch exists only when its last fragment does (J14) |
 //! | 2..4 | zero | |
 //! | 4..8 | length of the payload | then zeros to a multiple of 8 |
@@ -54,6 +54,8 @@ pub enum EntryKind {
     SetState = 8,
     /// An appended batch whose bytes are in an earlier [`EntryKind::SetEntry`].
     Applied = 9,
+    /// Appended batches whose whole blocks are in their segment already (J12).
+    Run = 10,
 }
 
 impl EntryKind {
@@ -78,7 +80,8 @@ impl EntryKind {
             7 => Self::SetEntry,
             8 => Self::SetState,
             9 => Self::Applied,
-            other => return Err(FormatError::new("kind of journal entry (at most)", 9u8, other)),
+            10 => Self::Run,
+            other => return Err(FormatError::new("kind of journal entry (at most)", 10u8, other)),
         })
     }
 }

@@ -10,6 +10,7 @@ use ouzel_protocol::{Incarnation, NodeId, Offset, PartitionId};
 use ouzel_storage::format::check::SegmentId;
 use ouzel_storage::format::node_state::NodeState;
 use ouzel_storage::format::producers::ProducerSnapshot;
+use ouzel_storage::format::run::Reference;
 use serde_json::{Value, json};
 
 use super::findings::{Findings, Section, hex_name, list};
@@ -72,6 +73,7 @@ pub(super) fn inspect(path: &Path, verify: bool) -> Result<Inspection> {
     if verify {
         for journal in &journals {
             verify_segments(path, journal, &partitions, &mut findings)?;
+            verify_runs(path, journal, &partitions, &mut findings)?;
         }
     } else {
         findings.damage.clear();
@@ -218,6 +220,35 @@ fn verify_segments(
                 continue;
             }
             segment::verify(&file, id, Some(known.bytes), findings)?;
+        }
+    }
+    Ok(())
+}
+
+/// Checks the runs that no checkpoint covers yet. Only the journal has their checksums.
+fn verify_runs(
+    path: &Path,
+    journal: &Journal,
+    partitions: &BTreeMap<PartitionId, Held>,
+    findings: &mut Findings,
+) -> Result<()> {
+    let known = journal.checkpoint.iter().flat_map(|checkpoint| &checkpoint.partitions);
+    let covered: BTreeMap<_, _> = known.map(|known| (known.partition, known.end_offset)).collect();
+    let mut payload = Vec::new();
+    for (entry, fragment) in journal.commits.values().flat_map(|commit| &commit.runs) {
+        if entry.first_fragment {
+            payload.clear();
+        }
+        payload.extend_from_slice(fragment);
+        let is_kept = partitions.get(&entry.partition).is_some_and(|held| entry.end_offset > held.log_start);
+        let is_new = covered.get(&entry.partition).is_none_or(|end| entry.end_offset > *end);
+        if is_kept
+            && is_new
+            && let Ok(run) = Reference::decode(&payload, entry.position)
+        {
+            let file =
+                path.join(format!("partitions/{:016x}/{:016x}.segment", entry.partition.0, entry.segment_base.0));
+            segment::verify_blocks(&file, entry.position, &run.checksums, findings)?;
         }
     }
     Ok(())

@@ -11,7 +11,9 @@ use anyhow::{Context, Result};
 use ouzel_protocol::{Offset, PartitionId};
 use ouzel_storage::format::BLOCK;
 use ouzel_storage::format::checkpoint::Checkpoint;
-use ouzel_storage::format::commit::{Commit, CommitError, CommitHeader, EntryKind, Salvage, parse_commit, salvage};
+use ouzel_storage::format::commit::{
+    Commit, CommitError, CommitHeader, EntryHeader, EntryKind, Salvage, parse_commit, salvage,
+};
 use serde_json::{Value, json};
 
 use super::Inspection;
@@ -32,6 +34,8 @@ pub(super) struct FoundCommit {
     pub(super) ends: Vec<(PartitionId, Offset)>,
     /// New log start of each partition whose beginning the commit deletes.
     pub(super) log_starts: Vec<(PartitionId, Offset)>,
+    /// References to runs, or fragments of them.
+    pub(super) runs: Vec<(EntryHeader, Vec<u8>)>,
 }
 
 /// Contents of one journal directory.
@@ -133,8 +137,12 @@ fn found_commit(path: &Path, position: u64, commit: &Commit<'_>) -> FoundCommit 
         data_bytes: 0,
         ends: Vec::new(),
         log_starts: Vec::new(),
+        runs: Vec::new(),
     };
     for (entry, payload) in commit.entries().flatten() {
+        if entry.kind == EntryKind::Run {
+            found.runs.push((entry, payload.to_vec()));
+        }
         if entry.kind == EntryKind::LogStart {
             found.log_starts.push((entry.partition, entry.base_offset));
         }
@@ -142,7 +150,9 @@ fn found_commit(path: &Path, position: u64, commit: &Commit<'_>) -> FoundCommit 
             found.data_bytes += payload.len() as u64;
         }
         // A batch in an entry of a replica set belongs to its partition only once it is applied.
-        if (entry.kind.carries_batches() || entry.kind == EntryKind::Applied) && entry.last_fragment {
+        if (entry.kind.carries_batches() || matches!(entry.kind, EntryKind::Applied | EntryKind::Run))
+            && entry.last_fragment
+        {
             found.ends.push((entry.partition, entry.end_offset));
         }
     }

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use ouzel_protocol::{BATCH_HEADER_BYTES, BatchHeader, PartitionId, check_batch, parse_header};
+use ouzel_protocol::{BATCH_HEADER_BYTES, BatchHeader, PartitionId, check_batch, crc, parse_header};
 use ouzel_storage::config::BLOCK;
 use ouzel_storage::format::check::{CHECK_SLOT_BYTES, CheckMap, SegmentId};
 use ouzel_storage::format::index::{IndexEnd, IndexMap};
@@ -62,6 +62,23 @@ pub(super) fn verify(segment: &Path, id: SegmentId, bytes: Option<u64>, findings
         walk(segment, bytes, true, findings, |_, _| {})?;
     }
     verify_index(&segment.with_extension("index"), id, bytes, findings)
+}
+
+/// Checks the blocks of a segment against their checksums, from the block of byte `position` on.
+pub(super) fn verify_blocks(path: &Path, position: u64, checksums: &[u32], findings: &mut Findings) -> Result<()> {
+    if !path.exists() {
+        findings.damage(path, position, "the segment is missing, but the journal refers to it");
+        return Ok(());
+    }
+    let from = position - position % BLOCK as u64;
+    let mut window = Window::open(path, from + (checksums.len() * BLOCK) as u64)?;
+    for (at, checksum) in (from..).step_by(BLOCK).zip(checksums) {
+        if at >= window.end() || window.get(at, BLOCK)?.get(..BLOCK).map(crc::crc32c) != Some(*checksum) {
+            findings.damage(path, at, "a block does not match its checksum in the journal");
+            break;
+        }
+    }
+    Ok(())
 }
 
 fn verify_index(path: &Path, id: SegmentId, bytes: u64, findings: &mut Findings) -> Result<()> {

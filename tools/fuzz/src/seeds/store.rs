@@ -123,12 +123,18 @@ fn every_entry() -> Vec<(EntryHeader, Vec<u8>)> {
         .collect()
 }
 
-/// Returns entries for partitions that a checkpoint knows: an append, a log start and a drop.
+/// Returns entries for partitions that a checkpoint knows: an append, a run, a log start and a drop.
 fn after_checkpoint() -> Vec<(EntryHeader, Vec<u8>)> {
     let batch = stored(20);
     let append = EntryHeader { segment_base: Offset(10), ..entry(EntryKind::Data, 2, 20, 21, 4096) };
+    let (count, bytes) = (4096 / batch.len() as u64, batch.len() as u64);
+    let mut reference = (count as u32).to_le_bytes().to_vec();
+    reference.extend((21..21 + count).flat_map(|offset| stored(offset).into_iter().take(61)));
+    reference.resize(reference.len() + 4 + ((count + 1) * bytes % 4096) as usize, 7);
+    let run = EntryHeader { segment_base: Offset(10), ..entry(EntryKind::Run, 2, 21, 21 + count, 4096 + bytes) };
     vec![
         (append, batch),
+        (run, reference),
         (entry(EntryKind::LogStart, 2, 10, 0, 0), Vec::new()),
         (entry(EntryKind::Drop, 1, 0, 0, 0), Vec::new()),
     ]

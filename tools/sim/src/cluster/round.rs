@@ -62,6 +62,7 @@ fn draw_store(rng: &mut SmallRng) -> StoreConfig {
         segments_open_max: rng.random_range(2..=16),
         syncs_apart_max: rng.random_range(0..4),
         seal_after_ms: rng.random_range(1..=100),
+        commits_in_flight: Some(if dirty_bytes_max > 256 * KIB { 3 } else { 1 }),
         ..StoreConfig::default()
     }
 }

@@ -1,0 +1,163 @@
+//! Finds runs in the queue of the journal, and replaces their entries by references. `direct.rs` writes the runs
+//! between these two steps. Lives on the owner shard.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use ouzel_protocol::{Offset, PartitionId};
+
+use super::{Journal, PlacedEntry};
+use crate::config::{BLOCK, StoreConfig};
+use crate::entry::QueuedEntry;
+use crate::format::commit::EntryKind;
+use crate::format::run::Reference;
+use crate::partition::{SharedPartition, Slices};
+use crate::room::ENTRY_OVERHEAD;
+
+/// Bytes of the queue that are searched at once. All commits wait while their runs are written.
+const SEARCH_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// Consecutive batches of one segment that wait for a commit.
+#[derive(Clone)]
+pub(crate) struct Run {
+    pub(crate) partition: SharedPartition,
+    pub(crate) segment_base: Offset,
+    /// Log positions of the first byte, and after the last.
+    pub(crate) start: u64,
+    pub(crate) end: u64,
+    /// Indexes of the entries.
+    indexes: Vec<u64>,
+}
+
+impl Run {
+    pub(crate) fn bytes(&self) -> usize {
+        (self.end - self.start) as usize
+    }
+
+    /// Returns whether the run is large enough for a write of its own. Its reference must also save the room of one
+    /// more commit (rule J8).
+    fn is_worthwhile(&self, config: &StoreConfig) -> bool {
+        let reference = Reference::bytes_max(self.indexes.len(), self.bytes());
+        self.bytes() >= config.run_bytes_min.max(2 * reference + BLOCK)
+    }
+}
+
+/// The progress of the search, as indexes of entries.
+#[derive(Default)]
+pub(super) struct Search {
+    /// The newest entry that may end a run.
+    hinted: u64,
+    searched: u64,
+    /// Bytes that references have saved. They count as queued until all searched entries are in commits.
+    saved_bytes: usize,
+}
+
+impl Search {
+    /// Returns the last entry that the next commit may take. Without this limit, batches that arrive while runs are
+    /// written would follow the references into the journal.
+    pub(super) fn index_max(&self) -> u64 {
+        if self.saved_bytes > 0 && self.hinted > self.searched { self.searched } else { u64::MAX }
+    }
+
+    /// Takes the saved bytes if the queue, which begins with `first`, has no searched entry any more.
+    pub(super) fn release(&mut self, first: Option<&PlacedEntry>) -> usize {
+        if first.is_some_and(|first| first.index <= self.searched) { 0 } else { std::mem::take(&mut self.saved_bytes) }
+    }
+}
+
+impl Journal {
+    /// Notes that an entry may end a run. Without such an entry, the queue is not searched.
+    pub(crate) fn hint_run(&self, index: u64) {
+        self.state.borrow_mut().search.hinted = index;
+    }
+
+    /// Returns whether the queue may have runs that no search has seen.
+    pub(crate) fn may_have_runs(&self) -> bool {
+        let state = self.state.borrow();
+        state.search.hinted > state.search.searched
+    }
+
+    /// Searches the next part of the queue, and returns its runs if they are worth a second sync. No commit may be
+    /// built until they are written.
+    pub(crate) fn find_runs(&self, config: &StoreConfig) -> Vec<Run> {
+        let state = &mut *self.state.borrow_mut();
+        if state.search.saved_bytes > 0 {
+            return Vec::new();
+        }
+        let (mut runs, mut open, mut bytes) = (Vec::new(), BTreeMap::<PartitionId, Run>::new(), 0);
+        let first = state.queue.partition_point(|placed| placed.index <= state.search.searched);
+        state.search.searched = state.queued_index;
+        for PlacedEntry { index, entry, sent_bytes, .. } in state.queue.range(first..) {
+            if bytes >= SEARCH_BYTES_MAX {
+                state.search.searched = index - 1;
+                break;
+            }
+            bytes += entry.payload_bytes;
+            let Some(partition) = &entry.partition else { continue };
+            let (id, segment_base) = (entry.header.partition, entry.header.segment_base);
+            let is_batch = entry.header.kind == EntryKind::Data && *sent_bytes == 0;
+            match open.get_mut(&id) {
+                _ if !is_batch => runs.extend(open.remove(&id)),
+                Some(run) if run.segment_base == segment_base => {
+                    run.end = entry.end;
+                    run.indexes.push(*index);
+                }
+                _ => {
+                    let (start, end) = (entry.end - entry.payload_bytes as u64, entry.end);
+                    let run = Run { partition: partition.clone(), segment_base, start, end, indexes: vec![*index] };
+                    runs.extend(open.insert(id, run));
+                }
+            }
+        }
+        runs.extend(open.into_values());
+        runs.retain(|run| run.is_worthwhile(config));
+        if runs.iter().map(Run::bytes).sum::<usize>() / 2 < config.run_bytes_min {
+            runs.clear();
+        }
+        runs
+    }
+
+    /// Replaces the entries of runs by their references. Each reference takes the place of its run's first entry. The
+    /// index of any other entry passes to the entry before it, so it is durable no earlier than the reference.
+    pub(crate) fn refer_to(&self, written: Vec<(Run, Reference)>) {
+        let state = &mut *self.state.borrow_mut();
+        let mut merged = Vec::new();
+        for (run, reference) in written {
+            let place = |index: u64| state.queue.partition_point(|placed| placed.index < index);
+            let sync_within_ms = run.indexes.iter().map(|index| state.queue[place(*index)].entry.sync_within_ms).min();
+            let (first, body) = (place(run.indexes[0]), Bytes::from(reference.encode()));
+            state.search.saved_bytes += run.bytes() + (run.indexes.len() - 1) * ENTRY_OVERHEAD as usize - body.len();
+            self.run_bytes.set(self.run_bytes.get() + run.bytes() as u64);
+            let entry = &mut state.queue[first].entry;
+            entry.header.kind = EntryKind::Run;
+            entry.header.end_offset = reference.batches.last().expect("a run has batches").end_offset();
+            *entry = QueuedEntry {
+                partition: Some(run.partition),
+                parts: Slices::new(),
+                payload_bytes: body.len(),
+                body,
+                checksum: None,
+                end: run.end,
+                sync_within_ms: sync_within_ms.flatten(),
+                batches: run.indexes.len(),
+                done: None,
+                ..*entry
+            };
+            merged.extend_from_slice(&run.indexes[1..]);
+        }
+        merged.sort_unstable();
+        let mut merged = merged.into_iter().peekable();
+        let mut kept_index = 0;
+        state.queue.retain_mut(|placed| {
+            if placed.index <= kept_index {
+                return false;
+            }
+            while let Some(next) = merged.next_if_eq(&(placed.index + 1)) {
+                placed.index = next;
+            }
+            kept_index = placed.index;
+            true
+        });
+        self.recycle_work.notify_all();
+    }
+}

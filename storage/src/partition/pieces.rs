@@ -1,0 +1,78 @@
+//! The pieces in which a partition's bytes reach its segment files: flushes of durable blocks, and runs that precede
+//! their commit. Does no I/O. Lives on the owner shard.
+
+use std::ops::Range;
+
+use ouzel_protocol::Offset;
+use ouzel_protocol::batch::{BATCH_HEADER_BYTES, parse_header};
+use ouzel_runtime::Instant;
+
+use super::{BatchRef, Partition, Slices, align_down, align_up};
+use crate::format::run::Reference;
+
+/// A block-aligned piece of the log on its way into a segment file.
+#[derive(Debug)]
+pub(crate) struct FlushPiece {
+    pub(crate) segment_base: Offset,
+    /// Byte position in the segment.
+    pub(crate) position: u64,
+    /// The bytes of the piece, chunk by chunk. Each part consists of whole blocks. `None` if a run has written them.
+    pub(crate) parts: Option<Slices>,
+    /// Checksum of each block of the piece.
+    pub(crate) checksums: Vec<u32>,
+    /// Batches that start in the piece, for the index.
+    pub(crate) batches: Vec<BatchRef>,
+    /// Log position after the piece.
+    pub(crate) end: u64,
+    /// Set if the piece completes a sealed segment.
+    pub(crate) is_last: bool,
+}
+
+impl Partition {
+    /// Returns the next piece of a segment file: durable whole blocks, at most `bytes_max` if they need a write.
+    pub(crate) fn next_flush(&self, bytes_max: usize) -> Option<FlushPiece> {
+        let segment = self.segments.iter().find(|segment| align_up(segment.end) > self.written)?;
+        let segment_limit = align_up(segment.end);
+        let sealed = segment.base != self.segments.back().expect("not empty").base;
+        let limit = if sealed && self.durable >= segment.end && self.appended >= segment_limit {
+            segment_limit
+        } else {
+            align_down(self.durable).min(segment_limit)
+        };
+        let (needs_write, wish) = match self.runs.front() {
+            Some(run) if run.start <= self.written => (false, run.end),
+            later => (true, later.map_or(u64::MAX, |run| run.start).min(self.written + bytes_max as u64)),
+        };
+        let end = align_down(limit.min(wish));
+        (end > self.written).then(|| FlushPiece {
+            segment_base: segment.base,
+            position: self.written - segment.start,
+            parts: needs_write.then(|| self.tail.slices(self.written, end)),
+            checksums: self.checksums.of(self.written, end),
+            batches: self.batches_in(self.written..end).copied().collect(),
+            end,
+            is_last: sealed && end == segment_limit,
+        })
+    }
+
+    /// Notes that the segment file has the blocks that the batches in a range of log positions complete. Returns the
+    /// reference to them.
+    pub(crate) fn note_run(&mut self, run: Range<u64>, now: Instant) -> Reference {
+        assert!(run.start >= self.durable, "a run precedes its commit");
+        let (from, to) = (align_down(run.start), align_down(run.end));
+        self.runs.insert(self.runs.partition_point(|other| other.start < from), from..to);
+        self.run_at = Some(now);
+        let copy = |from, to| self.tail.slices(from, to).iter().map(|part| &part[..]).collect::<Vec<_>>().concat();
+        let header = |batch: &BatchRef| {
+            parse_header(&copy(batch.position, batch.position + BATCH_HEADER_BYTES as u64)).expect("an appended batch")
+        };
+        let (checksums, remainder) = (self.checksums.of(from, to), copy(to, run.end));
+        Reference { batches: self.batches_in(run).map(header).collect(), checksums, remainder }
+    }
+
+    /// Returns the batches that start in a range of log positions.
+    fn batches_in(&self, range: Range<u64>) -> impl Iterator<Item = &BatchRef> {
+        let at = |position| self.tail.batches.partition_point(|batch| batch.position < position);
+        self.tail.batches.range(at(range.start)..at(range.end))
+    }
+}

@@ -1,0 +1,189 @@
+//! Counts the disk work of a store: runs are written once, extents are read once, files are reused, commits overlap.
+
+use std::time::Duration;
+
+use ouzel_protocol::Codec;
+use ouzel_protocol::batch::{batches, parse_header};
+use ouzel_protocol::records::{BatchBuilder, Dialect};
+use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
+
+use super::*;
+use crate::both::both;
+use crate::segment::partition_dir;
+use crate::{Ack, AssignedIds, CommittedStart, Losses, RecoveryProgress, recover_watched};
+
+const MIB: usize = 1024 * 1024;
+const ID: PartitionId = PartitionId(0);
+
+fn config() -> StoreConfig {
+    StoreConfig::for_shard(8 * MIB as u64, 32 * MIB)
+}
+
+/// Runs one start of a store with one partition, and cuts the power afterwards.
+fn life<T>(disk: &SimDisk, start: u64, config: StoreConfig, work: impl AsyncFnOnce(&Store) -> T) -> T {
+    let outcome = run_sim(start, disk.clone(), async |shard| {
+        let (dir, rules) =
+            (Path::new("/data"), PartitionConfig { segment_bytes: 8 * MIB as u64, ..Default::default() });
+        shard.fs().create_dir_all(dir).await.expect("created");
+        shard.fs().sync_dir(Path::new("/")).await.expect("synced");
+        let committed = (start > 1).then(|| CommittedStart { incarnation: Incarnation(start - 1), shards: 1 });
+        let (live, assigned) = ([(ID, rules.clone())].into(), AssignedIds { next: PartitionId(1) });
+        let progress = RecoveryProgress::default();
+        let found = recover_watched(&shard, dir, &config, committed, &live, assigned, Losses::Accept, &progress)
+            .await
+            .expect("recovered");
+        let found: Vec<_> = found.partitions.into_values().map(|partition| (partition, rules.clone())).collect();
+        let store = Store::create(&shard, dir, ShardIndex(0), Incarnation(start), start, config, found);
+        let store = store.await.expect("created");
+        store.begin();
+        work(&store).await
+    });
+    disk.cut_power();
+    let SimOutcome::Done(result) = outcome else { panic!("the work did not end") };
+    result
+}
+
+async fn append(store: &Store, bytes: usize) -> Ack {
+    let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
+    builder.push(1, None, Some(&vec![store.end_offset(ID).expect("open").0 as u8; bytes]), &[]);
+    let batch = builder.build().expect("a batch");
+    let (header, room) = (parse_header(&batch).expect("own"), store.reserve(batch.len()).await.expect("room"));
+    store.append(room, ID, LeaderEpoch(1), &header, &batch).expect("appended").ack
+}
+
+/// Appends megabytes of ten records each, one megabyte for each commit.
+async fn fill(store: &Store, megabytes: usize) {
+    for _ in 0..megabytes {
+        for _ in 0..9 {
+            drop(append(store, 100_000).await);
+        }
+        append(store, 100_000).await.await.expect("durable");
+    }
+}
+
+/// Fetches the records of a range of offsets, and checks their values.
+async fn consume(store: &Store, mut offsets: std::ops::Range<u64>) {
+    while !offsets.is_empty() {
+        let bytes = store.fetch(ID, Offset(offsets.start), MIB, true).await.expect("readable").concat();
+        assert!(!bytes.is_empty());
+        for (header, stored) in batches(&bytes).map(|batch| batch.expect("whole")) {
+            assert_eq!((header.base_offset.0, stored[1000]), (offsets.start, offsets.start as u8));
+            offsets.start += 1;
+        }
+    }
+}
+
+#[test]
+fn runs_are_written_once_and_readers_share_reads_that_a_scan_does_not_evict() {
+    let disk = SimDisk::new(1);
+    life(&disk, 1, config(), async |store| {
+        fill(store, 40).await;
+        let stats = store.stats();
+        assert!(stats.journal_bytes + stats.segment_bytes < 42_000_000 && stats.checkpoints > 3, "{stats:?}");
+    });
+    life(&disk, 2, config(), async |store| {
+        store.0.shard.sleep(Duration::from_secs(1)).await;
+        both(consume(store, 0..30), consume(store, 0..30)).await;
+        assert!(store.0.reads.unread_bytes() > 0, "sequential readers get a read-ahead");
+        consume(store, 30..400).await;
+        let read_bytes = store.stats().read_bytes;
+        assert!(read_bytes < 46_000_000, "{read_bytes}");
+        assert!(store.0.cache.live_bytes() <= config().cache_bytes_max);
+        consume(store, 0..10).await;
+        assert_eq!(store.stats().read_bytes, read_bytes);
+    });
+}
+
+#[test]
+fn a_flipped_bit_in_a_run_that_no_checkpoint_covers_costs_one_batch() {
+    let disk = SimDisk::new(1);
+    life(&disk, 1, config(), async |store| fill(store, 2).await);
+    let path = partition_dir(Path::new("/data"), ID).join("0000000000000000.segment");
+    disk.corrupt(&path, 550_000, 1).expect("there");
+    life(&disk, 2, config(), async |store| {
+        consume(store, 0..5).await;
+        let error = store.fetch(ID, Offset(5), MIB, true).await.expect_err("damaged");
+        assert!(matches!(error, StorageError::DamagedRecords { from: Offset(5), end: Offset(6), .. }), "{error}");
+        consume(store, 6..20).await;
+    });
+}
+
+#[test]
+fn an_expired_file_is_reused_while_runs_arrive_and_is_freed_when_they_end() {
+    let disk = SimDisk::new(1);
+    let spares = || {
+        let names = disk.read_dir(&partition_dir(Path::new("/data"), ID)).expect("listed");
+        names.iter().filter(|name| name.ends_with(".spare")).count()
+    };
+    life(&disk, 1, config(), async |store| {
+        fill(store, 20).await;
+        sync_segments(&store.0).await.expect("synced");
+        store.advance_log_start(ID, Offset(190)).await.expect("moved");
+        assert_eq!(spares(), 2);
+        fill(store, 6).await;
+        assert_eq!(spares(), 1);
+        store.0.shard.sleep(Duration::from_secs(3)).await;
+        assert_eq!(spares(), 0);
+        let last = *store.segment_bases(ID).expect("open").last().expect("a segment");
+        store.0.end_segment(&mut store.find(ID).expect("open").0.borrow_mut());
+        flush_partition(&store.0, ID).await.expect("flushed");
+        store.0.shard.sleep(Duration::from_secs(1)).await;
+        let path = partition_dir(store.data_dir(), ID).join(format!("{:016x}.segment", last.0));
+        assert!(disk.read_file(&path).expect("there").len() < 3 * MIB, "the unused part of the file is freed");
+    });
+    life(&disk, 2, config(), async |store| consume(store, 190..260).await);
+}
+
+#[test]
+fn a_batch_does_not_wait_for_the_commit_in_flight_if_commits_overlap() {
+    let median_wait = |commits| {
+        life(&SimDisk::new(1), 1, StoreConfig { commits_in_flight: Some(commits), ..config() }, async |store| {
+            let (shard, mut waits) = (&store.0.shard, Vec::new());
+            for _ in 0..200 {
+                drop(append(store, 100).await);
+                shard.sleep(Duration::from_micros(1)).await;
+                let begun = shard.now();
+                append(store, 100).await.await.expect("durable");
+                waits.push(shard.now() - begun);
+            }
+            waits.sort_unstable();
+            waits[100]
+        })
+    };
+    let (one, four) = (median_wait(1), median_wait(4));
+    assert!(four < one * 3 / 4, "{four:?} against {one:?}");
+}
+
+#[test]
+fn a_lost_commit_leaves_no_half_batch_in_the_log() {
+    let disk = SimDisk::new(1);
+    let journal = life(&disk, 1, config(), async |store| {
+        // Once the journal has grown, one commit takes all batches.
+        store.0.shard.sleep(Duration::from_secs(1)).await;
+        fill(store, 1).await;
+        assert_eq!(store.stats().journal_commits, 1);
+        store.close().await.expect("closed");
+        store.0.journal.directory.clone()
+    });
+    for name in disk.read_dir(&journal).expect("listed").iter().filter(|name| name.ends_with(".journal")) {
+        let _ = disk.corrupt(&journal.join(name), 200, 0xff);
+    }
+    life(&disk, 2, config(), async |store| {
+        assert_eq!(store.end_offset(ID).expect("open"), Offset(9));
+        fill(store, 1).await;
+    });
+    life(&disk, 3, config(), async |store| consume(store, 0..19).await);
+}
+
+#[test]
+fn a_start_is_refused_if_the_file_of_a_run_is_missing() {
+    life(&SimDisk::new(1), 1, config(), async |store| {
+        fill(store, 1).await;
+        let (shard, dir) = (&store.0.shard, store.data_dir());
+        shard.sleep(Duration::from_secs(1)).await;
+        shard.fs().remove_file(&partition_dir(dir, ID).join("0000000000000000.segment")).await.expect("removed");
+        let committed = Some(CommittedStart { incarnation: Incarnation(1), shards: 1 });
+        let found = crate::recover(shard, dir, &config(), committed, &[].into(), AssignedIds { next: ID }).await;
+        assert!(found.expect_err("refused").to_string().contains("lacks records"));
+    });
+}
