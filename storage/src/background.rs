@@ -48,6 +48,37 @@ const TRICKLE_COMMIT_BYTES_MAX: usize = TRICKLE_WRITE_BYTES / 4;
 /// Small commits after which the journal trickles.
 const TRICKLE_COMMITS_MIN: u32 = 8;
 
+/// A read beside the tail has *stalled* if it took this long, and [`STALL_FACTOR`] times as long as a fast one.
+const STALL_MIN: Duration = Duration::from_millis(5);
+const STALL_FACTOR: u32 = 20;
+/// The pause after a read, as a multiple of a fast read: its rise with each stall, and its limit.
+const BACKOFF_STEP: f64 = 3.0;
+const BACKOFF_MAX: f64 = 6.0;
+/// Time in which that multiple falls by one.
+const BACKOFF_DECAY: Duration = Duration::from_secs(20);
+
+/// The pace of consumers' reads beside the tail. A disk or a host with a quota stops all operations once the quota is
+/// used up, commits too. So reads back off after a stall, and only then.
+#[derive(Clone, Copy)]
+struct Backoff {
+    /// The shortest read of late.
+    fast: Duration,
+    factor: f64,
+    read_at: Instant,
+}
+
+impl Backoff {
+    fn after_read(self, took: Duration, now: Instant) -> Self {
+        let decayed = (self.factor - (now - self.read_at).div_duration_f64(BACKOFF_DECAY)).max(0.0);
+        let rise = if took >= STALL_MIN.max(self.fast * STALL_FACTOR) { BACKOFF_STEP } else { 0.0 };
+        Self { fast: took.min(self.fast + self.fast / 64), factor: (decayed + rise).min(BACKOFF_MAX), read_at: now }
+    }
+
+    fn next_read_at(self) -> Instant {
+        self.read_at + self.fast.mul_f64(self.factor)
+    }
+}
+
 /// Returns how long to pause after background work while somebody appends. The more work is left, the shorter the
 /// pause. With `backlog_bytes_max` left, there is none.
 pub(crate) fn pause_after(worked: Duration, backlog_bytes: u64, backlog_bytes_max: u64) -> Duration {
@@ -91,6 +122,9 @@ pub(crate) struct Background {
     paid_at: Cell<Instant>,
     /// Held by the operation that is next to use the budget, until it has ended and its bytes are known.
     budget: Semaphore,
+    backoff: Cell<Backoff>,
+    /// Held by the next read of a consumer beside the tail.
+    reading: Semaphore,
 }
 
 impl Background {
@@ -105,6 +139,8 @@ impl Background {
             bytes_per_second_max,
             paid_at: Cell::new(shard.now()),
             budget: Semaphore::new(1),
+            backoff: Cell::new(Backoff { fast: STALL_MIN, factor: 0.0, read_at: shard.now() }),
+            reading: Semaphore::new(1),
         }
     }
 
@@ -164,6 +200,20 @@ impl Background {
         if self.is_wide() { most } else { most.min(BESIDE_TAIL_BYTES_MAX) }
     }
 
+    /// Runs the read of a consumer in a turn.
+    pub(crate) async fn read<T>(&self, read: impl Future<Output = T>) -> T {
+        let beside_tail = if self.is_tail_busy() { Some(self.reading.acquire(1).await) } else { None };
+        if self.backoff.get().next_read_at() > self.shard.now() {
+            self.shard.sleep_until(self.backoff.get().next_read_at()).await;
+        }
+        let _turn = self.turn().await;
+        let (begun, output, ended) = (self.shard.now(), read.await, self.shard.now());
+        if beside_tail.is_some() {
+            self.backoff.set(self.backoff.get().after_read(ended - begun, ended));
+        }
+        output
+    }
+
     /// Waits for the budget and for a turn. A task with a turn must not wait for another one.
     pub(crate) async fn turn(&self) -> BackgroundTurn {
         let mut budget = None;
@@ -216,6 +266,26 @@ mod tests {
         });
         let SimOutcome::Done(ms) = outcome else { panic!("the work did not end") };
         ms
+    }
+
+    #[test]
+    fn reads_beside_the_tail_back_off_only_for_a_while_after_a_stall() {
+        for (first_ms, idle_s, expected_ms) in [(1, 0, 10), (30, 0, 39), (30, 60, 10)] {
+            duration_ms(async |lane| {
+                let read = async |ms| {
+                    lane.note_commit(lane.shard.now(), 4096);
+                    lane.read(async { lane.shard.sleep(Duration::from_millis(ms)).await }).await;
+                };
+                read(1).await;
+                read(first_ms).await;
+                lane.shard.sleep(Duration::from_secs(idle_s)).await;
+                let begun = lane.shard.now();
+                for _ in 0..10 {
+                    read(1).await;
+                }
+                assert!((lane.shard.now() - begun).as_millis().abs_diff(expected_ms) <= 2, "{first_ms} ms, {idle_s} s");
+            });
+        }
     }
 
     #[test]

@@ -189,14 +189,15 @@ impl<'a> Reader<'a> {
         let (core, segment, content) = (self.core.clone(), self.segment.clone(), self.content);
         core.reads.begin(content, &range);
         self.core.shard.spawn(async move {
-            let _turn = core.background.turn().await;
             // The plain read reports errors.
-            let read = segment.read(range.start, range.end).await.ok().and_then(|(buf, start, bytes)| {
-                core.note_read(bytes);
-                let (memory, within) =
-                    (buf.len(), range.start.checked_sub(start)? as usize..(range.end - start) as usize);
-                (within.end <= bytes).then(|| (Bytes::from(core.cache.adopt(buf).slice(within)), memory))
-            });
+            let read = core.background.read(segment.read(range.start, range.end)).await.ok().and_then(
+                |(buf, start, bytes)| {
+                    core.note_read(bytes);
+                    let (memory, within) =
+                        (buf.len(), range.start.checked_sub(start)? as usize..(range.end - start) as usize);
+                    (within.end <= bytes).then(|| (Bytes::from(core.cache.adopt(buf).slice(within)), memory))
+                },
+            );
             core.evict();
             core.reads.end(content, &range, read);
         });
