@@ -112,8 +112,11 @@ class Broker(Child):
         with open(f"/proc/{self.process.pid}/status") as status:
             return next(int(line.split()[1]) for line in status if line.startswith(field + ":")) * 1024
 
-    def resident_mib(self):
-        return self.memory_bytes() / 2**20
+    def device_bytes(self):
+        """Returns the bytes that the process has read from disks, and the bytes that it has written to them."""
+        with open(f"/proc/{self.process.pid}/io") as file:
+            counts = dict(line.split(":") for line in file)
+        return int(counts["read_bytes"]), int(counts["write_bytes"])
 
 
 class Ouzel(Broker):

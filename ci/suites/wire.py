@@ -76,10 +76,10 @@ def produce_request(topic, records, partition=0):
     return request(PRODUCE, 8, struct.pack(">hhi", -1, -1, WITHIN_MS) + array([text(topic) + array([rows])]))
 
 
-def fetch_request(topic, bytes_max, partition=0, offset=0):
-    """Returns a fetch without a session and without waiting. Clients with versions before 11 get no zstd."""
+def fetch_request(topic, bytes_max, partition=0, offset=0, wait_ms=0):
+    """Returns a fetch without a session. Clients with versions before 11 get no zstd."""
     row = struct.pack(">iiqqi", partition, -1, offset, -1, bytes_max)
-    head = struct.pack(">iiiibii", -1, 0, 1, bytes_max, 0, 0, -1)
+    head = struct.pack(">iiiibii", -1, wait_ms, 1, bytes_max, 0, 0, -1)
     return request(FETCH, 11, head + array([text(topic) + array([row])]) + array([]) + text(""))
 
 

@@ -1,71 +1,25 @@
-"""Runs the bars of docs/benchmarks.md in interleaved rounds and prints a table: bar, required, measured, and whether it
-holds. Exits 1 if any falls short. A round takes every sample once, so that a change on the machine affects all samples.
+"""Runs the bars of docs/benchmarks.md. Prints each as soon as it is known: bar, required, verdict, and measured. Exits 1
+if any falls short or cannot be measured. A round takes each sample of a bar once, so that a change on the machine affects
+both sides of a ratio. Bars that share a sample share their rounds.
 
-Uses cores 0 (broker, fio) and 1 (generator). Needs about 17 GB of disk. Installs fio (apt-get) where it is missing.
+Uses cores 0 (broker, fio) and 1 (generator). Needs about 18 GB of disk. Installs fio and librdkafka (apt-get) and Apache
+Kafka (Maven) where they are missing.
 """
+import contextlib
+import doctest
 import json
 import os
 import sys
-import tempfile
+import time
+import traceback
 
-from suites import command, wire
-from suites.bars import bars
-from suites.bars.run import Machine, Missing
+from suites import measuring
+from suites.bars import bars, slices
+from suites.bars.stage import Stages
+from suites.measuring import Machine, Missing
 
-HEADER = ("bar", "required", "measured", "verdict")
-
-
-def arguments():
-    parser = command.parser("bench/bars", __doc__, keep=False, profile=False)
-    parser.add_argument("--only", action="append", default=[], choices=[bar.name for bar in bars.BARS], metavar="NAME",
-                        help="only this bar, may be repeated (--list names them)")
-    parser.add_argument("--rounds", type=int, default=3, help="rounds of which medians are taken (default: 3)")
-    parser.add_argument("--quick", action="store_true", help="short windows, a small journal, less data: to see that it runs, not to judge by")
-    parser.add_argument("--json", action="store_true", help="one object of JSON with every sample instead of the table")
-    parser.add_argument("--list", action="store_true", help="name the bars")
-    parser.add_argument("--dir", type=os.path.abspath, default="/var/tmp", help="where data are kept while it runs; on a real disk (default: /var/tmp)")
-    parser.add_argument("--ouzel", type=os.path.abspath, help="measure this binary instead of building one; examples and tests are still built")
-    parser.add_argument("--before", type=os.path.abspath, metavar="OUZEL", help="take each sample with this older binary too, and print both")
-    return parser.parse_args()
-
-
-def take(machine, before, wanted, rounds):
-    """Takes every sample that the wanted bars need, once in each round. The samples of the older binary, if there is
-    one, are under the key `before`. The two binaries take turns at being first."""
-    names = dict.fromkeys(name for bar in wanted for name in bar.samples)
-    taken = []
-    for number in range(1, rounds + 1):
-        samples = {"before": {}} if before else {}
-        sides = [(machine, samples), *([(before, samples["before"])] if before else [])]
-        for name in names:
-            print(f"round {number} of {rounds}: {name}", file=sys.stderr)
-            for side, found in sides[::1 if number % 2 else -1]:
-                found[name] = sample(name, side, found)
-        taken.append(samples)
-    return taken
-
-
-def sample(name, machine, earlier):
-    """Returns a sample, or the reason why it cannot be taken."""
-    try:
-        return bars.SAMPLES[name](machine, earlier)
-    except Missing as missing:
-        return missing
-    except (OSError, wire.Refused) as error:
-        return Missing(f"{name}: {error}")
-
-
-def judge(bar, rounds):
-    missing = {str(samples[name]) for samples in rounds for name in bar.samples if isinstance(samples[name], Missing)}
-    if missing:
-        return bars.Verdict("not measured", "; ".join(sorted(missing)))
-    return bar.judge(rounds)
-
-
-def print_table(rows):
-    widths = [max(len(row[column]) for row in [HEADER, *rows]) for column in range(4)]
-    for row in [HEADER, *rows]:
-        print("  ".join(cell.ljust(width) for cell, width in zip(row, widths)).rstrip())
+HEADER = ("bar", "required", "verdict", "measured")
+LINE = "{:18}  {:36}  {:12}  {}"
 
 
 def main():
@@ -74,22 +28,84 @@ def main():
         for bar in bars.BARS:
             print(f"{bar.name:20} {bar.required}")
         return 0
-    if command.prepared("install_programs", "fio:fio", "taskset:util-linux") is None:
+    # The rule for noisy hosts is tried on planted latencies first.
+    if doctest.testmod(slices).failed:
         return 1
-    command.refuse_memory(args.dir)
-    wanted = [bar for bar in bars.BARS if not args.only or bar.name in args.only]
-    with tempfile.TemporaryDirectory(prefix="ouzel-bars-", dir=args.dir) as directory:
-        machine = Machine(args.ouzel or command.built("ouzel", "ouzel", "dist"), directory, args.quick, {})
-        before = args.before and Machine(args.before, directory, args.quick, machine.examples)
-        rounds = take(machine, before, wanted, args.rounds)
-    rows = []
-    for bar in wanted:
-        verdict = judge(bar, rounds)
-        rows.append((bar.name, bar.required, verdict.measured, verdict.word))
-        if before:
-            rows.append((bar.name, "before", judge(bar, [samples["before"] for samples in rounds]).measured, ""))
+    left_out = bars.ON_REQUEST + (() if args.before else bars.NEED_BEFORE)
+    wanted = [bar for bar in bars.BARS if (bar.name in args.only if args.only else bar.name not in left_out) and bar.name not in args.skip]
+    rounds, rows = [{"before": {}} if args.before else {} for _ in range(args.rounds)], []
+    output = sys.stderr if args.json else sys.stdout
+    with measuring.prepared(args) as machine, contextlib.ExitStack() as stack:
+        sides = [(stack.enter_context(Stages(machine)), rounds)]
+        if args.before:
+            before = Machine(args.before, machine.directory, args.quick, machine.examples)
+            sides.append((stack.enter_context(Stages(before)), [samples["before"] for samples in rounds]))
+        print(LINE.format(*HEADER), file=output)
+        for group in groups(wanted):
+            count = 1 if group[0].name in bars.ONE_ROUND and not args.only else args.rounds
+            take(sides, dict.fromkeys(name for bar in group for name in bar.samples), count)
+            for bar in group:
+                verdict, *older = (judge(bar, taken[:count]) for _, taken in sides)
+                for row in [(bar.name, bar.required, verdict.word, verdict.measured), *((bar.name, "before", "", old.measured) for old in older)]:
+                    rows.append(dict(zip(HEADER, row)))
+                    print(LINE.format(*row), file=output)
     if args.json:
-        print(json.dumps({"bars": [dict(zip(HEADER, row)) for row in rows], "rounds": rounds}, default=str))
-    else:
-        print_table(rows)
-    return 1 if any(word == "falls short" for *_, word in rows) else 0
+        print(json.dumps({"bars": rows, "rounds": rounds}, default=str))
+    return int(any(row["verdict"] in ("falls short", "not measured") for row in rows))
+
+
+def arguments():
+    parser = measuring.parser("bench/bars", __doc__)
+    names = {"action": "extend", "default": [], "type": measuring.names_of([bar.name for bar in bars.BARS]), "metavar": "NAME,..."}
+    parser.add_argument("--only", **names, help="only these bars")
+    parser.add_argument("--skip", **names, help="leave out these bars")
+    parser.add_argument("--list", action="store_true", help="name the bars")
+    parser.add_argument("--before", type=os.path.abspath, metavar="OUZEL", help="take each sample with this older binary too, and print both")
+    return parser.parse_args()
+
+
+def groups(wanted):
+    """Joins neighbouring bars that share a sample."""
+    found = []
+    for bar in wanted:
+        if not found or all(set(bar.samples).isdisjoint(other.samples) for other in found[-1]):
+            found.append([])
+        found[-1].append(bar)
+    return found
+
+
+def take(sides, names, rounds):
+    """Takes these samples once in each round. Two binaries take turns at being first."""
+    for stages, _ in sides:
+        stages.keep_for([bars.SAMPLES[name] for name in names])
+    for number in range(rounds):
+        for name in names:
+            started = time.monotonic()
+            for stages, taken in sides[::-1 if number % 2 else 1]:
+                # After a failure, further rounds cannot save the bar.
+                has_failed = number and isinstance(taken[number - 1][name], Missing)
+                taken[number][name] = taken[number - 1][name] if has_failed else sample(name, stages, taken[number])
+            print(f"  round {number + 1} of {rounds}: {name}, {time.monotonic() - started:.0f} s", file=sys.stderr)
+
+
+def sample(name, stages, earlier):
+    """Returns a sample, or the reason why it cannot be taken. A failed build raises SystemExit."""
+    try:
+        return stages.take(bars.SAMPLES[name], earlier)
+    except (Exception, SystemExit) as error:
+        if not isinstance(error, Missing):
+            traceback.print_exc()
+        # The broker may have ended. The next sample gets a new stage.
+        stages.keep_for([])
+        return Missing(f"{name}: {error}")
+
+
+def judge(bar, rounds):
+    missing = {str(samples[name]) for samples in rounds for name in bar.samples if isinstance(samples[name], Missing)}
+    if missing:
+        return bars.Verdict("not measured", "; ".join(sorted(missing)))
+    try:
+        return bar.judge(rounds)
+    except Exception as error:
+        traceback.print_exc()
+        return bars.Verdict("not measured", repr(error))

@@ -1,18 +1,16 @@
 """The bars: the samples that each needs, the required value, and the rule for its verdict. Owns the arithmetic of
-docs/rules.md M1 to M4. Only run.py starts programs. A ratio is computed within each round, and the median of the rounds
-counts."""
+docs/rules.md M1 to M4. Starts no program. A ratio is computed within each round, and the median of the rounds counts.
+Only the bars of slices.py pool their rounds."""
 
 import statistics
 from dataclasses import dataclass
 from functools import partial
 from typing import Callable
 
-from suites.bars import cluster, samples as take
+from suites.bars import background, cluster, samples as take, slices
+from suites.compare import report as comparison, servers
+from suites.measuring import BOUND_SHARE, REFERENCE_SPREAD_MAX, spread
 
-# A core with a higher share of use is the bottleneck (docs/rules.md M1).
-BOUND_SHARE = 0.9
-# If the rounds of the reference differ by more than this factor, a latency bar is void (docs/rules.md M4).
-REFERENCE_SPREAD_MAX = 1.5
 # Rounds of the journal over which a throughput bar is measured (docs/rules.md M2). The last file may be half full.
 WRAPS_MIN = 1.8
 
@@ -33,7 +31,7 @@ class Bar:
     judge: Callable
 
 
-SAMPLES = take.SAMPLES | cluster.SAMPLES
+SAMPLES = take.SAMPLES | background.SAMPLES | cluster.SAMPLES
 
 
 def median(rounds, pick):
@@ -68,6 +66,43 @@ def judge_compared(name, base, least):
         # If the time limit cut a run short, a good ratio proves nothing (docs/rules.md M2).
         return Verdict("void", text) if ratio >= least and wraps < WRAPS_MIN else verdict(ratio >= least, text)
     return judge
+
+
+def on_steady_disk(found, fio_rounds):
+    """Voids a verdict if the disk's own rounds differ too much."""
+    factor = spread([fio["mb_per_s"] for fio in fio_rounds])
+    return Verdict("void" if factor > REFERENCE_SPREAD_MAX else found.word, f"{found.measured}, disk spread {factor:.2f} x")
+
+
+def partitions_bar(count, least):
+    judge = judge_compared(f"produce-{count}", "produce-1", least)
+    return Bar(f"partitions-{count}", f">= {least} x one partition", ("fio-overwrite", "produce-1", f"produce-{count}"),
+               lambda rounds: on_steady_disk(judge(rounds), [samples["fio-overwrite"] for samples in rounds]))
+
+
+def peer_bar(name, load, peer, bound, key="mb_per_s"):
+    """Returns a bar on a load of bench/compare. A rate must reach the bound, and a latency must not exceed it."""
+    is_rate = key == "mb_per_s"
+
+    def judge(rounds):
+        taken = [samples[load] for samples in rounds]
+        ratio = comparison.ratio(taken, peer, key)
+        own, other = (comparison.number(median(taken, lambda s, at=at: s[at][key])) for at in ("ouzel", peer))
+        text = f"{ratio:.2f} ({own} of {other} {'MB/s' if is_rate else 'ms'})"
+        if mib := taken[0]["ouzel"].get("stored_mib"):
+            text += f", {mib} MiB of records, {servers.MEMORY_MIB} MiB of memory"
+        if limited := comparison.client_bound(taken):
+            text += f", client-bound: {' and '.join(limited)}, {comparison.ratio(taken, 'Kafka', 'cpu_s_per_gb'):.2f} x Kafka's CPU"
+        is_met = ratio >= bound if is_rate else ratio <= bound
+        # A generator that holds the peer back must not win the bar for ouzel.
+        found = Verdict("void", text) if is_met and peer in limited else verdict(is_met, text)
+        return on_steady_disk(found, [samples["fio"] for samples in taken])
+    return Bar(name, f"{'>=' if is_rate else '<='} {bound} x {peer}", (load,), judge)
+
+
+def judge_written_once(rounds):
+    written = median(rounds, lambda s: s["large-batches"]["ouzel"]["written_per_byte"])
+    return verdict(written <= 1.15, f"{written:.2f}")
 
 
 def judge_device(rounds):
@@ -108,19 +143,18 @@ def judge_catch_up(rounds):
 
 def judge_latency(rounds):
     references = [take.fio_p999_us(samples["fio-latency"]) for samples in rounds]
-    spread = max(references) / min(references)
     value = median(rounds, lambda s: s["produce-half-load"]["p999_us"])
     allowed = 3 * statistics.median(references) + 1000
-    text = f"{value / 1000:.1f} ms, allowed {allowed / 1000:.1f} (fio {statistics.median(references) / 1000:.1f}, spread {spread:.1f} x)"
-    if spread > REFERENCE_SPREAD_MAX:
+    text = f"{value / 1000:.1f} ms, allowed {allowed / 1000:.1f} (fio {statistics.median(references) / 1000:.1f}, spread {spread(references):.1f} x)"
+    if spread(references) > REFERENCE_SPREAD_MAX:
         return Verdict("void", text)
     return verdict(value <= allowed, text)
 
 
-def judge_backfill(rounds):
-    ratio = median(rounds, lambda s: s["tail-under-backfill"]["with_us"] / s["tail-under-backfill"]["without_us"])
-    with_us, without_us = (median(rounds, lambda s, at=at: s["tail-under-backfill"][at]) for at in ("with_us", "without_us"))
-    return verdict(ratio <= 1.5, f"{ratio:.2f} (p99 {with_us / 1000:.1f} ms with, {without_us / 1000:.1f} without)")
+def judge_slices(name, limit, rounds):
+    sides = ([latencies for samples in rounds for latencies in samples[name][side]] for side in ("subject", "reference"))
+    word, text = slices.compared(*sides, limit)
+    return Verdict(word, f"{text} {rounds[-1][name].get('note', '')}".strip())
 
 
 def judge_empty(rounds):
@@ -212,22 +246,6 @@ def judge_partitions(rounds):
     return verdict(seconds < 10.0, f"{seconds:.2f} s")
 
 
-def judge_clean_up(rounds):
-    """Counts a round only if the load had about the same p99 before and after the clean-up (rule M4)."""
-    taken = [samples["clean-up"] for samples in rounds]
-    steady = [s for s in taken if max(s["without_us"]) <= REFERENCE_SPREAD_MAX * min(s["without_us"])]
-    shown = steady or taken
-    without_us = [statistics.mean(s["without_us"]) for s in shown]
-    ratio = statistics.median(s["with_us"] / without for s, without in zip(shown, without_us))
-    deleted, compacted = (min(s[at] for s in taken) for at in ("deleted_bytes", "compacted_bytes"))
-    text = (f"{ratio:.2f} (p99 {median(shown, lambda s: s['with_us']) / 1000:.1f} ms with, "
-            f"{statistics.median(without_us) / 1000:.1f} without, steady in {len(steady)} of {len(taken)} rounds; "
-            f"{deleted / 1e9:.1f} GB deleted, {compacted / 1e9:.1f} GB compacted in {median(taken, lambda s: s['seconds']):.0f} s)")
-    if not steady or any(s[f"{kind}_bytes"] < s[f"least_{kind}_bytes"] for s in taken for kind in ("deleted", "compacted")):
-        return Verdict("void", text)
-    return verdict(ratio <= 1.5, text)
-
-
 def judge_compaction(rounds):
     def rate(samples):
         return samples["compaction"]["bytes"] / samples["compaction"]["seconds"] / 1e6
@@ -240,14 +258,6 @@ def judge_compaction(rounds):
     text = (f"{median(rounds, rate):.0f} MB/s at {cpu:.0%} of the core, fio copies {median(rounds, copy_rate):.0f}; "
             f"{added / 2**20:.0f} MiB more")
     return verdict(ratio >= 1 and added <= 128 * 2**20, text)
-
-
-def judge_cluster_latency(rounds):
-    ratio = median(rounds, lambda s: s["three-nodes"]["p99_us"] / s["one-node"]["p99_us"])
-    three, one = ([samples[name]["p99_us"] / 1000 for samples in rounds] for name in ("three-nodes", "one-node"))
-    spread = max(one) / min(one)
-    text = f"{ratio:.2f} (p99 {statistics.median(three):.1f} ms, one node {statistics.median(one):.1f}, spread {spread:.1f} x)"
-    return Verdict("void", text) if spread > REFERENCE_SPREAD_MAX else verdict(ratio <= 2, text)
 
 
 def judge_cluster_stalls(rounds):
@@ -272,20 +282,37 @@ def judge_cluster_partitions(rounds):
     return verdict(idle < 0.02 and seconds < 2.0, f"{idle:.2%} idle on the busiest node, {count:.0f} partitions fail over in {seconds:.2f} s")
 
 
+# These bars run only if --only names them, or with --before, without which they have no verdict.
+NEED_BEFORE = ("kafka-cpu", "kafka-cpu-serial")
+# These bars run only if --only names them.
+ON_REQUEST = ("clean-up-at-once",)
+# These bars take minutes and have many turns in a round. They get one round, unless --only names them.
+ONE_ROUND = ("clean-up",)
+# Neighbours share their stage.
 BARS = [
-    Bar("partitions-1024", ">= 0.8 x one partition", ("produce-1", "produce-1024"), judge_compared("produce-1024", "produce-1", 0.8)),
-    Bar("partitions-10000", ">= 0.5 x one partition", ("produce-1", "produce-10000"), judge_compared("produce-10000", "produce-1", 0.5)),
+    peer_bar("large-batches-fio", "large-batches", "fio", 0.8),
+    peer_bar("large-batches", "large-batches", "Kafka", 1.2),
+    Bar("written-once", "<= 1.15 device bytes per byte", ("large-batches",), judge_written_once),
+    peer_bar("small-batches", "small-batches", "Kafka", 1.2),
+    peer_bar("single-records-p50", "single-records", "Kafka", 1, "p50_ms"),
+    peer_bar("single-records-p99", "single-records", "Kafka", 0.5, "p99_ms"),
+    peer_bar("catch-up-fio", "catch-up", "fio", 0.9),
+    peer_bar("catch-up-kafka", "catch-up", "Kafka", 1.2),
+    peer_bar("second-reader", "second-reader", "Kafka", 1.2),
+    peer_bar("ten-readers", "ten-readers", "Kafka", 1.2),
+    partitions_bar(1024, 0.9),
+    partitions_bar(10_000, 0.5),
     Bar("device", ">= 0.7 x fio or CPU-bound, <= 2.1 x", ("fio-write", "produce-16k", "parts"), judge_device),
     Bar("cpu", "<= 1.5 x parts alone", ("parts", "produce-64k"), judge_cpu),
+    Bar("latency", "p99.9 <= 3 x fio + 1 ms", ("produce-16k", "fio-latency", "produce-half-load"), judge_latency),
     Bar("kafka-wire", "<= 1.2 x native CPU/GB", ("both-wires",), judge_wires),
     Bar("kafka-cpu", "<= 0.8 x CPU/GB of --before", ("kafka-16k",), partial(judge_kafka_cpu, "kafka-16k")),
     Bar("kafka-cpu-serial", "<= 0.8 x CPU/GB of --before", ("kafka-16k-serial",), partial(judge_kafka_cpu, "kafka-16k-serial")),
-    Bar("tail-fetch", ">= 0.7 x bare loopback", ("loopback", "fetch-tail"), judge_tail_fetch),
-    Bar("catch-up", ">= 0.7 x fio read", ("fio-read", "fetch-disk"), judge_catch_up),
     Bar("pipelining", ">= 0.8 x 16 connections", ("produce-16-connections", "produce-1-connection"),
         judge_compared("produce-1-connection", "produce-16-connections", 0.8)),
-    Bar("latency", "p99.9 <= 3 x fio + 1 ms", ("produce-16k", "fio-latency", "produce-half-load"), judge_latency),
-    Bar("backfill", "tail p99 <= 1.5 x without", ("tail-under-backfill",), judge_backfill),
+    Bar("tail-fetch", ">= 0.7 x bare loopback", ("loopback", "fetch-tail"), judge_tail_fetch),
+    Bar("catch-up", ">= 0.7 x fio read", ("fio-read", "fetch-disk"), judge_catch_up),
+    Bar("backfill", "tail p99 <= 1.5 x without", ("tail-under-backfill",), partial(judge_slices, "tail-under-backfill", 1.5)),
     Bar("timers", "p99 <= 3 ms, both executors", ("timers",), judge_timers),
     Bar("costs", "<= 2 allocations, copies 2, 0, 1", ("costs",), judge_costs),
     Bar("empty", "< 150 ms, < 64 MiB, < 0.5 %", ("empty-broker",), judge_empty),
@@ -298,10 +325,11 @@ BARS = [
     Bar("topics", "1,000 made, altered, deleted < 5 s", ("fio-sync", "topics"), judge_topics),
     Bar("many-topics", "last tenth <= 2 x first, p99 <= 2 x", ("many-topics",), judge_many_topics),
     Bar("partitions", "10,000 added < 10 s", ("partitions",), judge_partitions),
-    Bar("clean-up", "produce p99 <= 1.5 x without", ("clean-up",), judge_clean_up),
+    Bar("clean-up", "produce p99 <= 1.5 x without", ("clean-up",), partial(judge_slices, "clean-up", 1.5)),
+    Bar("clean-up-at-once", "produce p99 <= 1.5 x without", ("clean-up-at-once",), partial(judge_slices, "clean-up-at-once", 1.5)),
     Bar("compaction", ">= 200 MB/s or fio copy / 2, 128 MiB", ("fio-copy", "compaction"), judge_compaction),
-    Bar("cluster-latency", "p99 <= 2 x one node", ("one-node", "three-nodes"), judge_cluster_latency),
-    Bar("cluster-stalls", "p99 <= 1.5 x without", ("one-node-stalls", "three-nodes-stalls"), judge_cluster_stalls),
+    Bar("cluster-latency", "p99 <= 2 x one node", ("cluster-latency",), partial(judge_slices, "cluster-latency", 2)),
     Bar("cluster-cpu", "<= 3.5 x CPU/GB of one node", ("one-node", "three-nodes"), judge_cluster_cpu),
+    Bar("cluster-stalls", "p99 <= 1.5 x without", ("one-node-stalls", "three-nodes-stalls"), judge_cluster_stalls),
     Bar("cluster-partitions", "< 2 % idle, fail-over < 2 s", ("three-nodes-partitions",), judge_cluster_partitions),
 ]

@@ -5,13 +5,14 @@ import collections
 import contextlib
 import os
 import struct
-import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor, wait
 from functools import partial
 
 from suites import command, nodes, vdisk, wire
-from suites.bars.run import Missing, kernel_workers
+from suites.bars.slices import Probe
+from suites.bars.stage import on
+from suites.measuring import Missing, kernel_workers
 
 TOPIC = "load"
 # 1,000 requests a second with acks=all.
@@ -32,7 +33,7 @@ def started(machine, count, partitions, on_vdisks=False):
         raise Missing(why)
     program = on_vdisks and command.built("ouzel-vdisk", "ouzel-vdisk", "dist")
     try:
-        with tempfile.TemporaryDirectory(prefix="data-", dir=machine.directory) as directory, contextlib.ExitStack() as stack:
+        with machine.new_directory() as directory, contextlib.ExitStack() as stack:
             disks = [stack.enter_context(vdisk.Disk(program, os.path.join(directory, f"disk-{number}"), "--memory"))
                      for number in range(count) if on_vdisks]
             cluster = stack.enter_context(nodes.Cluster(machine.binary, directory, count, disks, settings=vdisk.SETTINGS))
@@ -51,7 +52,7 @@ def produce(machine, cluster, *words):
 
 
 def warm_up(machine, cluster):
-    produce(machine, cluster, "--batch-bytes", "64KiB", "--in-flight", 48, "--records", 4096 if machine.is_quick else WARM_UP_RECORDS)
+    produce(machine, cluster, "--batch-bytes", "64KiB", "--in-flight", 9, "--records", 4096 if machine.is_quick else WARM_UP_RECORDS)
 
 
 def cpu_during(cluster, work):
@@ -61,17 +62,49 @@ def cpu_during(cluster, work):
     return result, [node.cpu_s() - earlier for node, earlier in zip(cluster.nodes, before)]
 
 
-def loads(count, machine, _):
-    """Measures the latency of a light load, and the CPU time of a heavy one. Each of three nodes leads a partition."""
-    with started(machine, count, 3) as cluster:
-        warm_up(machine, cluster)
-        # The disk is slow for a while after these writes, and three nodes have written three times as much.
-        time.sleep(2 * machine.seconds)
-        light = produce(machine, cluster, *LIGHT, "--seconds", 2 * machine.seconds)
-        workers_s = kernel_workers()
-        heavy, cpu_s = cpu_during(cluster, lambda: produce(machine, cluster, *HEAVY, "--seconds", machine.seconds))
-        cpu_s.append(workers_s())
-    return {"p50_us": light["p50_us"], "p99_us": light["p99_us"], "cpu_s_per_gb": sum(cpu_s) / (heavy["bytes"] / 1e9), "mb_per_s": heavy["mb_per_s"]}
+@contextlib.contextmanager
+def one_and_three(machine):
+    """Starts one node and three nodes side by side. Each of the three leads a partition."""
+    with started(machine, 1, 3) as one, started(machine, 3, 3) as three:
+        warm_up(machine, one)
+        warm_up(machine, three)
+        three.wait_for_preferred_leaders()
+        machine.settle(*one.nodes, *three.nodes)
+        yield one, three
+
+
+@on(one_and_three)
+def latency(machine, _, clusters):
+    """Sends 1,000 requests a second to both in turns. A turn ends when its nodes have stopped writing."""
+    def probe_of(cluster):
+        leaders = cluster.nodes[0].leaders(TOPIC)
+        return Probe(TOPIC, 1000, 1, "ack", *(cluster.node(leaders[partition]).bootstrap for partition in sorted(leaders)))
+
+    with probe_of(clusters[0]) as one, probe_of(clusters[1]) as three:
+        for side, probe, cluster in [("reference", one, clusters[0]), ("subject", three, clusters[1])] * 2 * machine.seconds:
+            with probe.sending(0.05):
+                probe.measure(side, 1)
+            wait_for_writes(cluster)
+    return {"reference": one.slices["reference"], "subject": three.slices["subject"]}
+
+
+def wait_for_writes(cluster):
+    before = None
+    for _ in range(100):
+        written = [node.device_bytes()[1] for node in cluster.nodes]
+        if written == before:
+            return
+        before = written
+        time.sleep(0.1)
+    raise Missing("the nodes keep writing without a load")
+
+
+def heavy_load(index, machine, _, clusters):
+    cluster, workers_s = clusters[index], kernel_workers()
+    heavy, cpu_s = cpu_during(cluster, lambda: produce(machine, cluster, *HEAVY, "--seconds", machine.seconds))
+    cpu_s.append(workers_s())
+    wait_for_writes(cluster)
+    return {"cpu_s_per_gb": sum(cpu_s) / (heavy["bytes"] / 1e9), "mb_per_s": heavy["mb_per_s"]}
 
 
 def stalls(count, machine, _):
@@ -132,8 +165,9 @@ def acknowledged(node, partitions):
 
 
 SAMPLES = {
-    "one-node": partial(loads, 1),
-    "three-nodes": partial(loads, 3),
+    "cluster-latency": latency,
+    "one-node": on(one_and_three)(partial(heavy_load, 0)),
+    "three-nodes": on(one_and_three)(partial(heavy_load, 1)),
     "one-node-stalls": partial(stalls, 1),
     "three-nodes-stalls": partial(stalls, 3),
     "three-nodes-partitions": many_partitions,

@@ -17,16 +17,17 @@ IN_FLIGHT = 8
 CRC_AT = 17
 # The position of the key in a record: after two bytes of length, the attributes, two deltas and the key's length.
 KEY_AT = 6
-# The bits that vary in the last three bytes of a key: 2^20 keys, about 1,000,000.
-KEY_MASKS = 0x0F, 0xFF, 0xFF
+# About 1,000,000 keys.
+KEYS = 1 << 20
 
 
 class Client(wire.Client):
     """A connection. Admin requests are sent one at a time, as in Kafka's own admin client."""
 
-    def create_topics(self, names):
-        """Creates topics with one partition each."""
-        rows = [text(name) + struct.pack(">ihii", 1, 1, 0, 0) for name in names]
+    def create_topics(self, names, partitions=1, config=()):
+        """Creates topics with one replica. `config` has pairs of name and value."""
+        settings = array([text(key) + text(value) for key, value in config])
+        rows = [text(name) + struct.pack(">ihi", partitions, 1, 0) + settings for name in names]
         self.change(CREATE_TOPICS, 4, array(rows) + struct.pack(">ib", wire.WITHIN_MS, 0), "name error message")
 
     def alter_topics(self, names, key, value):
@@ -52,10 +53,10 @@ class Client(wire.Client):
             if row["error"]:
                 raise wire.Refused(f"error {row['error']} for topic {row['name']}: {row.get('message') or 'no message'}")
 
-    def produce_keyed(self, topic, size):
-        """Writes `size` bytes of 1 KiB records to partition 0 of a topic. Each record has one of 2^20 keys at
-        random."""
-        batches = KeyedBatches()
+    def produce_keyed(self, topic, size, keys):
+        """Writes `size` bytes of 1 KiB records to partition 0 of a topic. Each record has one of `keys` keys at
+        random: a power of two up to 2^24."""
+        batches = KeyedBatches(keys)
         count = -(-size // len(batches.batch))
         for number in range(count + IN_FLIGHT):
             if number < count:
@@ -69,7 +70,7 @@ class KeyedBatches:
     the change that each key byte causes. These changes are computed once, so that Python fills a topic as fast as a
     disk writes."""
 
-    def __init__(self):
+    def __init__(self, keys):
         records = b""
         for index in range(BATCH_RECORDS):
             # A key is a number of 8 bytes, of which the last three vary.
@@ -82,7 +83,7 @@ class KeyedBatches:
         stride, first = len(records) // BATCH_RECORDS, len(self.batch) - len(records) + KEY_AT + 5
         changes = self.changes(first, stride)
         self.columns = [(slice(first + byte, None, stride), self.choices(changes[byte::3], mask))
-                        for byte, mask in enumerate(KEY_MASKS)]
+                        for byte, mask in enumerate((keys - 1).to_bytes(3, "big"))]
 
     def changes(self, first, stride):
         """Returns the changes of the CRC by each value of each byte that varies, in the order of the bytes."""

@@ -1,6 +1,8 @@
-"""Tools for the samples: runs of `ouzel bench` and fio, our own broker, and its figures from /proc. Ends every process
-that it starts, and judges nothing."""
+"""Tools of bench/bars and bench/compare: runs of `ouzel bench` and fio, our own broker, and figures from /proc and
+/sys. Ends every process that it starts, and judges nothing."""
 
+import argparse
+import collections
 import contextlib
 import glob
 import json
@@ -16,10 +18,60 @@ from suites import brokers, command, install
 
 BROKER_CORE = 0
 GENERATOR_CORE = 1
+# A core with a higher share of use is the bottleneck (docs/rules.md M1).
+BOUND_SHARE = 0.9
+# If the rounds of the reference differ by more than this factor, a comparison is void (docs/rules.md M4).
+REFERENCE_SPREAD_MAX = 1.5
+RUN_S_MAX = 1800
+SETTLE_S_MAX = 60
+QUIET_S = 0.25
+
+Device = collections.namedtuple("Device", "read_bytes written_bytes flushes")
 
 
 class Missing(Exception):
     """The reason why a sample cannot be taken: a program is missing, or a run failed. The bar is then not measured."""
+
+
+def parser(name, text):
+    """Returns a parser with the options of both commands."""
+    made = command.parser(name, text, keep=False, profile=False)
+    made.add_argument("--rounds", type=int, choices=range(1, 100), metavar="N", default=3, help="rounds of which medians are taken (default: 3)")
+    made.add_argument("--quick", action="store_true", help="short windows, a small journal, less data: to see that it runs, not to judge by")
+    made.add_argument("--json", action="store_true", help="one object of JSON with every sample instead of the table")
+    made.add_argument("--dir", type=os.path.abspath, default="/var/tmp", help="where data are kept while it runs; on a real disk (default: /var/tmp)")
+    made.add_argument("--ouzel", type=os.path.abspath, metavar="BIN", help="measure this binary instead of building one")
+    return made
+
+
+def names_of(known):
+    """Returns the type of an argument that has some of the known names, with commas between them."""
+    def parse(text):
+        names = list(dict.fromkeys(text.split(",")))
+        if unknown := [name for name in names if name not in known]:
+            raise argparse.ArgumentTypeError(f"{unknown[0]!r} is none of {', '.join(known)}")
+        return names
+    return parse
+
+
+@contextlib.contextmanager
+def prepared(asked):
+    """Yields the machine for the options of `parser`."""
+    if command.prepared("install_programs", "fio:fio", "taskset:util-linux") is None:
+        raise SystemExit(1)
+    command.refuse_memory(asked.dir)
+    # These signals end the servers and remove their data.
+    for ending in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(ending, signal.default_int_handler)
+    try:
+        with tempfile.TemporaryDirectory(prefix="ouzel-bench-", dir=asked.dir) as directory:
+            yield Machine(asked.ouzel or command.built("ouzel", "ouzel", "dist"), directory, asked.quick, {})
+    except KeyboardInterrupt:
+        raise SystemExit("interrupted") from None
+
+
+def spread(values):
+    return max(values) / min(values)
 
 
 def pinned(core):
@@ -49,7 +101,7 @@ def staying_on(core):
 def run(program, core=None, **kwargs):
     """Runs a command that must succeed, and returns its stdout."""
     done = subprocess.run([str(word) for word in program], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
-                          preexec_fn=None if core is None else pinned(core), cwd=command.ROOT, check=False, **kwargs)
+                          preexec_fn=None if core is None else pinned(core), cwd=command.ROOT, check=False, timeout=RUN_S_MAX, **kwargs)
     if done.returncode != 0:
         last = (done.stderr.strip().splitlines() or ["no message"])[-1]
         raise Missing(f"{os.path.basename(str(program[0]))} {program[1] if len(program) > 1 else ''} failed: {last}")
@@ -76,8 +128,43 @@ class Machine:
     def __init__(self, ouzel, directory, is_quick, examples):
         self.binary, self.directory, self.is_quick = ouzel, directory, is_quick
         self.journal_mib = 64 if is_quick else 512
+        self.journal = {"journal.bytes.max": f"{self.journal_mib}MiB"}
         self.seconds = 1 if is_quick else 5
         self.examples = examples
+
+    def new_directory(self, gigabytes=1):
+        """Returns a directory that is deleted at the end of its `with`, if the disk has this much room."""
+        free = self.free_bytes() / 1e9
+        if free < gigabytes and not self.is_quick:
+            raise Missing(f"needs {gigabytes:.0f} GB of free disk, there are {free:.0f}")
+        return tempfile.TemporaryDirectory(prefix="data-", dir=self.directory)
+
+    def free_bytes(self):
+        return shutil.disk_usage(self.directory).free
+
+    def device(self):
+        """Returns the counters of the directory's block device, or None if it has none, as on btrfs."""
+        number = os.stat(self.directory).st_dev
+        path = f"/sys/dev/block/{os.major(number)}:{os.minor(number)}"
+        if not os.path.exists(path):
+            return None
+        # The kernel counts flushes only for whole disks.
+        fields = install.contents(f"{path}/../stat" if os.path.exists(f"{path}/partition") else f"{path}/stat").split()
+        return Device(512 * int(fields[2]), 512 * int(fields[6]), int(fields[15]))
+
+    def settle(self, *servers):
+        """Writes the page cache back, and waits until the servers are idle and the disk gets no more free space."""
+        def look():
+            return (sum(server.cpu_s() for server in servers), sum(sum(server.device_bytes()) for server in servers),
+                    self.free_bytes())
+        for _ in range(int(SETTLE_S_MAX / QUIET_S)):
+            run(["sync", "--file-system", self.directory])
+            before = look()
+            time.sleep(QUIET_S)
+            cpu_s, moved, freed = (now - earlier for now, earlier in zip(look(), before))
+            if cpu_s <= 0.1 * QUIET_S and max(moved, freed) < 1 << 20:
+                return
+        raise Missing(f"the server or the disk is still busy after {SETTLE_S_MAX} s")
 
     def bench(self, kind, *words):
         """Runs `ouzel bench` and returns its JSON report."""
@@ -93,15 +180,15 @@ class Machine:
         wraps = ["--warmup-wraps", 1, "--wraps", 1] if self.is_quick else ["--warmup-wraps", 3, "--wraps", 2]
         return self.embedded("produce", "--durability", "disk", *wraps, *words)
 
-    def fio(self, *words, seconds=None):
-        """Runs a fio job in its own directory, on the broker's core."""
-        directory = tempfile.mkdtemp(prefix="fio-", dir=self.directory)
-        try:
-            text = run(["fio", "--name=f", f"--directory={directory}", "--direct=1", "--ioengine=io_uring", "--time_based",
-                        f"--runtime={seconds or self.seconds}", "--output-format=json", *words], core=BROKER_CORE)
-            return json.loads(text[text.index("{"):])["jobs"][0]
-        finally:
-            shutil.rmtree(directory)
+    def fio(self, *words, seconds=None, is_fresh=False, **environment):
+        """Runs a fio job on the broker's core. Jobs share a file whose blocks are written, unless `is_fresh`."""
+        path = os.path.join(self.directory, "fio-fresh" if is_fresh else "fio")
+        job = ["fio", "--name=f", f"--filename={path}", "--direct=1", "--ioengine=io_uring", f"--size={256 if self.is_quick else 1024}M"]
+        if not is_fresh and not os.path.exists(path):
+            run([*job, "--bs=1M", "--rw=write", "--end_fsync=1"])
+        text = run([*job, "--time_based", f"--runtime={int(1000 * (seconds or self.seconds))}ms", "--output-format=json",
+                    f"--unlink={int(is_fresh)}", *words], core=BROKER_CORE, env={**os.environ, **environment})
+        return json.loads(text[text.index("{"):])["jobs"][0]
 
     def confluent(self):
         """Returns an interpreter that has confluent-kafka."""
@@ -147,6 +234,11 @@ class Serve(brokers.Ouzel):
         """Runs `ouzel bench` against this broker."""
         pid = ["--broker-pid", self.process.pid]
         return json.loads(self.run("bench", kind, *words, *pid, "--json"))
+
+    def warm_up(self, machine):
+        """Fills the journal three times (rule M2), with little data for each partition in a commit."""
+        self.bench("produce", "--topic", "warm-up", "--partitions", 32, "--in-flight", 128, "--records", 3 * machine.journal_mib * 1024)
+        machine.settle(self)
 
     def bench_beside(self, kind, *words):
         """Starts `ouzel bench` in the background. It uses only the idle time of the generator's core, so that it does

@@ -1,0 +1,79 @@
+"""Compares ouzel with Apache Kafka, NATS JetStream and Redis Streams on this machine, in interleaved rounds. Each peer
+runs with its default durability, and with a sync before each acknowledgement. Prints a table for each load, and exits 1
+if a load cannot be measured. docs/benchmarks.md describes the method.
+
+Uses cores 0 (servers, fio) and 1 (generator), and 15 GB of disk. Installs Kafka with Maven, NATS with Go (1.21 or
+later), and Redis, librdkafka and fio with apt-get.
+
+Example: bench/compare kafka,nats,redis --rounds 3 --report out.html
+"""
+import ctypes
+import json
+import os
+import platform
+import re
+import shlex
+import sys
+import time
+
+from suites import install, measuring, wire
+from suites.compare import loads, report, servers
+
+ERRORS = (measuring.Missing, install.Unavailable, wire.Refused, OSError, RuntimeError)
+
+
+def main():
+    asked = arguments()
+    seconds = asked.seconds or (0.4 if asked.quick else 1.5)
+    try:
+        with measuring.prepared(asked) as machine, loads.started(machine, asked.peers, seconds) as contest:
+            found = {"facts": facts(asked, contest), "loads": {},
+                     "modes": {mode.name: {"version": mode.server.version(), "is_durable": mode.is_durable, "syncs": mode.syncs} for mode in contest.modes}}
+            output = sys.stderr if asked.json else sys.stdout
+            print(report.modes_text(found["modes"]), file=output)
+            for name in dict.fromkeys(asked.only or loads.LOADS):
+                found["loads"][name] = measure(contest, name, asked.rounds)
+                print(report.load_text(found["loads"][name], found["modes"]), file=output)
+                if asked.report:
+                    with open(asked.report, "w", encoding="utf-8") as file:
+                        file.write(report.page(found))
+    except ERRORS as error:
+        raise SystemExit(f"bench/compare: {error}") from error
+    if asked.json:
+        print(json.dumps(found))
+    return int(any("error" in load for load in found["loads"].values()))
+
+
+def arguments():
+    parser = measuring.parser("bench/compare", __doc__)
+    parser.add_argument("peers", nargs="?", type=measuring.names_of(servers.PEERS), default=[],
+                        help=f"some of {','.join(servers.PEERS)} (default: ouzel alone)")
+    parser.add_argument("--only", action="extend", type=measuring.names_of(loads.LOADS), metavar="LOAD,...", help=f"some of {', '.join(loads.LOADS)}")
+    parser.add_argument("--seconds", type=float, help="measured time of a producer in each round (default: 1.5)")
+    parser.add_argument("--report", metavar="FILE", help="write one HTML page with plots")
+    return parser.parse_args()
+
+
+def measure(contest, name, rounds):
+    load, started = loads.LOADS[name], time.monotonic()
+    found = {"title": load.title, "description": contest.describe(name), "fio": load.fio[0], "rounds": []}
+    try:
+        for number in range(1, rounds + 1):
+            print(f"round {number} of {rounds}: {name}", file=sys.stderr)
+            found["rounds"].append(contest.take(name))
+    except ERRORS as error:
+        found["error"] = str(error)
+    return {**found, "seconds": time.monotonic() - started}
+
+
+def facts(asked, contest):
+    model = re.search(r"model name\s*: (.*)", install.contents("/proc/cpuinfo"))
+    gib = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
+    file_system = measuring.run(["df", "--output=fstype", asked.dir]).split()[-1]
+    version = ctypes.CDLL("librdkafka.so.1").rd_kafka_version_str
+    version.restype = ctypes.c_char_p
+    return {"Command": shlex.join(["bench/compare", *sys.argv[1:]]), "Date": time.strftime("%Y-%m-%d %H:%M %Z"),
+            "Machine": f"{os.cpu_count()} CPUs ({model[1] if model else platform.machine()}), {gib:.0f} GiB, Linux {platform.release()}, {file_system}",
+            "Generator": f"librdkafka {version().decode()} for ouzel and Kafka, plain sockets for NATS and Redis. It has one core, the server another.",
+            "Rounds": f"{asked.rounds}, interleaved. Producers are measured for {contest.seconds:g} s."
+                      + (" This is a quick run: do not judge by it." if asked.quick else "")}
