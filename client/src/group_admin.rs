@@ -173,7 +173,7 @@ impl Admin {
         }
         match self.describe_group(group).await {
             Ok(described) if !described.members.is_empty() => {
-                let message = format!("it has {} members; stop them first", described.members.len());
+                let message = format!("it has members ({}); stop them first", described.members.len());
                 let group = group.to_owned();
                 return Err(ClientError::Group { group, code: ErrorCode::NonEmptyGroup, message });
             }

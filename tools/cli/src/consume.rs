@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use ouzel_client::{Client, ClientError, ConsumedRecord, GroupConsumer, GroupConsumerConfig, OutOfRange};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, timeout};
 
 use crate::connect::{block_on, connect};
@@ -50,11 +51,13 @@ pub(crate) fn run(args: &ConsumeArgs, json: bool) -> Result<()> {
             Some(group) => Source::Member(Box::new(member_of(&client, group, args, &selection)?)),
             None => Source::Alone(Box::new(Ranges::start(&client, args, &selection, topics).await?)),
         };
+        let mut terminate = args.group.as_ref().map(|_| signal(SignalKind::terminate())).transpose()?;
         let end = tokio::select! {
             end = printer.print_records(&mut source) => end?,
             // Without this handler, Ctrl-C would end the process at once, with records in the buffer and the member in
             // its group.
             _ = tokio::signal::ctrl_c() => End::Interrupted,
+            Some(()) = async { terminate.as_mut()?.recv().await } => End::Interrupted,
         };
         // `close` commits the offsets, so the records are printed first.
         printer.output.flush()?;

@@ -109,7 +109,7 @@ fn a_group_with_members_is_shown_with_them_and_neither_reset_nor_deleted() {
     assert_eq!(described["offsets"][0]["member"], described["members"][0]["member"]);
     assert!(broker.stdout(&["group", "describe", "billing"]).contains("orders:0,1"));
     let reset = ["group", "reset-offsets", "billing", "--to-latest", "--execute"];
-    assert_refused(&broker.run(&reset), &["billing", "1 members", "stop them first"]);
+    assert_refused(&broker.run(&reset), &["billing", "members (1)", "stop them first"]);
     assert_refused(&broker.run(&["group", "delete", "billing"]), &["billing", "has members"]);
     drop(member);
     broker.stop();

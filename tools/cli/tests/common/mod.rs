@@ -64,12 +64,13 @@ pub(crate) fn stderr_of(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// Asserts that a command failed with one error line that contains all of `words`.
+/// Asserts that a command failed with one error line, plain or JSON, that contains all of `words`.
 pub(crate) fn assert_refused(output: &Output, words: &[&str]) {
     let stderr = stderr_of(output);
     assert!(!output.status.success(), "not refused: {stderr}");
     assert!(output.status.code().is_some(), "ended by a signal: {stderr}");
-    let errors: Vec<&str> = stderr.lines().filter(|line| line.starts_with("error: ")).collect();
+    let errors: Vec<&str> =
+        stderr.lines().filter(|line| line.starts_with("error: ") || line.starts_with(r#"{"error":"#)).collect();
     assert_eq!(errors.len(), 1, "one error line: {stderr}");
     assert_eq!(stderr.trim_end().lines().last(), Some(errors[0]), "the error comes last: {stderr}");
     for word in words {
