@@ -4,6 +4,7 @@
 mod common;
 
 use common::{Broker, Following, assert_refused, directory, run, stdout_of};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 /// Starts a broker with a topic of two partitions, and six records in each of them.
@@ -111,7 +112,9 @@ fn a_group_with_members_is_shown_with_them_and_neither_reset_nor_deleted() {
     let reset = ["group", "reset-offsets", "billing", "--to-latest", "--execute"];
     assert_refused(&broker.run(&reset), &["billing", "members (1)", "stop them first"]);
     assert_refused(&broker.run(&["group", "delete", "billing"]), &["billing", "has members"]);
-    drop(member);
+    kill_process(Pid::from_raw(member.pid() as i32).expect("a process"), Signal::TERM).expect("it runs");
+    assert!(member.rest().1.success());
+    broker.stdout(&["group", "delete", "billing"]);
     broker.stop();
 }
 
