@@ -19,8 +19,7 @@ use ouzel_runtime::{Instant, Shard, timeout_at};
 
 /// Operations in flight while nobody appends.
 const TURNS: usize = 4;
-/// The tail counts as quiet if no commit completed an entry for this long. This must be longer than the large
-/// operations of a quiet time. Otherwise they would delay the commits, and the tail would seem quiet again.
+/// The tail counts as quiet if no commit completed an entry for this long, and none is in flight.
 const TAIL_QUIET: Duration = Duration::from_millis(100);
 /// Largest operation while somebody appends, in bytes. Two reads of 256 KiB make the p99 of the tail 1.7 to 2.4 times
 /// as long as it is without them. One read of 128 KiB does not change it.
@@ -111,6 +110,9 @@ pub(crate) struct Background {
     turns: Semaphore,
     /// Time of the last commit that completed an entry.
     committed_at: Cell<Option<Instant>>,
+    /// Set while the commit loop writes entries. A commit that the disk holds up must not make the tail seem quiet:
+    /// the large operations of a quiet time would hold up the next commit too.
+    is_committing: Cell<bool>,
     /// Number of recent small commits. A large one halves it.
     small_commits: Cell<u32>,
     /// Time at which the journal last ran out of work.
@@ -133,6 +135,7 @@ impl Background {
             shard: shard.clone(),
             turns: Semaphore::new(TURNS),
             committed_at: Cell::new(None),
+            is_committing: Cell::new(false),
             small_commits: Cell::new(0),
             gap_at: Cell::new(None),
             gap: Notify::new(),
@@ -142,6 +145,11 @@ impl Background {
             backoff: Cell::new(Backoff { fast: STALL_MIN, factor: 0.0, read_at: shard.now() }),
             reading: Semaphore::new(1),
         }
+    }
+
+    /// Notes whether the commit loop writes entries.
+    pub(crate) fn set_committing(&self, is_committing: bool) {
+        self.is_committing.set(is_committing);
     }
 
     /// Notes that a commit of this size has completed an entry.
@@ -187,7 +195,7 @@ impl Background {
 
     /// Returns whether somebody appends.
     pub(crate) fn is_tail_busy(&self) -> bool {
-        self.committed_at.get().is_some_and(|at| self.shard.now() <= at + TAIL_QUIET)
+        self.is_committing.get() || self.committed_at.get().is_some_and(|at| self.shard.now() <= at + TAIL_QUIET)
     }
 
     /// Returns whether reads may use the whole disk: nobody appends, and there is no budget.

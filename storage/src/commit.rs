@@ -138,6 +138,7 @@ pub(crate) async fn commit_loop(core: Rc<Core>, commits_in_flight: usize) {
             Step::Sync => sync(&core, &mut unsynced).await,
             step @ (Step::Commit | Step::Seal) => {
                 sealed = matches!(step, Step::Seal);
+                core.background.set_committing(!sealed);
                 let mut result = prepare(&core, &flight, &mut unsynced).await;
                 if result.is_ok() {
                     sealed &= !core.journal.has_queued();
@@ -145,6 +146,7 @@ pub(crate) async fn commit_loop(core: Rc<Core>, commits_in_flight: usize) {
                     (result, image) = commit(&core, &flight, Writer::Loop, image, &mut unsynced).await;
                     flight.is_open.set(false);
                 }
+                core.background.set_committing(false);
                 quiet_since = core.shard.now();
                 result
             }

@@ -16,7 +16,7 @@ use crate::segment::{OpenSegment, SPARE_KIND, Spare, partition_dir, segment_path
 
 /// Bytes that are freed in one step while somebody appends, ...
 const STEP_BYTES: u64 = 128 << 10;
-/// ... and while nobody does.
+/// ... and at most while nobody does.
 const QUIET_STEP_BYTES: u64 = 32 << 20;
 /// Pause before the next look at a segment that somebody still reads, or at the spare files.
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
@@ -128,6 +128,7 @@ async fn take_segment(core: &Core, id: SegmentId) -> Option<Deleted> {
 
 /// Runs until the store stops. The remaining segments are then freed by closing their files.
 pub(crate) async fn freer(core: Rc<Core>) {
+    let mut steps = Steps::default();
     while core.life.is_running() {
         remove_spares(&core).await;
         let next = core.freeing.next();
@@ -138,14 +139,14 @@ pub(crate) async fn freer(core: Rc<Core>) {
                 core.freeing.put_back(deleted);
                 core.shard.sleep(LOOK_PAUSE).await;
             }
-            Some(deleted) => free(&core, deleted).await,
+            Some(deleted) => free(&core, deleted, &mut steps).await,
         }
     }
     while core.freeing.next().is_some() {}
 }
 
 /// Shortens a file down to one step. The rest is freed when the file is closed.
-async fn free(core: &Core, deleted: Deleted) {
+async fn free(core: &Core, deleted: Deleted, steps: &mut Steps) {
     let mut left = deleted.bytes;
     // A backlog that is larger than the free space is freed without pauses, before producers need its space.
     let free_bytes = core.shard.fs().free_bytes(&core.data_dir).await.unwrap_or(0);
@@ -154,7 +155,7 @@ async fn free(core: &Core, deleted: Deleted) {
         // Freeing transfers no bytes, and producers may need the space.
         let turn = core.background.urgent_turn().await;
         let (begun, is_beside_tail) = (core.shard.now(), turn.is_beside_tail());
-        let step = left.min(if is_beside_tail { STEP_BYTES } else { QUIET_STEP_BYTES });
+        let step = left.min(steps.next(is_beside_tail));
         if deleted.file.truncate(left - step).await.is_err() {
             break;
         }
@@ -170,13 +171,42 @@ async fn free(core: &Core, deleted: Deleted) {
 
 /// Frees, in steps, the part of a reused file that its sealed segment has not filled.
 pub(crate) async fn trim(core: Rc<Core>, segment: Rc<OpenSegment>) {
+    let mut steps = Steps::default();
     while segment.surplus() > 0 && core.life.is_running() {
         let turn = core.background.urgent_turn().await;
-        let (begun, step) = (core.shard.now(), if turn.is_beside_tail() { STEP_BYTES } else { QUIET_STEP_BYTES });
+        let (begun, step) = (core.shard.now(), steps.next(turn.is_beside_tail()));
         if segment.trim(step).await.is_err() {
             return;
         }
         drop(turn);
         core.background.pause(core.shard.now() - begun, 0).await;
+    }
+}
+
+/// The sizes of the steps in which blocks are freed. They double while nobody appends, so a short break of the
+/// producers, or of the whole machine, is not followed by a long wait.
+#[derive(Default)]
+struct Steps {
+    last_bytes: u64,
+}
+
+impl Steps {
+    fn next(&mut self, is_beside_tail: bool) -> u64 {
+        let bytes_max = if is_beside_tail { STEP_BYTES } else { QUIET_STEP_BYTES };
+        self.last_bytes = (2 * self.last_bytes).clamp(STEP_BYTES, bytes_max);
+        self.last_bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn steps_grow_slowly_and_shrink_at_once() {
+        let mut steps = Steps::default();
+        assert_eq!([true, false, false].map(|is_busy| steps.next(is_busy) / STEP_BYTES), [1, 2, 4]);
+        assert_eq!((0..20).map(|_| steps.next(false)).max(), Some(QUIET_STEP_BYTES));
+        assert_eq!(steps.next(true), STEP_BYTES);
     }
 }

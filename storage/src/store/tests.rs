@@ -155,6 +155,21 @@ fn a_batch_does_not_wait_for_the_commit_in_flight_if_commits_overlap() {
 }
 
 #[test]
+fn the_tail_is_busy_while_a_commit_is_in_flight_however_old_the_last_one_is() {
+    life(&SimDisk::new(1), 1, config(), async |store| {
+        let Core { shard, background, .. } = &*store.0;
+        for bytes in [100, 1_000_000] {
+            shard.sleep(Duration::from_secs(1)).await;
+            assert!(!background.is_tail_busy());
+            let ack = append(store, bytes).await;
+            shard.sleep(Duration::from_micros(1)).await;
+            assert!(background.is_tail_busy(), "{bytes} bytes");
+            ack.await.expect("durable");
+        }
+    });
+}
+
+#[test]
 fn a_lost_commit_leaves_no_half_batch_in_the_log() {
     let disk = SimDisk::new(1);
     let journal = life(&disk, 1, config(), async |store| {
