@@ -55,9 +55,12 @@ impl Cache {
         self.ledger.set_budget(bytes.clamp(self.bytes_max / 2, self.bytes_max));
     }
 
-    /// Returns whether chunks take more memory than they should in the long run.
-    pub(crate) fn is_tight(&self) -> bool {
-        self.ledger.live_bytes() > self.ledger.budget() / 4 * TIGHT_QUARTERS
+    /// Returns whether chunks and extents take more memory than they should in the long run. Extents beyond their share
+    /// may use most of the last quarter, because evicting them needs no sync.
+    pub(crate) fn is_tight(&self, extent_bytes: usize) -> bool {
+        let quarter = self.ledger.budget() / 4;
+        let lent = extent_bytes.saturating_sub(self.read_share()).min(quarter / 4 * 3);
+        self.ledger.live_bytes() > quarter * TIGHT_QUARTERS + lent
     }
 
     /// Returns whether a permit for `bytes` more fits beside the chunks and the `reserved` bytes of other permits.

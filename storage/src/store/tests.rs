@@ -95,6 +95,20 @@ fn runs_are_written_once_and_readers_share_reads_that_a_scan_does_not_evict() {
 }
 
 #[test]
+fn extents_use_nearly_all_memory_and_yield_it_to_producers() {
+    let disk = SimDisk::new(1);
+    life(&disk, 1, config(), async |store| fill(store, 30).await);
+    life(&disk, 2, config(), async |store| {
+        store.0.shard.sleep(Duration::from_secs(1)).await;
+        let budget = config().cache_bytes_max;
+        consume(store, 0..300).await;
+        assert!((budget / 5 * 4..budget).contains(&store.0.reads.bytes()), "{}", store.0.reads.bytes());
+        fill(store, 20).await;
+        assert!(store.0.reads.bytes() <= store.0.cache.read_share() && store.0.cache.live_bytes() <= budget);
+    });
+}
+
+#[test]
 fn a_flipped_bit_in_a_run_that_no_checkpoint_covers_costs_one_batch() {
     let disk = SimDisk::new(1);
     life(&disk, 1, config(), async |store| fill(store, 2).await);
