@@ -20,7 +20,7 @@ impl PoolBuf {
         Self { piece, owner: Rc::downgrade(owner) }
     }
 
-    /// Wraps bytes of the simulated network, which counts no buffers.
+    /// Wraps bytes that no connection counts: copies, and bytes of the simulated network.
     pub(crate) fn without_owner(piece: Piece) -> Self {
         Self { piece, owner: Weak::new() }
     }
@@ -31,6 +31,14 @@ impl PoolBuf {
     /// If there are fewer than `bytes` bytes.
     pub fn advance(&mut self, bytes: usize) {
         self.piece.advance(bytes);
+    }
+
+    /// Returns a copy of these bytes, followed by those of `next`. Both buffers are returned.
+    #[must_use]
+    pub fn joined(self, next: Self) -> Self {
+        let bytes = [&*self, &*next].concat();
+        let length = bytes.len();
+        Self::without_owner(Piece::from_heap(bytes.into(), length))
     }
 }
 

@@ -10,11 +10,13 @@ use std::time::{Duration, Instant};
 
 use ouzel_broker::ClientLimits;
 use ouzel_protocol::Codec;
+use ouzel_protocol::CorrelationId;
 use ouzel_protocol::kafka::sample::Sampler;
 use ouzel_protocol::kafka::{
     ApiKey, ApiVersionsResponse, FetchRequest, KafkaError, Message, MetadataRequest, MetadataRequestTopic,
     MetadataResponse, Request, RequestHeader, append_request, decode_response_header,
 };
+use ouzel_protocol::native::{Api, FRAME_HEADER_BYTES, FrameHeader, HelloRequest, PROTOCOL_VERSION, request_frame};
 use support::kafka::{KafkaClient, batch, fetch_request, produce_request, read_frame, row_of_fetch, row_of_produce};
 use support::scene::{Scene, TOPIC, patient};
 use support::{ends, log};
@@ -67,7 +69,7 @@ fn wrong_lengths_end_their_connection() {
     let mut scene = Scene::start(patient());
     for (what, sent, and_ends, why) in [
         ("-1", &[0xff; 4][..], false, "negative length"),
-        ("the least", &[0x80, 0, 0, 0], false, "negative length"),
+        ("the least", &[0x80, 0, 0, 0, 0], false, "negative length"),
         ("0", &[0; 4], false, "expected 2 bytes, got 0"),
         ("2 GiB", &[0x7f, 0xff, 0xff, 0xff], false, "exceeds"),
         ("a byte more than any frame may have", &[0x06, 0x40, 0, 1], false, "exceeds"),
@@ -222,13 +224,32 @@ fn a_topic_that_is_listed_a_hundred_thousand_times_is_described_once() {
 }
 
 #[test]
+fn a_native_hello_is_recognised_wherever_it_is_split() {
+    let scene = Scene::start(patient());
+    let hello =
+        HelloRequest { version_min: PROTOCOL_VERSION, version_max: PROTOCOL_VERSION, features: 0, client: "x".into() };
+    let frame = request_frame(Api::Hello, CorrelationId(1), |body| hello.encode(body));
+    for at in 1..FRAME_HEADER_BYTES {
+        let mut stream = scene.stranger();
+        stream.set_nodelay(true).expect("a socket");
+        stream.write_all(&frame[..at]).expect("open");
+        // After a round trip of another client, the broker has probably received the first part alone.
+        KafkaClient::connect(&scene.broker).ask(1, &MetadataRequest::default());
+        stream.write_all(&frame[at..]).expect("open");
+        let mut header = [0; FRAME_HEADER_BYTES];
+        stream.read_exact(&mut header).unwrap_or_else(|error| panic!("split at {at}: {error}"));
+        assert!(FrameHeader::parse(&header).is_ok_and(|header| header.error.is_none()), "split at {at}");
+    }
+}
+
+#[test]
 fn other_protocols_end_their_connection() {
     let mut scene = Scene::start(patient());
     let hello = [0x16, 0x03, 0x01, 0x02, 0x00, 0x01, 0x00, 0x01, 0xfc, 0x03, 0x03];
     is_refused(&scene, "HTTP", b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n", false, "exceeds");
     is_refused(&scene, "TLS", &[&hello[..], &[0x5a; 600]].concat(), false, "exceeds");
     is_refused(&scene, "SSH", b"SSH-2.0-OpenSSH_9.6\r\n", false, "exceeds");
-    is_refused(&scene, "a native hello", &[28, 0, 0, 0, 1, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0], false, "exceeds");
+    is_refused(&scene, "a native fetch", &[28, 0, 0, 0, 4, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0], false, "exceeds");
     let mut noise = Sampler::new(1);
     for round in 0..200 {
         let bytes: Vec<u8> = (0..noise.below(400)).map(|_| noise.draw() as u8).collect();

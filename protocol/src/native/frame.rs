@@ -151,6 +151,18 @@ impl FrameHeader {
         })
     }
 
+    /// Returns whether a stream that begins with these bytes begins with a Hello, or `None` if more bytes must decide.
+    /// In a Kafka request, the bytes of a Hello would name API 256, which does not exist.
+    #[must_use]
+    pub fn is_hello(first: &[u8]) -> Option<bool> {
+        // The upper half of a short length, and the API.
+        const MARK: [u8; 4] = [0, 0, Api::Hello as u8, 0];
+        let (length, rest) = first.split_first_chunk()?;
+        let may_be = usize::from(u16::from_le_bytes(*length)) >= FRAME_HEADER_BYTES - LENGTH_BYTES
+            && rest.iter().zip(MARK).all(|(byte, expected)| *byte == expected);
+        (!may_be || rest.len() >= MARK.len()).then_some(may_be)
+    }
+
     /// Creates a header for a body of `body_bytes`. Panics when the frame would exceed [`FRAME_BYTES_MAX`]: the caller
     /// must limit the body.
     #[must_use]

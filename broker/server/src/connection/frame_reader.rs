@@ -9,7 +9,7 @@ use std::io;
 
 use bytes::BytesMut;
 use ouzel_protocol::kafka::FRAME_LENGTH_BYTES;
-use ouzel_protocol::native::{Api, FRAME_HEADER_BYTES, FrameHeader};
+use ouzel_protocol::native::{FRAME_HEADER_BYTES, FrameHeader};
 use ouzel_runtime::{PoolBuf, Shard, Socket, counting};
 
 use crate::config::RECV_BUFFER_BYTES;
@@ -63,12 +63,21 @@ impl FrameReader {
         usize::try_from(length).map(Some).map_err(|_| Fault::Protocol("a frame has a negative length"))
     }
 
-    /// Waits for the first bytes, and returns whether they are the header of a native Hello. Consumes nothing. In a
-    /// Kafka request these bytes would name API 256, which does not exist.
+    /// Waits for the first bytes, and returns whether they begin a native Hello. Consumes nothing.
     pub(crate) async fn begins_with_hello(&mut self, shard: &Shard, watch: &Watch) -> Result<bool, Fault> {
         watch.receiving(Receiving::Next { since: shard.now() });
-        let first = self.chunk().await?.ok_or(Fault::Closed)?;
-        Ok(FrameHeader::parse(first).is_ok_and(|header| header.api == Api::Hello))
+        let mut first = self.socket.recv().await?.ok_or(Fault::Closed)?;
+        let is_hello = loop {
+            if let Some(is_hello) = FrameHeader::is_hello(&first) {
+                break is_hello;
+            }
+            watch.frame(shard.now(), self.position, 1);
+            // The reader of Kafka's frames reports a stream that ends here.
+            let Some(next) = self.socket.recv().await? else { break false };
+            first = first.joined(next);
+        };
+        self.chunk = Some(first);
+        Ok(is_hello)
     }
 
     /// Reads the bytes before the body of the next frame: a native header or a Kafka length.
