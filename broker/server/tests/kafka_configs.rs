@@ -161,7 +161,13 @@ fn settings_are_described_and_changed_in_both_ways() {
     assert_eq!(setting(&mut client, "orders", "cleanup.policy").0, "delete,compact");
     assert_eq!(change(&mut client, "orders", &append("segment.bytes", "1")), KafkaError::INVALID_CONFIG);
     let large = batch(Codec::None, &[&"x".repeat(3000)]);
-    assert_eq!(client.produce("orders", 0, &large).error_code, KafkaError::MESSAGE_TOO_LARGE, "it holds at once");
+    let response = client.ask(8, &support::kafka::produce_request("orders", 0, &large, -1));
+    let topic =
+        response.decode::<ouzel_protocol::kafka::ProduceResponse<'_>>().responses.iter().next().expect("a topic");
+    let row = topic.partition_responses.iter().next().expect("a partition");
+    assert_eq!(row.error_code, KafkaError::MESSAGE_TOO_LARGE, "it holds at once");
+    let told = format!("the batch has {} bytes, and max.message.bytes of topic orders is 2000", large.len());
+    assert!(row.error_message.is_some_and(|message| message.starts_with(&told)), "{:?}", row.error_message);
     broker.stop().expect("a clean stop");
     broker = start(dir.path(), 1);
     let mut client = KafkaClient::connect(&broker);

@@ -63,8 +63,11 @@ impl ProduceConnection for KafkaConnection {
             ticket.respond_nothing(self);
         } else {
             let mut hints = LeaderHints::default();
+            let refused = rows.iter().filter(|row| !row.outcome().error.is_none());
+            let refusals: Vec<String> = refused.map(|row| row.refusal(&self.state.topics.image())).collect();
+            let mut refusals = refusals.iter().map(String::as_str);
             let rows: SmallVec<[ProducePartitionResponse<'_>; 4]> =
-                rows.iter().map(|row| response_row(self, row, &mut hints)).collect();
+                rows.iter().map(|row| response_row(self, row, &mut refusals, &mut hints)).collect();
             let (mut name_from, mut rows_from) = (0, 0);
             let of_topic = |&(name_to, rows_to): &(usize, usize)| {
                 let name = &topics.names[std::mem::replace(&mut name_from, name_to)..name_to];
@@ -186,7 +189,13 @@ fn parse(version: i16) -> impl Fn(&[u8]) -> Result<BatchHeader, ErrorCode> {
     move |bytes| check_records(Some(bytes), version).map_err(|error| error_map::of_records(&error))
 }
 
-fn response_row<'a>(connection: &KafkaConnection, row: &Row, hints: &mut LeaderHints) -> ProducePartitionResponse<'a> {
+/// Returns the response for one batch. A refused batch takes the next of `refusals` as its message.
+fn response_row<'a>(
+    connection: &KafkaConnection,
+    row: &Row,
+    refusals: &mut impl Iterator<Item = &'a str>,
+    hints: &mut LeaderHints,
+) -> ProducePartitionResponse<'a> {
     let (index, outcome) = (row.at.partition.0.cast_signed(), row.outcome());
     if outcome.error.is_none() {
         ProducePartitionResponse {
@@ -203,12 +212,7 @@ fn response_row<'a>(connection: &KafkaConnection, row: &Row, hints: &mut LeaderH
             error_code,
             current_leader: hints.of(connection, error_code, || row.at),
             base_offset: -1,
-            error_message: Some(match outcome.error {
-                ErrorCode::MessageTooLarge => {
-                    "the batch is too large: send less, or raise the topic's max.message.bytes"
-                }
-                error => error.sentence(),
-            }),
+            error_message: refusals.next(),
             ..ProducePartitionResponse::default()
         }
     }

@@ -135,7 +135,8 @@ pub(crate) fn dispatch_at_once<C: ProduceConnection>(
                     owner::append_to(state, room, to, (&header, batch), log_append_ms, taken)
                 })
             });
-        rows.push(Row { at: *at, batch: admitted.unwrap_or_else(|error| Dispatched::refused(error, taken)) });
+        let dispatched = admitted.unwrap_or_else(|error| Dispatched::refused(error, taken));
+        rows.push(Row { at: *at, bytes: batch.len(), batch: dispatched });
     }
     drop(targets);
     let appended = state.shard.now();
@@ -169,6 +170,7 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
     let mut checked = Vec::with_capacity(batches.len());
     let (mut turn, mut compressed) = (Turn::default(), Vec::new());
     for (Batch { at, bytes, refused }, route) in batches.into_iter().zip(&routes) {
+        let length = bytes.len();
         let row = match refused.map_or(route.as_ref().map_err(|error| *error), Err) {
             Ok(route) => {
                 check_whole(state, (&route.topic, asked.acks), at, bytes, &mut turn, &mut compressed, &parse).await
@@ -176,7 +178,7 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
             Err(error) => Err(error),
         };
         let error = row.as_ref().err().copied().unwrap_or(ErrorCode::Unknown);
-        rows.push(Row { at, batch: Dispatched::refused(error, state.shard.now()) });
+        rows.push(Row { at, bytes: length, batch: Dispatched::refused(error, state.shard.now()) });
         checked.push(row.ok());
     }
     let (mut local, mut remote) = ((Vec::new(), Vec::new()), Vec::new());

@@ -9,6 +9,7 @@ use std::cell::RefCell;
 use std::ops::Deref;
 use std::rc::Rc;
 
+use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::{Durability, ErrorCode};
 use ouzel_runtime::Instant;
 use ouzel_runtime::remote_oneshot::Receiver;
@@ -49,12 +50,33 @@ pub(crate) struct Asked<R> {
 #[derive(Debug)]
 pub(crate) struct Row {
     pub(crate) at: PartitionRef,
+    /// Size of the batch as the client sent it.
+    pub(crate) bytes: usize,
     pub(crate) batch: Dispatched,
 }
 
 impl Row {
     pub(crate) fn outcome(&self) -> &AppendOutcome {
         &self.batch.outcome
+    }
+
+    /// Returns the reason why the batch was refused, with the topic's limit if that is the reason.
+    pub(crate) fn refusal(&self, image: &MetadataImage) -> String {
+        let (error, bytes) = (self.outcome().error, self.bytes);
+        let Some(topic) = image.topic(self.at.topic_id) else { return error.to_string() };
+        let (name, limit) = (&topic.name, topic.config.rules().message_bytes_max as usize);
+        match error {
+            ErrorCode::MessageTooLarge if bytes > limit => format!(
+                "the batch has {bytes} bytes, and max.message.bytes of topic {name} is {limit}; send smaller batches, \
+                 or raise that setting"
+            ),
+            ErrorCode::MessageTooLarge => format!(
+                "the batch has {bytes} bytes, but it is too large once it is unpacked or has the codec of topic {name}, \
+                 whose max.message.bytes is {limit}; send smaller batches"
+            ),
+            ErrorCode::InvalidTopic => format!("topic {name} is internal, and only the broker writes to it"),
+            _ => error.to_string(),
+        }
     }
 }
 
