@@ -41,6 +41,7 @@ pub(crate) async fn join(
     let others =
         others.map(|member| member.registration.peer_address()).map(|(host, ports)| (host.to_owned(), ports[0]));
     let (own_host, own_ports) = registration.peer_address();
+    let own_address = format!("{own_host}:{}", own_ports[0]);
     let is_other = |(host, port): &(String, u16)| host != own_host || !own_ports.contains(port);
     let seeds: Vec<_> = setup.cluster.join.iter().cloned().chain(others).filter(is_other).collect();
     let may_found = known.members().is_empty() && setup.cluster.join.first().is_some_and(|first| !is_other(first));
@@ -72,12 +73,14 @@ pub(crate) async fn join(
         };
         if shard.now() >= logged + PATIENCE {
             logged = shard.now();
-            tracing::warn!(
-                host,
-                port,
-                reason,
-                "waiting to join the cluster: --join needs the --peer address of a running node"
-            );
+            let hint = match empty_in_a_row >= seeds.len() {
+                true => format!(
+                    "all nodes are empty, and only the first one of --join founds a cluster; to found it here, begin \
+                     --join with {own_address}"
+                ),
+                false => "--join needs the --peer address of a running node".to_owned(),
+            };
+            tracing::warn!(host, port, reason, "waiting to join the cluster: {hint}");
         }
         shard.sleep(RETRY).await;
     }
