@@ -303,6 +303,10 @@ class Checks:
         browser.choose("#reset-to", "shift")
         browser.type("#field-shift", "-1")
         expect(not self.texts("#reset-apply"), "a changed form needs a new dry run")
+        browser.driver.execute_script("const input = document.querySelector('#field-shift'); input.form.requestSubmit();"
+                                      "input.dispatchEvent(new Event('input', {bubbles: true}))")
+        browser.see("The form has changed meanwhile")
+        expect(not self.texts("#reset-apply"), "a change during the dry run needs a new dry run")
         browser.press(Keys.ENTER)
         browser.find("#reset-apply")
         offsets = json.loads(self.broker.run("--json", "group", "describe", group))["offsets"]

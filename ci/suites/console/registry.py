@@ -104,8 +104,8 @@ class Registry(ThreadingHTTPServer):
         for _ in range(2000):
             nested = any_pb2.Any(type_url="type.googleapis.com/google.protobuf.Any", value=nested.SerializeToString())
         return [
-            (avro("nulls", '{"type": "array", "items": "null"}', varint(2**40)), "allocat"),
-            (avro("chain", avro_record("Chain", next=["null", "Chain"]), b"\2" * 9000), "recursion"),
+            (avro("nulls", '{"type": "array", "items": "null"}', varint(2**40)), "decodes to more than 4 MiB"),
+            (avro("chain", avro_record("Chain", next=["null", "Chain"]), b"\2" * 9000), "more than 96 levels"),
             (avro("huge", '{"type": "bytes", "logicalType": "big-decimal"}', varint(11) + b"\2\1" + varint(2**61)), "too many digits"),
             (avro("circle", '"int"', b"\0", references=[{"name": "a", "subject": "circle", "version": 1}]), "more than 64 references"),
             (avro("wordy", json.dumps({"type": "array", "items": json.loads(avro_record("W", **{"w" * 9000: "null"}))}), varint(300) + b"\0"), "larger than 2 MiB"),

@@ -8,6 +8,8 @@ use ouzel_client::{Address, Client, ClientConfig, ClientError, Connection, Produ
 use ouzel_protocol::native::{DescribeTopicResponse, FetchRequest, FetchResponse};
 use ouzel_protocol::{ErrorCode, GroupDescription, Offset, OffsetSpec, PartitionIndex};
 
+use crate::refusal::explained;
+
 /// Short, because a node may be unable to reach the address that it advertises. The client then uses the bound one.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Less than the admin server waits for a change, so that the reader gets the client's reason.
@@ -122,6 +124,7 @@ fn pending<'a, T>(request: impl Future<Output = Result<T, ClientError>> + Send +
             let message = match error {
                 ClientError::Group { code, message, .. } if message.is_empty() => code.to_string(),
                 ClientError::Group { message, .. } => message,
+                ClientError::Partition { code: ErrorCode::InvalidTopic, .. } => explained(&error),
                 error => error.to_string(),
             };
             Failure { code, message }

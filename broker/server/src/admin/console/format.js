@@ -17,6 +17,10 @@ export function count(value) {
 }
 
 /** Formats a number per second. Numbers below 10 have a decimal. */
+export function counted(value, noun) {
+  return `${count(value)} ${noun}${Number(value) === 1 ? "" : "s"}`;
+}
+
 export function rate(value) {
   return `${digits(value, value < 10 ? 1 : 0)}/s`;
 }

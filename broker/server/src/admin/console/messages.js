@@ -2,7 +2,7 @@
 
 import { get } from "./api.js";
 import { command, el, empty, failure, field, fill, notice, pending, select } from "./dom.js";
-import { count } from "./format.js";
+import { count, counted } from "./format.js";
 import { producePanel } from "./produce.js";
 import { record } from "./record.js";
 import { Scan } from "./scan.js";
@@ -170,7 +170,7 @@ class Browser {
     this.#more.hidden = isBusy || scan.isDone;
     this.#more.textContent = isPaused ? "Continue the scan" : "Show more";
     fill(this.#status, isBusy ? "Reading …" : `Shown: ${count(this.#rows.length)}.`,
-      (asked.search || isPaused) && ` Scanned ${count(scan.scanned)} records, ${Math.floor(100 * scan.progress)} % of the range.`,
+      (asked.search || isPaused) && ` Scanned ${counted(scan.scanned, "record")}, ${Math.floor(100 * scan.progress)} % of the range.`,
       !isBusy && isPaused && " The scan is paused.", hasGaps && " Records arrive faster than the list shows them, so it has gaps.");
     const hasNone = !isBusy && scan.isDone && this.#rows.length + scan.failures.length + offline.length === 0;
     const hint = `echo hello | ouzel produce ${this.#topic}${asked.partition ? ` --partition ${asked.partition}` : ""}`;

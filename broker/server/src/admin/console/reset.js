@@ -29,6 +29,7 @@ export function resetPanel(group, done) {
     if (dry_run) planned = { topic: topic.value || null, to: kind in inputs ? { [kind]: number } : kind };
     fill(outcome);
     const { offsets, left_out } = await change("POST", ["groups", group, "reset"], { ...planned, dry_run });
+    if (dry_run && planned === null) return notice("", "The form has changed meanwhile. Start the dry run again.");
     fill(outcome, dry_run ? notice("", "Dry run: nothing has changed.") : notice("good", "The offsets were reset."), moved(offsets),
       left_out > 0 && el("p", { class: "quiet" }, `${count(left_out)} more are not shown.`), dry_run && offsets.length > 0 && apply);
     if (!dry_run) await done();
@@ -36,7 +37,10 @@ export function resetPanel(group, done) {
   const node = panel("reset", "Reset offsets", form(send, el("p", {}, "Stop the members of the group first."),
     field("Topic", topic), field("Move to", target), argument, el("button", { class: "main" }, "Dry run"), outcome));
   target.addEventListener("change", () => fill(argument, fields[target.value]));
-  node.addEventListener("input", () => fill(outcome));
+  node.addEventListener("input", () => {
+    planned = null;
+    fill(outcome);
+  });
   const offer = ({ topics }) => topic.append(...topics.map(({ topic: name }) => el("option", {}, name)));
   node.addEventListener("toggle", () => get("topics").then(offer, (refusal) => fill(outcome, failure(refusal))), { once: true });
   return node;

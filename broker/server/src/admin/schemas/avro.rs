@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use apache_avro::error::Details;
 use apache_avro::reader::datum::GenericDatumReader;
 use apache_avro::schema::{NamesRef, ResolvedSchema};
 use apache_avro::types::Value;
@@ -43,11 +44,22 @@ impl Decoder {
         let resolved = ResolvedSchema::new_with_schemata(self.imports.iter().chain([&self.root]).collect())?;
         let names = resolved.get_names().clone();
         let reader = GenericDatumReader::builder(&self.root).resolved_writer_schemata(resolved).build()?;
-        let value = reader.read_value(&mut payload)?;
+        let value = reader.read_value(&mut payload).map_err(reason)?;
         if !payload.is_empty() {
             return Err("the payload is longer than its schema says".into());
         }
         json::text(|out| Typed { value: &value, schema: &self.root, names: &names }.serialize(out))
+    }
+}
+
+/// Words the limits for a reader of the console, who cannot call the functions that the library's messages name.
+fn reason(error: apache_avro::Error) -> Reason {
+    match error.details() {
+        Details::MemoryAllocation { .. } => {
+            format!("the payload decodes to more than {} MiB", MEMORY_BYTES_MAX >> 20).into()
+        }
+        Details::DecodeRecursionLimit { .. } => format!("the payload has more than {DEPTH_MAX} levels").into(),
+        _ => error.into(),
     }
 }
 
