@@ -6,6 +6,8 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
+use ouzel_protocol::units::counted;
+
 use crate::meter::StorageWork;
 
 /// Largest latency in a histogram. Longer ones count as this.
@@ -211,14 +213,14 @@ impl Report {
             None => "closed loop".to_string(),
         };
         format!(
-            "{} partitions, {} shards, {} B records, {} B batches ({}), {} a request, {} connections, {} in flight, {pace}",
-            self.partitions,
-            self.shards,
+            "{}, {}, {} B records, {} B batches ({}), {} a request, {}, {} in flight, {pace}",
+            counted(self.partitions, "partition"),
+            counted(self.shards, "shard"),
             self.record_bytes,
             self.batch_bytes,
             self.compression,
             self.batches_per_request,
-            self.connections,
+            counted(self.connections, "connection"),
             self.in_flight
         )
     }

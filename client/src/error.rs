@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ouzel_protocol::native::{DecodeError, FrameError};
+use ouzel_protocol::units::counted;
 use ouzel_protocol::{BatchError, ErrorCode, Offset, PartitionIndex, TopicNameError};
 
 use crate::address::Address;
@@ -46,10 +47,10 @@ pub enum ClientError {
     #[error("topic {topic} partition {partition}: {code}")]
     Partition { topic: String, partition: PartitionIndex, code: ErrorCode },
     /// The topic does not exist.
-    #[error("topic {topic} does not exist; create it with `ouzel topic create {topic}`")]
+    #[error("topic {topic} does not exist")]
     UnknownTopic { topic: String },
     /// The topic does not have this partition.
-    #[error("topic {topic} has {count} partitions and no partition {partition}")]
+    #[error("topic {topic} has {} and no partition {partition}", counted(*count, "partition"))]
     UnknownPartition { topic: String, partition: PartitionIndex, count: u32 },
     /// The topic name is invalid.
     #[error(transparent)]

@@ -20,7 +20,7 @@
 //! | `group_description` | Describes a group for operators. |
 //! | `counters` | Names the counters of the cluster status. |
 //! | `limits` | Lists the limits that broker and client share. |
-//! | `units` | Parses sizes and times such as `64MiB` and `7d`. |
+//! | `units` | Parses sizes and times such as `64MiB` and `7d`, and words counts. |
 #![forbid(unsafe_code)]
 
 pub mod batch;

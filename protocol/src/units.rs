@@ -1,4 +1,6 @@
-//! Parsers for sizes and times with units, such as `64MiB` and `7d`.
+//! Numbers with units: parses sizes and times such as `64MiB` and `7d`, and words counts such as `1 topic`.
+
+use std::fmt::Display;
 
 /// Units of bytes, longest suffix first so that `KiB` is not taken for `B`.
 const BYTES: &[(&str, u64)] = &[
@@ -34,6 +36,12 @@ pub fn parse_ms(text: &str) -> Result<u64, String> {
     parse(text, MILLISECONDS)
         .ok_or_else(|| format!("`{text}` is not a time; write it like 1500 (milliseconds), 90s, 12h or 7d"))?
         .ok_or_else(|| format!("`{text}` is too long a time"))
+}
+
+/// Returns a number with its noun, such as `1 partition` or `2 partitions`. The plural of the noun must end in `s`.
+pub fn counted(count: impl Display, noun: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
 }
 
 /// Returns `None` for a text that is not a number with a unit, and `Some(None)` for a number that is too large.

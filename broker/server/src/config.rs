@@ -11,6 +11,7 @@ use ouzel_broker_core::group::GroupConfig;
 use ouzel_broker_core::{ListenerProtocol, TopicConfig};
 use ouzel_protocol::NodeId;
 use ouzel_protocol::native::FRAME_BYTES_MAX;
+use ouzel_protocol::units::counted;
 use ouzel_runtime::ExecutorKind;
 use ouzel_storage::{SEGMENT_DESCRIPTORS, StoreConfig};
 
@@ -284,21 +285,29 @@ impl BrokerConfig {
         }
         if self.journal_bytes_max / shards < Self::JOURNAL_BYTES_MIN {
             let (bytes, needed) = (self.journal_bytes_max, shards * Self::JOURNAL_BYTES_MIN);
-            let reason = format!("a journal of {bytes} bytes is too small for {shards} shards: {needed} are needed");
+            let reason = format!(
+                "a journal of {bytes} bytes is too small for {}: {needed} are needed",
+                counted(shards, "shard")
+            );
             return impossible("journal.bytes.max", reason);
         }
         if self.memory_bytes_max / shards < Self::MEMORY_BYTES_MIN {
             let (bytes, needed) = (self.memory_bytes_max, shards * Self::MEMORY_BYTES_MIN);
-            let reason = format!("{bytes} bytes of memory are too little for {shards} shards: {needed} are needed");
+            let reason =
+                format!("{bytes} bytes of memory are too little for {}: {needed} are needed", counted(shards, "shard"));
             return impossible("memory.bytes.max", reason);
         }
         let needed = shards * Self::BACKGROUND_BYTES_PER_SECOND_MIN;
         if let Some(bytes) = self.background_bytes_per_second_max.filter(|bytes| *bytes < needed) {
-            let reason = format!("{bytes} bytes per second are too few for {shards} shards: {needed} are needed");
+            let reason =
+                format!("{bytes} bytes per second are too few for {}: {needed} are needed", counted(shards, "shard"));
             return impossible("background.bytes.per.second.max", reason);
         }
         if !self.cpus.is_empty() && self.cpus.len() != usize::from(self.shards) {
-            return impossible("cpus", format!("{} cores were named for {shards} shards", self.cpus.len()));
+            return impossible(
+                "cpus",
+                format!("it names {} for {}", counted(self.cpus.len(), "core"), counted(shards, "shard")),
+            );
         }
         let mut named = BTreeSet::new();
         if let Some(twice) = self.cpus.iter().find(|cpu| !named.insert(**cpu)) {
@@ -492,7 +501,7 @@ mod tests {
             (BrokerConfig { shards: 0, ..good.clone() }, "expected 1 to"),
             (BrokerConfig { journal_bytes_max: 1, ..good.clone() }, "16777216 are needed"),
             (BrokerConfig { memory_bytes_max: 1, ..good.clone() }, "33554432 are needed"),
-            (BrokerConfig { cpus: vec![0], ..good.clone() }, "1 cores were named for 2"),
+            (BrokerConfig { cpus: vec![0], ..good.clone() }, "it names 1 core for 2 shards"),
             (BrokerConfig { cpus: vec![3, 3], ..good.clone() }, "core 3 is named twice"),
             (BrokerConfig { native: SocketAddr::from(([127, 0, 0, 1], 65_534)), ..good.clone() }, "leaves no room"),
             (

@@ -9,6 +9,7 @@ use ouzel_client::{
     PartitionIndex, ResetTo, TopicPartition,
 };
 use ouzel_protocol::MemberEpoch;
+use ouzel_protocol::units::counted;
 use serde_json::{Value, json};
 
 use crate::args::BrokerArgs;
@@ -164,13 +165,13 @@ fn as_text(group: &str, described: &GroupDescription, progress: &[Progress]) -> 
     let or_dash = |text: &str| if text.is_empty() { "-".to_string() } else { text.to_string() };
     let epoch_text = |epoch: Option<MemberEpoch>| epoch.map_or_else(|| "-".to_string(), |epoch| epoch.to_string());
     let head = format!(
-        "group {}: {} ({}), epoch {}, assignor {}, {} members",
+        "group {}: {} ({}), epoch {}, assignor {}, {}",
         printable(group),
         described.state,
         described.kind,
         epoch_text(described.epoch),
         printable(&or_dash(&described.assignor)),
-        described.members.len()
+        counted(described.members.len(), "member")
     );
     let members = described.members.iter().map(|member| {
         vec![
@@ -290,7 +291,7 @@ mod tests {
             members: vec![member()],
         };
         let text = as_text("g", &described, &rows);
-        assert!(text.starts_with("group g: Stable (Consumer), epoch 4, assignor uniform, 1 members"), "{text}");
+        assert!(text.starts_with("group g: Stable (Consumer), epoch 4, assignor uniform, 1 member"), "{text}");
         assert!(text.contains("orders:1,2"), "{text}");
         let forged = GroupDescription { assignor: "a\u{1b}[8m".to_string(), ..described.clone() };
         assert!(as_text("g", &forged, &rows).contains("assignor a?[8m,"));

@@ -11,6 +11,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use ouzel_client::{ClientError, Delivery, PartitionIndex, Producer, ProducerConfig, Record, RecordMetadata};
 use ouzel_protocol::check_topic_name;
 use ouzel_protocol::limits::BATCH_BYTES_MAX;
+use ouzel_protocol::units::counted;
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::task::yield_now;
@@ -56,8 +57,8 @@ pub(crate) fn run(args: &ProduceArgs, json: bool) -> Result<()> {
         return print_json(&json!({ "topic": topic, "records": records, "bytes": bytes }));
     }
     if !args.quiet {
-        let (plural, seconds) = (if records == 1 { "" } else { "s" }, started.elapsed().as_secs_f64());
-        print_note(&format!("sent {records} record{plural} ({}) to {topic} in {seconds:.2} s", human_bytes(bytes)));
+        let (records, seconds) = (counted(records, "record"), started.elapsed().as_secs_f64());
+        print_note(&format!("sent {records} ({}) to {topic} in {seconds:.2} s", human_bytes(bytes)));
     }
     Ok(())
 }

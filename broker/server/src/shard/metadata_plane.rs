@@ -19,6 +19,7 @@ use ouzel_broker_core::{
     Command, MetadataError, MetadataImage, Record, TopicConfig, decode_entry, encode_entry, limits as core_limits,
 };
 use ouzel_protocol::TopicId;
+use ouzel_protocol::units::counted;
 use ouzel_runtime::{Inbox, Shard};
 use ouzel_storage::StorageError;
 use ouzel_storage::metadata_log::{LoadedLog, METADATA_PAYLOAD_BYTES_MAX, MetadataLog};
@@ -265,10 +266,14 @@ fn in_words(records: &[Record]) -> String {
 fn record_in_words(record: &Record) -> String {
     match record {
         Record::NodeStarted { node, incarnation, shards, moves } => {
-            format!("node {node} started as {incarnation} with {shards} shards, {} partitions moved", moves.len())
+            format!(
+                "node {node} started as {incarnation} with {}, {} moved",
+                counted(shards, "shard"),
+                counted(moves.len(), "partition")
+            )
         }
         Record::TopicCreated { name, topic_id, partitions, .. } => {
-            format!("topic {name} ({topic_id}) created with {} partitions", partitions.len())
+            format!("topic {name} ({topic_id}) created with {}", counted(partitions.len(), "partition"))
         }
         Record::TopicDeleted { topic_id } => format!("topic {topic_id} deleted"),
         Record::ProducerIdBlock { first, count } => format!("{count} producer ids allocated, starting at {first}"),
@@ -279,7 +284,7 @@ fn record_in_words(record: &Record) -> String {
         Record::ClusterNamed { cluster_id } => format!("the cluster id is {cluster_id}"),
         Record::ClusterConfigured { .. } => "settings of the cluster changed".to_owned(),
         Record::TopicAltered { topic_id, added, .. } => {
-            format!("topic {topic_id} altered, {} partitions added", added.len())
+            format!("topic {topic_id} altered, {} added", counted(added.len(), "partition"))
         }
     }
 }

@@ -9,6 +9,7 @@ use anyhow::{Context, Result, ensure};
 use ouzel_bench::admin_port::{CLUSTER_PATH, Http};
 use ouzel_bench::embedded::default_parent;
 use ouzel_client::{ErrorCode, NewTopic};
+use ouzel_protocol::units::counted;
 use serde::Serialize;
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
@@ -95,7 +96,11 @@ struct NodeRow {
 impl Trial<'_> {
     async fn watch(&mut self, json: bool) -> Result<()> {
         if !json {
-            print_line(&format!("Starting {} nodes. Data and logs: {}", self.nodes.len(), self.directory.display()))?;
+            print_line(&format!(
+                "Starting {}. Data and logs: {}",
+                counted(self.nodes.len(), "node"),
+                self.directory.display()
+            ))?;
         }
         self.until_whole().await?;
         self.is_founded = true;

@@ -2,6 +2,7 @@
 //! whether the configured cores are available.
 
 use ouzel_broker::BrokerConfig;
+use ouzel_protocol::units::counted;
 use rustix::thread::{CpuSet, sched_getaffinity};
 
 use super::finding::Finding;
@@ -37,7 +38,7 @@ fn judge(cores: &Cores, shards: usize, pinned: &[usize]) -> Finding {
     if shards > allowed {
         return Finding::wanting(
             check,
-            format!("{shards} shards share {allowed} cores"),
+            format!("{shards} shards share {}", counted(allowed, "core")),
             format!(
                 "set shards = {allowed}, or allow more cores (`systemctl edit ouzel`, below [Service]: AllowedCPUs=0-{})",
                 shards - 1
@@ -60,7 +61,7 @@ fn judge(cores: &Cores, shards: usize, pinned: &[usize]) -> Finding {
     }
     let placed =
         if pinned.is_empty() { "placed by the kernel".to_owned() } else { format!("pinned to {}", list(pinned)) };
-    Finding::good(check, format!("{shards} shards on {allowed} cores, {placed}"))
+    Finding::good(check, format!("{} on {}, {placed}", counted(shards, "shard"), counted(allowed, "core")))
 }
 
 fn list(cores: &[usize]) -> String {

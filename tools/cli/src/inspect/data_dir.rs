@@ -6,6 +6,7 @@ use std::path::Path;
 
 use anyhow::Result;
 use ouzel_broker_core::MetadataImage;
+use ouzel_protocol::units::counted;
 use ouzel_protocol::{Incarnation, NodeId, Offset, PartitionId};
 use ouzel_storage::format::check::SegmentId;
 use ouzel_storage::format::node_state::NodeState;
@@ -81,7 +82,12 @@ pub(super) fn inspect(path: &Path, verify: bool) -> Result<Inspection> {
 
     let topics = log.image.as_ref().map_or(0, |image| image.topics().count());
     let start = incarnation.map_or_else(|| "never started".to_string(), |incarnation| format!("start {incarnation}"));
-    let head = format!("{}: {start}, {topics} topics, {} partitions", path.display(), partitions.len());
+    let head = format!(
+        "{}: {start}, {}, {}",
+        path.display(),
+        counted(topics, "topic"),
+        counted(partitions.len(), "partition")
+    );
     let json = json!({
         "kind": "data_dir",
         "node": state.map(node_state::json),

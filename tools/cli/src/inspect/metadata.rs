@@ -5,6 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use ouzel_broker_core::{MetadataImage, Record, decode_entry};
+use ouzel_protocol::units::counted;
 use ouzel_storage::format::BLOCK;
 use ouzel_storage::format::metadata::{MetadataEntryError, MetadataKind, parse_metadata_entry};
 use serde_json::{Value, json};
@@ -130,7 +131,11 @@ fn apply(log: &mut Log, path: &Path, position: u64, kind: MetadataKind, index: u
         }
         MetadataKind::Snapshot => match MetadataImage::decode_snapshot(payload) {
             Ok(image) => {
-                let what = format!("{} topics, {} partitions", image.topics().count(), image.partition_count());
+                let what = format!(
+                    "{}, {}",
+                    counted(image.topics().count(), "topic"),
+                    counted(image.partition_count(), "partition")
+                );
                 log.image = Some(image);
                 ("snapshot", what)
             }
@@ -165,17 +170,21 @@ fn describe(record: &Record) -> String {
         }
         Record::SetsFounded { sets } => format!("{} replica sets founded", sets.len()),
         Record::NodeStarted { node, incarnation, shards, moves } => {
-            format!("node {node} started: start {incarnation}, {shards} shards, {} partitions moved", moves.len())
+            format!(
+                "node {node} started: start {incarnation}, {}, {} moved",
+                counted(shards, "shard"),
+                counted(moves.len(), "partition")
+            )
         }
         Record::TopicCreated { name, topic_id, partitions, .. } => {
-            format!("topic {name} created: {topic_id}, {} partitions", partitions.len())
+            format!("topic {name} created: {topic_id}, {}", counted(partitions.len(), "partition"))
         }
         Record::TopicDeleted { topic_id } => format!("topic {topic_id} deleted"),
         Record::ProducerIdBlock { first, count } => format!("{count} producer ids allocated, starting at {first}"),
         Record::ClusterNamed { cluster_id } => format!("cluster named {cluster_id}"),
         Record::ClusterConfigured { .. } => "settings of the cluster changed".to_string(),
         Record::TopicAltered { topic_id, added, .. } => {
-            format!("topic {topic_id} altered: {} partitions added", added.len())
+            format!("topic {topic_id} altered: {} added", counted(added.len(), "partition"))
         }
     }
 }

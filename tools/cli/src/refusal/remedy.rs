@@ -9,6 +9,9 @@ pub(crate) fn explained(error: &ClientError) -> String {
             "topic {topic} partition {partition} no longer has offset {offset}: the records were deleted; start again \
              with --from earliest"
         ),
+        ClientError::UnknownTopic { topic } => {
+            format!("{error}; see `ouzel topic list`, or create it with `ouzel topic create {topic}`")
+        }
         ClientError::Damaged { topic, partition, offset } => format!(
             "topic {topic} partition {partition}: the records at offset {offset} are damaged on the broker's disk; \
              the broker's log names their end, so continue there with --partition {partition} and --from"
