@@ -492,9 +492,15 @@ impl GroupConsumer {
         if !self.revoking.is_empty() {
             self.give_back().await;
         }
+        self.leave().await;
+        committed
+    }
+
+    /// Leaves the group without a commit, for a caller that could not process its last records. Dropping the consumer
+    /// does the same, but does not wait for the coordinator.
+    pub async fn leave(mut self) {
         self.shared.close();
         // If the task panicked, the panic was already reported.
         let _ = (&mut self.heartbeats).await;
-        committed
     }
 }

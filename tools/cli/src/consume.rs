@@ -2,6 +2,7 @@
 //! on the CLI's main thread.
 
 mod format;
+mod interrupt;
 mod ranges;
 mod selection;
 
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use ouzel_client::{Client, ClientError, ConsumedRecord, GroupConsumer, GroupConsumerConfig, OutOfRange};
-use tokio::signal::unix::{SignalKind, signal};
+use ouzel_protocol::units::counted;
 use tokio::time::{Instant, timeout};
 
 use crate::connect::{block_on, connect};
@@ -18,6 +19,7 @@ use crate::output::{Output, print_note};
 use crate::position::Position;
 use crate::record_args::ConsumeArgs;
 use format::Format;
+use interrupt::Interrupt;
 use ranges::Ranges;
 use selection::Selection;
 
@@ -51,25 +53,26 @@ pub(crate) fn run(args: &ConsumeArgs, json: bool) -> Result<()> {
             Some(group) => Source::Member(Box::new(member_of(&client, group, args, &selection)?)),
             None => Source::Alone(Box::new(Ranges::start(&client, args, &selection, topics).await?)),
         };
-        let mut terminate = args.group.as_ref().map(|_| signal(SignalKind::terminate())).transpose()?;
+        let mut interrupt = Interrupt::watch()?;
         let end = tokio::select! {
-            end = printer.print_records(&mut source) => end?,
-            // Without this handler, Ctrl-C would end the process at once, with records in the buffer and the member in
-            // its group.
-            _ = tokio::signal::ctrl_c() => End::Interrupted,
-            Some(()) = async { terminate.as_mut()?.recv().await } => End::Interrupted,
+            end = printer.print_records(&mut source) => end,
+            () = interrupt.signalled() => Ok(End::Interrupted),
         };
         // `close` commits the offsets, so the records are printed first.
-        printer.output.flush()?;
-        if let Source::Member(consumer) = source {
-            consumer.close().await?;
+        let end = end.and_then(|end| printer.output.flush().map(|()| end));
+        interrupt.note_printed();
+        match source {
+            Source::Member(consumer) if end.is_ok() => consumer.close().await?,
+            Source::Member(consumer) => consumer.leave().await,
+            Source::Alone(_) => {}
         }
-        Ok(end)
+        end
     })?;
     if let (End::TimedOut, Some(count), Some(timeout_ms)) = (end, args.count, args.timeout_ms) {
         bail!(
-            "{} of {count} records came from {}, then none for {timeout_ms} ms; check --from, or raise --timeout-ms",
+            "{} of {} came from {}, then none for {timeout_ms} ms; check --from, or raise --timeout-ms",
             printer.printed,
+            counted(count, "record"),
             [&args.names[..], &args.topics].concat().join(", ")
         );
     }

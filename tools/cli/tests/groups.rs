@@ -3,7 +3,10 @@
 
 mod common;
 
-use common::{Broker, Following, assert_refused, directory, run, stdout_of};
+use std::io::Read;
+use std::process::Stdio;
+
+use common::{Broker, Following, assert_refused, directory, ouzel, run, stdout_of};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
@@ -45,7 +48,7 @@ fn a_group_continues_at_its_offsets_even_after_a_crash_of_the_broker() {
     assert_eq!(consume(&broker, "billing", "7"), 7);
     assert_eq!(offsets(&broker, "billing"), [(json!(6), json!(0)), (json!(6), json!(0))]);
     let output = broker.run(&["consume", "orders", "--group", "billing", "--count", "1", "--timeout-ms", "300"]);
-    assert_refused(&output, &["0 of 1 records"]);
+    assert_refused(&output, &["0 of 1 record came"]);
     broker.stop();
 }
 
@@ -115,6 +118,47 @@ fn a_group_with_members_is_shown_with_them_and_neither_reset_nor_deleted() {
     kill_process(Pid::from_raw(member.pid() as i32).expect("a process"), Signal::TERM).expect("it runs");
     assert!(member.rest().1.success());
     broker.stdout(&["group", "delete", "billing"]);
+    broker.stop();
+}
+
+#[test]
+fn a_member_leaves_its_group_on_each_signal_and_when_its_reader_has_gone() {
+    let directory = directory();
+    let broker = with_records(&directory);
+    for signal in [Some(Signal::INT), Some(Signal::TERM), Some(Signal::HUP), None] {
+        let words = ["consume", "orders", "--group", "billing", "--from", "earliest", "--bootstrap", &broker.native];
+        let mut member = ouzel(&words).stdout(Stdio::piped()).spawn().expect("the binary runs");
+        let mut stdout = member.stdout.take().expect("stdout");
+        stdout.read_exact(&mut [0; 24]).expect("twelve records");
+        match signal {
+            Some(signal) => kill_process(Pid::from_child(&member), signal).expect("it runs"),
+            None => {
+                drop(stdout);
+                stdout_of(&broker.produce(&["orders"], "unread\n"));
+            }
+        }
+        assert!(member.wait().expect("ended").success(), "{signal:?}");
+        assert_eq!(broker.json(&["group", "describe", "billing"])["members"], json!([]), "{signal:?}");
+        if signal.is_some() {
+            broker.stdout(&["group", "delete", "billing"]);
+        }
+    }
+    assert_eq!(consume(&broker, "billing", "1"), 1, "the record that nobody read is not committed");
+    broker.stop();
+}
+
+#[test]
+fn a_signal_ends_a_consumer_whose_stdout_blocks() {
+    let directory = directory();
+    let broker = with_records(&directory);
+    broker.stdout(&["topic", "create", "long"]);
+    stdout_of(&broker.produce(&["long"], &format!("{}\n", "x".repeat(500_000))));
+    let words = ["consume", "long", "--from", "earliest", "--bootstrap", &broker.native];
+    let mut consumer = ouzel(&words).stdout(Stdio::piped()).spawn().expect("the binary runs");
+    // The rest of the record does not fit into the pipe.
+    consumer.stdout.as_mut().expect("stdout").read_exact(&mut [0]).expect("a byte");
+    kill_process(Pid::from_child(&consumer), Signal::INT).expect("it runs");
+    assert_eq!(consumer.wait().expect("ended").code(), Some(130));
     broker.stop();
 }
 
