@@ -75,8 +75,8 @@ pub(crate) async fn join(
             logged = shard.now();
             let hint = match empty_in_a_row >= seeds.len() {
                 true => format!(
-                    "all nodes are empty, and only the first one of --join founds a cluster; to found it here, begin \
-                     --join with {own_address}"
+                    "all nodes are empty, and the first one of --join must found the cluster; give all nodes the same \
+                     --join, in which this node is spelt {own_address}"
                 ),
                 false => "--join needs the --peer address of a running node".to_owned(),
             };
