@@ -6,6 +6,7 @@ mod interrupt;
 mod ranges;
 mod selection;
 
+use std::collections::VecDeque;
 use std::io::IsTerminal;
 use std::time::Duration;
 
@@ -29,6 +30,8 @@ const SILENCE: Duration = Duration::from_millis(700);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Number of records between two looks at the clock while records arrive without a pause.
 const LOOK_EVERY_RECORDS: u64 = 1024;
+/// Most records that a member takes at once. It prints all of them before it handles a signal.
+const POLL_RECORDS_MAX: u64 = 256;
 
 /// Reason why reading ended.
 #[derive(Debug, PartialEq, Eq)]
@@ -50,20 +53,21 @@ pub(crate) fn run(args: &ConsumeArgs, json: bool) -> Result<()> {
         // A member would wait for a missing topic, but its name is probably misspelt.
         let topics = selection.existing(&client.admin()).await?;
         let mut source = match &args.group {
-            Some(group) => Source::Member(Box::new(member_of(&client, group, args, &selection)?)),
+            Some(group) => Source::Member(Box::new(member_of(&client, group, args, &selection)?), VecDeque::new()),
             None => Source::Alone(Box::new(Ranges::start(&client, args, &selection, topics).await?)),
         };
-        let mut interrupt = Interrupt::watch()?;
+        let interrupt = Interrupt::watch()?;
         let end = tokio::select! {
-            end = printer.print_records(&mut source) => end,
+            end = printer.print_records(&mut source, &interrupt) => end,
             () = interrupt.signalled() => Ok(End::Interrupted),
         };
         // `close` commits the offsets, so the records are printed first.
-        let end = end.and_then(|end| printer.output.flush().map(|()| end));
+        let flushed = printer.output.flush();
+        let end = end.and_then(|end| flushed.map(|()| end));
         interrupt.note_printed();
         match source {
-            Source::Member(consumer) if end.is_ok() => consumer.close().await?,
-            Source::Member(consumer) => consumer.leave().await,
+            Source::Member(consumer, _) if end.is_ok() => consumer.close().await?,
+            Source::Member(consumer, _) => consumer.leave().await,
             Source::Alone(_) => {}
         }
         end
@@ -109,16 +113,20 @@ fn member_of(client: &Client, group: &str, args: &ConsumeArgs, selection: &Selec
 enum Source<'a> {
     /// Partitions that the command line names.
     Alone(Box<Ranges<'a>>),
-    /// Partitions that the group's coordinator assigns.
-    Member(Box<GroupConsumer>),
+    /// Partitions that the group's coordinator assigns, and the records of the last poll that are not printed yet.
+    Member(Box<GroupConsumer>, VecDeque<ConsumedRecord>),
 }
 
 impl Source<'_> {
-    /// Returns the next record; `None` after the last one. Cancel-safe.
-    async fn next(&mut self) -> Result<Option<ConsumedRecord>, ClientError> {
+    /// Returns the next of at most `left` records; `None` after the last one. A member may commit all earlier records,
+    /// so stdout must have them. Cancel-safe.
+    async fn next(&mut self, left: u64) -> Result<Option<ConsumedRecord>, ClientError> {
         match self {
             Source::Alone(ranges) => ranges.next().await,
-            Source::Member(consumer) => consumer.recv().await.map(Some),
+            Source::Member(consumer, polled) => {
+                polled.extend(consumer.poll(left.min(POLL_RECORDS_MAX) as usize).await?);
+                Ok(polled.pop_front())
+            }
         }
     }
 }
@@ -134,13 +142,19 @@ struct Printer<'a> {
 }
 
 impl Printer<'_> {
-    async fn print_records(&mut self, source: &mut Source<'_>) -> Result<End> {
+    async fn print_records(&mut self, source: &mut Source<'_>, interrupt: &Interrupt) -> Result<End> {
         let mut line = Vec::new();
-        while self.args.count.is_none_or(|count| self.printed < count) {
-            let at_hand = tokio::select! {
-                biased;
-                record = source.next(), if !self.printed.is_multiple_of(LOOK_EVERY_RECORDS) => record?,
-                () = std::future::ready(()) => None,
+        while self.left() > 0 {
+            let at_hand = match source {
+                Source::Member(_, polled) if !polled.is_empty() => polled.pop_front(),
+                // A consumer that is behind never waits, so it must look for a signal itself.
+                _ if interrupt.is_signalled() => return Ok(End::Interrupted),
+                Source::Member(..) => None,
+                Source::Alone(ranges) => tokio::select! {
+                    biased;
+                    record = ranges.next(), if !self.printed.is_multiple_of(LOOK_EVERY_RECORDS) => record?,
+                    () = std::future::ready(()) => None,
+                },
             };
             let record = match at_hand {
                 Some(record) => record,
@@ -157,6 +171,11 @@ impl Printer<'_> {
         Ok(End::Reached)
     }
 
+    /// Returns the number of records that `--count` still allows.
+    fn left(&self) -> u64 {
+        self.args.count.map_or(u64::MAX, |count| count - self.printed)
+    }
+
     /// Waits for the next record, or for the end.
     async fn wait(&mut self, source: &mut Source<'_>) -> Result<Result<ConsumedRecord, End>> {
         // The reader of stdout gets everything that has come so far.
@@ -168,10 +187,12 @@ impl Printer<'_> {
             let pause = match source {
                 Source::Alone(ranges) => ranges.update().await.map(|()| LOOK_EVERY)?,
                 // A member repeats its requests after each interruption.
-                Source::Member(_) if self.may_tell => SILENCE,
-                Source::Member(_) => Duration::MAX,
+                Source::Member(..) if self.may_tell => SILENCE,
+                Source::Member(..) => Duration::MAX,
             };
-            if let Ok(record) = timeout(pause.min(patience.saturating_sub(since.elapsed())), source.next()).await {
+            if let Ok(record) =
+                timeout(pause.min(patience.saturating_sub(since.elapsed())), source.next(self.left())).await
+            {
                 return Ok(record?.ok_or(End::Reached));
             }
             if since.elapsed() >= patience {

@@ -148,6 +148,25 @@ fn a_member_leaves_its_group_on_each_signal_and_when_its_reader_has_gone() {
 }
 
 #[test]
+fn a_member_that_is_behind_stops_at_a_signal_and_commits_exactly_its_output() {
+    let directory = directory();
+    let broker = with_records(&directory);
+    broker.stdout(&["topic", "create", "long"]);
+    stdout_of(&broker.produce(&["long"], &format!("{}\n", "x".repeat(100)).repeat(50_000)));
+    let mut member =
+        Following::start(&["consume", "long", "--group", "g", "--from", "earliest", "--bootstrap", &broker.native]);
+    member.line();
+    for _ in 0..2 {
+        kill_process(Pid::from_raw(member.pid() as i32).expect("a process"), Signal::TERM).expect("it runs");
+    }
+    let (rest, status) = member.rest();
+    let printed = 1 + rest.lines().count();
+    assert!(status.success() && printed < 50_000, "{status} after {printed} records");
+    assert_eq!(offsets(&broker, "g"), [(json!(printed), json!(50_000 - printed))]);
+    broker.stop();
+}
+
+#[test]
 fn a_signal_ends_a_consumer_whose_stdout_blocks() {
     let directory = directory();
     let broker = with_records(&directory);

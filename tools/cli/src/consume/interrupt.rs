@@ -1,11 +1,12 @@
 //! The signals that end `ouzel consume`. Without a handler, the process would end with records in its buffer, and with
-//! its member still in the group. The handler runs on the runtime's worker, because the main thread may block on stdout.
+//! its member still in the group. The handler runs on the runtime's worker, because stdout may block the main
+//! thread.
 
 use std::time::Duration;
 
 use anyhow::Result;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
 /// Time after a signal within which stdout must take the buffered records.
@@ -13,27 +14,26 @@ const OUTPUT_WAIT: Duration = Duration::from_secs(1);
 
 /// The main thread's side of the handler.
 pub(super) struct Interrupt {
-    signalled: oneshot::Receiver<()>,
+    signalled: watch::Receiver<bool>,
     printed: oneshot::Sender<()>,
 }
 
 impl Interrupt {
-    /// Handles SIGINT, SIGTERM and SIGHUP from now on. The process ends at the second signal, or if stdout blocks after
-    /// the first one.
+    /// Handles SIGINT, SIGTERM and SIGHUP from now on. The process ends if stdout blocks after the first signal, or if
+    /// SIGINT follows. Other repeats do not count: `timeout` and a closing terminal send their signals twice.
     pub(super) fn watch() -> Result<Interrupt> {
         let mut signals = Signals {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
             hangup: (!is_ignored(SignalKind::hangup())).then(|| signal(SignalKind::hangup())).transpose()?,
         };
-        let ((tell, signalled), (printed, is_printed)) = (oneshot::channel(), oneshot::channel());
+        let ((tell, signalled), (printed, is_printed)) = (watch::channel(false), oneshot::channel());
         tokio::spawn(async move {
             let first = signals.next().await;
-            // The records may have ended already.
-            let _ = tell.send(());
+            tell.send_replace(true);
             let last = tokio::select! {
                 Err(_) = timeout(OUTPUT_WAIT, is_printed) => first,
-                second = signals.next() => second,
+                _ = signals.interrupt.recv() => SignalKind::interrupt(),
             };
             std::process::exit(128 + last.as_raw_value());
         });
@@ -41,8 +41,12 @@ impl Interrupt {
     }
 
     /// Waits for the first signal. Cancel-safe.
-    pub(super) async fn signalled(&mut self) {
-        let _ = (&mut self.signalled).await;
+    pub(super) async fn signalled(&self) {
+        let _ = self.signalled.clone().wait_for(|is_signalled| *is_signalled).await;
+    }
+
+    pub(super) fn is_signalled(&self) -> bool {
+        self.signalled.has_changed().unwrap_or(false)
     }
 
     /// Notes that stdout cannot block the main thread any more.
