@@ -25,6 +25,8 @@ const ACKS: [i16; 3] = [-1, 0, 1];
 
 /// Lists of topics that are kept for the next requests.
 const SPARE_COUNT_MAX: usize = 8;
+/// Refused batches of one request whose message has figures and names. This bounds the memory for the messages.
+const EXPLAINED_COUNT_MAX: usize = 16;
 
 /// The part of a request that its response repeats. The memory is reused.
 #[derive(Default)]
@@ -63,7 +65,7 @@ impl ProduceConnection for KafkaConnection {
             ticket.respond_nothing(self);
         } else {
             let mut hints = LeaderHints::default();
-            let refused = rows.iter().filter(|row| !row.outcome().error.is_none());
+            let refused = rows.iter().filter(|row| !row.outcome().error.is_none()).take(EXPLAINED_COUNT_MAX);
             let refusals: Vec<String> = refused.map(|row| row.refusal(&self.state.topics.image())).collect();
             let mut refusals = refusals.iter().map(String::as_str);
             let rows: SmallVec<[ProducePartitionResponse<'_>; 4]> =
@@ -189,7 +191,7 @@ fn parse(version: i16) -> impl Fn(&[u8]) -> Result<BatchHeader, ErrorCode> {
     move |bytes| check_records(Some(bytes), version).map_err(|error| error_map::of_records(&error))
 }
 
-/// Returns the response for one batch. A refused batch takes the next of `refusals` as its message.
+/// Returns the response for one batch. A refused batch takes the next of `refusals` as its message, if one is left.
 fn response_row<'a>(
     connection: &KafkaConnection,
     row: &Row,
@@ -212,7 +214,7 @@ fn response_row<'a>(
             error_code,
             current_leader: hints.of(connection, error_code, || row.at),
             base_offset: -1,
-            error_message: refusals.next(),
+            error_message: refusals.next().or(Some(outcome.error.sentence())),
             ..ProducePartitionResponse::default()
         }
     }

@@ -71,8 +71,8 @@ impl Row {
                  or raise that setting"
             ),
             ErrorCode::MessageTooLarge => format!(
-                "the batch has {bytes} bytes, but it is too large once it is unpacked or has the codec of topic {name}, \
-                 whose max.message.bytes is {limit}; send smaller batches"
+                "the batch has {bytes} bytes, and is too large for topic {name} after unpacking or recompression, or for \
+                 the broker's journal or memory; send smaller batches"
             ),
             ErrorCode::InvalidTopic => format!("topic {name} is internal, and only the broker writes to it"),
             _ => error.to_string(),
