@@ -16,11 +16,12 @@ export function count(value) {
   return digits(value, 0);
 }
 
-/** Formats a number per second. Numbers below 10 have a decimal. */
+/** Returns a number with its noun, whose plural ends in s. */
 export function counted(value, noun) {
   return `${count(value)} ${noun}${Number(value) === 1 ? "" : "s"}`;
 }
 
+/** Formats a number per second. Numbers below 10 have a decimal. */
 export function rate(value) {
   return `${digits(value, value < 10 ? 1 : 0)}/s`;
 }
