@@ -19,7 +19,7 @@ use ouzel_runtime::{Instant, Shard, timeout_at};
 
 /// Operations in flight while nobody appends.
 const TURNS: usize = 4;
-/// The tail counts as quiet if no commit completed an entry for this long, and none is in flight.
+/// The tail counts as quiet if no entry was written or synced for this long, and no commit is in flight.
 const TAIL_QUIET: Duration = Duration::from_millis(100);
 /// Largest operation while somebody appends, in bytes. Two reads of 256 KiB make the p99 of the tail 1.7 to 2.4 times
 /// as long as it is without them. One read of 128 KiB does not change it.
@@ -108,10 +108,10 @@ impl BackgroundTurn {
 pub(crate) struct Background {
     shard: Shard,
     turns: Semaphore,
-    /// Time of the last commit that completed an entry.
+    /// Time at which entries were last written or synced.
     committed_at: Cell<Option<Instant>>,
-    /// Set while the commit loop writes entries. A commit that the disk holds up must not make the tail seem quiet:
-    /// the large operations of a quiet time would hold up the next commit too.
+    /// Set while the commit loop writes or syncs entries. A commit that the disk holds up must not make the tail seem
+    /// quiet: the large operations of a quiet time would hold up the next commit too.
     is_committing: Cell<bool>,
     /// Number of recent small commits. A large one halves it.
     small_commits: Cell<u32>,
@@ -147,9 +147,11 @@ impl Background {
         }
     }
 
-    /// Notes whether the commit loop writes entries.
+    /// Notes whether the next step of the commit loop writes or syncs entries.
     pub(crate) fn set_committing(&self, is_committing: bool) {
-        self.is_committing.set(is_committing);
+        if self.is_committing.replace(is_committing) && !is_committing {
+            self.committed_at.set(Some(self.shard.now()));
+        }
     }
 
     /// Notes that a commit of this size has completed an entry.

@@ -120,7 +120,10 @@ pub(crate) async fn commit_loop(core: Rc<Core>, commits_in_flight: usize) {
     let mut quiet_since = core.shard.now();
     let mut sealed = true;
     loop {
-        let result = match next_step(&core, &unsynced, quiet_since, sealed) {
+        let step = next_step(&core, &unsynced, quiet_since, sealed);
+        // A seal is synced too, but no producer waits for it.
+        core.background.set_committing(matches!(step, Step::Commit) || (matches!(step, Step::Sync) && !sealed));
+        let result = match step {
             // A seal proves only the commits that are durable before it.
             Step::Stop | Step::Seal if flight.landed.get() < flight.built.get() => {
                 flight.moved.notified().await;
@@ -136,9 +139,8 @@ pub(crate) async fn commit_loop(core: Rc<Core>, commits_in_flight: usize) {
                 continue;
             }
             Step::Sync => sync(&core, &mut unsynced).await,
-            step @ (Step::Commit | Step::Seal) => {
+            Step::Commit | Step::Seal => {
                 sealed = matches!(step, Step::Seal);
-                core.background.set_committing(!sealed);
                 let mut result = prepare(&core, &flight, &mut unsynced).await;
                 if result.is_ok() {
                     sealed &= !core.journal.has_queued();
@@ -146,7 +148,6 @@ pub(crate) async fn commit_loop(core: Rc<Core>, commits_in_flight: usize) {
                     (result, image) = commit(&core, &flight, Writer::Loop, image, &mut unsynced).await;
                     flight.is_open.set(false);
                 }
-                core.background.set_committing(false);
                 quiet_since = core.shard.now();
                 result
             }
