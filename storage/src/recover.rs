@@ -56,6 +56,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use futures_util::StreamExt;
 use ouzel_protocol::{Incarnation, PartitionId};
 use ouzel_runtime::Shard;
 
@@ -120,10 +121,10 @@ pub async fn recover_watched(
             if !scan.given_up.is_empty() {
                 replay.accept_gaps();
             }
-            for commit in &scan.accepted {
-                let bytes = scan.read(commit).await?;
+            let mut commits = scan.commits();
+            while let Some((commit, bytes)) = commits.next().await {
                 progress.read(commit.bytes);
-                report.entries += replay.apply_commit(&bytes, commit, scan.path(commit)).await?;
+                report.entries += replay.apply_commit(&bytes?, commit, scan.path(commit)).await?;
             }
             sets.append(&mut replay.sets);
             report.lost.extend(replay.lost());

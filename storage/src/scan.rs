@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use futures_util::{Stream, StreamExt, stream};
 use ouzel_protocol::{Incarnation, PartitionId};
 use ouzel_runtime::{AlignedBuf, File, OpenMode, Shard};
 
@@ -22,6 +23,8 @@ use crate::recovered::{CutReport, RecoveryProgress};
 use crate::segment::read_all;
 
 const SCAN_BYTES: usize = 1024 * 1024;
+/// Reads in flight. With only one, the disk is idle while its bytes are checked.
+const READS_IN_FLIGHT: usize = 4;
 
 /// A valid commit found in a journal file.
 #[derive(Clone, Debug)]
@@ -101,8 +104,13 @@ impl JournalScan {
         &self.files[commit.file].path
     }
 
+    /// Returns the accepted commits with their bytes, in order.
+    pub(crate) fn commits(&self) -> impl Stream<Item = (&CommitRef, Result<AlignedBuf, StorageError>)> + Unpin {
+        stream::iter(&self.accepted).map(async |commit| (commit, self.read(commit).await)).buffered(READS_IN_FLIGHT)
+    }
+
     /// Reads an accepted commit again, and checks it.
-    pub(crate) async fn read(&self, commit: &CommitRef) -> Result<AlignedBuf, StorageError> {
+    async fn read(&self, commit: &CommitRef) -> Result<AlignedBuf, StorageError> {
         if let Some(mended) = &commit.mended {
             let mut buf = AlignedBuf::zeroed(mended.len());
             buf.copy_from_slice(mended);
@@ -142,9 +150,15 @@ pub(crate) async fn scan_journal(
     files.sort_by(|a, b| a.path.cmp(&b.path));
     let mut found = BTreeMap::new();
     let mut remains = Remains::default();
-    for (index, file) in files.iter().enumerate() {
-        scan_file(index, file, &checkpoint, &mut found, &mut remains, progress).await?;
+    let scans = files.iter().enumerate().map(|(index, file)| scan_file(index, file, &checkpoint, progress));
+    let mut scans = stream::iter(scans).buffered(READS_IN_FLIGHT);
+    while let Some(scanned) = scans.next().await {
+        let (commits, of_file) = scanned?;
+        found.extend(commits.into_iter().map(|commit| (commit.sequence, commit)));
+        remains.damaged.extend(of_file.damaged);
+        remains.foreign = remains.foreign.or(of_file.foreign);
     }
+    drop(scans);
     let mut chain = Chain::new(&checkpoint);
     let (mut mended, mut given_up) = (Vec::new(), Vec::new());
     loop {
@@ -327,10 +341,9 @@ async fn scan_file(
     index: usize,
     file: &ScanFile,
     checkpoint: &Checkpoint,
-    found: &mut BTreeMap<u64, CommitRef>,
-    remains: &mut Remains,
     progress: &RecoveryProgress,
-) -> Result<(), StorageError> {
+) -> Result<(Vec<CommitRef>, Remains), StorageError> {
+    let (mut found, mut remains) = (Vec::new(), Remains::default());
     let mut position = 0;
     let mut wanted = BLOCK;
     let mut window = AlignedBuf::zeroed((file.bytes as usize).clamp(BLOCK, SCAN_BYTES));
@@ -347,15 +360,14 @@ async fn scan_file(
             window_bytes = read.during("read journal", &file.path)? / BLOCK * BLOCK;
             window_at = position;
             if window_bytes < wanted.min(remaining) {
-                return Ok(());
+                break;
             }
         }
         let bytes = &window[(position - window_at) as usize..window_bytes];
         let step = match parse_commit(bytes) {
             Ok(commit) => {
                 if is_ours(commit.header(), checkpoint) {
-                    let reference = CommitRef::new(index, position, &commit);
-                    found.insert(reference.sequence, reference);
+                    found.push(CommitRef::new(index, position, &commit));
                 }
                 commit.padded_bytes()
             }
@@ -376,7 +388,7 @@ async fn scan_file(
         progress.read(step);
         wanted = BLOCK;
     }
-    Ok(())
+    Ok((found, remains))
 }
 
 impl Remains {
