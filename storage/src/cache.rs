@@ -40,6 +40,11 @@ impl Cache {
         SharedSlice::counted_in(buf, &self.ledger)
     }
 
+    /// Returns the bytes that chunks and extents may take together.
+    pub(crate) fn budget(&self) -> usize {
+        self.ledger.budget()
+    }
+
     /// Returns the bytes that the read cache keeps however much the tails want. It may also use memory that is free.
     pub(crate) fn read_share(&self) -> usize {
         self.ledger.budget() / 4

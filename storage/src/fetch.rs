@@ -86,6 +86,7 @@ impl<'a> Reader<'a> {
         let (id, segment) = (plan.segment, core.open_segment(plan.segment).await.ok()?);
         let content = Content { partition: id.partition, cuts: plan.cuts, base: id.base, generation: id.generation };
         let start = segment.index.borrow().floor_by_offset(plan.wanted.from).map_or(0, |slot| slot.position);
+        core.reads.note_fetch(content, start, plan.log_bytes.saturating_sub(start), core.shard.now());
         Some(Self { core, plan, segment, content, start })
     }
 
@@ -108,6 +109,7 @@ impl<'a> Reader<'a> {
                     if range.end < bytes.len() {
                         break true;
                     }
+                    reads.note_passed(self.content, position, self.core.cache.budget());
                 }
                 // A response that is half full does not wait for the disk.
                 _ if taken > wanted.bytes_max / 2 => break true,

@@ -36,6 +36,8 @@ pub(crate) struct DiskPlan {
     pub(crate) segment: SegmentId,
     /// How often the log had been cut when the plan was made.
     pub(crate) cuts: u64,
+    /// Bytes from the start of the segment to the end of the log.
+    pub(crate) log_bytes: u64,
     pub(crate) wanted: Wanted,
 }
 
@@ -103,7 +105,8 @@ pub(crate) fn plan(
         straddle_end,
         leader_epoch: partition.leader_epoch,
     };
-    Ok(ReadPlan(Kind::Disk(DiskPlan { segment: segment.id(partition.id), cuts: partition.cuts, wanted })))
+    let log_bytes = partition.appended - segment.start;
+    Ok(ReadPlan(Kind::Disk(DiskPlan { segment: segment.id(partition.id), cuts: partition.cuts, log_bytes, wanted })))
 }
 
 /// See [`crate::Store::read`].

@@ -2,7 +2,9 @@
 //! order of eviction. Does no I/O: `fetch.rs` fills it. Lives on the owner shard.
 //!
 //! An extent is *protected* once more than its size was served from it, so a second reader has used it. Protected
-//! extents keep half of the cache, however much a single scan reads.
+//! extents keep half of the cache, however much a single consumer reads.
+
+mod scans;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -10,7 +12,10 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use ouzel_protocol::{Offset, PartitionId};
+use ouzel_runtime::Instant;
 use ouzel_runtime::sync::Notify;
+
+use scans::Scans;
 
 /// One content of a segment. Compaction and truncation change it, so that older extents are never found again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -64,6 +69,7 @@ struct State {
     /// Bytes of the extents that have served nobody yet.
     unread_bytes: u64,
     clock: u64,
+    scans: Scans,
 }
 
 #[derive(Default)]
@@ -111,6 +117,19 @@ impl ReadCache {
         state.put((content, end), extent);
     }
 
+    /// Notes a fetch that begins at `position`, `behind_bytes` before the end of its log.
+    pub(crate) fn note_fetch(&self, content: Content, position: u64, behind_bytes: u64, now: Instant) {
+        self.state.borrow_mut().scans.note_fetch((content, position), behind_bytes, now);
+    }
+
+    /// Notes that a consumer has passed the extent that ends at `end`. A scan leaves no extents behind.
+    pub(crate) fn note_passed(&self, content: Content, end: u64, cache_bytes: usize) {
+        let mut state = self.state.borrow_mut();
+        if let Some(behind) = state.scans.pass((content, end), cache_bytes as u64) {
+            state.take(behind);
+        }
+    }
+
     /// Drops any of the older extents. In strict order, a range slightly larger than the cache would never hit. Returns
     /// false if the cache is empty.
     pub(crate) fn evict_one(&self, random: u64) -> bool {
@@ -127,6 +146,7 @@ impl ReadCache {
     /// Drops the extents of a partition.
     pub(crate) fn forget(&self, partition: PartitionId) {
         let mut state = self.state.borrow_mut();
+        state.scans.forget(partition);
         let first = (Content { partition, cuts: 0, base: Offset::ZERO, generation: 0 }, 0);
         while let Some((&key, _)) = state.extents.range(first..).next().filter(|((of, _), _)| of.partition == partition)
         {

@@ -101,10 +101,26 @@ fn extents_use_nearly_all_memory_and_yield_it_to_producers() {
     life(&disk, 2, config(), async |store| {
         store.0.shard.sleep(Duration::from_secs(1)).await;
         let budget = config().cache_bytes_max;
+        consume(store, 0..50).await;
         consume(store, 0..300).await;
         assert!((budget / 5 * 4..budget).contains(&store.0.reads.bytes()), "{}", store.0.reads.bytes());
         fill(store, 20).await;
         assert!(store.0.reads.bytes() <= store.0.cache.read_share() && store.0.cache.live_bytes() <= budget);
+    });
+}
+
+#[test]
+fn a_single_consumer_fills_the_cache_only_if_its_records_fit() {
+    let disk = SimDisk::new(1);
+    life(&disk, 1, config(), async |store| fill(store, 40).await);
+    life(&disk, 2, config(), async |store| {
+        store.0.shard.sleep(Duration::from_secs(1)).await;
+        consume(store, 0..400).await;
+        let (kept, read) = (store.0.reads.bytes(), store.stats().read_bytes);
+        assert!(kept < 3 * MIB && read < 46_000_000, "{kept} kept, {read} read");
+        store.0.shard.sleep(Duration::from_secs(11)).await;
+        consume(store, 280..400).await;
+        assert!(store.0.reads.bytes() > 10 * MIB, "{}", store.0.reads.bytes());
     });
 }
 

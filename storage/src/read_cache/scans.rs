@@ -1,0 +1,57 @@
+//! Recognises *scans*: consumers that have more to read than the cache holds, and that nobody follows. Their extents
+//! would be evicted before any second use. So each is dropped right behind its reader, and the next read reuses its
+//! memory. PostgreSQL treats sequential scans of large tables the same way. Pure.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ouzel_protocol::PartitionId;
+use ouzel_runtime::Instant;
+
+use super::Key;
+
+/// Time without a fetch from the disk after which all readers are forgotten.
+const IDLE: Duration = Duration::from_secs(10);
+
+/// The first reader of a partition.
+struct Front {
+    /// The bytes between the reader and the end of the log, at its first fetch.
+    behind_bytes: u64,
+    /// The last extent that was served to its end.
+    passed: Option<Key>,
+    is_followed: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Scans {
+    fronts: BTreeMap<PartitionId, Front>,
+    /// The sum of all fronts, because one consumer usually reads many partitions.
+    behind_bytes: u64,
+    fetched_at: Option<Instant>,
+}
+
+impl Scans {
+    /// Notes a fetch that begins at a position, `behind_bytes` before the end of its log.
+    pub(super) fn note_fetch(&mut self, from: Key, behind_bytes: u64, now: Instant) {
+        if self.fetched_at.replace(now).is_some_and(|last| now > last + IDLE) {
+            (self.fronts, self.behind_bytes) = (BTreeMap::new(), 0);
+        }
+        let front = self.fronts.entry(from.0.partition).or_insert_with(|| {
+            self.behind_bytes += behind_bytes;
+            Front { behind_bytes, passed: None, is_followed: false }
+        });
+        front.is_followed |= front.passed.is_some_and(|passed| from < passed);
+    }
+
+    /// Notes that an extent was served to its end. Returns the extent before it if that belongs to a scan. The last
+    /// one stays, because it marks the reader as sequential.
+    pub(super) fn pass(&mut self, extent: Key, cache_bytes: u64) -> Option<Key> {
+        let front = self.fronts.get_mut(&extent.0.partition)?;
+        let is_scan = self.behind_bytes > cache_bytes && !front.is_followed;
+        front.passed.replace(extent).filter(|before| is_scan && *before < extent)
+    }
+
+    pub(super) fn forget(&mut self, partition: PartitionId) {
+        self.behind_bytes -= self.fronts.remove(&partition).map_or(0, |front| front.behind_bytes);
+    }
+}
