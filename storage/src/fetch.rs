@@ -98,7 +98,7 @@ impl<'a> Reader<'a> {
             self.read_ahead(self.start..self.start + AHEAD_BYTES, EXTENT_BYTES_MAX);
         }
         let (mut parts, mut position, mut taken) = (Vec::new(), self.start, 0);
-        let (mut loaded, mut has_waited) = (None, false);
+        let (mut loaded, mut awaited) = (None, None);
         let is_full = loop {
             match reads.find(self.content, position) {
                 Found::Ready(bytes) => {
@@ -113,8 +113,10 @@ impl<'a> Reader<'a> {
                 }
                 // A response that is half full does not wait for the disk.
                 _ if taken > wanted.bytes_max / 2 => break true,
-                Found::Loading { .. } => {
-                    has_waited = true;
+                Found::Loading { end } => {
+                    if awaited.replace(end) != Some(end) {
+                        reads.note_awaited(self.content, end);
+                    }
                     reads.loaded.notified().await;
                 }
                 // The read has failed, or its extent is evicted already.
@@ -134,7 +136,7 @@ impl<'a> Reader<'a> {
         if taken == 0 && !is_full {
             return None;
         }
-        if has_waited {
+        if awaited.is_some() {
             self.core.meter.read_disk()
         } else {
             self.core.meter.read_memory()

@@ -122,6 +122,11 @@ impl ReadCache {
         self.state.borrow_mut().scans.note_fetch((content, position), behind_bytes, now);
     }
 
+    /// Notes that one more fetch waits for the extent that ends at `end`.
+    pub(crate) fn note_awaited(&self, content: Content, end: u64) {
+        self.state.borrow_mut().scans.note_awaited((content, end));
+    }
+
     /// Notes that a consumer has passed the extent that ends at `end`. A scan leaves no extents behind.
     pub(crate) fn note_passed(&self, content: Content, end: u64, cache_bytes: usize) {
         let mut state = self.state.borrow_mut();

@@ -19,6 +19,8 @@ struct Front {
     behind_bytes: u64,
     /// The last extent that was served to its end.
     passed: Option<Key>,
+    /// The last extent that a fetch has waited for.
+    awaited: Option<Key>,
     is_followed: bool,
 }
 
@@ -38,9 +40,16 @@ impl Scans {
         }
         let front = self.fronts.entry(from.0.partition).or_insert_with(|| {
             self.behind_bytes += behind_bytes;
-            Front { behind_bytes, passed: None, is_followed: false }
+            Front { behind_bytes, passed: None, awaited: None, is_followed: false }
         });
         front.is_followed |= front.passed.is_some_and(|passed| from < passed);
+    }
+
+    /// Notes that one more fetch waits for the read of an extent.
+    pub(super) fn note_awaited(&mut self, extent: Key) {
+        if let Some(front) = self.fronts.get_mut(&extent.0.partition) {
+            front.is_followed |= front.awaited.replace(extent) == Some(extent);
+        }
     }
 
     /// Notes that an extent was served to its end. Returns the extent before it if that belongs to a scan. The last
