@@ -61,7 +61,7 @@ pub(crate) fn append(
     let mut entry = place(core, handle, &mut partition, epoch, header, batch);
     entry.sync_within_ms = (durability == Durability::Written).then_some(partition.config.flush_interval_ms);
     let last_offset = Offset(partition.end_offset.0 - 1);
-    let may_end_run = partition.appended - partition.durable >= core.config.run_bytes_min as u64;
+    let may_end_run = partition.may_have_run(&core.config);
     drop(partition);
     let index = core.journal.enqueue(entry, reservation);
     if may_end_run {

@@ -34,7 +34,7 @@ use ouzel_runtime::sync::Notify;
 use ouzel_runtime::{ChunkLedger, Instant, prefetch};
 
 use crate::block_checksums::BlockChecksums;
-use crate::config::{BLOCK, PartitionConfig};
+use crate::config::{BLOCK, PartitionConfig, StoreConfig};
 use crate::error::StorageError;
 use crate::format::check::SegmentId;
 use crate::meter::{PartitionSegments, PartitionTraffic};
@@ -257,6 +257,11 @@ impl Partition {
     /// Returns the appended bytes that no segment file holds yet.
     pub(crate) fn dirty_bytes(&self) -> u64 {
         self.appended - self.written
+    }
+
+    /// Returns whether the bytes that wait for a commit are enough for a run (`direct.rs`).
+    pub(crate) fn may_have_run(&self, config: &StoreConfig) -> bool {
+        self.appended - self.durable >= config.run_bytes_min as u64
     }
 
     /// Returns the bytes that could be written into segments now.

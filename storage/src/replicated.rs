@@ -155,8 +155,12 @@ impl Store {
             core.meter.count(|stats| stats.payload_bytes += batch.len() as u64);
         }
         partition.moved.notify_all();
+        let may_end_run = entry.header.kind == EntryKind::Data && partition.may_have_run(&core.config);
         drop(partition);
-        core.journal.enqueue(entry, reservation);
+        let index = core.journal.enqueue(entry, reservation);
+        if may_end_run {
+            core.journal.hint_run(index);
+        }
         core.admit_waiting();
         core.evict();
         Ok(())

@@ -85,7 +85,7 @@ async fn follow_metadata(member: Rc<Member>, mut metadata: Option<Rc<dyn Machine
         for (id, set) in image.sets().filter(|(_, set)| is_here(set)) {
             if state.replica(id).is_none() {
                 let machine =
-                    metadata.take_if(|_| id == SetId::METADATA).unwrap_or_else(|| records::machine(state, id));
+                    metadata.take_if(|_| id == SetId::METADATA).unwrap_or_else(|| records::machine(&member, id));
                 start_replica(&member, &image, (id, set), stored.remove(&id), machine);
             }
             let replica = state.replica(id).expect("it was started");
@@ -110,7 +110,8 @@ fn start_replica(
     machine: Rc<dyn Machine>,
 ) {
     let (state, pending_bytes_max) = (&member.state, member.pending_bytes_max);
-    let config = ReplicaConfig { set: id, id: member.id, pending_bytes_max, window_bytes_max: 2 * pending_bytes_max };
+    let config =
+        ReplicaConfig { set: id, id: member.id, pending_bytes_max, window_bytes_max: member.window_bytes_max() };
     let create = |(state, entries)| Replica::new(config, state, entries, image.plan(set));
     let blank = || create((first_state(member.id, &set.founders), Vec::new()));
     let replica = stored.map_or_else(blank, |stored| create(stored.into_log()?));

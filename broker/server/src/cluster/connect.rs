@@ -212,7 +212,7 @@ fn handle(member: &Rc<Member>, peer: Peer, session: &Rc<Session>, message: Messa
                 let malformed = |error: DecodeError| Err((ErrorCode::InvalidRequest, error.to_string()));
                 let responded = match call {
                     Call::Propose => proposing::handle(&member, body.bytes()).await.unwrap_or_else(malformed),
-                    Call::Copy => records::handle(&member.state, body.bytes()).await.unwrap_or_else(malformed),
+                    Call::Copy => records::handle(&member, body.bytes()).await.unwrap_or_else(malformed),
                     Call::Join => Err((ErrorCode::InvalidRequest, "a member cannot join".to_owned())),
                 };
                 session.send(response(id, responded));

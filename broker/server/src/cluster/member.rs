@@ -1,6 +1,6 @@
 //! The state that the cluster's tasks on one shard share.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -27,6 +27,8 @@ pub(crate) struct Member {
     pub(super) rack: Option<String>,
     /// See `ReplicaConfig`.
     pub(super) pending_bytes_max: usize,
+    /// The bytes that this shard had appended when a peer last asked for a copy of records.
+    pub(super) appended_at_copy: Cell<u64>,
     pub(super) links: RefCell<BTreeMap<Peer, Rc<Link>>>,
     /// The version of the metadata that each other node has reported. Shard 0 only.
     pub(super) versions: RefCell<BTreeMap<NodeId, MetadataVersion>>,
@@ -45,6 +47,7 @@ impl Member {
             id: state.topics.image().members()[&state.node].id,
             rack: setup.cluster.rack.clone(),
             pending_bytes_max: (setup.store.dirty_bytes_max / 32).min(PENDING_BYTES_MAX),
+            appended_at_copy: Cell::new(0),
             links: RefCell::default(),
             versions: RefCell::default(),
             version_heard: Notify::new(),
@@ -52,6 +55,11 @@ impl Member {
             tasks: RefCell::default(),
             failed: Rc::clone(failed),
         })
+    }
+
+    /// Returns the bytes of applied entries that a set keeps for replicas that are behind.
+    pub(super) fn window_bytes_max(&self) -> usize {
+        2 * self.pending_bytes_max
     }
 
     /// Starts a task that runs until the stop, ahead of the tasks that read new requests of clients.

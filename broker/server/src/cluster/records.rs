@@ -3,8 +3,12 @@
 //!
 //! A snapshot lists the ends of the partitions. The follower copies the records that it lacks, and keeps its own log
 //! meanwhile. If the leader's window has moved past the snapshot by then, a smaller round follows.
+//!
+//! On a busy shard, a request for records takes as long as a commit of the producers. A response must therefore be
+//! larger than such a commit, or the follower never gains. But it holds up the link and the disk, so it is only as large
+//! as the load demands, and as the follower receives in [`COPY_TIME`].
 
-use std::cell::LazyCell;
+use std::cell::{Cell, LazyCell};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -17,13 +21,18 @@ use ouzel_protocol::{Offset, PartitionId, SetId, batches};
 use ouzel_runtime::timeout_at;
 use ouzel_storage::{Origin, StorageError, Store};
 
+use crate::cluster::member::Member;
 use crate::error_map;
 use crate::peers::link::{Link, Responded};
 use crate::replication::machine::{ApplyError, Machine};
 use crate::shard::state::ShardState;
 
-/// Size of one response with copied records, unless a batch is larger.
-const COPY_BYTES: usize = 1024 * 1024;
+/// Smallest limit for a response with copied records. A larger batch is sent whole.
+const COPY_BYTES_MIN: usize = 1024 * 1024;
+/// Bytes that are copied for each byte that producers append meanwhile.
+const COPY_GAIN: u64 = 4;
+/// A follower asks for smaller responses if one takes longer than this.
+const COPY_TIME: Duration = Duration::from_millis(100);
 /// Partitions in one request for records, and log starts in one commit.
 const PARTITION_COUNT_MAX: usize = 256;
 /// Longest wait for the metadata of a snapshot.
@@ -32,10 +41,18 @@ const METADATA_WAIT: Duration = Duration::from_secs(1);
 struct Records {
     state: Rc<ShardState>,
     set: SetId,
+    copy_bytes_max: usize,
+    /// The limit of the next request for records.
+    copy_bytes: Cell<usize>,
 }
 
-pub(super) fn machine(state: &Rc<ShardState>, set: SetId) -> Rc<dyn Machine> {
-    Rc::new(Records { state: Rc::clone(state), set })
+pub(super) fn machine(member: &Member, set: SetId) -> Rc<dyn Machine> {
+    let (state, copy_bytes) = (Rc::clone(&member.state), Cell::new(COPY_BYTES_MIN));
+    Rc::new(Records { state, set, copy_bytes_max: copy_bytes_max(member), copy_bytes })
+}
+
+fn copy_bytes_max(member: &Member) -> usize {
+    member.window_bytes_max().max(COPY_BYTES_MIN)
 }
 
 impl Machine for Records {
@@ -69,7 +86,7 @@ impl Machine for Records {
             };
             raise_log_starts(&state.store, &partitions.iter().map(reachable).collect::<Vec<_>>()).await?;
             for some in partitions.chunks(PARTITION_COUNT_MAX) {
-                copy(&state.store, leader, some).await?;
+                self.copy(leader, some).await?;
             }
             let log_starts: Vec<_> = partitions.iter().map(|extent| (extent.partition, extent.from)).collect();
             raise_log_starts(&state.store, &log_starts).await
@@ -101,6 +118,34 @@ impl Records {
         }
         raise_log_starts(&state.store, &log_starts).await
     }
+
+    /// Copies records until each partition reaches the end of its extent.
+    async fn copy(&self, leader: &Link, extents: &[Extent]) -> Result<(), ApplyError> {
+        let (shard, store, mut asked) = (&self.state.shard, &self.state.store, Vec::new());
+        loop {
+            let own = extents
+                .iter()
+                .filter_map(|extent| Some(Extent { from: store.end_offset(extent.partition).ok()?, ..*extent }));
+            let partitions: Vec<_> = own.filter(|missing| missing.from < missing.end).collect();
+            if partitions.is_empty() {
+                return Ok(());
+            }
+            if std::mem::replace(&mut asked, partitions.clone()) == partitions {
+                return Err(ApplyError::Leader("its response had nothing new".to_owned()));
+            }
+            let (mut request, begun) = (Vec::new(), shard.now());
+            CopyRequest { bytes_max: self.copy_bytes.get(), partitions }.encode(&mut request);
+            let response = leader.call(Call::Copy, request).await.map_err(|(_, text)| ApplyError::Leader(text))?;
+            let fitting = response.len() as u128 * COPY_TIME.as_micros() / (shard.now() - begun).as_micros().max(1);
+            self.copy_bytes.set(fitting.clamp(COPY_BYTES_MIN as u128, self.copy_bytes_max as u128) as usize);
+            for row in rows(&response) {
+                unless_deleted(match row? {
+                    (id, Row::LogStart(end)) => store.fill(id, end).await,
+                    (id, Row::Batch { header, bytes, .. }) => store.import(id, &header, bytes).await,
+                })?;
+            }
+        }
+    }
 }
 
 fn unless_deleted(outcome: Result<(), StorageError>) -> Result<(), StorageError> {
@@ -114,36 +159,13 @@ async fn raise_log_starts(store: &Store, log_starts: &[(PartitionId, Offset)]) -
     Ok(())
 }
 
-/// Copies records until each partition reaches the end of its extent.
-async fn copy(store: &Store, leader: &Link, extents: &[Extent]) -> Result<(), ApplyError> {
-    let mut asked = Vec::new();
-    loop {
-        let own = extents
-            .iter()
-            .filter_map(|extent| Some(Extent { from: store.end_offset(extent.partition).ok()?, ..*extent }));
-        let partitions: Vec<_> = own.filter(|missing| missing.from < missing.end).collect();
-        if partitions.is_empty() {
-            return Ok(());
-        }
-        if std::mem::replace(&mut asked, partitions.clone()) == partitions {
-            return Err(ApplyError::Leader("its response had nothing new".to_owned()));
-        }
-        let mut request = Vec::new();
-        CopyRequest { bytes_max: COPY_BYTES, partitions }.encode(&mut request);
-        let response = leader.call(Call::Copy, request).await.map_err(|(_, text)| ApplyError::Leader(text))?;
-        for row in rows(&response) {
-            unless_deleted(match row? {
-                (id, Row::LogStart(end)) => store.fill(id, end).await,
-                (id, Row::Batch { header, bytes, .. }) => store.import(id, &header, bytes).await,
-            })?;
-        }
-    }
-}
-
 /// Handles a request for records. Any replica can, because its partitions have only committed records.
-pub(super) async fn handle(state: &ShardState, request: &[u8]) -> Result<Responded, DecodeError> {
-    let CopyRequest { bytes_max, partitions } = CopyRequest::decode(request)?;
-    let (bytes_max, mut response) = (bytes_max.min(COPY_BYTES), Vec::new());
+pub(super) async fn handle(member: &Member, request: &[u8]) -> Result<Responded, DecodeError> {
+    let (state, CopyRequest { bytes_max, partitions }) = (&member.state, CopyRequest::decode(request)?);
+    let appended = state.store.stats().payload_bytes;
+    let needed = (appended - member.appended_at_copy.replace(appended)).saturating_mul(COPY_GAIN);
+    let needed = needed.clamp(COPY_BYTES_MIN as u64, copy_bytes_max(member) as u64) as usize;
+    let (bytes_max, mut response) = (bytes_max.min(needed), Vec::new());
     for extent in partitions {
         if response.len() >= bytes_max {
             break;
@@ -160,7 +182,9 @@ pub(super) async fn handle(state: &ShardState, request: &[u8]) -> Result<Respond
 async fn read(store: &Store, extent: Extent, bytes_max: usize, out: &mut Vec<u8>) -> Result<(), StorageError> {
     let (id, mut next, end) = (extent.partition, extent.from, store.end_offset(extent.partition)?);
     let log_start = store.log_start(id)?;
-    let bytes = store.read(store.plan_read(id, next.max(log_start), bytes_max, true)?).await?.concat();
+    let mut parts = store.read(store.plan_read(id, next.max(log_start), bytes_max, true)?).await?;
+    let bytes = if parts.len() == 1 { parts.remove(0) } else { parts.concat().into() };
+    out.reserve(bytes.len() + bytes.len() / 8);
     let stand_ins = LazyCell::new(|| store.stand_ins(id).unwrap_or_default());
     let write_gap = |from: Offset, end: Offset, out: &mut Vec<u8>| {
         if from < end {

@@ -23,7 +23,7 @@ const KINDS: [Kind; 6] = [Kind::Plain, Kind::Trimmed, Kind::Retained, Kind::Comp
 pub(super) fn play(seed: u64) -> u64 {
     let rng = &mut SmallRng::seed_from_u64(seed);
     let shards = std::array::from_fn(|_| 1 + u16::from(rng.random_ratio(1, 5)));
-    let mut cluster = Cluster::found(rng.random(), shards, draw_store(rng));
+    let mut cluster = Cluster::found(rng.random(), shards, draw_store(seed, rng));
     let topics = rng.random_range(1..=3);
     // Few seeds have a heavy load, because it takes most of the time.
     let pause_ms = if rng.random_ratio(1, 10) { 15..80 } else { 150..500 };
@@ -50,7 +50,7 @@ pub(super) fn play(seed: u64) -> u64 {
     cluster.finish()
 }
 
-fn draw_store(rng: &mut SmallRng) -> StoreConfig {
+fn draw_store(seed: u64, rng: &mut SmallRng) -> StoreConfig {
     let (journal_file_bytes, dirty_bytes_max) = (64 * KIB as u64, rng.random_range(1..=6) * 64 * KIB);
     StoreConfig {
         journal_bytes_max: rng.random_range(4..=6) * journal_file_bytes,
@@ -63,6 +63,7 @@ fn draw_store(rng: &mut SmallRng) -> StoreConfig {
         syncs_apart_max: rng.random_range(0..4),
         seal_after_ms: rng.random_range(1..=100),
         commits_in_flight: Some(if dirty_bytes_max > 256 * KIB { 3 } else { 1 }),
+        run_bytes_min: [0, usize::MAX][seed as usize % 2],
         ..StoreConfig::default()
     }
 }
