@@ -282,6 +282,12 @@ def judge_cluster_partitions(rounds):
     return verdict(idle < 0.02 and seconds < 2.0, f"{idle:.2%} idle on the busiest node, {count:.0f} partitions fail over in {seconds:.2f} s")
 
 
+def judge_cluster_catch_up(rounds):
+    seconds, rate = (median(rounds, lambda s, at=at: s["three-nodes-catch-up"][at]) for at in ("seconds", "mb_per_s"))
+    took = f"in sync after {seconds:.1f} s" if seconds < cluster.CATCH_UP_S_MAX else f"not in sync after {seconds:.0f} s"
+    return verdict(seconds <= 4 * cluster.OUTAGE_S, f"{took}, for {cluster.OUTAGE_S} s away, beside a producer at {rate:.0f} MB/s")
+
+
 # These bars run only if --only names them, or with --before, without which they have no verdict.
 NEED_BEFORE = ("kafka-cpu", "kafka-cpu-serial")
 # These bars run only if --only names them.
@@ -332,4 +338,5 @@ BARS = [
     Bar("cluster-cpu", "<= 3.5 x CPU/GB of one node", ("one-node", "three-nodes"), judge_cluster_cpu),
     Bar("cluster-stalls", "p99 <= 1.5 x without", ("one-node-stalls", "three-nodes-stalls"), judge_cluster_stalls),
     Bar("cluster-partitions", "< 2 % idle, fail-over < 2 s", ("three-nodes-partitions",), judge_cluster_partitions),
+    Bar("cluster-catch-up", "<= 4 x the outage, under full load", ("three-nodes-catch-up",), judge_cluster_catch_up),
 ]

@@ -5,6 +5,7 @@ import collections
 import contextlib
 import os
 import struct
+import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor, wait
 from functools import partial
@@ -13,6 +14,7 @@ from suites import command, nodes, vdisk, wire
 from suites.bars.slices import Probe
 from suites.bars.stage import on
 from suites.measuring import Missing, kernel_workers
+from suites.results import until
 
 TOPIC = "load"
 # 1,000 requests a second with acks=all.
@@ -24,10 +26,11 @@ WARM_UP_RECORDS = 3 * 64 * 1024
 STALL_MS, STALL_SHARE = 20, 0.02
 MANY = 10_000
 FAIL_OVER_S_MAX = 30
+OUTAGE_S, CATCH_UP_S_MAX = 2, 20
 
 
 @contextlib.contextmanager
-def started(machine, count, partitions, on_vdisks=False):
+def started(machine, count, partitions, on_vdisks=False, settings=vdisk.SETTINGS):
     """Starts `count` nodes, with a topic that has a replica on each. Topics with one replica bypass replication."""
     if on_vdisks and (why := vdisk.missing()):
         raise Missing(why)
@@ -36,7 +39,7 @@ def started(machine, count, partitions, on_vdisks=False):
         with machine.new_directory() as directory, contextlib.ExitStack() as stack:
             disks = [stack.enter_context(vdisk.Disk(program, os.path.join(directory, f"disk-{number}"), "--memory"))
                      for number in range(count) if on_vdisks]
-            cluster = stack.enter_context(nodes.Cluster(machine.binary, directory, count, disks, settings=vdisk.SETTINGS))
+            cluster = stack.enter_context(nodes.Cluster(machine.binary, directory, count, disks, settings=settings))
             cluster.run("topic", "create", TOPIC, "--partitions", partitions)
             cluster.wait_until_whole()
             yield cluster
@@ -140,6 +143,29 @@ def many_partitions(machine, _):
         return {"idle_cpu": max(cpu_s) / machine.seconds, "fail_over_s": time.monotonic() - killed, "partitions": len(led)}
 
 
+def catch_up(machine, _):
+    """Kills a follower under a producer that sends as fast as it can. Measures the time from the follower's next start
+    until it is in sync."""
+    with started(machine, 3, 1, settings={}) as cluster:
+        leader = cluster.node(cluster.nodes[0].leaders(TOPIC)[0])
+        follower = next(node for node in cluster.nodes if node is not leader)
+        words = ["--topic", TOPIC, "--bootstrap", leader.native, "--batch-bytes", "64KiB", "--in-flight", "64", "--seconds", "600"]
+        with subprocess.Popen([machine.binary, "bench", "produce", *words], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as load:
+            try:
+                time.sleep(1)
+                follower.kill()
+                time.sleep(OUTAGE_S)
+                follower.start()
+                begun, appended = time.monotonic(), leader.metric("ouzel_payload_bytes_total")
+                until(None, cluster.lack, CATCH_UP_S_MAX, nodes.LOOK_S)
+                seconds = time.monotonic() - begun
+                if load.poll() is not None:
+                    raise Missing("the producer has ended")
+                return {"seconds": seconds, "mb_per_s": (leader.metric("ouzel_payload_bytes_total") - appended) / seconds / 1e6}
+            finally:
+                load.kill()
+
+
 def produce_to_each(cluster, partitions):
     """Sends a record to the leader of each partition, until all are acknowledged."""
     left, deadline = set(partitions), time.monotonic() + FAIL_OVER_S_MAX
@@ -171,4 +197,5 @@ SAMPLES = {
     "one-node-stalls": partial(stalls, 1),
     "three-nodes-stalls": partial(stalls, 3),
     "three-nodes-partitions": many_partitions,
+    "three-nodes-catch-up": catch_up,
 }
