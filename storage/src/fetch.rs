@@ -86,13 +86,14 @@ impl<'a> Reader<'a> {
         let (id, segment) = (plan.segment, core.open_segment(plan.segment).await.ok()?);
         let content = Content { partition: id.partition, cuts: plan.cuts, base: id.base, generation: id.generation };
         let start = segment.index.borrow().floor_by_offset(plan.wanted.from).map_or(0, |slot| slot.position);
-        core.reads.note_fetch(content, start, plan.log_bytes.saturating_sub(start), core.shard.now());
         Some(Self { core, plan, segment, content, start })
     }
 
     /// Returns the wanted batches, or `None` if the cache cannot have the first one.
     async fn collect(&self) -> Option<Vec<Bytes>> {
         let (reads, wanted) = (&self.core.reads, &self.plan.wanted);
+        let behind_bytes = self.plan.log_bytes.saturating_sub(self.start);
+        reads.note_fetch(self.content, self.start, behind_bytes, self.core.shard.now());
         let before = reads.find(self.content, self.start.saturating_sub(1));
         if matches!(before, Found::Ready(_)) {
             self.read_ahead(self.start..self.start + AHEAD_BYTES, EXTENT_BYTES_MAX);

@@ -127,10 +127,12 @@ impl ReadCache {
         self.state.borrow_mut().scans.note_awaited((content, end));
     }
 
-    /// Notes that a consumer has passed the extent that ends at `end`. A scan leaves no extents behind.
+    /// Notes that a consumer has passed the extent that ends at `end`. A scan leaves only protected ones behind.
     pub(crate) fn note_passed(&self, content: Content, end: u64, cache_bytes: usize) {
         let mut state = self.state.borrow_mut();
-        if let Some(behind) = state.scans.pass((content, end), cache_bytes as u64) {
+        if let Some(behind) = state.scans.pass((content, end), cache_bytes as u64)
+            && state.extents.get(&behind).is_some_and(|extent| !extent.is_protected)
+        {
             state.take(behind);
         }
     }

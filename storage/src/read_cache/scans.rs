@@ -10,18 +10,19 @@ use ouzel_runtime::Instant;
 
 use super::Key;
 
-/// Time without a fetch from the disk after which all readers are forgotten.
+/// Time without a fetch after which the readers of a partition are forgotten. It may take up to twice as long.
 const IDLE: Duration = Duration::from_secs(10);
 
-/// The first reader of a partition.
+/// The readers of one partition.
 struct Front {
-    /// The bytes between the reader and the end of the log, at its first fetch.
+    /// The bytes behind the first fetch. The value stays, because the end of a scan is not worth keeping either.
     behind_bytes: u64,
     /// The last extent that was served to its end.
     passed: Option<Key>,
     /// The last extent that a fetch has waited for.
     awaited: Option<Key>,
     is_followed: bool,
+    fetched_at: Instant,
 }
 
 #[derive(Default)]
@@ -29,19 +30,22 @@ pub(super) struct Scans {
     fronts: BTreeMap<PartitionId, Front>,
     /// The sum of all fronts, because one consumer usually reads many partitions.
     behind_bytes: u64,
-    fetched_at: Option<Instant>,
+    swept_at: Option<Instant>,
 }
 
 impl Scans {
     /// Notes a fetch that begins at a position, `behind_bytes` before the end of its log.
     pub(super) fn note_fetch(&mut self, from: Key, behind_bytes: u64, now: Instant) {
-        if self.fetched_at.replace(now).is_some_and(|last| now > last + IDLE) {
-            (self.fronts, self.behind_bytes) = (BTreeMap::new(), 0);
+        if self.swept_at.is_none_or(|at| now > at + IDLE) {
+            self.fronts.retain(|_, front| now <= front.fetched_at + IDLE);
+            self.behind_bytes = self.fronts.values().map(|front| front.behind_bytes).sum();
+            self.swept_at = Some(now);
         }
         let front = self.fronts.entry(from.0.partition).or_insert_with(|| {
             self.behind_bytes += behind_bytes;
-            Front { behind_bytes, passed: None, awaited: None, is_followed: false }
+            Front { behind_bytes, passed: None, awaited: None, is_followed: false, fetched_at: now }
         });
+        front.fetched_at = now;
         front.is_followed |= front.passed.is_some_and(|passed| from < passed);
     }
 
@@ -60,6 +64,7 @@ impl Scans {
         front.passed.replace(extent).filter(|before| is_scan && *before < extent)
     }
 
+    /// Forgets the readers of a partition.
     pub(super) fn forget(&mut self, partition: PartitionId) {
         self.behind_bytes -= self.fronts.remove(&partition).map_or(0, |front| front.behind_bytes);
     }

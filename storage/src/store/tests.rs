@@ -121,6 +121,12 @@ fn a_single_consumer_fills_the_cache_only_if_its_records_fit() {
         store.0.shard.sleep(Duration::from_secs(11)).await;
         consume(store, 280..400).await;
         assert!(store.0.reads.bytes() > 10 * MIB, "{}", store.0.reads.bytes());
+        consume(store, 280..330).await;
+        store.0.shard.sleep(Duration::from_secs(11)).await;
+        consume(store, 0..400).await;
+        let read = store.stats().read_bytes;
+        consume(store, 290..320).await;
+        assert_eq!(store.stats().read_bytes, read, "a scan leaves the extents that two consumers have used");
     });
 }
 
