@@ -5,10 +5,10 @@
 //! meanwhile. If the leader's window has moved past the snapshot by then, a smaller round follows.
 //!
 //! On a busy shard, a request for records takes as long as a commit of the producers. A response must therefore be
-//! larger than such a commit, or the follower never gains. But it holds up the link and the disk, so it is only as large
-//! as the load demands, and as the follower receives in [`COPY_TIME`].
+//! larger than such a commit, or the follower never gains. But a large response holds up the link and the disk. So the
+//! leader sends only as much as its load demands, and the follower asks only for as much as arrives in [`COPY_TIME`].
 
-use std::cell::{Cell, LazyCell};
+use std::cell::LazyCell;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ use crate::shard::state::ShardState;
 const COPY_BYTES_MIN: usize = 1024 * 1024;
 /// Bytes that are copied for each byte that producers append meanwhile.
 const COPY_GAIN: u64 = 4;
-/// A follower asks for smaller responses if one takes longer than this.
+/// Time that a response should take beyond the shortest one.
 const COPY_TIME: Duration = Duration::from_millis(100);
 /// Partitions in one request for records, and log starts in one commit.
 const PARTITION_COUNT_MAX: usize = 256;
@@ -42,13 +42,10 @@ struct Records {
     state: Rc<ShardState>,
     set: SetId,
     copy_bytes_max: usize,
-    /// The limit of the next request for records.
-    copy_bytes: Cell<usize>,
 }
 
 pub(super) fn machine(member: &Member, set: SetId) -> Rc<dyn Machine> {
-    let (state, copy_bytes) = (Rc::clone(&member.state), Cell::new(COPY_BYTES_MIN));
-    Rc::new(Records { state, set, copy_bytes_max: copy_bytes_max(member), copy_bytes })
+    Rc::new(Records { state: Rc::clone(&member.state), set, copy_bytes_max: copy_bytes_max(member) })
 }
 
 fn copy_bytes_max(member: &Member) -> usize {
@@ -122,6 +119,7 @@ impl Records {
     /// Copies records until each partition reaches the end of its extent.
     async fn copy(&self, leader: &Link, extents: &[Extent]) -> Result<(), ApplyError> {
         let (shard, store, mut asked) = (&self.state.shard, &self.state.store, Vec::new());
+        let (mut bytes_max, mut shortest) = (COPY_BYTES_MIN, Duration::MAX);
         loop {
             let own = extents
                 .iter()
@@ -134,10 +132,11 @@ impl Records {
                 return Err(ApplyError::Leader("its response had nothing new".to_owned()));
             }
             let (mut request, begun) = (Vec::new(), shard.now());
-            CopyRequest { bytes_max: self.copy_bytes.get(), partitions }.encode(&mut request);
+            CopyRequest { bytes_max, partitions }.encode(&mut request);
             let response = leader.call(Call::Copy, request).await.map_err(|(_, text)| ApplyError::Leader(text))?;
-            let fitting = response.len() as u128 * COPY_TIME.as_micros() / (shard.now() - begun).as_micros().max(1);
-            self.copy_bytes.set(fitting.clamp(COPY_BYTES_MIN as u128, self.copy_bytes_max as u128) as usize);
+            let took = shard.now() - begun;
+            shortest = shortest.min(took);
+            bytes_max = fitting_bytes(response.len(), took, shortest).clamp(COPY_BYTES_MIN, self.copy_bytes_max);
             for row in rows(&response) {
                 unless_deleted(match row? {
                     (id, Row::LogStart(end)) => store.fill(id, end).await,
@@ -146,6 +145,12 @@ impl Records {
             }
         }
     }
+}
+
+/// Returns the size of a response that would take [`COPY_TIME`] longer than the shortest, if `bytes` have taken `took`.
+fn fitting_bytes(bytes: usize, took: Duration, shortest: Duration) -> usize {
+    let fitting = bytes as u128 * (shortest + COPY_TIME).as_micros() / took.as_micros().max(1);
+    usize::try_from(fitting).unwrap_or(usize::MAX)
 }
 
 fn unless_deleted(outcome: Result<(), StorageError>) -> Result<(), StorageError> {
@@ -202,4 +207,18 @@ async fn read(store: &Store, extent: Extent, bytes_max: usize, out: &mut Vec<u8>
         write_log_start(id, end, out);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn responses_grow_behind_slow_commits_but_not_on_a_slow_link() {
+        let settled = |took: fn(usize) -> Duration| {
+            (0..10).fold(COPY_BYTES_MIN, |bytes, _| fitting_bytes(bytes, took(bytes), took(COPY_BYTES_MIN)))
+        };
+        assert!(settled(|_| Duration::from_millis(150)) > 16 * COPY_BYTES_MIN);
+        assert!(settled(|bytes| Duration::from_nanos(100 * bytes as u64)) < 2 * COPY_BYTES_MIN);
+    }
 }
