@@ -10,11 +10,11 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use strum::VariantArray;
 
-use super::admin;
 use super::clients::Load;
 use super::ledger::Kind;
 use super::nemesis::{self, Fault};
 use super::nodes::{Cluster, NODE_COUNT};
+use super::{KEPT_SEEDS, admin};
 
 const KIB: usize = 1024;
 const KINDS: [Kind; 6] = [Kind::Plain, Kind::Trimmed, Kind::Retained, Kind::Compacted, Kind::Single, Kind::Recreated];
@@ -63,7 +63,8 @@ fn draw_store(seed: u64, rng: &mut SmallRng) -> StoreConfig {
         syncs_apart_max: rng.random_range(0..4),
         seal_after_ms: rng.random_range(1..=100),
         commits_in_flight: Some(if dirty_bytes_max > 256 * KIB { 3 } else { 1 }),
-        run_bytes_min: [0, usize::MAX][seed as usize % 2],
+        // The kept seeds found their faults without runs.
+        run_bytes_min: if seed.is_multiple_of(2) && !KEPT_SEEDS.contains(&seed) { 0 } else { usize::MAX },
         ..StoreConfig::default()
     }
 }
