@@ -3,6 +3,7 @@ started again.
 """
 import base64
 import os
+import re
 import random
 import select
 import shutil
@@ -153,6 +154,13 @@ class Ouzel(Broker):
         if done.returncode:
             raise RuntimeError(f"ouzel {' '.join(map(str, words))} ended with {done.returncode}: {done.stderr.strip()}")
         return done.stdout
+
+    def metric(self, name):
+        """Returns a metric of the only shard."""
+        found = re.search(rf'^{name}\{{shard="0"\}} (.+)$', self.get("/metrics")[1], re.MULTILINE)
+        if not found:
+            raise RuntimeError(f"there is no metric {name}")
+        return float(found[1])
 
     def get(self, path, within_s=30):
         """Requests a path from the admin port. Returns the status and the body of the response."""

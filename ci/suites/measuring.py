@@ -7,7 +7,6 @@ import contextlib
 import glob
 import json
 import os
-import re
 import shutil
 import signal
 import subprocess
@@ -266,13 +265,6 @@ class Serve(brokers.Ouzel):
     def partition(self, topic):
         """Returns bytes, segments and offsets of partition 0 of a topic."""
         return json.loads(self.get(f"/api/v1/topics/{topic}")[1])["partitions"][0]
-
-    def metric(self, name):
-        """Returns a metric of the only shard."""
-        found = re.search(rf'^{name}\{{shard="0"\}} (.+)$', self.get("/metrics")[1], re.MULTILINE)
-        if not found:
-            raise Missing(f"there is no metric {name}")
-        return float(found[1])
 
     def reset_memory_max(self):
         """Resets VmHWM to the resident memory of now."""

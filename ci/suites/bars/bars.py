@@ -283,9 +283,11 @@ def judge_cluster_partitions(rounds):
 
 
 def judge_cluster_catch_up(rounds):
-    seconds, rate = (median(rounds, lambda s, at=at: s["three-nodes-catch-up"][at]) for at in ("seconds", "mb_per_s"))
+    """The producer must keep a quarter of the rate that it had during the outage."""
+    seconds, missed, rate = (median(rounds, lambda s, at=at: s["three-nodes-catch-up"][at]) for at in ("seconds", "missed_mb", "mb_per_s"))
     took = f"in sync after {seconds:.1f} s" if seconds < cluster.CATCH_UP_S_MAX else f"not in sync after {seconds:.0f} s"
-    return verdict(seconds <= 4 * cluster.OUTAGE_S, f"{took}, for {cluster.OUTAGE_S} s away, beside a producer at {rate:.0f} MB/s")
+    is_met = seconds <= 4 * cluster.OUTAGE_S and rate >= missed / cluster.OUTAGE_S / 4
+    return verdict(is_met, f"{took}; it missed {missed:.0f} MB in {cluster.OUTAGE_S} s, and the producer then sent {rate:.0f} MB/s")
 
 
 # These bars run only if --only names them, or with --before, without which they have no verdict.

@@ -1,5 +1,5 @@
 """The samples that compare three nodes with one. Each node has one shard. Nodes and generator share all cores, so the
-rates are far below saturation. ci/cluster --bars measures the gaps of a fail-over under load."""
+rates of comparisons are far below saturation. ci/cluster --bars measures the gaps of a fail-over under load."""
 
 import collections
 import contextlib
@@ -14,7 +14,6 @@ from suites import command, nodes, vdisk, wire
 from suites.bars.slices import Probe
 from suites.bars.stage import on
 from suites.measuring import Missing, kernel_workers
-from suites.results import until
 
 TOPIC = "load"
 # 1,000 requests a second with acks=all.
@@ -26,7 +25,9 @@ WARM_UP_RECORDS = 3 * 64 * 1024
 STALL_MS, STALL_SHARE = 20, 0.02
 MANY = 10_000
 FAIL_OVER_S_MAX = 30
-OUTAGE_S, CATCH_UP_S_MAX = 2, 20
+OUTAGE_S, CATCH_UP_S_MAX = 3, 20
+# A round of copies that takes longer than this puts the follower out of sync.
+STEADY_S = 3
 
 
 @contextlib.contextmanager
@@ -145,25 +146,43 @@ def many_partitions(machine, _):
 
 def catch_up(machine, _):
     """Kills a follower under a producer that sends as fast as it can. Measures the time from the follower's next start
-    until it is in sync."""
+    until it is in sync, and copies no more."""
     with started(machine, 3, 1, settings={}) as cluster:
         leader = cluster.node(cluster.nodes[0].leaders(TOPIC)[0])
         follower = next(node for node in cluster.nodes if node is not leader)
+        appended_mb = lambda: leader.metric("ouzel_payload_bytes_total") / 1e6
         words = ["--topic", TOPIC, "--bootstrap", leader.native, "--batch-bytes", "64KiB", "--in-flight", "64", "--seconds", "600"]
         with subprocess.Popen([machine.binary, "bench", "produce", *words], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as load:
             try:
                 time.sleep(1)
                 follower.kill()
+                before = appended_mb()
                 time.sleep(OUTAGE_S)
+                begun, missed_mb = time.monotonic(), appended_mb() - before
                 follower.start()
-                begun, appended = time.monotonic(), leader.metric("ouzel_payload_bytes_total")
-                until(None, cluster.lack, CATCH_UP_S_MAX, nodes.LOOK_S)
-                seconds = time.monotonic() - begun
+                seconds = last_copy(cluster, follower, begun) - begun
                 if load.poll() is not None:
                     raise Missing("the producer has ended")
-                return {"seconds": seconds, "mb_per_s": (leader.metric("ouzel_payload_bytes_total") - appended) / seconds / 1e6}
+                rate = (appended_mb() - before - missed_mb) / (time.monotonic() - begun)
+                return {"seconds": seconds, "missed_mb": missed_mb, "mb_per_s": rate}
             finally:
                 load.kill()
+
+
+def last_copy(cluster, follower, begun):
+    """Returns the last time at which the follower was behind or ended a round of copies. Gives up after a while."""
+    def copies():
+        with open(follower.log) as log:
+            return log.read().count("a replica has copied the state of its leader")
+
+    first = seen = copies()
+    last = time.monotonic()
+    while time.monotonic() < last + STEADY_S and last < begun + CATCH_UP_S_MAX:
+        time.sleep(nodes.LOOK_S)
+        before, seen = seen, copies()
+        if seen == first or seen > before or cluster.lack():
+            last = time.monotonic()
+    return last
 
 
 def produce_to_each(cluster, partitions):
