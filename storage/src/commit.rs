@@ -2,13 +2,15 @@
 //! shard.
 //!
 //! Each commit is one aligned write. Usually all its entries wait for the disk, and earlier commits are durable. The
-//! write then syncs itself. Otherwise an fdatasync follows: at once if a producer waits for the disk. Commits that hold
-//! only `written` batches share an fdatasync, which ends within their flush interval if the disk is fast enough
-//! (`Pace`). An fdatasync covers a commit only if it was issued after the commit's write had completed (rule J2). A
-//! failed write or fdatasync poisons the log.
+//! write then syncs itself, unless that is slow (`sync_way.rs`). Otherwise an fdatasync follows: at once if a producer
+//! waits for the disk. Commits that hold only `written` batches share an fdatasync, which ends within their flush
+//! interval if the disk is fast enough (`Pace`). An fdatasync covers a commit only if it was issued after the commit's
+//! write had completed (rule J2). A failed write or fdatasync poisons the log.
 //!
 //! On a disk that serves writes in parallel (`overlap.rs`), further tasks write commits while the loop's own synced
 //! write is in flight. Their writes sync themselves too. Commits take effect in their order, whichever ends first.
+
+mod sync_way;
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -25,6 +27,7 @@ use crate::format::commit::EntryKind;
 use crate::journal::{Effect, JournalFile, LOOK_AHEAD};
 use crate::mutation::{self, Mutation};
 use crate::room::Entries;
+use sync_way::SyncWay;
 
 /// Time after a commit for which entries that nobody waits for stay in the queue.
 const LINGER: Duration = Duration::from_millis(50);
@@ -71,6 +74,9 @@ struct Unsynced {
     /// Time by which the fdatasync of all of them must have ended.
     sync_by: Option<Instant>,
     pace: Pace,
+    way: SyncWay,
+    /// The time of the write, if `way` has decided about this commit.
+    timed_from: Option<Instant>,
     sequence: u64,
     file: Option<JournalFile>,
 }
@@ -218,7 +224,11 @@ async fn commit(
     let begun = core.shard.now();
     let built = core.journal.build_commit(&core.config, &mut image, &mut unsynced.effects, begun, core.shard.wall_ms());
     image.set_len(built.bytes);
-    let (is_synced, issued) = (writer == Writer::Overlap || unsynced.may_sync_with_write(), core.shard.now());
+    let (mut is_synced, issued) = (writer == Writer::Overlap || unsynced.may_sync_with_write(), core.shard.now());
+    // Commits can overlap only if they sync themselves.
+    if is_synced && writer == Writer::Loop && !flight.is_open.get() {
+        (is_synced, unsynced.timed_from) = (unsynced.way.is_self_synced(), Some(issued));
+    }
     flight.built.set(built.sequence);
     flight.is_open.set(flight.is_open.get() && is_synced);
     if flight.is_open.get() && core.journal.has_urgent() {
@@ -308,6 +318,9 @@ fn note_synced(core: &Rc<Core>, unsynced: &mut Unsynced, issued: Instant) {
     let ended = core.shard.now();
     core.meter.journal_sync.time(issued, ended);
     unsynced.pace.note_sync(ended - issued);
+    if let Some(written) = unsynced.timed_from.take() {
+        unsynced.way.note(ended - written);
+    }
     core.meter.count(|stats| stats.fdatasyncs += 1);
     let sequence = std::mem::take(&mut unsynced.sequence);
     (unsynced.sync_by, unsynced.file) = (None, None);

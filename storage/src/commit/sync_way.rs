@@ -1,0 +1,76 @@
+//! Chooses how a commit becomes durable: by a write that syncs itself, or by a write and an fdatasync. Pure.
+//!
+//! The first way is usually faster. But a kernel worker completes it, on the core that got the disk's interrupt. If a
+//! busy thread runs there, the worker waits for milliseconds. That changes with the load, so the commit loop keeps
+//! timing both ways (docs/decisions/0005-one-commit-in-flight.md).
+
+use std::time::Duration;
+
+/// Commits that are timed together.
+const WINDOW: usize = 32;
+/// Windows between two trials of the fdatasync. Such a trial costs little.
+const WINDOWS_SELF_SYNCED: u32 = 8;
+/// Windows between two trials of the write that syncs itself. They are less than 1 % of the commits.
+const WINDOWS_APART: u32 = 128;
+
+#[derive(Debug, Default)]
+pub(super) struct SyncWay {
+    /// Set if the fdatasync has won the last trial.
+    is_apart: bool,
+    /// Durations in the present window.
+    window: Vec<Duration>,
+    /// Windows since the last trial, and the upper quartile of the last one.
+    windows: u32,
+    usual: Duration,
+}
+
+impl SyncWay {
+    /// Returns whether the write of the next commit should sync itself.
+    pub(super) fn is_self_synced(&self) -> bool {
+        self.is_apart == self.is_trial()
+    }
+
+    /// Notes the time from the write of a commit until it was durable.
+    pub(super) fn note(&mut self, took: Duration) {
+        self.window.push(took);
+        if self.window.len() < WINDOW {
+            return;
+        }
+        self.window.sort_unstable();
+        let quartile = self.window[WINDOW * 3 / 4];
+        self.window.clear();
+        if self.is_trial() {
+            let (self_synced, apart) = if self.is_apart { (quartile, self.usual) } else { (self.usual, quartile) };
+            // The margin is larger than the usual noise.
+            (self.is_apart, self.windows) = (self_synced > apart + apart / 2, 0);
+        } else {
+            (self.usual, self.windows) = (quartile, self.windows + 1);
+        }
+    }
+
+    fn is_trial(&self) -> bool {
+        self.windows == if self.is_apart { WINDOWS_APART } else { WINDOWS_SELF_SYNCED }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn writes_stop_syncing_themselves_only_while_that_is_slow() {
+        let mut way = SyncWay::default();
+        let mut self_synced_of_10_000 = |self_synced_us| {
+            let commit = |_: &usize| {
+                let is_self_synced = way.is_self_synced();
+                way.note(Duration::from_micros(if is_self_synced { self_synced_us } else { 400 }));
+                is_self_synced
+            };
+            (0..10_000).filter(commit).count()
+        };
+        assert!(self_synced_of_10_000(300) > 8_500);
+        assert!(self_synced_of_10_000(3_000) < 400);
+        assert!(self_synced_of_10_000(3_000) < 100);
+        assert!(self_synced_of_10_000(300) > 5_000);
+    }
+}
