@@ -20,8 +20,9 @@ use crate::cluster_client::Connect;
 use crate::limits;
 
 const MIB: u64 = 1024 * 1024;
-/// Size of one receive buffer.
-pub(crate) const RECV_BUFFER_BYTES: u32 = 64 * 1024;
+/// Size of one receive buffer. Larger buffers take the queued requests of a busy connection with fewer system calls.
+pub(crate) const RECV_BUFFER_BYTES_MIN: u32 = 64 * 1024;
+const RECV_BUFFER_BYTES_MAX: u32 = 256 * 1024;
 const RECV_BUFFERS_MIN: usize = 8;
 /// Segments that a shard may always keep open, even if there are few file descriptors.
 const SEGMENTS_OPEN_MIN: usize = 16;
@@ -404,8 +405,14 @@ impl BrokerConfig {
     /// Returns the number of receive buffers of a shard. They take a thirty-second of its memory, within the limits
     /// above.
     pub(crate) fn recv_buffer_count(&self) -> u16 {
-        let buffers = self.shard_bytes() / 32 / RECV_BUFFER_BYTES as usize;
+        let buffers = self.shard_bytes() / 32 / self.recv_buffer_bytes() as usize;
         u16::try_from(buffers.clamp(RECV_BUFFERS_MIN, RECV_BUFFERS_MAX)).expect("at most the constant above")
+    }
+
+    /// Returns the size of a receive buffer. It grows only while a shard keeps half of the largest number.
+    pub(crate) fn recv_buffer_bytes(&self) -> u32 {
+        let bytes = self.shard_bytes() / 32 / (RECV_BUFFERS_MAX / 2);
+        1 << bytes.clamp(RECV_BUFFER_BYTES_MIN as usize, RECV_BUFFER_BYTES_MAX as usize).ilog2()
     }
 
     fn shard_bytes(&self) -> usize {

@@ -24,7 +24,7 @@ use ouzel_runtime::{ExecutorKind, RunConfig, Signals, block_on_thread, probe};
 use ouzel_storage::RecoveryProgress;
 
 use crate::admin::AdminServer;
-use crate::config::{BrokerConfig, RECV_BUFFER_BYTES};
+use crate::config::BrokerConfig;
 use crate::data_dir::DataDir;
 use crate::error::{StartError, StopError};
 use crate::listeners::{self, Addresses, Bound};
@@ -141,7 +141,7 @@ fn spawn_shards(
             spin_us: config.spin_us,
             executor: config.executor,
             recv_buffer_count: config.recv_buffer_count(),
-            recv_buffer_bytes: RECV_BUFFER_BYTES,
+            recv_buffer_bytes: config.recv_buffer_bytes(),
             ..RunConfig::default()
         };
         let (up, ups) = mpsc::channel();

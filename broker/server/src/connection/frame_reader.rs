@@ -12,13 +12,13 @@ use ouzel_protocol::kafka::FRAME_LENGTH_BYTES;
 use ouzel_protocol::native::{FRAME_HEADER_BYTES, FrameHeader};
 use ouzel_runtime::{PoolBuf, Shard, Socket, counting};
 
-use crate::config::RECV_BUFFER_BYTES;
+use crate::config::RECV_BUFFER_BYTES_MIN;
 use crate::connection::watch::{Receiving, Watch};
 use crate::fault::Fault;
 
 /// Smallest frame that is received past the buffers of the ring. That takes two receives for each frame, while one
 /// receive into a buffer brings several smaller frames.
-const LARGE_BYTES_MIN: usize = RECV_BUFFER_BYTES as usize / 2;
+const LARGE_BYTES_MIN: usize = RECV_BUFFER_BYTES_MIN as usize / 2;
 
 /// Reads the frames of one connection in order.
 pub(crate) struct FrameReader {
