@@ -48,9 +48,9 @@ fn the_oldest_segments_are_deleted_beyond_the_size_limit_of_the_topic() {
     for _ in 0..12 {
         client.produced(topic, 0, &[&value]);
     }
-    let (start_offset, end, bytes) = until(&mut client, "orders", |start, _, _| start == 6);
+    // The log start moves first, and the segments leave after it.
+    let (start_offset, end, _) = until(&mut client, "orders", |_, _, bytes| bytes < 7 * RECORD_BYTES as u64);
     assert_eq!((start_offset, end), (6, 12), "three segments are the fewest that hold 2 MiB");
-    assert!(bytes < 7 * RECORD_BYTES as u64, "{bytes} bytes");
     assert_eq!(error_at(&mut client, topic, 5), ErrorCode::OffsetOutOfRange);
     assert_eq!(client.read_all(topic, 0, 6).len(), 6);
     broker.stop().expect("a clean stop");
