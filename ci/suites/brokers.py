@@ -3,8 +3,8 @@ started again.
 """
 import base64
 import os
-import re
 import random
+import re
 import select
 import shutil
 import socket
