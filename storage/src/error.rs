@@ -78,7 +78,7 @@ impl StorageError {
 
     /// Returns whether an operation found no space and changed nothing. It may be retried once there is space. A log
     /// that was poisoned for want of space is not such a case, because only a restart helps.
-    pub(crate) fn is_disk_full(&self) -> bool {
+    pub fn is_disk_full(&self) -> bool {
         match self {
             Self::Io { source, .. } => source.kind() == std::io::ErrorKind::StorageFull,
             _ => false,

@@ -21,7 +21,7 @@ use ouzel_broker_core::replica::mutation::{self, Rule};
 use events::Counts;
 
 /// Seeds that have found a bug. They run first. A change of the code or of the scenario can change their schedules.
-const KEPT_SEEDS: &[u64] = &[2, 16, 54, 58, 67, 216, 218, 537, 1810];
+const KEPT_SEEDS: &[u64] = &[2, 16, 54, 58, 67, 216, 218, 537, 1810, 403_085_980_509];
 /// The seed of `--catch-up` and of `--deadlines` that every run plays.
 const SCENARIO_SEED: u64 = 1;
 /// The rules that the broker keeps outside of the state machine of a replica.

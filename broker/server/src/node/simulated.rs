@@ -1,7 +1,7 @@
 //! A node in a simulated world: the seam for `tools/sim`. It has the production shards, and their order of a start and
 //! a stop. It has no lock on the data directory, no probe of the host, and no admin server.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ use ouzel_runtime::sync::{Event, oneshot};
 use ouzel_storage::{Store, StoreConfig};
 
 use crate::config::BrokerConfig;
+use crate::error::StartError;
 use crate::listeners;
 use crate::node::{life, steps};
 use crate::partitions::owner;
@@ -21,12 +22,15 @@ use crate::setup::ShardSetup;
 use crate::shard::metadata_changes::propose;
 use crate::shard::state::ShardState;
 
-/// One start of a node. A failed start, a failed stop and a shard that ends by itself are panics.
+/// One start of a node. A failed start, a failed stop and a shard that ends by itself are panics, except for
+/// [`Self::allow_full_disk`].
 #[derive(Default)]
 pub struct SimulatedNode {
     shards: RefCell<Vec<Weak<ShardState>>>,
     serving: Event,
     stopping: Event,
+    is_full_disk_allowed: Cell<bool>,
+    has_failed: Cell<bool>,
 }
 
 /// A shard that runs. Drop it before the world runs on.
@@ -55,7 +59,11 @@ impl SimulatedNode {
         world.start(machine, u16::MAX, |shard| async move {
             shard.fs().create_dir_all(&data_dir).await.expect("the data directory can be created");
             if let Err(error) = steps::bring_up(&shards, listeners, &Arc::new(addresses), Arc::default()).await {
-                panic!("a start has failed: {error}");
+                let is_disk_full = matches!(&error, StartError::Storage(error) if error.is_disk_full());
+                assert!(is_disk_full && main.is_full_disk_allowed.get(), "a start has failed: {error}");
+                tracing::info!(%error, "a start has found the disk full");
+                main.has_failed.set(true);
+                return main.stopping.set();
             }
             main.serving.set();
             main.stopping.wait().await;
@@ -64,7 +72,17 @@ impl SimulatedNode {
         node
     }
 
-    /// Returns whether the start has ended.
+    /// Lets the start fail on a full disk. The node then ends, as its process would.
+    pub fn allow_full_disk(&self) {
+        self.is_full_disk_allowed.set(true);
+    }
+
+    /// Returns whether the start has found the disk full.
+    pub fn has_failed(&self) -> bool {
+        self.has_failed.get()
+    }
+
+    /// Returns whether the start has succeeded.
     pub fn has_started(&self) -> bool {
         self.serving.is_set()
     }

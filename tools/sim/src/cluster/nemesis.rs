@@ -86,6 +86,9 @@ pub(super) fn heal(cluster: &mut Cluster, rng: &mut SmallRng) {
 /// Starts a node unless it runs, sometimes with another number of shards.
 pub(super) fn restart(cluster: &mut Cluster, rng: &mut SmallRng, node: usize) {
     if !cluster.world.is_running(cluster.machines[node]) {
+        if cluster.nodes.of(node).has_started() {
+            cluster.reserves[node] = cluster.shards[node];
+        }
         if rng.random_ratio(1, 3) {
             cluster.shards[node] = rng.random_range(1..=2);
         }

@@ -52,6 +52,8 @@ pub(super) struct Cluster {
     pub(super) shards: [u16; NODE_COUNT],
     /// Whether the next start has `--accept-loss`.
     pub(super) accepts_loss: bool,
+    /// The shards of each node that surely have a reserve for the full disk.
+    pub(super) reserves: [u16; NODE_COUNT],
     store: StoreConfig,
     is_founded: bool,
 }
@@ -74,6 +76,7 @@ impl Cluster {
             clients,
             shards,
             accepts_loss: false,
+            reserves: [0; NODE_COUNT],
             store,
             is_founded: false,
         };
@@ -103,8 +106,13 @@ impl Cluster {
         config.cluster.peer = Some(SocketAddr::new(native.ip(), PEER_PORT));
         config.topic_defaults.retention_check_ms = 200;
         tracing::info!(node, shards, "start");
-        self.nodes.0.borrow_mut()[node] =
-            SimulatedNode::start(&mut self.world, self.machines[node], &config, &self.store);
+        let process = SimulatedNode::start(&mut self.world, self.machines[node], &config, &self.store);
+        // Only a shard without a reserve may fail to start on a full disk (docs/decisions/0009).
+        self.reserves[node] = if config.accept_loss { 0 } else { self.reserves[node].min(shards) };
+        if self.reserves[node] < shards {
+            process.allow_full_disk();
+        }
+        self.nodes.0.borrow_mut()[node] = process;
     }
 
     /// Adds the counters of a node's stores to the events. Call it once, before the node ends.
@@ -115,13 +123,18 @@ impl Cluster {
         }
     }
 
-    /// Runs until `flaw` finds nothing.
+    /// Runs until `flaw` finds nothing. Repeats failed starts meanwhile, as systemd would.
     pub(super) fn expect(&mut self, flaw: impl Fn(&Self) -> Option<String>) {
         let deadline = self.world.now() + PATIENCE;
         while let Some(flaw) = flaw(self) {
             if self.world.now() > deadline {
                 self.nodes.shards().iter().for_each(SimulatedShard::log);
                 panic!("after {PATIENCE:?} without faults: {flaw}");
+            }
+            for node in 0..NODE_COUNT {
+                if self.nodes.of(node).has_failed() {
+                    self.start(node);
+                }
             }
             self.world.run_for(Duration::from_millis(25));
         }
