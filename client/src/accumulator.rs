@@ -4,13 +4,14 @@
 
 mod batch;
 mod identity;
+mod outcomes;
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 
 use ouzel_protocol::limits::BATCH_BYTES_MAX;
-use ouzel_protocol::{BatchBuilder, ErrorCode, LeaderEpoch, Offset, PartitionIndex};
+use ouzel_protocol::{BatchBuilder, PartitionIndex};
 
 pub(crate) use batch::{Batch, Dispatch, Sending};
 pub(crate) use identity::Identity;
@@ -433,134 +434,6 @@ impl Accumulator {
         }
     }
 
-    /// Takes back a batch with its result. The batch is settled, or waits for a retry.
-    pub(crate) fn returned(
-        &mut self,
-        sending: Sending,
-        result: Result<BatchAck, ClientError>,
-        now: Instant,
-        jitter: f64,
-    ) {
-        let Sending { key, mut batch, .. } = sending;
-        self.queue(key).away = None;
-        self.queue(key).state = QueueState::Idle;
-        let result = self.judge_sequence(key, &mut batch, result);
-        match result {
-            Err(error) if is_worth_a_retry(&error, &batch) && batch.attempts < self.config.retries => {
-                tracing::debug!(topic = %sending.topic, partition = %key.partition, %error, attempts = batch.attempts, "produce failed, trying again");
-                batch.attempts += 1;
-                self.status.obstacle = Some(error.clone());
-                batch.last_error = Some(error);
-                let at = now + self.backoff.delay(batch.attempts, jitter);
-                if batch.deadline <= at {
-                    let error = self.delivery_timeout(key, &batch);
-                    self.give_up(key, batch, error);
-                    self.ready_if_waiting(key);
-                } else {
-                    let queue = self.queue(key);
-                    queue.closed.push_front(batch);
-                    queue.state = QueueState::Backoff(at);
-                    self.retries.insert((at, key));
-                }
-            }
-            Err(error) => {
-                self.give_up(key, batch, error);
-                self.ready_if_waiting(key);
-            }
-            result => {
-                self.settle(batch, result);
-                self.ready_if_waiting(key);
-            }
-        }
-    }
-
-    /// Interprets an error code about the sequence of the batch.
-    fn judge_sequence(
-        &mut self,
-        key: QueueKey,
-        batch: &mut Batch,
-        result: Result<BatchAck, ClientError>,
-    ) -> Result<BatchAck, ClientError> {
-        let Some(code) = result.as_ref().err().and_then(ClientError::code).filter(|_| batch.stamp.is_some()) else {
-            return result;
-        };
-        match code {
-            // The batch is in the log, but so far back that the broker no longer knows its offset.
-            ErrorCode::DuplicateSequence => {
-                Ok(BatchAck { base_offset: Offset::MAX, leader_epoch: LeaderEpoch::NONE, durability: None })
-            }
-            // Only one batch is in flight, so all earlier ones were acknowledged. The broker has lost them or forgotten
-            // the producer. This batch is not in the log, or it would be a duplicate. It is sent again, as the first of
-            // a new epoch.
-            ErrorCode::OutOfOrderSequence | ErrorCode::UnknownProducerId => {
-                let queue = &self.topics[key.topic].queues[key.partition.0 as usize];
-                self.identities.leave(&queue.numbering);
-                batch.stamp = None;
-                result
-            }
-            // Another producer uses our id, so we need a new one.
-            ErrorCode::InvalidProducerEpoch | ErrorCode::ProducerFenced => {
-                self.identities.current = None;
-                result
-            }
-            _ => result,
-        }
-    }
-
-    /// Fails a batch for good. If it was ever sent, the sequence of its partition cannot continue.
-    fn give_up(&mut self, key: QueueKey, batch: Batch, error: ClientError) {
-        if batch.stamp.is_some() {
-            let queue = &self.topics[key.topic].queues[key.partition.0 as usize];
-            self.identities.leave(&queue.numbering);
-        }
-        self.settle(batch, Err(error));
-    }
-
-    /// Fails ready batches whose delivery timeout has passed.
-    fn give_up_overdue(&mut self, now: Instant) {
-        for key in std::mem::take(&mut self.ready) {
-            if self.head(key, now).is_some() {
-                self.ready.push_back(key);
-            }
-        }
-    }
-
-    /// Returns whether the caller must request a producer id now. The caller must then call `identified`,
-    /// `not_identified` or `identity_refused`.
-    pub(crate) fn asks_for_identity(&mut self) -> bool {
-        let asks = self.wants_identity() && !self.identities.asked;
-        self.identities.asked |= asks;
-        asks
-    }
-
-    /// Returns whether a batch still waits for a producer id.
-    pub(crate) fn wants_identity(&self) -> bool {
-        self.identities.is_missing() && !self.ready.is_empty()
-    }
-
-    /// Sets the producer id and epoch that a broker has assigned.
-    pub(crate) fn identified(&mut self, identity: Identity) {
-        self.identities.current = Some(identity);
-        self.identities.asked = false;
-    }
-
-    /// Ends the request for a producer id, because no batch waits for one.
-    pub(crate) fn not_identified(&mut self) {
-        self.identities.asked = false;
-    }
-
-    /// Fails all batches that wait for a producer id, because no broker will assign one.
-    pub(crate) fn identity_refused(&mut self, error: &ClientError) {
-        self.identities.asked = false;
-        for key in std::mem::take(&mut self.ready) {
-            while let Some(batch) = self.queue(key).closed.pop_front() {
-                self.give_up(key, batch, error.clone());
-            }
-            self.queue(key).state = QueueState::Idle;
-            self.close_if_due(key);
-        }
-    }
-
     fn ready_if_waiting(&mut self, key: QueueKey) {
         let queue = self.queue(key);
         if queue.closed.is_empty() {
@@ -661,13 +534,6 @@ impl TopicQueues {
         let count = topic.owners.len().max(self.queues.len());
         self.queues.resize_with(count, Queue::default);
     }
-}
-
-fn is_worth_a_retry(error: &ClientError, batch: &Batch) -> bool {
-    // A stamp that was removed is renewed by the next attempt.
-    let sequence_lost = batch.stamp.is_none()
-        && matches!(error.code(), Some(ErrorCode::OutOfOrderSequence | ErrorCode::UnknownProducerId));
-    error.is_retriable() || sequence_lost
 }
 
 #[cfg(test)]
