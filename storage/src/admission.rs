@@ -9,7 +9,16 @@ use std::task::{Poll, Waker};
 
 use crate::room::Entries;
 
+/// The order of service. Within a rank, the order is that of arrival.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Rank {
+    /// A committed batch of a replica set. Otherwise a node with busy producers would stop following its peers.
+    Replica,
+    Other,
+}
+
 struct Waiting {
+    rank: Rank,
     bytes: usize,
     granted: Rc<Cell<bool>>,
     waker: Option<Waker>,
@@ -139,6 +148,7 @@ impl Admission {
     /// Cancel-safe: a dropped wait gives up its place, and its permit if it was granted one.
     pub(crate) async fn reserve<E>(
         &self,
+        rank: Rank,
         bytes: usize,
         has_room: impl Fn(usize, usize) -> bool,
         refused: impl Fn() -> Option<E>,
@@ -151,7 +161,8 @@ impl Admission {
             return Ok(reservation);
         }
         let granted = Rc::new(Cell::new(false));
-        queue.waiting.borrow_mut().push_back(Waiting { bytes, granted: granted.clone(), waker: None });
+        let at = queue.waiting.borrow().partition_point(|waiting| waiting.rank <= rank);
+        queue.waiting.borrow_mut().insert(at, Waiting { rank, bytes, granted: granted.clone(), waker: None });
         let mut place = Place { queue, granted, bytes };
         std::future::poll_fn(|ctx| {
             if let Some(error) = refused() {
@@ -310,10 +321,10 @@ mod tests {
         let woken = Arc::new(Woken::default());
         let waker = Waker::from(woken.clone());
         let mut ctx = Context::from_waker(&waker);
-        let mut first = pin!(admission.reserve(10, has_room, never));
+        let mut first = pin!(admission.reserve(Rank::Other, 10, has_room, never));
         let Poll::Ready(Ok(first)) = first.as_mut().poll(&mut ctx) else { panic!("there is room") };
-        let mut second = Box::pin(admission.reserve(6, has_room, never));
-        let mut third = pin!(admission.reserve(6, has_room, never));
+        let mut second = Box::pin(admission.reserve(Rank::Other, 6, has_room, never));
+        let mut third = pin!(admission.reserve(Rank::Other, 6, has_room, never));
         assert!(second.as_mut().poll(&mut ctx).is_pending() && third.as_mut().poll(&mut ctx).is_pending());
         drop(first);
         assert_eq!(woken.0.load(Ordering::Relaxed), 1, "the first in the queue is woken");

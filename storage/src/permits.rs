@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use crate::admission::Reservation;
+use crate::admission::{Rank, Reservation};
 use crate::config::BLOCK;
 use crate::core::Core;
 use crate::error::StorageError;
@@ -17,7 +17,7 @@ impl Core {
     }
 
     /// See [`crate::Store::reserve`].
-    pub(crate) async fn reserve(self: &Rc<Self>, bytes: usize) -> Result<Reservation, StorageError> {
+    pub(crate) async fn reserve(self: &Rc<Self>, rank: Rank, bytes: usize) -> Result<Reservation, StorageError> {
         let limit = self.config.batch_bytes_max();
         if bytes > limit {
             return Err(StorageError::BatchTooLarge { bytes, limit });
@@ -29,15 +29,15 @@ impl Core {
             }
             has_room
         };
-        self.permits.batches.reserve(bytes, has_room, || self.check_appends().err()).await
+        self.permits.batches.reserve(rank, bytes, has_room, || self.check_appends().err()).await
     }
 
-    /// Does the same as [`Self::reserve`], but passes the waiting producers if there is room.
+    /// Does the same as [`Self::reserve`], but passes all waiting producers.
     pub(crate) async fn reserve_first(self: &Rc<Self>, bytes: usize) -> Result<Reservation, StorageError> {
         self.check_appends()?;
         match self.permits.batches.take(bytes, |reserved, bytes| self.has_room(reserved, bytes, Entries::one(bytes))) {
             Some(reservation) => Ok(reservation),
-            None => self.reserve(bytes).await,
+            None => self.reserve(Rank::Replica, bytes).await,
         }
     }
 
@@ -68,7 +68,7 @@ impl Core {
             has_room
         };
         let refusal = || self.life.check_running().err();
-        self.permits.changes.reserve(payload_bytes.max(1), has_room, refusal).await
+        self.permits.changes.reserve(Rank::Other, payload_bytes.max(1), has_room, refusal).await
     }
 
     /// Grants the permits that fit now.

@@ -12,7 +12,7 @@ use ouzel_protocol::{Incarnation, LeaderEpoch, Offset, PartitionId, ShardIndex};
 use ouzel_runtime::{Shard, SharedSlice, prefetch};
 
 use crate::ack::Appended;
-use crate::admission::Reservation;
+use crate::admission::{Rank, Reservation};
 use crate::append::{PartitionHandle, append};
 use crate::background::BackgroundTurn;
 use crate::checkpoint::write_checkpoint;
@@ -98,7 +98,7 @@ impl Store {
     /// [`StorageError::DiskFull`] (retriable), [`StorageError::BatchTooLarge`], the poison, or
     /// [`StorageError::Closing`].
     pub async fn reserve(&self, bytes: usize) -> Result<Reservation, StorageError> {
-        self.0.reserve(bytes).await
+        self.0.reserve(Rank::Other, bytes).await
     }
 
     /// Does the same as [`reserve`](Self::reserve), for several batches of `bytes` in all, but never waits. Returns

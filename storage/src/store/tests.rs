@@ -1,7 +1,9 @@
 //! Counts the disk work of a store: runs are written once, extents are read once, files are reused, commits overlap.
 
+use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use ouzel_protocol::Codec;
 use ouzel_protocol::batch::{batches, parse_header};
 use ouzel_protocol::records::{BatchBuilder, Dialect};
@@ -43,11 +45,18 @@ fn life<T>(disk: &SimDisk, start: u64, config: StoreConfig, work: impl AsyncFnOn
     result
 }
 
+/// Returns the next batch of the partition, with one value of `bytes` bytes.
+fn next_batch(store: &Store, bytes: usize) -> (BatchHeader, Vec<u8>) {
+    let (mut builder, base_offset) =
+        (BatchBuilder::new(Dialect::Kafka2, Codec::None, None), store.end_offset(ID).expect("open"));
+    builder.push(1, None, Some(&vec![base_offset.0 as u8; bytes]), &[]);
+    let batch = builder.build().expect("a batch").to_vec();
+    (BatchHeader { base_offset, leader_epoch: LeaderEpoch(1), ..parse_header(&batch).expect("own") }, batch)
+}
+
 async fn append(store: &Store, bytes: usize) -> Ack {
-    let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
-    builder.push(1, None, Some(&vec![store.end_offset(ID).expect("open").0 as u8; bytes]), &[]);
-    let batch = builder.build().expect("a batch");
-    let (header, room) = (parse_header(&batch).expect("own"), store.reserve(batch.len()).await.expect("room"));
+    let (header, batch) = next_batch(store, bytes);
+    let room = store.reserve(batch.len()).await.expect("room");
     store.append(room, ID, LeaderEpoch(1), &header, &batch).expect("appended").ack
 }
 
@@ -91,6 +100,38 @@ fn runs_are_written_once_and_readers_share_reads_that_a_scan_does_not_evict() {
         assert!(store.0.cache.live_bytes() <= config().cache_bytes_max);
         consume(store, 0..10).await;
         assert_eq!(store.stats().read_bytes, read_bytes);
+    });
+}
+
+#[test]
+fn records_that_a_follower_copies_are_written_once() {
+    let disk = SimDisk::new(1);
+    life(&disk, 1, config(), async |store| {
+        for _ in 0..100 {
+            let (header, batch) = next_batch(store, 100_000);
+            store.import(ID, &header, &batch).await.expect("imported");
+        }
+        store.0.shard.sleep(Duration::from_secs(1)).await;
+        let stats = store.stats();
+        assert!(stats.journal_bytes + stats.segment_bytes < 11_500_000, "{stats:?}");
+    });
+    life(&disk, 2, config(), async |store| consume(store, 0..100).await);
+}
+
+#[test]
+fn a_replica_gets_room_before_producers_that_have_waited_longer() {
+    life(&SimDisk::new(1), 1, config(), async |store| {
+        store.0.shard.sleep(Duration::from_secs(1)).await;
+        let (header, batch) = next_batch(store, 100_000);
+        let mut permits = Vec::new();
+        while let Some(permit) = store.reserve(batch.len()).now_or_never() {
+            permits.push(permit.expect("room"));
+        }
+        let mut producer = pin!(store.reserve(10 * batch.len()));
+        let mut replica = pin!(store.apply(ID, &header, &batch, None));
+        assert!(producer.as_mut().now_or_never().is_none() && replica.as_mut().now_or_never().is_none());
+        permits.truncate(permits.len() - 2);
+        assert!(matches!(replica.now_or_never(), Some(Ok(()))) && producer.now_or_never().is_none());
     });
 }
 
