@@ -411,7 +411,7 @@ fn answer(header: &FrameHeader, body: Bytes, shard: u16, state: &mut State) -> A
     })
 }
 
-fn control_frame<'a, M: Message<'a>>(header: &FrameHeader, version: i16, response: &M) -> Vec<u8> {
+pub(crate) fn control_frame<'a, M: Message<'a>>(header: &FrameHeader, version: i16, response: &M) -> Vec<u8> {
     response_frame(Api::Control, header.correlation, |out| {
         encode_response_header(M::API, version, 0, out);
         response.encode(version, out).unwrap();

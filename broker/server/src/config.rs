@@ -492,6 +492,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn receive_buffers_grow_with_the_memory_of_a_shard() {
+        for (mib, expected) in [(16, (8, 64)), (128, (64, 64)), (256, (64, 128)), (512, (64, 256)), (8192, (128, 256))]
+        {
+            let config = BrokerConfig { shards: 1, memory_bytes_max: mib << 20, ..BrokerConfig::new("d") };
+            assert_eq!((config.recv_buffer_count(), config.recv_buffer_bytes() / 1024), expected, "{mib} MiB");
+        }
+    }
+
+    #[test]
     fn only_a_plain_http_url_names_a_schema_registry() {
         let check = |url: &str| BrokerConfig { schema_registry: Some(url.into()), ..BrokerConfig::new("d") }.check();
         assert!(check("http://[::1]:8081/apis/ccompat/v7/").is_ok());

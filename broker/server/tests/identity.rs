@@ -71,6 +71,19 @@ fn a_renamed_directory_keeps_its_id_and_a_copied_or_emptied_one_gets_a_new_id() 
 }
 
 #[test]
+fn a_copy_keeps_its_id_if_the_operator_has_moved_the_directory() {
+    let parent = directory();
+    let [original, moved] = ["original", "moved"].map(|name| parent.path().join(name));
+    let topic = serving(&original, fill);
+    copy(&original, &moved);
+    let mut settings = config(&moved, 2);
+    settings.cluster.is_moved = true;
+    try_start(settings).expect("a start").stop().expect("a clean stop");
+    assert_filled(&moved, topic);
+    assert_eq!(state(&moved).directory_id, state(&original).directory_id);
+}
+
+#[test]
 fn a_missing_foreign_or_old_metadata_log_stops_the_start_and_deletes_no_record() {
     let parent = directory();
     let [dir, foreign, old, before_topic] = ["data", "foreign", "old", "before"].map(|name| parent.path().join(name));

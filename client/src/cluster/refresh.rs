@@ -150,3 +150,42 @@ impl Cluster {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use ouzel_protocol::native::{Api, MetadataResponse, NodeInfo, response_frame};
+    use ouzel_protocol::{MetadataVersion, NodeId};
+
+    use super::*;
+    use crate::testing::{Peer, config, control_frame};
+
+    /// Starts a node of the cluster `cluster_id` that has this version of the metadata.
+    async fn node(cluster_id: &'static str, version: u64) -> Address {
+        let info = |node| NodeInfo { node: NodeId(node), host: "a".into(), port: 1, shard_ports: vec![2] };
+        let metadata =
+            MetadataResponse { version: MetadataVersion(version), nodes: vec![info(1), info(2)], topics: Vec::new() };
+        let peer = Peer::start(move |mut stream| async move {
+            while let Some((header, _)) = stream.request().await {
+                let described = DescribeClusterResponse { cluster_id, ..DescribeClusterResponse::default() };
+                let frame = match header.api {
+                    Api::Control => control_frame(&header, version::DESCRIBE_CLUSTER, &described),
+                    api => response_frame(api, header.correlation, |out| metadata.encode(out)),
+                };
+                stream.send(frame).await;
+            }
+        });
+        peer.address().await
+    }
+
+    #[tokio::test]
+    async fn older_metadata_is_taken_only_from_a_new_cluster() {
+        let cluster = Cluster::connect(vec![node("ours", 5).await], config()).await.unwrap();
+        let known_id = cluster.refreshing.lock().await.clone();
+        for (id, version, is_taken) in [("ours", 6, true), ("ours", 5, true), ("ours", 4, false), ("new", 4, true)] {
+            let connection = cluster.connection(&node(id, version).await).await.unwrap();
+            let refreshed = cluster.ask_node(&connection, &cluster.image(), known_id.as_deref()).await;
+            let found = refreshed.ok().map(|(image, id)| (image.version.0, id.unwrap()));
+            assert_eq!(found, is_taken.then(|| (version, id.to_owned())));
+        }
+    }
+}

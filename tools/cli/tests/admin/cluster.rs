@@ -61,6 +61,14 @@ fn every_node_shows_its_copies_and_the_loss_of_another_node() {
     until(|| stdout_of(&run(&["cluster", "status", "--admin", admins[1]])).trim_end().ends_with(summary));
     until(|| has_metrics(admins[2], &["ouzel_cluster_nodes_down 1", "ouzel_cluster_under_replicated_partitions 6"]));
     until(|| parsed(&trial.line())["summary"] == summary);
+    ask(&["produce", "demo", "--partition", "0"]);
+    let of_leaders = |name: &str| {
+        let metrics = get_at(admins[1], "/metrics") + &get_at(admins[2], "/metrics");
+        let series = metrics.lines().filter(|line| line.starts_with(&format!("ouzel_replica_set_{name}{{")));
+        series.map(|line| line.rsplit(' ').next().expect("a value").parse().expect("a count")).collect::<Vec<u64>>()
+    };
+    until(|| of_leaders("partitions").iter().sum::<u64>() == 6 && of_leaders("lag_entries").iter().any(|lag| *lag > 0));
+    until(|| of_leaders("replicas_out_of_sync").iter().all(|count| *count == 1));
 
     send(trial.pid(), Signal::INT);
     assert!(trial.rest().1.success() && !Path::new(text(&first["data_dir"])).exists());

@@ -16,8 +16,10 @@ use super::nodes::{Cluster, NODE_COUNT};
 
 /// A little longer than a batch may wait for its copies.
 const STALL: Duration = Duration::from_secs(16);
-/// Time from the failure of a node until the others have replaced it as a leader.
+/// Time from the failure of a node until the others have replaced it as a leader, ...
 const FAIL_OVER: Duration = Duration::from_secs(2);
+/// ... and the same if its port refuses. That is less than any election timeout.
+const FAIL_OVER_REFUSED: Duration = Duration::from_millis(200);
 /// Time from an election until every shard names the new leader.
 const NEWS: Duration = Duration::from_millis(100);
 
@@ -35,8 +37,8 @@ pub(super) fn play(seed: u64) -> u64 {
     });
     a_batch_times_out(&mut cluster, |node, leader| node != leader);
     a_batch_times_out(&mut cluster, |node, leader| node == leader);
-    nodes_hear_who_leads(&mut cluster, World::kill);
-    nodes_hear_who_leads(&mut cluster, World::freeze);
+    nodes_hear_who_leads(&mut cluster, World::kill, FAIL_OVER_REFUSED);
+    nodes_hear_who_leads(&mut cluster, World::freeze, FAIL_OVER);
     cluster.finish()
 }
 
@@ -58,7 +60,7 @@ fn a_batch_times_out(cluster: &mut Cluster, is_stalled: fn(usize, usize) -> bool
 }
 
 /// Takes the node with the most leaderships away. All shards of the other nodes must name each successor in time.
-fn nodes_hear_who_leads(cluster: &mut Cluster, fault: fn(&mut World, MachineId)) {
+fn nodes_hear_who_leads(cluster: &mut Cluster, fault: fn(&mut World, MachineId), limit: Duration) {
     cluster.settle();
     let away = (0..NODE_COUNT).max_by_key(|node| led(cluster, *node).len()).expect("there are nodes");
     let others = [1, 2].map(|step| (away + step) % NODE_COUNT);
@@ -67,7 +69,7 @@ fn nodes_hear_who_leads(cluster: &mut Cluster, fault: fn(&mut World, MachineId))
     while !unheard.is_empty() {
         cluster.world.run_for(Duration::from_millis(1));
         let now = cluster.world.now();
-        assert!(now < begun + FAIL_OVER, "the sets {unheard:?} have no new leader");
+        assert!(now < begun + limit, "the sets {unheard:?} have no new leader");
         unheard.retain(|set| {
             let Some(leader) = others.into_iter().find(|node| led(cluster, *node).contains(set)) else { return true };
             assert!(now < *elected.entry(*set).or_insert(now) + NEWS, "a shard has not heard who leads set {set}");
