@@ -215,6 +215,13 @@ def judge_wires(rounds):
     return verdict(ratio <= 1.2, f"{ratio:.2f} x ({kafka:.2f} of {native:.2f} s/GB at {rate:.0f} records/s)")
 
 
+def judge_kafka_rate(rounds):
+    """Notices a stall that costs no CPU. The limit is low, because the Python client is the slower generator."""
+    kafka, native = (median(rounds, lambda samples, at=at: samples["both-wires"][at]) for at in ("rate", "serial_rate"))
+    ratio = median(rounds, lambda samples: samples["both-wires"]["rate"] / samples["both-wires"]["serial_rate"])
+    return verdict(ratio >= 0.25, f"{ratio:.2f} x ({kafka:.0f} of {native:.0f} records/s)")
+
+
 def judge_kafka_cpu(name, rounds):
     """Judges only a run with --before."""
     cpu, rate = (median(rounds, lambda s, at=at: s[name][at]) for at in ("cpu_s_per_gb", "mb_per_s"))
@@ -314,6 +321,7 @@ BARS = [
     Bar("cpu", "<= 1.5 x parts alone", ("parts", "produce-64k"), judge_cpu),
     Bar("latency", "p99.9 <= 3 x fio + 1 ms", ("produce-16k", "fio-latency", "produce-half-load"), judge_latency),
     Bar("kafka-wire", "<= 1.2 x native CPU/GB", ("both-wires",), judge_wires),
+    Bar("kafka-rate", ">= 0.25 x native, one request in flight", ("both-wires",), judge_kafka_rate),
     Bar("kafka-cpu", "<= 0.8 x CPU/GB of --before", ("kafka-16k",), partial(judge_kafka_cpu, "kafka-16k")),
     Bar("kafka-cpu-serial", "<= 0.8 x CPU/GB of --before", ("kafka-16k-serial",), partial(judge_kafka_cpu, "kafka-16k-serial")),
     Bar("pipelining", ">= 0.8 x 16 connections", ("produce-16-connections", "produce-1-connection"),

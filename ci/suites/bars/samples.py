@@ -199,13 +199,16 @@ def run_librdkafka(machine, broker, *words):
 @on(warm_broker)
 def both_wires(machine, _, broker):
     """Runs librdkafka at full speed, then the native client at the same rate, with equal requests and bytes in
-    flight."""
+    flight. Then runs the native client at full speed with one request in flight, the least that librdkafka has."""
     sent = run_librdkafka(machine, broker, 64, "idempotent")
     rate = int(sent["records"] / sent["seconds"])
     native = broker.bench("produce", "--partitions", 1, "--batch-bytes", "64KiB", "--connections", 1, "--in-flight", 5,
                           "--rate", rate, "--seconds", 2 * machine.seconds)
     machine.settle(broker)
-    return {"kafka_cpu_s_per_gb": sent["broker"], "rate": rate,
+    serial = broker.bench("produce", "--partitions", 1, "--batch-bytes", "64KiB", "--connections", 1, "--in-flight", 1,
+                          "--seconds", machine.seconds / 2)
+    machine.settle(broker)
+    return {"kafka_cpu_s_per_gb": sent["broker"], "rate": rate, "serial_rate": serial["records_per_s"],
             "native_cpu_s_per_gb": native["broker_cpu_s_per_gb"], "native_rate": native["records_per_s"]}
 
 
