@@ -15,9 +15,9 @@ use serde::Deserialize;
 use tokio::net::TcpStream;
 
 /// Timeout of one request, in milliseconds. The broker itself gives up after ten seconds, but a person does so sooner.
-const ANSWER_MS_MAX: u64 = 5_000;
+const RESPONSE_MS_MAX: u64 = 5_000;
 /// Largest response, in bytes: several times the limits of the admin server.
-const ANSWER_BYTES_MAX: usize = 32 << 20;
+const RESPONSE_BYTES_MAX: usize = 32 << 20;
 
 /// Reason why a request to the admin port at `address` failed.
 #[derive(Debug, thiserror::Error)]
@@ -27,7 +27,7 @@ pub enum HttpError {
     #[error("cannot reach the admin port of a broker at {address}")]
     Connect { address: String, source: std::io::Error },
     /// The server accepts the connection, but does not respond in time.
-    #[error("{address} did not respond within {} s", ANSWER_MS_MAX / 1_000)]
+    #[error("{address} did not respond within {} s", RESPONSE_MS_MAX / 1_000)]
     Late { address: String },
     /// The connection ended, or the response is not HTTP.
     #[error("{address} closed the connection ({source}); check that it is the admin port")]
@@ -116,9 +116,9 @@ impl Http {
         // After a timeout, the late response may still arrive and would be taken for the next one. So a connection is
         // kept only if its request succeeds.
         let mut kept = self.connection.take();
-        let within = Duration::from_millis(ANSWER_MS_MAX);
-        let answer = tokio::time::timeout(within, self.answer(&mut kept, path)).await;
-        let (status, body) = answer.map_err(|_| HttpError::Late { address: self.address.clone() })??;
+        let within = Duration::from_millis(RESPONSE_MS_MAX);
+        let response = tokio::time::timeout(within, self.respond(&mut kept, path)).await;
+        let (status, body) = response.map_err(|_| HttpError::Late { address: self.address.clone() })??;
         self.connection = kept;
         if status == StatusCode::OK { Ok(body) } else { Err(self.refusal(path, status, &body)) }
     }
@@ -132,7 +132,7 @@ impl Http {
         nodes.into_iter().next().ok_or_else(|| broken("the response lists no node".into()))
     }
 
-    async fn answer(&self, kept: &mut Option<Connection>, path: &str) -> Result<(StatusCode, Bytes), HttpError> {
+    async fn respond(&self, kept: &mut Option<Connection>, path: &str) -> Result<(StatusCode, Bytes), HttpError> {
         // The server closes a connection that is idle for some seconds. That is no error: the request is sent again on
         // a new one.
         if let Some(connection) = kept
@@ -168,7 +168,7 @@ impl Http {
 
     async fn read(&self, response: Response<Incoming>) -> Result<(StatusCode, Bytes), HttpError> {
         let status = response.status();
-        let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await;
+        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
         let body = body.map_err(|source| HttpError::Broken { address: self.address.clone(), source })?;
         Ok((status, body.to_bytes()))
     }
@@ -193,8 +193,8 @@ mod tests {
 
     use super::*;
 
-    /// Starts a server that sends `answer` to one request on each connection, and then closes the connection.
-    async fn server(answer: &'static str) -> String {
+    /// Starts a server that sends `response` to one request on each connection, and then closes the connection.
+    async fn server(response: &'static str) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address").to_string();
         tokio::spawn(async move {
@@ -202,7 +202,7 @@ mod tests {
                 let mut request = [0; 1024];
                 if stream.read(&mut request).await.is_ok() {
                     // The client may have given up.
-                    let _ = stream.write_all(answer.as_bytes()).await;
+                    let _ = stream.write_all(response.as_bytes()).await;
                 }
             }
         });
@@ -214,7 +214,7 @@ mod tests {
         let address = server("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nhi").await;
         let mut http = Http::new(&address);
         for _ in 0..3 {
-            assert_eq!(http.get("/metrics").await.expect("an answer"), "hi");
+            assert_eq!(http.get("/metrics").await.expect("a response"), "hi");
         }
     }
 
@@ -230,21 +230,21 @@ mod tests {
             stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").await.expect("it reads");
             String::from_utf8_lossy(&request[..bytes]).into_owned()
         };
-        let (answer, asked) = tokio::join!(http.get("/metrics"), asked);
-        answer.expect("an answer");
+        let (response, asked) = tokio::join!(http.get("/metrics"), asked);
+        response.expect("a response");
         assert!(asked.lines().any(|line| line.to_ascii_lowercase() == format!("host: {address}")), "{asked}");
     }
 
     #[tokio::test]
     async fn a_response_that_is_too_large_or_invalid_or_a_refusal_is_an_error_with_the_address() {
-        for (answer, said) in [
+        for (response, said) in [
             ("HTTP/1.1 200 OK\r\nContent-Length: 9999999999\r\n\r\nhi", "closed the connection"),
             ("SSH-2.0-OpenSSH_9.2\r\n", "closed the connection"),
             ("HTTP/1.1 503 No\r\nContent-Length: 31\r\n\r\n{\"what\":\"no\",\"why\":\"it starts\"}", "no: it starts"),
             ("HTTP/1.1 404 No\r\nContent-Length: 2\r\n\r\nhi", "not an admin port"),
         ] {
-            let address = server(answer).await;
-            let error = Http::new(&address).get("/metrics").await.expect_err(answer).to_string();
+            let address = server(response).await;
+            let error = Http::new(&address).get("/metrics").await.expect_err(response).to_string();
             assert!(error.contains(said) && error.contains(&address), "{error}");
         }
         let error = Http::new("127.0.0.1:1").get("/metrics").await.expect_err("nobody").to_string();

@@ -330,7 +330,7 @@ async fn send_batches(
             break;
         }
         let mut parts = Vec::new();
-        let mut unanswered = Vec::new();
+        let mut pending = Vec::new();
         for _ in 0..GATHER_MAX {
             let intended = if settings.interval.is_some() { next_intended } else { now };
             if intended > now {
@@ -360,12 +360,12 @@ async fn send_batches(
             slots.slots.borrow_mut()[slot] = Some(Slot { intended, records, records_per_batch });
             slots.outstanding.set(slots.outstanding.get() + 1);
             parts.extend(request.encode_parts(CorrelationId(slot as u64)));
-            unanswered.push(slot);
+            pending.push(slot);
         }
         writer.send(parts).await?;
         if settings.acks == 0 {
             let now = Instant::now();
-            for slot in unanswered {
+            for slot in pending {
                 let sent = slots.complete(slot).expect("just taken");
                 run.done(now, now - sent.intended, sent.records, sent.records * settings.record_bytes as u64);
             }

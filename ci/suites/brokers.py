@@ -46,7 +46,7 @@ def free_ports(count=1):
                 probe.close()
 
 
-def answers_kafka(port):
+def responds_as_kafka(port):
     """Returns whether the port responds to an ApiVersions request. A port may listen before the broker is ready."""
     try:
         wire.Client(f"127.0.0.1:{port}", 2).apis()
@@ -96,7 +96,7 @@ class Broker(Child):
 
     def is_ready(self):
         time.sleep(0.01)
-        return answers_kafka(self.port)
+        return responds_as_kafka(self.port)
 
     def restart(self):
         self.kill()

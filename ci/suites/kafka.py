@@ -14,7 +14,7 @@ from suites import wire
 WITHIN_S = 90
 
 
-# A group's coordinator answers with these errors for a moment after its broker has started.
+# A group's coordinator responds with these errors for a moment after its broker has started.
 STARTING = (confluent_kafka.KafkaError.COORDINATOR_LOAD_IN_PROGRESS, confluent_kafka.KafkaError.COORDINATOR_NOT_AVAILABLE,
             confluent_kafka.KafkaError.NOT_COORDINATOR)
 

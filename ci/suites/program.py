@@ -32,15 +32,15 @@ class Child:
 
 
 class Program(Child):
-    """A program with its log. If it `answers`, `ask` reads its standard output. Otherwise the output goes to the log.
+    """A program with its log. If it `responds`, `ask` reads its standard output. Otherwise the output goes to the log.
     """
 
-    def __init__(self, command, log, answers=False):
-        self.command, self.log, self.answers = command, log, answers
+    def __init__(self, command, log, responds=False):
+        self.command, self.log, self.responds = command, log, responds
 
     def start(self):
         with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(self.command, stdin=subprocess.PIPE, stdout=subprocess.PIPE if self.answers else log,
+            self.process = subprocess.Popen(self.command, stdin=subprocess.PIPE, stdout=subprocess.PIPE if self.responds else log,
                                             stderr=log, text=True)
 
     def ask(self):
@@ -56,6 +56,6 @@ class Program(Child):
 class Jvm(Program):
     """A Java program in a small JVM of its own."""
 
-    def __init__(self, main, class_path, log, arguments=(), heap="256M", flags=(), answers=False):
+    def __init__(self, main, class_path, log, arguments=(), heap="256M", flags=(), responds=False):
         super().__init__(["java", f"-Xmx{heap}", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Dorg.slf4j.simpleLogger.showDateTime=true",
-                          "-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS", *flags, "-cp", class_path, main, *arguments], log, answers)
+                          "-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS", *flags, "-cp", class_path, main, *arguments], log, responds)

@@ -186,7 +186,7 @@ impl Cluster {
         let mut retries = self.retries();
         loop {
             match ask().await {
-                Ok(answer) => return Ok(answer),
+                Ok(response) => return Ok(response),
                 Err(error) => retries.pause(error).await?,
             }
             self.change_node().await;

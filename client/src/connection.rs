@@ -106,7 +106,7 @@ impl InFlight {
     }
 
     /// Passes a response to the caller of its request. Drops it if the caller has given up.
-    fn answer(&self, header: &FrameHeader, body: Bytes) -> Result<(), ClientError> {
+    fn respond(&self, header: &FrameHeader, body: Bytes) -> Result<(), ClientError> {
         let waiting = {
             let mut state = self.state.lock();
             if !header.is_response() || header.correlation.0 >= state.next {
@@ -207,7 +207,7 @@ impl Connection {
     ) -> Result<Option<ProduceResponse>, ClientError> {
         if request.acks == 0 {
             let parts = request.encode_parts(CorrelationId(u64::MAX));
-            self.write_unanswered(parts, "produce", after).await?;
+            self.write_without_response(parts, "produce", after).await?;
             return Ok(None);
         }
         let body = self.call(Api::Produce, "produce", after, |id| request.encode_parts(id)).await?;
@@ -267,17 +267,17 @@ impl Connection {
         let _forget = Forget(&self.inner.in_flight, correlation);
         let parts = encode(correlation);
         self.check_size(&parts)?;
-        let answered = async {
+        let responded = async {
             self.inner.outgoing.send(Outgoing { parts, written: None }).await.map_err(|_| self.lost())?;
             response.await.unwrap_or_else(|_| Err(self.lost()))
         };
-        match timeout(after, answered).await {
+        match timeout(after, responded).await {
             Ok(response) => response,
             Err(_) => Err(self.end_by_timeout(what, after)),
         }
     }
 
-    async fn write_unanswered(
+    async fn write_without_response(
         &self,
         parts: Vec<Bytes>,
         what: &'static str,
@@ -390,7 +390,7 @@ async fn read_frames(mut socket: OwnedReadHalf, mut buf: BytesMut, in_flight: Ar
     let address = in_flight.address.clone();
     let error = loop {
         match next_frame(&mut buf) {
-            Ok(Some((header, body))) => match in_flight.answer(&header, body) {
+            Ok(Some((header, body))) => match in_flight.respond(&header, body) {
                 Ok(()) => continue,
                 Err(error) => break error,
             },

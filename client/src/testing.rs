@@ -344,10 +344,10 @@ async fn connection(mut stream: PeerStream, shard: u16, state: Arc<Mutex<State>>
                     });
                     continue;
                 }
-                match answer(&header, body, shard, &mut state.lock().unwrap()) {
-                    Answer::Response(frame) => drop(responses.send(frame)),
-                    Answer::Nothing => {}
-                    Answer::Close => return,
+                match respond(&header, body, shard, &mut state.lock().unwrap()) {
+                    Reaction::Response(frame) => drop(responses.send(frame)),
+                    Reaction::Nothing => {}
+                    Reaction::Close => return,
                 }
                 appended.notify_waiters();
             }
@@ -364,14 +364,14 @@ fn name(header: &FrameHeader, body: &[u8]) -> &'static str {
     }
 }
 
-enum Answer {
+enum Reaction {
     Response(Vec<u8>),
     Nothing,
     Close,
 }
 
-fn answer(header: &FrameHeader, body: Bytes, shard: u16, state: &mut State) -> Answer {
-    Answer::Response(match header.api {
+fn respond(header: &FrameHeader, body: Bytes, shard: u16, state: &mut State) -> Reaction {
+    Reaction::Response(match header.api {
         Api::Metadata => {
             let response = metadata(&MetadataRequest::decode(&body).unwrap(), state);
             response_frame(Api::Metadata, header.correlation, |out| response.encode(out))
@@ -396,14 +396,14 @@ fn answer(header: &FrameHeader, body: Bytes, shard: u16, state: &mut State) -> A
             let request = ProduceRequest::decode(body).unwrap();
             let fault = state.faults.pop_front();
             if matches!(fault, Some(Fault::CloseBefore)) {
-                return Answer::Close;
+                return Reaction::Close;
             }
             let response = produce(&request, shard, state, fault);
             if matches!(fault, Some(Fault::CloseAfter)) {
-                return Answer::Close;
+                return Reaction::Close;
             }
             if request.acks == 0 {
-                return Answer::Nothing;
+                return Reaction::Nothing;
             }
             response_frame(Api::Produce, header.correlation, |out| response.encode(out))
         }

@@ -66,7 +66,7 @@ impl Load {
         let mut client = self.start_client(listener.local_addr()?, flags.get::<usize>("client-cpu"))?;
         let spin_us = flags.get("spin-us").unwrap_or(RunConfig::default().spin_us);
         let config = RunConfig { cpu: flags.get("cpu"), executor, spin_us, ..RunConfig::default() };
-        let (bytes, seconds, cpu) = run(config, |shard| self.answer(shard, listener))?;
+        let (bytes, seconds, cpu) = run(config, |shard| self.respond(shard, listener))?;
         if !client.wait()?.success() {
             return Err(io::Error::other("the client failed"));
         }
@@ -96,8 +96,8 @@ impl Load {
         command.args(values.iter().flat_map(|(name, value)| [*name, value])).spawn()
     }
 
-    /// Answers every connection until it ends. Returns the bytes sent, and the seconds and CPU seconds that took.
-    async fn answer(self, shard: Shard, listener: TcpListener) -> (u64, f64, f64) {
+    /// Serves every connection until it ends. Returns the bytes sent, and the seconds and CPU seconds that took.
+    async fn respond(self, shard: Shard, listener: TcpListener) -> (u64, f64, f64) {
         let listener = shard.adopt_listener(listener);
         let memory = Bytes::from(vec![7; self.response_bytes]);
         let response: Vec<Bytes> = memory.chunks(SLICE_BYTES).map(|slice| memory.slice_ref(slice)).collect();
@@ -111,7 +111,7 @@ impl Load {
             .into_iter()
             .map(|socket| {
                 let (response, sent) = (response.clone(), Rc::clone(&sent));
-                shard.spawn(async move { answer_one(&socket, &response, &sent).await })
+                shard.spawn(async move { respond_to_one(&socket, &response, &sent).await })
             })
             .collect();
         for task in &tasks {
@@ -148,7 +148,7 @@ impl Load {
     }
 }
 
-async fn answer_one(socket: &Socket, response: &[Bytes], sent: &Cell<u64>) {
+async fn respond_to_one(socket: &Socket, response: &[Bytes], sent: &Cell<u64>) {
     let bytes: usize = response.iter().map(Bytes::len).sum();
     let mut request = BytesMut::new();
     loop {

@@ -96,7 +96,7 @@ fn main() -> Result<()> {
     let load_s = load(broker.kafka(), rounds)?;
     let commit_count = rounds * GROUPS as i64 * i64::from(PARTITIONS);
     let rss_bytes = broker.usage()?.rss_bytes;
-    let (ready_ms, answered_ms) = restart(&mut broker, rounds - 1)?;
+    let (ready_ms, responded_ms) = restart(&mut broker, rounds - 1)?;
     let (commits_per_s, median_ms, _) = commits(broker.kafka(), None)?;
     let requests_per_s = COMMITS_PER_S / f64::from(COMMIT_PARTITIONS);
     let mut paced = Vec::new();
@@ -114,7 +114,7 @@ fn main() -> Result<()> {
             "load_commits_per_s": commit_count as f64 / load_s,
             "load_rss_bytes": rss_bytes,
             "start_ready_ms": ready_ms,
-            "start_every_group_answered_ms": answered_ms,
+            "start_every_group_responded_ms": responded_ms,
             "commits_per_s": commits_per_s,
             "commit_request_median_ms": median_ms,
             "paced": paced,

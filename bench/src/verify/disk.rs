@@ -35,8 +35,8 @@ impl CutWrites {
     }
 
     /// Parses the response to a power cut, such as `style=scattered kept=4 torn=1 lost=3 ago_us=41`.
-    fn parse(answer: &str) -> CutWrites {
-        CutWrites { kept: field(answer, "kept="), torn: field(answer, "torn="), lost: field(answer, "lost=") }
+    fn parse(response: &str) -> CutWrites {
+        CutWrites { kept: field(response, "kept="), torn: field(response, "torn="), lost: field(response, "lost=") }
     }
 }
 
@@ -82,10 +82,10 @@ impl Disk {
     /// Cuts the power at once, or at a chosen operation soon. From then on, every operation on the disk fails. Returns
     /// the time of the cut on this process's clock.
     pub(super) fn cut(&self, moment: Moment) -> Result<(CutWrites, Instant)> {
-        let answer = self.send(&moment.command())?;
-        let ago = Duration::from_micros(field(&answer, "ago_us="));
+        let response = self.send(&moment.command())?;
+        let ago = Duration::from_micros(field(&response, "ago_us="));
         let now = Instant::now();
-        Ok((CutWrites::parse(&answer), now.checked_sub(ago).unwrap_or(now)))
+        Ok((CutWrites::parse(&response), now.checked_sub(ago).unwrap_or(now)))
     }
 
     /// Switches the power on and mounts the file system again. All processes that used the disk must have ended.
@@ -97,11 +97,11 @@ impl Disk {
     pub(super) fn send(&self, command: &str) -> Result<String> {
         let connection = UnixStream::connect(self.directory.path().join("control")).context("the disk is gone")?;
         writeln!(&connection, "{command}")?;
-        let mut answer = String::new();
-        BufReader::new(&connection).read_line(&mut answer)?;
-        match answer.trim_end().strip_prefix("ok") {
+        let mut response = String::new();
+        BufReader::new(&connection).read_line(&mut response)?;
+        match response.trim_end().strip_prefix("ok") {
             Some(rest) => Ok(rest.trim_start().to_string()),
-            None => bail!("the disk refused `{command}`: {}", answer.trim_end()),
+            None => bail!("the disk refused `{command}`: {}", response.trim_end()),
         }
     }
 

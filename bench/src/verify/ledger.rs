@@ -43,7 +43,7 @@ pub(super) struct BatchKey {
 
 /// The response to a batch, as its producer has received it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Answer {
+enum Outcome {
     /// No response. The batch may be in the log completely, or not at all.
     Unknown,
     /// The broker refused the batch. It may still be in the log if the broker gave up waiting after the append.
@@ -112,7 +112,7 @@ struct Sent {
     first_sequence: u64,
     record_count: u32,
     size: Size,
-    answer: Answer,
+    outcome: Outcome,
     /// The offset at which its first record was read.
     found: Option<Offset>,
     /// Number of its records that the current pass has read.
@@ -224,7 +224,7 @@ impl Ledger {
             first_sequence,
             record_count,
             size,
-            answer: Answer::Unknown,
+            outcome: Outcome::Unknown,
             found: None,
             seen_count: 0,
             is_gone: false,
@@ -238,7 +238,7 @@ impl Ledger {
     /// Notes that the broker refused a batch with this error code.
     pub(super) fn refused(&mut self, key: BatchKey, error: ErrorCode) {
         let sent = &mut self.producers[key.producer as usize][key.batch_index];
-        sent.answer = Answer::Refused;
+        sent.outcome = Outcome::Refused;
         self.totals.batches_refused += 1;
         self.totals.batches_disk_full += u64::from(error == ErrorCode::DiskFull);
         if error == ErrorCode::StorageError {
@@ -265,8 +265,8 @@ impl Ledger {
         let sent = &mut self.producers[key.producer as usize][key.batch_index];
         let partition = &self.partitions[sent.partition_index];
         let name = &partition.name;
-        if sent.answer != Answer::Unknown {
-            fault!("{name}: the batch at offset {base} was acknowledged twice: {:?} before", sent.answer);
+        if sent.outcome != Outcome::Unknown {
+            fault!("{name}: the batch at offset {base} was acknowledged twice: {:?} before", sent.outcome);
         }
         if sent.is_sent_to_failed {
             fault!("{name}: the batch at offset {base} was acknowledged after the partition had reported a failure");
@@ -282,7 +282,7 @@ impl Ledger {
                 partition.epochs[sent.run_index]
             );
         }
-        sent.answer = Answer::Acked { base, epoch, durability, at };
+        sent.outcome = Outcome::Acked { base, epoch, durability, at };
         self.totals.records_acked += u64::from(sent.record_count);
         Ok(())
     }
@@ -333,7 +333,7 @@ impl Ledger {
                 partition.epochs[sent.run_index]
             );
         }
-        if let Answer::Acked { base: acked, .. } = sent.answer
+        if let Outcome::Acked { base: acked, .. } = sent.outcome
             && acked != base
         {
             fault!("{name}: the batch of {identity:?} was acknowledged at offset {acked} but is stored at {base}");
@@ -432,7 +432,7 @@ impl Ledger {
                 *place = Place { run_index: sent.run_index, end: place.end, missing: None };
             }
             if sent.seen_count == 0 {
-                if sent.answer != Answer::Refused {
+                if sent.outcome != Outcome::Refused {
                     place.missing = place.missing.or(Some(sent.first_sequence));
                 }
                 if !sent.is_gone {
@@ -460,7 +460,7 @@ impl Ledger {
 impl Sent {
     /// Checks a batch that a pass up to `end` is the first to miss.
     fn check_loss(&self, end: Offset, loss: Loss, lost: &mut Lost) -> Result<(), Fault> {
-        let Answer::Acked { base, epoch, durability, at } = self.answer else { return Ok(()) };
+        let Outcome::Acked { base, epoch, durability, at } = self.outcome else { return Ok(()) };
         let acked = format!("acknowledged at level {durability} at offset {base} under epoch {epoch}, is LOST");
         let Loss::Written { ended_at, age_max } = loss else { fault!("{acked}") };
         if durability != Durability::Written {

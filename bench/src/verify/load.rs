@@ -50,7 +50,7 @@ struct Shared {
     layout: Layout,
     seed: u64,
     /// Whether every request has a response. A broker that refuses a request with acks 0 can only close the connection.
-    is_always_answered: bool,
+    needs_responses: bool,
     /// Bytes that may still be sent in this round. Batches that are being built may make it negative.
     bytes_left: AtomicI64,
     /// Set before the broker is killed or stopped. From then on, a lost connection is expected.
@@ -70,20 +70,20 @@ pub(super) struct Load {
 impl Load {
     /// Starts the producers and the consumer, which starts at the offsets `starts` of the partitions. Must be called
     /// within a runtime. `seed` is the seed of this round, and `content_seed` that of the whole run. A load for a
-    /// scenario with faults must set `is_always_answered`.
+    /// scenario with faults must set `needs_responses`.
     pub(super) fn start(
         ledger: Arc<Mutex<Ledger>>,
         layout: Layout,
         (seed, content_seed): (u64, u64),
         bytes_max: u64,
         starts: Vec<Offset>,
-        is_always_answered: bool,
+        needs_responses: bool,
     ) -> Load {
         let shared = Arc::new(Shared {
             ledger,
             layout,
             seed: content_seed,
-            is_always_answered,
+            needs_responses,
             bytes_left: AtomicI64::new(i64::try_from(bytes_max).unwrap_or(i64::MAX)),
             ending: AtomicBool::new(false),
             disk_dying: AtomicBool::new(false),
@@ -190,7 +190,7 @@ impl Producer {
         if !self.lines.contains_key(&address) {
             self.open(&address).await?;
         }
-        let wants_none = self.rng.random_ratio(1, ACKS_NONE_EVERY) && !self.shared.is_always_answered;
+        let wants_none = self.rng.random_ratio(1, ACKS_NONE_EVERY) && !self.shared.needs_responses;
         let acks = if wants_none {
             0
         } else if self.rng.random_ratio(1, ACKS_LEADER_EVERY) {
@@ -249,7 +249,7 @@ impl Producer {
         };
         let (shared, pending, permits) = (self.shared.clone(), line.pending.clone(), line.permits.clone());
         self.readers.spawn(async move {
-            let result = read_answers(&shared, reader, &pending, &permits).await;
+            let result = read_responses(&shared, reader, &pending, &permits).await;
             shared.note(result);
             // Wakes a sender that waits for a permit.
             permits.close();
@@ -290,18 +290,23 @@ impl Producer {
 }
 
 /// Enters every response of one connection into the ledger, until the broker closes the connection.
-async fn read_answers(shared: &Shared, mut reader: FrameReader, pending: &Pending, permits: &Semaphore) -> Result<()> {
+async fn read_responses(
+    shared: &Shared,
+    mut reader: FrameReader,
+    pending: &Pending,
+    permits: &Semaphore,
+) -> Result<()> {
     while let Some((header, body)) = reader.next().await? {
         let Some(keys) = pending.lock().remove(&header.correlation.0) else {
             bail!("the broker sent an unexpected or duplicate response: {header:?}");
         };
         permits.add_permits(1);
-        enter_answer(shared, &header, &body, keys)?;
+        enter_response(shared, &header, &body, keys)?;
     }
     bail!("the broker closed a connection under load")
 }
 
-fn enter_answer(shared: &Shared, header: &FrameHeader, body: &[u8], keys: Keys) -> Result<()> {
+fn enter_response(shared: &Shared, header: &FrameHeader, body: &[u8], keys: Keys) -> Result<()> {
     if !header.error.is_none() {
         for (_, key) in keys {
             refuse(shared, key, header.error)?;

@@ -219,9 +219,9 @@ impl<'a> Stage<'a> {
         Ok(())
     }
 
-    /// Starts a load that lasts until the broker is gone. If refusals are expected before that, `is_always_answered`
+    /// Starts a load that lasts until the broker is gone. If refusals are expected before that, `needs_responses`
     /// must be set.
-    pub(super) fn start_load(&self, seed: u64, is_always_answered: bool) -> Load {
+    pub(super) fn start_load(&self, seed: u64, needs_responses: bool) -> Load {
         let _entered = self.runtime.enter();
         Load::start(
             self.ledger.clone(),
@@ -229,7 +229,7 @@ impl<'a> Stage<'a> {
             (seed, self.seed),
             self.args.sizes().round_max,
             self.ends.clone(),
-            is_always_answered,
+            needs_responses,
         )
     }
 

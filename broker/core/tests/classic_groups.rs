@@ -152,7 +152,7 @@ fn a_rejoin_during_assignment_starts_a_rebalance_only_if_the_member_changed() {
     let ids = waiters.map(|waiter| scene.joined(waiter).expect("both join").member_id.to_string());
     for (at, id) in ids.iter().enumerate() {
         let waiter = scene.ask_join(&again(id, &Joining::default()));
-        let outcome = scene.joined(waiter).expect("its answer got lost");
+        let outcome = scene.joined(waiter).expect("its response got lost");
         assert_eq!((outcome.generation, outcome.members.len()), (Generation(1), [2, 0][at]));
     }
     let waits = scene.ask_sync(caller(&ids[1], 1), &[]);
@@ -242,7 +242,7 @@ fn a_member_does_not_expire_while_its_join_or_sync_waits() {
     let leader = scene.ask_sync(caller(&ids[0], 3), &[]);
     assert!(scene.synced(leader).is_ok() && scene.synced(waits).is_ok());
     scene.pass(9_999);
-    assert_eq!(scene.heartbeat(caller(&ids[1], 3)), Ok(()), "and has a whole one from its answer on");
+    assert_eq!(scene.heartbeat(caller(&ids[1], 3)), Ok(()), "and has a whole one from its response on");
 }
 
 #[test]

@@ -5,7 +5,6 @@
 //! The server listens before recovery begins, so that monitoring sees a broker that starts and not one that is missing.
 //! It ends after the shards. Its router is made of parts (`routes.rs`): a new endpoint is a new part there.
 
-mod answer;
 mod changes;
 mod cluster;
 mod configuration;
@@ -22,6 +21,7 @@ mod open_connections;
 mod reading;
 mod records;
 mod remote;
+mod responses;
 mod routes;
 mod schemas;
 mod server;

@@ -72,7 +72,7 @@ pub struct BrokerConfig {
     /// The executor that runs the tasks of the shards.
     pub executor: ExecutorKind,
     /// Limits after which connections are refused or closed.
-    pub peers: ClientLimits,
+    pub clients: ClientLimits,
     /// Defaults for topics that a Kafka client creates without these values.
     pub topic_defaults: TopicDefaults,
     /// Topic settings that apply if neither the topic nor the cluster has set them.
@@ -226,7 +226,7 @@ impl BrokerConfig {
             cpus: Vec::new(),
             spin_us: 0,
             executor: ExecutorKind::default(),
-            peers: ClientLimits::default(),
+            clients: ClientLimits::default(),
             topic_defaults: TopicDefaults::default(),
             topic_config: TopicConfig::default(),
             groups: GroupConfig::default(),
@@ -318,12 +318,12 @@ impl BrokerConfig {
     }
 
     fn check_clients(&self) -> Result<(), ImpossibleSetting> {
-        let peers = [
-            ("connections.max", self.peers.count_max == 0),
-            ("connections.per.source.max", self.peers.count_per_source_max == 0),
-            ("connections.max.idle.ms", self.peers.idle_ms == 0),
+        let clients = [
+            ("connections.max", self.clients.count_max == 0),
+            ("connections.per.source.max", self.clients.count_per_source_max == 0),
+            ("connections.max.idle.ms", self.clients.idle_ms == 0),
         ];
-        if let Some((key, _)) = peers.into_iter().find(|(_, is_zero)| *is_zero) {
+        if let Some((key, _)) = clients.into_iter().find(|(_, is_zero)| *is_zero) {
             return impossible(key, "0 is invalid: at least 1 is needed".to_owned());
         }
         let partitions_max = ouzel_broker_core::limits::TOPIC_PARTITION_COUNT_MAX;
@@ -437,7 +437,7 @@ impl BrokerConfig {
             record_bytes: 3 * part - part / 2,
             small_record_bytes: part / 2,
             new_reader_record_bytes: part,
-            answer_bytes: part,
+            response_bytes: part,
             session_bytes: 2 * part,
             held_bytes: 4 * part,
             frame_bytes_max: largest.grant_bytes_max.min(FRAME_BYTES_MAX),
@@ -477,7 +477,7 @@ pub(crate) struct ConnectionBudget {
     /// The same for clients that have taken few bytes so far.
     pub(crate) new_reader_record_bytes: usize,
     /// Responses without records that are not sent yet.
-    pub(crate) answer_bytes: usize,
+    pub(crate) response_bytes: usize,
     /// Fetch sessions. If this is used up, clients get no session.
     pub(crate) session_bytes: usize,
     /// Chunks that the cache has dropped and unsent responses still hold. Beyond this limit, clients that take no
@@ -582,7 +582,7 @@ mod tests {
         let budget = config.connection_budget();
         let requests: usize = budget.bodies.iter().map(|body| body.total_bytes).sum();
         let records = budget.record_bytes + budget.small_record_bytes + budget.new_reader_record_bytes;
-        let connections = requests + records + budget.answer_bytes + budget.session_bytes;
+        let connections = requests + records + budget.response_bytes + budget.session_bytes;
         assert!(budget.shared_bytes - connections >= config.store_config().cache_bytes_max / 2);
         assert!((budget.shared_bytes as u64) < config.memory_bytes_max / u64::from(config.shards));
         assert!(budget.bodies.is_sorted_by_key(|body| body.grant_bytes_max));

@@ -138,10 +138,10 @@ impl Connection {
     }
 
     pub(crate) fn respond(&self, frame: Vec<u8>, held: RequestResources) {
-        let answer = ResponseBytes::of(&self.state, frame.len());
+        let response = ResponseBytes::of(&self.state, frame.len());
         self.responses.push(|out| {
             out.push(Bytes::from(frame));
-            RequestResources { _answer: Some(answer), ..held }
+            RequestResources { _response: Some(response), ..held }
         });
     }
 
@@ -150,7 +150,7 @@ impl Connection {
         self.responses.push(|out| {
             let before = out.len();
             out.write(write);
-            RequestResources { _answer: Some(ResponseBytes::of(&self.state, out.len() - before)), ..held }
+            RequestResources { _response: Some(ResponseBytes::of(&self.state, out.len() - before)), ..held }
         });
     }
 

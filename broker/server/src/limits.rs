@@ -105,7 +105,7 @@ pub(crate) const LOG_LINE_COUNT_MAX: u32 = 10;
 pub(crate) const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// Time without data after which the kernel sends a keepalive probe, in seconds.
 pub(crate) const KEEPALIVE_S: u64 = 60;
-/// Unanswered probes after which the kernel drops the connection.
+/// Probes without a response after which the kernel drops the connection.
 pub(crate) const KEEPALIVE_PROBES: u32 = 4;
 /// Time between two probes, in seconds.
 pub(crate) const KEEPALIVE_EVERY_S: u64 = 15;

@@ -1,5 +1,5 @@
 //! The native protocol: reads requests and handles them, with one file for each API. Requests about topics, groups and
-//! offsets are Kafka's, and its handlers answer them. Runs on the connection's shard, and reaches other shards by calls
+//! offsets are Kafka's, and its handlers serve them. Runs on the connection's shard, and reaches other shards by calls
 //! only.
 //!
 //! Hello is the first request. After it, a frame is parsed as soon as the one before it is *dispatched*, without
@@ -62,7 +62,7 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
         Api::Metadata => metadata::handle(connection, request).await,
         Api::DescribeTopic => describe_topic::handle(connection, request).await,
         Api::Control | Api::Fetch | Api::Hello | Api::Produce => {
-            unreachable!("answered above, or where frames are read")
+            unreachable!("handled above, or where frames are read")
         }
     }
 }

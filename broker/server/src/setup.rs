@@ -43,7 +43,7 @@ impl ShardSetup {
             accept_loss: config.accept_loss,
             store: config.store_config(),
             budget: config.connection_budget(),
-            limits: config.peers,
+            limits: config.clients,
             topic_defaults: config.topic_defaults,
             topic_config: config.topic_config.clone(),
             groups: config.groups,

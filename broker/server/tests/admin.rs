@@ -57,7 +57,7 @@ fn the_broker_is_ready_only_between_its_recovery_and_its_stop() {
             None => match starting.join().expect("no panic") {
                 Err(StartError::PortInUse { .. }) => {}
                 Err(error) => panic!("{error}"),
-                Ok(_) => panic!("it served before it answered anybody"),
+                Ok(_) => panic!("it served before it responded to anybody"),
             },
         }
     };
@@ -96,8 +96,8 @@ fn the_health_check_fails_while_clients_wait_for_memory() {
     let directory = directory();
     // These timeouts are never reached, so the shortage lasts until the greedy clients end.
     let never_ms = 3_600_000;
-    let peers = ClientLimits { shortage_ms: never_ms, wait_ms: never_ms, ..ClientLimits::default() };
-    let broker = support::try_start(BrokerConfig { peers, shards: 1, ..with_admin(directory.path()) });
+    let clients = ClientLimits { shortage_ms: never_ms, wait_ms: never_ms, ..ClientLimits::default() };
+    let broker = support::try_start(BrokerConfig { clients, shards: 1, ..with_admin(directory.path()) });
     let broker = broker.expect("the broker starts");
     let admin = broker.addresses().admin.expect("it has an admin server");
     Client::connect(broker.addresses().native).created("wide", 4_000, &[]);
@@ -246,11 +246,11 @@ fn a_request_for_a_missing_thing_is_refused_with_its_name_and_a_reason() {
         ("DELETE", "/api/v1/groups/nobody", 403),
         ("DELETE", "/api/v1/topics/nothing", 403),
     ] {
-        let answer = http::try_request(admin, method, path).expect("an answer");
-        assert_eq!(answer.status, status, "{method} {path}");
-        let refusal = answer.json();
+        let response = http::try_request(admin, method, path).expect("a response");
+        assert_eq!(response.status, status, "{method} {path}");
+        let refusal = response.json();
         for part in ["what", "why"] {
-            assert!(refusal[part].as_str().is_some_and(|text| !text.is_empty()), "{method} {path}: {}", answer.body);
+            assert!(refusal[part].as_str().is_some_and(|text| !text.is_empty()), "{method} {path}: {}", response.body);
         }
     }
 }
@@ -263,11 +263,11 @@ fn a_body_that_breaks_off_is_not_called_too_large() {
         let mut stream = http::connect(admin);
         write!(stream, "POST /api/v1/topics HTTP/1.1\r\nHost: {admin}\r\n{body}").expect("it reads");
         stream.shutdown(std::net::Shutdown::Write).expect("a socket");
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).expect("an answer");
+        let mut response = String::new();
+        stream.read_to_string(&mut response).expect("a response");
         assert!(
-            answer.starts_with("HTTP/1.1 400 ") && answer.contains("\"what\":\"the request body is incomplete\""),
-            "{answer}"
+            response.starts_with("HTTP/1.1 400 ") && response.contains("\"what\":\"the request body is incomplete\""),
+            "{response}"
         );
     }
 }
@@ -291,10 +291,10 @@ fn garbage_ends_its_connection_and_nothing_else() {
         // The server may close the connection before it has read everything.
         let _ = stream.write_all(garbage);
         let _ = stream.shutdown(std::net::Shutdown::Write);
-        let mut answer = Vec::new();
-        let _ = stream.read_to_end(&mut answer);
-        let answer = String::from_utf8_lossy(&answer).into_owned();
-        assert!(answer.is_empty() || answer.starts_with("HTTP/1.1 4"), "{answer}");
+        let mut response = Vec::new();
+        let _ = stream.read_to_end(&mut response);
+        let response = String::from_utf8_lossy(&response).into_owned();
+        assert!(response.is_empty() || response.starts_with("HTTP/1.1 4"), "{response}");
     }
     assert_eq!(http::get(admin, "/health").status, 200);
     let mut client = Client::connect(broker.addresses().native);

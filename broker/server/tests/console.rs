@@ -9,7 +9,7 @@ use std::path::Path;
 use ouzel_broker::{BrokerConfig, RunningBroker, ShownSetting};
 use ouzel_protocol::{BatchBuilder, Codec, Dialect, ErrorCode, TopicId};
 use serde_json::{Value, json};
-use support::http::{self, Answer};
+use support::http::{self, HttpResponse};
 use support::{Client, directory};
 
 const MIB: usize = 1024 * 1024;
@@ -32,15 +32,15 @@ fn start(data_dir: &Path) -> (RunningBroker, SocketAddr) {
     (broker, admin)
 }
 
-fn records(admin: SocketAddr, place: &str, query: &str) -> Answer {
+fn records(admin: SocketAddr, place: &str, query: &str) -> HttpResponse {
     let path = format!("/api/v1/topics/{}/records?{query}", place.replace(' ', "/partitions/"));
     http::own_page(admin, "GET", &path, "")
 }
 
 fn shown(admin: SocketAddr, place: &str, query: &str) -> Value {
-    let answer = records(admin, place, query);
-    assert_eq!(answer.status, 200, "{place}?{query}: {}", answer.body);
-    answer.json()
+    let response = records(admin, place, query);
+    assert_eq!(response.status, 200, "{place}?{query}: {}", response.body);
+    response.json()
 }
 
 fn offsets(shown: &Value) -> Vec<u64> {
@@ -74,7 +74,8 @@ fn files_are_served_with_their_type_a_strict_policy_and_a_tag() {
     }
     assert!(!page.head.contains("unsafe-inline") && !page.body.contains("style="), "nothing is inline");
     let tag = page.head.split("etag: ").nth(1).and_then(|rest| rest.lines().next()).expect("a tag");
-    let again = http::try_send(admin, "GET", "/", &[("Host", "ouzel"), ("If-None-Match", tag)], "").expect("an answer");
+    let again =
+        http::try_send(admin, "GET", "/", &[("Host", "ouzel"), ("If-None-Match", tag)], "").expect("a response");
     assert_eq!((again.status, again.body.as_str()), (304, ""));
     assert!(http::get(admin, "/api/v1/topics").head.contains("nosniff"));
 }
@@ -109,8 +110,8 @@ fn a_topic_is_created_and_deleted_as_with_the_native_protocol() {
     let large = format!(r#"{{"topic":"{}"}}"#, "x".repeat(128 * 1024));
     // The server may respond before it has read the whole body, and the response may be lost with the connection.
     let headers = [("Host", "localhost"), ("X-Ouzel-Console", "1"), ("Content-Type", "application/json")];
-    let answer = http::try_send(admin, "POST", "/api/v1/topics", &headers, &large);
-    assert!(answer.is_none_or(|answer| answer.status == 413), "a body has a limit");
+    let response = http::try_send(admin, "POST", "/api/v1/topics", &headers, &large);
+    assert!(response.is_none_or(|response| response.status == 413), "a body has a limit");
     assert_eq!(http::own_page(admin, "DELETE", "/api/v1/topics/orders", "{}").status, 200);
     assert_eq!(client.describe("orders").error, ErrorCode::UnknownTopicOrPartition);
     assert_eq!(http::json(admin, "/api/v1/topics")["topics"], json!([]));
@@ -136,12 +137,12 @@ fn pages_of_other_sites_change_nothing_and_see_no_record() {
             ("POST", "/api/v1/groups/readers/reset"),
             ("DELETE", "/api/v1/groups/readers"),
         ] {
-            let answer = http::try_send(admin, method, path, headers, r#"{"topic":"evil"}"#).expect("an answer");
-            assert_eq!(answer.status, 403, "{method} with {headers:?}: {}", answer.body);
+            let outcome = http::try_send(admin, method, path, headers, r#"{"topic":"evil"}"#).expect("a response");
+            assert_eq!(outcome.status, 403, "{method} with {headers:?}: {}", outcome.body);
         }
     }
     let asked =
-        |path: &str, headers: &[(&str, &str)]| http::try_send(admin, "GET", path, headers, "").expect("an answer");
+        |path: &str, headers: &[(&str, &str)]| http::try_send(admin, "GET", path, headers, "").expect("a response");
     let from_other_site = [own[0], ("Sec-Fetch-Site", "cross-site")];
     for path in [
         "cluster",
@@ -160,8 +161,8 @@ fn pages_of_other_sites_change_nothing_and_see_no_record() {
     ] {
         let path = format!("/api/v1/{path}");
         for headers in [&rebound[..1], &other_origin, &from_other_site] {
-            let answer = asked(&path, headers);
-            assert_eq!(answer.status, 403, "{path} with {headers:?}: {}", answer.body);
+            let outcome = asked(&path, headers);
+            assert_eq!(outcome.status, 403, "{path} with {headers:?}: {}", outcome.body);
         }
         assert!([200, 404].contains(&asked(&path, &own[..1]).status), "{path}");
     }
@@ -173,7 +174,7 @@ fn pages_of_other_sites_change_nothing_and_see_no_record() {
             assert_eq!(asked(path, &[named, page]).status, 403, "{path} with {page:?}");
         }
     }
-    let preflight = http::try_send(admin, "OPTIONS", "/api/v1/topics/orders", &other_origin, "").expect("an answer");
+    let preflight = http::try_send(admin, "OPTIONS", "/api/v1/topics/orders", &other_origin, "").expect("a response");
     assert!(!preflight.head.contains("access-control-allow"), "{}", preflight.head);
     assert_eq!(http::json(admin, "/api/v1/topics")["topics"].as_array().map(Vec::len), Some(1));
 }
@@ -322,9 +323,9 @@ fn a_response_is_bounded_even_for_large_and_highly_compressed_records() {
     let mut at = 0;
     let mut seen = 0;
     while at < 8 {
-        let answer = records(admin, "large 0", &format!("offset={at}&limit=500&record_bytes=458752"));
-        assert!(answer.body.len() < MIB + 1024, "{} bytes", answer.body.len());
-        let part = answer.json();
+        let response = records(admin, "large 0", &format!("offset={at}&limit=500&record_bytes=458752"));
+        assert!(response.body.len() < MIB + 1024, "{} bytes", response.body.len());
+        let part = response.json();
         seen += part["records"]
             .as_array()
             .expect("rows")

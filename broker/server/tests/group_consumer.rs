@@ -42,7 +42,7 @@ fn start(data_dir: &Path) -> RunningBroker {
 
 async fn connect(broker: &RunningBroker) -> Client {
     let address = broker.addresses().native.to_string();
-    Client::connect(address.as_str(), ClientConfig::default()).await.expect("the broker answers")
+    Client::connect(address.as_str(), ClientConfig::default()).await.expect("the broker responds")
 }
 
 async fn create(client: &Client, topic: &str, partitions: u32) {
@@ -213,14 +213,14 @@ async fn the_next_member_starts_at_a_manually_committed_offset() {
 /// A listener that returns from a revocation when the test tells it to.
 struct Slow {
     asked: mpsc::UnboundedSender<(Vec<TopicPartition>, OffsetCommitter)>,
-    answer: Arc<Notify>,
+    response: Arc<Notify>,
 }
 
 impl RebalanceListener for Slow {
     fn revoked<'a>(&'a mut self, partitions: &'a [TopicPartition], offsets: &'a OffsetCommitter) -> Calling<'a> {
         Box::pin(async move {
             self.asked.send((partitions.to_vec(), offsets.clone())).expect("the test listens");
-            self.answer.notified().await;
+            self.response.notified().await;
         })
     }
 }
@@ -233,10 +233,10 @@ async fn a_partition_is_not_reassigned_before_the_application_releases_it() {
     create(&client, "orders", 2).await;
     produce(&client, "orders", 2, 0..20).await;
     let (asked, mut revocations) = mpsc::unbounded_channel();
-    let answer = Arc::new(Notify::new());
+    let response = Arc::new(Notify::new());
     let mut one =
         client.group_consumer(GroupConsumerConfig { auto_commit_interval: None, ..config("g") }).expect("a member");
-    one.set_listener(Slow { asked, answer: Arc::clone(&answer) });
+    one.set_listener(Slow { asked, response: Arc::clone(&response) });
     values(&mut one, 20).await;
     let mut two = client.group_consumer(config("g")).expect("a member");
     let one = tokio::spawn(async move {
@@ -252,7 +252,7 @@ async fn a_partition_is_not_reassigned_before_the_application_releases_it() {
     assert_eq!((described.state.as_str(), described.members.len()), ("Reconciling", 2), "both live");
     // The program commits another offset than the consumer's position.
     offsets.commit(&[(partitions[0].clone(), Offset(7))]).await.expect("it is still its own");
-    answer.notify_one();
+    response.notify_one();
     // Reads the records with offsets 7 to 9.
     values(&mut two, 3).await;
     assert_eq!(numbers(&two), [partitions[0].partition.0]);

@@ -239,7 +239,7 @@ fn topics_are_created_only_if_the_request_allows_it() {
     let found: Vec<_> = std::thread::scope(|scope| {
         let asking: Vec<_> =
             (0..8).map(|_| scope.spawn(|| ask(&mut KafkaClient::connect_to(address), "orders", true))).collect();
-        asking.into_iter().map(|asking| asking.join().expect("answered")).collect()
+        asking.into_iter().map(|asking| asking.join().expect("a response")).collect()
     });
     assert_eq!(found, vec![(KafkaError::NONE, 1); 8]);
     let response = client.ask(12, &MetadataRequest { topics: None, ..MetadataRequest::default() });

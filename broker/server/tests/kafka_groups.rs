@@ -210,7 +210,7 @@ fn groups_with_members_and_offsets_survive_a_restart() {
             let outcome = commit(&mut client, name, Some(member), "orders", &rows);
             let unknown = KafkaError::UNKNOWN_TOPIC_OR_PARTITION;
             let expected = [KafkaError::NONE, unknown, unknown];
-            assert_eq!(outcome, expected, "each row has its own answer");
+            assert_eq!(outcome, expected, "each row has its own response");
             assert_eq!(commit(&mut client, name, None, "orders", &[(0, 1, "")]), [KafkaError::UNKNOWN_MEMBER_ID]);
             let stale = Joined { generation: member.generation + 1, ..member.clone() };
             assert_eq!(

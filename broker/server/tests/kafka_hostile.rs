@@ -40,10 +40,10 @@ fn is_refused(scene: &Scene, what: &str, sent: &[u8], and_ends: bool, why: &str)
     if and_ends {
         let _ = stream.shutdown(Shutdown::Write);
     }
-    let mut answer = Vec::new();
-    let read = stream.read_to_end(&mut answer);
+    let mut outcome = Vec::new();
+    let read = stream.read_to_end(&mut outcome);
     assert!(read.is_ok() || read.is_err_and(|error| error.kind() == std::io::ErrorKind::ConnectionReset), "{what}");
-    assert!(answer.is_empty(), "{what}: answered with {answer:?}");
+    assert!(outcome.is_empty(), "{what}: got the response {outcome:?}");
     let lines = log::lines_about(peer);
     let says_why = |line: &str| line.contains("connection closed") && line.contains(why);
     assert!(lines.lines().any(says_why), "{what}: {lines:?} does not say {why:?}");

@@ -119,7 +119,7 @@ fn the_broker_survives_mutated_requests_and_serves_other_clients() {
     // long poll ends, and the end of the connection would wait with it.
     let is_overlapping = |(api, _): &(ApiKey, i16)| matches!(api, ApiKey::Produce | ApiKey::Fetch);
     let overlapping: Vec<_> = offered.iter().copied().filter(is_overlapping).collect();
-    let mut answered = 0;
+    let mut responded = 0;
     for round in 0..CONNECTIONS * number("OUZEL_FUZZ_TIMES", 1) {
         let mut stream = scene.stranger();
         let mut polls = false;
@@ -131,16 +131,19 @@ fn the_broker_survives_mutated_requests_and_serves_other_clients() {
         }
         let _ = stream.shutdown(Shutdown::Write);
         // The broker responds to the valid requests, to long polls at once. Then it ends the connection.
-        let mut answers = Vec::new();
-        match stream.read_to_end(&mut answers) {
+        let mut responses = Vec::new();
+        match stream.read_to_end(&mut responses) {
             Ok(_) => {}
             Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset, "round {round}"),
         }
-        answered += usize::from(!answers.is_empty());
+        responded += usize::from(!responses.is_empty());
         if round.is_multiple_of(SERVES_EVERY) {
             scene.serves();
         }
     }
-    assert!(answered > 100, "only {answered} connections got an answer: hardly anything is reached behind the parsers");
+    assert!(
+        responded > 100,
+        "only {responded} connections got a response: hardly anything is reached behind the parsers"
+    );
     scene.ends();
 }

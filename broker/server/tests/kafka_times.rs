@@ -64,7 +64,7 @@ fn records_are_found_by_time_when_their_producer_left_the_newest_time_empty() {
         assert_eq!(find(&mut client, "times", NEWEST), found(4, 14_000));
         let (_, records) = client.fetch("times", 0, 3);
         assert_eq!(parse_header(&records).expect("a header").max_timestamp, 13_000, "the true time is stored");
-        // After a restart the answers come from the disk. They must be the same.
+        // After a restart the responses come from the disk. They must be the same.
         broker.stop().expect("a clean stop");
         broker = start(dir.path(), 1);
         client = KafkaClient::connect(&broker);

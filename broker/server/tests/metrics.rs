@@ -139,7 +139,7 @@ async fn the_lag_of_a_group_counts_its_uncommitted_records() {
     let directory = directory();
     let (broker, admin) = start(directory.path());
     let address = broker.addresses().native.to_string();
-    let client = ouzel_client::Client::connect(address.as_str(), ClientConfig::default()).await.expect("an answer");
+    let client = ouzel_client::Client::connect(address.as_str(), ClientConfig::default()).await.expect("a response");
     client.admin().create_topic(NewTopic::named("orders").partitions(1)).await.expect("created");
     let producer = client.producer(ProducerConfig::default()).expect("a producer");
     for value in 0..10 {

@@ -129,7 +129,7 @@ fn describe(broker: &RunningBroker, group: &str) -> Result<GroupDescription, Opt
     runtime.block_on(async {
         let address = broker.addresses().native.to_string();
         let client =
-            LibraryClient::connect(address.as_str(), ClientConfig::default()).await.expect("the broker answers");
+            LibraryClient::connect(address.as_str(), ClientConfig::default()).await.expect("the broker responds");
         client.admin().describe_group(group).await.map_err(|error| error.code())
     })
 }

@@ -138,7 +138,7 @@ fn a_stop_completes_the_requests_in_flight_and_loses_no_record() {
     while waiter.offset("orders", 1, OffsetSpec::Latest).offset < 20 {}
     broker.stop().expect("a clean stop");
     let polled = waiter.receive_fetch().partitions.remove(0);
-    assert_eq!((polled.error, polled.records.len()), (ErrorCode::None, 0), "a long poll is answered at a stop");
+    assert_eq!((polled.error, polled.records.len()), (ErrorCode::None, 0), "a long poll gets its response at a stop");
     let acknowledged = sender.join().expect("the sender ends");
     assert!(acknowledged >= 20);
     let broker = start(dir.path(), 2);

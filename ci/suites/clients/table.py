@@ -50,7 +50,7 @@ client could not be installed where this was written.
 
 {text}
 
-## Where ouzel answers otherwise than Kafka
+## Differences from Kafka
 
 {differences(differs)}
 

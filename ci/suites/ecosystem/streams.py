@@ -60,7 +60,7 @@ class Application:
     def __init__(self, kafka, classes, directory):
         self.kafka, self.state = kafka, os.path.join(directory, "streams-state")
         self.program = Jvm("StreamsCounts", classes, os.path.join(directory, "streams.log"),
-                                   [kafka.bootstrap, APPLICATION, self.state, INPUT], answers=True)
+                                   [kafka.bootstrap, APPLICATION, self.state, INPUT], responds=True)
 
     def stores(self):
         """Returns the contents of both stores, and the number of restored records of each."""

@@ -47,7 +47,7 @@ def check(unit, directory):
 def serves(unit, ouzel):
     assert ".symtab" not in unit.says("readelf", "--sections", ouzel[-1])
     broker = Program([*ouzel, "serve", "--data-dir", f"{ouzel[-1]}-data", "--shards=2", "--set=journal.bytes.max=16MiB",
-                      *(f"--{name}=127.0.0.1:0" for name in ("kafka", "native", "admin"))], f"{ouzel[-1]}.log", answers=True)
+                      *(f"--{name}=127.0.0.1:0" for name in ("kafka", "native", "admin"))], f"{ouzel[-1]}.log", responds=True)
     broker.start()
     try:
         ready = re.search(r" native=\S+:(\d+)", broker.process.stdout.readline())

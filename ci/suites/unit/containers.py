@@ -75,7 +75,7 @@ class Host(Program):
 
     def __init__(self, unit):
         self.unit, self.place, self.image = unit, unit.path("podman"), None
-        super().__init__([*UNSHARE, "sh", "-ec", BOOT, self.place], unit.path("podman.log"), answers=True)
+        super().__init__([*UNSHARE, "sh", "-ec", BOOT, self.place], unit.path("podman.log"), responds=True)
 
     def load(self, archive):
         os.mkdir(self.place)

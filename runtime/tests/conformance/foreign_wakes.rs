@@ -70,20 +70,20 @@ fn no_value_from_another_thread_gets_lost() {
     const ROUNDS: u32 = 20_000;
     let (ask, questions) = std::sync::mpsc::channel::<remote_oneshot::Sender<u32>>();
     let thread = thread::spawn(move || {
-        for (number, answer) in (0..).zip(questions) {
-            answer.send(number).expect("the asker waits");
+        for (number, response) in (0..).zip(questions) {
+            response.send(number).expect("the asker waits");
         }
     });
     // When a response arrives, the shard sleeps or is about to sleep. At that moment a wake-up could be lost.
-    let answers = run(RunConfig { spin_us: 0, ..super::config() }, |_| async move {
+    let responses = run(RunConfig { spin_us: 0, ..super::config() }, |_| async move {
         for number in 0..ROUNDS {
-            let (answer, answered) = remote_oneshot::channel();
-            ask.send(answer).expect("the thread runs");
-            assert_eq!(answered.await, Ok(number));
+            let (response, responded) = remote_oneshot::channel();
+            ask.send(response).expect("the thread runs");
+            assert_eq!(responded.await, Ok(number));
         }
         ROUNDS
     });
-    assert_eq!(answers.expect("io_uring works here"), ROUNDS);
+    assert_eq!(responses.expect("io_uring works here"), ROUNDS);
     thread.join().expect("no panic");
 }
 

@@ -142,7 +142,7 @@ fn wake_ups_from_a_foreign_thread_arrive() {
         for _ in 0..ROUNDS {
             let (sender, receiver) = remote_oneshot::channel();
             to_thread.send(sender).expect("the thread runs");
-            sum += receiver.await.expect("an answer");
+            sum += receiver.await.expect("a response");
         }
         drop(to_thread);
         thread.join().expect("no panic");

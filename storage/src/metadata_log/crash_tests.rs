@@ -38,9 +38,9 @@ impl Ledger {
         let mut history = loaded.snapshot.as_deref().map_or_else(Vec::new, history_of);
         assert_eq!(history.len() as u64, loaded.snapshot_index);
         history.extend(loaded.entries.iter().cloned());
-        assert!(history.len() >= self.certain.len(), "answered changes are lost: {loaded:?}");
+        assert!(history.len() >= self.certain.len(), "acknowledged changes are lost: {loaded:?}");
         let (certain, rest) = history.split_at(self.certain.len());
-        assert!(certain == self.certain, "answered changes are not what they were");
+        assert!(certain == self.certain, "acknowledged changes are unchanged");
         assert!(self.possible.starts_with(rest), "changes that nobody made: {rest:?}");
         self.certain = history;
         self.possible.clear();

@@ -164,9 +164,9 @@ fn garbage_closes_its_connection_and_the_broker_continues() {
         // The broker may close the connection before everything is written.
         let _ = stream.write_all(bytes);
         let _ = stream.shutdown(std::net::Shutdown::Write);
-        let mut answer = Vec::new();
+        let mut response = Vec::new();
         // The connection is reset if the broker has left bytes unread.
-        let _ = stream.read_to_end(&mut answer);
+        let _ = stream.read_to_end(&mut response);
     }
     assert_eq!(broker.json(&["topic", "list"]), serde_json::json!({ "topics": [] }));
     broker.stop();

@@ -21,7 +21,7 @@ const LOSE_EVERY: u32 = 7;
 struct Proxy {
     port: u16,
     target: Arc<Mutex<String>>,
-    answers: Arc<AtomicU32>,
+    outcomes: Arc<AtomicU32>,
 }
 
 impl Proxy {
@@ -29,8 +29,8 @@ impl Proxy {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let port = listener.local_addr().expect("bound").port();
         let target = Arc::new(Mutex::new(target.to_owned()));
-        let answers = Arc::new(AtomicU32::new(0));
-        let (to, counter) = (Arc::clone(&target), Arc::clone(&answers));
+        let outcomes = Arc::new(AtomicU32::new(0));
+        let (to, counter) = (Arc::clone(&target), Arc::clone(&outcomes));
         // The thread ends with the process, as the threads of its connections do.
         std::thread::spawn(move || {
             for client in listener.incoming().flatten() {
@@ -52,11 +52,11 @@ impl Proxy {
                 });
             }
         });
-        Proxy { port, target, answers }
+        Proxy { port, target, outcomes }
     }
 
     fn lost(&self) -> u32 {
-        self.answers.load(Ordering::Relaxed) / LOSE_EVERY
+        self.outcomes.load(Ordering::Relaxed) / LOSE_EVERY
     }
 }
 
@@ -66,7 +66,7 @@ fn clone(stream: &TcpStream) -> TcpStream {
 
 /// Forwards responses until one is to be lost, or until one side closes. Replaces every address in them with the
 /// proxy's.
-fn hand_back(mut broker: &TcpStream, mut client: &TcpStream, port: u16, answers: &AtomicU32) -> std::io::Result<()> {
+fn hand_back(mut broker: &TcpStream, mut client: &TcpStream, port: u16, outcomes: &AtomicU32) -> std::io::Result<()> {
     loop {
         let mut header = [0; FRAME_HEADER_BYTES];
         broker.read_exact(&mut header)?;
@@ -82,7 +82,7 @@ fn hand_back(mut broker: &TcpStream, mut client: &TcpStream, port: u16, answers:
                 }
                 client.write_all(&response_frame(Api::Metadata, parsed.correlation, |out| response.encode(out)))?;
             }
-            Api::Produce if (answers.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(LOSE_EVERY) => return Ok(()),
+            Api::Produce if (outcomes.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(LOSE_EVERY) => return Ok(()),
             _ => {
                 client.write_all(&[&header[..], &body].concat())?;
             }
@@ -148,7 +148,7 @@ fn lost_responses_and_kills_neither_repeat_nor_lose_nor_reorder_a_record() {
         broker = restarted;
         *proxy.target.lock().expect("no panic under it") = native(&broker);
     }));
-    assert!(proxy.lost() > 20, "{} answers were lost", proxy.lost());
+    assert!(proxy.lost() > 20, "{} responses were lost", proxy.lost());
     runtime.block_on(check(&native(&broker), count));
     let topic = broker.as_ref().expect("it runs").json(&["topic", "describe", "orders"]);
     for partition in topic["partitions"].as_array().expect("partitions") {

@@ -59,7 +59,7 @@ fn converse(connection: &UnixStream, disk: &Arc<Mutex<Disk>>, places: &Places) -
             return Ok(true);
         }
         match execute(&words, disk, places) {
-            Ok(answer) => writeln!(out, "{}", format!("ok {answer}").trim_end())?,
+            Ok(response) => writeln!(out, "{}", format!("ok {response}").trim_end())?,
             Err(error) => writeln!(out, "error {error:#}")?,
         }
     }
@@ -171,10 +171,10 @@ pub(crate) fn send(socket: &Path, command: &str) -> Result<String> {
     let connection = UnixStream::connect(socket)
         .with_context(|| format!("no disk responds at {}; is `ouzel-vdisk run` running?", socket.display()))?;
     writeln!(&connection, "{command}")?;
-    let mut answer = String::new();
-    BufReader::new(&connection).read_line(&mut answer)?;
-    let answer = answer.trim_end();
-    match answer.split_once(' ').unwrap_or((answer, "")) {
+    let mut response = String::new();
+    BufReader::new(&connection).read_line(&mut response)?;
+    let response = response.trim_end();
+    match response.split_once(' ').unwrap_or((response, "")) {
         ("ok", rest) => Ok(rest.to_string()),
         ("error", rest) => bail!("{rest}"),
         _ => bail!("the disk closed the connection without a response"),

@@ -400,7 +400,7 @@ mod tests {
         disk.power_on();
         assert_eq!(disk.read(8192, 1).expect("read"), [0]);
         disk.prepare_cut(Trigger::Write, Some(Style::KeepAll));
-        disk.write(8192, &[7; 512]).expect("the write was answered");
+        disk.write(8192, &[7; 512]).expect("the write has a response");
         assert!(disk.read(8192, 1).is_err(), "and then the power went");
         disk.power_on();
         assert_eq!(disk.read(8192, 1).expect("read"), [7]);

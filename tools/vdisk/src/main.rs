@@ -131,7 +131,7 @@ fn main() -> ExitCode {
     let result = match Cli::parse().command {
         Command::Run(options) => run(&options),
         Command::Send { dir, command } => {
-            control::send(&dir.join("control"), &command.join(" ")).map(|answer| println!("{answer}"))
+            control::send(&dir.join("control"), &command.join(" ")).map(|response| println!("{response}"))
         }
         Command::Guard { dir } => Places::new(&dir).map(|places| guard::run(&places)),
     };

@@ -52,9 +52,9 @@ fn sentence(result: Result<(), Fault>) -> String {
 fn an_acknowledged_batch_that_is_stored_passes() {
     let mut ledger = ledger();
     let (key, first) = ledger.sending(0, 0, Size::Small, 3);
-    let (_, unanswered) = ledger.sending(0, 0, Size::Small, 2);
-    ledger.acked(key, Offset(0), EPOCH, Durability::Disk, Instant::now()).expect("a true answer");
-    let batches = [stored(first, 3, 0, EPOCH), stored(unanswered, 2, 3, EPOCH)];
+    let (_, pending) = ledger.sending(0, 0, Size::Small, 2);
+    ledger.acked(key, Offset(0), EPOCH, Durability::Disk, Instant::now()).expect("a valid response");
+    let batches = [stored(first, 3, 0, EPOCH), stored(pending, 2, 3, EPOCH)];
     pass(&mut ledger, &batches, 5).expect("all is well");
     pass(&mut ledger, &batches, 5).expect("and stays so");
     assert_eq!((ledger.totals().records_acked, ledger.totals().records_read), (3, 10));
@@ -64,7 +64,7 @@ fn an_acknowledged_batch_that_is_stored_passes() {
 fn a_missing_acknowledged_batch_is_a_fault() {
     let mut ledger = ledger();
     let (key, _) = ledger.sending(0, 0, Size::Small, 3);
-    ledger.acked(key, Offset(0), EPOCH, Durability::Disk, Instant::now()).expect("a true answer");
+    ledger.acked(key, Offset(0), EPOCH, Durability::Disk, Instant::now()).expect("a valid response");
     assert!(sentence(pass(&mut ledger, &[], 0)).contains("LOST"));
 }
 
@@ -73,7 +73,7 @@ fn an_acknowledged_batch_at_another_offset_is_a_fault() {
     let mut ledger = ledger();
     let (_, before) = ledger.sending(1, 0, Size::Small, 1);
     let (key, first) = ledger.sending(0, 0, Size::Small, 3);
-    ledger.acked(key, Offset(0), EPOCH, Durability::Disk, Instant::now()).expect("a true answer");
+    ledger.acked(key, Offset(0), EPOCH, Durability::Disk, Instant::now()).expect("a valid response");
     let batches = [stored(before, 1, 0, EPOCH), stored(first, 3, 1, EPOCH)];
     assert!(sentence(pass(&mut ledger, &batches, 4)).contains("acknowledged at offset 0 but is stored at 1"));
 }
@@ -164,7 +164,7 @@ fn wrong_acknowledgements_are_faults() {
         sentence(ledger.acked(key, Offset(0), LeaderEpoch(9), Durability::Disk, Instant::now()))
             .contains("metadata has 1")
     );
-    ledger.acked(key, Offset(0), EPOCH, Durability::Disk, Instant::now()).expect("a true answer");
+    ledger.acked(key, Offset(0), EPOCH, Durability::Disk, Instant::now()).expect("a valid response");
     assert!(
         sentence(ledger.acked(key, Offset(0), EPOCH, Durability::Disk, Instant::now())).contains("acknowledged twice")
     );
@@ -213,7 +213,7 @@ fn written_loss(durability: Durability, age: Duration, end: u64) -> Result<Lost,
     let mut ledger = ledger();
     let (key, _) = ledger.sending(0, 1, Size::Small, 2);
     let at = Instant::now();
-    ledger.acked(key, Offset(3), EPOCH, durability, at).expect("a true answer");
+    ledger.acked(key, Offset(3), EPOCH, durability, at).expect("a valid response");
     ledger.begin_pass();
     // The records before the batch do not matter here.
     ledger.partitions[1].next_in_pass = Offset(end);

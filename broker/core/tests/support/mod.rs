@@ -34,7 +34,7 @@ pub struct Scene {
     /// Responses that no test has taken yet.
     pub responses: BTreeMap<Waiter, Response>,
     asked: BTreeSet<Waiter>,
-    answered: BTreeSet<Waiter>,
+    responded: BTreeSet<Waiter>,
     config: GroupConfig,
     drawn: u128,
 }
@@ -119,7 +119,7 @@ impl Scene {
             log: log.clone(),
             responses: BTreeMap::new(),
             asked: BTreeSet::new(),
-            answered: BTreeSet::new(),
+            responded: BTreeSet::new(),
             config,
             drawn,
         };
@@ -146,12 +146,12 @@ impl Scene {
         self.log.extend(effects.records);
         for (waiter, response) in effects.responses {
             assert!(self.asked.contains(&waiter), "{waiter:?} never asked");
-            assert!(self.answered.insert(waiter), "{waiter:?} is answered twice: {response:?}");
+            assert!(self.responded.insert(waiter), "{waiter:?} has two responses: {response:?}");
             self.responses.insert(waiter, response);
         }
         self.coordinator.assert_invariants();
         let parked: BTreeSet<Waiter> = self.coordinator.parked().collect();
-        let owed: BTreeSet<Waiter> = self.asked.difference(&self.answered).copied().collect();
+        let owed: BTreeSet<Waiter> = self.asked.difference(&self.responded).copied().collect();
         assert_eq!(parked, owed, "who is owed a response is parked, and nobody else");
     }
 
@@ -322,7 +322,7 @@ impl Scene {
 
     pub fn is_parked(&self, waiter: Waiter) -> bool {
         assert!(self.asked.contains(&waiter));
-        !self.answered.contains(&waiter)
+        !self.responded.contains(&waiter)
     }
 
     /// Returns the response to a join.

@@ -366,7 +366,7 @@ impl Shard {
     }
 
     fn deliver(&mut self, waiter: Waiter, response: Response) {
-        let (slot, life, asked) = self.owed.remove(&waiter).expect("a waiter is answered once");
+        let (slot, life, asked) = self.owed.remove(&waiter).expect("a waiter has one response");
         let is_present = self.clients[slot].life == life;
         match (asked, response) {
             (Asked::Join, Response::Join(outcome)) if is_present => {
@@ -420,7 +420,7 @@ impl Shard {
             },
             (Asked::Leave, Response::Leave(_)) => {}
             (Asked::Join, Response::Join(_)) => {}
-            (asked, response) => panic!("{asked:?} is answered by {response:?}"),
+            (asked, response) => panic!("{asked:?} has the response {response:?}"),
         }
     }
 
@@ -477,11 +477,11 @@ impl Shard {
     pub fn check(&mut self) {
         self.coordinator.assert_invariants();
         let queued = self.queue.iter().flat_map(|effects| effects.responses.iter().map(|(waiter, _)| *waiter));
-        let mut answered: Vec<Waiter> = queued.chain(self.coordinator.parked()).collect();
-        answered.sort_unstable();
+        let mut responded: Vec<Waiter> = queued.chain(self.coordinator.parked()).collect();
+        responded.sort_unstable();
         assert!(
-            answered.iter().eq(self.owed.keys()),
-            "each waiter has one response before it: {answered:?}, {:?}",
+            responded.iter().eq(self.owed.keys()),
+            "each waiter has one response before it: {responded:?}, {:?}",
             self.owed
         );
 

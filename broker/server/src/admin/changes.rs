@@ -15,9 +15,9 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use super::Admin;
-use super::answer::{Answer, Named, Refusal, json_of, with_status};
 use super::lane::Observed;
 use super::remote::Remote;
+use super::responses::{Handled, Named, Refusal, json_of, with_status};
 use crate::cluster_client::{Failure, NewRecord, Reset};
 use crate::limits;
 use crate::shard::calls::Call;
@@ -43,7 +43,7 @@ struct TopicChange {
     configs: BTreeMap<String, Option<String>>,
 }
 
-pub(super) async fn create(State(admin): State<Arc<Admin>>, body: Bytes) -> Answer {
+pub(super) async fn create(State(admin): State<Arc<Admin>>, body: Bytes) -> Handled {
     let NewTopic { topic, partitions, configs } = parse(&body, "create a topic")?;
     let topic_id = TopicId(rand::random::<u128>().max(1));
     let command = Command::CreateTopic {
@@ -58,20 +58,20 @@ pub(super) async fn create(State(admin): State<Arc<Admin>>, body: Bytes) -> Answ
     Ok(with_status(StatusCode::CREATED, &created))
 }
 
-pub(super) async fn delete(State(admin): State<Arc<Admin>>, Named(topic): Named<String>) -> Answer {
+pub(super) async fn delete(State(admin): State<Arc<Admin>>, Named(topic): Named<String>) -> Handled {
     let command = Command::DeleteTopic { name: topic.clone() };
     let shortfall = propose(&admin, command, &topic, "deleted").await?;
     Ok(json_of(&json!({ "topic": topic, "deleted": true, "shortfall": shortfall })))
 }
 
-pub(super) async fn alter(State(admin): State<Arc<Admin>>, Named(topic): Named<String>, body: Bytes) -> Answer {
+pub(super) async fn alter(State(admin): State<Arc<Admin>>, Named(topic): Named<String>, body: Bytes) -> Handled {
     let TopicChange { partitions, configs } = parse(&body, "change a topic")?;
     let command = Command::AlterTopic { name: topic.clone(), partitions, configs: configs.into_iter().collect() };
     let shortfall = propose(&admin, command, &topic, "changed").await?;
     Ok(json_of(&json!({ "topic": topic, "changed": true, "shortfall": shortfall })))
 }
 
-pub(super) async fn produce(State(admin): State<Arc<Admin>>, Named(topic): Named<String>, body: Bytes) -> Answer {
+pub(super) async fn produce(State(admin): State<Arc<Admin>>, Named(topic): Named<String>, body: Bytes) -> Handled {
     let record: NewRecord = parse(&body, "produce a record")?;
     let remote = Remote::new(&admin, limits::ADMIN_TASK_MS_MAX);
     let produced = remote.ask(|client| client.produce(&topic, &record)).await;
@@ -79,7 +79,7 @@ pub(super) async fn produce(State(admin): State<Arc<Admin>>, Named(topic): Named
     Ok(with_status(StatusCode::CREATED, &json!({ "topic": topic, "partition": partition.0, "offset": offset.0 })))
 }
 
-pub(super) async fn reset_group(State(admin): State<Arc<Admin>>, Named(group): Named<String>, body: Bytes) -> Answer {
+pub(super) async fn reset_group(State(admin): State<Arc<Admin>>, Named(group): Named<String>, body: Bytes) -> Handled {
     let reset: Reset = parse(&body, "reset offsets")?;
     let remote = Remote::new(&admin, limits::ADMIN_TASK_MS_MAX);
     let moved = remote.ask(|client| client.reset_offsets(&group, &reset)).await;
@@ -89,7 +89,7 @@ pub(super) async fn reset_group(State(admin): State<Arc<Admin>>, Named(group): N
     Ok(json_of(&json!({ "group": group, "dry_run": reset.dry_run, "offsets": moved, "left_out": left_out })))
 }
 
-pub(super) async fn delete_group(State(admin): State<Arc<Admin>>, Named(group): Named<String>) -> Answer {
+pub(super) async fn delete_group(State(admin): State<Arc<Admin>>, Named(group): Named<String>) -> Handled {
     let remote = Remote::new(&admin, limits::ADMIN_TASK_MS_MAX);
     let deleted = remote.ask(|client| client.delete_group(&group)).await;
     deleted.map_err(|failure| failed(&format!("group {group}"), "deleted", failure))?;
@@ -107,9 +107,9 @@ fn parse<T: DeserializeOwned>(body: &[u8], purpose: &str) -> Result<T, Refusal> 
 async fn propose(admin: &Admin, command: Command, topic: &str, done: &str) -> Result<String, Refusal> {
     let within = Duration::from_millis(limits::ADMIN_TASK_MS_MAX);
     let question = Call::<Observed>::in_task(async |here| metadata_changes::propose(&here.state, command).await);
-    let answer = admin.shards.ask_within(within, ShardIndex(0), question).await;
+    let response = admin.shards.ask_within(within, ShardIndex(0), question).await;
     let refusal = |code, message| failed(&format!("topic {topic}"), done, Failure { code, message });
-    answer.map_err(|why| refusal(None, why.to_string()))?.map_err(|(error, why)| refusal(Some(error), why))
+    response.map_err(|why| refusal(None, why.to_string()))?.map_err(|(error, why)| refusal(Some(error), why))
 }
 
 fn failed(subject: &str, done: &str, Failure { code, message }: Failure) -> Refusal {

@@ -10,8 +10,8 @@ use ouzel_broker_core::ListenerProtocol;
 use ouzel_protocol::NodeId;
 use serde_json::{Map, Value, json};
 
-use super::answer::{Answer, json_of};
 use super::lane::{self, ShardSnapshot};
+use super::responses::{Handled, json_of};
 use super::shards::NoResponse;
 use super::view::View;
 use super::{Admin, metrics};
@@ -20,14 +20,14 @@ use crate::listeners::BoundListener;
 use crate::process;
 use crate::shard::calls::Call;
 
-type Answered = Result<Box<ShardSnapshot>, NoResponse>;
+type Snapshot = Result<Box<ShardSnapshot>, NoResponse>;
 
-pub(super) async fn cluster(State(admin): State<Arc<Admin>>) -> Answer {
+pub(super) async fn cluster(State(admin): State<Arc<Admin>>) -> Handled {
     let mut asking = admin.shards.asking();
     let view = asking.view().await?;
-    let answers = asking.all(|| Call::in_turn(lane::shard)).await;
-    let uptime_ms = answers.iter().flatten().map(|shard| shard.uptime_ms).max().unwrap_or(0);
-    let shards: Vec<Value> = (0u16..).zip(&answers).map(|(shard, answer)| in_short(shard, answer)).collect();
+    let responses = asking.all(|| Call::in_turn(lane::shard)).await;
+    let uptime_ms = responses.iter().flatten().map(|shard| shard.uptime_ms).max().unwrap_or(0);
+    let shards: Vec<Value> = (0u16..).zip(&responses).map(|(shard, response)| in_short(shard, response)).collect();
     let others = view.image.members().keys().filter(|node| **node != admin.node).map(|node| member(&view, *node));
     let nodes: Vec<Value> = [own(&admin, &view, uptime_ms, &shards)].into_iter().chain(others).collect();
     Ok(json_of(&json!({
@@ -92,8 +92,8 @@ fn listener_of(listener: &BoundListener) -> Value {
     })
 }
 
-fn in_short(shard: u16, answer: &Answered) -> Value {
-    match answer.as_deref() {
+fn in_short(shard: u16, response: &Snapshot) -> Value {
+    match response.as_deref() {
         Ok(ShardSnapshot { described, .. }) => json!({
             "shard": shard,
             "state": described.state,
@@ -105,22 +105,23 @@ fn in_short(shard: u16, answer: &Answered) -> Value {
 }
 
 pub(super) async fn shards(State(admin): State<Arc<Admin>>) -> Response {
-    let answers = admin.shards.asking().all(|| Call::in_turn(lane::shard)).await;
+    let responses = admin.shards.asking().all(|| Call::in_turn(lane::shard)).await;
     let addresses = admin.shards.addresses();
     let rows: Vec<Value> = (0u16..)
-        .zip(answers.iter().zip(addresses))
-        .map(|(shard, (answer, address))| at_length(shard, answer, address))
+        .zip(responses.iter().zip(addresses))
+        .map(|(shard, (response, address))| at_length(shard, response, address))
         .collect();
     json_of(&json!({ "shards": rows }))
 }
 
-fn at_length(shard: u16, answer: &Answered, address: &Mailboxes) -> Value {
-    let mut row = in_short(shard, answer);
+fn at_length(shard: u16, response: &Snapshot, address: &Mailboxes) -> Value {
+    let mut row = in_short(shard, response);
     let Some(fields) = row.as_object_mut() else { return row };
     let queues: Map<String, Value> =
         metrics::queues(address).into_iter().map(|(lane, queued)| (lane.to_owned(), queued.into())).collect();
     fields.insert("queues".to_owned(), queues.into());
-    if let Ok(ShardSnapshot { uptime_ms, stats, store, requests_in_flight, connection_bytes, .. }) = answer.as_deref() {
+    if let Ok(ShardSnapshot { uptime_ms, stats, store, requests_in_flight, connection_bytes, .. }) = response.as_deref()
+    {
         let more = json!({
             "uptime_ms": uptime_ms,
             "partitions": stats.partitions,

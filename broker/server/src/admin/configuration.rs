@@ -9,7 +9,7 @@ use ouzel_broker_core::{ConfigOrigin, MetadataImage, TopicConfig};
 use serde_json::json;
 
 use super::Admin;
-use super::answer::json_of;
+use super::responses::json_of;
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Response {
     // Before the broker serves, there is no image, and the response has the settings of the start.

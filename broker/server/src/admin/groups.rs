@@ -13,9 +13,9 @@ use ouzel_protocol::{AssignedTopic, MemberDescription, Offset, PartitionIndex, S
 use serde_json::{Value, json};
 
 use super::Admin;
-use super::answer::{Answer, Named, Refusal, json_of};
 use super::lane::{self, CommittedAt, GroupDetail, GroupsSnapshot};
 use super::remote::{LOOK_MS_MAX, Remote};
+use super::responses::{Handled, Named, Refusal, json_of};
 use super::shards::Asking;
 use super::topics::{of_topic, statuses};
 use super::view::View;
@@ -25,7 +25,7 @@ use crate::rows::PartitionRef;
 use crate::rows::Unavailable;
 use crate::shard::calls::Call;
 
-pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Answer {
+pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Handled {
     let GroupsSnapshot { groups, group_count, unread_count, .. } = of_node(&admin).await?;
     let left_out = group_count - groups.len();
     Ok(json_of(&json!({ "groups": groups, "left_out": left_out, "coordinators_not_loaded": unread_count })))
@@ -34,11 +34,11 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Answer {
 /// Returns the groups that this node coordinates, sorted by id and without their offsets.
 pub(super) async fn of_node(admin: &Admin) -> Result<GroupsSnapshot, Refusal> {
     let question = || Call::in_turn(|here| lane::all_groups(here, ADMIN_ROW_COUNT_MAX, 0));
-    let answers = admin.shards.asking().all(question).await;
+    let responses = admin.shards.asking().all(question).await;
     let mut groups = Vec::new();
     let (mut group_count, mut unread_count) = (0, 0);
-    for (shard, answer) in (0..).map(ShardIndex).zip(answers) {
-        let of_shard = answer.map_err(|why| Refusal::by_shard(shard, why))?;
+    for (shard, response) in (0..).map(ShardIndex).zip(responses) {
+        let of_shard = response.map_err(|why| Refusal::by_shard(shard, why))?;
         groups.extend(of_shard.groups);
         group_count += of_shard.group_count;
         unread_count += of_shard.unread_count;
@@ -74,8 +74,8 @@ impl<'a> Sources<'a> {
             return self.remote_group(group_id).await;
         }
         let asked = group_id.to_owned();
-        let answer = self.admin.shards.asking().one(shard, Call::in_turn(|here| lane::group(here, asked))).await;
-        let looked = answer.map_err(|why| Refusal::by_shard(shard, why))?;
+        let response = self.admin.shards.asking().one(shard, Call::in_turn(|here| lane::group(here, asked))).await;
+        let looked = response.map_err(|why| Refusal::by_shard(shard, why))?;
         let unread =
             |why: Unavailable| Refusal::unavailable(format!("group {group_id} cannot be shown now"), why.sentence());
         Ok(*looked.map_err(unread)?.ok_or_else(unknown)?)
@@ -110,7 +110,7 @@ impl<'a> Sources<'a> {
     }
 }
 
-pub(super) async fn describe(State(admin): State<Arc<Admin>>, Named(group_id): Named<String>) -> Answer {
+pub(super) async fn describe(State(admin): State<Arc<Admin>>, Named(group_id): Named<String>) -> Handled {
     let mut sources = Sources::new(&admin).await?;
     let GroupDetail { describe, committed, committed_count } = sources.group(&group_id).await?;
     let (described, members_left_out) = describe(&sources.view.image, ADMIN_ROW_COUNT_MAX);

@@ -20,7 +20,7 @@ use axum::response::Response;
 use ouzel_broker_core::ListenerProtocol;
 
 use super::Admin;
-use super::answer::Refusal;
+use super::responses::Refusal;
 
 /// The header that each change must have, besides its content type.
 const CONSOLE: HeaderName = HeaderName::from_static("x-ouzel-console");

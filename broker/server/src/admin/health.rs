@@ -12,20 +12,20 @@ use axum::response::Response;
 use serde_json::{Value, json};
 
 use super::Admin;
-use super::answer::with_status;
 use super::lane;
+use super::responses::with_status;
 use super::shards::{NoResponse, Phase, Shards};
 use crate::shard::calls::Call;
 
 /// Returns 200 if every shard responds, else 503. Lists the state of each shard.
 pub(super) async fn health(State(admin): State<Arc<Admin>>) -> Response {
-    let answers = admin.shards.asking().all(|| Call::in_task(lane::probe)).await;
-    let answers: Vec<_> = answers.into_iter().map(|probed| probed?.ok_or(NoResponse::Late)).collect();
-    let is_healthy = answers.iter().all(Result::is_ok);
+    let responses = admin.shards.asking().all(|| Call::in_task(lane::probe)).await;
+    let responses: Vec<_> = responses.into_iter().map(|probed| probed?.ok_or(NoResponse::Late)).collect();
+    let is_healthy = responses.iter().all(Result::is_ok);
     let shards: Vec<Value> = (0..)
-        .zip(&answers)
-        .map(|(shard, answer): (u16, _)| match answer {
-            Ok(answer) => json!({ "shard": shard, "state": answer.state, "reason": answer.reason }),
+        .zip(&responses)
+        .map(|(shard, response): (u16, _)| match response {
+            Ok(response) => json!({ "shard": shard, "state": response.state, "reason": response.reason }),
             Err(why) => json!({ "shard": shard, "state": "silent", "reason": why.to_string() }),
         })
         .collect();

@@ -46,11 +46,11 @@ pub(super) struct LastKnown {
 }
 
 /// Stores the new responses. Returns the last response of each shard.
-fn noted<T>(known: &Mutex<BTreeMap<usize, Arc<T>>>, answers: &[Result<Arc<T>, NoResponse>]) -> Vec<Arc<T>> {
+fn noted<T>(known: &Mutex<BTreeMap<usize, Arc<T>>>, responses: &[Result<Arc<T>, NoResponse>]) -> Vec<Arc<T>> {
     let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
-    for (shard, answer) in answers.iter().enumerate() {
-        if let Ok(answer) = answer {
-            known.insert(shard, Arc::clone(answer));
+    for (shard, response) in responses.iter().enumerate() {
+        if let Ok(response) = response {
+            known.insert(shard, Arc::clone(response));
         }
     }
     known.values().cloned().collect()
@@ -71,16 +71,16 @@ pub(super) fn queues(address: &Mailboxes) -> [(&'static str, usize); 7] {
 }
 
 /// Returns all metrics.
-pub(super) async fn answer(State(admin): State<Arc<Admin>>) -> Response {
+pub(super) async fn respond(State(admin): State<Arc<Admin>>) -> Response {
     let mut text = Text::default();
     let mut asking = admin.shards.asking();
     let view = asking.view().await.ok();
     node(&mut text, &admin, view.as_ref().map(|view| &*view.image));
     host::write(&mut text, admin.started);
     let asked = asking.all(|| Call::in_turn(lane::shard)).await;
-    let answers: Vec<_> = asked.into_iter().map(|answer| answer.map(Arc::from)).collect();
-    let known = noted(&admin.last_known.shards, &answers);
-    shards::write(&mut text, &answers, admin.shards.addresses());
+    let responses: Vec<_> = asked.into_iter().map(|response| response.map(Arc::from)).collect();
+    let known = noted(&admin.last_known.shards, &responses);
+    shards::write(&mut text, &responses, admin.shards.addresses());
     requests::write(&mut text, &known);
     if let Some(view) = view {
         cluster::write(&mut text, &view);
@@ -90,8 +90,8 @@ pub(super) async fn answer(State(admin): State<Arc<Admin>>) -> Response {
             Call::in_turn(|here| lane::topics(here, kept))
         };
         let asked = asking.all(question).await;
-        let answers: Vec<_> = asked.into_iter().map(|answer| answer.map(Arc::new)).collect();
-        topics::write(&mut text, &kept, &noted(&admin.last_known.topics, &answers));
+        let responses: Vec<_> = asked.into_iter().map(|response| response.map(Arc::new)).collect();
+        topics::write(&mut text, &kept, &noted(&admin.last_known.topics, &responses));
         let lagging = groups::ask(&mut asking, &view).await;
         groups::write(&mut text, &lagging);
         left_out(&mut text, &view.image, &lagging);

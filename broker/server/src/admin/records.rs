@@ -20,9 +20,9 @@ use ouzel_runtime::remote_oneshot;
 use serde_json::{Value, json};
 
 use super::Admin;
-use super::answer::{Answer, Named, Refusal, json_of};
 use super::reading::{self, ReadFrom, ReadPart};
 use super::remote::Remote;
+use super::responses::{Handled, Named, Refusal, json_of};
 use super::schemas::{Decoded, Registry};
 use super::view::View;
 use crate::limits;
@@ -59,7 +59,7 @@ pub(super) async fn list(
     State(admin): State<Arc<Admin>>,
     Named((name, partition)): Named<(String, u32)>,
     RawQuery(query): RawQuery,
-) -> Answer {
+) -> Handled {
     let query = Query::parse(query.as_deref().unwrap_or_default())?;
     let view = admin.shards.asking().view().await?;
     let topic = view.image.topic_named(&name).ok_or_else(|| Refusal::no_topic(&name))?;
@@ -106,8 +106,8 @@ async fn read(
     let mut part = if let Some(shard) = view.shard_here(placed) {
         let question = Call::in_task(move |here| reading::read(here, at, from, held));
         let within = Duration::from_millis(limits::ADMIN_TASK_MS_MAX);
-        let answer = admin.shards.ask_within(within, shard, question).await;
-        answer.map_err(|why| Refusal::by_shard(shard, why))?.map_err(|error| refused(&place, error))?
+        let response = admin.shards.ask_within(within, shard, question).await;
+        response.map_err(|why| Refusal::by_shard(shard, why))?.map_err(|error| refused(&place, error))?
     } else {
         let leader = view.resolve(placed).leader.and_then(|node| view.address(node, ListenerProtocol::Native));
         let leader = leader.ok_or_else(|| refused(&place, ErrorCode::LeaderNotAvailable))?;

@@ -9,7 +9,7 @@ use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout_at};
 
 use super::Admin;
-use super::answer::Refusal;
+use super::responses::Refusal;
 use crate::cluster_client::{ClusterClient, Failure, Pending};
 
 /// The time limit for the requests behind a description. Pages ask again after a failure.

@@ -9,7 +9,7 @@ use axum::middleware::{from_fn, from_fn_with_state, map_response};
 use axum::response::Response;
 use axum::routing::{get, post};
 
-use super::answer::Refusal;
+use super::responses::Refusal;
 use super::{
     Admin, changes, cluster, configuration, connections, console, group_summaries, groups, guard, health, history,
     metrics, records, topics,
@@ -40,7 +40,7 @@ pub(super) fn router(admin: Arc<Admin>) -> Router {
         .route("/configuration", get(configuration::list))
         .route_layer(from_fn_with_state(Arc::clone(&admin), guard::own_pages));
     let watched = Router::new()
-        .route("/metrics", get(metrics::answer))
+        .route("/metrics", get(metrics::respond))
         .route(HEALTH, get(health::health))
         .route(READY, get(health::ready))
         .route_layer(from_fn(guard::no_other_site));

@@ -25,8 +25,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{sleep, timeout};
 
-use super::answer::Refusal;
 use super::open_connections::{InRequest, OpenConnections};
+use super::responses::Refusal;
 use super::{Admin, guard, routes};
 use crate::limits;
 use crate::log_limit::LogLimit;
@@ -99,7 +99,7 @@ impl Server {
         let service = service_fn(move |request: Request<Incoming>| {
             let (server, in_request, handing) = (self.clone(), in_request.clone(), handing.clone());
             async move {
-                let (response, held) = server.answer(request, &in_request).await;
+                let (response, held) = server.respond(request, &in_request).await;
                 Ok::<_, Infallible>(response.map(|whole| Parts::of(whole, held, handing)))
             }
         });
@@ -124,11 +124,11 @@ impl Server {
     /// Returns the response, and the guards to keep until it is written. The connection is busy once its request has
     /// its turn. Clients that send half a request or wait for their turn are idle, so they cannot keep a supervisor
     /// out.
-    async fn answer(self, request: Request<Incoming>, in_request: &InRequest) -> (Response, Held) {
+    async fn respond(self, request: Request<Incoming>, in_request: &InRequest) -> (Response, Held) {
         let Self { router, turns, probe_turns, .. } = self;
         let path = request.uri().path().to_owned();
         let turns = if routes::PROBES.contains(&path.as_str()) { probe_turns } else { turns };
-        let answered = timeout(Duration::from_millis(limits::ADMIN_REQUEST_MS_MAX), async {
+        let responded = timeout(Duration::from_millis(limits::ADMIN_REQUEST_MS_MAX), async {
             let (head, body) = request.into_parts();
             let body = match taken(body).await {
                 Ok(body) => body,
@@ -139,7 +139,7 @@ impl Server {
             let Ok(response) = TowerToHyperService::new(router).call(request).await;
             (response, held)
         });
-        answered.await.unwrap_or_else(|_| {
+        responded.await.unwrap_or_else(|_| {
             let why = format!("there was no response within {} ms", limits::ADMIN_REQUEST_MS_MAX);
             (Refusal::unavailable(format!("{path} takes too long"), why).into_response(), (None, in_request.begin()))
         })
@@ -201,7 +201,7 @@ mod tests {
         client.write_all(QUESTION).await.expect("it reads");
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") {
-            head.push(client.read_u8().await.expect("an answer has begun"));
+            head.push(client.read_u8().await.expect("a response has begun"));
         }
     }
 
@@ -216,7 +216,7 @@ mod tests {
             client.read_exact(&mut vec![0; LARGE_BYTES]).await.expect("it goes on");
             let all = u32::try_from(limits::ADMIN_REQUEST_COUNT_MAX).expect("a small number");
             let all = timeout(PATIENCE, server.turns.acquire_many(all)).await;
-            drop(all.expect("the turn ends with the answer").expect("it is open"));
+            drop(all.expect("the turn ends with the response").expect("it is open"));
             assert!(!in_request.is_busy());
         }
     }
@@ -248,9 +248,9 @@ mod tests {
         })
         .await;
         client.write_all(QUESTION).await.expect("it reads");
-        let mut answer = String::new();
-        timeout(PATIENCE, client.read_to_string(&mut answer)).await.expect("it ends").expect("an answer");
-        assert!(answer.ends_with("\r\n\r\nall of it") && answer.contains("connection: close"), "{answer}");
+        let mut response = String::new();
+        timeout(PATIENCE, client.read_to_string(&mut response)).await.expect("it ends").expect("a response");
+        assert!(response.ends_with("\r\n\r\nall of it") && response.contains("connection: close"), "{response}");
         timeout(PATIENCE, connection).await.expect("it ends").expect("no panic");
     }
 }

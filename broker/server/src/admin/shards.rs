@@ -109,7 +109,7 @@ impl<S> Shards<S> {
         question: Prepared<S, R>,
     ) -> Result<R, NoResponse> {
         let address = self.addresses().get(usize::from(shard.0)).ok_or(NoResponse::Gone)?;
-        answered(put(address, question), Instant::now() + within).await
+        responded(put(address, question), Instant::now() + within).await
     }
 }
 
@@ -153,33 +153,33 @@ impl<'a, S> Asking<'a, S> {
     ) -> Vec<Result<R, NoResponse>> {
         let asked: Vec<_> = questions.into_iter().map(|(shard, question)| (shard, self.put(shard, question))).collect();
         let deadline = self.deadline();
-        let mut answers = Vec::with_capacity(asked.len());
+        let mut responses = Vec::with_capacity(asked.len());
         for (shard, asked) in asked {
-            let answer = answered(asked, deadline).await;
-            if matches!(answer, Err(NoResponse::Late)) {
+            let response = responded(asked, deadline).await;
+            if matches!(response, Err(NoResponse::Late)) {
                 self.late.insert(shard);
             }
-            answers.push(answer);
+            responses.push(response);
         }
-        answers
+        responses
     }
 
     /// Calls all shards, and returns the first response.
     async fn first<R: Send>(&mut self, question: impl Fn() -> Prepared<S, R>) -> Result<R, NoResponse> {
-        let (mut asked, mut answers, mut why) = (Vec::new(), Vec::new(), NoResponse::Gone);
+        let (mut asked, mut responses, mut why) = (Vec::new(), Vec::new(), NoResponse::Gone);
         for shard in (0..).map(ShardIndex).take(self.shards.addresses().len()) {
             match self.put(shard, question()) {
-                Ok(answer) => {
+                Ok(outcome) => {
                     asked.push(shard);
-                    answers.push(answer);
+                    responses.push(outcome);
                 }
-                Err(no_answer) => why = no_answer,
+                Err(no_response) => why = no_response,
             }
         }
         if asked.is_empty() {
             return Err(why);
         }
-        match timeout_at(self.deadline(), select_ok(answers)).await {
+        match timeout_at(self.deadline(), select_ok(responses)).await {
             Ok(first) => first.map(|(response, _)| response).map_err(|_| NoResponse::Gone),
             Err(_) => {
                 self.late.extend(asked);
@@ -200,17 +200,17 @@ impl<'a, S> Asking<'a, S> {
     }
 }
 
-fn put<S, R: Send>(address: &Mailboxes<S>, (call, answer): Prepared<S, R>) -> Result<Receiver<R>, NoResponse> {
+fn put<S, R: Send>(address: &Mailboxes<S>, (call, response): Prepared<S, R>) -> Result<Receiver<R>, NoResponse> {
     match address.admin.send(call) {
-        Ok(()) => Ok(answer),
+        Ok(()) => Ok(response),
         Err(SendError::Full(_)) => Err(NoResponse::Busy),
         Err(SendError::Closed(_)) => Err(NoResponse::Gone),
     }
 }
 
-async fn answered<R: Send>(asked: Result<Receiver<R>, NoResponse>, deadline: Instant) -> Result<R, NoResponse> {
+async fn responded<R: Send>(asked: Result<Receiver<R>, NoResponse>, deadline: Instant) -> Result<R, NoResponse> {
     match timeout_at(deadline, asked?).await {
-        Ok(Ok(answer)) => Ok(answer),
+        Ok(Ok(response)) => Ok(response),
         Ok(Err(_)) => Err(NoResponse::Gone),
         Err(_) => Err(NoResponse::Late),
     }
@@ -289,13 +289,13 @@ mod tests {
         let shards = Shards::default();
         shards.serve(vec![silent, other]);
         let mut asking = shards.asking();
-        asking.first(ping).await.expect("one of the two answers");
+        asking.first(ping).await.expect("one of the two responses");
         let queued = || shards.addresses().first().expect("a shard").admin.queued();
         assert_eq!(queued(), 1);
         for _ in 0..2 {
-            let answers = asking.all(ping).await;
-            let [Err(NoResponse::Late), Ok(_)] = &answers[..] else { panic!("{answers:?}") };
-            assert_eq!(queued(), 2, "once for the first answer of all, and once until it was late");
+            let responses = asking.all(ping).await;
+            let [Err(NoResponse::Late), Ok(_)] = &responses[..] else { panic!("{responses:?}") };
+            assert_eq!(queued(), 2, "once for the first response of all, and once until it was late");
         }
         drop(end);
         drop(asking);

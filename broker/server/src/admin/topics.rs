@@ -8,16 +8,16 @@ use ouzel_protocol::ShardIndex;
 use serde_json::{Map, Value, json};
 
 use super::Admin;
-use super::answer::{Answer, Named, Refusal, json_of};
 use super::lane;
 use super::remote::{LOOK_MS_MAX, Remote};
+use super::responses::{Handled, Named, Refusal, json_of};
 use super::shards::Asking;
 use super::view::View;
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 use crate::rows::{PartitionRef, PartitionStatus};
 use crate::shard::calls::Call;
 
-pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Answer {
+pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Handled {
     let image = admin.shards.asking().view().await?.image;
     let topics: Vec<Value> = image
         .topics()
@@ -34,7 +34,7 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Answer {
     Ok(json_of(&json!({ "topics": topics, "left_out": left_out })))
 }
 
-pub(super) async fn describe(State(admin): State<Arc<Admin>>, Named(name): Named<String>) -> Answer {
+pub(super) async fn describe(State(admin): State<Arc<Admin>>, Named(name): Named<String>) -> Handled {
     let mut asking = admin.shards.asking();
     let view = asking.view().await?;
     let topic = view.image.topic_named(&name).ok_or_else(|| Refusal::no_topic(&name))?;
@@ -68,7 +68,7 @@ pub(super) async fn describe(State(admin): State<Arc<Admin>>, Named(name): Named
 }
 
 /// Returns each setting with its value and source, and with the default that holds unless the topic overrides it.
-pub(super) async fn settings(State(admin): State<Arc<Admin>>, Named(name): Named<String>) -> Answer {
+pub(super) async fn settings(State(admin): State<Arc<Admin>>, Named(name): Named<String>) -> Handled {
     let image = admin.shards.asking().view().await?.image;
     let topic = image.topic_named(&name).ok_or_else(|| Refusal::no_topic(&name))?;
     let rows = TopicConfig::settings().iter().filter_map(|setting| {
@@ -152,9 +152,9 @@ pub(super) async fn statuses(
             questions.push((shard, Call::in_turn(|here| lane::partitions(here, rows))));
         }
     }
-    let answers = asking.each(questions).await;
-    for (indices, answer) in indices_of.into_iter().zip(answers) {
-        for (index, status) in indices.into_iter().zip(answer.unwrap_or_default()) {
+    let responses = asking.each(questions).await;
+    for (indices, response) in indices_of.into_iter().zip(responses) {
+        for (index, status) in indices.into_iter().zip(response.unwrap_or_default()) {
             if let Some(place) = statuses.get_mut(index) {
                 *place = status;
             }

@@ -21,7 +21,7 @@ pub(crate) struct RequestResources {
     /// Permits for the records of the response, from the connection and from the shard.
     pub(crate) records: Option<(Permit, Permit)>,
     /// Counts the bytes of a response without records.
-    pub(crate) _answer: Option<ResponseBytes>,
+    pub(crate) _response: Option<ResponseBytes>,
     /// The API of the request, once it is known.
     pub(crate) asked: Option<RequestKind>,
     /// Time at which the first bytes were read.
@@ -37,7 +37,7 @@ impl RequestResources {
             in_flight: state.request_taken(),
             body: None,
             records: None,
-            _answer: None,
+            _response: None,
             asked: None,
             started,
             committed: None,
@@ -52,9 +52,9 @@ impl RequestResources {
     }
 
     /// Measures the request. Call it when the kernel has accepted the response at `now`.
-    pub(crate) fn answered(&self, now: Instant) {
+    pub(crate) fn responded(&self, now: Instant) {
         if let Some(asked) = self.asked {
-            self.in_flight.state().meter.answered(asked, self.started, self.committed, now);
+            self.in_flight.state().meter.responded(asked, self.started, self.committed, now);
         }
     }
 }

@@ -101,7 +101,7 @@ impl ResponseQueue {
             self.rank_task(shard);
             meter.sent(protocol, bytes);
             let now = shard.now();
-            held.iter().for_each(|held| held.answered(now));
+            held.iter().for_each(|held| held.responded(now));
             held.clear();
             outgoing.clear(MESSAGE_SPARE_BYTES);
             self.spare.replace(Some(Message { outgoing, held }));

@@ -273,19 +273,19 @@ impl CoordinatorRef {
 
     /// Reads the state, and waits until every change in it is durable.
     pub(crate) async fn read<R>(&self, question: impl FnOnce(&GroupCoordinator) -> R) -> Result<R, Unavailable> {
-        let (answer, settled) = self.with(|serving| {
-            let answer = question(&serving.groups);
+        let (response, settled) = self.with(|serving| {
+            let response = question(&serving.groups);
             if !serving.is_writing {
-                return (answer, None);
+                return (response, None);
             }
             let (sender, receiver) = oneshot::channel();
             serving.take(Effects::new(), Some(sender));
-            (answer, Some(receiver))
+            (response, Some(receiver))
         })?;
         if let Some(settled) = settled {
             settled.await.map_err(|_| Unavailable::Failed)?;
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Reads the state with changes that are not durable yet. For observers only.
@@ -346,7 +346,7 @@ impl CoordinatorRef {
                 self.coordinator.give_up();
                 return;
             }
-            self.coordinator.answer(batch);
+            self.coordinator.respond(batch);
         }
     }
 
@@ -404,7 +404,7 @@ impl Coordinator {
         self.loaded.set();
     }
 
-    fn answer(&self, batch: Vec<Pending>) {
+    fn respond(&self, batch: Vec<Pending>) {
         for Pending { effects, reader } in batch {
             for (waiter, response) in effects.responses {
                 let sender = match &mut *self.phase.borrow_mut() {

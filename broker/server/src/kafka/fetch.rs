@@ -97,13 +97,13 @@ pub(crate) fn queue(connection: &Rc<KafkaConnection>, waiting: Waiting) {
         connection.state.shard.clone().spawn(async move {
             while let Some(waiting) = connection.fetches.next().await {
                 connection.rank_task();
-                let answered = match waiting {
+                let responded = match waiting {
                     Waiting::Request(request, ticket) => handle(&connection, request, ticket).await,
                     Waiting::WithinSession(session, wanted, ticket) => {
                         handle_within(&connection, session, wanted, ticket).await
                     }
                 };
-                if let Err(fault) = answered {
+                if let Err(fault) = responded {
                     connection.fail(&fault);
                 }
             }
@@ -346,7 +346,7 @@ fn respond_news(
     ticket: Ticket,
     records: impl FnMut(&mut Outgoing, usize),
 ) -> Result<(), Fault> {
-    let answered = {
+    let responded = {
         let (mut rows, mut hints) = (session.response_rows(news), LeaderHints::default());
         if ticket.version() >= HINTS_FROM {
             for (row, (position, found)) in rows.iter_mut().zip(news) {
@@ -364,7 +364,7 @@ fn respond_news(
     };
     session.take_turns();
     connection.fetch_session.put_back(session);
-    answered
+    responded
 }
 
 /// Reads rows as the native protocol does. If a row is already refused, does not wait for more records.

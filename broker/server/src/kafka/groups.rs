@@ -67,7 +67,7 @@ pub(super) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequ
 }
 
 /// The bytes of a response, or the reason why the connection ends without one.
-type Answer = Result<Vec<u8>, Fault>;
+type Encoded = Result<Vec<u8>, Fault>;
 
 /// A request on its way to the shard of its coordinator, and the client that sent it.
 struct Frame {
@@ -100,7 +100,7 @@ impl Frame {
 
     /// Encodes a response. If the version of the request cannot express the response, the broker has a bug, and the
     /// connection ends.
-    fn response<'a>(&self, response: &impl Message<'a>) -> Answer {
+    fn response<'a>(&self, response: &impl Message<'a>) -> Encoded {
         let mut out = Vec::new();
         append_response(&mut out, self.version, self.correlation_id, response)
             .map_err(|error| unspeakable(self.api, &error))?;
@@ -111,25 +111,25 @@ impl Frame {
 /// Sends a request to the coordinator of its group, and responds with the result. If no coordinator is available,
 /// `refused` makes the response. If the request may create its group, it may also create `__consumer_offsets`, because
 /// native clients do not look for a coordinator first.
-async fn at_group<F: Future<Output = Answer> + 'static>(
+async fn at_group<F: Future<Output = Encoded> + 'static>(
     connection: &Rc<KafkaConnection>,
     request: &KafkaRequest,
     ticket: Ticket,
     group_id: &str,
     may_create: bool,
     work: impl FnOnce(CoordinatorRef, Arc<Frame>) -> F + Send + 'static,
-    refused: impl FnOnce(&Frame, KafkaError) -> Answer,
+    refused: impl FnOnce(&Frame, KafkaError) -> Encoded,
 ) -> Handled {
     let frame = Arc::new(Frame::of(connection, request)?);
     let ready = if may_create { ensure_offsets_topic(&connection.state).await } else { Ok(()) };
-    let answered = match ready {
+    let responded = match ready {
         Ok(()) => {
             let sent = Arc::clone(&frame);
-            let answered = at_coordinator(&connection.groups, group_id, move |coordinator| work(coordinator, sent));
-            answered.await.map_err(error_map::of_unavailable)
+            let responded = at_coordinator(&connection.groups, group_id, move |coordinator| work(coordinator, sent));
+            responded.await.map_err(error_map::of_unavailable)
         }
         Err(error) => Err(error_map::without_coordinator(error)),
     };
-    ticket.respond_bytes(connection, answered.unwrap_or_else(|error| refused(&frame, error))?);
+    ticket.respond_bytes(connection, responded.unwrap_or_else(|error| refused(&frame, error))?);
     Ok(())
 }

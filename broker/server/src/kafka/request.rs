@@ -180,8 +180,8 @@ impl Ticket {
         connection.in_order.fill(&connection.responses, place, |out| {
             let before = out.len();
             write(out);
-            let answer = ResponseBytes::of(&connection.state, out.len() - before - records_bytes);
-            RequestResources { _answer: Some(answer), ..held }
+            let response = ResponseBytes::of(&connection.state, out.len() - before - records_bytes);
+            RequestResources { _response: Some(response), ..held }
         });
     }
 }

@@ -98,7 +98,7 @@ pub(crate) fn begin(
     let mailboxes = Mailboxes { lanes: address, groups, admin };
     let inboxes = Inboxes { lanes, groups: group_inbox, admin: admin_inbox };
     let (control, inbox) = shard.mailbox(limits::CONTROL_COUNT_MAX);
-    let up = ShardUp { index: setup.index.0, mailboxes: mailboxes.clone(), control, pulse: pulse::answer(&shard) };
+    let up = ShardUp { index: setup.index.0, mailboxes: mailboxes.clone(), control, pulse: pulse::respond(&shard) };
     let life = Life {
         watch: Box::new(watch),
         shard,

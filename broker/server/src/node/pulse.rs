@@ -49,18 +49,18 @@ impl Pulse {
     pub fn beat(&mut self, wait: Duration) -> Result<(), NoPulse> {
         for shard in &mut self.shards {
             if shard.owed.is_none() {
-                let (question, answer) = mpsc::channel();
+                let (question, response) = mpsc::channel();
                 if shard.questions.send(question).is_err() {
                     return Err(NoPulse::Ended { shard: shard.index });
                 }
-                shard.owed = Some(answer);
+                shard.owed = Some(response);
             }
         }
         let deadline = Instant::now() + wait;
         let mut silent = Vec::new();
         for shard in &mut self.shards {
-            let Some(answer) = &shard.owed else { continue };
-            match answer.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
+            let Some(response) = &shard.owed else { continue };
+            match response.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
                 Ok(()) => shard.owed = None,
                 Err(RecvTimeoutError::Timeout) => silent.push(shard.index),
                 Err(RecvTimeoutError::Disconnected) => return Err(NoPulse::Ended { shard: shard.index }),
@@ -71,7 +71,7 @@ impl Pulse {
 }
 
 /// Starts a task that responds for this shard as long as it runs.
-pub(crate) fn answer(shard: &Shard) -> Mailbox<Question> {
+pub(crate) fn respond(shard: &Shard) -> Mailbox<Question> {
     let (questions, mut inbox) = shard.mailbox::<Question>(1);
     drop(shard.spawn(async move {
         while let Some(question) = inbox.recv().await {

@@ -190,8 +190,8 @@ async fn read_from(
     state.meter.hopped();
     let count = rows.len();
     let read = async move |owner: Rc<ShardState>| owner::read(&owner, &rows, bytes_max, at_least_one).await;
-    let answer = state.link(shard).requests.call(state.topics.version(), read).await;
-    answer.unwrap_or_else(|_| vec![ReadOutcome::refused(ErrorCode::ShardUnavailable); count])
+    let response = state.link(shard).requests.call(state.topics.version(), read).await;
+    response.unwrap_or_else(|_| vec![ReadOutcome::refused(ErrorCode::ShardUnavailable); count])
 }
 
 /// Waits until any partition has visible records beyond its mark, or until the deadline. Also ends if the connection or

@@ -28,35 +28,35 @@ pub(crate) async fn routes(
 }
 
 /// Runs `work` on the owner of each row. Returns the results in the order of the rows.
-pub(crate) async fn of_owners<Row, Answer, Work>(
+pub(crate) async fn of_owners<Row, HttpResponse, Work>(
     state: &ShardState,
     asked: &[(PartitionRef, Row)],
-    refused: impl Fn(ErrorCode) -> Answer,
+    refused: impl Fn(ErrorCode) -> HttpResponse,
     work: Work,
-) -> Vec<Answer>
+) -> Vec<HttpResponse>
 where
     Row: Copy + Send + 'static,
-    Answer: Clone + Send + 'static,
-    Work: AsyncFn(&ShardState, &[(PartitionRef, Row)]) -> Vec<Answer> + Copy + Send + 'static,
+    HttpResponse: Clone + Send + 'static,
+    Work: AsyncFn(&ShardState, &[(PartitionRef, Row)]) -> Vec<HttpResponse> + Copy + Send + 'static,
 {
     let routes = routes(state, asked.iter().map(|(at, _)| *at)).await;
     along(state, &routes, asked, refused, work).await
 }
 
 /// Runs `work` for each row on the shard that its route names.
-async fn along<Row, Answer, Work>(
+async fn along<Row, HttpResponse, Work>(
     state: &ShardState,
     routes: &[Result<Route, ErrorCode>],
     asked: &[(PartitionRef, Row)],
-    refused: impl Fn(ErrorCode) -> Answer,
+    refused: impl Fn(ErrorCode) -> HttpResponse,
     work: Work,
-) -> Vec<Answer>
+) -> Vec<HttpResponse>
 where
     Row: Copy + Send + 'static,
-    Answer: Clone + Send + 'static,
-    Work: AsyncFn(&ShardState, &[(PartitionRef, Row)]) -> Vec<Answer> + Copy + Send + 'static,
+    HttpResponse: Clone + Send + 'static,
+    Work: AsyncFn(&ShardState, &[(PartitionRef, Row)]) -> Vec<HttpResponse> + Copy + Send + 'static,
 {
-    let mut answers: Vec<Answer> =
+    let mut responses: Vec<HttpResponse> =
         routes.iter().map(|route| refused(route.as_ref().err().copied().unwrap_or(ErrorCode::Unknown))).collect();
     for (shard, indices) in by_shard(routes) {
         let rows: Vec<_> = indices.iter().filter_map(|index| asked.get(*index)).copied().collect();
@@ -65,16 +65,16 @@ where
         } else {
             let count = rows.len();
             let call = async move |there: Rc<ShardState>| work(&there, &rows).await;
-            let answer = state.link(shard).requests.call(state.topics.version(), call).await;
-            answer.unwrap_or_else(|_| vec![refused(ErrorCode::ShardUnavailable); count])
+            let response = state.link(shard).requests.call(state.topics.version(), call).await;
+            response.unwrap_or_else(|_| vec![refused(ErrorCode::ShardUnavailable); count])
         };
-        for (index, answer) in indices.into_iter().zip(of_shard) {
-            if let Some(place) = answers.get_mut(index) {
-                *place = answer;
+        for (index, response) in indices.into_iter().zip(of_shard) {
+            if let Some(place) = responses.get_mut(index) {
+                *place = response;
             }
         }
     }
-    answers
+    responses
 }
 
 /// Groups the indices of `routes` by owner, in the order in which the owners first appear. Leaves out the errors.

@@ -156,9 +156,9 @@ impl ShardLink {
         image: Arc<MetadataImage>,
         changed: Arc<[TopicId]>,
     ) -> Result<Vec<Shortfall>, ShardGone> {
-        let (response, answer) = remote_oneshot::channel();
+        let (response, outcome) = remote_oneshot::channel();
         self.publish.send_wait(Publish { image, changed, response }).await.map_err(|_| ShardGone)?;
-        answer.await.map_err(|_| ShardGone)
+        outcome.await.map_err(|_| ShardGone)
     }
 
     /// Sends a message to the metadata plane and waits for the response. Works only on the link to shard 0. The
@@ -167,8 +167,8 @@ impl ShardLink {
         &self,
         question: impl FnOnce(Sender<R>) -> PlaneMessage,
     ) -> Result<R, ShardGone> {
-        let (response, answer) = remote_oneshot::channel();
+        let (response, outcome) = remote_oneshot::channel();
         self.plane.send_wait(question(response)).await.map_err(|_| ShardGone)?;
-        answer.await.map_err(|_| ShardGone)
+        outcome.await.map_err(|_| ShardGone)
     }
 }

@@ -38,7 +38,7 @@ pub(crate) enum Stage {
 #[derive(Debug, Default)]
 struct OfApi {
     taken: Cell<u64>,
-    answered: Histogram,
+    responded: Histogram,
 }
 
 #[derive(Debug)]
@@ -123,9 +123,9 @@ impl Meter {
     }
 
     /// Counts a request whose response the kernel has accepted, and measures its duration.
-    pub(crate) fn answered(&self, asked: RequestKind, started: Instant, committed: Option<Instant>, now: Instant) {
+    pub(crate) fn responded(&self, asked: RequestKind, started: Instant, committed: Option<Instant>, now: Instant) {
         if let Some(of_api) = self.of_api(asked) {
-            of_api.answered.time(started, now);
+            of_api.responded.time(started, now);
         }
         if let Some(committed) = committed {
             self.stage(Stage::Reply, committed, now);
@@ -234,7 +234,7 @@ impl Meter {
     pub(crate) fn measures(&self) -> Measures {
         let asked = self.of_apis().filter(|(_, of_api)| of_api.taken.get() > 0);
         Measures {
-            apis: asked.map(|(asked, of_api)| (asked, of_api.taken.get(), of_api.answered.counts())).collect(),
+            apis: asked.map(|(asked, of_api)| (asked, of_api.taken.get(), of_api.responded.counts())).collect(),
             stages: self.stages.each_ref().map(Histogram::counts),
             protocols: self.protocols.each_ref().map(Cell::get),
             hops: self.hops.get(),
@@ -323,7 +323,7 @@ mod tests {
         ];
         let committed = meter.produced((at(100), at(200)), true, outcomes.iter());
         assert_eq!(committed, Some(at(5000)));
-        meter.answered(RequestKind::Native(Api::Produce), at(100), committed, at(5500));
+        meter.responded(RequestKind::Native(Api::Produce), at(100), committed, at(5500));
         let Measures { stages, refused, apis, .. } = meter.measures();
         assert_eq!(stages.each_ref().map(|stage| stage.sum), [100, 0, 200, 300, 4300, 500]);
         assert_eq!(refused, [(ErrorCode::MessageTooLarge as u16, 1)]);

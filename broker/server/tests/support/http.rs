@@ -14,13 +14,13 @@ use serde_json::Value as Json;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A response: its status, header lines and body.
-pub struct Answer {
+pub struct HttpResponse {
     pub status: u16,
     pub head: String,
     pub body: String,
 }
 
-impl Answer {
+impl HttpResponse {
     pub fn json(&self) -> Json {
         serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error} in {}", self.body))
     }
@@ -34,12 +34,12 @@ pub fn connect(address: SocketAddr) -> TcpStream {
 }
 
 /// Sends a request without a body. Returns `None` if the connection ends without a response.
-pub fn try_request(address: SocketAddr, method: &str, path: &str) -> Option<Answer> {
+pub fn try_request(address: SocketAddr, method: &str, path: &str) -> Option<HttpResponse> {
     try_send(address, method, path, &[("Host", &address.to_string())], "")
 }
 
 /// Sends a request with the headers of a page of the console.
-pub fn own_page(address: SocketAddr, method: &str, path: &str, body: &str) -> Answer {
+pub fn own_page(address: SocketAddr, method: &str, path: &str, body: &str) -> HttpResponse {
     let host = address.to_string();
     let origin = format!("http://{host}");
     let headers = [
@@ -48,11 +48,17 @@ pub fn own_page(address: SocketAddr, method: &str, path: &str, body: &str) -> An
         ("X-Ouzel-Console", "1"),
         ("Content-Type", "application/json"),
     ];
-    try_send(address, method, path, &headers, body).expect("the admin server answers")
+    try_send(address, method, path, &headers, body).expect("the admin server responds")
 }
 
 /// Sends a request with these headers and this body. Returns `None` if the connection ends without a response.
-pub fn try_send(address: SocketAddr, method: &str, path: &str, headers: &[(&str, &str)], body: &str) -> Option<Answer> {
+pub fn try_send(
+    address: SocketAddr,
+    method: &str,
+    path: &str,
+    headers: &[(&str, &str)],
+    body: &str,
+) -> Option<HttpResponse> {
     let mut stream = TcpStream::connect(address).ok()?;
     stream.set_read_timeout(Some(PATIENCE)).ok()?;
     let headers: String = headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
@@ -63,18 +69,18 @@ pub fn try_send(address: SocketAddr, method: &str, path: &str, headers: &[(&str,
     stream.read_to_string(&mut text).ok()?;
     let (head, body) = text.split_once("\r\n\r\n")?;
     let status = head.split(' ').nth(1)?.parse().ok()?;
-    Some(Answer { status, head: head.to_ascii_lowercase(), body: body.to_owned() })
+    Some(HttpResponse { status, head: head.to_ascii_lowercase(), body: body.to_owned() })
 }
 
-pub fn get(address: SocketAddr, path: &str) -> Answer {
-    try_request(address, "GET", path).expect("the admin server answers")
+pub fn get(address: SocketAddr, path: &str) -> HttpResponse {
+    try_request(address, "GET", path).expect("the admin server responds")
 }
 
 /// Returns the JSON of a path that must exist.
 pub fn json(address: SocketAddr, path: &str) -> Json {
-    let answer = get(address, path);
-    assert_eq!(answer.status, 200, "{path}: {}", answer.body);
-    answer.json()
+    let response = get(address, path);
+    assert_eq!(response.status, 200, "{path}: {}", response.body);
+    response.json()
 }
 
 /// The status of the node, with the counters of its shards.
@@ -108,10 +114,10 @@ pub struct Metrics(BTreeMap<(String, Labels), Value>);
 
 impl Metrics {
     pub fn scrape(address: SocketAddr) -> Self {
-        let answer = get(address, "/metrics");
-        assert_eq!(answer.status, 200);
-        assert!(answer.head.contains("content-type: text/plain; version=0.0.4"), "{}", answer.head);
-        Self::parse(&answer.body)
+        let response = get(address, "/metrics");
+        assert_eq!(response.status, 200);
+        assert!(response.head.contains("content-type: text/plain; version=0.0.4"), "{}", response.head);
+        Self::parse(&response.body)
     }
 
     fn parse(text: &str) -> Self {

@@ -38,11 +38,11 @@ pub struct Scene {
 }
 
 impl Scene {
-    pub fn start(peers: ClientLimits) -> Self {
+    pub fn start(clients: ClientLimits) -> Self {
         log::keep();
         let directory = directory();
         let kafka = Some(SocketAddr::from(([127, 0, 0, 1], 0)));
-        let config = BrokerConfig { peers, kafka, ..config(directory.path(), 1) };
+        let config = BrokerConfig { clients, kafka, ..config(directory.path(), 1) };
         let broker = Broker::start(config).expect("the broker starts");
         let mut honest = KafkaClient::connect(&broker);
         honest.create(TOPIC);

@@ -114,7 +114,7 @@ func firstError(found map[string]error) error {
 func done(c command) (any, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 120*time.Second)
 	defer cancel()
-	// The transport is new for each command, because it answers questions about topics from metadata that may be seconds
+	// The transport is new for each command, because it describes topics from metadata that may be seconds
 	// old.
 	transport = &kafka.Transport{MetadataTTL: time.Second}
 	defer transport.CloseIdleConnections()

@@ -32,9 +32,9 @@ impl Effective {
         config.background_bytes_per_second_max = self.number("background.bytes.per.second.max");
         self.set_number("spin.us", &mut config.spin_us);
         config.executor = self.value("executor").text.parse()?;
-        self.set_number("connections.max", &mut config.peers.count_max);
-        self.set_number("connections.per.source.max", &mut config.peers.count_per_source_max);
-        self.set_number("connections.max.idle.ms", &mut config.peers.idle_ms);
+        self.set_number("connections.max", &mut config.clients.count_max);
+        self.set_number("connections.per.source.max", &mut config.clients.count_per_source_max);
+        self.set_number("connections.max.idle.ms", &mut config.clients.idle_ms);
         config.topic_defaults.auto_create = self.switch("auto.create.topics.enable");
         self.set_number("num.partitions", &mut config.topic_defaults.partitions);
         self.set_number("log.retention.check.interval.ms", &mut config.topic_defaults.retention_check_ms);
@@ -293,7 +293,10 @@ mod tests {
             (config.memory_bytes_max, config.journal_bytes_max),
             (plain.memory_bytes_max, plain.journal_bytes_max)
         );
-        assert_eq!((config.peers.count_max, config.peers.idle_ms), (plain.peers.count_max, plain.peers.idle_ms));
+        assert_eq!(
+            (config.clients.count_max, config.clients.idle_ms),
+            (plain.clients.count_max, plain.clients.idle_ms)
+        );
         assert_eq!((config.spin_us, config.executor, config.native), (plain.spin_us, plain.executor, plain.native));
     }
 }

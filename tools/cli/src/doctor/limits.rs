@@ -20,7 +20,7 @@ pub(super) fn look(config: &BrokerConfig) -> [Finding; 2] {
     let memory = getrlimit(Resource::Memlock).current;
     // A broker raises its soft limit to the hard one.
     let files = getrlimit(Resource::Nofile).maximum;
-    [judge_memory(memory, &user), judge_files(files, config.peers.count_max as u64, &user)]
+    [judge_memory(memory, &user), judge_files(files, config.clients.count_max as u64, &user)]
 }
 
 /// Returns the user name for limits.conf: this user's, or the package's user if this one has no name.

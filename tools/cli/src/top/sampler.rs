@@ -130,7 +130,7 @@ impl Sampler {
                 }
                 _ => Err(error),
             },
-            answer => answer,
+            response => response,
         }
     }
 

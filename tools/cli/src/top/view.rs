@@ -99,8 +99,8 @@ impl View {
                 self.last = Some(sample);
             }
             Err(error) => {
-                let last_answer = self.last.as_ref().map_or(now, |last| last.at);
-                let since = self.trouble.as_ref().map_or(last_answer, |trouble| trouble.since);
+                let last_response = self.last.as_ref().map_or(now, |last| last.at);
+                let since = self.trouble.as_ref().map_or(last_response, |trouble| trouble.since);
                 self.trouble = Some(Trouble { since, why: said(&error) });
             }
         }

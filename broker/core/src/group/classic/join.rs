@@ -174,10 +174,12 @@ impl ClassicGroup {
         let is_unchanged = member.protocols == request.protocols;
         match self.phase {
             // The response to an earlier join was lost. The generation has not changed.
-            Phase::Completing { .. } if is_unchanged => self.answer_join(waiter, request.member_id, is_leader, effects),
+            Phase::Completing { .. } if is_unchanged => {
+                self.respond_to_join(waiter, request.member_id, is_leader, effects)
+            }
             // A leader rejoins if the assignment must change, for example because a topic has more partitions.
             Phase::Stable { .. } if is_unchanged && !is_leader => {
-                self.answer_join(waiter, request.member_id, false, effects);
+                self.respond_to_join(waiter, request.member_id, false, effects);
             }
             _ => {
                 self.update_member(waiter, &request, effects);
@@ -187,8 +189,8 @@ impl ClassicGroup {
     }
 
     /// Responds to a join with the present generation.
-    fn answer_join(&self, waiter: Waiter, member_id: &str, with_members: bool, effects: &mut Effects) {
-        let (member_id, _) = self.members.get_key_value(member_id).expect("a member is answered");
+    fn respond_to_join(&self, waiter: Waiter, member_id: &str, with_members: bool, effects: &mut Effects) {
+        let (member_id, _) = self.members.get_key_value(member_id).expect("the response is for a member");
         let members = if with_members { self.joined_members() } else { Vec::new() };
         effects.respond(waiter, Response::Join(Ok(JoinOutcome { members, ..self.outcome_for(member_id) })));
     }
@@ -284,7 +286,7 @@ impl ClassicGroup {
             self.rebalance_or_complete(ctx, effects);
         } else if winner == self.protocol {
             self.subscribed = self.read_subscriptions();
-            self.answer_replacement(waiter, old_id, &new_id, was_leader, request.skips_assignment, effects);
+            self.respond_to_replacement(waiter, old_id, &new_id, was_leader, request.skips_assignment, effects);
             self.store(effects);
         } else {
             self.park_join(waiter, &new_id);
@@ -294,7 +296,7 @@ impl ClassicGroup {
 
     /// Responds to a replaced static member with the present generation. Before version 9 a leader cannot be told to
     /// keep the assignment. The response then names its old id as the leader, so that it acts as a follower.
-    fn answer_replacement(
+    fn respond_to_replacement(
         &self,
         waiter: Waiter,
         old_id: &MemberId,

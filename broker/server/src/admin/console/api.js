@@ -12,22 +12,22 @@ export class Refusal extends Error {
 
 async function ask(path, options) {
   try {
-    const answer = await fetch(path, { ...options, cache: "no-store", signal: AbortSignal.timeout(PATIENCE_MS) });
-    return { answer, text: await answer.text() };
+    const response = await fetch(path, { ...options, cache: "no-store", signal: AbortSignal.timeout(PATIENCE_MS) });
+    return { response, text: await response.text() };
   } catch {
     throw new Refusal(0, "The broker does not respond.", "Is it running? This page retries automatically.");
   }
 }
 
 async function json(path, options = {}) {
-  const { answer, text } = await ask(path, options);
+  const { response, text } = await ask(path, options);
   let value;
   try {
     value = JSON.parse(text);
   } catch {
-    throw new Refusal(answer.status, "The response is invalid.", `The status is ${answer.status}.`);
+    throw new Refusal(response.status, "The response is invalid.", `The status is ${response.status}.`);
   }
-  if (!answer.ok) throw new Refusal(answer.status, sentence(value.what), sentence(value.why));
+  if (!response.ok) throw new Refusal(response.status, sentence(value.what), sentence(value.why));
   return value;
 }
 
@@ -53,7 +53,7 @@ export function change(method, segments, body = {}) {
 
 /** Returns the metrics as text. */
 export async function metrics() {
-  const { answer, text } = await ask("/metrics", {});
-  if (!answer.ok) throw new Refusal(answer.status, "The metrics cannot be read.", `The status is ${answer.status}.`);
+  const { response, text } = await ask("/metrics", {});
+  if (!response.ok) throw new Refusal(response.status, "The metrics cannot be read.", `The status is ${response.status}.`);
   return text;
 }

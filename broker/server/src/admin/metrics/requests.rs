@@ -37,15 +37,15 @@ pub(super) fn write(text: &mut Text, shards: &[Arc<ShardSnapshot>]) {
 
 fn by_api(text: &mut Text, shards: &[Arc<ShardSnapshot>]) {
     let mut apis: BTreeMap<(&str, &str), (u64, HistogramCounts)> = BTreeMap::new();
-    for (asked, taken, answered) in shards.iter().flat_map(|shard| &shard.requests.apis) {
-        let (all_taken, all_answered) = apis.entry((asked.protocol().into_str(), asked.name())).or_default();
+    for (asked, taken, responded) in shards.iter().flat_map(|shard| &shard.requests.apis) {
+        let (all_taken, all_responded) = apis.entry((asked.protocol().into_str(), asked.name())).or_default();
         *all_taken += taken;
-        all_answered.merge(answered);
+        all_responded.merge(responded);
     }
     let mut taken = text.family(&table::REQUESTS);
     apis.iter().for_each(|((protocol, api), (count, _))| taken.sample(&[protocol, api], *count));
-    let mut answered = text.family(&table::REQUEST_TIME);
-    apis.iter().for_each(|((protocol, api), (_, times))| answered.histogram(&[protocol, api], times));
+    let mut responded = text.family(&table::REQUEST_TIME);
+    apis.iter().for_each(|((protocol, api), (_, times))| responded.histogram(&[protocol, api], times));
 }
 
 fn merged<'a>(parts: impl Iterator<Item = &'a HistogramCounts>) -> HistogramCounts {

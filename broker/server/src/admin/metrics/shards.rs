@@ -61,10 +61,10 @@ static BY_PROTOCOL: &[(&Metric, OfProtocol)] = &[
     (&table::SENT_BYTES, |of_protocol| of_protocol.sent_bytes),
 ];
 
-pub(super) fn write(text: &mut Text, answers: &[Result<Arc<ShardSnapshot>, NoResponse>], addresses: &[Mailboxes]) {
+pub(super) fn write(text: &mut Text, responses: &[Result<Arc<ShardSnapshot>, NoResponse>], addresses: &[Mailboxes]) {
     let mut up = text.family(&table::SHARD_UP);
-    for (shard, answer) in answers.iter().enumerate() {
-        up.sample(&[&shard.to_string()], u8::from(answer.is_ok()));
+    for (shard, response) in responses.iter().enumerate() {
+        up.sample(&[&shard.to_string()], u8::from(response.is_ok()));
     }
     let mut queues = text.family(&table::QUEUE_LENGTH);
     for (shard, address) in addresses.iter().enumerate() {
@@ -72,24 +72,24 @@ pub(super) fn write(text: &mut Text, answers: &[Result<Arc<ShardSnapshot>, NoRes
             queues.sample(&[&shard.to_string(), lane], queued);
         }
     }
-    let answered: Vec<(String, &ShardSnapshot)> = answers
+    let responded: Vec<(String, &ShardSnapshot)> = responses
         .iter()
         .enumerate()
-        .filter_map(|(shard, answer)| Some((shard.to_string(), &**answer.as_ref().ok()?)))
+        .filter_map(|(shard, response)| Some((shard.to_string(), &**response.as_ref().ok()?)))
         .collect();
     let mut states = text.family(&table::LOG_STATE);
-    for (shard, snapshot) in &answered {
+    for (shard, snapshot) in &responded {
         for state in LOG_STATES {
             states.sample(&[shard, state], u8::from(snapshot.described.state == state));
         }
     }
     for (metric, value) in VALUES {
         let mut family = text.family(metric);
-        answered.iter().for_each(|(shard, snapshot)| family.sample(&[shard], value(snapshot)));
+        responded.iter().for_each(|(shard, snapshot)| family.sample(&[shard], value(snapshot)));
     }
     for (metric, value) in BY_PROTOCOL {
         let mut family = text.family(metric);
-        for (shard, snapshot) in &answered {
+        for (shard, snapshot) in &responded {
             for (protocol, of_protocol) in WireProtocol::VARIANTS.iter().zip(&snapshot.requests.protocols) {
                 family.sample(&[shard, protocol.into_str()], value(of_protocol));
             }

@@ -26,7 +26,7 @@ const PART_BYTES: usize = 64 * 1024;
 /// If a part is not written within this time, the client does not read: its connection is closed.
 pub(super) const PART_MS_MAX: u64 = 10_000;
 /// If parts of a response are left after this time, its connection is closed too.
-const ANSWER_MS_MAX: u64 = 60_000;
+const RESPONSE_MS_MAX: u64 = 60_000;
 
 /// The guards that are kept until a response is written. An error response may have no turn.
 pub(super) type Held = (Option<OwnedSemaphorePermit>, Busy);
@@ -46,7 +46,7 @@ pub(super) struct Parts {
 
 impl Parts {
     pub(super) fn of(whole: Body, held: Held, handing: Handing) -> Self {
-        let until = Instant::now() + Duration::from_millis(ANSWER_MS_MAX);
+        let until = Instant::now() + Duration::from_millis(RESPONSE_MS_MAX);
         Self { whole, left: Bytes::new(), until, held: Some(held), handing }
     }
 }

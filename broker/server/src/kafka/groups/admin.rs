@@ -54,13 +54,13 @@ pub(super) async fn describe_each<'a, R: Send + 'static>(
     let mut found = Vec::new();
     for group_id in group_ids {
         let id = group_id.to_owned();
-        let answered = at_coordinator(&connection.groups, group_id, async move |coordinator| {
+        let responded = at_coordinator(&connection.groups, group_id, async move |coordinator| {
             coordinator.read(|groups| describe(groups, &id)).await
         });
-        found.push(match answered.await.flatten() {
+        found.push(match responded.await.flatten() {
             // Without `__consumer_offsets` there is no group at all.
             Err(Unavailable::NotHere) if offsets_topic(&connection.state).is_none() => Ok(None),
-            answered => answered,
+            responded => responded,
         });
     }
     found
@@ -108,13 +108,13 @@ pub(super) async fn delete(connection: &Rc<KafkaConnection>, request: &KafkaRequ
     let mut results = Vec::with_capacity(asked.groups_names.len());
     for group_id in &asked.groups_names {
         let id = group_id.to_owned();
-        let answered = at_coordinator(&connection.groups, group_id, async move |coordinator| {
+        let responded = at_coordinator(&connection.groups, group_id, async move |coordinator| {
             coordinator.ask(|groups, _, waiter| groups.delete_group(waiter, &id)).await
         });
-        let error_code = match answered.await.flatten() {
+        let error_code = match responded.await.flatten() {
             Ok(Response::DeleteGroup(Ok(()))) => KafkaError::NONE,
             Ok(Response::DeleteGroup(Err(error))) => error_map::of_group(&error),
-            Ok(other) => unreachable!("a deletion was answered with {other:?}"),
+            Ok(other) => unreachable!("a deletion got the response {other:?}"),
             Err(Unavailable::NotHere) if offsets_topic(&connection.state).is_none() => KafkaError::GROUP_ID_NOT_FOUND,
             Err(error) => error_map::of_unavailable(error),
         };

@@ -17,7 +17,7 @@ use ouzel_protocol::kafka::{
 };
 use ouzel_protocol::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 
-use super::{Answer, Frame, at_group};
+use super::{Encoded, Frame, at_group};
 use crate::error_map;
 use crate::groups::{CoordinatorRef, at_coordinator, offsets_topic};
 use crate::kafka::connection::KafkaConnection;
@@ -55,7 +55,7 @@ pub(super) async fn commit(connection: &Rc<KafkaConnection>, request: &KafkaRequ
     at_group(connection, request, ticket, asked.group_id, true, commit_here, refused).await
 }
 
-async fn commit_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Answer {
+async fn commit_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded {
     let asked: OffsetCommitRequest<'_> = frame.message()?;
     let image = coordinator.state().topics.image();
     let topics_by = TopicsBy::of(frame.version, IDS_FROM);
@@ -95,7 +95,7 @@ async fn commit_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Answer {
             KafkaError::GROUP_ID_NOT_FOUND
         }
         Ok(Response::OffsetCommit(Err(error))) => error_map::of_commit(&error),
-        Ok(other) => unreachable!("a commit was answered with {other:?}"),
+        Ok(other) => unreachable!("a commit got the response {other:?}"),
         Err(error) => error_map::of_unavailable(error),
     };
     commit_response(&frame, |_, _| Some(error), &[])
@@ -124,7 +124,7 @@ fn commit_response(
     frame: &Frame,
     fault: impl Fn(&OffsetCommitTopic<'_>, &OffsetCommitPartition<'_>) -> Option<KafkaError>,
     outcomes: &[TopicOutcomes],
-) -> Answer {
+) -> Encoded {
     let asked: OffsetCommitRequest<'_> = frame.message()?;
     let mut outcomes = outcomes.iter();
     let topics = asked.topics.iter().map(|topic| {
@@ -221,16 +221,16 @@ async fn fetch_group(
         return Err(KafkaError::NONE);
     }
     let id = group_id.to_owned();
-    let answered = at_coordinator(&connection.groups, group_id, async move |coordinator| {
+    let responded = at_coordinator(&connection.groups, group_id, async move |coordinator| {
         let image = coordinator.state().topics.image();
-        let answer = |groups: &GroupCoordinator| {
+        let response = |groups: &GroupCoordinator| {
             groups.check_fetch(&id, member_id.as_deref(), epoch)?;
             Ok(fetched(groups, &image, &id, topics_by, wanted))
         };
-        coordinator.read(answer).await
+        coordinator.read(response).await
     });
-    let answered: Result<Result<_, GroupError>, Unavailable> = answered.await.flatten();
-    answered.map_err(error_map::of_unavailable)?.map_err(|error| error_map::of_group(&error))
+    let responded: Result<Result<_, GroupError>, Unavailable> = responded.await.flatten();
+    responded.map_err(error_map::of_unavailable)?.map_err(|error| error_map::of_group(&error))
 }
 
 fn fetched(
@@ -326,7 +326,7 @@ pub(super) async fn delete(connection: &Rc<KafkaConnection>, request: &KafkaRequ
     at_group(connection, request, ticket, asked.group_id, false, delete_here, delete_refused).await
 }
 
-async fn delete_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Answer {
+async fn delete_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded {
     let asked: OffsetDeleteRequest<'_> = frame.message()?;
     // A negative index is invalid. It becomes the largest index, which has no offset.
     let number = |index: i32| PartitionIndex(u32::try_from(index).unwrap_or(u32::MAX));
@@ -342,7 +342,7 @@ async fn delete_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Answer {
     let outcomes = match response {
         Ok(Response::OffsetDelete(Ok(outcomes))) => outcomes,
         Ok(Response::OffsetDelete(Err(error))) => return delete_refused(&frame, error_map::of_group(&error)),
-        Ok(other) => unreachable!("a deletion was answered with {other:?}"),
+        Ok(other) => unreachable!("a deletion got the response {other:?}"),
         Err(error) => return delete_refused(&frame, error_map::of_unavailable(error)),
     };
     let image = coordinator.state().topics.image();
@@ -365,6 +365,6 @@ async fn delete_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Answer {
     frame.response(&OffsetDeleteResponse { topics: topics.collect(), ..OffsetDeleteResponse::default() })
 }
 
-fn delete_refused(frame: &Frame, error_code: KafkaError) -> Answer {
+fn delete_refused(frame: &Frame, error_code: KafkaError) -> Encoded {
     frame.response(&OffsetDeleteResponse { error_code, ..OffsetDeleteResponse::default() })
 }

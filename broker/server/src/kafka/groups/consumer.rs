@@ -17,7 +17,7 @@ use ouzel_protocol::kafka::{
 };
 
 use super::admin::{GROUP_OPERATIONS, describe_each};
-use super::{Answer, Frame, at_group};
+use super::{Encoded, Frame, at_group};
 use crate::error_map;
 use crate::groups::{CoordinatorRef, heartbeat_interval_ms, numbers};
 use crate::kafka::connection::KafkaConnection;
@@ -35,7 +35,7 @@ pub(super) async fn heartbeat(connection: &Rc<KafkaConnection>, request: &KafkaR
     at_group(connection, request, ticket, asked.group_id, joins, heartbeat_here, refused).await
 }
 
-async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Answer {
+async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded {
     let asked: ConsumerGroupHeartbeatRequest<'_> = frame.message()?;
     let caller = HeartbeatCaller {
         client_id: &frame.client_id,
@@ -55,12 +55,12 @@ async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Answe
         Ok(Response::ConsumerHeartbeat(Err(error))) => {
             refused(&frame, error_map::of_consumer_group(&error), Some(&error))
         }
-        Ok(other) => unreachable!("a heartbeat was answered with {other:?}"),
+        Ok(other) => unreachable!("a heartbeat got the response {other:?}"),
         Err(error) => refused(&frame, error_map::of_unavailable(error), None),
     }
 }
 
-fn heard(frame: &Frame, outcome: &HeartbeatOutcome, interval_ms: u32) -> Answer {
+fn heard(frame: &Frame, outcome: &HeartbeatOutcome, interval_ms: u32) -> Encoded {
     let assignment = outcome.assignment.as_ref().map(|set| MemberAssignment {
         topic_partitions: set
             .topics()
@@ -77,7 +77,7 @@ fn heard(frame: &Frame, outcome: &HeartbeatOutcome, interval_ms: u32) -> Answer 
     })
 }
 
-fn refused(frame: &Frame, error_code: KafkaError, error: Option<&GroupError>) -> Answer {
+fn refused(frame: &Frame, error_code: KafkaError, error: Option<&GroupError>) -> Encoded {
     let message = error.map(GroupError::to_string);
     frame.response(&ConsumerGroupHeartbeatResponse {
         error_code,

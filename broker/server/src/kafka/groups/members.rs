@@ -13,7 +13,7 @@ use ouzel_protocol::kafka::{
     LeaveGroupRequest, LeaveGroupResponse, LeftMember, SyncGroupRequest, SyncGroupResponse,
 };
 
-use super::{Answer, Frame, at_group};
+use super::{Encoded, Frame, at_group};
 use crate::error_map;
 use crate::groups::CoordinatorRef;
 use crate::kafka::connection::KafkaConnection;
@@ -37,7 +37,7 @@ pub(super) async fn join(connection: &Rc<KafkaConnection>, request: &KafkaReques
     .await
 }
 
-async fn join_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Answer {
+async fn join_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded {
     let asked: JoinGroupRequest<'_> = frame.message()?;
     let protocols = asked.protocols.iter();
     let wish = JoinRequest {
@@ -62,12 +62,12 @@ async fn join_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Answer {
             let member_id = member_id.as_ref().map_or("", MemberId::as_str);
             join_refused(&frame, error_map::of_group(&error), member_id)
         }
-        Ok(other) => unreachable!("a join was answered with {other:?}"),
+        Ok(other) => unreachable!("a join got the response {other:?}"),
         Err(error) => join_refused(&frame, error_map::of_unavailable(error), asked.member_id),
     }
 }
 
-fn joined(frame: &Frame, outcome: &JoinOutcome) -> Answer {
+fn joined(frame: &Frame, outcome: &JoinOutcome) -> Encoded {
     let members = outcome.members.iter().map(|member| JoinedMember {
         member_id: member.member_id.as_str(),
         group_instance_id: member.instance_id.as_ref().map(InstanceId::as_str),
@@ -86,7 +86,7 @@ fn joined(frame: &Frame, outcome: &JoinOutcome) -> Answer {
     })
 }
 
-fn join_refused(frame: &Frame, error_code: KafkaError, member_id: &str) -> Answer {
+fn join_refused(frame: &Frame, error_code: KafkaError, member_id: &str) -> Encoded {
     frame.response(&JoinGroupResponse {
         error_code,
         generation_id: Generation::NONE.0,
@@ -101,7 +101,7 @@ pub(super) async fn sync(connection: &Rc<KafkaConnection>, request: &KafkaReques
     at_group(connection, request, ticket, asked.group_id, false, sync_here, sync_refused).await
 }
 
-async fn sync_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Answer {
+async fn sync_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded {
     let asked: SyncGroupRequest<'_> = frame.message()?;
     let wish = SyncRequest {
         caller: Caller {
@@ -124,12 +124,12 @@ async fn sync_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Answer {
             })
         }
         Ok(Response::Sync(Err(error))) => sync_refused(&frame, error_map::of_group(&error)),
-        Ok(other) => unreachable!("a sync was answered with {other:?}"),
+        Ok(other) => unreachable!("a sync got the response {other:?}"),
         Err(error) => sync_refused(&frame, error_map::of_unavailable(error)),
     }
 }
 
-fn sync_refused(frame: &Frame, error_code: KafkaError) -> Answer {
+fn sync_refused(frame: &Frame, error_code: KafkaError) -> Encoded {
     frame.response(&SyncGroupResponse { error_code, ..SyncGroupResponse::default() })
 }
 
@@ -138,7 +138,7 @@ pub(super) async fn heartbeat(connection: &Rc<KafkaConnection>, request: &KafkaR
     at_group(connection, request, ticket, asked.group_id, false, heartbeat_here, heartbeat_response).await
 }
 
-async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Answer {
+async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded {
     let asked: HeartbeatRequest<'_> = frame.message()?;
     let caller = Caller {
         member_id: asked.member_id,
@@ -153,7 +153,7 @@ async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Answe
     heartbeat_response(&frame, error)
 }
 
-fn heartbeat_response(frame: &Frame, error_code: KafkaError) -> Answer {
+fn heartbeat_response(frame: &Frame, error_code: KafkaError) -> Encoded {
     frame.response(&HeartbeatResponse { error_code, ..HeartbeatResponse::default() })
 }
 
@@ -162,7 +162,7 @@ pub(super) async fn leave(connection: &Rc<KafkaConnection>, request: &KafkaReque
     at_group(connection, request, ticket, asked.group_id, false, leave_here, leave_refused).await
 }
 
-async fn leave_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Answer {
+async fn leave_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded {
     let asked: LeaveGroupRequest<'_> = frame.message()?;
     let is_single = frame.version < SEVERAL_LEAVE_FROM;
     let leaving: Vec<Leaving<'_>> = if is_single {
@@ -174,7 +174,7 @@ async fn leave_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Answer {
     let left = match coordinator.ask(|groups, now, waiter| groups.leave(now, waiter, asked.group_id, &leaving)).await {
         Ok(Response::Leave(Ok(left))) => left,
         Ok(Response::Leave(Err(error))) => return leave_refused(&frame, error_map::of_group(&error)),
-        Ok(other) => unreachable!("a leave was answered with {other:?}"),
+        Ok(other) => unreachable!("a leave got the response {other:?}"),
         Err(error) => return leave_refused(&frame, error_map::of_unavailable(error)),
     };
     let code = |outcome: &Result<(), GroupError>| outcome.as_ref().err().map_or(KafkaError::NONE, error_map::of_group);
@@ -190,6 +190,6 @@ async fn leave_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Answer {
     frame.response(&LeaveGroupResponse { members: members.collect(), ..LeaveGroupResponse::default() })
 }
 
-fn leave_refused(frame: &Frame, error_code: KafkaError) -> Answer {
+fn leave_refused(frame: &Frame, error_code: KafkaError) -> Encoded {
     frame.response(&LeaveGroupResponse { error_code, ..LeaveGroupResponse::default() })
 }

@@ -114,14 +114,14 @@ impl World {
         let later = self.messages.split_off(&(self.scene.now + 1, 0));
         for message in std::mem::replace(&mut self.messages, later).into_values() {
             match message {
-                Message::Request(sent) => self.answer(sent),
+                Message::Request(sent) => self.respond(sent),
                 Message::Response(sent, outcome) => self.hear(sent, outcome),
             }
         }
     }
 
     /// Lets the coordinator handle a request.
-    fn answer(&mut self, sent: Sent) {
+    fn respond(&mut self, sent: Sent) {
         let before = self.scene.records.len();
         let names = sent.subscription.as_ref().map(|(names, _)| names.as_slice());
         let request = ouzel_protocol::kafka::ConsumerGroupHeartbeatRequest {

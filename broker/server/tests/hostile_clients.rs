@@ -23,8 +23,8 @@ fn patient() -> ClientLimits {
 }
 
 /// Starts a broker with these limits, one shard and 64 MiB of memory.
-fn start(dir: &std::path::Path, peers: ClientLimits) -> RunningBroker {
-    Broker::start(BrokerConfig { peers, ..config(dir, 1) }).expect("the broker starts")
+fn start(dir: &std::path::Path, clients: ClientLimits) -> RunningBroker {
+    Broker::start(BrokerConfig { clients, ..config(dir, 1) }).expect("the broker starts")
 }
 
 /// Returns the first `sent` bytes of a produce request with a body of `bytes` bytes.
@@ -84,7 +84,7 @@ fn a_client_that_stops_before_the_hello_or_within_a_frame_is_closed() {
     let dir = directory();
     let broker = start(dir.path(), ClientLimits { hello_ms: SOON_MS, wait_ms: SOON_MS, ..patient() });
     let address = broker.addresses().native;
-    assert!(ends(&mut raw(address)), "a peer that says nothing");
+    assert!(ends(&mut raw(address)), "a client that says nothing");
     for (what, sent) in [
         ("within a header", 3),
         ("after a header", FRAME_HEADER_BYTES),
@@ -92,7 +92,7 @@ fn a_client_that_stops_before_the_hello_or_within_a_frame_is_closed() {
         ("within the rest of a body", FRAME_HEADER_BYTES + 100 * 1024),
     ] {
         for mut client in stalled(address, 1, sent) {
-            assert!(ends(client.stream()), "a peer that stops {what}");
+            assert!(ends(client.stream()), "a client that stops {what}");
         }
     }
     broker.stop().expect("a clean stop");

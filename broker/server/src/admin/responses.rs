@@ -86,7 +86,7 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Named<T
 }
 
 /// The result of a handler of the JSON API.
-pub(super) type Answer = Result<Response, Refusal>;
+pub(super) type Handled = Result<Response, Refusal>;
 
 /// Returns a 200 response with this JSON.
 pub(super) fn json_of(value: &Value) -> Response {
