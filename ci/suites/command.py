@@ -1,7 +1,9 @@
 """The command line of a suite, and the binaries that it tests."""
 import argparse
+import importlib.util
 import os
 import subprocess
+import sys
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 TARGET = os.environ.get("CARGO_TARGET_DIR") or os.path.join(ROOT, "target")
@@ -28,20 +30,33 @@ def refuse_memory(directory):
         raise SystemExit(f"{directory} is in memory, where figures mean nothing; use --dir")
 
 
-def prepared(*words, **environment):
-    """Runs a function of ci/prepare. Returns the value of `built` afterwards, or None if the function fails."""
-    script = 'source "$0"; "$@" >&2; echo "${built:-}"'
-    done = subprocess.run(["bash", "-euo", "pipefail", "-c", script, os.path.join(ROOT, "ci", "prepare"), *words],
-                          stdout=subprocess.PIPE, text=True, env={**os.environ, **environment}, cwd=ROOT)
-    return None if done.returncode else done.stdout.strip()
+def prepared(*words):
+    """Runs a function of ci/prepare. Returns whether it has succeeded."""
+    script = ["bash", "-euo", "pipefail", "-c", 'source "$0"; "$@" >&2', os.path.join(ROOT, "ci", "prepare")]
+    return subprocess.run([*script, *words], cwd=ROOT).returncode == 0
+
+
+def prepare_rust():
+    """Installs the compilers. Returns whether they are there."""
+    return prepared("prepare_host") and prepared("prepare_toolchain")
+
+
+def prepare_clients():
+    """Installs the programs that Kafka's clients need. A client whose program stays missing is skipped."""
+    venv = [] if importlib.util.find_spec("ensurepip") else ["no-program:python3-venv"]
+    prepared("install_programs", "kcat:kcat", "java:default-jdk-headless", "mvn:maven", "node:nodejs", "npm:npm", "go:golang-go", *venv)
 
 
 def built(package, name, profile, kind="bin", **environment):
-    """Builds a program. Returns its path."""
-    path = prepared("build_binary", package, name, profile, kind, **environment)
-    if path is None:
+    """Builds a program or an example. Returns its path. CI_FEATURES has cargo features of the package `ouzel`. If
+    CI_PREBUILT is set, the program exists already."""
+    environment = {**os.environ, **environment}
+    features = ["--features", environment["CI_FEATURES"]] if package == "ouzel" and environment.get("CI_FEATURES") else []
+    build = ["cargo", "build", "--quiet", "--locked", "--profile", profile, "--package", package, f"--{kind}", name, *features]
+    if not environment.get("CI_PREBUILT") and subprocess.run(build, stdout=sys.stderr, env=environment, cwd=ROOT).returncode:
         raise SystemExit(f"{name} does not build")
-    return path
+    directory = os.path.join(environment.get("CARGO_TARGET_DIR") or TARGET, "debug" if profile == "dev" else profile)
+    return os.path.join(directory, "examples" if kind == "example" else "", name)
 
 
 def ouzel(profile):

@@ -36,7 +36,7 @@ def main():
     parser.add_argument("--keep", action="store_true", help="add small inputs that reach new code to tools/fuzz/corpus")
     asked, results = parser.parse_args(), Results()
     os.chdir(command.ROOT)
-    if command.prepared("prepare_host") is None or command.prepared("prepare_toolchain") is None:
+    if not command.prepare_rust():
         return 1
     listing = "cargo run --locked --quiet -p ouzel-fuzz --bin seeds -- --list"
     known = subprocess.check_output(listing.split(), text=True).split()

@@ -21,7 +21,7 @@ def main():
                         "with origin/main, or HEAD~1), uncommitted lines included")
     asked, steps = parser.parse_args(), Steps()
     os.chdir(command.ROOT)
-    if command.prepared("prepare_host") is None or command.prepared("prepare_toolchain") is None:
+    if not command.prepare_rust():
         return 1
     steps.step("rustfmt", "cargo", "fmt", "--all", "--check")
     steps.step("clippy", "cargo", "clippy", "--workspace", "--all-targets", "--locked", "--", "-D", "warnings")

@@ -168,7 +168,7 @@ def flags(flag, values):
 
 def main():
     asked, results = command.parser("ci/log-life", __doc__).parse_args(), Results()
-    command.prepared("prepare_clients")
+    command.prepare_clients()
     installed = install.Installed()
     try:
         installed.use()

@@ -56,7 +56,7 @@ def names_of(known):
 @contextlib.contextmanager
 def prepared(asked):
     """Yields the machine for the options of `parser`."""
-    if command.prepared("install_programs", "fio:fio", "taskset:util-linux") is None:
+    if not command.prepared("install_programs", "fio:fio", "taskset:util-linux"):
         raise SystemExit(1)
     command.refuse_memory(asked.dir)
     # These signals end the servers and remove their data.

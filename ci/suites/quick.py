@@ -74,7 +74,7 @@ def main():
         if targets:
             print(f"QUICK_PACKAGES={shlex.quote(packages)} cargo test --workspace --locked --no-fail-fast {shlex.join(tests)}")
         return 0
-    if command.prepared("prepare_host") is None or command.prepared("prepare_toolchain") is None:
+    if not command.prepare_rust():
         return 1
     for words in checks:
         steps.step(shlex.join(words), *words)

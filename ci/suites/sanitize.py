@@ -28,7 +28,7 @@ def main():
     parser.add_argument("--only", choices=["asan", "miri"])
     asked, steps = parser.parse_args(), Steps()
     os.chdir(command.ROOT)
-    if command.prepared("prepare_host") is None or command.prepared("prepare_toolchain") is None:
+    if not command.prepare_rust():
         return 1
     if not succeeds("cargo", "+nightly", "--version"):
         steps.skip("there is no nightly toolchain (rustup toolchain install nightly --profile minimal)", 2)

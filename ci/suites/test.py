@@ -27,7 +27,7 @@ def main():
                         "built so that shards run on glommio by default; both: one after the other")
     asked, steps = parser.parse_args(), Steps()
     os.chdir(command.ROOT)
-    if command.prepared("prepare_host") is None or command.prepared("prepare_toolchain") is None:
+    if not command.prepare_rust():
         return 1
     executors = ["own", "glommio"] if asked.executor == "both" else [asked.executor]
     start_s_max = SUITES_START_S_MAX * len(executors)
@@ -43,7 +43,7 @@ def main():
     steps.step("ci/deps", "ci/deps")
     steps.step("ci/deps --self-test", "ci/deps", "--self-test")
     for executor in executors:
-        # The other suites build the broker with these features (ci/prepare).
+        # The other suites build the broker with these features (command.py).
         os.environ.pop("CI_FEATURES", None)
         features = []
         if executor == "glommio":

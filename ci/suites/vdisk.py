@@ -50,6 +50,6 @@ def missing():
     with open("/proc/filesystems") as known:
         if "ext4" not in known.read().split():
             return "this kernel has no ext4"
-    if command.prepared("install_programs", "mkfs.ext4:e2fsprogs", "losetup:mount") is None:
+    if not command.prepared("install_programs", "mkfs.ext4:e2fsprogs", "losetup:mount"):
         return "mkfs.ext4 (e2fsprogs) or losetup (mount) is missing"
     return None

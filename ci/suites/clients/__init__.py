@@ -44,7 +44,7 @@ def arguments():
 
 def main():
     asked, results, installed = arguments(), Cells(), install.Installed()
-    command.prepared("prepare_clients")
+    command.prepare_clients()
     try:
         if asked.kill:
             installed.use()

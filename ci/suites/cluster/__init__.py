@@ -60,7 +60,7 @@ def arguments():
 
 def main():
     asked, results, installed = arguments(), Results(), install.Installed()
-    command.prepared("prepare_clients")
+    command.prepare_clients()
     try:
         installed.use()
     except install.Unavailable as why:

@@ -201,7 +201,7 @@ def main():
     asked, steps = parser.parse_args(), Steps()
     asked.data_dir = os.path.abspath(asked.data_dir or os.path.join(command.TARGET, "crash"))
     if asked.workload == "compaction":
-        command.prepared("prepare_clients")
+        command.prepare_clients()
         compaction(asked, steps)
     else:
         seed = [] if asked.seed is None else ["--seed", asked.seed]

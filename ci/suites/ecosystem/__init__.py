@@ -64,7 +64,7 @@ def main():
     parser.add_argument("--broker", choices=["ouzel", "kafka"], default="ouzel",
                         help="kafka: check the checks against Apache Kafka, which is installed from its jars")
     asked, checks, found = parser.parse_args(), Results(), install.Installed()
-    command.prepared("prepare_clients")
+    command.prepare_clients()
     if not asked.short and not os.path.exists("/usr/lib/postgresql"):
         # Without PostgreSQL, Debezium is skipped.
         command.prepared("install_programs", "initdb:postgresql")

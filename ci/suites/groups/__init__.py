@@ -52,7 +52,7 @@ def main():
         for title, fault in self_test.faults().items():
             results.check(not fault, f"{title}{fault}")
         return results.end()
-    command.prepared("prepare_clients")
+    command.prepare_clients()
     try:
         installed.use()
         jars = installed.jars() if asked.broker == "kafka" else None

@@ -84,7 +84,7 @@ def main():
     parser.add_argument("--packages", metavar="DIR", type=os.path.abspath, help="only run the files that tools/release has written to DIR")
     asked = parser.parse_args()
     os.chdir(command.ROOT)
-    if command.prepared("prepare_host") is None or command.prepared("prepare_toolchain") is None:
+    if not command.prepare_rust():
         return 1
     command.prepared("install_programs", "systemd-analyze:systemd")
     # The result of dpkg and of the package's scripts must not depend on the user's environment.
