@@ -152,7 +152,6 @@ fn restore(ledger: Arc<ChunkLedger>, recovered: RecoveredPartition, config: Part
     partition.reset_to(segments, position, recovered.end_offset);
     let refs = batch_refs(&recovered.tail, recovered.tail_first_batch, position);
     partition.restore_tail(&recovered.tail, refs.into_iter());
-    partition.durable = partition.appended;
     partition.producers = recovered.producers;
     partition
 }

@@ -125,7 +125,7 @@ pub(crate) struct Journal {
     /// The checkpoint that was written last: its generation, and its size in bytes.
     checkpoint: Cell<(u64, u64)>,
     /// Bytes of runs since the last checkpoint for them.
-    pub(crate) run_bytes: Cell<u64>,
+    run_bytes: Cell<u64>,
 }
 
 impl Journal {
@@ -395,7 +395,7 @@ impl Journal {
     /// Starts to use a free file.
     pub(crate) fn take_free(&self) {
         let mut state = self.state.borrow_mut();
-        let journal_file = state.free.pop().expect("there is a file for what was permitted (rule J8)");
+        let journal_file = state.free.pop().expect("every permit has room in a file (rule J8)");
         state.numbers_used += 1;
         let used = UsedFile {
             number: state.numbers_used,

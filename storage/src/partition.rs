@@ -354,11 +354,13 @@ impl Partition {
         }
     }
 
-    /// Restores the unflushed tail after recovery. `tail` begins at the block boundary where the segment file ends.
+    /// Restores the unflushed tail, which is durable. `tail` begins at the block boundary where the segment file ends.
     pub(crate) fn restore_tail(&mut self, tail: &[u8], batches: impl Iterator<Item = BatchRef>) {
         assert_eq!(self.appended, self.written);
         self.push_bytes(tail);
         self.tail.batches.extend(batches);
+        self.durable = self.appended;
+        self.assert_positions();
     }
 
     /// Returns the log position at which the batch across `synced` ends. A disk read takes the bytes up to there from

@@ -38,7 +38,7 @@ const CARRY_GROUP_BYTES: usize = 512 * 1024;
 pub(crate) async fn recycler(core: Rc<Core>) {
     let mut granted = None;
     while core.life.is_running() {
-        if core.journal.run_bytes.get() >= core.config.journal_bytes_max {
+        if core.journal.take_checkpoint_due(&core.config) {
             if let Err(error) = checkpoint_runs(&core).await {
                 core.background_failed(error).await;
             }
@@ -68,7 +68,6 @@ pub(crate) async fn recycler(core: Rc<Core>) {
 /// Writes a checkpoint that covers the runs so far. Runs hardly fill the journal, so recycling alone would leave the
 /// side files of very many segments to replay.
 async fn checkpoint_runs(core: &Rc<Core>) -> Result<(), StorageError> {
-    core.journal.run_bytes.set(0);
     sync_where(core, |partition| partition.run_at.is_some()).await?;
     write_checkpoint(core, core.journal.before_oldest()).await
 }

@@ -219,7 +219,6 @@ async fn apply_cut(
         partition.producers = cut.producers.clone();
         let batches = batch_refs(&cut.rest, cut.first_batch as usize, written);
         partition.restore_tail(&cut.rest, batches.into_iter());
-        partition.durable = partition.appended;
         if !cut.rest.is_empty() {
             let end = partition.appended;
             partition.cover(file, end);

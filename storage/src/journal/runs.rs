@@ -71,6 +71,15 @@ impl Journal {
         self.state.borrow_mut().search.hinted = index;
     }
 
+    /// Returns whether runs have added as many bytes as the journal can hold. The count then begins anew.
+    pub(crate) fn take_checkpoint_due(&self, config: &StoreConfig) -> bool {
+        let is_due = self.run_bytes.get() >= config.journal_bytes_max;
+        if is_due {
+            self.run_bytes.set(0);
+        }
+        is_due
+    }
+
     /// Returns whether the queue may have runs that no search has seen.
     pub(crate) fn may_have_runs(&self) -> bool {
         let state = self.state.borrow();
