@@ -81,14 +81,14 @@ def metadata(root, *flags):
 
 
 def path_faults(root):
-    """Yields the paths in docs/architecture.md that match no file."""
-    document = root / "docs/architecture.md"
-    if not document.exists():
-        yield "docs/architecture.md is missing"
-        return
-    for path in sorted(set(re.findall(r"`([^`\s]+)`", document.read_text()))):
-        if PATH.match(path) and not any(root.glob(path.rstrip("/"))):
-            yield f"docs/architecture.md names {path}, which does not exist"
+    """Yields the paths in the architecture and the recipes that match no file."""
+    for name in ("docs/architecture.md", "docs/recipes.md"):
+        if not (root / name).exists():
+            yield f"{name} is missing"
+            continue
+        for path in sorted(set(re.findall(r"`([^`\s]+)`", (root / name).read_text()))):
+            if PATH.match(path) and not any(root.glob(path.rstrip("/"))):
+                yield f"{name} names {path}, which does not exist"
 
 
 def edge(directory, section, used):

@@ -35,9 +35,9 @@ def kind_of(path, first_line):
     """Returns `rust` (and other languages with //), `script`, `document`, or None for files that are not checked."""
     if path.startswith(EXCLUDED):
         return None
-    if path.endswith((".rs", ".js")):
+    if path.endswith((".rs", ".js", ".java", ".go", ".c", ".h")):
         return "rust"
-    if path.endswith((".py", ".sh")):
+    if path.endswith((".py", ".sh", ".toml", ".yml", ".yaml", ".service", ".properties")):
         return "script"
     if path.endswith(".md"):
         return "document"
