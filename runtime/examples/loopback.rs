@@ -18,7 +18,7 @@ use bytes::{Bytes, BytesMut};
 use flags::Flags;
 use ouzel_runtime::{ExecutorKind, RunConfig, Shard, Socket, run};
 
-/// A request: what it says does not matter.
+/// A request. Its content does not matter.
 const REQUEST_BYTES: usize = 16;
 /// A response is sent as slices of this length, as a fetch sends slices of the tail cache.
 const SLICE_BYTES: usize = 64 * 1024;

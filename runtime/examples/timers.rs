@@ -72,7 +72,7 @@ impl Measured {
 async fn measure(shard: &Shard, dir: &Path, length: Duration) -> io::Result<Measured> {
     let journal = shard.fs().open(&dir.join("journal"), OpenMode::Create).await?;
     let segment = shard.fs().open(&dir.join("segment"), OpenMode::Create).await?;
-    // Written once, so that what is measured overwrites, as a recycled journal file does.
+    // The file is filled first, so that the measured writes overwrite, as they do in a recycled journal file.
     for offset in (0..FILE_BYTES).step_by(COMMIT_BYTES) {
         journal.write_at(AlignedBuf::zeroed(COMMIT_BYTES), offset).await.0?;
     }

@@ -35,18 +35,18 @@ def write(text, differs):
     with open(DOCUMENT) as document:
         _, heading, rest = document.read().partition(BY_HAND)
     with open(DOCUMENT, "w") as document:
-        document.write(f"""# Kafka clients and what of them works
+        document.write(f"""# Kafka clients
 
 Written by `ci/clients --all`; not edited by hand. Every client runs unmodified, against one ouzel with an empty data
-directory. `yes`: each outcome was the one that the same client has with Apache Kafka {install.KAFKA}; with numbers: but for these
-differences, which stand below and are checked as well. `–`: the client has no such thing. `fails`: it differs. `skipped`: the
+directory. `yes`: each outcome was the one that the same client has with Apache Kafka {install.KAFKA}; with numbers: except for
+these differences, which are listed below and checked too. `–`: the client lacks the feature. `fails`: it differs. `skipped`: the
 client could not be installed where this was written.
 
 - *no codec*: 100,000 records in 4 partitions; *gzip* to *zstd*: 2,000 records each. All of them read back by every other
-  client; keys, values, headers, timestamps, offsets and the partition of each key are what the generator says. kcat and
+  client; keys, values, headers, timestamps, offsets and the partition of each key equal those of the generator. kcat and
   Kafka's console producer send lines with keys, the others also nulls, empty and large values, and repeated headers.
-- *reads the others*: what every other client produced; the console consumer reads only lines.
-- The other columns are lists of steps, in `ci/suites/clients/features.py`, whose outcomes stand in `ci/suites/clients/expected.json`.
+- *reads the others*: the records of every other client. The console consumer reads only lines.
+- The other columns are lists of steps, in `ci/suites/clients/features.py`, whose outcomes are in `ci/suites/clients/expected.json`.
 
 {text}
 

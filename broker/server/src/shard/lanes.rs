@@ -6,6 +6,12 @@
 //! its result is back, so queues never overflow (rule T2). Calls have one direction only: connection -> owner,
 //! connection -> metadata plane -> every shard. No lane waits for the lane that feeds it. Groups and the admin server
 //! have lanes of their own, which `node/life.rs` opens.
+//!
+//! Work for another shard is a closure (`calls.rs`). Four messages are typed instead, each for a reason:
+//! - [`ProduceMessage`] carries all batches of one turn, without a closure and a task for each.
+//! - [`PlaneMessage`] is data, so that the metadata plane can make all waiting proposals durable together.
+//! - [`Publish`] is handled with the groups, which this layer may not name in a closure.
+//! - The steps of a start (`node/life.rs`) arrive before the state exists that a closure would get.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
