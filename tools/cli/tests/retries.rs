@@ -21,7 +21,7 @@ const LOSE_EVERY: u32 = 7;
 struct Proxy {
     port: u16,
     target: Arc<Mutex<String>>,
-    outcomes: Arc<AtomicU32>,
+    responses: Arc<AtomicU32>,
 }
 
 impl Proxy {
@@ -29,8 +29,8 @@ impl Proxy {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let port = listener.local_addr().expect("bound").port();
         let target = Arc::new(Mutex::new(target.to_owned()));
-        let outcomes = Arc::new(AtomicU32::new(0));
-        let (to, counter) = (Arc::clone(&target), Arc::clone(&outcomes));
+        let responses = Arc::new(AtomicU32::new(0));
+        let (to, counter) = (Arc::clone(&target), Arc::clone(&responses));
         // The thread ends with the process, as the threads of its connections do.
         std::thread::spawn(move || {
             for client in listener.incoming().flatten() {
@@ -52,11 +52,11 @@ impl Proxy {
                 });
             }
         });
-        Proxy { port, target, outcomes }
+        Proxy { port, target, responses }
     }
 
     fn lost(&self) -> u32 {
-        self.outcomes.load(Ordering::Relaxed) / LOSE_EVERY
+        self.responses.load(Ordering::Relaxed) / LOSE_EVERY
     }
 }
 
@@ -66,7 +66,7 @@ fn clone(stream: &TcpStream) -> TcpStream {
 
 /// Forwards responses until one is to be lost, or until one side closes. Replaces every address in them with the
 /// proxy's.
-fn hand_back(mut broker: &TcpStream, mut client: &TcpStream, port: u16, outcomes: &AtomicU32) -> std::io::Result<()> {
+fn hand_back(mut broker: &TcpStream, mut client: &TcpStream, port: u16, responses: &AtomicU32) -> std::io::Result<()> {
     loop {
         let mut header = [0; FRAME_HEADER_BYTES];
         broker.read_exact(&mut header)?;
@@ -82,7 +82,7 @@ fn hand_back(mut broker: &TcpStream, mut client: &TcpStream, port: u16, outcomes
                 }
                 client.write_all(&response_frame(Api::Metadata, parsed.correlation, |out| response.encode(out)))?;
             }
-            Api::Produce if (outcomes.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(LOSE_EVERY) => return Ok(()),
+            Api::Produce if (responses.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(LOSE_EVERY) => return Ok(()),
             _ => {
                 client.write_all(&[&header[..], &body].concat())?;
             }

@@ -20,7 +20,7 @@ use crate::listeners::BoundListener;
 use crate::process;
 use crate::shard::calls::Call;
 
-type Snapshot = Result<Box<ShardSnapshot>, NoResponse>;
+type Reported = Result<Box<ShardSnapshot>, NoResponse>;
 
 pub(super) async fn cluster(State(admin): State<Arc<Admin>>) -> Handled {
     let mut asking = admin.shards.asking();
@@ -92,7 +92,7 @@ fn listener_of(listener: &BoundListener) -> Value {
     })
 }
 
-fn in_short(shard: u16, response: &Snapshot) -> Value {
+fn in_short(shard: u16, response: &Reported) -> Value {
     match response.as_deref() {
         Ok(ShardSnapshot { described, .. }) => json!({
             "shard": shard,
@@ -114,7 +114,7 @@ pub(super) async fn shards(State(admin): State<Arc<Admin>>) -> Response {
     json_of(&json!({ "shards": rows }))
 }
 
-fn at_length(shard: u16, response: &Snapshot, address: &Mailboxes) -> Value {
+fn at_length(shard: u16, response: &Reported, address: &Mailboxes) -> Value {
     let mut row = in_short(shard, response);
     let Some(fields) = row.as_object_mut() else { return row };
     let queues: Map<String, Value> =

@@ -45,7 +45,7 @@ pub(crate) struct ConnectionMemory {
     new_reader_records: Semaphore,
     sessions: Semaphore,
     /// Bytes of responses without records. They are counted once the responses are made.
-    outcomes: Cell<usize>,
+    response_bytes: Cell<usize>,
     responses_fell: Notify,
     /// Signals that a request has begun to wait for memory.
     pub(crate) short: Notify,
@@ -60,7 +60,7 @@ impl ConnectionMemory {
             small_records: Semaphore::new(budget.small_record_bytes),
             new_reader_records: Semaphore::new(budget.new_reader_record_bytes),
             sessions: Semaphore::new(budget.session_bytes),
-            outcomes: Cell::new(0),
+            response_bytes: Cell::new(0),
             responses_fell: Notify::new(),
             short: Notify::new(),
         }
@@ -145,7 +145,7 @@ impl ConnectionMemory {
 
     /// Waits until responses without records take no more than their budget. Cancel-safe.
     pub(crate) async fn responses_allowed(&self) {
-        while self.outcomes.get() > self.budget.response_bytes {
+        while self.response_bytes.get() > self.budget.response_bytes {
             self.short.notify_one();
             self.responses_fell.notified().await;
         }
@@ -153,8 +153,8 @@ impl ConnectionMemory {
 
     /// Counts the bytes of responses without records that were made, and of those that are gone.
     pub(crate) fn response_changed(&self, gone: usize, made: usize) {
-        self.outcomes.set(self.outcomes.get() + made - gone);
-        if gone > 0 && self.outcomes.get() <= self.budget.response_bytes {
+        self.response_bytes.set(self.response_bytes.get() + made - gone);
+        if gone > 0 && self.response_bytes.get() <= self.budget.response_bytes {
             self.responses_fell.notify_all();
         }
     }
@@ -164,7 +164,7 @@ impl ConnectionMemory {
         Shortage {
             requests: self.bodies.iter().any(|part| part.waiting() > 0),
             responses: self.records.waiting() + self.new_reader_records.waiting() > 0
-                || self.outcomes.get() > self.budget.response_bytes
+                || self.response_bytes.get() > self.budget.response_bytes
                 || held > self.budget.held_bytes,
         }
     }
@@ -181,7 +181,7 @@ impl ConnectionMemory {
         let of_records = used(self.budget.record_bytes, &self.records)
             + used(self.budget.small_record_bytes, &self.small_records)
             + used(self.budget.new_reader_record_bytes, &self.new_reader_records);
-        let of_responses = of_records + self.outcomes.get();
+        let of_responses = of_records + self.response_bytes.get();
         of_bodies.sum::<usize>() + of_responses + used(self.budget.session_bytes, &self.sessions)
     }
 
