@@ -105,13 +105,17 @@ pub(crate) struct Cost {
 }
 
 impl Meter {
-    pub(crate) async fn start(broker: &mut Observed<'_>) -> Result<Meter> {
-        Ok(Meter {
-            node: broker.node().await?,
+    /// Reads the figures into `meter`. Those of the processes come first, because a short load may end before the admin
+    /// port responds. Cancel-safe.
+    async fn start(broker: &mut Observed<'_>, meter: &mut Option<Meter>) -> Result<()> {
+        let meter = meter.insert(Meter {
+            node: None,
             started: Instant::now(),
             own: Usage::of_self().unwrap_or_default(),
             broker: broker.pid.and_then(|pid| Usage::of(pid).ok().map(|usage| (pid, usage))),
-        })
+        });
+        meter.node = broker.node().await?;
+        Ok(())
     }
 
     /// Returns the costs since the start.
@@ -135,13 +139,12 @@ impl Meter {
 pub(crate) async fn measure(run: &Run, broker: &mut Observed<'_>, meter: &mut Option<Meter>) -> Result<()> {
     let Some(window) = run.wrap_limits() else {
         run.warmed_up().await;
-        *meter = Some(Meter::start(broker).await?);
-        return Ok(());
+        return Meter::start(broker, meter).await;
     };
     run.enter(Phase::WarmingUp);
     wait_for_wraps(broker, window.warmup, window.seconds_max).await?;
     let from = broker.wraps().await?;
-    *meter = Some(Meter::start(broker).await?);
+    Meter::start(broker, meter).await?;
     run.start_measuring(Instant::now());
     wait_for_wraps(broker, from + window.measured, window.seconds_max).await?;
     run.end();
@@ -184,6 +187,15 @@ fn work_between(before: &NodeStatus, after: &NodeStatus) -> StorageWork {
 mod tests {
     use super::*;
     use crate::admin_port::ShardStatus;
+
+    #[tokio::test]
+    async fn a_load_that_ends_before_the_admin_port_responds_has_its_cpu_time() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let mut status = Http::new(&silent.local_addr().expect("bound").to_string());
+        let (mut broker, mut meter) = (Observed { pid: Some(std::process::id()), status: Some(&mut status) }, None);
+        assert!(tokio::time::timeout(Duration::ZERO, Meter::start(&mut broker, &mut meter)).await.is_err());
+        assert!(meter.is_some_and(|meter| meter.broker.is_some()));
+    }
 
     fn node(rows: &[(&str, u64)]) -> NodeStatus {
         let counters = rows.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect();
