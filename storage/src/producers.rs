@@ -168,7 +168,7 @@ impl ProducerState {
             match judge(producer, stamp, header.last_offset_delta) {
                 Verdict::Refused(_) if is_expired(producer, placing.now_ms, limits) => {}
                 Verdict::Append => {}
-                response => return response,
+                verdict => return verdict,
             }
             let batch = remembered(stamp, header, placing);
             let before = extend(producer, stamp.epoch, batch, placing.now_ms);

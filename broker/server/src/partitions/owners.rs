@@ -28,35 +28,35 @@ pub(crate) async fn routes(
 }
 
 /// Runs `work` on the owner of each row. Returns the results in the order of the rows.
-pub(crate) async fn of_owners<Row, HttpResponse, Work>(
+pub(crate) async fn of_owners<Row, Outcome, Work>(
     state: &ShardState,
     asked: &[(PartitionRef, Row)],
-    refused: impl Fn(ErrorCode) -> HttpResponse,
+    refused: impl Fn(ErrorCode) -> Outcome,
     work: Work,
-) -> Vec<HttpResponse>
+) -> Vec<Outcome>
 where
     Row: Copy + Send + 'static,
-    HttpResponse: Clone + Send + 'static,
-    Work: AsyncFn(&ShardState, &[(PartitionRef, Row)]) -> Vec<HttpResponse> + Copy + Send + 'static,
+    Outcome: Clone + Send + 'static,
+    Work: AsyncFn(&ShardState, &[(PartitionRef, Row)]) -> Vec<Outcome> + Copy + Send + 'static,
 {
     let routes = routes(state, asked.iter().map(|(at, _)| *at)).await;
     along(state, &routes, asked, refused, work).await
 }
 
 /// Runs `work` for each row on the shard that its route names.
-async fn along<Row, HttpResponse, Work>(
+async fn along<Row, Outcome, Work>(
     state: &ShardState,
     routes: &[Result<Route, ErrorCode>],
     asked: &[(PartitionRef, Row)],
-    refused: impl Fn(ErrorCode) -> HttpResponse,
+    refused: impl Fn(ErrorCode) -> Outcome,
     work: Work,
-) -> Vec<HttpResponse>
+) -> Vec<Outcome>
 where
     Row: Copy + Send + 'static,
-    HttpResponse: Clone + Send + 'static,
-    Work: AsyncFn(&ShardState, &[(PartitionRef, Row)]) -> Vec<HttpResponse> + Copy + Send + 'static,
+    Outcome: Clone + Send + 'static,
+    Work: AsyncFn(&ShardState, &[(PartitionRef, Row)]) -> Vec<Outcome> + Copy + Send + 'static,
 {
-    let mut responses: Vec<HttpResponse> =
+    let mut responses: Vec<Outcome> =
         routes.iter().map(|route| refused(route.as_ref().err().copied().unwrap_or(ErrorCode::Unknown))).collect();
     for (shard, indices) in by_shard(routes) {
         let rows: Vec<_> = indices.iter().filter_map(|index| asked.get(*index)).copied().collect();

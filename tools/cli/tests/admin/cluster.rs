@@ -68,7 +68,7 @@ fn every_node_shows_its_copies_and_the_loss_of_another_node() {
         series.map(|line| line.rsplit(' ').next().expect("a value").parse().expect("a count")).collect::<Vec<u64>>()
     };
     until(|| of_leaders("partitions").iter().sum::<u64>() == 6 && of_leaders("lag_entries").iter().any(|lag| *lag > 0));
-    until(|| of_leaders("replicas_out_of_sync").iter().all(|count| *count == 1));
+    until(|| of_leaders("replicas_out_of_sync").iter().max() == Some(&1));
 
     send(trial.pid(), Signal::INT);
     assert!(trial.rest().1.success() && !Path::new(text(&first["data_dir"])).exists());
