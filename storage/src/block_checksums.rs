@@ -37,7 +37,7 @@ impl BlockChecksums {
     pub(crate) fn append(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let (now, later) = bytes.split_at(bytes.len().min(BLOCK - self.open_bytes));
-            self.open = crc::crc32c_append(self.open, now);
+            self.open = if self.open_bytes == 0 { crc::crc32c(now) } else { crc::crc32c_append(self.open, now) };
             self.open_bytes += now.len();
             if self.open_bytes == BLOCK {
                 self.whole.push_back(std::mem::take(&mut self.open));

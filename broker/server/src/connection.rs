@@ -1,9 +1,10 @@
 //! One connection of either protocol: reads request bodies, bounds the requests in flight, sends responses as they
 //! become ready.
 //!
-//! The protocols read the frames (`native.rs`, `kafka.rs`). Reading stops while 64 requests are in flight, while their
-//! bytes exceed a limit, and while the shard has no memory for the next body: the permit is taken before the bytes are
-//! read. A fault ends only this connection, with at most one log line. Lives on the shard that accepted the connection.
+//! The protocols read the frames (`native.rs`, `kafka.rs`). Reading stops while too many requests are in flight, while
+//! their bytes exceed a limit, and while the shard has no memory for the next body: the permit is taken before the
+//! bytes are read. A fault ends only this connection, with at most one log line. Lives on the shard that accepted the
+//! connection.
 
 pub(crate) mod connections;
 pub(crate) mod count;
@@ -62,6 +63,7 @@ pub(crate) struct Connection {
     socket: Socket,
     watch: Watch,
     places: Semaphore,
+    bulk_places: Semaphore,
     body_bytes: Semaphore,
     /// Work of the protocol when the connection ends.
     at_end: OnceCell<Box<dyn Fn()>>,
@@ -92,6 +94,7 @@ impl Connection {
             socket: socket.clone(),
             watch: Watch::new(),
             places: Semaphore::new(limits::CONNECTION_REQUEST_COUNT_MAX),
+            bulk_places: Semaphore::new(limits::CONNECTION_BULK_COUNT_MAX),
             body_bytes: Semaphore::new(limits::CONNECTION_REQUEST_BYTES_MAX),
             at_end: OnceCell::new(),
         })
@@ -120,6 +123,7 @@ impl Connection {
                 // The client may still read. Its requests get their responses, long polls at once.
                 self.ended.set();
                 drop(self.places.acquire(limits::CONNECTION_REQUEST_COUNT_MAX).await);
+                drop(self.bulk_places.acquire(limits::CONNECTION_BULK_COUNT_MAX).await);
                 self.end();
             }
             Err(fault) => self.fail(&fault),
@@ -171,13 +175,23 @@ impl Connection {
         if self.closed.is_set() { Err(Fault::Closed) } else { Ok(place) }
     }
 
+    /// Frees the place of a dispatched produce request with `bytes` of batches, if it can have a bulk place instead.
+    pub(crate) fn move_to_bulk(&self, held: &mut RequestResources, bytes: usize) {
+        if bytes >= limits::BULK_BYTES_MIN
+            && let Some(place) = self.bulk_places.try_acquire(1)
+        {
+            held._place = place;
+        }
+    }
+
     pub(crate) fn watch(&self) -> &Watch {
         &self.watch
     }
 
     /// Returns the number of requests without a response yet. The reader itself holds one more place.
     pub(crate) fn request_in_flight_count(&self) -> usize {
-        limits::CONNECTION_REQUEST_COUNT_MAX.saturating_sub(self.places.available() + 1)
+        let bulk_count = limits::CONNECTION_BULK_COUNT_MAX - self.bulk_places.available();
+        limits::CONNECTION_REQUEST_COUNT_MAX.saturating_sub(self.places.available() + 1) + bulk_count
     }
 
     /// Returns whether any request of this connection has no response yet.

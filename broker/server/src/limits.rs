@@ -7,6 +7,10 @@ use ouzel_protocol::native::FRAME_HEADER_BYTES;
 
 /// Requests of one connection without a response yet. At this number, reading stops.
 pub(crate) const CONNECTION_REQUEST_COUNT_MAX: usize = 64;
+/// Further requests of one connection that wait for the disk with [`BULK_BYTES_MIN`] of batches or more. The backlog of
+/// a producer then shares one commit. Their batches count against the memory budget, and outweigh all else they hold.
+pub(crate) const CONNECTION_BULK_COUNT_MAX: usize = 192;
+pub(crate) const BULK_BYTES_MIN: usize = 4096;
 /// Body bytes of one connection's requests without a response yet. At this number, reading stops. A larger body is
 /// accepted alone.
 pub(crate) const CONNECTION_REQUEST_BYTES_MAX: usize = 16 * 1024 * 1024;

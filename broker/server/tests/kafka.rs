@@ -135,6 +135,35 @@ fn responses_leave_in_the_order_of_the_requests_even_behind_a_long_poll() {
 }
 
 #[test]
+fn a_connection_has_64_requests_in_flight_and_192_more_with_large_batches() {
+    let dir = directory();
+    let broker = start(dir.path(), 1);
+    let mut other = KafkaClient::connect(&broker);
+    for (topic, bytes, in_flight) in [("small", 100, 64), ("large", 4096, 256)] {
+        let (quiet, batch) = (format!("{topic}-quiet"), batch(Codec::None, &[&"x".repeat(bytes)]));
+        other.create(topic);
+        other.create(&quiet);
+        // No response can leave before that of the long poll.
+        let mut client = KafkaClient::connect(&broker);
+        client.send(11, &fetch_request(&quiet, 0, 0, 30_000));
+        for _ in 0..in_flight {
+            client.send(8, &produce_request(topic, 0, &batch, -1));
+        }
+        let mut end = 0;
+        for _ in 0..in_flight {
+            let wait_ms = if end < in_flight - 1 { 100 } else { 1 };
+            end = row_of_fetch(&other.ask(11, &fetch_request(topic, 0, end, wait_ms))).0.high_watermark;
+        }
+        assert_eq!(end, in_flight - 1, "{topic}");
+        other.produce(&quiet, 0, &batch);
+        client.receive(ApiKey::Fetch, 11);
+        for offset in 0..in_flight {
+            assert_eq!(row_of_produce(&client.receive(ApiKey::Produce, 8)).base_offset, offset);
+        }
+    }
+}
+
+#[test]
 fn a_produce_with_acks_0_gets_no_response_and_an_error_ends_its_connection() {
     let dir = directory();
     let broker = start(dir.path(), 1);

@@ -49,7 +49,7 @@ impl Partition {
             position: self.written - segment.start,
             parts: needs_write.then(|| self.tail.slices(self.written, end)),
             checksums: self.checksums.of(self.written, end),
-            batches: self.batches_in(self.written..end).copied().collect(),
+            batches: self.tail.batches_in(self.written..end).copied().collect(),
             end,
             is_last: sealed && end == segment_limit,
         })
@@ -62,17 +62,14 @@ impl Partition {
         let (from, to) = (align_down(run.start), align_down(run.end));
         self.runs.insert(self.runs.partition_point(|other| other.start < from), from..to);
         self.run_at = Some(now);
-        let copy = |from, to| self.tail.slices(from, to).iter().map(|part| &part[..]).collect::<Vec<_>>().concat();
         let header = |batch: &BatchRef| {
-            parse_header(&copy(batch.position, batch.position + BATCH_HEADER_BYTES as u64)).expect("an appended batch")
+            let mut bytes = [0; BATCH_HEADER_BYTES];
+            self.tail.copy_to(batch.position, &mut bytes);
+            parse_header(&bytes).expect("an appended batch")
         };
-        let (checksums, remainder) = (self.checksums.of(from, to), copy(to, run.end));
-        Reference { batches: self.batches_in(run).map(header).collect(), checksums, remainder }
-    }
-
-    /// Returns the batches that start in a range of log positions.
-    fn batches_in(&self, range: Range<u64>) -> impl Iterator<Item = &BatchRef> {
-        let at = |position| self.tail.batches.partition_point(|batch| batch.position < position);
-        self.tail.batches.range(at(range.start)..at(range.end))
+        let mut remainder = vec![0; (run.end - to) as usize];
+        self.tail.copy_to(to, &mut remainder);
+        let checksums = self.checksums.of(from, to);
+        Reference { batches: self.tail.batches_in(run).map(header).collect(), checksums, remainder }
     }
 }

@@ -2,6 +2,7 @@
 //! positions, but not which of them are durable or synced. Lives on the owner shard.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
 use ouzel_protocol::Offset;
@@ -96,12 +97,7 @@ impl Tail {
     /// # Panics
     /// If a byte is not cached.
     pub(crate) fn slices(&self, from: u64, to: u64) -> Slices {
-        // Most ranges begin in the last chunk or the one before it, because they were just appended.
-        let recent = self.chunks.len().saturating_sub(2);
-        let first = match self.chunks.get(recent) {
-            Some(chunk) if chunk.start <= from => recent + usize::from(chunk.end() <= from),
-            _ => self.chunks.partition_point(|chunk| chunk.end() <= from),
-        };
+        let first = partition_point_from_back(&self.chunks, |chunk| chunk.end() <= from);
         let mut slices = Slices::new();
         for chunk in self.chunks.range(first..) {
             if chunk.start >= to {
@@ -113,6 +109,22 @@ impl Tail {
         }
         assert_eq!(slices.iter().map(|slice| slice.len() as u64).sum::<u64>(), to - from, "cached bytes without a gap");
         slices
+    }
+
+    /// Copies the bytes from log position `from` on into `out`.
+    ///
+    /// # Panics
+    /// If a byte is not cached.
+    pub(super) fn copy_to(&self, from: u64, mut out: &mut [u8]) {
+        for part in self.slices(from, from + out.len() as u64) {
+            out.split_off_mut(..part.len()).expect("the parts fill the range").copy_from_slice(&part);
+        }
+    }
+
+    /// Returns the batches that start in a range of log positions.
+    pub(super) fn batches_in(&self, range: Range<u64>) -> impl Iterator<Item = &BatchRef> {
+        let at = |position| partition_point_from_back(&self.batches, |batch| batch.position < position);
+        self.batches.range(at(range.start)..at(range.end))
     }
 
     /// Appends to `pieces` the batches up to log position `durable`, from the one that contains `offset` on, up to
@@ -129,7 +141,7 @@ impl Tail {
         if self.batches.front()?.base_offset > offset {
             return None;
         }
-        let first = self.batches.partition_point(|batch| batch.end_offset <= offset);
+        let first = partition_point_from_back(&self.batches, |batch| batch.end_offset <= offset);
         let from = self.batches.get(first)?.position;
         let mut to = from;
         let mut piece_from = from;
@@ -194,5 +206,34 @@ impl Tail {
     /// Returns the memory of the chunks, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
+    }
+}
+
+/// Does the same as [`VecDeque::partition_point`], with steps that double from the back. Most searches end among the
+/// newest items, which are still in the core's cache.
+fn partition_point_from_back<T>(items: &VecDeque<T>, is_before: impl Fn(&T) -> bool) -> usize {
+    let (mut low, mut high, mut step) = (0, items.len(), 1_usize);
+    while low < high {
+        let at = high.saturating_sub(step).max(low.midpoint(high));
+        if is_before(&items[at]) {
+            low = at + 1;
+        } else {
+            high = at;
+        }
+        step = step.saturating_mul(2);
+    }
+    low
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_search_from_the_back_finds_every_partition_point() {
+        for length in 0..70 {
+            let items: VecDeque<usize> = (0..length).collect();
+            assert!((0..=length).all(|point| partition_point_from_back(&items, |item| *item < point) == point));
+        }
     }
 }

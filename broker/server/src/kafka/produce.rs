@@ -19,12 +19,10 @@ use crate::error_map;
 use crate::fault::Fault;
 use crate::kafka::connection::KafkaConnection;
 use crate::partitions::produce::{self, Batch, Targets};
-use crate::partitions::producing::{Asked, ProduceConnection, ProducingQueues, Row};
+use crate::partitions::producing::{Asked, ProduceConnection, ProducingQueues, Row, may_keep_spare};
 
 const ACKS: [i16; 3] = [-1, 0, 1];
 
-/// Lists of topics that are kept for the next requests.
-const SPARE_COUNT_MAX: usize = 8;
 /// Refused batches of one request whose message has figures and names. This bounds the memory for the messages.
 const EXPLAINED_COUNT_MAX: usize = 16;
 
@@ -99,7 +97,7 @@ impl KafkaConnection {
     /// Keeps a list of topics for a later request.
     fn give_back(&self, mut topics: Topics) {
         let mut spare = self.spare_topics.borrow_mut();
-        if spare.len() < SPARE_COUNT_MAX {
+        if may_keep_spare(spare.len(), topics.names.capacity() + topics.ends.capacity() * size_of::<(usize, usize)>()) {
             topics.names.clear();
             topics.ends.clear();
             spare.push(topics);

@@ -22,8 +22,11 @@ use crate::fault::Fault;
 use crate::partitions::owner::{self, Awaited, Dispatched};
 use crate::rows::{AppendOutcome, PartitionRef};
 
-/// Lists of rows that are kept for the next requests.
-const SPARE_COUNT_MAX: usize = 8;
+/// Returns whether a connection that keeps `count` lists for its next requests may keep one more, with `bytes` of
+/// memory. A deep pipeline needs many small lists.
+pub(crate) fn may_keep_spare(count: usize, bytes: usize) -> bool {
+    count < 8 || (count < 64 && bytes <= 4 * size_of::<Row>())
+}
 
 /// A connection as its produce requests see it.
 pub(crate) trait ProduceConnection: Deref<Target = Connection> + 'static {
@@ -145,7 +148,7 @@ impl<R> ProducingQueues<R> {
     /// Keeps a list of rows for a later request.
     fn give_back(&self, mut rows: Vec<Row>) {
         let mut spare = self.spare.borrow_mut();
-        if spare.len() < SPARE_COUNT_MAX {
+        if may_keep_spare(spare.len(), rows.capacity() * size_of::<Row>()) {
             rows.clear();
             spare.push(rows);
         }
@@ -158,7 +161,9 @@ impl<R> ProducingQueues<R> {
 }
 
 /// Queues a dispatched request. Its response is sent when its batches have reached their durability level.
-pub(crate) fn respond_when_produced<C: ProduceConnection>(connection: &Rc<C>, request: Producing<C::Request>) {
+pub(crate) fn respond_when_produced<C: ProduceConnection>(connection: &Rc<C>, mut request: Producing<C::Request>) {
+    let accepted = request.rows.iter().filter(|row| row.outcome().error.is_none());
+    connection.move_to_bulk(&mut request.asked.held, accepted.map(|row| row.bytes).sum());
     if let Some(queue) = connection.producing().push(request) {
         let connection = Rc::clone(connection);
         connection.state.shard.clone().spawn(async move { serve(&*connection, queue).await });
