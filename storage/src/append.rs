@@ -98,7 +98,7 @@ pub(crate) fn place(
     header: &BatchHeader,
     batch: &[u8],
 ) -> QueuedEntry {
-    let segment_bytes = partition.config.segment_bytes.min(core.config.segment_bytes_max);
+    let segment_bytes = partition.segment_bytes(&core.config);
     partition.tail.chunk_bytes_max = core.cache.chunk_bytes_max(core.partitions.sizes().cached);
     let placed = core.change(partition, |held| held.append(header, batch, epoch, segment_bytes));
     let mut entry = QueuedEntry::new(EntryKind::Data, handle, partition, placed.parts);

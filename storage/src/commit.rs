@@ -21,7 +21,7 @@ use ouzel_runtime::{AlignedBuf, Instant, prefetch, timeout_at};
 
 use crate::config::BLOCK;
 use crate::core::Core;
-use crate::direct::write_runs;
+use crate::direct::{choose_runs, write_runs};
 use crate::error::{During, StorageError};
 use crate::format::commit::EntryKind;
 use crate::journal::{Effect, JournalFile, LOOK_AHEAD};
@@ -280,7 +280,7 @@ async fn commit(
 /// because a commit never spans two files.
 async fn prepare(core: &Rc<Core>, flight: &Flight, unsynced: &mut Unsynced) -> Result<(), StorageError> {
     if core.journal.may_have_runs() {
-        let runs = core.journal.find_runs(&core.config);
+        let runs = choose_runs(core);
         if !runs.is_empty() {
             // Runs may take longer than the flush interval of earlier commits.
             sync(core, unsynced).await?;
@@ -343,7 +343,7 @@ fn note_synced(core: &Rc<Core>, unsynced: &mut Unsynced, issued: Instant) {
 }
 
 fn apply(core: &Rc<Core>, effect: Effect) {
-    let Some(partition) = &effect.partition else { return core.sets.note_durable(effect.first_file) };
+    let Some(partition) = &effect.partition else { return core.sets.note_durable(effect.first_file, effect.index) };
     {
         let mut partition = partition.borrow_mut();
         match effect.kind {
@@ -351,7 +351,15 @@ fn apply(core: &Rc<Core>, effect: Effect) {
                 partition.advance_durable(effect.end, effect.end_offset);
                 core.meter.count(|stats| stats.payload_bytes += effect.payload_bytes as u64);
             }
-            EntryKind::Applied | EntryKind::Run => partition.advance_durable(effect.end, effect.end_offset),
+            EntryKind::Applied => {
+                if let Some(place) = core.sets.runs.applied_up_to(partition.id, effect.end) {
+                    let start = effect.end - place.end();
+                    partition
+                        .note_written_ahead(start + place.inner().start..start + place.inner().end, core.shard.now());
+                }
+                partition.advance_durable(effect.end, effect.end_offset);
+            }
+            EntryKind::Run => partition.advance_durable(effect.end, effect.end_offset),
             EntryKind::Carry => {
                 partition.cover_by_carry(effect.first_file, effect.end);
                 partition.replay_from = partition.replay_from.max(effect.first_sequence);
@@ -361,7 +369,7 @@ fn apply(core: &Rc<Core>, effect: Effect) {
             // must contain it.
             EntryKind::LogStart if mutation::is(Mutation::LateLogStart) => {}
             EntryKind::LogStart => partition.log_start = partition.log_start.max(effect.end_offset),
-            EntryKind::Drop | EntryKind::Handoff | EntryKind::SetEntry | EntryKind::SetState => {}
+            EntryKind::Drop | EntryKind::Handoff | EntryKind::SetEntry | EntryKind::SetState | EntryKind::SetRun => {}
         }
         if effect.batches > 0 {
             core.flushing.note_grown(&mut partition);

@@ -143,6 +143,11 @@ impl StoreConfig {
         }
     }
 
+    /// Returns whether a batch of this size may become a set run if it is alone in its entry (rule J15).
+    pub(crate) fn may_be_set_run(&self, bytes: usize) -> bool {
+        bytes >= self.run_bytes_min.max(2 * BLOCK)
+    }
+
     /// Returns the size of the steps in which the reserve is released. The reserve holds as much again for the node's
     /// metadata, which also grow while the disk is full.
     pub(crate) fn reserve_step_bytes(&self) -> u64 {

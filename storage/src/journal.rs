@@ -27,7 +27,7 @@ use crate::partition::SharedPartition;
 use crate::room::ENTRY_OVERHEAD;
 
 pub(crate) use build::LOOK_AHEAD;
-pub(crate) use runs::Run;
+pub(crate) use runs::{LargeEntry, Run};
 
 /// A file of the journal, open for writing.
 #[derive(Clone)]

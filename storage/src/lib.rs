@@ -14,6 +14,7 @@
 //! | `admission`, `permits`, `room` | Grant permits, so that memory and journal never overflow. |
 //! | `append`, `entry`, `producers` | Append a batch, unless an idempotent producer repeats it, and build its journal entry. |
 //! | `replicated`, `set_logs` | Store the logs of replica sets, and apply their committed batches. |
+//! | `set_runs`, `settle` | Know the entries of replica sets whose batch is in a segment, and protect its blocks. |
 //! | `journal`, `journal_files`, `commit` | Queue entries, write them together and sync them. |
 //! | `direct`, `overlap` | Write large runs straight into segments, and find out whether commits should overlap. |
 //! | `flushing`, `ranks`, `flush` | Write tails into segments, the largest first when memory is short. |
@@ -86,6 +87,8 @@ mod room;
 mod scan;
 mod segment;
 mod set_logs;
+mod set_runs;
+mod settle;
 mod space;
 mod store;
 mod strays;

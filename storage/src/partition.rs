@@ -259,6 +259,11 @@ impl Partition {
         self.appended - self.written
     }
 
+    /// Returns the size that a segment may not exceed, unless it has only one batch.
+    pub(crate) fn segment_bytes(&self, config: &StoreConfig) -> u64 {
+        self.config.segment_bytes.min(config.segment_bytes_max)
+    }
+
     /// Returns whether the bytes that wait for a commit are enough for a run (`direct.rs`).
     pub(crate) fn may_have_run(&self, config: &StoreConfig) -> bool {
         self.appended - self.durable >= config.run_bytes_min as u64

@@ -50,6 +50,7 @@
 //! | n | entry or state of a replica set | as when it became durable (`format/sets.rs`) |
 //! | o | applied batch | as data, with the bytes of its set's entry; as row d if that entry is gone |
 //! | p | run | as data, but note the checksums of its blocks, which the segment has already; refuse if its file is too short |
+//! | q | applied batch of a set run | as a run, behind the bytes of its first block |
 //!
 //! Everything accepted is synced before recovery returns (J3): journals before they are read, segments at the end.
 
@@ -126,9 +127,10 @@ pub async fn recover_watched(
                 progress.read(commit.bytes);
                 report.entries += replay.apply_commit(&bytes?, commit, scan.path(commit)).await?;
             }
-            sets.append(&mut replay.sets);
             report.lost.extend(replay.lost());
-            for (id, recovered) in replay.finish(losses).await? {
+            let (replayed, mut replayed_sets) = replay.finish(losses).await?;
+            sets.append(&mut replayed_sets);
+            for (id, recovered) in replayed {
                 if partitions.insert(id, recovered).is_some() {
                     let detail = format!("partition {id} appears in two journals of one start");
                     return Err(StorageError::corrupt("journal", &directory, 0, detail));

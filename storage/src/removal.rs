@@ -13,6 +13,7 @@ use crate::format::check::SegmentId;
 use crate::freeing::Deleted;
 use crate::partition::SharedPartition;
 use crate::segment::{OpenSegment, SPARE_KIND, Spare, partition_dir, segment_path};
+use crate::settle::settle;
 
 /// Bytes that are freed in one step while somebody appends, ...
 const STEP_BYTES: u64 = 128 << 10;
@@ -31,7 +32,7 @@ const SPARE_TIME: Duration = Duration::from_secs(2);
 
 /// Removes the files of segments that are neither in the log nor in the last checkpoint.
 pub(crate) async fn remove_leaving(
-    core: &Core,
+    core: &Rc<Core>,
     handle: &SharedPartition,
     removed: &[SegmentId],
 ) -> Result<(), StorageError> {
@@ -44,7 +45,8 @@ pub(crate) async fn remove_leaving(
 
 /// Removes the files of a segment that no checkpoint names any more. The next sync of segments makes the removal
 /// durable. After an earlier power cut, the files may be back, and the next start removes them (`strays.rs`).
-pub(crate) async fn remove_segment_files(core: &Core, id: SegmentId) -> Result<(), StorageError> {
+pub(crate) async fn remove_segment_files(core: &Rc<Core>, id: SegmentId) -> Result<(), StorageError> {
+    settle(core, |run| run.place.segment() == id).await?;
     let deleted = match take_segment(core, id).await {
         Some(deleted) if keep_as_spare(core, id, &deleted).await => None,
         deleted => deleted,
@@ -91,9 +93,10 @@ pub(crate) async fn remove_spares(core: &Core) {
 }
 
 /// Removes the files of a dropped partition.
-pub(crate) async fn remove_partition_files(core: &Core, handle: &SharedPartition) -> Result<(), StorageError> {
+pub(crate) async fn remove_partition_files(core: &Rc<Core>, handle: &SharedPartition) -> Result<(), StorageError> {
     remove_spares(core).await;
     let id = handle.borrow().id;
+    settle(core, |run| run.place.partition == id).await?;
     let large: Vec<SegmentId> = {
         let partition = handle.borrow();
         let large = partition.segments.iter().filter(|segment| segment.end - segment.start > FREED_AT_ONCE_BYTES);
@@ -171,6 +174,9 @@ async fn free(core: &Core, deleted: Deleted, steps: &mut Steps) {
 
 /// Frees, in steps, the part of a reused file that its sealed segment has not filled.
 pub(crate) async fn trim(core: Rc<Core>, segment: Rc<OpenSegment>) {
+    if settle(&core, |run| run.place.segment() == segment.id).await.is_err() {
+        return;
+    }
     let mut steps = Steps::default();
     while segment.surplus() > 0 && core.life.is_running() {
         let turn = core.background.urgent_turn().await;

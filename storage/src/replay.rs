@@ -4,14 +4,14 @@
 
 mod blocks;
 mod partition;
+mod sets;
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use ouzel_protocol::batch::{batches, parse_header};
-use ouzel_protocol::native::DecodeError;
 use ouzel_protocol::{Offset, PartitionId};
-use ouzel_runtime::Shard;
+use ouzel_runtime::{Fs, Shard};
 
 use crate::config::{BLOCK, CARRY_BYTES_MAX, PartitionConfig, StoreConfig};
 use crate::error::StorageError;
@@ -20,7 +20,8 @@ use crate::format::checkpoint::Checkpoint;
 use crate::format::commit::{EntryHeader, EntryKind, parse_commit, split_carried};
 use crate::format::producers::ProducerSnapshot;
 use crate::format::run::Reference;
-use crate::format::sets::{StoredSets, decode_write};
+use crate::format::set_run::SetRunReference;
+use crate::format::sets::StoredSets;
 use crate::partition::{BatchRef, align_down, align_up};
 use crate::producers::{ProducerLimits, ProducerState};
 use crate::recovered::{AssignedIds, LostRecords, RecoveredPartition, RecoveredSegment};
@@ -28,9 +29,12 @@ use crate::scan::{CommitRef, Losses};
 use crate::segment::SegmentFiles;
 
 use blocks::{cut_half_batch, flush_blocks, note_blocks, open_last};
-use partition::{Assembled, Replayed, assemble, orphan, resolve, restore};
+use partition::{Assembled, Replayed, assemble, orphan, restore};
+use sets::ReplayedSets;
 
 pub(crate) struct Replay<'a> {
+    fs: Fs,
+    data_dir: PathBuf,
     files: SegmentFiles,
     limits: ProducerLimits,
     tail_bytes_max: usize,
@@ -41,9 +45,7 @@ pub(crate) struct Replay<'a> {
     /// Set if commits were given up, so that entries may miss earlier records.
     has_gaps: bool,
     partitions: BTreeMap<PartitionId, Replayed>,
-    pub(crate) sets: StoredSets,
-    /// An entry of a replica set whose last fragment has not been read yet.
-    open: Option<(EntryHeader, Vec<u8>)>,
+    sets: ReplayedSets,
 }
 
 impl<'a> Replay<'a> {
@@ -64,6 +66,8 @@ impl<'a> Replay<'a> {
             .map(|partition| Ok((partition.partition, restore(partition)?)))
             .collect();
         Ok(Self {
+            fs: shard.fs(),
+            data_dir: data_dir.to_owned(),
             limits: config.producers,
             files: SegmentFiles::new(shard, data_dir, config.segments_open_max),
             tail_bytes_max: (config.dirty_bytes_max / 2).min(config.journal_bytes_max as usize / 4),
@@ -73,8 +77,7 @@ impl<'a> Replay<'a> {
             truncated,
             has_gaps: false,
             partitions: partitions?,
-            sets: checkpoint.sets.clone(),
-            open: None,
+            sets: ReplayedSets::new(&checkpoint.sets),
         })
     }
 
@@ -109,10 +112,10 @@ impl<'a> Replay<'a> {
             let (mut header, payload) = entry.map_err(|error| at(error.to_string()))?;
             count += 1;
             if header.kind.is_of_set() {
-                self.apply_to_set(&header, payload).map_err(|error| at(error.to_string()))?;
+                self.sets.apply(&header, payload).map_err(|error| at(error.to_string()))?;
                 continue;
             }
-            let (id, payload) = (header.partition, resolve(&mut header, payload, &self.sets));
+            let (id, payload) = (header.partition, self.sets.resolve(&mut header, payload));
             let bytes = payload.map_or_else(|bytes| bytes, <[u8]>::len);
             if is_dropped(id, self.live, self.assigned) {
                 continue; // row b: dropped partition
@@ -158,18 +161,6 @@ impl<'a> Replay<'a> {
         Ok(count)
     }
 
-    /// Applies row n. An entry that begins before the start of replay is applied, replaced or in the checkpoint.
-    fn apply_to_set(&mut self, header: &EntryHeader, payload: &[u8]) -> Result<(), DecodeError> {
-        if let Assembled::Whole(header, payload) = assemble(&mut self.open, header, payload) {
-            if !header.last_fragment {
-                tracing::debug!(set = header.partition.0, "replaying an entry of a replica set from fragments");
-            }
-            let (set, write) = decode_write(&header, payload.into_owned())?;
-            self.sets.entry(set).or_default().apply(write, 0);
-        }
-        Ok(())
-    }
-
     async fn flush_tails(&mut self) -> Result<(), StorageError> {
         self.tail_bytes = 0;
         for partition in self.partitions.values_mut() {
@@ -179,11 +170,11 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// Writes large tails into their segments, syncs everything and returns the partitions.
+    /// Writes large tails into their segments, syncs everything and returns the partitions and the sets.
     pub(crate) async fn finish(
         mut self,
         losses: Losses,
-    ) -> Result<Vec<(PartitionId, RecoveredPartition)>, StorageError> {
+    ) -> Result<(Vec<(PartitionId, RecoveredPartition)>, StoredSets), StorageError> {
         for partition in self.partitions.values_mut() {
             let is_kept = |base| partition.state.segments.iter().any(|segment| segment.base == base);
             match partition.missing_run.take().filter(|(base, _)| is_kept(*base)) {
@@ -213,7 +204,7 @@ impl<'a> Replay<'a> {
                 partition.batches.front().map_or(tail_bytes, |batch| (batch.position - valid) as usize);
             (id, partition.state)
         });
-        Ok(partitions.collect())
+        Ok((partitions.collect(), self.sets.finish(&self.fs, &self.data_dir).await?))
     }
 }
 
@@ -232,7 +223,21 @@ async fn apply(
 ) -> Result<Option<&'static str>, StorageError> {
     match header.kind {
         EntryKind::Data => apply_data(files, partition, header, payload).await,
-        EntryKind::Run => apply_run(files, partition, header, payload).await,
+        EntryKind::Run => match Reference::decode(payload, header.position) {
+            Ok(run) => apply_run(files, partition, header, &[], run).await,
+            Err(_) => Ok(Some("payload is not a run")),
+        },
+        EntryKind::SetRun => {
+            // Row q: an applied batch whose entry is a set run.
+            let place = (header.partition, header.segment_base, header.position);
+            let reference = SetRunReference::decode(payload).ok();
+            let in_place =
+                reference.filter(|run| (run.place.partition, run.place.segment_base, run.place.position) == place);
+            let Some((head, run)) = in_place.map(SetRunReference::into_run) else {
+                return Ok(Some("the batch is not in the place of its set run"));
+            };
+            apply_run(files, partition, header, &head, run).await
+        }
         EntryKind::Carry => apply_carry(files, partition, header, payload).await, // row j: carry
         EntryKind::Truncate => {
             (partition.replay_from, partition.begun) = (sequence, sequence);
@@ -315,14 +320,15 @@ async fn apply_data(
     Ok(None)
 }
 
-/// Applies row p. Never writes the blocks of the run: a torn write would destroy their only copy.
+/// Applies row p. Never writes the blocks of the run: a torn write would destroy their only copy. `head`
+/// has the first bytes of the first batch, if the run has not written their block.
 async fn apply_run(
     files: &SegmentFiles,
     partition: &mut Replayed,
     header: &EntryHeader,
-    payload: &[u8],
+    head: &[u8],
+    run: Reference,
 ) -> Result<Option<&'static str>, StorageError> {
-    let Ok(run) = Reference::decode(payload, header.position) else { return Ok(Some("payload is not a run")) };
     let offsets =
         run.batches.first().zip(run.batches.last()).map(|(first, last)| (first.base_offset, last.end_offset()));
     if offsets != Some((header.base_offset, header.end_offset)) {
@@ -331,7 +337,7 @@ async fn apply_run(
     if enter_segment(files, partition, header.segment_base).await?.is_none() {
         return Ok(None);
     }
-    let from = align_down(header.position);
+    let from = align_down(header.position + head.len() as u64);
     let to = from + (run.checksums.len() * BLOCK) as u64;
     if partition.valid_bytes() < to + run.remainder.len() as u64 {
         let follows = header.position == partition.tail_end() && header.base_offset == partition.state.end_offset;
@@ -339,12 +345,16 @@ async fn apply_run(
         if !follows && !is_begun {
             return Ok(Some("run leaves a gap or an overlap"));
         }
-        flush_blocks(files, partition).await?;
-        let (valid, mut position) = (partition.valid_bytes(), header.position);
+        let mut position = header.position;
         for batch in &run.batches {
-            partition.batches.extend((position >= valid).then(|| BatchRef::of(batch, position)));
+            partition.batches.extend((position >= partition.valid_bytes()).then(|| BatchRef::of(batch, position)));
             position += batch.total_bytes() as u64;
         }
+        if follows {
+            partition.state.tail.extend_from_slice(head);
+        }
+        flush_blocks(files, partition).await?;
+        let valid = partition.valid_bytes();
         let open = open_last(files, partition).await?;
         if open.allocated() < to {
             let error = open.corrupt(valid, "the file lacks records that the journal refers to");

@@ -6,7 +6,8 @@
 //! 3. Once the entry is committed, every replica *applies* the batch: the partition takes its bytes, and readers see
 //!    them. The journal only gets a reference to the entry, with the next commit that is written anyway.
 //!
-//! So a partition has only committed bytes, and nothing is ever cut from it (rule G4).
+//! So a partition has only committed bytes, and nothing is ever cut from it (rule G4). In step 2, most of a large batch
+//! goes straight into the segment, behind its valid bytes (`set_runs.rs`).
 
 use bytes::Bytes;
 use ouzel_protocol::peer::Write;
@@ -16,12 +17,15 @@ use ouzel_protocol::{BatchHeader, Durability, LeaderEpoch, Offset, PartitionId, 
 use crate::ack::Ack;
 use crate::admission::Reservation;
 use crate::append::{PartitionHandle, admit_producer, check_batch, place};
+use crate::core::Core;
 use crate::entry::QueuedEntry;
 use crate::error::StorageError;
 use crate::format::commit::EntryKind;
 use crate::format::sets::{Origin, StoredSets, encode_write};
 use crate::partition::{Partition, Phase, Slices};
 use crate::retention::{self, Retention};
+use crate::set_runs::{SetRun, Stage};
+use crate::settle::settle;
 use crate::store::Store;
 use crate::truncate::raise_log_start;
 
@@ -54,9 +58,17 @@ impl Store {
     pub fn write_for_set(&self, reservation: Reservation, set: SetId, write: Write, is_urgent: bool) -> Ack {
         let (core, (header, payload)) = (&self.0, encode_write(set, &write));
         let index = core.journal.enqueue(QueuedEntry::of_set(header, &payload, is_urgent), reservation);
+        if header.kind == EntryKind::SetEntry && core.config.may_be_set_run(payload.bytes().len()) {
+            core.journal.hint_run(index);
+        }
         core.sets.note_queued(set, write, index, core.journal.current_number());
         core.admit_waiting();
         Ack { core: core.clone(), index, durability: Durability::Disk }
+    }
+
+    /// Returns whether a batch of this size should be alone in its entry, so that replicas can write it only once.
+    pub fn may_be_set_run(&self, bytes: usize) -> bool {
+        self.0.config.may_be_set_run(bytes)
     }
 
     /// Gives a checked batch the next offset of a partition that this shard leads. Every committed batch must have
@@ -119,7 +131,12 @@ impl Store {
     ) -> Result<(), StorageError> {
         let core = &self.0;
         // No handle is held during the wait. If the partition is dropped, a handle would keep the awaited memory.
-        let reservation = core.reserve_first(batch.len()).await?;
+        let mut reservation = core.reserve_first(batch.len()).await?;
+        while let Some(run) = run_in_the_way(core, id, header, origin) {
+            drop(reservation);
+            settle(core, |other| other.journal_index == run.journal_index).await?;
+            reservation = core.reserve_first(batch.len()).await?;
+        }
         let handle = core.partitions.find(id)?;
         let mut partition = handle.borrow_mut();
         if partition.phase != Phase::Open {
@@ -139,8 +156,12 @@ impl Store {
             core.change(&mut partition, follow);
         }
         partition.is_replica = true;
+        let source = source_of(core, &partition, header, origin);
         let mut entry = place(core, &handle, &mut partition, header.leader_epoch, header, batch);
-        if let Some((origin, file)) = origin.and_then(|origin| Some((origin, core.sets.file_of(origin)?))) {
+        if let Some(Source { origin, file, run }) = source {
+            if let Some(run) = run {
+                core.sets.runs.note_applied(run.journal_index, entry.end);
+            }
             partition.cover(file, entry.end);
             let body = Bytes::from(origin.encode());
             entry.header.kind = EntryKind::Applied;
@@ -231,4 +252,32 @@ impl Store {
         let wanted = retention::roll(&self.0, id, keep)?;
         retention::remove_expired(&self.0, id).await.map(|_| wanted)
     }
+}
+
+/// The journal entry that has the bytes of a committed batch.
+struct Source {
+    origin: Origin,
+    /// The journal file that the partition must pin.
+    file: u64,
+    run: Option<SetRun>,
+}
+
+/// Returns the entry that the next batch of a partition can refer to. A set run serves only in its own place.
+fn source_of(core: &Core, partition: &Partition, header: &BatchHeader, origin: Option<Origin>) -> Option<Source> {
+    let (origin, file) = (origin?, core.sets.file_of(origin?)?);
+    let run = core.sets.runs.find(|run| run.is_of(origin, header));
+    let is_in_place = |run: SetRun| partition.place_after(0, header.total_bytes(), &core.config) == Some(run.place);
+    run.is_none_or(is_in_place).then_some(Source { origin, file, run })
+}
+
+/// Returns a set run that recovery needs, and that the next batch of a partition would overwrite.
+fn run_in_the_way(core: &Core, id: PartitionId, header: &BatchHeader, origin: Option<Origin>) -> Option<SetRun> {
+    core.sets.runs.find(|run| run.place.partition == id)?;
+    let handle = core.partitions.find(id).ok()?;
+    let partition = handle.borrow();
+    let place = partition.place_after(0, header.total_bytes(), &core.config)?;
+    let own = source_of(core, &partition, header, origin).and_then(|source| source.run).map(|run| run.journal_index);
+    let is_hit =
+        |run: &SetRun| run.stage < Stage::Settled && run.place.overlaps(&place) && Some(run.journal_index) != own;
+    core.sets.runs.find(is_hit).filter(|_| header.base_offset == partition.end_offset)
 }

@@ -6,10 +6,11 @@
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 
-use ouzel_protocol::SetId;
-use ouzel_protocol::peer::Write;
+use ouzel_protocol::peer::{Row, Write, rows};
+use ouzel_protocol::{Offset, PartitionId, SetId};
 
 use crate::format::sets::{Origin, StoredSets};
+use crate::set_runs::{SetRuns, Stage};
 
 #[derive(Default)]
 pub(crate) struct SetLogs {
@@ -23,6 +24,7 @@ pub(crate) struct SetLogs {
     newest_entry: Cell<u64>,
     /// Journal files up to this number are released, or will be soon.
     releasing: Cell<u64>,
+    pub(crate) runs: SetRuns,
 }
 
 impl SetLogs {
@@ -44,10 +46,33 @@ impl SetLogs {
         self.in_flight.borrow_mut().push_back((set, write));
     }
 
-    /// Notes that the oldest write is durable. It begins in `file`.
-    pub(crate) fn note_durable(&self, file: u64) {
+    /// Notes that the oldest write is durable. It begins in `file`, and has this index in the journal.
+    pub(crate) fn note_durable(&self, file: u64, journal_index: u64) {
         let (set, write) = self.in_flight.borrow_mut().pop_front().expect("the write was queued");
-        self.durable.borrow_mut().entry(set).or_default().apply(write, file);
+        let mut durable = self.durable.borrow_mut();
+        let log = durable.entry(set).or_default();
+        log.apply(write, file);
+        self.runs.retain(|run| {
+            run.set != set || run.journal_index > journal_index || log.entry(run.index, run.term).is_some()
+        });
+    }
+
+    /// Returns whether no queued write has removed an entry.
+    pub(crate) fn has(&self, set: SetId, index: u64, term: u64) -> bool {
+        self.queued.borrow().get(&set).is_some_and(|log| log.entry(index, term).is_some())
+    }
+
+    /// Returns the bytes that the entries before `index` add to a partition that ends at `end`, and its end after them.
+    pub(crate) fn growth_before(&self, set: SetId, index: u64, partition: PartitionId, end: Offset) -> (u64, Offset) {
+        let queued = self.queued.borrow();
+        let entries = queued.get(&set).into_iter().flat_map(|log| log.entries.range(..index));
+        let bodies = entries.filter(|(_, (_, entry))| !entry.is_membership).map(|(_, (_, entry))| entry.body.bytes());
+        bodies.flat_map(|body| rows(body).map_while(Result::ok)).fold((0, end), |(grown, end), row| match row {
+            (id, Row::Batch { header, bytes, .. }) if id == partition && header.base_offset == end => {
+                (grown + bytes.len() as u64, header.end_offset())
+            }
+            _ => (grown, end),
+        })
     }
 
     /// Returns the file that a partition must pin to refer to a batch; `None` if it is too late for that.
@@ -66,7 +91,11 @@ impl SetLogs {
     /// Returns the sets for a checkpoint after which replay does not read files up to `number`.
     pub(crate) fn for_checkpoint(&self, number: u64) -> StoredSets {
         let mut sets = self.durable();
-        sets.values_mut().for_each(|set| set.entries.retain(|_, (file, _)| *file <= number));
+        for (id, set) in &mut sets {
+            let settled_run =
+                |index| self.runs.find(|run| (run.set, run.index) == (*id, index) && run.stage > Stage::Needed);
+            set.entries.retain(|index, (file, _)| *file <= number || settled_run(*index).is_some());
+        }
         sets
     }
 }

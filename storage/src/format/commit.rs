@@ -8,7 +8,7 @@
 //! | Bytes | Header field | Why here |
 //! |---|---|---|
 //! | 0..4 | magic `OZJC` | tells a commit from blank or foreign bytes before any other field is read |
-//! | 4..6 | version = 1, or 2 with a run | |
+//! | 4..6 | version = 1, 2 with a run, 3 with a set run | |
 //! | 6..8 | flags: bit 0 seal | set in a commit without entries |
 //! | 8..16 | journal id | random per journal directory: old bytes of another journal never chain |
 //! | 16..24 | incarnation | raised at every start before the first write (J1) |
@@ -46,6 +46,7 @@ pub const COMMIT_MAGIC: [u8; 4] = *b"OZJC";
 pub const COMMIT_VERSION: u16 = 1;
 /// The version of a commit with a run. Older readers would take the unknown entry for damage, and might cut it.
 const COMMIT_VERSION_WITH_RUNS: u16 = 2;
+const COMMIT_VERSION_WITH_SET_RUNS: u16 = 3;
 /// Size of the header of a commit.
 pub const COMMIT_HEADER_BYTES: usize = 64;
 /// Largest padded commit that a reader accepts. This limits the bytes that are read because of a damaged length.
@@ -185,9 +186,11 @@ impl<'a> CommitWriter<'a> {
         }
         self.put(&[0; ENTRY_ALIGN][..padded - length]);
         self.entry_count += 1;
-        if header.kind == EntryKind::Run {
-            self.version = COMMIT_VERSION_WITH_RUNS;
-        }
+        self.version = self.version.max(match header.kind {
+            EntryKind::Run => COMMIT_VERSION_WITH_RUNS,
+            EntryKind::SetRun => COMMIT_VERSION_WITH_SET_RUNS,
+            _ => COMMIT_VERSION,
+        });
         Ok(())
     }
 
@@ -290,7 +293,7 @@ pub fn parse_commit(bytes: &[u8]) -> Result<Commit<'_>, CommitError> {
     FormatError::equal("checksum of commit", computed, header.checksum)?;
 
     let raw = HeaderBytes::read_from_bytes(first).map_err(|_| CommitError::NeedMore { bytes: BLOCK })?;
-    if ![COMMIT_VERSION, COMMIT_VERSION_WITH_RUNS].contains(&raw.version.get()) {
+    if !(COMMIT_VERSION..=COMMIT_VERSION_WITH_SET_RUNS).contains(&raw.version.get()) {
         return Err(CommitError::UnknownVersion { got: raw.version.get() });
     }
     let fields = &header.fields;

@@ -15,6 +15,7 @@ pub mod metadata;
 pub mod node_state;
 pub mod producers;
 pub mod run;
+pub mod set_run;
 pub mod sets;
 
 /// Every structure that must be atomic or addressable on disk starts at a multiple of this many bytes.

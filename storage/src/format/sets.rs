@@ -55,12 +55,21 @@ impl Origin {
 
     /// Returns the batch, if `sets` has its entry.
     pub(crate) fn find(self, sets: &StoredSets) -> Option<&[u8]> {
-        let (_, entry) = sets.get(&self.set)?.entries.get(&self.index)?;
-        entry.body.bytes().get(self.position..self.position + self.bytes)
+        self.body(sets)?.get(self.position..self.position + self.bytes)
+    }
+
+    /// Returns the body of the entry, if `sets` has it.
+    pub(crate) fn body(self, sets: &StoredSets) -> Option<&[u8]> {
+        Some(sets.get(&self.set)?.entries.get(&self.index)?.1.body.bytes())
     }
 }
 
 impl StoredSet {
+    /// Returns the entry with this index and term.
+    pub(crate) fn entry(&self, index: u64, term: u64) -> Option<&LogEntry> {
+        self.entries.get(&index).map(|(_, entry)| entry).filter(|entry| entry.term == term)
+    }
+
     /// Applies a write that is durable in journal file `file`.
     pub fn apply(&mut self, write: Write, file: u64) {
         match write {
@@ -120,7 +129,8 @@ pub(crate) fn encode_write(set: SetId, write: &Write) -> (EntryHeader, Payload) 
 pub(crate) fn decode_write(header: &EntryHeader, payload: Vec<u8>) -> Result<(SetId, Write), DecodeError> {
     let (index, term, flag) = (header.base_offset.0, header.segment_base.0, header.position != 0);
     let write = match header.kind {
-        EntryKind::SetEntry => {
+        // The body of a set run is its reference, until replay has read the blocks.
+        EntryKind::SetEntry | EntryKind::SetRun => {
             Write::Entry { index, entry: LogEntry { term, is_membership: flag, body: Payload::new(payload) } }
         }
         _ => Write::State { state: ReplicaState::decode(&payload)?, is_snapshot: flag },

@@ -9,8 +9,10 @@ use ouzel_protocol::{Offset, PartitionId};
 use super::{Journal, PlacedEntry};
 use crate::config::{BLOCK, StoreConfig};
 use crate::entry::QueuedEntry;
-use crate::format::commit::EntryKind;
+use crate::format::commit::{EntryHeader, EntryKind};
 use crate::format::run::Reference;
+use crate::format::set_run::SetRunReference;
+use crate::format::sets::Origin;
 use crate::partition::{SharedPartition, Slices};
 use crate::room::ENTRY_OVERHEAD;
 
@@ -40,6 +42,14 @@ impl Run {
         let reference = Reference::bytes_max(self.indexes.len(), self.bytes());
         self.bytes() >= config.run_bytes_min.max(2 * reference + BLOCK)
     }
+}
+
+/// A queued entry of a replica set that is large enough for a run.
+#[derive(Clone)]
+pub(crate) struct LargeEntry {
+    pub(crate) journal_index: u64,
+    pub(crate) header: EntryHeader,
+    pub(crate) body: Bytes,
 }
 
 /// The progress of the search, as indexes of entries.
@@ -86,13 +96,14 @@ impl Journal {
         state.search.hinted > state.search.searched
     }
 
-    /// Searches the next part of the queue, and returns its runs if they are worth a second sync. No commit may be
-    /// built until they are written.
-    pub(crate) fn find_runs(&self, config: &StoreConfig) -> Vec<Run> {
+    /// Searches the next part of the queue, and returns its runs and its large entries of replica sets. No commit may
+    /// be built until they are written or given up.
+    pub(crate) fn find_runs(&self, config: &StoreConfig) -> (Vec<Run>, Vec<LargeEntry>) {
         let state = &mut *self.state.borrow_mut();
         if state.search.saved_bytes > 0 {
-            return Vec::new();
+            return (Vec::new(), Vec::new());
         }
+        let mut large = Vec::new();
         let (mut runs, mut open, mut bytes) = (Vec::new(), BTreeMap::<PartitionId, Run>::new(), 0);
         let first = state.queue.partition_point(|placed| placed.index <= state.search.searched);
         state.search.searched = state.queued_index;
@@ -102,6 +113,13 @@ impl Journal {
                 break;
             }
             bytes += entry.payload_bytes;
+            if entry.header.kind == EntryKind::SetEntry
+                && *sent_bytes == 0
+                && config.may_be_set_run(entry.payload_bytes)
+                && entry.payload_bytes <= SEARCH_BYTES_MAX
+            {
+                large.push(LargeEntry { journal_index: *index, header: entry.header, body: entry.body.clone() });
+            }
             let Some(partition) = &entry.partition else { continue };
             let (id, segment_base) = (entry.header.partition, entry.header.segment_base);
             let is_batch = entry.header.kind == EntryKind::Data && *sent_bytes == 0;
@@ -120,10 +138,26 @@ impl Journal {
         }
         runs.extend(open.into_values());
         runs.retain(|run| run.is_worthwhile(config));
-        if runs.iter().map(Run::bytes).sum::<usize>() / 2 < config.run_bytes_min {
-            runs.clear();
-        }
-        runs
+        (runs, large)
+    }
+
+    /// Returns the header of the queued entry that applies a batch of a large entry, and the log position after it.
+    pub(crate) fn find_applied(&self, of: &LargeEntry, origin: Origin) -> Option<(EntryHeader, u64)> {
+        let (state, origin) = (self.state.borrow(), origin.encode());
+        let later = state.queue.range(state.queue.partition_point(|placed| placed.index <= of.journal_index)..);
+        let mut applied = later.map(|placed| &placed.entry).filter(|entry| entry.header.kind == EntryKind::Applied);
+        applied.find(|entry| entry.body == origin).map(|entry| (entry.header, entry.end))
+    }
+
+    /// Replaces the body of a large entry by its reference.
+    pub(crate) fn refer_to_set_run(&self, journal_index: u64, reference: &SetRunReference) {
+        let state = &mut *self.state.borrow_mut();
+        let at = state.queue.partition_point(|placed| placed.index < journal_index);
+        let (entry, body) = (&mut state.queue[at].entry, Bytes::from(reference.encode()));
+        state.search.saved_bytes += entry.payload_bytes - body.len();
+        self.run_bytes.set(self.run_bytes.get() + reference.place.bytes as u64);
+        entry.header.kind = EntryKind::SetRun;
+        (entry.payload_bytes, entry.body, entry.checksum) = (body.len(), body, None);
     }
 
     /// Replaces the entries of runs by their references. Each reference takes the place of its run's first entry. The

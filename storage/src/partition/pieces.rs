@@ -8,7 +8,9 @@ use ouzel_protocol::batch::{BATCH_HEADER_BYTES, parse_header};
 use ouzel_runtime::Instant;
 
 use super::{BatchRef, Partition, Slices, align_down, align_up};
+use crate::config::StoreConfig;
 use crate::format::run::Reference;
+use crate::format::set_run::BatchPlace;
 
 /// A block-aligned piece of the log on its way into a segment file.
 #[derive(Debug)]
@@ -55,13 +57,27 @@ impl Partition {
         })
     }
 
+    /// Returns the place of a batch of `bytes` that is appended after `before` more bytes; `None` if it would not be in
+    /// the active segment.
+    pub(crate) fn place_after(&self, before: u64, bytes: usize, config: &StoreConfig) -> Option<BatchPlace> {
+        let active = self.segments.back().filter(|active| active.generation == 0)?;
+        let position = self.appended - active.start + before;
+        let place = BatchPlace { partition: self.id, segment_base: active.base, position, bytes };
+        (position == 0 || place.end() <= self.segment_bytes(config)).then_some(place)
+    }
+
+    /// Notes that the segment file has a range of blocks, so that no flush writes them.
+    pub(crate) fn note_written_ahead(&mut self, blocks: Range<u64>, now: Instant) {
+        self.runs.insert(self.runs.partition_point(|other| other.start < blocks.start), blocks);
+        self.run_at = Some(now);
+    }
+
     /// Notes that the segment file has the blocks that the batches in a range of log positions complete. Returns the
     /// reference to them.
     pub(crate) fn note_run(&mut self, run: Range<u64>, now: Instant) -> Reference {
         assert!(run.start >= self.durable, "a run precedes its commit");
         let (from, to) = (align_down(run.start), align_down(run.end));
-        self.runs.insert(self.runs.partition_point(|other| other.start < from), from..to);
-        self.run_at = Some(now);
+        self.note_written_ahead(from..to, now);
         let header = |batch: &BatchRef| {
             let mut bytes = [0; BATCH_HEADER_BYTES];
             self.tail.copy_to(batch.position, &mut bytes);

@@ -12,7 +12,7 @@ use crate::format::checkpoint::PartitionCheckpoint;
 use crate::format::commit::{EntryHeader, EntryKind};
 use crate::format::producers::ProducerSnapshot;
 use crate::format::run::Reference;
-use crate::format::sets::{Origin, StoredSets};
+use crate::format::set_run::SetRunReference;
 use crate::partition::BatchRef;
 use crate::producers::{ProducerLimits, ProducerState};
 use crate::recovered::{RecoveredPartition, RecoveredSegment};
@@ -78,7 +78,7 @@ impl Replayed {
     pub(super) fn misses_records_before(&self, header: &EntryHeader) -> bool {
         let end_offset = self.state.end_offset;
         match (header.kind, self.state.segments.last()) {
-            (EntryKind::Data | EntryKind::Run, _) => header.base_offset > end_offset,
+            (EntryKind::Data | EntryKind::Run | EntryKind::SetRun, _) => header.base_offset > end_offset,
             (EntryKind::Carry, Some(last)) if last.base == header.segment_base => header.position > self.tail_end(),
             (EntryKind::Carry, last) if last.is_none_or(|last| last.base < header.segment_base) => {
                 header.segment_base > end_offset || (header.segment_base == end_offset && header.position > 0)
@@ -106,6 +106,7 @@ impl Replayed {
             EntryKind::Run => {
                 Reference::decode(payload, header.position).into_iter().flat_map(|run| run.batches).for_each(roll)
             }
+            EntryKind::SetRun => SetRunReference::decode(payload).into_iter().map(|run| run.batch).for_each(roll),
             _ => {}
         }
     }
@@ -223,22 +224,6 @@ pub(super) fn assemble<'a>(
         }
         _ => Assembled::Orphan,
     }
-}
-
-/// Turns an applied batch into a data entry (row o). Returns its size alone if its bytes are gone.
-pub(super) fn resolve<'a>(
-    header: &mut EntryHeader,
-    payload: &'a [u8],
-    sets: &'a StoredSets,
-) -> Result<&'a [u8], usize> {
-    if header.kind != EntryKind::Applied {
-        return Ok(payload);
-    }
-    header.kind = EntryKind::Data;
-    let origin = Origin::decode(payload).map_err(|_| u32::MAX as usize)?;
-    // If a commit was given up, the index may still have the entry of an earlier leader.
-    let has_epoch = |batch: &&[u8]| parse_header(batch).is_ok_and(|batch| batch.leader_epoch == header.leader_epoch);
-    origin.find(sets).filter(has_epoch).ok_or(origin.bytes)
 }
 
 /// Returns a description of the problem if a fragment without its first is needed.

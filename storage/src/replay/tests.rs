@@ -86,7 +86,7 @@ fn a_truncation_also_removes_a_carry_before_it_in_the_same_commit() {
         replay.apply_commit(&bytes, &commit, Path::new("/data/journal")).await.expect("applied");
         Ok::<_, FormatError>(replay.finish(crate::Losses::Refuse).await.expect("finished"))
     });
-    let SimOutcome::Done(Ok(partitions)) = outcome else { panic!("the run ends well") };
+    let SimOutcome::Done(Ok((partitions, _))) = outcome else { panic!("the run ends well") };
     let [(_, found)] = partitions.as_slice() else { panic!("{partitions:?}") };
     assert_eq!((found.end_offset, found.tail.len()), (Offset(0), 0));
 }

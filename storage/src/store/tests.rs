@@ -1,5 +1,7 @@
 //! Counts the disk work of a store: runs are written once, extents are read once, files are reused, commits overlap.
 
+mod set_runs;
+
 use std::pin::pin;
 use std::time::Duration;
 
@@ -23,6 +25,11 @@ fn config() -> StoreConfig {
 
 /// Runs one start of a store with one partition, and cuts the power afterwards.
 fn life<T>(disk: &SimDisk, start: u64, config: StoreConfig, work: impl AsyncFnOnce(&Store) -> T) -> T {
+    let SimOutcome::Done(result) = run_life(disk, start, config, work) else { panic!("the work did not end") };
+    result
+}
+
+fn run_life<T>(disk: &SimDisk, start: u64, config: StoreConfig, work: impl AsyncFnOnce(&Store) -> T) -> SimOutcome<T> {
     let outcome = run_sim(start, disk.clone(), async |shard| {
         let (dir, rules) =
             (Path::new("/data"), PartitionConfig { segment_bytes: 8 * MIB as u64, ..Default::default() });
@@ -41,8 +48,7 @@ fn life<T>(disk: &SimDisk, start: u64, config: StoreConfig, work: impl AsyncFnOn
         work(&store).await
     });
     disk.cut_power();
-    let SimOutcome::Done(result) = outcome else { panic!("the work did not end") };
-    result
+    outcome
 }
 
 /// Returns the next batch of the partition, with one value of `bytes` bytes.

@@ -266,19 +266,20 @@ impl LocalReplica {
         write: impl FnOnce(&mut Vec<u8>) -> Result<T, ErrorCode>,
     ) -> Result<(T, Proposed), ErrorCode> {
         // A large batch is alone in its entry.
-        if self.proposals.borrow().open_bytes() + bytes > ENTRY_BYTES_TARGET {
+        let is_large = self.store.may_be_set_run(bytes);
+        if is_large || self.proposals.borrow().open_bytes() + bytes > ENTRY_BYTES_TARGET {
             self.close_entry();
         }
         if self.role() != Role::Leading {
             return Err(ErrorCode::NotLeader);
         }
-        let mut proposals = self.proposals.borrow_mut();
-        let written = write(proposals.body())?;
+        let written = write(self.proposals.borrow_mut().body())?;
+        let fate = self.proposals.borrow().newest(self.state().applied());
+        if is_large {
+            self.close_entry();
+        }
         self.has_rows.notify_all();
-        Ok((
-            written,
-            Proposed { replica: Rc::clone(self), fate: proposals.newest(self.state().applied()), copies_min: 0 },
-        ))
+        Ok((written, Proposed { replica: Rc::clone(self), fate, copies_min: 0 }))
     }
 
     pub(super) fn close_entry(&self) {

@@ -5,7 +5,7 @@
 //!
 //! | Bytes | Entry field | Why here |
 //! |---|---|---|
-//! | 0 | kind: 1 data, 2 carry, 3 truncate, 4 log start, 5 drop, 6 handoff, 7 to 9 of replica sets, 10 run | see `format/sets.rs`, `format/run.rs` |
+//! | 0 | kind: 1 data, 2 carry, 3 truncate, 4 log start, 5 drop, 6 handoff, 7 to 9 of replica sets, 10 run, 11 set run | see `format/sets.rs`, `run.rs`, `set_run.rs` |
 //! | 1 | flags: bit 0 first, bit 1 last fragment | a batch exists only when its last fragment does (J14) |
 //! | 2..4 | zero | |
 //! | 4..8 | length of the payload | then zeros to a multiple of 8 |
@@ -56,6 +56,8 @@ pub enum EntryKind {
     Applied = 9,
     /// Appended batches whose whole blocks are in their segment already (J12).
     Run = 10,
+    /// A [`EntryKind::SetEntry`] with one batch, whose inner blocks are in a segment already (J15).
+    SetRun = 11,
 }
 
 impl EntryKind {
@@ -66,7 +68,7 @@ impl EntryKind {
 
     /// Returns whether the entry names a replica set in place of a partition.
     pub fn is_of_set(self) -> bool {
-        matches!(self, Self::SetEntry | Self::SetState)
+        matches!(self, Self::SetEntry | Self::SetState | Self::SetRun)
     }
 
     fn from_byte(byte: u8) -> Result<Self, FormatError> {
@@ -81,7 +83,8 @@ impl EntryKind {
             8 => Self::SetState,
             9 => Self::Applied,
             10 => Self::Run,
-            other => return Err(FormatError::new("kind of journal entry (at most)", 10u8, other)),
+            11 => Self::SetRun,
+            other => return Err(FormatError::new("kind of journal entry (at most)", 11u8, other)),
         })
     }
 }

@@ -140,10 +140,10 @@ fn blank_and_foreign_blocks_are_distinguished() {
 #[test]
 fn an_unknown_version_is_named_only_when_the_checksum_holds() {
     let mut bytes = sample();
-    bytes[4] = 3;
+    bytes[4] = 4;
     assert!(matches!(parse_commit(&bytes).unwrap_err(), CommitError::Damaged(_)));
     reseal(&mut bytes);
-    assert_eq!(parse_commit(&bytes).unwrap_err(), CommitError::UnknownVersion { got: 3 });
+    assert_eq!(parse_commit(&bytes).unwrap_err(), CommitError::UnknownVersion { got: 4 });
 }
 
 #[test]
@@ -160,7 +160,7 @@ fn every_rule_behind_the_checksum_is_checked() {
         (52, 3, "one entry too many"),
         (52, 0, "entries in a seal"),
         (64, 0, "entry kind 0"),
-        (64, 11, "entry kind 11"),
+        (64, 12, "entry kind 12"),
         (65, 4, "unknown fragment flag"),
         (66, 1, "reserved byte of entry"),
         (67, 1, "reserved byte of entry"),

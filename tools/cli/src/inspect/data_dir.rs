@@ -9,9 +9,11 @@ use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::units::counted;
 use ouzel_protocol::{Incarnation, NodeId, Offset, PartitionId};
 use ouzel_storage::format::check::SegmentId;
+use ouzel_storage::format::commit::EntryKind;
 use ouzel_storage::format::node_state::NodeState;
 use ouzel_storage::format::producers::ProducerSnapshot;
 use ouzel_storage::format::run::Reference;
+use ouzel_storage::format::set_run::SetRunReference;
 use serde_json::{Value, json};
 
 use super::findings::{Findings, Section, hex_name, list};
@@ -240,7 +242,7 @@ fn verify_runs(
 ) -> Result<()> {
     let known = journal.checkpoint.iter().flat_map(|checkpoint| &checkpoint.partitions);
     let covered: BTreeMap<_, _> = known.map(|known| (known.partition, known.end_offset)).collect();
-    let mut payload = Vec::new();
+    let (mut payload, mut of_sets) = (Vec::new(), BTreeMap::new());
     for (entry, fragment) in journal.commits.values().flat_map(|commit| &commit.runs) {
         if entry.first_fragment {
             payload.clear();
@@ -248,13 +250,24 @@ fn verify_runs(
         payload.extend_from_slice(fragment);
         let is_kept = partitions.get(&entry.partition).is_some_and(|held| entry.end_offset > held.log_start);
         let is_new = covered.get(&entry.partition).is_none_or(|end| entry.end_offset > *end);
-        if is_kept
-            && is_new
-            && let Ok(run) = Reference::decode(&payload, entry.position)
-        {
+        let blocks = match entry.kind {
+            EntryKind::SetRun => {
+                let run = SetRunReference::decode(&payload).ok();
+                of_sets
+                    .extend(run.map(|run| ((run.place.partition, run.batch.base_offset, run.batch.leader_epoch), run)));
+                None
+            }
+            // The blocks of a set run belong to the partition once its batch is applied.
+            EntryKind::Applied => of_sets
+                .remove(&(entry.partition, entry.base_offset, entry.leader_epoch))
+                .filter(|run| (run.place.segment_base, run.place.position) == (entry.segment_base, entry.position))
+                .map(|run| (run.place.inner().start, run.checksums)),
+            _ => Reference::decode(&payload, entry.position).ok().map(|run| (entry.position, run.checksums)),
+        };
+        if let Some((position, checksums)) = blocks.filter(|_| is_kept && is_new) {
             let file =
                 path.join(format!("partitions/{:016x}/{:016x}.segment", entry.partition.0, entry.segment_base.0));
-            segment::verify_blocks(&file, entry.position, &run.checksums, findings)?;
+            segment::verify_blocks(&file, position, &checksums, findings)?;
         }
     }
     Ok(())

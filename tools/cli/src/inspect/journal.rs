@@ -34,7 +34,7 @@ pub(super) struct FoundCommit {
     pub(super) ends: Vec<(PartitionId, Offset)>,
     /// New log start of each partition whose beginning the commit deletes.
     pub(super) log_starts: Vec<(PartitionId, Offset)>,
-    /// References to runs, or fragments of them.
+    /// References to runs or fragments of them, and the entries that apply batches.
     pub(super) runs: Vec<(EntryHeader, Vec<u8>)>,
 }
 
@@ -140,13 +140,13 @@ fn found_commit(path: &Path, position: u64, commit: &Commit<'_>) -> FoundCommit 
         runs: Vec::new(),
     };
     for (entry, payload) in commit.entries().flatten() {
-        if entry.kind == EntryKind::Run {
+        if matches!(entry.kind, EntryKind::Run | EntryKind::SetRun | EntryKind::Applied) {
             found.runs.push((entry, payload.to_vec()));
         }
         if entry.kind == EntryKind::LogStart {
             found.log_starts.push((entry.partition, entry.base_offset));
         }
-        if entry.kind.carries_batches() || entry.kind == EntryKind::SetEntry {
+        if entry.kind.carries_batches() || matches!(entry.kind, EntryKind::SetEntry | EntryKind::SetRun) {
             found.data_bytes += payload.len() as u64;
         }
         // A batch in an entry of a replica set belongs to its partition only once it is applied.

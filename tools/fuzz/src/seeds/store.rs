@@ -23,6 +23,7 @@ pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
             [encoded(&checkpoint(vec![partition(1), partition(2)])), commit(1, 0, &after_checkpoint()).0].concat(),
             [encoded(&checkpoint(vec![partition(0)])), vec![0; BLOCK]].concat(),
             [encoded(&checkpoint_with_sets()), commit(1, 0, &set_entries()).0].concat(),
+            [encoded(&checkpoint_with_sets()), commit(1, 0, &set_run_entries()).0].concat(),
         ],
         "checkpoint" => vec![
             encoded(&checkpoint(Vec::new())),
@@ -76,6 +77,20 @@ fn set_entries() -> Vec<(EntryHeader, Vec<u8>)> {
         (entry(EntryKind::SetEntry, 1, 6, 6, 0), super::peers::entry().body.bytes().to_vec()),
         (EntryHeader { segment_base: Offset(10), ..entry(EntryKind::Applied, 2, 20, 21, 4096) }, origin),
         (entry(EntryKind::SetState, 1, 0, 0, 0), state),
+    ]
+}
+
+/// Returns a set run, and the entry that applies its batch.
+fn set_run_entries() -> Vec<(EntryHeader, Vec<u8>)> {
+    let (mut batch, mut reference, mut origin) = (stored(20), Vec::new(), Vec::new());
+    // The length field makes the batch one block and 12 bytes long.
+    batch[8..12].copy_from_slice(&(BLOCK as u32).to_be_bytes());
+    ((2u64, 10u64), BLOCK).write(&mut reference);
+    reference.extend(batch[..61].iter().chain(&[7; 4 + 12]));
+    ((SetId(1), 6u64), (13usize, BLOCK + 12)).write(&mut origin);
+    vec![
+        (entry(EntryKind::SetRun, 1, 6, 6, 0), reference),
+        (EntryHeader { segment_base: Offset(10), ..entry(EntryKind::Applied, 2, 20, 21, 4096) }, origin),
     ]
 }
 

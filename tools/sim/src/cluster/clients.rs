@@ -21,8 +21,8 @@ pub(super) type SharedLedger = Rc<RefCell<Ledger>>;
 /// The load of a producer.
 #[derive(Clone, Copy)]
 pub(super) enum Load {
-    /// Bursts of batches of any size, with pauses of up to `pause_ms_max`.
-    Random { pause_ms_max: u64 },
+    /// Bursts of batches of any size, with pauses of up to `pause_ms_max`. One batch of `large_every` may be large.
+    Random { pause_ms_max: u64, large_every: u64 },
     /// Batches of one size at a fixed rate.
     Steady { bytes: usize, every: Duration },
 }
@@ -84,7 +84,7 @@ impl Clients {
                 return;
             }
             match load {
-                Load::Random { pause_ms_max } => {
+                Load::Random { pause_ms_max, .. } => {
                     burst = 1 + self.draw(3);
                     self.pause(if self.draw(3) == 0 { 1 } else { pause_ms_max }).await;
                 }
@@ -108,7 +108,9 @@ impl Clients {
 
     fn next_batch(&self, ledger: &mut Ledger, producer: u32, load: Load) -> Pending {
         let bytes = match load {
-            Load::Random { .. } => self.draw(if self.draw(10) == 0 { 24_000 } else { 1_500 }) as usize,
+            Load::Random { large_every, .. } => {
+                self.draw(if self.draw(large_every) == 0 { 24_000 } else { 1_500 }) as usize
+            }
             Load::Steady { bytes, .. } => bytes,
         };
         let records = 1 + self.draw(3) as u32;

@@ -27,7 +27,8 @@ pub(super) fn play(seed: u64) -> u64 {
     let topics = rng.random_range(1..=3);
     // Few seeds have a heavy load, because it takes most of the time.
     let pause_ms = if rng.random_ratio(1, 10) { 15..80 } else { 150..500 };
-    let load = Load::Random { pause_ms_max: topics as u64 * rng.random_range(pause_ms) };
+    let large_every = if has_runs(seed) && seed.is_multiple_of(4) { 1 } else { 10 };
+    let load = Load::Random { pause_ms_max: topics as u64 * rng.random_range(pause_ms), large_every };
     for &kind in KINDS.choose_multiple(rng, topics) {
         let nodes = Rc::clone(&cluster.nodes);
         cluster.clients.spawn(async move |clients| admin::run_topic(&clients, &nodes, kind, load).await);
@@ -50,6 +51,11 @@ pub(super) fn play(seed: u64) -> u64 {
     cluster.finish()
 }
 
+fn has_runs(seed: u64) -> bool {
+    // The kept seeds found their faults without runs.
+    seed.is_multiple_of(2) && !KEPT_SEEDS.contains(&seed)
+}
+
 fn draw_store(seed: u64, rng: &mut SmallRng) -> StoreConfig {
     let (journal_file_bytes, dirty_bytes_max) = (64 * KIB as u64, rng.random_range(1..=6) * 64 * KIB);
     StoreConfig {
@@ -63,8 +69,7 @@ fn draw_store(seed: u64, rng: &mut SmallRng) -> StoreConfig {
         syncs_apart_max: rng.random_range(0..4),
         seal_after_ms: rng.random_range(1..=100),
         commits_in_flight: Some(if dirty_bytes_max > 256 * KIB { 3 } else { 1 }),
-        // The kept seeds found their faults without runs.
-        run_bytes_min: if seed.is_multiple_of(2) && !KEPT_SEEDS.contains(&seed) { 0 } else { usize::MAX },
+        run_bytes_min: if has_runs(seed) { 0 } else { usize::MAX },
         ..StoreConfig::default()
     }
 }

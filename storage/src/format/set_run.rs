@@ -1,0 +1,183 @@
+//! The payload of a *set run*: an entry of a replica set that consists of one large batch, whose inner blocks are
+//! durable in a segment already (rule J15). Any thread may call these functions.
+//!
+//! | Bytes | Field | Why here |
+//! |---|---|---|
+//! | 8, 8, 4 | partition, base of the segment, position of the batch in it | |
+//! | 61 | header of the batch | replay rebuilds the index and the producers from it |
+//! | up to 4,095 | the bytes before the first block boundary | that block is shared with earlier batches |
+//! | 4 each | CRC-32C of each inner block | |
+//! | the rest | the bytes behind the last block boundary | that block is shared with later batches |
+//!
+//! The header of the journal entry is that of a set entry (`sets.rs`).
+
+use std::ops::Range;
+
+use ouzel_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, parse_header};
+use ouzel_protocol::peer::write_batch;
+use ouzel_protocol::{Offset, PartitionId, crc};
+
+use super::FormatError;
+use super::check::SegmentId;
+use super::run::Reference;
+use crate::config::{BLOCK, SEGMENT_BYTES_LIMIT};
+
+const FIXED_BYTES: usize = 20 + BATCH_HEADER_BYTES;
+
+/// The place of a batch in a segment that was never compacted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the names say it")]
+pub struct BatchPlace {
+    pub partition: PartitionId,
+    pub segment_base: Offset,
+    pub position: u64,
+    pub bytes: usize,
+}
+
+impl BatchPlace {
+    pub(crate) fn segment(&self) -> SegmentId {
+        SegmentId { partition: self.partition, base: self.segment_base, generation: 0 }
+    }
+
+    pub(crate) fn end(&self) -> u64 {
+        self.position + self.bytes as u64
+    }
+
+    /// Returns the positions of the blocks that the batch shares with no other. The range is empty if there are none.
+    pub fn inner(&self) -> Range<u64> {
+        let from = self.position.next_multiple_of(BLOCK as u64);
+        from..from.max(self.end() / BLOCK as u64 * BLOCK as u64)
+    }
+
+    /// Returns the size of the inner blocks.
+    pub(crate) fn inner_bytes(&self) -> usize {
+        (self.inner().end - self.inner().start) as usize
+    }
+
+    /// Returns the size of the reference to a batch in this place.
+    pub(crate) fn reference_bytes(&self) -> usize {
+        FIXED_BYTES + self.bytes - self.inner_bytes() + 4 * (self.inner_bytes() / BLOCK)
+    }
+
+    pub(crate) fn overlaps(&self, other: &Self) -> bool {
+        self.segment() == other.segment() && self.position < other.end() && other.position < self.end()
+    }
+
+    /// Splits the batch into the bytes before its inner blocks, these blocks, and the bytes behind them.
+    ///
+    /// # Panics
+    /// If the batch is shorter than its place, or contains no block boundary.
+    pub(crate) fn split<'a>(&self, batch: &'a [u8]) -> [&'a [u8]; 3] {
+        let (head, rest) = batch.split_at((self.inner().start - self.position) as usize);
+        let (inner, remainder) = rest.split_at(self.inner_bytes());
+        [head, inner, remainder]
+    }
+}
+
+/// A reference to a batch whose inner blocks are in its segment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SetRunReference {
+    /// The place that the batch has, or will have when it is applied.
+    pub place: BatchPlace,
+    /// The header of the batch.
+    pub batch: BatchHeader,
+    pub(crate) head: Vec<u8>,
+    /// Checksums of the inner blocks. There is at least one.
+    pub checksums: Vec<u32>,
+    pub(crate) remainder: Vec<u8>,
+}
+
+impl SetRunReference {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::with_capacity(self.place.reference_bytes());
+        out.extend([self.place.partition.0, self.place.segment_base.0].map(u64::to_le_bytes).as_flattened());
+        out.extend(u32::try_from(self.place.position).expect("segments are addressed by 32 bits").to_le_bytes());
+        out.extend(self.batch.to_bytes());
+        out.extend_from_slice(&self.head);
+        out.extend(self.checksums.iter().flat_map(|checksum| checksum.to_le_bytes()));
+        out.extend_from_slice(&self.remainder);
+        out
+    }
+
+    /// Decodes a reference.
+    ///
+    /// # Errors
+    /// If the payload has no batch header, or its size does not follow from the header and the position.
+    pub fn decode(payload: &[u8]) -> Result<Self, FormatError> {
+        let wrong = |needed: usize| FormatError::new("bytes of a set run", needed as u64, payload.len() as u64);
+        let fixed = || {
+            let (partition, rest) = payload.split_first_chunk()?;
+            let (segment_base, rest) = rest.split_first_chunk()?;
+            let (position, rest) = rest.split_first_chunk()?;
+            let (header, rest) = rest.split_at_checked(BATCH_HEADER_BYTES)?;
+            let batch = parse_header(header).ok()?;
+            let place = BatchPlace {
+                partition: PartitionId(u64::from_le_bytes(*partition)),
+                segment_base: Offset(u64::from_le_bytes(*segment_base)),
+                position: u32::from_le_bytes(*position).into(),
+                bytes: batch.total_bytes(),
+            };
+            Some((place, batch, rest))
+        };
+        let (place, batch, rest) = fixed().ok_or(wrong(FIXED_BYTES))?;
+        FormatError::at_most("position of a set run (at most)", SEGMENT_BYTES_LIMIT, place.position)?;
+        FormatError::at_most("end of a set run (at most)", u32::MAX, place.end())?;
+        FormatError::at_least("inner bytes of a set run (at least)", BLOCK as u64, place.inner_bytes() as u64)?;
+        let bytes = place.reference_bytes();
+        let parts = || {
+            let (head, rest) = rest.split_at_checked((place.inner().start - place.position) as usize)?;
+            Some((head, rest.split_at_checked(4 * (place.inner_bytes() / BLOCK))?))
+        };
+        let (head, (checksums, remainder)) = parts().filter(|_| payload.len() == bytes).ok_or(wrong(bytes))?;
+        let checksums = checksums.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect();
+        Ok(Self { place, batch, head: head.to_vec(), checksums, remainder: remainder.to_vec() })
+    }
+
+    /// Returns the body of the entry; `None` if `inner` is not the content of the inner blocks.
+    pub(crate) fn body(&self, inner: &[u8]) -> Option<Vec<u8>> {
+        let is_sound = inner.len() == self.place.inner_bytes()
+            && inner.chunks(BLOCK).map(crc::crc32c).eq(self.checksums.iter().copied());
+        is_sound.then(|| {
+            let mut body = Vec::new();
+            write_batch(self.place.partition, &self.batch, &[&self.head, inner, &self.remainder].concat(), &mut body);
+            body
+        })
+    }
+
+    /// Returns the bytes before the inner blocks, and the rest as a run that begins with these blocks.
+    pub(crate) fn into_run(self) -> (Vec<u8>, Reference) {
+        (self.head, Reference { batches: vec![self.batch], checksums: self.checksums, remainder: self.remainder })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ouzel_protocol::{BatchBuilder, Codec, Dialect};
+
+    use super::super::testing::for_every_flipped_bit;
+    use super::*;
+
+    #[test]
+    fn a_reference_and_the_inner_blocks_give_the_entry_back() {
+        let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
+        builder.push(0, None, Some(&[7; 2 * BLOCK]), &[]);
+        let bytes = builder.build().expect("a batch");
+        let (batch, mut body) = (parse_header(&bytes).expect("a header"), Vec::new());
+        write_batch(PartitionId(3), &batch, &bytes, &mut body);
+        for position in [0, BLOCK - 10, 3 * BLOCK - bytes.len()].map(|position| position as u64) {
+            let place = BatchPlace { partition: PartitionId(3), segment_base: Offset(0), position, bytes: bytes.len() };
+            let [head, inner, remainder] = place.split(&bytes);
+            let checksums = inner.chunks(BLOCK).map(crc::crc32c).collect();
+            let reference = SetRunReference { place, batch, head: head.into(), checksums, remainder: remainder.into() };
+            let encoded = reference.encode();
+            assert_eq!(encoded[..20], [&3u64.to_le_bytes()[..], &[0; 8], &(position as u32).to_le_bytes()].concat());
+            assert_eq!(SetRunReference::decode(&encoded).as_ref(), Ok(&reference));
+            assert_eq!(reference.body(inner).as_ref(), Some(&body));
+            assert_eq!((reference.body(&inner[BLOCK..]), reference.body(&vec![0; inner.len()])), (None, None));
+            assert!((0..encoded.len()).all(|cut| SetRunReference::decode(&encoded[..cut]).is_err()));
+            for_every_flipped_bit(&encoded, |_, bytes| {
+                assert_ne!(SetRunReference::decode(bytes).as_ref(), Ok(&reference))
+            });
+        }
+    }
+}

@@ -1,0 +1,34 @@
+//! Settles set runs: recovery no longer needs their blocks afterwards (`set_runs.rs`). That is rare, because a run is
+//! usually applied within milliseconds. Lives on the owner shard.
+
+use std::rc::Rc;
+
+use ouzel_protocol::Durability;
+
+use crate::ack::Ack;
+use crate::checkpoint::write_checkpoint;
+use crate::core::Core;
+use crate::error::StorageError;
+use crate::set_runs::{SetRun, Stage};
+
+/// Returns whether a wanted run is not settled.
+fn is_needed(core: &Core, is_wanted: impl Fn(&SetRun) -> bool) -> bool {
+    core.sets.runs.find(|run| run.stage < Stage::Settled && is_wanted(run)).is_some()
+}
+
+/// Waits until no wanted run is needed. Takes no room in the journal. Cancel-safe.
+pub(crate) async fn settle(core: &Rc<Core>, is_wanted: impl Fn(&SetRun) -> bool) -> Result<(), StorageError> {
+    while is_needed(core, &is_wanted) {
+        // A checkpoint holds only durable entries. The queue may also replace the runs, which is enough.
+        let index = core.journal.next_index() - 1;
+        Ack { core: core.clone(), index, durability: Durability::Disk }.await?;
+        let is_durable = |run: &SetRun| run.journal_index <= index && is_wanted(run);
+        if is_needed(core, is_durable) {
+            tracing::debug!(shard = core.shard_index, "settling the run of a replica set");
+            core.sets.runs.raise(Stage::Settling, is_durable);
+            write_checkpoint(core, core.journal.before_oldest()).await?;
+            core.sets.runs.raise(Stage::Settled, is_durable);
+        }
+    }
+    Ok(())
+}

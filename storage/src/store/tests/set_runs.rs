@@ -1,0 +1,186 @@
+//! A replica writes a large batch once, and has its entry after a power cut, whatever became of the segment.
+
+use ouzel_protocol::SetId;
+use ouzel_protocol::peer::{LogEntry, Members, Payload, ReplicaState, Row, Write, rows, write_batch};
+
+use super::*;
+use crate::format::sets::{Origin, StoredSet};
+use crate::retention::Retention;
+
+const SET: SetId = SetId(7);
+
+/// Returns a journal that is large enough to need no recycling, which would take the entries along.
+fn config() -> StoreConfig {
+    StoreConfig::for_shard(64 * MIB as u64, 64 * MIB)
+}
+
+/// Returns an entry with one batch of 600 KB at `offset`.
+fn entry(offset: u64, term: u64) -> LogEntry {
+    let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
+    builder.push(1, None, Some(&vec![(offset + 100 * (term - 1)) as u8; 600_000]), &[]);
+    let (batch, mut body) = (builder.build().expect("a batch"), Vec::new());
+    let header = parse_header(&batch).expect("own");
+    let header = BatchHeader { base_offset: Offset(offset), leader_epoch: LeaderEpoch(term as u32), ..header };
+    write_batch(ID, &header, &batch, &mut body);
+    LogEntry { term, is_membership: false, body: Payload::new(body) }
+}
+
+async fn write(store: &Store, write: Write) -> Ack {
+    store.write_for_set(store.reserve_for_set(write.bytes_max()).await.expect("room"), SET, write, true)
+}
+
+/// Queues the entry for `offset`. Its index is one more.
+async fn write_entry(store: &Store, offset: u64, term: u64) -> Ack {
+    write(store, Write::Entry { index: offset + 1, entry: entry(offset, term) }).await
+}
+
+async fn apply(store: &Store, offset: u64, term: u64) {
+    let entry = entry(offset, term);
+    let Some(Ok((_, Row::Batch { header, bytes, position }))) = rows(entry.body.bytes()).next() else { panic!() };
+    let origin = Origin { set: SET, index: offset + 1, position, bytes: bytes.len() };
+    store.apply(ID, &header, bytes, Some(origin)).await.expect("applied");
+}
+
+async fn write_state(store: &Store, applied: u64) -> Ack {
+    let members = Members { voters: Vec::new(), learners: Vec::new() };
+    let state = ReplicaState { term: 1, vote: None, commit: applied, applied, applied_term: 1, members };
+    write(store, Write::State { state, is_snapshot: false }).await
+}
+
+/// Applies offset 0, and leaves offsets 1 and 2 as runs that are not applied.
+async fn leave_two_runs(store: &Store) {
+    write_state(store, 0).await.await.expect("durable");
+    drop(write_entry(store, 0, 1).await);
+    apply(store, 0, 1).await;
+    write_state(store, 1).await.await.expect("durable");
+    let before = store.stats().journal_bytes;
+    drop(write_entry(store, 1, 1).await);
+    write_entry(store, 2, 1).await.await.expect("durable");
+    assert!(store.stats().journal_bytes < before + 30_000, "{:?}", store.stats());
+}
+
+fn recovered_set(disk: &SimDisk) -> StoredSet {
+    let outcome = run_sim(2, disk.clone(), async |shard| {
+        let committed = Some(CommittedStart { incarnation: Incarnation(1), shards: 1 });
+        let (live, assigned) = ([(ID, PartitionConfig::default())].into(), AssignedIds { next: PartitionId(1) });
+        crate::recover(&shard, Path::new("/data"), &config(), committed, &live, assigned).await.expect("recovered").sets
+    });
+    let SimOutcome::Done(mut sets) = outcome else { panic!("recovery did not end") };
+    sets.remove(&SET).expect("the set is known")
+}
+
+#[track_caller]
+fn assert_entries(disk: &SimDisk, expected: &[LogEntry]) {
+    assert!(
+        recovered_set(disk).into_log().is_some_and(|(_, entries)| entries == expected),
+        "other entries were recovered"
+    );
+}
+
+/// Checks the entries after a power cut that follows `disturb`.
+#[track_caller]
+fn assert_two_runs_survive(disturb: impl AsyncFnOnce(&Store)) {
+    let disk = SimDisk::new(1);
+    life(&disk, 1, config(), async |store| {
+        leave_two_runs(store).await;
+        disturb(store).await;
+        store.0.shard.sleep(Duration::from_secs(1)).await;
+        store.0.shard.fs().sync_dir(Path::new("/data/partitions")).await.expect("synced");
+        crate::sync::sync_segments(&store.0).await.expect("synced");
+    });
+    assert_entries(&disk, &[entry(1, 1), entry(2, 1)]);
+}
+
+#[test]
+fn a_replica_writes_large_batches_once_whether_they_commit_before_or_after_its_flush() {
+    for waits_for_flush in [false, true] {
+        let disk = SimDisk::new(1);
+        life(&disk, 1, config(), async |store| {
+            write_state(store, 0).await.await.expect("durable");
+            // A segment has 13 batches. The first of each is applied at once, because its place cannot be predicted.
+            for offsets in [0, 13, 26]
+                .into_iter()
+                .flat_map(|at| [at..at + 1, at + 1..at + 4, at + 4..at + 7, at + 7..at + 10, at + 10..at + 13])
+            {
+                let mut last = None;
+                for offset in offsets.clone() {
+                    last = Some(write_entry(store, offset, 1).await);
+                }
+                if let Some(ack) = last.filter(|_| waits_for_flush && offsets.start % 13 > 0) {
+                    ack.await.expect("durable");
+                }
+                for offset in offsets.clone() {
+                    apply(store, offset, 1).await;
+                }
+                write_state(store, offsets.end).await.await.expect("durable");
+            }
+            store.0.shard.sleep(Duration::from_secs(1)).await;
+            let stats = store.stats();
+            assert!(stats.journal_bytes + stats.segment_bytes < stats.payload_bytes * 105 / 100, "{stats:?}");
+            assert!(store.0.sets.runs.find(|_| true).is_none());
+        });
+        life(&disk, 2, config(), async |store| consume(store, 0..39).await);
+    }
+}
+
+#[test]
+fn runs_that_are_not_applied_are_read_from_their_segment() {
+    assert_two_runs_survive(async |_| {});
+}
+
+#[test]
+fn runs_survive_the_copy_of_other_records_into_their_place() {
+    assert_two_runs_survive(async |store| {
+        for _ in 0..30 {
+            let (header, batch) = next_batch(store, 70_000);
+            store.import(ID, &header, &batch).await.expect("imported");
+        }
+    });
+}
+
+#[test]
+fn runs_survive_the_deletion_of_their_partition() {
+    assert_two_runs_survive(async |store| store.drop_partition(ID).await.expect("dropped"));
+}
+
+#[test]
+fn runs_survive_the_expiry_of_their_segment() {
+    assert_two_runs_survive(async |store| {
+        store.0.end_segment(&mut store.0.partitions.find(ID).expect("open").borrow_mut());
+        apply(store, 1, 1).await;
+        crate::flush::flush_partition(&store.0, ID).await.expect("flushed");
+        store.raise_log_start(ID, Offset(1)).await.expect("raised");
+        store
+            .tidy(ID, Retention { bytes_max: None, age_ms_max: None, segment_ms_max: u64::MAX })
+            .await
+            .expect("removed");
+        assert_eq!(store.0.partitions.find(ID).expect("open").borrow().segments[0].base, Offset(1));
+    });
+}
+
+#[test]
+fn the_entry_of_a_new_leader_replaces_runs_at_any_power_cut() {
+    for events in 0..40 {
+        let disk = SimDisk::new(events);
+        let outcome = run_life(&disk, 1, config(), async |store| {
+            leave_two_runs(store).await;
+            disk.cut_power_after(events);
+            let ack = write_entry(store, 1, 2).await;
+            apply(store, 1, 2).await;
+            ack.await.expect("durable");
+            crate::flush::flush_partition(&store.0, ID).await.expect("flushed");
+        });
+        let (_, entries) = recovered_set(&disk).into_log().expect("the log is whole");
+        let is_old = entries == [entry(1, 1), entry(2, 1)] && !matches!(outcome, SimOutcome::Done(()));
+        assert!(is_old || entries == [entry(1, 2)], "after {events} events");
+    }
+}
+
+#[test]
+fn a_damaged_run_takes_its_set_out_of_service() {
+    let disk = SimDisk::new(1);
+    life(&disk, 1, config(), leave_two_runs);
+    let segment = partition_dir(Path::new("/data"), ID).join("0000000000000000.segment");
+    disk.corrupt(&segment, 1_500_000, 1).expect("the file has that byte");
+    assert!(recovered_set(&disk).into_log().is_none());
+}
