@@ -44,7 +44,10 @@ pub(crate) enum Chosen {
 /// next commit.
 pub(crate) fn choose_runs(core: &Core) -> Vec<Chosen> {
     let (runs, large) = core.journal.find_runs(&core.config);
-    let of_sets: Vec<_> = large.iter().filter_map(|entry| plan_set_run(core, entry)).collect();
+    let mut of_sets: Vec<_> = large.iter().filter_map(|entry| plan_set_run(core, entry)).collect();
+    if !of_sets.is_empty() && !core.reserve_for_set_runs(of_sets.iter().map(|(_, batch)| batch.len() as u64).sum()) {
+        of_sets.clear();
+    }
     let bytes: usize = runs.iter().map(Run::bytes).chain(of_sets.iter().map(|(_, batch)| batch.len())).sum();
     // Room for another open segment would take a sync of many others.
     if bytes / 2 < core.config.run_bytes_min || core.space.is_full() || !core.segments.crowding_out().is_empty() {
@@ -69,10 +72,12 @@ fn plan_set_run(core: &Core, entry: &LargeEntry) -> Option<(SetRun, Bytes)> {
     }
     let (place, applied_end) = if batch.base_offset < partition.end_offset {
         // The other replicas were faster. A new leader may have put another batch at this index.
-        let (applied, end) = core
-            .journal
-            .find_applied(entry, origin)
-            .filter(|(applied, _)| applied.leader_epoch == batch.leader_epoch)?;
+        let (applied, end) = core.journal.find_applied(entry, origin)?;
+        if (applied.partition, applied.base_offset, applied.leader_epoch) != (id, batch.base_offset, batch.leader_epoch)
+        {
+            return None;
+        }
+        assert!(end - bytes.len() as u64 >= partition.durable, "a run precedes its commit");
         let (segment_base, position) = (applied.segment_base, applied.position);
         (BatchPlace { partition: id, segment_base, position, bytes: bytes.len() }, Some(end))
     } else if core.sets.has(set, index, term) {

@@ -169,6 +169,14 @@ impl Journal {
         receiver
     }
 
+    /// Makes all queued entries urgent. Returns the index of the newest entry.
+    pub(crate) fn hurry(&self) -> u64 {
+        let mut state = self.state.borrow_mut();
+        state.urgent_index = state.queued_index;
+        self.work.notify_all();
+        state.queued_index
+    }
+
     /// Returns the index that the next entry gets.
     pub(crate) fn next_index(&self) -> u64 {
         self.state.borrow().queued_index + 1

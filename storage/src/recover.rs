@@ -1,9 +1,10 @@
 //! Recovery: restores the state of every partition from the disk, before anything is served. Runs once at every start,
 //! on one shard. No partition is open while it runs.
 //!
-//! Recovery reads the checkpoints and the journals of the committed start, but not the stored records. So its duration
-//! depends on the size of the journal, not on the stored bytes. Journals of other starts are ignored. The node state
-//! puts the journals of a start in force, so a start that died before it wrote the node state has no effect.
+//! Recovery reads the checkpoints and the journals of the committed start, but of the stored records only set runs that
+//! are not applied. So its duration depends on the size of the journal, not on the stored bytes. Journals of other
+//! starts are ignored. The node state puts the journals of a start in force, so a start that died before it wrote the
+//! node state has no effect.
 //!
 //! ## Decision table
 //!

@@ -204,7 +204,7 @@ impl<'a> Replay<'a> {
                 partition.batches.front().map_or(tail_bytes, |batch| (batch.position - valid) as usize);
             (id, partition.state)
         });
-        Ok((partitions.collect(), self.sets.finish(&self.fs, &self.data_dir).await?))
+        Ok((partitions.collect(), self.sets.finish(&self.fs, &self.data_dir, losses).await?))
     }
 }
 

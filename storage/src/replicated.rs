@@ -132,9 +132,11 @@ impl Store {
         let core = &self.0;
         // No handle is held during the wait. If the partition is dropped, a handle would keep the awaited memory.
         let mut reservation = core.reserve_first(batch.len()).await?;
-        while let Some(run) = run_in_the_way(core, id, header, origin) {
+        while run_in_the_way(core, id, header, origin).is_some() {
             drop(reservation);
-            settle(core, |other| other.journal_index == run.journal_index).await?;
+            // The next batches will meet the later runs, so one checkpoint takes them all.
+            let later = core.journal.next_index();
+            settle(core, |run| run.place.partition == id && run.journal_index < later).await?;
             reservation = core.reserve_first(batch.len()).await?;
         }
         let handle = core.partitions.find(id)?;

@@ -5,7 +5,7 @@
 //! reads it from there. So before anything else overwrites or removes these blocks, the run is *settled*: a checkpoint
 //! takes the whole entry along (`settle.rs`).
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 use ouzel_protocol::{BatchHeader, PartitionId, SetId};
 
@@ -45,29 +45,49 @@ impl SetRun {
 
 /// The runs from before their write until their entry is durably gone. Rule G12 limits their number.
 #[derive(Default)]
-pub(crate) struct SetRuns(RefCell<Vec<SetRun>>);
+pub(crate) struct SetRuns {
+    runs: RefCell<Vec<SetRun>>,
+    /// Bytes of runs that the shard's reserve must cover: the most that were wanted at once.
+    reserved_bytes: Cell<u64>,
+}
 
 impl SetRuns {
+    pub(crate) fn reserved_bytes(&self) -> u64 {
+        self.reserved_bytes.get()
+    }
+
+    /// Makes the reserve responsible for the present runs and `more_bytes`.
+    pub(crate) fn reserve(&self, more_bytes: u64) {
+        let bytes: u64 = self.runs.borrow().iter().map(|run| run.place.bytes as u64).sum();
+        self.reserved_bytes.set(self.reserved_bytes.get().max(bytes + more_bytes));
+    }
+
+    /// Makes the reserve responsible for the present runs only.
+    pub(crate) fn release_surplus(&self) {
+        self.reserved_bytes.set(0);
+        self.reserve(0);
+    }
+
     /// Adds a run, unless another one has its index or a part of its place. Returns whether it was added.
     pub(crate) fn add(&self, run: SetRun) -> bool {
         let is_rival =
             |other: &SetRun| (other.set, other.index) == (run.set, run.index) || other.place.overlaps(&run.place);
         let is_free = self.find(is_rival).is_none();
-        self.0.borrow_mut().extend(is_free.then_some(run));
+        self.runs.borrow_mut().extend(is_free.then_some(run));
         is_free
     }
 
     pub(crate) fn find(&self, is_wanted: impl Fn(&SetRun) -> bool) -> Option<SetRun> {
-        self.0.borrow().iter().copied().find(is_wanted)
+        self.runs.borrow().iter().copied().find(is_wanted)
     }
 
     pub(crate) fn retain(&self, is_kept: impl Fn(&SetRun) -> bool) {
-        self.0.borrow_mut().retain(is_kept);
+        self.runs.borrow_mut().retain(is_kept);
     }
 
     /// Notes that the partition has taken the batch of a run in its place, up to log position `end`.
     pub(crate) fn note_applied(&self, journal_index: u64, end: u64) {
-        let mut runs = self.0.borrow_mut();
+        let mut runs = self.runs.borrow_mut();
         runs.iter_mut().filter(|run| run.journal_index == journal_index).for_each(|run| run.applied_end = Some(end));
     }
 
@@ -78,7 +98,7 @@ impl SetRuns {
 
     /// Moves the wanted runs on to a stage.
     pub(crate) fn raise(&self, stage: Stage, is_wanted: impl Fn(&SetRun) -> bool) {
-        let mut runs = self.0.borrow_mut();
+        let mut runs = self.runs.borrow_mut();
         runs.iter_mut().filter(|run| is_wanted(run)).for_each(|run| run.stage = run.stage.max(stage));
     }
 }

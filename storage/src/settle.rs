@@ -4,6 +4,7 @@
 use std::rc::Rc;
 
 use ouzel_protocol::Durability;
+use ouzel_runtime::sync::oneshot;
 
 use crate::ack::Ack;
 use crate::checkpoint::write_checkpoint;
@@ -20,13 +21,18 @@ fn is_needed(core: &Core, is_wanted: impl Fn(&SetRun) -> bool) -> bool {
 pub(crate) async fn settle(core: &Rc<Core>, is_wanted: impl Fn(&SetRun) -> bool) -> Result<(), StorageError> {
     while is_needed(core, &is_wanted) {
         // A checkpoint holds only durable entries. The queue may also replace the runs, which is enough.
-        let index = core.journal.next_index() - 1;
+        let index = core.journal.hurry();
         Ack { core: core.clone(), index, durability: Durability::Disk }.await?;
         let is_durable = |run: &SetRun| run.journal_index <= index && is_wanted(run);
         if is_needed(core, is_durable) {
             tracing::debug!(shard = core.shard_index, "settling the run of a replica set");
             core.sets.runs.raise(Stage::Settling, is_durable);
-            write_checkpoint(core, core.journal.before_oldest()).await?;
+            // A task of its own, because the write of a checkpoint must not be cancelled.
+            let ((sender, written), task_core) = (oneshot::channel(), Rc::clone(core));
+            core.shard.spawn(async move {
+                drop(sender.send(write_checkpoint(&task_core, task_core.journal.before_oldest()).await));
+            });
+            written.await.map_err(|_| StorageError::Closing)??;
             core.sets.runs.raise(Stage::Settled, is_durable);
         }
     }

@@ -15,6 +15,7 @@ use crate::error::{During, StorageError};
 use crate::format::commit::{EntryHeader, EntryKind};
 use crate::format::set_run::SetRunReference;
 use crate::format::sets::{Origin, StoredSets, decode_write};
+use crate::scan::Losses;
 use crate::segment::segment_path;
 
 pub(super) struct ReplayedSets {
@@ -52,8 +53,8 @@ impl ReplayedSets {
         Ok(())
     }
 
-    /// Turns an applied batch into a data entry (row o), or into the set run that has it (row q). Returns its size alone
-    /// if its bytes are gone.
+    /// Turns an applied batch into a data entry (row o), or into the set run that has it (row q). Returns its size
+    /// alone if its bytes are gone.
     pub(super) fn resolve<'a>(&'a self, header: &mut EntryHeader, payload: &'a [u8]) -> Result<&'a [u8], usize> {
         if header.kind != EntryKind::Applied {
             return Ok(payload);
@@ -77,12 +78,13 @@ impl ReplayedSets {
     }
 
     /// Returns the sets with the bodies of all entries. Call it after the last write of replay, which may have torn and
-    /// then restored the blocks of an applied run. A set with a damaged run loses its state, and so goes out of service.
-    pub(super) async fn finish(mut self, fs: &Fs, data_dir: &Path) -> Result<StoredSets, StorageError> {
+    /// then restored the blocks of an applied run. A set with a damaged run loses its state, and goes out of service.
+    pub(super) async fn finish(mut self, fs: &Fs, data_dir: &Path, losses: Losses) -> Result<StoredSets, StorageError> {
         for (id, index) in self.references {
             let Some(set) = self.sets.get_mut(&id) else { continue };
             let Some((_, entry)) = set.entries.get_mut(&index) else { continue };
-            if let Some(body) = read_body(fs, data_dir, entry.body.bytes()).await? {
+            let read = read_body(fs, data_dir, entry.body.bytes()).await;
+            if let Some(body) = if losses == Losses::Accept { read.ok().flatten() } else { read? } {
                 tracing::debug!(set = id.0, index, "read an entry of a replica set from its segment");
                 entry.body = Payload::new(body);
             } else {

@@ -1,4 +1,4 @@
-//! A replica writes a large batch once, and has its entry after a power cut, whatever became of the segment.
+//! A replica writes a large batch once, and has its entry after a power cut, even if the segment has changed.
 
 use ouzel_protocol::SetId;
 use ouzel_protocol::peer::{LogEntry, Members, Payload, ReplicaState, Row, Write, rows, write_batch};
@@ -47,9 +47,16 @@ async fn write_state(store: &Store, applied: u64) -> Ack {
     write(store, Write::State { state, is_snapshot: false }).await
 }
 
+/// Takes the first journal file, and lets the reserve grow for three runs.
+async fn warm_up(store: &Store) {
+    store.0.reserve_for_set_runs(2 * MIB as u64);
+    write_state(store, 0).await.await.expect("durable");
+    store.0.shard.sleep(Duration::from_secs(1)).await;
+}
+
 /// Applies offset 0, and leaves offsets 1 and 2 as runs that are not applied.
 async fn leave_two_runs(store: &Store) {
-    write_state(store, 0).await.await.expect("durable");
+    warm_up(store).await;
     drop(write_entry(store, 0, 1).await);
     apply(store, 0, 1).await;
     write_state(store, 1).await.await.expect("durable");
@@ -96,7 +103,7 @@ fn a_replica_writes_large_batches_once_whether_they_commit_before_or_after_its_f
     for waits_for_flush in [false, true] {
         let disk = SimDisk::new(1);
         life(&disk, 1, config(), async |store| {
-            write_state(store, 0).await.await.expect("durable");
+            warm_up(store).await;
             // A segment has 13 batches. The first of each is applied at once, because its place cannot be predicted.
             for offsets in [0, 13, 26]
                 .into_iter()
@@ -141,6 +148,47 @@ fn runs_survive_the_copy_of_other_records_into_their_place() {
 #[test]
 fn runs_survive_the_deletion_of_their_partition() {
     assert_two_runs_survive(async |store| store.drop_partition(ID).await.expect("dropped"));
+}
+
+#[test]
+fn a_full_disk_deletes_a_partition_with_more_runs_than_its_least_reserve_would_hold() {
+    let disk = SimDisk::new(1);
+    life(&disk, 1, StoreConfig::for_shard(64 * MIB as u64, 8 * MIB), async |store| {
+        leave_two_runs(store).await;
+        for offset in 3..13 {
+            write_entry(store, offset, 1).await.await.expect("durable");
+        }
+        store.0.shard.sleep(Duration::from_secs(1)).await;
+        disk.fill_at_nth(1);
+        store.drop_partition(ID).await.expect("dropped");
+    });
+    disk.heal();
+    assert_entries(&disk, &(1..13).map(|offset| entry(offset, 1)).collect::<Vec<_>>());
+}
+
+#[test]
+fn an_entry_is_not_written_to_the_place_of_another_partition_that_has_taken_its_index() {
+    life(&SimDisk::new(1), 1, config(), async |store| {
+        let other = PartitionId(1);
+        store.open_partition(other, PartitionConfig::default());
+        leave_two_runs(store).await;
+        apply(store, 1, 1).await;
+        apply(store, 2, 1).await;
+        write_state(store, 3).await.await.expect("durable");
+        // The stale entry 4 has an offset that its partition has already. The new entry 4 has the same size and epoch.
+        let (stale, first, mut body) = (entry(2, 1), entry(0, 1), Vec::new());
+        let Some(Ok((_, Row::Batch { header, bytes, position }))) = rows(first.body.bytes()).next() else { panic!() };
+        write_batch(other, &header, bytes, &mut body);
+        let before = store.stats().run_bytes;
+        drop(write(store, Write::Entry { index: 4, entry: stale }).await);
+        let entry = LogEntry { term: 2, is_membership: false, body: Payload::new(body) };
+        drop(write(store, Write::Entry { index: 4, entry }).await);
+        let origin = Origin { set: SET, index: 4, position, bytes: bytes.len() };
+        store.apply(other, &header, bytes, Some(origin)).await.expect("applied");
+        write_state(store, 4).await.await.expect("durable");
+        assert_eq!(store.stats().run_bytes - before, bytes.len() as u64);
+        assert!(store.0.partitions.find(other).expect("open").borrow().run_at.is_some(), "the new entry is the run");
+    });
 }
 
 #[test]
