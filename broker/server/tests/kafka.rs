@@ -137,14 +137,15 @@ fn responses_leave_in_the_order_of_the_requests_even_behind_a_long_poll() {
 #[test]
 fn a_connection_has_64_requests_in_flight_and_192_more_with_large_batches() {
     let dir = directory();
-    let broker = start(dir.path(), 1);
-    let mut other = KafkaClient::connect(&broker);
-    for (topic, bytes, in_flight) in [("small", 100, 64), ("large", 4096, 256)] {
+    let broker = start(dir.path(), 2);
+    let (mut client, mut other) = (KafkaClient::connect(&broker), KafkaClient::connect(&broker));
+    // Consecutive topics are on different shards.
+    let topics = [("small", 100, 64), ("large", 4096, 256), ("far", 4096, 256)];
+    topics.iter().for_each(|(topic, ..)| other.create(topic));
+    for (topic, bytes, in_flight) in topics {
         let (quiet, batch) = (format!("{topic}-quiet"), batch(Codec::None, &[&"x".repeat(bytes)]));
-        other.create(topic);
         other.create(&quiet);
         // No response can leave before that of the long poll.
-        let mut client = KafkaClient::connect(&broker);
         client.send(11, &fetch_request(&quiet, 0, 0, 30_000));
         for _ in 0..in_flight {
             client.send(8, &produce_request(topic, 0, &batch, -1));

@@ -162,7 +162,9 @@ impl<R> ProducingQueues<R> {
 
 /// Queues a dispatched request. Its response is sent when its batches have reached their durability level.
 pub(crate) fn respond_when_produced<C: ProduceConnection>(connection: &Rc<C>, mut request: Producing<C::Request>) {
-    let accepted = request.rows.iter().filter(|row| row.outcome().error.is_none());
+    // The outcomes of other shards are not known yet.
+    let remote = request.remote.iter().flat_map(|remote| &remote.rows).filter_map(|index| request.rows.get(*index));
+    let accepted = request.rows.iter().filter(|row| row.outcome().error.is_none()).chain(remote);
     connection.move_to_bulk(&mut request.asked.held, accepted.map(|row| row.bytes).sum());
     if let Some(queue) = connection.producing().push(request) {
         let connection = Rc::clone(connection);
