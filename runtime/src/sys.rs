@@ -92,6 +92,13 @@ impl Region {
         Ok(Self { ptr, bytes })
     }
 
+    /// Asks for transparent huge pages. A kernel without them keeps small ones.
+    pub(crate) fn with_huge_pages(self) -> Self {
+        // SAFETY: the range is this mapping, and the advice does not change its content.
+        unsafe { libc::madvise(self.ptr.as_ptr().cast(), self.bytes, libc::MADV_HUGEPAGE) };
+        self
+    }
+
     pub(crate) fn as_ptr(&self) -> *mut u8 {
         self.ptr.as_ptr()
     }

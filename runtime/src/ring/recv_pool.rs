@@ -45,7 +45,7 @@ impl RecvPool {
         let bytes = bytes.clamp(64, 16 << 20);
         let pool = Self {
             entries: Region::map(usize::from(count) * std::mem::size_of::<BufRingEntry>())?,
-            memory: Region::map(usize::from(count) * bytes as usize)?,
+            memory: Region::map(usize::from(count) * bytes as usize)?.with_huge_pages(),
             count,
             bytes,
             tail: Cell::new(0),

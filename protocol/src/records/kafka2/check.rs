@@ -134,7 +134,10 @@ impl RecordsCheck {
                 return Ok(bytes.len() - cursor.rest.len());
             }
             match self.next {
-                Next::Record => self.record(&mut cursor)?,
+                Next::Record => {
+                    self.record(&mut cursor)?;
+                    self.rest_of_plain_record(&mut cursor);
+                }
                 Next::Value => {
                     self.field(&mut cursor)?;
                     self.next = Next::HeaderCount;
@@ -186,6 +189,18 @@ impl RecordsCheck {
         self.inspected.has_null_key |= !self.field(cursor)?;
         self.next = Next::Value;
         Ok(())
+    }
+
+    /// Skips to the next record if the rest of this one is here, is sound and has no headers. Most records are such.
+    #[inline]
+    fn rest_of_plain_record(&mut self, cursor: &mut Cursor<'_>) {
+        let mut behind = cursor.clone();
+        let Some(mut rest) = behind.bytes(self.pass + self.left).map(Cursor::new) else { return };
+        if rest.bytes(self.pass).is_some() && rest.nullable_bytes().is_some() && rest.rest == [0] {
+            (*cursor, self.pass, self.left) = (behind, 0, 0);
+            self.index += 1;
+            self.next = Next::Record;
+        }
     }
 
     /// Reads the length of a key or value and skips its bytes. A negative length means null. Returns whether there is a
