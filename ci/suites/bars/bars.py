@@ -284,6 +284,11 @@ def judge_cluster_cpu(rounds):
     return verdict(ratio <= 3.5, f"{ratio:.2f} ({three:.2f} of {one:.2f} s/GB at {rate:.0f} MB/s)")
 
 
+def judge_cluster_written_once(rounds):
+    written, rate = (median(rounds, lambda s, at=at: s["three-nodes-large"][at]) for at in ("written_per_byte", "mb_per_s"))
+    return verdict(written <= 1.15, f"{written:.2f} at {rate:.0f} MB/s")
+
+
 def judge_cluster_partitions(rounds):
     idle, seconds, count = (median(rounds, lambda s, at=at: s["three-nodes-partitions"][at]) for at in ("idle_cpu", "fail_over_s", "partitions"))
     return verdict(idle < 0.02 and seconds < 2.0, f"{idle:.2%} idle on the busiest node, {count:.0f} partitions fail over in {seconds:.2f} s")
@@ -346,6 +351,7 @@ BARS = [
     Bar("compaction", ">= 200 MB/s or fio copy / 2, 128 MiB", ("fio-copy", "compaction"), judge_compaction),
     Bar("cluster-latency", "p99 <= 2 x one node", ("cluster-latency",), partial(judge_slices, "cluster-latency", 2)),
     Bar("cluster-cpu", "<= 3.5 x CPU/GB of one node", ("one-node", "three-nodes"), judge_cluster_cpu),
+    Bar("cluster-write-once", "<= 1.15 device bytes per stored byte", ("three-nodes-large",), judge_cluster_written_once),
     Bar("cluster-stalls", "p99 <= 1.5 x without", ("one-node-stalls", "three-nodes-stalls"), judge_cluster_stalls),
     Bar("cluster-partitions", "< 2 % idle, fail-over < 2 s", ("three-nodes-partitions",), judge_cluster_partitions),
     Bar("cluster-catch-up", "<= 4 x the outage, under full load", ("three-nodes-catch-up",), judge_cluster_catch_up),

@@ -111,6 +111,18 @@ def heavy_load(index, machine, _, clusters):
     return {"cpu_s_per_gb": sum(cpu_s) / (heavy["bytes"] / 1e9), "mb_per_s": heavy["mb_per_s"]}
 
 
+def large_batches(machine, _):
+    """Sends batches of nearly 1 MiB to three replicas of one partition at full speed. Counts the writes of all nodes."""
+    with started(machine, 3, 1) as cluster:
+        warm_up(machine, cluster)
+        wait_for_writes(cluster)
+        before = sum(node.device_bytes()[1] for node in cluster.nodes)
+        report = produce(machine, cluster, "--batch-bytes", "960KiB", "--in-flight", 8, "--warmup", 0, "--seconds", machine.seconds)
+        wait_for_writes(cluster)
+        written = sum(node.device_bytes()[1] for node in cluster.nodes) - before
+    return {"written_per_byte": written / 3 / report["bytes"], "mb_per_s": report["mb_per_s"]}
+
+
 def stalls(count, machine, _):
     """Measures the light load without and with stalls of the leader's disk. The topic has one partition: with more
     leaders, less than 1 % of the requests would meet a stall."""
@@ -213,6 +225,7 @@ SAMPLES = {
     "cluster-latency": latency,
     "one-node": on(one_and_three)(partial(heavy_load, 0)),
     "three-nodes": on(one_and_three)(partial(heavy_load, 1)),
+    "three-nodes-large": large_batches,
     "one-node-stalls": partial(stalls, 1),
     "three-nodes-stalls": partial(stalls, 3),
     "three-nodes-partitions": many_partitions,
