@@ -24,8 +24,8 @@ use crate::format::commit::EntryKind;
 use crate::format::sets::{Origin, StoredSets, encode_write};
 use crate::partition::{Partition, Phase, Slices};
 use crate::retention::{self, Retention};
-use crate::set_runs::{SetRun, Stage};
-use crate::settle::settle;
+use crate::set_runs::SetRun;
+use crate::settle::{is_needed, settle};
 use crate::store::Store;
 use crate::truncate::raise_log_start;
 
@@ -132,7 +132,7 @@ impl Store {
         let core = &self.0;
         // No handle is held during the wait. If the partition is dropped, a handle would keep the awaited memory.
         let mut reservation = core.reserve_first(batch.len()).await?;
-        while run_in_the_way(core, id, header, origin).is_some() {
+        while is_run_in_the_way(core, id, header, origin) {
             drop(reservation);
             // The next batches will meet the later runs, so one checkpoint takes them all.
             let later = core.journal.next_index();
@@ -272,14 +272,15 @@ fn source_of(core: &Core, partition: &Partition, header: &BatchHeader, origin: O
     run.is_none_or(is_in_place).then_some(Source { origin, file, run })
 }
 
-/// Returns a set run that recovery needs, and that the next batch of a partition would overwrite.
-fn run_in_the_way(core: &Core, id: PartitionId, header: &BatchHeader, origin: Option<Origin>) -> Option<SetRun> {
-    core.sets.runs.find(|run| run.place.partition == id)?;
-    let handle = core.partitions.find(id).ok()?;
+/// Returns whether the next batch of a partition would overwrite a set run that recovery needs.
+fn is_run_in_the_way(core: &Core, id: PartitionId, header: &BatchHeader, origin: Option<Origin>) -> bool {
+    if core.sets.runs.find(|run| run.place.partition == id).is_none() {
+        return false;
+    }
+    let Ok(handle) = core.partitions.find(id) else { return false };
     let partition = handle.borrow();
-    let place = partition.place_after(0, header.total_bytes(), &core.config)?;
+    let Some(place) = partition.place_after(0, header.total_bytes(), &core.config) else { return false };
     let own = source_of(core, &partition, header, origin).and_then(|source| source.run).map(|run| run.journal_index);
-    let is_hit =
-        |run: &SetRun| run.stage < Stage::Settled && run.place.overlaps(&place) && Some(run.journal_index) != own;
-    core.sets.runs.find(is_hit).filter(|_| header.base_offset == partition.end_offset)
+    header.base_offset == partition.end_offset
+        && is_needed(core, |run| run.place.overlaps(&place) && Some(run.journal_index) != own)
 }

@@ -13,7 +13,7 @@ use crate::error::StorageError;
 use crate::set_runs::{SetRun, Stage};
 
 /// Returns whether a wanted run is not settled.
-fn is_needed(core: &Core, is_wanted: impl Fn(&SetRun) -> bool) -> bool {
+pub(crate) fn is_needed(core: &Core, is_wanted: impl Fn(&SetRun) -> bool) -> bool {
     core.sets.runs.find(|run| run.stage < Stage::Settled && is_wanted(run)).is_some()
 }
 
