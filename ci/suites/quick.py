@@ -14,7 +14,7 @@ from suites.results import Steps
 
 # Tests that take more than 10 s on 2 cores, as `package/test`. A slow test runs anyway when its own file changed.
 SLOW = {"ouzel/retries", "ouzel-broker/hostile_clients", "ouzel-broker/kafka_hostile", "ouzel-broker/kafka_times",
-        "ouzel-broker-core/migration_schedules", "ouzel-storage/compaction", "ouzel-storage/damage"}
+        "ouzel-groups/migration_schedules", "ouzel-storage/compaction", "ouzel-storage/damage"}
 # cargo runs each test through this. Tests of unchanged crates are not run: another crate can have a test of the same
 # name, and `--lib` builds the unit tests of all crates.
 RUNNER = 'target."cfg(all())".runner=["sh", "-c", \'case " $QUICK_PACKAGES " in *" $CARGO_PKG_NAME "*) exec "$@" ;; esac\', "sh"]'

@@ -2,22 +2,19 @@
 //!
 //! Never does I/O, never awaits, never reads a clock and never draws a random number: the time and new ids are
 //! arguments. A test can therefore repeat every schedule from its seed. Shard 0 changes the metadata, and every other
-//! shard reads published images. The groups of a partition of `__consumer_offsets` live on the shard that owns the
-//! partition.
+//! shard reads published images. The state machines of consumer groups are in `ouzel_groups`.
 //!
 //! | Module | Job |
 //! |---|---|
 //! | `metadata` | Checks commands, turns them into records and applies the records: topics, partitions, nodes. |
 //! | `replica` | Replicates the log of a replica set, elects its leader and changes its members. |
 //! | `topic_config` | Defines all topic settings and the rules that follow from them. |
-//! | `group` | Coordinates consumer groups of both protocols and stores their offsets. |
 //! | `endpoint` | Describes the addresses of a node. |
 //! | `limits`, `error` | List the limits and errors of the metadata. |
 #![forbid(unsafe_code)]
 
 mod endpoint;
 mod error;
-pub mod group;
 pub mod limits;
 pub mod metadata;
 #[cfg(ouzel_mutations)]

@@ -2,7 +2,7 @@
 //! snapshot equals the image, epochs only rise, and no partition id is used twice. A failure prints its seed, and
 //! `OUZEL_SEED` replays it.
 
-#[path = "support/seeds.rs"]
+#[path = "../../groups/tests/support/seeds.rs"]
 mod seeds;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,8 +7,8 @@ use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ouzel_broker_core::group::GroupConfig;
 use ouzel_broker_core::{ListenerProtocol, TopicConfig};
+use ouzel_groups::GroupConfig;
 use ouzel_protocol::NodeId;
 use ouzel_protocol::native::FRAME_BYTES_MAX;
 use ouzel_protocol::units::counted;

@@ -4,7 +4,7 @@
 use std::io;
 
 use ouzel_broker_core::MetadataError;
-use ouzel_broker_core::group::GroupError;
+use ouzel_groups::GroupError;
 use ouzel_protocol::kafka::{KafkaError, RecordsError};
 use ouzel_protocol::{BatchError, CodecError, ErrorCode};
 use ouzel_storage::StorageError;
@@ -213,7 +213,7 @@ mod tests {
     use std::path::PathBuf;
     use std::sync::Arc;
 
-    use ouzel_broker_core::group::{Generation, MemberId};
+    use ouzel_groups::{Generation, MemberId};
     use ouzel_protocol::{
         ClusterId, Incarnation, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, Sequence, TopicId,
     };

@@ -1,5 +1,5 @@
 //! Runs consumer groups: each partition of `__consumer_offsets` has a coordinator, on the shard that owns the
-//! partition. Owns the coordinators of this shard and the links to those of other shards. `broker/core` decides what a
+//! partition. Owns the coordinators of this shard and the links to those of other shards. `ouzel_groups` decides what a
 //! group does. Lives on every shard.
 //!
 //! A request for a group is a call to the shard of its coordinator: it runs there, and its result is sent back. A
@@ -21,8 +21,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ouzel_broker_core::Topic;
-use ouzel_broker_core::group::{HeartbeatOutcome, HeartbeatPace, MonotonicMs, partition_for};
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
+use ouzel_groups::{HeartbeatOutcome, HeartbeatPace, MonotonicMs, partition_for};
 use ouzel_protocol::{ErrorCode, MetadataVersion, Offset, PartitionIndex, ShardIndex};
 use ouzel_runtime::sync::{Notify, Semaphore};
 use ouzel_runtime::{Mailbox, Shard};

@@ -3,9 +3,9 @@
 
 use std::sync::LazyLock;
 
-use ouzel_broker_core::group::limits::{MEMBER_COUNT_MAX, SESSION_TIMEOUT_MS_MAX};
 use ouzel_broker_core::limits::{SHARD_COUNT_MAX, TOPIC_PARTITION_COUNT_MAX};
 use ouzel_broker_core::{TopicConfig, TopicSetting};
+use ouzel_groups::limits::{MEMBER_COUNT_MAX, SESSION_TIMEOUT_MS_MAX};
 use ouzel_runtime::ExecutorKind;
 
 use crate::config::BrokerConfig;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use ouzel_broker_core::TopicConfig;
-use ouzel_broker_core::group::GroupConfig;
+use ouzel_groups::GroupConfig;
 use ouzel_protocol::{NodeId, ShardIndex};
 use ouzel_storage::StoreConfig;
 

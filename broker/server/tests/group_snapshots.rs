@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use ouzel_broker::RunningBroker;
-use ouzel_broker_core::group::partition_for;
+use ouzel_groups::partition_for;
 use ouzel_protocol::crc;
 use ouzel_protocol::kafka::{
     CreatableTopic, CreateTopicsRequest, DeleteTopicsRequest, FindCoordinatorRequest, FindCoordinatorResponse,

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use ouzel_broker_core::Partition;
-use ouzel_broker_core::group::TopicName;
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
+use ouzel_groups::TopicName;
 use ouzel_protocol::{AssignedTopic, MemberDescription, Offset, PartitionIndex, ShardIndex};
 use serde_json::{Value, json};
 

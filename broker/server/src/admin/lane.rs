@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ouzel_broker_core::MetadataImage;
-use ouzel_broker_core::group::{GroupCoordinator, GroupKind, GroupListing, TopicName};
+use ouzel_groups::{GroupCoordinator, GroupKind, GroupListing, TopicName};
 use ouzel_protocol::{GroupDescription, MetadataVersion, Offset, PartitionIndex, TopicId};
 use ouzel_runtime::{Shard, timeout_at};
 use ouzel_storage::{StoreMeasures, StoreStats};

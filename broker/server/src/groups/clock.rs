@@ -4,7 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use ouzel_broker_core::group::{MonotonicMs, Now, WallMs};
+use ouzel_groups::{MonotonicMs, Now, WallMs};
 use ouzel_runtime::timeout_at;
 
 use super::coordinator::CoordinatorRef;

@@ -14,8 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ouzel_broker_core::group::{Effects, GroupCoordinator, MonotonicMs, Now, Response, Waiter};
 use ouzel_broker_core::{MetadataImage, Topic};
+use ouzel_groups::{Effects, GroupCoordinator, MonotonicMs, Now, Response, Waiter};
 use ouzel_protocol::batch::check_batch;
 use ouzel_protocol::{ErrorCode, LeaderEpoch};
 use ouzel_runtime::sync::{Event, oneshot};

@@ -4,7 +4,7 @@
 //! limits the number of partitions that are described.
 
 use ouzel_broker_core::MetadataImage;
-use ouzel_broker_core::group::{
+use ouzel_groups::{
     ClassicMemberState, ConsumerGroupDescription, ConsumerMemberDescription, GroupCoordinator,
     GroupDescription as ClassicGroupDescription, InstanceId, PartitionSet, TopicName, TopicPartition,
 };

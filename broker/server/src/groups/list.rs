@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use ouzel_broker_core::group::GroupListing;
+use ouzel_groups::GroupListing;
 use ouzel_protocol::ShardIndex;
 
 use super::{Unavailable, at_shard, offsets_topic, serving_here};

@@ -1,7 +1,7 @@
 //! Loading of groups from the log of a partition of `__consumer_offsets`, and from their snapshot if there is one. Owns
-//! the reading; `broker/core` decides the effect of a record. Lives on the shard that owns the partition.
+//! the reading; `ouzel_groups` decides the effect of a record. Lives on the shard that owns the partition.
 
-use ouzel_broker_core::group::{GroupConfig, GroupCoordinator};
+use ouzel_groups::{GroupConfig, GroupCoordinator};
 use ouzel_protocol::batch::{batches, check_batch};
 use ouzel_protocol::kafka::StoredGroupRecord;
 use ouzel_protocol::records::{DecodeLimits, DecodedBatch};

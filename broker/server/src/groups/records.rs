@@ -1,11 +1,11 @@
 //! Conversion of a group's records to batches of `__consumer_offsets` and back. Owns the step between the records of
-//! `broker/core` and the fields that `protocol` writes; decides nothing. Any core.
+//! `ouzel_groups` and the fields that `protocol` writes; decides nothing. Any core.
 
 mod consumer;
 
 use std::sync::Arc;
 
-use ouzel_broker_core::group::{
+use ouzel_groups::{
     ClassicGroupState, ClassicMemberState, CommittedOffset, Generation, GroupId, GroupRecord, InstanceId, MemberId,
     TopicName, WallMs,
 };

@@ -1,5 +1,5 @@
 //! Snapshots of groups, so that a start need not read a log of many years. Owns when a snapshot is taken, and lets a
-//! shard take only one at a time; `broker/core` decides the content. Lives on every shard.
+//! shard take only one at a time; `ouzel_groups` decides the content. Lives on every shard.
 //!
 //! A snapshot is taken in slices, while events change the groups. It shows the state in memory, which may be ahead of
 //! the log. So it gets its final name only when all of its content is durable in the log. Its offset is the durable end
@@ -19,8 +19,8 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use ouzel_broker_core::Topic;
-use ouzel_broker_core::group::SnapshotCursor;
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
+use ouzel_groups::SnapshotCursor;
 use ouzel_protocol::PartitionId;
 
 use super::coordinator::{Coordinator, CoordinatorRef};
@@ -148,7 +148,7 @@ async fn write_groups(at: &CoordinatorRef, writer: &mut SnapshotWriter) -> Resul
         if state.stopping.is_set() {
             return Err(SnapshotError::Gone);
         }
-        let slice = |groups: &mut ouzel_broker_core::group::GroupCoordinator, _| {
+        let slice = |groups: &mut ouzel_groups::GroupCoordinator, _| {
             groups.snapshot_slice(&mut cursor, limits::GROUP_SNAPSHOT_SLICE_RECORDS)
         };
         let slice = at.direct(slice).map_err(|_| SnapshotError::Gone)?;

@@ -4,9 +4,9 @@
 use std::borrow::Cow;
 use std::net::SocketAddr;
 
-use ouzel_broker_core::group::GroupConfig;
 use ouzel_broker_core::metadata::internal::OFFSETS_PARTITION_COUNT;
 use ouzel_broker_core::{ConfigKind, ConfigOrigin, ListenerProtocol, Topic, TopicConfig, TopicSetting};
+use ouzel_groups::GroupConfig;
 use ouzel_protocol::kafka::config_source;
 use ouzel_protocol::kafka::config_type::{BOOLEAN, DOUBLE, INT, LIST, LONG, STRING};
 

@@ -1,6 +1,6 @@
 //! Requests about groups in the Kafka protocol, with one file for each family of requests. Owns the path of a request
 //! to the coordinator of its group: the frame is sent to the coordinator's shard and handled there, and the encoded
-//! response is sent back. `broker/core` decides the outcome.
+//! response is sent back. `ouzel_groups` decides the outcome.
 
 mod admin;
 mod commits;

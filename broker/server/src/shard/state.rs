@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::select;
-use ouzel_broker_core::group::GroupConfig;
 use ouzel_broker_core::{MetadataImage, Partition};
+use ouzel_groups::GroupConfig;
 use ouzel_protocol::{ClusterId, ErrorCode, Incarnation, MetadataVersion, NodeId, SetId, ShardIndex};
 use ouzel_runtime::sync::{Event, Notify, Semaphore};
 use ouzel_runtime::{Instant, Shard};

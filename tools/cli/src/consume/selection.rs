@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, anyhow, bail};
-use ouzel_broker_core::group::SubscriptionPattern;
 use ouzel_broker_core::metadata::internal::is_internal;
 use ouzel_client::{Admin, Subscription};
+use ouzel_groups::SubscriptionPattern;
 use ouzel_protocol::check_topic_name;
 
 /// Characters that make a word a regular expression. No topic name has them.

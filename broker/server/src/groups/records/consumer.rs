@@ -1,9 +1,9 @@
-//! Records of groups whose broker assigns partitions (KIP-848): the step between the records of `broker/core` and the
+//! Records of groups whose broker assigns partitions (KIP-848): the step between the records of `ouzel_groups` and the
 //! fields that `protocol` writes. Decides nothing. Any core.
 
 use std::sync::Arc;
 
-use ouzel_broker_core::group::{
+use ouzel_groups::{
     ClassicSubscription, ConsumerRecord, CurrentAssignment, Generation, GroupId, GroupRecord, InstanceId, MemberId,
     MemberState, PartitionSet, ResolvedPattern, StoredConsumerGroup, Subscription, TopicName, TopicPartition, WallMs,
 };

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use ouzel_broker_core::group::{CommittedOffset, GroupRecord, WallMs};
+use ouzel_groups::{CommittedOffset, GroupRecord, WallMs};
 use ouzel_protocol::batch::batches;
 use ouzel_protocol::{LeaderEpoch, Offset, PartitionId, PartitionIndex};
 use ouzel_runtime::{RunConfig, Shard};

@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use ouzel_broker_core::group::{GroupCoordinator, GroupDescription, InstanceId, Response};
+use ouzel_groups::{GroupCoordinator, GroupDescription, InstanceId, Response};
 use ouzel_protocol::kafka::{
     AUTHORIZED_OPERATIONS_NONE, DeleteGroupsRequest, DeleteGroupsResponse, DeletedGroup, DescribeGroupsRequest,
     DescribeGroupsResponse, DescribedGroup, DescribedMember, KafkaError, ListGroupsRequest, ListGroupsResponse,

@@ -4,11 +4,11 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use ouzel_broker_core::group::{
+use ouzel_broker_core::{MetadataImage, Topic};
+use ouzel_groups::{
     Caller, CommitPartition, CommitTopic, CommittedOffset, DeleteTopicOffsets, Generation, GroupCoordinator,
     GroupError, OffsetCommitRequest as CommitRequest, Response, TopicOutcomes,
 };
-use ouzel_broker_core::{MetadataImage, Topic};
 use ouzel_protocol::kafka::{
     Array, KafkaError, OffsetCommitPartition, OffsetCommitPartitionResponse, OffsetCommitRequest, OffsetCommitResponse,
     OffsetCommitTopic, OffsetCommitTopicResponse, OffsetDeletePartitionResponse, OffsetDeleteRequest,

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use ouzel_broker_core::MetadataImage;
-use ouzel_broker_core::group::{
+use ouzel_groups::{
     ConsumerGroupDescription, ConsumerMemberDescription, Effects, GroupCoordinator, GroupError, HeartbeatCaller,
     HeartbeatOutcome, InstanceId, PartitionSet, Response, TopicName,
 };

@@ -4,7 +4,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use ouzel_broker_core::group::{
+use ouzel_groups::{
     Caller, ClassicProtocol, Generation, GroupError, InstanceId, JoinOutcome, JoinRefusal, JoinRequest, Leaving,
     MemberId, Response, SyncOutcome, SyncRequest,
 };

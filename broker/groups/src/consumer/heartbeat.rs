@@ -1,0 +1,345 @@
+//! Heartbeats of a KIP-848 group: a member joins, reports changes and learns its assignment. Owns the checks of the
+//! sender and the order of the steps that follow. All checks come before the first change, so that a refusal leaves the
+//! group as it was. Lives on the shard that owns the group.
+
+use std::sync::Arc;
+
+use ouzel_protocol::PartitionIndex;
+use ouzel_protocol::kafka::{ConsumerGroupHeartbeatRequest, MemberTopic};
+
+use super::member::{HeartbeatCaller, Member, updated};
+use super::reconcile::{CurrentAssignment, LEFT_EPOCH, MemberState};
+use super::record::{ConsumerRecord, Subscription};
+use super::{ConsumerContext, ConsumerGroup};
+use crate::assignor::Assignor;
+use crate::effects::Effects;
+use crate::error::GroupError;
+use crate::ids::{Generation, MemberId};
+use crate::limits::PATTERN_COUNT_MAX;
+use crate::now::MonotonicMs;
+use crate::partition_set::{PartitionSet, TopicPartition};
+use crate::subscription_pattern::SubscriptionPattern;
+
+/// The response to a heartbeat.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HeartbeatOutcome {
+    /// Id of the member.
+    pub member_id: MemberId,
+    /// Epoch of the member; -1 or -2 if it has left.
+    pub epoch: Generation,
+    /// Time until the next heartbeat, in ms.
+    pub interval_ms: u32,
+    /// Whether the member waits for partitions that others have.
+    pub is_waiting: bool,
+    /// All partitions of the member; `None` if they are the same as in the response before.
+    pub assignment: Option<PartitionSet>,
+}
+
+/// The sender of a heartbeat.
+pub(super) enum Speaker {
+    /// A present member.
+    Known(MemberId),
+    /// A new member.
+    New(MemberId),
+    /// A new member that takes the place of a static member, whose id is `before`.
+    Returned { member_id: MemberId, before: MemberId },
+}
+
+impl ConsumerGroup {
+    /// Handles a heartbeat. A refused heartbeat changes nothing.
+    pub(crate) fn heartbeat(
+        &mut self,
+        ctx: ConsumerContext<'_>,
+        request: &ConsumerGroupHeartbeatRequest<'_>,
+        caller: HeartbeatCaller<'_>,
+        effects: &mut Effects,
+    ) -> Result<HeartbeatOutcome, GroupError> {
+        check_request(request, caller)?;
+        if request.member_epoch < 0 {
+            return self.leave(ctx.now, request, effects);
+        }
+        let speaker = self.speaker(request, caller)?;
+        let known = match &speaker {
+            Speaker::Known(member_id) | Speaker::Returned { before: member_id, .. } => {
+                self.members.get(member_id.as_str())
+            }
+            Speaker::New(_) => None,
+        };
+        if known.is_none() && self.members.len() >= ctx.config.member_count_max {
+            return Err(GroupError::GroupFull { max: ctx.config.member_count_max });
+        }
+        let before = known.map(|member| Arc::clone(&member.subscription));
+        let after = updated(before.as_deref(), request, caller)?.map(Arc::new);
+        self.check_pattern(ctx, before.as_deref(), after.as_deref())?;
+
+        let is_changed = after.as_deref().is_some_and(|after| reads_other(before.as_deref(), after));
+        let member_id = self.seat(speaker, before, after, effects);
+        self.refresh(ctx, is_changed, effects);
+        self.assign(ctx, effects);
+        let has_changed = self.reconcile(ctx, &member_id, request.topic_partitions.as_ref(), effects);
+        self.renew(&member_id, ctx.now.monotonic.after(ctx.config.session_timeout_ms));
+
+        let current = &self.members[member_id.as_str()].current;
+        // A member that sends all fields has lost its state. A member with the epoch before has lost a response.
+        let is_full = request.rebalance_timeout_ms >= 0
+            && (request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some())
+            && request.topic_partitions.is_some();
+        let is_told = has_changed || is_full || request.member_epoch != current.epoch.0;
+        Ok(HeartbeatOutcome {
+            epoch: current.epoch,
+            interval_ms: ctx.config.heartbeat_interval_ms,
+            is_waiting: current.state == MemberState::Unreleased,
+            assignment: is_told.then(|| current.assigned.clone()),
+            member_id,
+        })
+    }
+
+    /// Returns the member that a heartbeat comes from, or refuses the heartbeat.
+    fn speaker(
+        &self,
+        request: &ConsumerGroupHeartbeatRequest<'_>,
+        caller: HeartbeatCaller<'_>,
+    ) -> Result<Speaker, GroupError> {
+        let joins = request.member_epoch == 0;
+        let of_instance = request.instance_id.map(|instance_id| self.instances.get(instance_id));
+        let fresh = || {
+            let id = request.member_id;
+            if id.is_empty() { MemberId::from(format!("{:032x}", caller.drawn)) } else { MemberId::from(id) }
+        };
+        match of_instance {
+            Some(None) if !joins => Err(GroupError::UnknownMember),
+            Some(Some(member_id)) if member_id.as_str() == request.member_id => self.known(request),
+            Some(Some(_)) if !joins => Err(GroupError::FencedInstance),
+            Some(Some(before)) => {
+                let member = &self.members[before.as_str()];
+                // A classic static member is replaced as in a classic group, without having left.
+                if member.current.epoch != LEFT_EPOCH && member.subscription.classic.is_none() {
+                    return Err(GroupError::UnreleasedInstance { member_id: before.clone() });
+                }
+                // A new id that another member has would lead to two members with one id.
+                if self.members.contains_key(request.member_id) {
+                    return Err(GroupError::FencedInstance);
+                }
+                Ok(Speaker::Returned { member_id: fresh(), before: before.clone() })
+            }
+            Some(None) | None if self.members.contains_key(request.member_id) => self.known(request),
+            Some(None) | None if joins => Ok(Speaker::New(fresh())),
+            Some(None) | None => Err(GroupError::UnknownMember),
+        }
+    }
+
+    /// Returns the sender, if the member may have the epoch of the request.
+    fn known(&self, request: &ConsumerGroupHeartbeatRequest<'_>) -> Result<Speaker, GroupError> {
+        let (member_id, member) = self.members.get_key_value(request.member_id).expect("it was found");
+        let (got, current) = (Generation(request.member_epoch), &member.current);
+        let had = member.subscription.instance_id.as_ref();
+        // A member keeps the instance id that it joined with. If it joined without one, it never gets one.
+        if let Some(instance_id) = request.instance_id
+            && had.is_none_or(|had| had.as_str() != instance_id)
+        {
+            return Err(GroupError::InvalidRequest { reason: "a member cannot change its instance id" });
+        }
+        let owns_no_other = || {
+            let owned = request.topic_partitions.as_ref().map(|topics| topics.iter().flat_map(partitions_of));
+            owned.is_some_and(|mut owned| owned.all(|partition| current.assigned.contains(partition)))
+        };
+        let fits = got.0 == 0
+            || got == current.epoch
+            || (got == current.previous_epoch && got < current.epoch && owns_no_other());
+        if current.epoch == LEFT_EPOCH && got.0 != 0 {
+            return Err(GroupError::UnknownMember);
+        }
+        match fits {
+            true => Ok(Speaker::Known(member_id.clone())),
+            false => Err(GroupError::FencedMemberEpoch { expected: current.epoch, got }),
+        }
+    }
+
+    /// Checks that the new pattern of a member is valid, and that the group may have one more.
+    fn check_pattern(
+        &self,
+        ctx: ConsumerContext<'_>,
+        before: Option<&Subscription>,
+        after: Option<&Subscription>,
+    ) -> Result<(), GroupError> {
+        let Some(pattern) = after.and_then(|after| after.pattern.as_ref()) else { return Ok(()) };
+        if before.and_then(|before| before.pattern.as_ref()) == Some(pattern) || self.patterns.contains_key(pattern) {
+            return Ok(());
+        }
+        let mut pace = ctx.pattern_pace.get();
+        if !pace.has_room(ctx.now.monotonic) {
+            return Err(GroupError::PatternsBusy);
+        }
+        // Parsing costs time even if the pattern is not valid.
+        pace.spend(ctx.now.monotonic, 0);
+        ctx.pattern_pace.set(pace);
+        SubscriptionPattern::parse(pattern)?;
+        let (got, max) = (self.patterns.len() + 1, PATTERN_COUNT_MAX);
+        if got > max { Err(GroupError::TooLarge { what: "set of patterns", got, max }) } else { Ok(()) }
+    }
+
+    /// Adds or updates a member and writes its subscription. Returns its id.
+    pub(super) fn seat(
+        &mut self,
+        speaker: Speaker,
+        before: Option<Arc<Subscription>>,
+        after: Option<Arc<Subscription>>,
+        effects: &mut Effects,
+    ) -> MemberId {
+        let is_changed = after.is_some();
+        let subscription = after.or(before).expect("one that is new asks for something");
+        let member_id = match speaker {
+            Speaker::Known(member_id) => {
+                self.members.get_mut(member_id.as_str()).expect("it is a member").subscription = subscription;
+                if is_changed {
+                    self.write_subscription(&member_id, effects);
+                }
+                self.welcome_back(&member_id);
+                return member_id;
+            }
+            Speaker::New(member_id) => {
+                self.members.insert(member_id.clone(), Member::new(subscription, CurrentAssignment::new()));
+                self.write_subscription(&member_id, effects);
+                member_id
+            }
+            Speaker::Returned { member_id, before } => {
+                self.replace(&before, &member_id, subscription, effects);
+                member_id
+            }
+        };
+        if let Some(instance_id) = &self.members[member_id.as_str()].subscription.instance_id {
+            self.instances.insert(instance_id.clone(), member_id.clone());
+        }
+        member_id
+    }
+
+    /// Resets the epoch of a static member that comes back with its old member id.
+    fn welcome_back(&mut self, member_id: &MemberId) {
+        let member = self.members.get_mut(member_id.as_str()).expect("it is a member");
+        if member.current.epoch == LEFT_EPOCH {
+            member.current.epoch = Generation(0);
+            member.current.previous_epoch = Generation(0);
+        }
+    }
+
+    /// Gives the partitions and the target of a static member to the new member that takes its place.
+    fn replace(
+        &mut self,
+        before: &MemberId,
+        member_id: &MemberId,
+        subscription: Arc<Subscription>,
+        effects: &mut Effects,
+    ) {
+        let target = self.targets.get(before.as_str()).cloned().unwrap_or_default();
+        let mut current = self.members[before.as_str()].current.clone();
+        current.epoch = Generation(0);
+        current.previous_epoch = Generation(0);
+        self.remove(before, effects);
+        self.members.insert(member_id.clone(), Member::new(subscription, CurrentAssignment::new()));
+        self.set_current(member_id, current.clone());
+        self.targets.insert(member_id.clone(), target.clone());
+        self.write_subscription(member_id, effects);
+        self.record(ConsumerRecord::Target(member_id.clone(), Some(target)), effects);
+        self.record(ConsumerRecord::Current(member_id.clone(), Some(current)), effects);
+    }
+
+    fn write_subscription(&self, member_id: &MemberId, effects: &mut Effects) {
+        let subscription = Arc::clone(&self.members[member_id.as_str()].subscription);
+        self.record(ConsumerRecord::Member(member_id.clone(), Some(subscription)), effects);
+    }
+
+    /// Brings a member one step closer to its target assignment. Returns whether its partitions have changed.
+    pub(super) fn reconcile(
+        &mut self,
+        ctx: ConsumerContext<'_>,
+        member_id: &MemberId,
+        owned: Option<&ouzel_protocol::kafka::Array<'_, MemberTopic<'_>>>,
+        effects: &mut Effects,
+    ) -> bool {
+        let member = &self.members[member_id.as_str()];
+        if member.current.is_reconciled_to(self.assignment_epoch) {
+            return false;
+        }
+        let owned: Option<PartitionSet> = owned.map(|topics| topics.iter().flat_map(partitions_of).collect());
+        self.step(ctx.now.monotonic, member_id, owned.as_ref(), effects)
+    }
+
+    /// The same as [`ConsumerGroup::reconcile`], for a member that reports its partitions in `owned`, or reports
+    /// nothing.
+    pub(super) fn step(
+        &mut self,
+        now: MonotonicMs,
+        member_id: &MemberId,
+        owned: Option<&PartitionSet>,
+        effects: &mut Effects,
+    ) -> bool {
+        let member = &self.members[member_id.as_str()];
+        let nothing = PartitionSet::default();
+        let target = self.targets.get(member_id.as_str()).unwrap_or(&nothing);
+        let has = |partition| owned.is_none_or(|owned| owned.contains(partition));
+        let is_held = |partition| self.holders.contains_key(&partition);
+        let Some(next) = member.current.next(self.assignment_epoch, target, has, is_held) else { return false };
+        let has_changed = next.assigned != member.current.assigned;
+        let timeout_ms = member.subscription.rebalance_timeout_ms;
+        self.record(ConsumerRecord::Current(member_id.clone(), Some(next.clone())), effects);
+        let ends = if next.state == MemberState::Unrevoked { now.after(timeout_ms) } else { MonotonicMs::NEVER };
+        self.set_current(member_id, next);
+        self.members.get_mut(member_id.as_str()).expect("it is a member").revocation_ends = ends;
+        self.wake_at = self.wake_at.min(ends);
+        has_changed
+    }
+
+    pub(super) fn renew(&mut self, member_id: &MemberId, session_ends: MonotonicMs) {
+        self.members.get_mut(member_id.as_str()).expect("it is a member").session_ends = session_ends;
+        self.wake_at = self.wake_at.min(session_ends);
+    }
+}
+
+/// Returns whether a member reads other topics than before, or wants another assignor.
+pub(super) fn reads_other(before: Option<&Subscription>, after: &Subscription) -> bool {
+    before.is_none_or(|before| {
+        before.topics != after.topics
+            || before.pattern != after.pattern
+            || before.server_assignor != after.server_assignor
+    })
+}
+
+/// Returns the partitions of a row in a request. Skips negative indexes.
+fn partitions_of<'a>(topic: MemberTopic<'a>) -> impl Iterator<Item = TopicPartition> + use<'a> {
+    let numbers: Vec<u32> = topic.partitions.iter().filter_map(|number| u32::try_from(number).ok()).collect();
+    let row = move |number| TopicPartition { topic_id: topic.topic_id, partition: PartitionIndex(number) };
+    numbers.into_iter().map(row)
+}
+
+/// Checks that a request has the fields that its epoch requires, as in Kafka.
+fn check_request(request: &ConsumerGroupHeartbeatRequest<'_>, caller: HeartbeatCaller<'_>) -> Result<(), GroupError> {
+    let invalid = |reason| Err(GroupError::InvalidRequest { reason });
+    let has_id = !request.member_id.is_empty();
+    if request.instance_id == Some("") || request.rack_id == Some("") {
+        return invalid("an instance id or a rack must not be empty");
+    }
+    if !has_id && (caller.makes_its_id || request.member_epoch != 0) {
+        return invalid("a member needs an id");
+    }
+    match request.member_epoch {
+        0 => {
+            if request.rebalance_timeout_ms < 0 {
+                return invalid("a joining member must set a rebalance timeout");
+            }
+            if request.topic_partitions.as_ref().is_none_or(|topics| !topics.is_empty()) {
+                return invalid("a joining member must not own partitions");
+            }
+            // A member may join with an empty list of topics.
+            if request.subscribed_topic_names.is_none() && request.subscribed_topic_regex.is_none() {
+                return invalid("a joining member must send a subscription");
+            }
+        }
+        -2 if request.instance_id.is_none() => return invalid("only a static member can leave temporarily"),
+        ..-2 => return invalid("invalid member epoch"),
+        _ => {}
+    }
+    match request.server_assignor {
+        Some(name) if Assignor::find(name).is_none() => Err(GroupError::UnsupportedAssignor),
+        _ => Ok(()),
+    }
+}

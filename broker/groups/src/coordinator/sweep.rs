@@ -1,0 +1,144 @@
+//! The search for offsets that nobody needs: expired ones, and those of deleted topics. Owns the position of each
+//! search. Works in slices of the groups and their topics, so that a million offsets do not delay a heartbeat. Lives on
+//! the shard that owns the partition.
+
+use std::ops::Bound;
+
+use ouzel_protocol::TopicId;
+
+use super::GroupCoordinator;
+use crate::effects::Effects;
+use crate::ids::{GroupId, TopicName};
+use crate::limits::{SWEEP_COUNT_MAX, SWEEP_OFFSETS_MAX, SWEEP_TOMBSTONES_MAX};
+use crate::now::{MonotonicMs, Now};
+use crate::offsets::{Removed, Slice};
+use crate::record::GroupRecord;
+
+/// One search through all groups.
+#[derive(Clone, Debug)]
+pub(super) struct Sweep {
+    what: Wanted,
+    /// The last group that is finished.
+    done: Option<GroupId>,
+    /// The group in progress, and its last topic that is finished.
+    within: Option<(GroupId, TopicName)>,
+}
+
+impl Sweep {
+    fn new(what: Wanted) -> Sweep {
+        Sweep { what, done: None, within: None }
+    }
+}
+
+/// The offsets that a search removes.
+#[derive(Clone, Debug)]
+enum Wanted {
+    /// Offsets that have expired, and groups that have neither members nor offsets any more.
+    Expired,
+    /// Offsets of a deleted topic.
+    Topic { topic: TopicName, topic_id: Option<TopicId> },
+    /// Offsets of topics that do not exist any more.
+    Unknown,
+}
+
+impl GroupCoordinator {
+    /// Removes the offsets of a deleted topic, during the next ticks. Until then, a fetch with the id of a new topic of
+    /// the same name does not return them.
+    pub fn drop_topic(&mut self, topic: &str, topic_id: Option<TopicId>) {
+        if self.sweeps.len() < SWEEP_COUNT_MAX {
+            let topic = self.shared_name(topic);
+            self.sweeps.push_back(Sweep::new(Wanted::Topic { topic, topic_id }));
+        }
+        // With more deleted topics than that, their offsets stay until they expire.
+    }
+
+    /// Removes the offsets of all topics that do not exist, during the next ticks. A coordinator calls this after it
+    /// has read the log, because its predecessor may have ended before it had removed the offsets of a deleted topic.
+    /// [`GroupCoordinator::set_topics`] must have been called.
+    pub fn drop_unknown_topics(&mut self) {
+        self.sweeps.push_back(Sweep::new(Wanted::Unknown));
+    }
+
+    pub(super) fn sweep(&mut self, now: Now, effects: &mut Effects) {
+        if self.expiry_at <= now.monotonic {
+            self.expiry_at = MonotonicMs::NEVER;
+            self.sweeps.push_back(Sweep::new(Wanted::Expired));
+        }
+        let mut offsets_left = SWEEP_OFFSETS_MAX;
+        let mut tombstones_left = SWEEP_TOMBSTONES_MAX;
+        while let Some(mut sweep) = self.sweeps.pop_front() {
+            if offsets_left == 0 || tombstones_left == 0 {
+                self.sweeps.push_front(sweep);
+                return;
+            }
+            let from = sweep.done.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
+            let Some((group_id, _)) = self.groups.range::<GroupId, _>((from, Bound::Unbounded)).next() else {
+                self.finish_sweep(&sweep, now);
+                continue;
+            };
+            let group_id = group_id.clone();
+            let after = sweep.within.take().filter(|(within, _)| *within == group_id).map(|(_, topic)| topic);
+            let slice = Slice { after: after.as_ref(), looked_max: offsets_left, gone_max: tombstones_left };
+            let removed = self.sweep_group(now, &sweep.what, &group_id, slice, effects);
+            // A group without offsets counts as one offset.
+            offsets_left = offsets_left.saturating_sub(removed.looked.max(1));
+            tombstones_left -= removed.gone_count;
+            if removed.is_done {
+                sweep.done = Some(group_id);
+            } else {
+                sweep.within = removed.until.or(after).map(|topic| (group_id, topic));
+            }
+            self.sweeps.push_front(sweep);
+        }
+    }
+
+    fn finish_sweep(&mut self, sweep: &Sweep, now: Now) {
+        if matches!(sweep.what, Wanted::Expired) {
+            self.expiry_at = now.monotonic.after(self.config.offsets_retention_check_interval_ms);
+            self.names.retain(TopicName::is_shared);
+        }
+    }
+
+    /// Searches a slice of one group, and writes tombstones for the removed offsets.
+    fn sweep_group(
+        &mut self,
+        now: Now,
+        wanted: &Wanted,
+        group_id: &GroupId,
+        slice: Slice<'_>,
+        effects: &mut Effects,
+    ) -> Swept {
+        let group = self.groups.get_mut(group_id).expect("it was found");
+        let removed = match wanted {
+            Wanted::Topic { topic, topic_id } => group.offsets.remove_topic(topic, *topic_id, slice.gone_max),
+            Wanted::Unknown => group.offsets.remove_unknown(|topic_id| self.topics.name(topic_id).is_some(), slice),
+            Wanted::Expired => {
+                let (start, retention_ms) = (group.retention_start(), self.config.offsets_retention_ms);
+                let mut offsets = std::mem::take(&mut group.offsets);
+                let is_used = |topic: &str| group.is_subscribed_to(topic);
+                let removed = offsets.remove_expired(now.wall, start, retention_ms, is_used, slice);
+                group.offsets = offsets;
+                removed
+            }
+        };
+        let is_over = group.offsets.count() == 0 && group.is_vacant();
+        let Removed { gone, looked, until, is_done } = removed;
+        let gone_count = gone.len();
+        self.offset_count -= gone_count;
+        for (topic, partition) in gone {
+            effects.record(GroupRecord::OffsetTombstone { group_id: group_id.clone(), topic, partition });
+        }
+        if is_over {
+            self.remove_group(group_id, effects);
+        }
+        Swept { gone_count, looked, until, is_done }
+    }
+}
+
+/// The result of a slice whose tombstones are written.
+struct Swept {
+    gone_count: usize,
+    looked: usize,
+    until: Option<TopicName>,
+    is_done: bool,
+}

@@ -1,0 +1,58 @@
+//! The groups of one partition of `__consumer_offsets`: their members, assignments and committed offsets.
+//!
+//! Owns the rules of both group protocols and of committed offsets. In a classic group a member assigns the partitions.
+//! In a KIP-848 group (`group.protocol=consumer`) the broker assigns them.
+//!
+//! An event and its time go in, and [`Effects`] come out: records that the shard appends, and responses that it sends
+//! once the records are durable. The state changes at once. If an append fails, the shard drops the groups of that
+//! partition and loads them again from the log. Never does I/O, reads a clock or draws a random number, and never knows
+//! the bytes of a record (`protocol` does). Lives on the shard that owns the partition.
+#![forbid(unsafe_code)]
+
+mod assignor;
+mod classic;
+mod config;
+mod consumer;
+mod coordinator;
+mod effects;
+mod error;
+mod heartbeat_pace;
+mod ids;
+pub mod limits;
+mod now;
+mod offsets;
+mod partition_set;
+mod pattern_pace;
+mod record;
+mod request;
+mod subscription_pattern;
+mod topics;
+
+pub use assignor::{Assignor, MemberIndex, Question, TopicIndex};
+pub use classic::{ClassicGroup, ClassicPhase};
+pub use config::GroupConfig;
+pub use consumer::{
+    ClassicSubscription, ConsumerGroup, ConsumerGroupConfig, ConsumerGroupDescription, ConsumerGroupPhase,
+    ConsumerMemberDescription, ConsumerRecord, CurrentAssignment, HeartbeatCaller, HeartbeatOutcome, LEFT_EPOCH,
+    MemberState, Migration, ResolvedPattern, StoredConsumerGroup, Subscription,
+};
+pub use coordinator::{
+    Group, GroupCoordinator, GroupDescription, GroupKind, GroupListing, SnapshotCursor, partition_for,
+};
+pub use effects::{
+    Effects, JoinOutcome, JoinRefusal, JoinedMember, LeftMember, PartitionOutcome, Response, SyncOutcome,
+    TopicOutcomes, Waiter,
+};
+pub use error::{GroupError, StoredGroupError};
+pub use heartbeat_pace::HeartbeatPace;
+pub use ids::{Generation, GroupId, InstanceId, MemberId, TopicName};
+pub use now::{MonotonicMs, Now, WallMs};
+pub use offsets::{GroupOffsets, RetentionStart};
+pub use partition_set::{PartitionSet, TopicPartition};
+pub use record::{ClassicGroupState, ClassicMemberState, CommittedOffset, GroupRecord};
+pub use request::{
+    Caller, ClassicProtocol, CommitPartition, CommitTopic, DeleteTopicOffsets, JoinRequest, Leaving,
+    OffsetCommitRequest, SyncRequest,
+};
+pub use subscription_pattern::SubscriptionPattern;
+pub use topics::{TopicView, Topics};

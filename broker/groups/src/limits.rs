@@ -1,0 +1,84 @@
+//! The limits of groups, and the relations between them. Owns constants only.
+
+use ouzel_protocol::limits::BATCH_BYTES_MAX;
+
+use ouzel_broker_core::limits::TOPIC_COUNT_MAX;
+
+/// Longest group id, in bytes. Kafka's wire format allows far longer ones, which are no names any more.
+pub const GROUP_ID_BYTES_MAX: usize = 1_024;
+/// Longest member id, instance id, client id, protocol type or protocol name, in bytes.
+pub const NAME_BYTES_MAX: usize = 4_096;
+/// Largest number of members in one group that an operator may allow.
+pub const MEMBER_COUNT_MAX: usize = 10_000;
+/// Default for the largest number of members in one group. Kafka has no bound by default.
+pub const MEMBER_COUNT_DEFAULT: usize = 1_000;
+/// Largest number of member ids in one group that were assigned and have not joined yet.
+pub const PENDING_COUNT_MAX: usize = 10_000;
+/// Largest number of protocols that one member may offer.
+pub const PROTOCOL_COUNT_MAX: usize = 32;
+/// Largest metadata of one member, for all of its protocols together, in bytes.
+pub const MEMBER_METADATA_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Largest metadata of all members of one group, for all of their protocols together, in bytes.
+pub const GROUP_METADATA_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Largest assignment of all members of one group together, in bytes.
+pub const GROUP_ASSIGNMENT_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Longest text with a committed offset, in bytes: Kafka's `offset.metadata.max.bytes`.
+pub const OFFSET_METADATA_BYTES_MAX: usize = 4_096;
+/// Largest number of groups in one partition of `__consumer_offsets`.
+pub const GROUP_COUNT_MAX: usize = 262_144;
+/// Largest number of committed offsets in one partition of `__consumer_offsets`: about 400 MiB of them.
+pub const OFFSET_COUNT_MAX: usize = 8_388_608;
+/// Number of committed offsets that a search checks before other work continues.
+pub const SWEEP_OFFSETS_MAX: usize = 32_768;
+/// Number of committed offsets that one batch removes.
+pub const SWEEP_TOMBSTONES_MAX: usize = 8_192;
+/// Largest number of deleted topics whose offsets wait to be removed.
+pub const SWEEP_COUNT_MAX: usize = 65_536;
+/// Shortest session timeout, in ms: Kafka's `group.min.session.timeout.ms`.
+pub const SESSION_TIMEOUT_MS_MIN: u32 = 6_000;
+/// Longest session timeout, in ms: Kafka's `group.max.session.timeout.ms`.
+pub const SESSION_TIMEOUT_MS_MAX: u32 = 1_800_000;
+/// Longest wait of a new member in its first join, in ms. If it waits longer, its client is gone (Kafka's
+/// `NewMemberJoinTimeoutMs`).
+pub const NEW_MEMBER_JOIN_TIMEOUT_MS: u32 = 300_000;
+/// Default time for which the first members of a group wait for others, in ms: Kafka's
+/// `group.initial.rebalance.delay.ms`.
+pub const INITIAL_REBALANCE_DELAY_MS_DEFAULT: u32 = 3_000;
+/// Default time for which offsets are kept after their last use, in ms: Kafka's `offsets.retention.minutes` of 7 days.
+pub const OFFSETS_RETENTION_MS_DEFAULT: u64 = 7 * 24 * 60 * 60 * 1000;
+/// Default interval between two searches for expired offsets, in ms: Kafka's `offsets.retention.check.interval.ms`.
+pub const OFFSETS_RETENTION_CHECK_INTERVAL_MS_DEFAULT: u32 = 600_000;
+/// Default time without a heartbeat after which a member of a KIP-848 group expires, in ms: Kafka's
+/// `group.consumer.session.timeout.ms`.
+pub const CONSUMER_SESSION_TIMEOUT_MS_DEFAULT: u32 = 45_000;
+/// Default of the longest heartbeat interval in KIP-848 groups, in ms: Kafka's `group.consumer.heartbeat.interval.ms`.
+pub const CONSUMER_HEARTBEAT_INTERVAL_MS_DEFAULT: u32 = 5_000;
+/// Heartbeat interval in KIP-848 groups while there are few members, in ms.
+pub const HEARTBEAT_INTERVAL_MS_MIN: u32 = 1_000;
+/// Heartbeats per second of one shard above which members get a longer interval.
+pub const HEARTBEATS_PER_S: u32 = 1_000;
+/// Largest number of different patterns of topic names in one group.
+pub const PATTERN_COUNT_MAX: usize = 64;
+/// Shortest time between two matches of a pattern against new metadata, in ms. People notice Kafka's interval of 10 s.
+pub const PATTERN_REFRESH_INTERVAL_MS: u32 = 1_000;
+/// Topic names per second that the patterns of one coordinator are matched against: twice the largest number of topics.
+pub const PATTERN_NAMES_PER_S: u64 = 2 * TOPIC_COUNT_MAX as u64;
+/// Topic names that patterns are matched against at once, after a time without such work.
+pub const PATTERN_NAMES_BURST: usize = 2 * TOPIC_COUNT_MAX;
+/// Cost of parsing a pattern, as a number of topic names to match.
+pub const PATTERN_NAME_COST: usize = 1_024;
+/// Longest pattern of topic names, in bytes.
+pub const PATTERN_BYTES_MAX: usize = 4_096;
+/// Largest size of one compiled pattern, in bytes. The cache for matching it may have the same size again.
+pub const PATTERN_PROGRAM_BYTES_MAX: usize = 256 * 1024;
+/// Largest nesting depth of a pattern.
+pub const PATTERN_DEPTH_MAX: u32 = 64;
+
+// The record of a group has the metadata of all members for one protocol, and their assignments. It must fit one batch.
+const _: () = assert!(GROUP_METADATA_BYTES_MAX + GROUP_ASSIGNMENT_BYTES_MAX < BATCH_BYTES_MAX);
+const _: () = assert!(MEMBER_METADATA_BYTES_MAX <= GROUP_METADATA_BYTES_MAX);
+const _: () = assert!(MEMBER_COUNT_DEFAULT <= MEMBER_COUNT_MAX);
+// A group can send all of its patterns at once.
+const _: () = assert!(PATTERN_COUNT_MAX * PATTERN_NAME_COST <= PATTERN_NAMES_BURST);
+const _: () = assert!(SESSION_TIMEOUT_MS_MIN < SESSION_TIMEOUT_MS_MAX);
+const _: () = assert!(CONSUMER_HEARTBEAT_INTERVAL_MS_DEFAULT < CONSUMER_SESSION_TIMEOUT_MS_DEFAULT);
