@@ -20,6 +20,7 @@
 //! | `sim`, `sim_net` | Simulate disks that lose power, a clock and a network. `sim_net` is the seam to sockets. |
 //! | `counting`, `histogram` | Count allocations and copies, and record times. |
 //! | `prefetch`, `signal`, `sys` | Prefetch memory, wait for signals, wrap system calls. |
+#![cfg_attr(not(feature = "sim"), allow(dead_code, reason = "only the simulator uses its side of the drivers"))]
 
 mod bound_listener;
 mod buf;
@@ -43,6 +44,7 @@ mod ring;
 mod run_config;
 mod shard;
 mod signal;
+#[cfg(any(test, feature = "sim"))]
 pub mod sim;
 mod sim_net;
 mod socket;

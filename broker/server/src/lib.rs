@@ -56,6 +56,7 @@ pub use error::{MetadataMismatch, StartError, StopError};
 pub use listeners::{Addresses, BoundListener};
 pub use node::pulse::{NoPulse, Pulse};
 pub use node::recovery::{RecoverySummary, StartedAfter};
+#[cfg(feature = "sim")]
 #[doc(hidden)]
 pub use node::simulated::{SimulatedNode, SimulatedShard};
 pub use node::{Broker, RunningBroker, ServeError, serve};

@@ -12,6 +12,7 @@ mod identity;
 pub(crate) mod life;
 pub(crate) mod pulse;
 pub(crate) mod recovery;
+#[cfg(feature = "sim")]
 pub(crate) mod simulated;
 mod steps;
 pub(crate) mod supervise;

@@ -1,5 +1,5 @@
 //! The simulated machine: a disk that loses unsynced data on a power cut, and a run on a simulated clock, both from a
-//! seed. For tests and `tools/sim`; no production code uses it. No `unsafe`, no threads, no real time, no real file.
+//! seed. For tests and `tools/sim`, with the feature `sim`. No `unsafe`, no threads, no real time, no real file.
 //!
 //! [`run_sim`] runs one core on one disk. A [`World`] runs several machines with several cores each, and a network.
 
