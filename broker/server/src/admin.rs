@@ -38,9 +38,9 @@ use std::time::SystemTime;
 use ouzel_protocol::NodeId;
 use tokio::sync::oneshot;
 
+use crate::addresses::Addresses;
 use crate::cluster_client::Connect;
 use crate::config::{BrokerConfig, ShownSetting};
-use crate::listeners::Addresses;
 use shards::Shards;
 
 pub(crate) use shards::Mailboxes;

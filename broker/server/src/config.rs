@@ -5,23 +5,24 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::num::NonZeroU64;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 
 use ouzel_broker_core::{ListenerProtocol, TopicConfig};
 use ouzel_groups::GroupConfig;
-use ouzel_protocol::NodeId;
-use ouzel_protocol::native::FRAME_BYTES_MAX;
 use ouzel_protocol::units::counted;
+use ouzel_protocol::{NodeId, ShardIndex};
 use ouzel_runtime::ExecutorKind;
 use ouzel_storage::{SEGMENT_DESCRIPTORS, StoreConfig};
 
 use crate::advertise::{Advertised, ListenerConfig, Planned};
+use crate::budget::ConnectionBudget;
 use crate::cluster_client::Connect;
-use crate::limits;
+use crate::limits::RECV_BUFFER_BYTES_MIN;
+use crate::setup::{ClientLimits, ClusterConfig, ShardSetup, TopicDefaults};
 
 const MIB: u64 = 1024 * 1024;
-/// Size of one receive buffer. Larger buffers take the queued requests of a busy connection with fewer system calls.
-pub(crate) const RECV_BUFFER_BYTES_MIN: u32 = 64 * 1024;
+/// Larger receive buffers take the queued requests of a busy connection with fewer system calls.
 const RECV_BUFFER_BYTES_MAX: u32 = 256 * 1024;
 const RECV_BUFFERS_MIN: usize = 8;
 /// Segments that a shard may always keep open, even if there are few file descriptors.
@@ -90,19 +91,6 @@ pub struct BrokerConfig {
     pub settings: Vec<ShownSetting>,
 }
 
-/// The settings that make a node part of a cluster. The default is a single node.
-#[derive(Clone, Debug, Default)]
-pub struct ClusterConfig {
-    /// Address for other nodes. Shard `i` listens on port + `i`. Without `join`, the first start founds a cluster.
-    pub peer: Option<SocketAddr>,
-    /// Hosts and peer ports of running nodes. Only a data directory that is not a member yet needs them.
-    pub join: Vec<(String, u16)>,
-    /// The replicas of a set are placed in different racks if possible.
-    pub rack: Option<String>,
-    /// Set if the data directory was moved with all its writes, and its original never starts again.
-    pub is_moved: bool,
-}
-
 /// A setting as it is displayed.
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct ShownSetting {
@@ -122,66 +110,6 @@ pub struct ShownSetting {
     pub explain: String,
     /// Reason for the default.
     pub why: String,
-}
-
-/// Defaults for topics that this node was started with.
-#[derive(Clone, Copy, Debug)]
-pub struct TopicDefaults {
-    /// Whether a metadata request for an unknown topic creates it (`auto.create.topics.enable`).
-    pub auto_create: bool,
-    /// Partitions of a topic that is created without a partition count (`num.partitions`).
-    pub partitions: u32,
-    /// Pause between two runs of retention in milliseconds (`log.retention.check.interval.ms`).
-    pub retention_check_ms: u64,
-}
-
-impl Default for TopicDefaults {
-    fn default() -> Self {
-        Self { auto_create: true, partitions: 1, retention_check_ms: 300_000 }
-    }
-}
-
-/// Limits after which connections are refused or closed.
-#[derive(Clone, Copy, Debug)]
-pub struct ClientLimits {
-    /// Connections that the node has at once. Further ones are closed when they are accepted.
-    pub count_max: usize,
-    /// Connections from one address at each shard.
-    pub count_per_source_max: usize,
-    /// Time until the Hello of a native client must have arrived, in milliseconds.
-    pub hello_ms: u64,
-    /// Time after which a connection without a request is closed, in milliseconds.
-    pub idle_ms: u64,
-    /// Time in which a client must send a whole frame or take a response, in milliseconds. It also gets the time that
-    /// the bytes take at 1 MiB a second.
-    pub wait_ms: u64,
-    /// Time in which a client must show progress while others wait for the memory that it holds, in milliseconds.
-    pub shortage_ms: u64,
-}
-
-impl Default for ClientLimits {
-    fn default() -> Self {
-        Self {
-            count_max: limits::CONNECTION_COUNT_MAX,
-            count_per_source_max: usize::MAX,
-            hello_ms: limits::HELLO_WAIT_MS_MAX,
-            idle_ms: limits::IDLE_MS_MAX,
-            wait_ms: limits::PEER_WAIT_MS_MAX,
-            shortage_ms: limits::SHORTAGE_MS_MAX,
-        }
-    }
-}
-
-impl ClientLimits {
-    /// Returns the time that a client has to send or to take this many bytes.
-    pub(crate) fn wait(&self, bytes: usize) -> Duration {
-        Duration::from_millis(self.wait_ms + bytes as u64 / limits::PEER_BYTES_PER_MS_MIN)
-    }
-
-    /// Returns the pause between two checks of all connections, in milliseconds.
-    pub(crate) fn look_ms(&self) -> u64 {
-        (self.idle_ms.min(self.wait_ms) / limits::LOOKS_PER_WAIT).min(limits::LOOK_MS_MAX)
-    }
 }
 
 impl BrokerConfig {
@@ -419,28 +347,22 @@ impl BrokerConfig {
         usize::try_from(self.memory_bytes_max / u64::from(self.shards)).unwrap_or(usize::MAX)
     }
 
-    /// Divides a shard's memory, in 64ths:
-    /// - 9 are reserved for fixed uses: receive buffers, journal images, indexes, connections.
-    /// - Requests, responses and fetch sessions use at most 28 of the other 55, and only as many as they need.
-    /// - The log's chunks use the rest.
-    pub(crate) fn connection_budget(&self) -> ConnectionBudget {
-        let part = self.shard_bytes() / 64;
-        let [small, medium, large] = limits::BODY_GRANTS_BYTES;
-        let of = |parts: usize, grant_bytes_max: usize| {
-            let total_bytes = parts * part;
-            BodyBudget { total_bytes, grant_bytes_max: grant_bytes_max.min(total_bytes / 2) }
-        };
-        let largest = BodyBudget { total_bytes: 17 * part, grant_bytes_max: 17 * part };
-        ConnectionBudget {
-            shared_bytes: 55 * part,
-            bodies: [of(1, small), of(1, medium), of(2, large), largest],
-            record_bytes: 3 * part - part / 2,
-            small_record_bytes: part / 2,
-            new_reader_record_bytes: part,
-            response_bytes: part,
-            session_bytes: 2 * part,
-            held_bytes: 4 * part,
-            frame_bytes_max: largest.grant_bytes_max.min(FRAME_BYTES_MAX),
+    /// Returns the configuration of one shard. All shards of a node count their connections in `connections`.
+    pub(crate) fn shard_setup(&self, index: ShardIndex, connections: &Arc<AtomicUsize>) -> ShardSetup {
+        ShardSetup {
+            index,
+            node: self.node,
+            cluster: self.cluster.clone(),
+            shards: self.shards,
+            data_dir: self.data_dir.clone(),
+            journal_bytes_max: self.journal_bytes_max,
+            accept_loss: self.accept_loss,
+            store: self.store_config(),
+            budget: ConnectionBudget::new(self.shard_bytes()),
+            limits: self.clients,
+            topic_defaults: self.topic_defaults,
+            topic_config: self.topic_config.clone(),
+            connections: Arc::clone(connections),
         }
     }
 }
@@ -452,39 +374,6 @@ fn is_on_one_host(one: SocketAddr, other: SocketAddr) -> bool {
 
 pub(crate) fn impossible(key: &'static str, reason: String) -> Result<(), ImpossibleSetting> {
     Err(ImpossibleSetting { key, reason })
-}
-
-/// Memory for request bodies up to a certain size.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct BodyBudget {
-    /// Bytes of all grants together.
-    pub(crate) total_bytes: usize,
-    /// Bytes of the largest grant.
-    pub(crate) grant_bytes_max: usize,
-}
-
-/// Memory of one shard's connections, in bytes.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ConnectionBudget {
-    /// Memory for everything below and the log's chunks together.
-    pub(crate) shared_bytes: usize,
-    /// Bodies of requests without a response yet, by the size of a grant, the smallest first.
-    pub(crate) bodies: [BodyBudget; 4],
-    /// Records that were read from disk or are held from the tail, for responses that are not sent yet.
-    pub(crate) record_bytes: usize,
-    /// The same for small responses, while `record_bytes` is used up.
-    pub(crate) small_record_bytes: usize,
-    /// The same for clients that have taken few bytes so far.
-    pub(crate) new_reader_record_bytes: usize,
-    /// Responses without records that are not sent yet.
-    pub(crate) response_bytes: usize,
-    /// Fetch sessions. If this is used up, clients get no session.
-    pub(crate) session_bytes: usize,
-    /// Chunks that the cache has dropped and unsent responses still hold. Beyond this limit, clients that take no
-    /// responses are closed.
-    pub(crate) held_bytes: usize,
-    /// Largest frame that is accepted. It must fit into the budget, or it would wait for ever.
-    pub(crate) frame_bytes_max: usize,
 }
 
 #[cfg(test)]
@@ -579,7 +468,7 @@ mod tests {
     fn assert_sane(config: &BrokerConfig) {
         config.check().expect("legal");
         config.store_config().assert_sane();
-        let budget = config.connection_budget();
+        let budget = ConnectionBudget::new(config.shard_bytes());
         let requests: usize = budget.bodies.iter().map(|body| body.total_bytes).sum();
         let records = budget.record_bytes + budget.small_record_bytes + budget.new_reader_record_bytes;
         let connections = requests + records + budget.response_bytes + budget.session_bytes;

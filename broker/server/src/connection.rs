@@ -29,13 +29,13 @@ use ouzel_protocol::native::{FrameHeader, error_frame};
 use ouzel_runtime::sync::{Event, Permit, Semaphore};
 use ouzel_runtime::{Instant, PeerProgress, Socket, TaskHandle, counting};
 
+use crate::addresses::BoundListener;
 use crate::connection::frame_reader::FrameReader;
 use crate::connection::request::{Arrived, BodyPermits, RequestResources, ResponseBytes};
 use crate::connection::response_queue::ResponseQueue;
 use crate::connection::watch::{Receiving, Watch};
 use crate::fault::Fault;
 use crate::limits;
-use crate::listeners::BoundListener;
 use crate::shard::state::ShardState;
 use crate::wire_protocol::WireProtocol;
 

@@ -1,15 +1,13 @@
-//! Maps our errors to the error codes of both protocols, all in this file. Owns no error and no code. Runs on any
-//! shard.
+//! Maps our errors to the error codes of both protocols, except the errors of groups. Owns no error and no code. Runs
+//! on any shard.
 
 use std::io;
 
 use ouzel_broker_core::MetadataError;
-use ouzel_groups::GroupError;
 use ouzel_protocol::kafka::{KafkaError, RecordsError};
 use ouzel_protocol::{BatchError, CodecError, ErrorCode};
 use ouzel_storage::StorageError;
 
-use crate::rows::Unavailable;
 use crate::wire_protocol::TopicsBy;
 
 /// Refuses requests that need transactions, which this broker does not have.
@@ -120,60 +118,6 @@ pub(crate) fn of_fetch(code: ErrorCode, topics_by: TopicsBy) -> KafkaError {
     }
 }
 
-pub(crate) fn of_unavailable(error: Unavailable) -> KafkaError {
-    match error {
-        Unavailable::NotHere => KafkaError::NOT_COORDINATOR,
-        Unavailable::Loading => KafkaError::COORDINATOR_LOAD_IN_PROGRESS,
-        Unavailable::Failed => KafkaError::COORDINATOR_NOT_AVAILABLE,
-    }
-}
-
-pub(crate) fn of_group(error: &GroupError) -> KafkaError {
-    match error {
-        GroupError::InvalidGroupId { .. } => KafkaError::INVALID_GROUP_ID,
-        GroupError::UnknownGroup => KafkaError::GROUP_ID_NOT_FOUND,
-        GroupError::UnknownMember => KafkaError::UNKNOWN_MEMBER_ID,
-        GroupError::IllegalGeneration { .. } => KafkaError::ILLEGAL_GENERATION,
-        GroupError::RebalanceInProgress => KafkaError::REBALANCE_IN_PROGRESS,
-        GroupError::FencedInstance => KafkaError::FENCED_INSTANCE_ID,
-        GroupError::MemberIdRequired => KafkaError::MEMBER_ID_REQUIRED,
-        GroupError::GroupFull { .. } => KafkaError::GROUP_MAX_SIZE_REACHED,
-        GroupError::InconsistentProtocol => KafkaError::INCONSISTENT_GROUP_PROTOCOL,
-        GroupError::InvalidSessionTimeout { .. } => KafkaError::INVALID_SESSION_TIMEOUT,
-        GroupError::TooLarge { .. } | GroupError::InvalidRequest { .. } => KafkaError::INVALID_REQUEST,
-        GroupError::FencedMemberEpoch { .. } => KafkaError::FENCED_MEMBER_EPOCH,
-        GroupError::StaleMemberEpoch { .. } => KafkaError::STALE_MEMBER_EPOCH,
-        GroupError::UnreleasedInstance { .. } => KafkaError::UNRELEASED_INSTANCE_ID,
-        GroupError::UnsupportedAssignor => KafkaError::UNSUPPORTED_ASSIGNOR,
-        GroupError::InvalidPattern { .. } => KafkaError::INVALID_REGULAR_EXPRESSION,
-        // Clients know this code as a temporary state, and ask the same coordinator again.
-        GroupError::PatternsBusy => KafkaError::COORDINATOR_LOAD_IN_PROGRESS,
-        GroupError::OffsetMetadataTooLarge { .. } => KafkaError::OFFSET_METADATA_TOO_LARGE,
-        GroupError::NonEmptyGroup => KafkaError::NON_EMPTY_GROUP,
-        GroupError::SubscribedToTopic => KafkaError::GROUP_SUBSCRIBED_TO_TOPIC,
-        GroupError::LimitReached { .. } => KafkaError::GROUP_MAX_SIZE_REACHED,
-    }
-}
-
-/// Maps a refusal of an offset commit to Kafka's error code, as [`of_group`] does, with two exceptions. A limit is a
-/// matter of policy, because no group is full for a commit. A member with a generation gets ILLEGAL_GENERATION if its
-/// group does not exist.
-pub(crate) fn of_commit(error: &GroupError) -> KafkaError {
-    match error {
-        GroupError::UnknownGroup => KafkaError::ILLEGAL_GENERATION,
-        GroupError::LimitReached { .. } => KafkaError::POLICY_VIOLATION,
-        error => of_group(error),
-    }
-}
-
-/// Maps a refusal of a ConsumerGroupHeartbeat to Kafka's error code. A group of another type counts as missing.
-pub(crate) fn of_consumer_group(error: &GroupError) -> KafkaError {
-    match error {
-        GroupError::InconsistentProtocol => KafkaError::GROUP_ID_NOT_FOUND,
-        error => of_group(error),
-    }
-}
-
 pub(crate) fn of_metadata(error: &MetadataError) -> ErrorCode {
     match error {
         MetadataError::TopicExists { .. } => ErrorCode::TopicAlreadyExists,
@@ -213,7 +157,6 @@ mod tests {
     use std::path::PathBuf;
     use std::sync::Arc;
 
-    use ouzel_groups::{Generation, MemberId};
     use ouzel_protocol::{
         ClusterId, Incarnation, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, Sequence, TopicId,
     };
@@ -344,45 +287,6 @@ mod tests {
         ]
     }
 
-    /// If a member has to rejoin, a retry of the same request does not help.
-    fn of_group_errors() -> Vec<(GroupError, bool)> {
-        use GroupError as E;
-        let (expected, got) = (Generation(1), Generation(2));
-        refusals! { GroupError {
-            E::InvalidGroupId { .. } => E::InvalidGroupId { got: 0, max: 1 }, false;
-            E::UnknownGroup => E::UnknownGroup, false;
-            E::UnknownMember => E::UnknownMember, false;
-            E::IllegalGeneration { .. } => E::IllegalGeneration { expected, got }, false;
-            E::RebalanceInProgress => E::RebalanceInProgress, false;
-            E::FencedInstance => E::FencedInstance, false;
-            E::MemberIdRequired => E::MemberIdRequired, false;
-            E::GroupFull { .. } => E::GroupFull { max: 1 }, false;
-            E::InconsistentProtocol => E::InconsistentProtocol, false;
-            E::InvalidSessionTimeout { .. } => E::InvalidSessionTimeout { got: 0, min: 1, max: 2 }, false;
-            E::TooLarge { .. } => E::TooLarge { what: "x", got: 2, max: 1 }, false;
-            E::OffsetMetadataTooLarge { .. } => E::OffsetMetadataTooLarge { got: 2, max: 1 }, false;
-            E::NonEmptyGroup => E::NonEmptyGroup, false;
-            E::SubscribedToTopic => E::SubscribedToTopic, false;
-            E::InvalidPattern { .. } => E::InvalidPattern { reason: String::new() }, false;
-            E::PatternsBusy => E::PatternsBusy, true;
-            E::InvalidRequest { .. } => E::InvalidRequest { reason: "x" }, false;
-            E::FencedMemberEpoch { .. } => E::FencedMemberEpoch { expected, got }, false;
-            E::StaleMemberEpoch { .. } => E::StaleMemberEpoch { expected, got }, false;
-            E::UnreleasedInstance { .. } => E::UnreleasedInstance { member_id: MemberId::from("x") }, false;
-            E::UnsupportedAssignor => E::UnsupportedAssignor, false;
-            E::LimitReached { .. } => E::LimitReached { what: "x", limit: 1 }, false;
-        }}
-    }
-
-    fn of_unavailable_coordinators() -> Vec<(Unavailable, bool)> {
-        use Unavailable as E;
-        refusals! { Unavailable {
-            E::NotHere => E::NotHere, true;
-            E::Loading => E::Loading, true;
-            E::Failed => E::Failed, true;
-        }}
-    }
-
     /// Lists each error with its code, and whether a retry can help.
     fn told<E: Debug, T>(refusals: Vec<(E, bool)>, tell: impl Fn(&E) -> T) -> Vec<(String, T, bool)> {
         refusals.iter().map(|(error, helps)| (format!("{error:?}"), tell(error), *helps)).collect()
@@ -400,15 +304,6 @@ mod tests {
             assert_eq!(code.is_retriable(), waiting_helps, "{error} is told as {code:?}");
             let retried = [kafka(code), without_coordinator(code)].map(KafkaError::is_retriable);
             assert_eq!(retried, [waiting_helps; 2], "{error} is told as {:?}", kafka(code));
-        }
-        let of_groups = [
-            told(of_group_errors(), of_group),
-            told(of_group_errors(), of_commit),
-            told(of_group_errors(), of_consumer_group),
-            told(of_unavailable_coordinators(), |error| of_unavailable(*error)),
-        ];
-        for (error, code, waiting_helps) in of_groups.into_iter().flatten() {
-            assert_eq!(code.is_retriable(), waiting_helps, "{error} is told as {code:?}");
         }
         assert!(!WITHOUT_TRANSACTIONS.is_retriable());
     }

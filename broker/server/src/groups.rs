@@ -8,6 +8,7 @@
 mod clock;
 mod coordinator;
 mod describe;
+pub(crate) mod errors;
 mod list;
 mod load;
 mod records;
@@ -22,13 +23,14 @@ use std::time::Duration;
 
 use ouzel_broker_core::Topic;
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
-use ouzel_groups::{HeartbeatOutcome, HeartbeatPace, MonotonicMs, partition_for};
+use ouzel_groups::{GroupConfig, HeartbeatOutcome, HeartbeatPace, MonotonicMs, partition_for};
 use ouzel_protocol::{ErrorCode, MetadataVersion, Offset, PartitionIndex, ShardIndex};
 use ouzel_runtime::sync::{Notify, Semaphore};
 use ouzel_runtime::{Mailbox, Shard};
 
+use crate::groups::errors::Unavailable;
 use crate::limits;
-use crate::rows::{PartitionRef, Unavailable};
+use crate::rows::PartitionRef;
 use crate::shard::calls::{Call, CallLink, Callee};
 use crate::shard::metadata_changes::{create_with_defaults, refresh};
 use crate::shard::state::ShardState;
@@ -43,6 +45,7 @@ pub(crate) use records::numbers;
 /// The coordinators of one shard.
 pub(crate) struct Groups {
     pub(crate) state: Rc<ShardState>,
+    pub(crate) config: GroupConfig,
     /// Links to the groups of each shard, by index.
     links: Vec<CallLink<Self>>,
     coordinators: RefCell<BTreeMap<PartitionIndex, Rc<Coordinator>>>,
@@ -58,10 +61,11 @@ pub(crate) struct Groups {
 
 impl Groups {
     /// Creates the groups of a shard. `links` are the mailboxes of each shard's groups, by index.
-    pub(crate) fn new(state: &Rc<ShardState>, links: Vec<Mailbox<Call<Self>>>) -> Rc<Self> {
+    pub(crate) fn new(state: &Rc<ShardState>, config: GroupConfig, links: Vec<Mailbox<Call<Self>>>) -> Rc<Self> {
         let link = |mailbox| CallLink::new(mailbox, limits::GROUP_CREDIT_COUNT);
         Rc::new(Self {
             state: Rc::clone(state),
+            config,
             links: links.into_iter().map(link).collect(),
             coordinators: RefCell::default(),
             wakes_at: Cell::new(MonotonicMs::NEVER),

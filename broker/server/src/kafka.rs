@@ -1,9 +1,5 @@
-//! Serves the Kafka protocol, with one file for each API or small family, the order of a connection, and the conversion
-//! of native batches. Owns the differences from the native protocol. Both use the same partition owners, lanes and
-//! metadata plane.
-//!
-//! Only Produce overlaps Produce, and Fetch overlaps Fetch or Produce. Every other API waits until all earlier requests
-//! of its connection are finished (rule Q2). Responses leave in the order of the requests.
+//! Handles Kafka's requests about topics, settings, groups and offsets, with one file for each API or small family.
+//! Clients of both protocols send them. Runs on the connection's shard.
 
 mod acls;
 mod alter_configs;
@@ -12,6 +8,8 @@ mod cluster;
 mod config_keys;
 mod config_resources;
 pub(crate) mod connection;
+pub(crate) mod control;
+mod control_connection;
 mod convert;
 mod create_partitions;
 mod create_topics;
@@ -33,6 +31,7 @@ mod metadata;
 mod names;
 mod produce;
 mod quorum;
+pub(crate) mod reading;
 mod refusal;
 mod replicas;
 pub(crate) mod request;
@@ -40,79 +39,33 @@ mod topic_partitions;
 
 use std::rc::Rc;
 
-use ouzel_protocol::kafka::{ApiKey, FRAME_LENGTH_BYTES, HeaderError};
+use futures_util::future::LocalBoxFuture;
+use ouzel_protocol::kafka::ApiKey;
 
-use crate::connection::frame_reader::FrameReader;
-use crate::connection::read_request;
-use crate::connection::request::{Arrived, RequestResources};
 use crate::connection::told_nodes::await_elections;
 use crate::fault::Fault;
+use crate::groups::Groups;
 use crate::kafka::connection::KafkaConnection;
-use crate::wire_protocol::{RequestKind, WireProtocol};
-use fetch::Waiting;
-use request::{Handled, Header, KafkaRequest, Ticket};
+use crate::kafka::control::ControlPlane;
+use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use control_connection::ControlConnection;
 
-/// Handles requests until the client ends the connection.
-pub(crate) async fn read_requests(connection: &Rc<KafkaConnection>, frames: &mut FrameReader) -> Result<(), Fault> {
-    let state = &connection.state;
-    connection.close_at_end();
-    loop {
-        let place = connection.place().await?;
-        let Some(bytes) = frames.kafka_frame(&state.shard, connection.watch()).await? else { return Ok(()) };
-        if bytes > state.budget.frame_bytes_max {
-            return Err(Fault::TooLarge { got: bytes, max: state.budget.frame_bytes_max });
-        }
-        state.meter.received(WireProtocol::Kafka, FRAME_LENGTH_BYTES + bytes);
-        let started = state.shard.now();
-        let arrived = Arrived { header: None, received: started, held: RequestResources::new(place, state, started) };
-        let at_once = |arrived: Arrived<Option<Header>>, frame: &[u8]| handle_at_once(connection, arrived, frame);
-        let Some((arrived, frame)) = read_request(connection, frames, arrived, bytes, at_once).await? else { continue };
-        let Arrived { header, received, mut held } = arrived;
-        let header = match header.map_or_else(|| Header::parse(connection, &frame), Ok) {
-            Ok(header) => header,
-            Err(HeaderError::UnknownVersion { api: ApiKey::ApiVersions, correlation_id, .. }) => {
-                held.asks(RequestKind::Kafka(ApiKey::ApiVersions));
-                // At any unknown version, the response lists the versions that this broker supports (KIP-511).
-                api_versions::handle_unknown(connection, correlation_id, held);
-                continue;
-            }
-            Err(error) => return Err(error.into()),
-        };
-        let request = KafkaRequest { header, frame, received };
-        if header.api == ApiKey::Produce {
-            // Awaited, so that the order of produce requests is fixed before the next frame is read.
-            produce::dispatch(connection, request, held).await?;
-            continue;
-        }
-        let ticket = Ticket::new(header, held);
-        if header.api == ApiKey::Fetch {
-            fetch::queue(connection, Waiting::Request(request, ticket));
-            continue;
-        }
-        connection.in_order.turn_of(request.place).await;
-        handle(connection, &request, ticket).await?;
+/// The control plane of the shard that has these groups.
+pub(crate) struct Handlers(pub(crate) Rc<Groups>);
+
+impl ControlPlane for Handlers {
+    fn handle(
+        &self,
+        connection: Rc<KafkaConnection>,
+        request: KafkaRequest,
+        ticket: Ticket,
+    ) -> LocalBoxFuture<'_, Handled> {
+        let connection = ControlConnection { connection, groups: Rc::clone(&self.0) };
+        Box::pin(async move { handle(&connection, &request, ticket).await })
     }
 }
 
-/// Handles or dispatches a request if that takes no waiting. Otherwise returns the request, and nothing has happened.
-fn handle_at_once(
-    connection: &Rc<KafkaConnection>,
-    arrived: Arrived<Option<Header>>,
-    frame: &[u8],
-) -> Result<Option<Arrived<Option<Header>>>, Fault> {
-    // The loop reports an invalid header.
-    let Ok(header) = Header::parse(connection, frame) else { return Ok(Some(arrived)) };
-    let mut arrived = Arrived { header: Some(header), ..arrived };
-    arrived.held.asks(RequestKind::Kafka(header.api));
-    match header.api {
-        ApiKey::Produce => produce::dispatch_at_once(connection, header, arrived, frame),
-        ApiKey::Fetch => fetch::handle_at_once(connection, header, arrived, frame),
-        _ => Ok(Some(arrived)),
-    }
-}
-
-/// Handles every request except Produce and Fetch, of a connection of either protocol.
-pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let state = &connection.state;
     if request.api == ApiKey::ApiVersions {
         // Every client begins with this request, and the response has a few hundred bytes, so it does not wait until
@@ -165,7 +118,7 @@ pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequ
 }
 
 /// Returns whether a request asks for a change that a majority of the nodes must commit.
-fn is_change(connection: &KafkaConnection, request: &KafkaRequest) -> Result<bool, Fault> {
+fn is_change(connection: &ControlConnection, request: &KafkaRequest) -> Result<bool, Fault> {
     Ok(match request.api {
         ApiKey::Metadata => metadata::creates_topics(&connection.state, &request.message()?),
         ApiKey::CreateTopics

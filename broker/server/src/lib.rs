@@ -7,8 +7,9 @@
 //!
 //! | Folder | Job |
 //! |---|---|
-//! | `node` | Starts and stops the broker and its shards, and accepts connections. |
+//! | `node` | Starts and stops the broker and its shards. |
 //! | `admin` | Serves metrics, health, JSON and the web console on a thread of its own. |
+//! | `serving` | Accepts connections, and makes the tasks that handle records. |
 //! | `kafka`, `native` | Handle the requests of the two protocols. |
 //! | `groups` | Runs the coordinators of consumer groups. |
 //! | `partitions` | Appends to and reads from the partitions of this shard, asks the owners of others, and runs storage's background work. |
@@ -23,8 +24,10 @@
 //! helpers.
 #![forbid(unsafe_code)]
 
+mod addresses;
 mod admin;
 mod advertise;
+mod budget;
 mod cluster;
 pub mod cluster_client;
 mod config;
@@ -45,15 +48,16 @@ mod peers;
 mod process;
 mod replication;
 mod rows;
+mod serving;
 mod settings;
 mod setup;
 mod shard;
 mod wire_protocol;
 
+pub use addresses::{Addresses, BoundListener};
 pub use advertise::{Advertised, ListenerConfig};
-pub use config::{BrokerConfig, ClientLimits, ClusterConfig, ImpossibleSetting, ShownSetting, TopicDefaults};
+pub use config::{BrokerConfig, ImpossibleSetting, ShownSetting};
 pub use error::{MetadataMismatch, StartError, StopError};
-pub use listeners::{Addresses, BoundListener};
 pub use node::pulse::{NoPulse, Pulse};
 pub use node::recovery::{RecoverySummary, StartedAfter};
 #[cfg(feature = "sim")]
@@ -63,3 +67,4 @@ pub use node::{Broker, RunningBroker, ServeError, serve};
 pub use ouzel_broker_core::{Endpoint, ListenerProtocol};
 pub use ouzel_storage::RecoveryProgress;
 pub use settings::{Kind, SETTINGS, Scope, Setting};
+pub use setup::{ClientLimits, ClusterConfig, TopicDefaults};

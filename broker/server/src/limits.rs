@@ -16,6 +16,8 @@ pub(crate) const BULK_BYTES_MIN: usize = 4096;
 pub(crate) const CONNECTION_REQUEST_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Record bytes of one connection's fetch responses that are not sent yet. At this number, its fetches wait.
 pub(crate) const CONNECTION_RESPONSE_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Size of the smallest receive buffer.
+pub(crate) const RECV_BUFFER_BYTES_MIN: u32 = 64 * 1024;
 /// Record bytes of a small response, at most.
 pub(crate) const SMALL_RECORDS_BYTES: usize = 64 * 1024;
 /// Bytes that a client must have acknowledged to count as one that reads its responses. The kernel buffers fewer for a

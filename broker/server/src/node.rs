@@ -6,7 +6,6 @@
 //! shard opens its store -> shard 0 commits `NodeStarted` (the switch to the new journals, which raises every epoch) ->
 //! every shard serves. A failure in any step ends the threads and changes no durable data.
 
-pub(crate) mod accept;
 pub(crate) mod clean_mark;
 mod identity;
 pub(crate) mod life;
@@ -24,16 +23,16 @@ use ouzel_protocol::{Incarnation, ShardIndex};
 use ouzel_runtime::{ExecutorKind, RunConfig, Signals, block_on_thread, probe};
 use ouzel_storage::RecoveryProgress;
 
+use crate::addresses::Addresses;
 use crate::admin::AdminServer;
 use crate::config::BrokerConfig;
 use crate::data_dir::DataDir;
 use crate::error::{StartError, StopError};
-use crate::listeners::{self, Addresses, Bound};
+use crate::listeners::{self, Bound};
 use crate::node::life::{Control, ShardUp};
 use crate::node::pulse::Pulse;
 use crate::node::recovery::RecoverySummary;
 use crate::node::supervise::Started;
-use crate::setup::ShardSetup;
 
 /// Starts brokers.
 #[derive(Debug)]
@@ -134,8 +133,9 @@ fn spawn_shards(
     let mut shards = Vec::with_capacity(usize::from(config.shards));
     let connections = Arc::default();
     for index in 0..config.shards {
-        let mut setup = ShardSetup::new(config, ShardIndex(index), &connections);
+        let mut setup = config.shard_setup(ShardIndex(index), &connections);
         setup.store.segments_open_max = setup.store.segments_open_max.min(config.segments_open_max(open_files_max));
+        let groups = config.groups;
         let run = RunConfig {
             shard: index,
             cpu: config.cpus.get(usize::from(index)).copied(),
@@ -151,7 +151,7 @@ fn spawn_shards(
             let _tell = tell;
             let _abort = AbortOnPanic;
             let result = ouzel_runtime::run(run, |shard| async move {
-                let (senders, life) = life::begin(shard, setup, drop);
+                let (senders, life) = life::begin(shard, setup, groups, drop);
                 if up.send(senders).is_ok() {
                     life.await;
                 }

@@ -176,25 +176,3 @@ pub(crate) struct KnownProducer {
     /// Newest timestamp of the producer's last batch.
     pub(crate) last_timestamp: i64,
 }
-
-/// Reason why a group's coordinator is not available. All of these states pass.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Unavailable {
-    /// The coordinator is not on this shard, or there is none yet. The client has to look for it again.
-    NotHere,
-    /// The coordinator reads its log.
-    Loading,
-    /// The log of the coordinator cannot be read or written now.
-    Failed,
-}
-
-impl Unavailable {
-    /// Returns the reason as a sentence for people.
-    pub(crate) fn sentence(self) -> &'static str {
-        match self {
-            Self::NotHere => "its coordinator has moved or is moving to another shard",
-            Self::Loading => "its coordinator is reading its log",
-            Self::Failed => "its coordinator cannot read or write its log",
-        }
-    }
-}

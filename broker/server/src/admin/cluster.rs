@@ -15,8 +15,8 @@ use super::responses::{Handled, json_of};
 use super::shards::NoResponse;
 use super::view::View;
 use super::{Admin, metrics};
+use crate::addresses::BoundListener;
 use crate::admin::Mailboxes;
-use crate::listeners::BoundListener;
 use crate::process;
 use crate::shard::calls::Call;
 

@@ -19,10 +19,10 @@ use super::responses::{Handled, Named, Refusal, json_of};
 use super::shards::Asking;
 use super::topics::{of_topic, statuses};
 use super::view::View;
+use crate::groups::errors::Unavailable;
 use crate::groups::partition_of;
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 use crate::rows::PartitionRef;
-use crate::rows::Unavailable;
 use crate::shard::calls::Call;
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Handled {

@@ -5,14 +5,13 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ouzel_broker_core::{Command, MetadataImage, Registration};
+use ouzel_broker_core::{Command, MetadataError, MetadataImage, Registration};
 use ouzel_protocol::native::{FRAME_BYTES_MAX, Field, Reader};
 use ouzel_protocol::peer::{Call, Hello, Message, Payload, Request};
 use ouzel_protocol::{ErrorCode, SetId, ShardIndex};
 use ouzel_runtime::{Listener, Shard, timeout_at};
 
 use super::member::Member;
-use crate::error::StartError;
 use crate::peers::link::{Responded, opened};
 use crate::peers::wire::{HELLO_BYTES_MAX, Wire};
 use crate::setup::ShardSetup;
@@ -25,6 +24,17 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// Longest wait of an empty node for a hello. The node handles one connection at a time.
 const GREETING_WAIT: Duration = Duration::from_secs(1);
 
+/// Reason why a node cannot join.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum JoinError {
+    /// No node will admit this one, for this reason.
+    #[error("{0}")]
+    Refused(String),
+    /// The metadata that the cluster has sent is invalid.
+    #[error(transparent)]
+    Metadata(#[from] MetadataError),
+}
+
 /// Asks the nodes of `--join` and of `known` to admit this one, until one does or refuses. Returns its metadata.
 /// [`Command::RegisterNode`] explains `may_lose`.
 ///
@@ -36,7 +46,7 @@ pub(crate) async fn join(
     known: &MetadataImage,
     registration: Registration,
     may_lose: bool,
-) -> Result<Option<MetadataImage>, StartError> {
+) -> Result<Option<MetadataImage>, JoinError> {
     let others = known.members().values().filter(|member| member.id.node() != setup.node);
     let others =
         others.map(|member| member.registration.peer_address()).map(|(host, ports)| (host.to_owned(), ports[0]));
@@ -64,7 +74,7 @@ pub(crate) async fn join(
         let reason = match asked {
             Ok(Ok(Some(Ok(snapshot)))) => return Ok(Some(MetadataImage::decode_snapshot(&snapshot)?)),
             Ok(Ok(Some(Err((code, reason))))) if is_final(code) => {
-                return Err(StartError::Join(format!("{host}:{port} refuses: {reason}")));
+                return Err(JoinError::Refused(format!("{host}:{port} refuses: {reason}")));
             }
             Ok(Ok(Some(Err((_, reason))))) => reason,
             Ok(Ok(None)) => "that node waits to join too".to_owned(),
@@ -84,7 +94,7 @@ pub(crate) async fn join(
         }
         shard.sleep(RETRY).await;
     }
-    Err(StartError::Join("--join names no other node; leave it out to found a cluster".to_owned()))
+    Err(JoinError::Refused("--join names no other node; leave it out to found a cluster".to_owned()))
 }
 
 /// Asks one node to admit this one. Returns `None` if that node is empty.

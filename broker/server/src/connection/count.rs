@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::config::ClientLimits;
+use crate::setup::ClientLimits;
 
 /// The connection counts of one shard.
 #[derive(Debug)]

@@ -12,9 +12,9 @@ use ouzel_protocol::kafka::FRAME_LENGTH_BYTES;
 use ouzel_protocol::native::{FRAME_HEADER_BYTES, FrameHeader};
 use ouzel_runtime::{PoolBuf, Shard, Socket, counting};
 
-use crate::config::RECV_BUFFER_BYTES_MIN;
 use crate::connection::watch::{Receiving, Watch};
 use crate::fault::Fault;
+use crate::limits::RECV_BUFFER_BYTES_MIN;
 
 /// Smallest frame that is received past the buffers of the ring. That takes two receives for each frame, while one
 /// receive into a buffer brings several smaller frames.

@@ -4,8 +4,8 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
+use crate::addresses::BoundListener;
 use crate::connection::Connection;
-use crate::listeners::BoundListener;
 
 pub(crate) fn told_host(connection: &Connection) -> String {
     host_of(connection.listener(), connection.peer)

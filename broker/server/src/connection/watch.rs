@@ -15,9 +15,9 @@ use std::time::Duration;
 
 use ouzel_runtime::{Instant, PeerProgress};
 
-use crate::config::ClientLimits;
 use crate::fault::Fault;
 use crate::limits;
+use crate::setup::ClientLimits;
 use crate::shard::memory::Shortage;
 
 /// The bytes that a connection waits for.

@@ -139,7 +139,7 @@ impl CoordinatorRef {
         }
         let groups = {
             let _turn = self.groups.loading.acquire(1).await;
-            load::groups(self.state(), self.coordinator.at, self.state().group_config).await
+            load::groups(self.state(), self.coordinator.at, self.groups.config).await
         };
         match groups {
             _ if self.coordinator.is_gone() => {}

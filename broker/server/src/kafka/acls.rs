@@ -1,33 +1,31 @@
 //! DescribeAcls, CreateAcls and DeleteAcls. This broker has no access control, and returns the same error as Kafka
 //! without an authorizer. MirrorMaker copies ACLs by default. After this error it still copies the rest.
 
-use std::rc::Rc;
-
 use ouzel_protocol::kafka::{
     AclFilterResult, CreateAclsRequest, CreateAclsResponse, CreatedAcl, DeleteAclsRequest, DeleteAclsResponse,
     DescribeAclsRequest, DescribeAclsResponse, KafkaError,
 };
 
 use super::request::{Handled, KafkaRequest, Ticket};
-use crate::kafka::connection::KafkaConnection;
+use crate::kafka::control_connection::ControlConnection;
 
 const ERROR: KafkaError = KafkaError::SECURITY_DISABLED;
 const MESSAGE: Option<&str> = Some("This broker has no access control: every client may do everything.");
 
-pub(crate) fn describe(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) fn describe(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let _: DescribeAclsRequest<'_> = request.message()?;
     let response =
         DescribeAclsResponse { error_code: ERROR, error_message: MESSAGE, ..DescribeAclsResponse::default() };
     ticket.respond(connection, &response)
 }
 
-pub(crate) fn create(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) fn create(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: CreateAclsRequest<'_> = request.message()?;
     let results = asked.creations.iter().map(|_| CreatedAcl { error_code: ERROR, error_message: MESSAGE });
     ticket.respond(connection, &CreateAclsResponse { results: results.collect(), ..CreateAclsResponse::default() })
 }
 
-pub(crate) fn delete(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) fn delete(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DeleteAclsRequest<'_> = request.message()?;
     let refused = AclFilterResult { error_code: ERROR, error_message: MESSAGE, ..AclFilterResult::default() };
     let filter_results = asked.filters.iter().map(|_| refused.clone()).collect();

@@ -3,7 +3,6 @@
 //! are read once, at its start.
 
 use std::collections::BTreeSet;
-use std::rc::Rc;
 
 use ouzel_broker_core::{Command, ConfigKind, TopicConfig, TopicSetting};
 use ouzel_protocol::kafka::{
@@ -12,10 +11,10 @@ use ouzel_protocol::kafka::{
     resource_type,
 };
 
-use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
+use super::metadata;
+use super::refusal::{Refusal, change_all, error_code, error_message, known_topic, repeated};
 use super::request::{Handled, KafkaRequest, Ticket};
-use super::{metadata, names};
-use crate::kafka::connection::KafkaConnection;
+use crate::kafka::control_connection::ControlConnection;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 
@@ -27,7 +26,7 @@ type Resource<'a> = (i8, &'a str);
 
 type Altered<'a> = (Resource<'a>, Result<(), Refusal>);
 
-pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: AlterConfigsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
@@ -42,7 +41,7 @@ pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequ
     ticket.respond(connection, &AlterConfigsResponse { responses: rows(&outcomes), ..AlterConfigsResponse::default() })
 }
 
-pub(crate) async fn incremental(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn incremental(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: IncrementalAlterConfigsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
@@ -89,7 +88,7 @@ fn to_alter(
     }
     match kind {
         resource_type::TOPIC => {
-            let config = names::known(state, name)?.config.clone();
+            let config = known_topic(state, name)?.config.clone();
             let names = TopicConfig::settings().iter().map(|setting| setting.name).collect();
             let configs = changes(&Subject { config, find: TopicConfig::setting, names })?;
             Ok(Command::AlterTopic { name: name.to_owned(), partitions: None, configs })

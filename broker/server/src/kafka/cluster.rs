@@ -1,7 +1,5 @@
 //! DescribeCluster and ListPartitionReassignments. No partition ever moves to other nodes.
 
-use std::rc::Rc;
-
 use ouzel_protocol::kafka::{
     AUTHORIZED_OPERATIONS_NONE, ClusterBroker, DescribeClusterRequest, DescribeClusterResponse, KafkaError,
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
@@ -10,13 +8,13 @@ use ouzel_protocol::kafka::{
 use super::metadata::{self, CLUSTER_OPERATIONS};
 use super::request::{Handled, KafkaRequest, Ticket};
 use crate::connection::told_nodes::told_nodes;
-use crate::kafka::connection::KafkaConnection;
+use crate::kafka::control_connection::ControlConnection;
 
 /// Endpoint types that a request can ask for.
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-pub(crate) fn describe(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) fn describe(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DescribeClusterRequest = request.message()?;
     let state = &connection.state;
     let refused = match asked.endpoint_type {
@@ -58,7 +56,7 @@ pub(crate) fn describe(connection: &Rc<KafkaConnection>, request: &KafkaRequest,
     ticket.respond(connection, &response)
 }
 
-pub(crate) fn list_reassignments(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) fn list_reassignments(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let _: ListPartitionReassignmentsRequest<'_> = request.message()?;
     let response =
         ListPartitionReassignmentsResponse { error_message: None, ..ListPartitionReassignmentsResponse::default() };

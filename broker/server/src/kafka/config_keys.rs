@@ -11,10 +11,10 @@ use ouzel_protocol::kafka::config_source;
 use ouzel_protocol::kafka::config_type::{BOOLEAN, DOUBLE, INT, LIST, LONG, STRING};
 
 use super::metadata;
-use crate::config::{ClientLimits, TopicDefaults};
+use crate::addresses::BoundListener;
 use crate::connection::told_host::address_of;
-use crate::listeners::BoundListener;
 use crate::settings::Setting;
+use crate::setup::{ClientLimits, TopicDefaults};
 use crate::shard::state::ShardState;
 
 /// A setting with its value, as DescribeConfigs returns it.
@@ -109,11 +109,10 @@ fn setting<T: ToString + PartialEq>(name: &'static str, kind: i8, value: T, defa
 }
 
 /// Returns every setting of this broker, for a client at `peer`.
-pub(super) fn broker_rows(state: &ShardState, peer: SocketAddr) -> Vec<Row> {
+pub(super) fn broker_rows(state: &ShardState, groups: GroupConfig, peer: SocketAddr) -> Vec<Row> {
     let (topics, topic_defaults) = (state.topic_defaults, TopicDefaults::default());
-    let of_groups = |name, value: fn(GroupConfig) -> String| {
-        setting(name, INT, value(state.group_config), value(GroupConfig::default()))
-    };
+    let of_groups =
+        |name, value: fn(GroupConfig) -> String| setting(name, INT, value(groups), value(GroupConfig::default()));
     let protocols: Vec<_> = kafka_listeners(state).map(|(name, _)| format!("{name}:{PLAINTEXT}")).collect();
     let advertised = listeners(state, |listener| address_of(listener, peer));
     let bound = listeners(state, |listener| listener.bound.to_string());

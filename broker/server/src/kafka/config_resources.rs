@@ -1,7 +1,5 @@
 //! ListConfigResources: the type and name of each resource that DescribeConfigs can describe.
 
-use std::rc::Rc;
-
 use ouzel_protocol::kafka::{
     ConfigResource, KafkaError, ListConfigResourcesRequest, ListConfigResourcesResponse, resource_type,
 };
@@ -9,7 +7,7 @@ use ouzel_protocol::kafka::{
 use super::metadata;
 use super::request::{Handled, KafkaRequest, Ticket};
 use crate::connection::told_nodes::told_nodes;
-use crate::kafka::connection::KafkaConnection;
+use crate::kafka::control_connection::ControlConnection;
 use crate::shard::metadata_changes::refresh;
 
 /// First version that lists resources of all types. Version 0 lists only telemetry subscriptions, which this broker
@@ -24,7 +22,7 @@ const TYPES: [i8; 5] = [
     resource_type::GROUP,
 ];
 
-pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: ListConfigResourcesRequest<'_> = request.message()?;
     if asked.resource_types.iter().any(|kind| !TYPES.contains(&kind)) {
         let error_code = KafkaError::UNSUPPORTED_VERSION;

@@ -1,8 +1,6 @@
 //! CreatePartitions: adds partitions to existing topics. Each topic has its own outcome; all topics are changed
 //! together.
 
-use std::rc::Rc;
-
 use ouzel_broker_core::Command;
 use ouzel_protocol::kafka::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsResult, CreatePartitionsTopic, KafkaError,
@@ -11,11 +9,11 @@ use ouzel_protocol::kafka::{
 use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
 use super::request::{Handled, KafkaRequest, Ticket};
 use super::{names, replicas};
-use crate::kafka::connection::KafkaConnection;
+use crate::kafka::control_connection::ControlConnection;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 
-pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: CreatePartitionsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;

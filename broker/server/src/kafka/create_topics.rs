@@ -1,7 +1,6 @@
 //! CreateTopics: each topic is checked on its own and has its own outcome; all are created together.
 
 use std::collections::BTreeSet;
-use std::rc::Rc;
 
 use ouzel_broker_core::{Command, ConfigEntry, TopicConfig};
 use ouzel_protocol::kafka::{
@@ -12,7 +11,7 @@ use ouzel_protocol::{TopicId, check_topic_name};
 use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
 use super::request::{Handled, KafkaRequest, Ticket};
 use super::{config_keys, replicas};
-use crate::kafka::connection::KafkaConnection;
+use crate::kafka::control_connection::ControlConnection;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 
@@ -27,7 +26,7 @@ struct Created {
     configs: Vec<ConfigEntry>,
 }
 
-pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: CreateTopicsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;

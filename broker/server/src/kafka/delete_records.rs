@@ -1,8 +1,6 @@
 //! DeleteRecords: raises the log start of partitions, at their owners. The response is sent when the new log start is
 //! durable.
 
-use std::rc::Rc;
-
 use ouzel_protocol::Offset;
 use ouzel_protocol::kafka::{
     DeleteRecordsPartitionResponse, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopicResponse, KafkaError,
@@ -11,14 +9,14 @@ use ouzel_protocol::kafka::{
 use super::names;
 use super::request::{Handled, KafkaRequest, Ticket};
 use crate::error_map;
-use crate::kafka::connection::KafkaConnection;
+use crate::kafka::control_connection::ControlConnection;
 use crate::partitions::owner;
 use crate::partitions::owners::of_owners;
 
 /// Offset that stands for the high watermark, and so for all records.
 const HIGH_WATERMARK: i64 = -1;
 
-pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DeleteRecordsRequest<'_> = request.message()?;
     let state = &connection.state;
     names::look_up(state, asked.topics.iter().map(|topic| topic.name)).await;

@@ -1,15 +1,13 @@
 //! DeleteTopics: by name, and since version 6 also by id. If a request has the id of a topic, the topic is deleted by
 //! id. A newer topic with the same name is then not deleted.
 
-use std::rc::Rc;
-
 use ouzel_broker_core::Command;
 use ouzel_protocol::TopicId;
 use ouzel_protocol::kafka::{DeletableTopic, DeleteTopicsRequest, DeleteTopicsResponse, DeletedTopic, KafkaError};
 
 use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
 use super::request::{Handled, KafkaRequest, Ticket};
-use crate::kafka::connection::KafkaConnection;
+use crate::kafka::control_connection::ControlConnection;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 
@@ -23,7 +21,7 @@ struct Deleted<'a> {
     outcome: Result<(), Refusal>,
 }
 
-pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DeleteTopicsRequest<'_> = request.message()?;
     let state = &connection.state;
     let topics: Vec<DeletableTopic<'_>> = if request.version >= IN_ROWS {

@@ -1,7 +1,6 @@
 //! DescribeConfigs: the settings of topics and of this broker, with their sources and explanations.
 
 use std::collections::BTreeSet;
-use std::rc::Rc;
 
 use ouzel_protocol::kafka::{
     ConfigSynonym, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse, DescribedConfig,
@@ -9,14 +8,13 @@ use ouzel_protocol::kafka::{
 };
 
 use super::config_keys::{Row, broker_rows, cluster_rows, topic_rows};
-use super::refusal::{Refusal, error_code, error_message, repeated};
+use super::metadata;
+use super::refusal::{Refusal, error_code, error_message, known_topic, repeated};
 use super::request::{Handled, KafkaRequest, Ticket};
-use super::{metadata, names};
-use crate::connection::Connection;
-use crate::kafka::connection::KafkaConnection;
+use crate::kafka::control_connection::ControlConnection;
 use crate::shard::metadata_changes::refresh;
 
-pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DescribeConfigsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
@@ -35,7 +33,7 @@ pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequ
 }
 
 fn describe(
-    connection: &Connection,
+    connection: &ControlConnection,
     asked: &DescribeConfigsResource<'_>,
     repeated: &BTreeSet<(i8, &str)>,
 ) -> Result<Vec<Row>, Refusal> {
@@ -45,7 +43,7 @@ fn describe(
         return refused(KafkaError::INVALID_REQUEST, "Each resource must appear at most once.".to_owned());
     }
     let mut rows = match asked.resource_type {
-        resource_type::TOPIC => topic_rows(&*names::known(state, name)?),
+        resource_type::TOPIC => topic_rows(&*known_topic(state, name)?),
         // Only the cluster-wide defaults that somebody has set.
         resource_type::BROKER if name.is_empty() => {
             cluster_rows(state).into_iter().filter(|row| row.source == config_source::BROKER_DEFAULT).collect()
@@ -57,7 +55,7 @@ fn describe(
                     format!("Unexpected broker id, expected {this_node} or empty string, but received {name}");
                 return refused(KafkaError::INVALID_REQUEST, message);
             }
-            broker_rows(state, connection.peer)
+            broker_rows(state, connection.groups.config, connection.peer)
         }
         other => return refused(KafkaError::INVALID_REQUEST, format!("Unsupported resource type: {other}")),
     };

@@ -1,8 +1,6 @@
 //! DescribeProducers: the idempotent producers that partitions remember, from the owners of the partitions. Owns the
 //! limit of producers in one response.
 
-use std::rc::Rc;
-
 use ouzel_protocol::ErrorCode;
 use ouzel_protocol::kafka::{
     ActiveProducer, DescribeProducersRequest, DescribeProducersResponse, KafkaError, ProducersPartition,
@@ -12,7 +10,7 @@ use ouzel_protocol::kafka::{
 use super::names;
 use super::request::{Handled, KafkaRequest, Ticket};
 use crate::error_map;
-use crate::kafka::connection::KafkaConnection;
+use crate::kafka::control_connection::ControlConnection;
 use crate::partitions::owner;
 use crate::partitions::owners::of_owners;
 use crate::rows::{KnownProducer, PartitionRef};
@@ -24,7 +22,7 @@ const PRODUCER_COUNT_MAX: usize = 100_000;
 /// Partitions whose producers are looked up together. The last of these groups can take a response over its limit.
 const AT_ONCE_COUNT: usize = 64;
 
-pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DescribeProducersRequest<'_> = request.message()?;
     let state = &connection.state;
     names::look_up(state, asked.topics.iter().map(|topic| topic.name)).await;

@@ -3,15 +3,13 @@
 //! Clients change their behaviour by this list. For example, a producer begins transactions as in KIP-890 if
 //! `transaction.version` is 2. So the list has only features that this broker supports.
 
-use std::rc::Rc;
-
 use ouzel_protocol::kafka::{
     ApiVersionsResponse, FinalizedFeature, KafkaError, SupportedFeature, UpdateFeaturesRequest, UpdateFeaturesResponse,
     UpdatedFeature,
 };
 
 use super::request::{Handled, KafkaRequest, Ticket};
-use crate::kafka::connection::KafkaConnection;
+use crate::kafka::control_connection::ControlConnection;
 
 /// A feature and the only version that this broker has of it.
 const FEATURES: [(&str, i16); 1] = [
@@ -45,7 +43,7 @@ fn refusal(name: &str, version: i16) -> Option<String> {
     }
 }
 
-pub(crate) fn update(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) fn update(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: UpdateFeaturesRequest<'_> = request.message()?;
     // The request changes all features or none, so the first refusal applies to all of them.
     let refused = asked.feature_updates.iter().find_map(|update| refusal(update.feature, update.max_version_level));

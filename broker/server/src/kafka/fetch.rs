@@ -14,11 +14,11 @@ use ouzel_runtime::sync::Permit;
 use ouzel_runtime::{Instant, Outgoing};
 use smallvec::SmallVec;
 
+use super::convert;
 use super::fetch_session::{FetchSession, Finding, News, read_row};
 use super::leader_hint::LeaderHints;
 use super::names;
 use super::request::{Header, KafkaRequest, Ticket};
-use super::{convert, metadata};
 use crate::connection::request::Arrived;
 use crate::error_map;
 use crate::fault::Fault;
@@ -412,7 +412,7 @@ fn epoch_errors(state: &ShardState, asked: impl Iterator<Item = (PartitionRef, i
 
 fn epoch_error(state: &ShardState, image: &MetadataImage, (at, epoch): (PartitionRef, i32)) -> Option<KafkaError> {
     let partition = image.partition(at.topic_id, at.partition)?;
-    check_epoch(epoch, metadata::epoch(&state.topics.resolve(partition))).err()
+    check_epoch(epoch, names::epoch(&state.topics.resolve(partition))).err()
 }
 
 /// Compares the leader epoch that a client knows, -1 for none, with the current one (KIP-320).

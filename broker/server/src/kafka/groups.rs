@@ -8,7 +8,6 @@ mod consumer;
 mod find;
 mod members;
 
-use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -18,8 +17,9 @@ use super::request::{Handled, KafkaRequest, Ticket, unspeakable};
 use crate::connection::Connection;
 use crate::error_map;
 use crate::fault::Fault;
+use crate::groups::errors::{self};
 use crate::groups::{CoordinatorRef, at_coordinator, ensure_offsets_topic};
-use crate::kafka::connection::KafkaConnection;
+use crate::kafka::control_connection::ControlConnection;
 
 /// Returns whether a request is about groups. Such a request may wait for other members. So it never takes a permit
 /// that requests with an immediate response share.
@@ -47,7 +47,7 @@ pub(super) fn is_of_member(api: ApiKey) -> bool {
     matches!(api, ApiKey::Heartbeat | ApiKey::ConsumerGroupHeartbeat | ApiKey::OffsetCommit | ApiKey::LeaveGroup)
 }
 
-pub(super) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     match request.api {
         ApiKey::FindCoordinator => find::handle(connection, request, ticket).await,
         ApiKey::JoinGroup => members::join(connection, request, ticket).await,
@@ -112,7 +112,7 @@ impl Frame {
 /// `refused` makes the response. If the request may create its group, it may also create `__consumer_offsets`, because
 /// native clients do not look for a coordinator first.
 async fn at_group<F: Future<Output = Encoded> + 'static>(
-    connection: &Rc<KafkaConnection>,
+    connection: &ControlConnection,
     request: &KafkaRequest,
     ticket: Ticket,
     group_id: &str,
@@ -126,7 +126,7 @@ async fn at_group<F: Future<Output = Encoded> + 'static>(
         Ok(()) => {
             let sent = Arc::clone(&frame);
             let responded = at_coordinator(&connection.groups, group_id, move |coordinator| work(coordinator, sent));
-            responded.await.map_err(error_map::of_unavailable)
+            responded.await.map_err(errors::of_unavailable)
         }
         Err(error) => Err(error_map::without_coordinator(error)),
     };

@@ -1,16 +1,14 @@
 //! InitProducerId: an id for an idempotent producer. A producer that already has an id gets a new one, which has the
 //! effect of a higher epoch: its sequences begin again.
 
-use std::rc::Rc;
-
 use ouzel_protocol::kafka::{InitProducerIdRequest, InitProducerIdResponse, KafkaError};
 
 use super::request::{Handled, KafkaRequest, Ticket};
 use crate::error_map;
-use crate::kafka::connection::KafkaConnection;
+use crate::kafka::control_connection::ControlConnection;
 use crate::shard::metadata_changes::new_producer_id;
 
-pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: InitProducerIdRequest<'_> = request.message()?;
     let state = &connection.state;
     let taken = if asked.transactional_id.is_some() {

@@ -1,8 +1,6 @@
 //! OffsetForLeaderEpoch: the offset at which a leader epoch of a partition ends. With it, a client finds out whether
 //! records that it has read were truncated. The owner of each partition is asked.
 
-use std::rc::Rc;
-
 use ouzel_protocol::kafka::{
     KafkaError, LeaderEpochPartition, LeaderEpochPartitionResponse, LeaderEpochTopicResponse,
     OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
@@ -12,12 +10,12 @@ use ouzel_protocol::{ErrorCode, LeaderEpoch};
 use super::request::{Handled, KafkaRequest, Ticket};
 use super::{fetch, names};
 use crate::error_map;
-use crate::kafka::connection::KafkaConnection;
+use crate::kafka::control_connection::ControlConnection;
 use crate::partitions::epoch_ends;
 use crate::partitions::owners::of_owners;
 use crate::rows::EpochEnd;
 
-pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: OffsetForLeaderEpochRequest<'_> = request.message()?;
     let state = &connection.state;
     names::look_up(state, asked.topics.iter().map(|topic| topic.topic)).await;

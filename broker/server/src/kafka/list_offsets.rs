@@ -1,8 +1,6 @@
 //! ListOffsets: the earliest offset, the latest one, an offset by time, or that of the record with the highest
 //! timestamp. The owner of each partition is asked.
 
-use std::rc::Rc;
-
 use ouzel_protocol::kafka::{
     KafkaError, ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopicResponse,
@@ -12,7 +10,7 @@ use ouzel_protocol::{ErrorCode, OffsetSpec};
 use super::names;
 use super::request::{Handled, KafkaRequest, Ticket};
 use crate::error_map;
-use crate::kafka::connection::KafkaConnection;
+use crate::kafka::control_connection::ControlConnection;
 use crate::partitions::owners;
 use crate::rows::OffsetOutcome;
 
@@ -34,7 +32,7 @@ const EARLIEST_PENDING_UPLOAD_FROM: i16 = 11;
 /// First version whose response has the leader epoch (KIP-320).
 const EPOCH_FROM: i16 = 4;
 
-pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: ListOffsetsRequest<'_> = request.message()?;
     let state = &connection.state;
     names::look_up(state, asked.topics.iter().map(|topic| topic.name)).await;

@@ -2,7 +2,6 @@
 //! follower. Unknown topics and partitions are left out, as in Kafka.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 use std::sync::Arc;
 
 use ouzel_broker_core::Topic;
@@ -13,7 +12,7 @@ use ouzel_protocol::kafka::{
 
 use super::names;
 use super::request::{Handled, KafkaRequest, Ticket};
-use crate::kafka::connection::KafkaConnection;
+use crate::kafka::control_connection::ControlConnection;
 use crate::partitions::owners::statuses;
 use crate::rows::{PartitionRef, PartitionStatus};
 use crate::shard::metadata_changes::refresh;
@@ -21,7 +20,7 @@ use crate::shard::metadata_changes::refresh;
 /// First version that describes the volume.
 const WITH_VOLUME: i16 = 4;
 
-pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DescribeLogDirsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;

@@ -2,7 +2,6 @@
 //! configuration allow it.
 
 use std::collections::BTreeSet;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use ouzel_broker_core::{Partition, Topic};
@@ -16,7 +15,7 @@ use super::names;
 use super::request::{Handled, KafkaRequest, Ticket};
 use crate::connection::told_nodes::{ToldNode, told_and_departed_nodes};
 use crate::error_map;
-use crate::kafka::connection::KafkaConnection;
+use crate::kafka::control_connection::ControlConnection;
 use crate::shard::metadata_changes::{create_with_defaults, refresh};
 use crate::shard::state::ShardState;
 
@@ -29,7 +28,7 @@ enum Found {
     Refused { error: KafkaError, name: Option<String>, topic_id: TopicId },
 }
 
-pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: MetadataRequest<'_> = request.message()?;
     let state = &connection.state;
     let found = match &asked.topics {
@@ -177,14 +176,9 @@ pub(super) fn partition_row<'a>(
         error_code: if leader.is_some() { KafkaError::NONE } else { KafkaError::LEADER_NOT_AVAILABLE },
         partition_index: i32::try_from(index.0).unwrap_or(i32::MAX),
         leader_id: leader.unwrap_or(-1),
-        leader_epoch: epoch(&present),
+        leader_epoch: names::epoch(&present),
         replica_nodes: replicas.clone().map(node).collect(),
         isr_nodes: leaders.in_sync(&image, partition).map(node).collect(),
         offline_replicas: replicas.filter(|replica| !leaders.is_live(*replica)).map(node).collect(),
     }
-}
-
-/// Returns the leader epoch of a resolved partition in the type that Kafka's messages use.
-pub(super) fn epoch(partition: &Partition) -> i32 {
-    i32::try_from(partition.leader_epoch.0).unwrap_or(i32::MAX)
 }

@@ -3,11 +3,9 @@
 
 use std::sync::Arc;
 
-use ouzel_broker_core::Topic;
-use ouzel_protocol::kafka::KafkaError;
+use ouzel_broker_core::{Partition, Topic};
 use ouzel_protocol::{PartitionIndex, TopicId, check_topic_name};
 
-use super::refusal::Refusal;
 use crate::rows::PartitionRef;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
@@ -28,19 +26,6 @@ pub(crate) fn topic(state: &ShardState, name: &str) -> Option<Arc<Topic>> {
     state.topics.image().topic_named(name).cloned()
 }
 
-/// Returns the topic with this name. The refusal says whether the name is illegal or unknown.
-pub(super) fn known(state: &ShardState, name: &str) -> Result<Arc<Topic>, Refusal> {
-    if let Some(topic) = topic(state, name) {
-        return Ok(topic);
-    }
-    Err(match check_topic_name(name) {
-        Err(error) => {
-            Refusal::new(KafkaError::INVALID_TOPIC_EXCEPTION, format!("The topic name {name:?} is illegal: {error}"))
-        }
-        Ok(_) => Refusal::new(KafkaError::UNKNOWN_TOPIC_OR_PARTITION, format!("The topic '{name}' does not exist.")),
-    })
-}
-
 /// Returns the id of the topic with this name, or 0 if there is none. No topic has the id 0.
 pub(crate) fn topic_id(state: &ShardState, name: &str) -> TopicId {
     state.topics.image().topic_named(name).map_or(TopicId(0), |topic| topic.topic_id)
@@ -49,4 +34,9 @@ pub(crate) fn topic_id(state: &ShardState, name: &str) -> TopicId {
 /// Returns the partition with this index in a message. A negative index becomes one that no partition has.
 pub(super) fn partition_ref(topic_id: TopicId, number: i32) -> PartitionRef {
     PartitionRef { topic_id, partition: PartitionIndex(number.cast_unsigned()) }
+}
+
+/// Returns the leader epoch of a resolved partition in the type that Kafka's messages use.
+pub(super) fn epoch(partition: &Partition) -> i32 {
+    i32::try_from(partition.leader_epoch.0).unwrap_or(i32::MAX)
 }

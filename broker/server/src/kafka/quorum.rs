@@ -11,12 +11,12 @@ use ouzel_protocol::{NodeId, SetId};
 
 use super::metadata::node;
 use super::request::{Handled, KafkaRequest, Ticket};
-use crate::kafka::connection::KafkaConnection;
+use crate::kafka::control_connection::ControlConnection;
 use crate::shard::state::ShardState;
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
-pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DescribeQuorumRequest<'_> = request.message()?;
     let state = &connection.state;
     let members =

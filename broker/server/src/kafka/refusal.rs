@@ -2,10 +2,13 @@
 //! message; `error_map.rs` maps errors to codes. Lives on the connection's shard.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use ouzel_broker_core::{Command, MetadataError, MetadataImage};
+use ouzel_broker_core::{Command, MetadataError, MetadataImage, Topic};
+use ouzel_protocol::check_topic_name;
 use ouzel_protocol::kafka::KafkaError;
 
+use super::names;
 use crate::error_map;
 use crate::shard::metadata_changes::propose_all;
 use crate::shard::state::ShardState;
@@ -29,6 +32,19 @@ impl Refusal {
     fn of_metadata(error: &MetadataError) -> Self {
         Self::new(error_map::kafka(error_map::of_metadata(error)), error.to_string())
     }
+}
+
+/// Returns the topic with this name. The refusal says whether the name is illegal or unknown.
+pub(super) fn known_topic(state: &ShardState, name: &str) -> Result<Arc<Topic>, Refusal> {
+    if let Some(topic) = names::topic(state, name) {
+        return Ok(topic);
+    }
+    Err(match check_topic_name(name) {
+        Err(error) => {
+            Refusal::new(KafkaError::INVALID_TOPIC_EXCEPTION, format!("The topic name {name:?} is illegal: {error}"))
+        }
+        Ok(_) => Refusal::new(KafkaError::UNKNOWN_TOPIC_OR_PARTITION, format!("The topic '{name}' does not exist.")),
+    })
 }
 
 pub(super) fn error_code<T>(outcome: &Result<T, Refusal>) -> KafkaError {

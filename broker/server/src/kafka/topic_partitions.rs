@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use ouzel_broker_core::Topic;
@@ -16,14 +15,14 @@ use ouzel_protocol::kafka::{
 use super::metadata::{self, TOPIC_OPERATIONS};
 use super::request::{Handled, KafkaRequest, Ticket};
 use crate::connection::told_nodes::{ToldNode, told_nodes};
-use crate::kafka::connection::KafkaConnection;
+use crate::kafka::control_connection::ControlConnection;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 
 /// Most partitions of one page: Kafka's `max.request.partition.size.limit`.
 const PAGE_PARTITION_COUNT_MAX: usize = 2000;
 
-pub(crate) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DescribeTopicPartitionsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;

@@ -8,7 +8,6 @@ use ouzel_protocol::kafka::{ApiKey, HeaderError};
 
 use crate::connection::request::Request;
 use crate::fault::Fault;
-use crate::kafka;
 use crate::kafka::request::{Header, KafkaRequest, Ticket};
 use crate::native::connection::NativeConnection;
 
@@ -28,5 +27,5 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
         }
     };
     let request = KafkaRequest { header: parsed, frame: body, received };
-    kafka::handle(connection.kafka(), &request, Ticket::new(parsed, held)).await
+    connection.control.handle(Rc::clone(connection.kafka()), request, Ticket::new(parsed, held)).await
 }

@@ -10,9 +10,9 @@ use ouzel_runtime::{Listener, Shard};
 use ouzel_storage::NodeStateFile;
 use ouzel_storage::format::node_state::{Fingerprint, NodeState};
 
-use crate::cluster::join::{greet_as_empty, join};
+use crate::addresses::Addresses;
+use crate::cluster::join::{JoinError, greet_as_empty, join};
 use crate::error::{MetadataMismatch, StartError};
-use crate::listeners::Addresses;
 use crate::setup::ShardSetup;
 use crate::shard::metadata_plane::MetadataPlane;
 
@@ -114,4 +114,13 @@ pub(crate) async fn record(
         metadata_version: image.version(),
     };
     Ok(file.write(&state).await?)
+}
+
+impl From<JoinError> for StartError {
+    fn from(error: JoinError) -> Self {
+        match error {
+            JoinError::Refused(reason) => Self::Join(reason),
+            JoinError::Metadata(error) => Self::Metadata(error),
+        }
+    }
 }

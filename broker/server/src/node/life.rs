@@ -8,35 +8,33 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use ouzel_broker_core::MetadataImage;
+use ouzel_groups::GroupConfig;
 use ouzel_protocol::Incarnation;
 use ouzel_runtime::remote_oneshot::Sender;
 use ouzel_runtime::sync::Event;
 use ouzel_runtime::{BoundListener, Inbox, Listener, Mailbox, Shard, timeout_at};
 use ouzel_storage::{NodeStateFile, RecoveredShard, RecoveryProgress, StorageError, Store};
 
+use crate::addresses::{Addresses, ShardListener};
 use crate::admin::Mailboxes;
 use crate::admin::lane::Observed;
 use crate::cluster::{self, member::Member};
-use crate::connection::connections;
 use crate::connection::connections::Connections;
 use crate::data_dir;
 use crate::error::StartError;
 use crate::groups::{self, Groups};
+use crate::kafka::Handlers;
+use crate::kafka::control::ControlPlane;
 use crate::limits;
-use crate::listeners::{Addresses, ShardListener};
-use crate::node::accept;
 use crate::node::identity::{self, Identity};
 use crate::node::pulse;
 use crate::node::recovery::{self, NodeRecovered};
-use crate::partitions::compacting;
-use crate::partitions::owner;
-use crate::partitions::retention;
-use crate::partitions::scrubbing;
+use crate::serving::{self, accept};
 use crate::setup::ShardSetup;
 use crate::shard::calls;
 use crate::shard::calls::Call;
 use crate::shard::lanes::{self, Publish, ShardInboxes};
-use crate::shard::metadata_plane::MetadataPlane;
+use crate::shard::metadata_plane::{MetadataPlane, OpenError};
 use crate::shard::state::{ShardState, StartedNode};
 
 /// The steps of a shard, in the order in which the thread that starts and stops the broker requests them. Each gets one
@@ -90,6 +88,7 @@ pub(crate) struct ShardUp {
 pub(crate) fn begin(
     shard: Shard,
     setup: ShardSetup,
+    group_config: GroupConfig,
     watch: impl Fn(Weak<ShardState>) + 'static,
 ) -> (ShardUp, impl Future<Output = ()>) {
     let (address, lanes) = lanes::open(&shard, setup.shards);
@@ -103,6 +102,7 @@ pub(crate) fn begin(
         watch: Box::new(watch),
         shard,
         setup,
+        group_config,
         inboxes: Some(inboxes),
         _mailboxes: mailboxes,
         plane: None,
@@ -146,6 +146,7 @@ struct Life {
     watch: Box<dyn Fn(Weak<ShardState>)>,
     shard: Shard,
     setup: ShardSetup,
+    group_config: GroupConfig,
     inboxes: Option<Inboxes>,
     /// Keeps every lane open. Without an admin server, for example, the admin lane has no other sender.
     _mailboxes: Mailboxes,
@@ -224,7 +225,7 @@ impl Life {
     ) -> Result<NodeRecovered, StartError> {
         let mut plane = {
             let node_defaults = self.setup.topic_config.clone();
-            MetadataPlane::open(&self.shard, &self.setup.data_dir, node_defaults).await?
+            MetadataPlane::open(&self.shard, &data_dir::metadata_dir(&self.setup.data_dir), node_defaults).await?
         };
         let node_state = NodeStateFile::open(&self.shard, &self.setup.data_dir).await?;
         if node_state.state().is_none() {
@@ -272,37 +273,24 @@ impl Life {
         let Serving { node, groups: group_links, mut listeners } = serving;
         let state = ShardState::new(&self.shard, &self.setup, store, node);
         (self.watch)(Rc::downgrade(&state));
-        let groups = Groups::new(&state, group_links);
+        let groups = Groups::new(&state, self.group_config, group_links);
         let connections = Rc::new(Connections::new(&state, Arc::clone(&self.setup.connections)));
         state.store.begin();
-        let Inboxes { lanes: ShardInboxes { produce, requests, parked, publish, plane }, groups: calls, admin } =
-            inboxes;
-        self.spawn_vital(&state, "produce lane", owner::produce_lane(Rc::clone(&state), produce));
-        self.spawn_vital(&state, "request lane", calls::serve(Rc::clone(&state), requests));
-        self.spawn_vital(&state, "lane of long polls", calls::serve(Rc::clone(&state), parked));
+        let Inboxes { lanes: ShardInboxes { records, publish, plane }, groups: calls, admin } = inboxes;
+        let snapshot_offset = {
+            let groups = Rc::clone(&groups);
+            Box::new(move |partition| groups::snapshot_offset(&groups, partition))
+        };
+        for (name, task) in serving::vital_tasks(&state, records, &connections, snapshot_offset) {
+            self.spawn_vital(&state, name, task);
+        }
         self.spawn_vital(&state, "group lane", calls::serve(Rc::clone(&groups), calls));
         self.spawn_vital(&state, "clock of groups", groups::clock(Rc::clone(&groups)));
         let observed =
             Observed { state: Rc::clone(&state), groups: Rc::clone(&groups), connections: Rc::clone(&connections) };
         self.spawn_vital(&state, "admin lane", calls::serve(Rc::new(observed), admin));
         self.spawn_vital(&state, "publish lane", publish_lane(Rc::clone(&groups), publish));
-        self.spawn_vital(&state, "watch", connections::watchman(Rc::clone(&connections)));
-        self.spawn_vital(&state, "retention", retention::keeper(Rc::clone(&state)));
-        let snapshot_offset = {
-            let groups = Rc::clone(&groups);
-            move |partition| groups::snapshot_offset(&groups, partition)
-        };
-        self.spawn_vital(&state, "compaction", compacting::compactor(Rc::clone(&state), snapshot_offset));
-        self.spawn_vital(&state, "scrub", scrubbing::scrubber(Rc::clone(&state)));
-        for link in 0..state.links.len() {
-            let state = Rc::clone(&state);
-            self.tasks.push(self.shard.spawn(async move {
-                // Clients wait for the batches that this task sends.
-                state.shard.prefer(true);
-                let Some(link) = state.links.get(link) else { return };
-                link.send_dispatched(|| state.topics.version()).await;
-            }));
-        }
+        self.tasks.extend(serving::start_links(&state));
         let peer = ShardListener::take_peer(&mut listeners).map(|socket| self.shard.adopt_listener(socket));
         if let Some(peer) = peer.or(self.peer.take()) {
             let member = self.member.insert(Member::new(&state, &self.setup, &self.failed));
@@ -322,7 +310,8 @@ impl Life {
         let (groups, connections) = self.running.as_ref().expect("a shard serves before it accepts");
         let (topics, deadline) = (&groups.state.topics, groups.state.serving_since + limits::CLUSTER_WAIT);
         let _ = timeout_at(&self.shard, deadline, topics.until(|| topics.leaders().is_started)).await;
-        self.accepting = Some(accept::start(groups, connections, std::mem::take(&mut self.listeners)));
+        let control: Rc<dyn ControlPlane> = Rc::new(Handlers(Rc::clone(groups)));
+        self.accepting = Some(accept::start(&groups.state, &control, connections, std::mem::take(&mut self.listeners)));
     }
 
     async fn drain(&mut self) {
@@ -366,6 +355,15 @@ impl Life {
             "log closed"
         );
         closed
+    }
+}
+
+impl From<OpenError> for StartError {
+    fn from(error: OpenError) -> Self {
+        match error {
+            OpenError::Log(error) => Self::MetadataLog(error),
+            OpenError::Records(error) => Self::Metadata(error),
+        }
     }
 }
 

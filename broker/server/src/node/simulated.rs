@@ -44,10 +44,11 @@ impl SimulatedNode {
         let listeners::Bound { addresses, shards: listeners, .. } = bound.expect("simulated ports are free");
         let (node, connections, mut shards) = (Rc::<Self>::default(), Arc::default(), Vec::new());
         for index in 0..config.shards {
-            let setup = ShardSetup { store: store.clone(), ..ShardSetup::new(config, ShardIndex(index), &connections) };
+            let setup = ShardSetup { store: store.clone(), ..config.shard_setup(ShardIndex(index), &connections) };
             let (node, watcher) = (Rc::clone(&node), Rc::clone(&node));
             world.start(machine, index, |shard| {
-                let (up, life) = life::begin(shard, setup, move |state| watcher.shards.borrow_mut().push(state));
+                let (up, life) =
+                    life::begin(shard, setup, config.groups, move |state| watcher.shards.borrow_mut().push(state));
                 shards.push(up);
                 async move {
                     life.await;

@@ -7,8 +7,8 @@ use ouzel_protocol::Incarnation;
 use ouzel_runtime::remote_oneshot::{self, Receiver, Sender};
 use ouzel_storage::RecoveryProgress;
 
+use crate::addresses::{Addresses, ShardListener};
 use crate::error::{StartError, StopError};
-use crate::listeners::{Addresses, ShardListener};
 use crate::node::life::{Control, Serving, ShardUp};
 use crate::node::recovery::{NodeRecovered, RecoverySummary};
 use crate::shard::state::StartedNode;

@@ -66,11 +66,17 @@ pub(crate) struct ShardAddress {
 /// The inboxes of one shard, which it keeps for itself.
 #[derive(Debug)]
 pub(crate) struct ShardInboxes {
+    pub(crate) records: RecordInboxes,
+    pub(crate) publish: Inbox<Publish>,
+    pub(crate) plane: Inbox<PlaneMessage>,
+}
+
+/// The receivers of the lanes that carry records and requests about partitions.
+#[derive(Debug)]
+pub(crate) struct RecordInboxes {
     pub(crate) produce: Inbox<ProduceMessage>,
     pub(crate) requests: Inbox<Call<ShardState>>,
     pub(crate) parked: Inbox<Call<ShardState>>,
-    pub(crate) publish: Inbox<Publish>,
-    pub(crate) plane: Inbox<PlaneMessage>,
 }
 
 /// Creates the lanes to `shard`, for a node with this many shards.
@@ -85,9 +91,7 @@ pub(crate) fn open(shard: &Shard, shards: u16) -> (ShardAddress, ShardInboxes) {
     (
         ShardAddress { produce, requests, parked, publish, plane },
         ShardInboxes {
-            produce: produce_inbox,
-            requests: requests_inbox,
-            parked: parked_inbox,
+            records: RecordInboxes { produce: produce_inbox, requests: requests_inbox, parked: parked_inbox },
             publish: publish_inbox,
             plane: plane_inbox,
         },

@@ -17,7 +17,7 @@ use std::cell::Cell;
 
 use ouzel_runtime::sync::{Notify, Permit, Semaphore};
 
-use crate::config::{BodyBudget, ConnectionBudget};
+use crate::budget::{BodyBudget, ConnectionBudget};
 use crate::limits::{BODY_GROWTH, SMALL_RECORDS_BYTES};
 
 /// The kinds of memory that requests wait for.
@@ -209,15 +209,13 @@ fn grant_bytes(parts: &[BodyBudget; 4], arrived: usize, announced: usize) -> usi
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::BrokerConfig;
 
     const KIB: usize = 1024;
     const MIB: usize = 1024 * 1024;
 
     /// Returns the memory of a shard with 256 MiB, as with the defaults on two cores.
     fn memory() -> ConnectionMemory {
-        let config = BrokerConfig { shards: 2, memory_bytes_max: 512 << 20, ..BrokerConfig::new("d") };
-        ConnectionMemory::new(config.connection_budget())
+        ConnectionMemory::new(ConnectionBudget::new(256 * MIB))
     }
 
     #[test]
@@ -240,9 +238,8 @@ mod tests {
 
     #[test]
     fn every_body_can_grow_to_its_full_size() {
-        for mib in [16, 64, 256, 4096_u64] {
-            let config = BrokerConfig { shards: 1, memory_bytes_max: mib << 20, ..BrokerConfig::new("d") };
-            let budget = config.connection_budget();
+        for mib in [16, 64, 256, 4096] {
+            let budget = ConnectionBudget::new(mib * MIB);
             for announced in [1, 2 * KIB + 1, 65 * KIB, MIB, budget.frame_bytes_max] {
                 let (mut arrived, mut steps) = (1, 0);
                 while arrived < announced {

@@ -24,8 +24,6 @@ use ouzel_runtime::{Inbox, Shard};
 use ouzel_storage::StorageError;
 use ouzel_storage::metadata_log::{LoadedLog, METADATA_PAYLOAD_BYTES_MAX, MetadataLog};
 
-use crate::data_dir::metadata_dir;
-use crate::error::StartError;
 use crate::limits;
 use crate::shard::lanes::ShardLink;
 use crate::shard::metadata_messages::{Changed, PlaneMessage, ProposeError, Shortfall};
@@ -69,6 +67,17 @@ impl Draft {
     }
 }
 
+/// Reason why the metadata cannot be loaded.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum OpenError {
+    /// The log cannot be read.
+    #[error(transparent)]
+    Log(#[from] StorageError),
+    /// The log holds records that contradict each other.
+    #[error(transparent)]
+    Records(#[from] MetadataError),
+}
+
 /// The metadata log and the image that follows from it.
 pub(crate) struct MetadataPlane {
     log: MetadataLog,
@@ -77,10 +86,10 @@ pub(crate) struct MetadataPlane {
 }
 
 impl MetadataPlane {
-    /// Opens the log and replays it.
-    pub(crate) async fn open(shard: &Shard, data_dir: &Path, node_defaults: TopicConfig) -> Result<Self, StartError> {
-        let opened = MetadataLog::open(&shard.fs(), &metadata_dir(data_dir)).await;
-        let (log, loaded) = opened.map_err(StartError::MetadataLog)?;
+    /// Opens the log in `directory` and replays it.
+    pub(crate) async fn open(shard: &Shard, directory: &Path, node_defaults: TopicConfig) -> Result<Self, OpenError> {
+        let opened = MetadataLog::open(&shard.fs(), directory).await;
+        let (log, loaded) = opened?;
         for cut in loaded.cut.iter().chain(&loaded.discarded) {
             tracing::warn!(path = %cut.path.display(), position = cut.position, index = cut.index, detail = %cut.detail,
                 "torn tail of the metadata log discarded: this change was never acknowledged");
@@ -241,7 +250,7 @@ fn shortfall_of(record: &Record, shortfalls: &[Shortfall]) -> String {
     details.join("; ")
 }
 
-fn replay(loaded: &LoadedLog) -> Result<MetadataImage, StartError> {
+fn replay(loaded: &LoadedLog) -> Result<MetadataImage, MetadataError> {
     let mut image = match &loaded.snapshot {
         Some(snapshot) => MetadataImage::decode_snapshot(snapshot)?,
         None => MetadataImage::new(),

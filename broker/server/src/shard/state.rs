@@ -10,19 +10,18 @@ use std::time::Duration;
 
 use futures_util::future::select;
 use ouzel_broker_core::{MetadataImage, Partition};
-use ouzel_groups::GroupConfig;
 use ouzel_protocol::{ClusterId, ErrorCode, Incarnation, MetadataVersion, NodeId, SetId, ShardIndex};
 use ouzel_runtime::sync::{Event, Notify, Semaphore};
 use ouzel_runtime::{Instant, Shard};
 use ouzel_storage::Store;
 
-use crate::config::{ClientLimits, ConnectionBudget, TopicDefaults};
+use crate::addresses::Addresses;
+use crate::budget::ConnectionBudget;
 use crate::limits;
-use crate::listeners::Addresses;
 use crate::log_limit::ConnectionLines;
 use crate::replication::local::LocalReplica;
 use crate::rows::PartitionRef;
-use crate::setup::ShardSetup;
+use crate::setup::{ClientLimits, ShardSetup, TopicDefaults};
 use crate::shard::calls::Callee;
 use crate::shard::inspecting::Inspecting;
 use crate::shard::lanes::{ShardAddress, ShardLink};
@@ -54,7 +53,6 @@ pub(crate) struct ShardState {
     /// Limits the fetches of this shard's connections that hold memory while they read from disk, here or on other
     /// shards.
     pub(crate) disk_readers: Semaphore,
-    pub(crate) group_config: GroupConfig,
     pub(crate) inspecting: Inspecting,
     /// Limits the requests for descriptions that are handled at once.
     pub(crate) describing: Semaphore,
@@ -92,7 +90,6 @@ impl ShardState {
             memory: ConnectionMemory::new(budget),
             spare_bodies: SpareBodies::default(),
             disk_readers: Semaphore::new(limits::DISK_READER_COUNT_MAX),
-            group_config: setup.groups,
             inspecting: Inspecting::new(shard),
             describing: Semaphore::new(limits::DESCRIBING_COUNT_MAX),
             changing: Semaphore::new(limits::CHANGING_COUNT_MAX),

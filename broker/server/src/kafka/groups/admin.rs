@@ -1,8 +1,6 @@
 //! DescribeGroups, ListGroups and DeleteGroups: groups as operators see them. Each group is handled by its own
 //! coordinator, a list by every shard.
 
-use std::rc::Rc;
-
 use ouzel_groups::{GroupCoordinator, GroupDescription, InstanceId, Response};
 use ouzel_protocol::kafka::{
     AUTHORIZED_OPERATIONS_NONE, DeleteGroupsRequest, DeleteGroupsResponse, DeletedGroup, DescribeGroupsRequest,
@@ -10,11 +8,10 @@ use ouzel_protocol::kafka::{
     ListedGroup,
 };
 
-use crate::error_map;
+use crate::groups::errors::{self, Unavailable};
 use crate::groups::{at_coordinator, list as list_groups, offsets_topic};
-use crate::kafka::connection::KafkaConnection;
+use crate::kafka::control_connection::ControlConnection;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket};
-use crate::rows::Unavailable;
 
 /// First version in which a missing group is an error (KIP-1043). Earlier versions describe the group as dead.
 const NOT_FOUND_FROM: i16 = 6;
@@ -22,7 +19,7 @@ const NOT_FOUND_FROM: i16 = 6;
 /// (8).
 pub(super) const GROUP_OPERATIONS: i32 = 0b1_0100_1000;
 
-pub(super) async fn describe(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn describe(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DescribeGroupsRequest<'_> = request.message()?;
     let found = describe_each(connection, asked.groups.iter(), GroupCoordinator::describe_classic).await;
     let operations = if asked.include_authorized_operations { GROUP_OPERATIONS } else { AUTHORIZED_OPERATIONS_NONE };
@@ -38,7 +35,7 @@ pub(super) async fn describe(connection: &Rc<KafkaConnection>, request: &KafkaRe
                 ..blank
             },
             Ok(None) => DescribedGroup { group_state: "Dead", ..blank },
-            Err(error) => DescribedGroup { error_code: error_map::of_unavailable(*error), ..blank },
+            Err(error) => DescribedGroup { error_code: errors::of_unavailable(*error), ..blank },
         }
     });
     let response = DescribeGroupsResponse { groups: groups.collect(), ..DescribeGroupsResponse::default() };
@@ -47,7 +44,7 @@ pub(super) async fn describe(connection: &Rc<KafkaConnection>, request: &KafkaRe
 
 /// Describes each group at its coordinator. Returns `None` for a group that does not exist.
 pub(super) async fn describe_each<'a, R: Send + 'static>(
-    connection: &KafkaConnection,
+    connection: &ControlConnection,
     group_ids: impl Iterator<Item = &'a str>,
     describe: fn(&GroupCoordinator, &str) -> Option<R>,
 ) -> Vec<Result<Option<R>, Unavailable>> {
@@ -85,12 +82,12 @@ fn described<'a>(group: &'a GroupDescription, blank: DescribedGroup<'a>) -> Desc
     }
 }
 
-pub(super) async fn list(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn list(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: ListGroupsRequest<'_> = request.message()?;
     let owned = |filter: Vec<&str>| filter.into_iter().map(str::to_owned).collect::<Vec<_>>();
     let (states, kinds) = (owned(asked.states_filter.iter().collect()), owned(asked.types_filter.iter().collect()));
     let (listed, failed) = list_groups(&connection.groups, &states, &kinds).await;
-    let error_code = failed.map_or(KafkaError::NONE, error_map::of_unavailable);
+    let error_code = failed.map_or(KafkaError::NONE, errors::of_unavailable);
     let groups = listed.iter().map(|group| ListedGroup {
         group_id: group.group_id.as_str(),
         protocol_type: &group.protocol_type,
@@ -103,7 +100,7 @@ pub(super) async fn list(connection: &Rc<KafkaConnection>, request: &KafkaReques
     )
 }
 
-pub(super) async fn delete(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn delete(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DeleteGroupsRequest<'_> = request.message()?;
     let mut results = Vec::with_capacity(asked.groups_names.len());
     for group_id in &asked.groups_names {
@@ -113,10 +110,10 @@ pub(super) async fn delete(connection: &Rc<KafkaConnection>, request: &KafkaRequ
         });
         let error_code = match responded.await.flatten() {
             Ok(Response::DeleteGroup(Ok(()))) => KafkaError::NONE,
-            Ok(Response::DeleteGroup(Err(error))) => error_map::of_group(&error),
+            Ok(Response::DeleteGroup(Err(error))) => errors::of_group(&error),
             Ok(other) => unreachable!("a deletion got the response {other:?}"),
             Err(Unavailable::NotHere) if offsets_topic(&connection.state).is_none() => KafkaError::GROUP_ID_NOT_FOUND,
-            Err(error) => error_map::of_unavailable(error),
+            Err(error) => errors::of_unavailable(error),
         };
         results.push(DeletedGroup { group_id, error_code });
     }

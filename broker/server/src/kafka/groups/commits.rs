@@ -1,7 +1,6 @@
 //! OffsetCommit, OffsetFetch and OffsetDelete: the committed offsets of groups. Owns the step between the messages and
 //! a group's offsets; the metadata decides whether a topic exists.
 
-use std::rc::Rc;
 use std::sync::Arc;
 
 use ouzel_broker_core::{MetadataImage, Topic};
@@ -18,11 +17,10 @@ use ouzel_protocol::kafka::{
 use ouzel_protocol::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 
 use super::{Encoded, Frame, at_group};
-use crate::error_map;
+use crate::groups::errors::{self, Unavailable};
 use crate::groups::{CoordinatorRef, at_coordinator, offsets_topic};
-use crate::kafka::connection::KafkaConnection;
+use crate::kafka::control_connection::ControlConnection;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket};
-use crate::rows::Unavailable;
 use crate::wire_protocol::TopicsBy;
 
 /// First version of OffsetFetch that can ask for several groups.
@@ -49,7 +47,7 @@ fn unknown_topic(topics_by: TopicsBy) -> KafkaError {
     }
 }
 
-pub(super) async fn commit(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn commit(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: OffsetCommitRequest<'_> = request.message()?;
     let refused = |frame: &Frame, error| commit_response(frame, |_, _| Some(error), &[]);
     at_group(connection, request, ticket, asked.group_id, true, commit_here, refused).await
@@ -94,9 +92,9 @@ async fn commit_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded 
         Ok(Response::OffsetCommit(Err(GroupError::UnknownGroup))) if frame.version >= EPOCHS_FROM => {
             KafkaError::GROUP_ID_NOT_FOUND
         }
-        Ok(Response::OffsetCommit(Err(error))) => error_map::of_commit(&error),
+        Ok(Response::OffsetCommit(Err(error))) => errors::of_commit(&error),
         Ok(other) => unreachable!("a commit got the response {other:?}"),
-        Err(error) => error_map::of_unavailable(error),
+        Err(error) => errors::of_unavailable(error),
     };
     commit_response(&frame, |_, _| Some(error), &[])
 }
@@ -141,7 +139,7 @@ fn commit_response(
 }
 
 fn code(error: Option<&GroupError>) -> KafkaError {
-    error.map_or(KafkaError::NONE, error_map::of_commit)
+    error.map_or(KafkaError::NONE, errors::of_commit)
 }
 
 /// The rows of one topic in a response to OffsetFetch.
@@ -169,7 +167,7 @@ struct WantedTopic {
 /// The member that fetches offsets, and its epoch. Only members of groups whose broker assigns partitions send them.
 type Asker = (Option<String>, Generation);
 
-pub(super) async fn fetch(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn fetch(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: OffsetFetchRequest<'_> = request.message()?;
     let topics_by = TopicsBy::of(request.version, IDS_FROM);
     if request.version < SEVERAL_FROM {
@@ -210,7 +208,7 @@ fn wanted(topics: Option<&Array<'_, OffsetFetchTopic<'_>>>) -> Wanted {
 }
 
 async fn fetch_group(
-    connection: &Rc<KafkaConnection>,
+    connection: &ControlConnection,
     group_id: &str,
     (member_id, epoch): Asker,
     topics_by: TopicsBy,
@@ -230,7 +228,7 @@ async fn fetch_group(
         coordinator.read(response).await
     });
     let responded: Result<Result<_, GroupError>, Unavailable> = responded.await.flatten();
-    responded.map_err(error_map::of_unavailable)?.map_err(|error| error_map::of_group(&error))
+    responded.map_err(errors::of_unavailable)?.map_err(|error| errors::of_group(&error))
 }
 
 fn fetched(
@@ -317,7 +315,7 @@ fn fetch_row(index: i32, commit: Option<&CommittedOffset>, error_code: KafkaErro
     }
 }
 
-pub(super) async fn delete(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn delete(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: OffsetDeleteRequest<'_> = request.message()?;
     if offsets_topic(&connection.state).is_none() {
         let error_code = KafkaError::GROUP_ID_NOT_FOUND;
@@ -341,9 +339,9 @@ async fn delete_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded 
     let response = coordinator.ask(|groups, _, waiter| groups.delete_offsets(waiter, asked.group_id, &topics)).await;
     let outcomes = match response {
         Ok(Response::OffsetDelete(Ok(outcomes))) => outcomes,
-        Ok(Response::OffsetDelete(Err(error))) => return delete_refused(&frame, error_map::of_group(&error)),
+        Ok(Response::OffsetDelete(Err(error))) => return delete_refused(&frame, errors::of_group(&error)),
         Ok(other) => unreachable!("a deletion got the response {other:?}"),
-        Err(error) => return delete_refused(&frame, error_map::of_unavailable(error)),
+        Err(error) => return delete_refused(&frame, errors::of_unavailable(error)),
     };
     let image = coordinator.state().topics.image();
     let topics = asked.topics.iter().zip(&outcomes).map(|(topic, outcomes)| {
@@ -356,7 +354,7 @@ async fn delete_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded 
                     partition_index: row.partition_index,
                     error_code: match &outcome.outcome {
                         Ok(()) if !is_known => KafkaError::UNKNOWN_TOPIC_OR_PARTITION,
-                        outcome => outcome.as_ref().err().map_or(KafkaError::NONE, error_map::of_group),
+                        outcome => outcome.as_ref().err().map_or(KafkaError::NONE, errors::of_group),
                     },
                 })
                 .collect(),

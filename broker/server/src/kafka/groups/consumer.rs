@@ -1,7 +1,6 @@
 //! ConsumerGroupHeartbeat and ConsumerGroupDescribe: groups whose broker assigns partitions (KIP-848). Owns the step
 //! between the messages and the events of such a group.
 
-use std::rc::Rc;
 use std::sync::Arc;
 
 use ouzel_broker_core::MetadataImage;
@@ -18,9 +17,9 @@ use ouzel_protocol::kafka::{
 
 use super::admin::{GROUP_OPERATIONS, describe_each};
 use super::{Encoded, Frame, at_group};
-use crate::error_map;
+use crate::groups::errors::{self};
 use crate::groups::{CoordinatorRef, heartbeat_interval_ms, numbers};
-use crate::kafka::connection::KafkaConnection;
+use crate::kafka::control_connection::ControlConnection;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 
 /// First version in which members generate their own ids (KIP-1082).
@@ -28,7 +27,7 @@ const MAKES_ITS_ID_FROM: i16 = 1;
 /// Type of a member that uses this protocol. Members with the classic protocol have type 0.
 const MEMBER_OF_CONSUMER: i8 = 1;
 
-pub(super) async fn heartbeat(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn heartbeat(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: ConsumerGroupHeartbeatRequest<'_> = request.message()?;
     let refused = |frame: &Frame, error| refused(frame, error, None);
     let joins = asked.member_epoch == MemberEpoch::JOIN.0;
@@ -52,11 +51,9 @@ async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encod
         Ok(Response::ConsumerHeartbeat(Ok(outcome))) => {
             heard(&frame, &outcome, heartbeat_interval_ms(&coordinator.groups, &outcome))
         }
-        Ok(Response::ConsumerHeartbeat(Err(error))) => {
-            refused(&frame, error_map::of_consumer_group(&error), Some(&error))
-        }
+        Ok(Response::ConsumerHeartbeat(Err(error))) => refused(&frame, errors::of_consumer_group(&error), Some(&error)),
         Ok(other) => unreachable!("a heartbeat got the response {other:?}"),
-        Err(error) => refused(&frame, error_map::of_unavailable(error), None),
+        Err(error) => refused(&frame, errors::of_unavailable(error), None),
     }
 }
 
@@ -86,7 +83,7 @@ fn refused(frame: &Frame, error_code: KafkaError, error: Option<&GroupError>) ->
     })
 }
 
-pub(super) async fn describe(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn describe(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: ConsumerGroupDescribeRequest<'_> = request.message()?;
     let state = &connection.state;
     let found = describe_each(connection, asked.group_ids.iter(), GroupCoordinator::describe_consumer).await;
@@ -104,7 +101,7 @@ pub(super) async fn describe(connection: &Rc<KafkaConnection>, request: &KafkaRe
             Ok(None) => {
                 ConsumerGroup { error_code: KafkaError::GROUP_ID_NOT_FOUND, error_message: Some(message), ..blank }
             }
-            Err(error) => ConsumerGroup { error_code: error_map::of_unavailable(*error), ..blank },
+            Err(error) => ConsumerGroup { error_code: errors::of_unavailable(*error), ..blank },
         }
     });
     let response =

@@ -1,8 +1,6 @@
 //! FindCoordinator: returns the leader of the group's partition of `__consumer_offsets`. Creates that topic on first
 //! use, as Kafka does.
 
-use std::rc::Rc;
-
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_protocol::kafka::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse, KafkaError, coordinator_type,
@@ -11,7 +9,7 @@ use ouzel_protocol::kafka::{
 use crate::connection::told_nodes::{ToldNode, told_nodes};
 use crate::error_map;
 use crate::groups::{ensure_offsets_topic, offsets_topic, partition_of};
-use crate::kafka::connection::KafkaConnection;
+use crate::kafka::control_connection::ControlConnection;
 use crate::kafka::metadata;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 use crate::shard::state::ShardState;
@@ -25,7 +23,7 @@ struct Found {
     message: Option<String>,
 }
 
-pub(super) async fn handle(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: FindCoordinatorRequest<'_> = request.message()?;
     let state = &connection.state;
     let found = find(state, asked.key_type).await;

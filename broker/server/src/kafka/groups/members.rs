@@ -1,7 +1,6 @@
 //! JoinGroup, SyncGroup, Heartbeat and LeaveGroup: the members of classic groups. Owns the step between the messages
 //! and the events of a group.
 
-use std::rc::Rc;
 use std::sync::Arc;
 
 use ouzel_groups::{
@@ -14,9 +13,9 @@ use ouzel_protocol::kafka::{
 };
 
 use super::{Encoded, Frame, at_group};
-use crate::error_map;
 use crate::groups::CoordinatorRef;
-use crate::kafka::connection::KafkaConnection;
+use crate::groups::errors::{self};
+use crate::kafka::control_connection::ControlConnection;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 
 /// First version in which a member gets its id before it joins (KIP-394).
@@ -28,7 +27,7 @@ const NULL_PROTOCOL_FROM: i16 = 7;
 /// First version in which several members can leave in one request.
 const SEVERAL_LEAVE_FROM: i16 = 3;
 
-pub(super) async fn join(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn join(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: JoinGroupRequest<'_> = request.message()?;
     at_group(connection, request, ticket, asked.group_id, false, join_here, |frame, error| {
         let asked: JoinGroupRequest<'_> = frame.message()?;
@@ -60,10 +59,10 @@ async fn join_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded {
         Ok(Response::Join(Ok(outcome))) => joined(&frame, &outcome),
         Ok(Response::Join(Err(JoinRefusal { member_id, error }))) => {
             let member_id = member_id.as_ref().map_or("", MemberId::as_str);
-            join_refused(&frame, error_map::of_group(&error), member_id)
+            join_refused(&frame, errors::of_group(&error), member_id)
         }
         Ok(other) => unreachable!("a join got the response {other:?}"),
-        Err(error) => join_refused(&frame, error_map::of_unavailable(error), asked.member_id),
+        Err(error) => join_refused(&frame, errors::of_unavailable(error), asked.member_id),
     }
 }
 
@@ -96,7 +95,7 @@ fn join_refused(frame: &Frame, error_code: KafkaError, member_id: &str) -> Encod
     })
 }
 
-pub(super) async fn sync(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn sync(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: SyncGroupRequest<'_> = request.message()?;
     at_group(connection, request, ticket, asked.group_id, false, sync_here, sync_refused).await
 }
@@ -123,9 +122,9 @@ async fn sync_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded {
                 ..SyncGroupResponse::default()
             })
         }
-        Ok(Response::Sync(Err(error))) => sync_refused(&frame, error_map::of_group(&error)),
+        Ok(Response::Sync(Err(error))) => sync_refused(&frame, errors::of_group(&error)),
         Ok(other) => unreachable!("a sync got the response {other:?}"),
-        Err(error) => sync_refused(&frame, error_map::of_unavailable(error)),
+        Err(error) => sync_refused(&frame, errors::of_unavailable(error)),
     }
 }
 
@@ -133,7 +132,7 @@ fn sync_refused(frame: &Frame, error_code: KafkaError) -> Encoded {
     frame.response(&SyncGroupResponse { error_code, ..SyncGroupResponse::default() })
 }
 
-pub(super) async fn heartbeat(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn heartbeat(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: HeartbeatRequest<'_> = request.message()?;
     at_group(connection, request, ticket, asked.group_id, false, heartbeat_here, heartbeat_response).await
 }
@@ -147,8 +146,8 @@ async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encod
     };
     let error = match coordinator.direct(|groups, now| groups.heartbeat(now, asked.group_id, caller)) {
         Ok(Ok(())) => KafkaError::NONE,
-        Ok(Err(error)) => error_map::of_group(&error),
-        Err(error) => error_map::of_unavailable(error),
+        Ok(Err(error)) => errors::of_group(&error),
+        Err(error) => errors::of_unavailable(error),
     };
     heartbeat_response(&frame, error)
 }
@@ -157,7 +156,7 @@ fn heartbeat_response(frame: &Frame, error_code: KafkaError) -> Encoded {
     frame.response(&HeartbeatResponse { error_code, ..HeartbeatResponse::default() })
 }
 
-pub(super) async fn leave(connection: &Rc<KafkaConnection>, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn leave(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: LeaveGroupRequest<'_> = request.message()?;
     at_group(connection, request, ticket, asked.group_id, false, leave_here, leave_refused).await
 }
@@ -173,11 +172,11 @@ async fn leave_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded {
     };
     let left = match coordinator.ask(|groups, now, waiter| groups.leave(now, waiter, asked.group_id, &leaving)).await {
         Ok(Response::Leave(Ok(left))) => left,
-        Ok(Response::Leave(Err(error))) => return leave_refused(&frame, error_map::of_group(&error)),
+        Ok(Response::Leave(Err(error))) => return leave_refused(&frame, errors::of_group(&error)),
         Ok(other) => unreachable!("a leave got the response {other:?}"),
-        Err(error) => return leave_refused(&frame, error_map::of_unavailable(error)),
+        Err(error) => return leave_refused(&frame, errors::of_unavailable(error)),
     };
-    let code = |outcome: &Result<(), GroupError>| outcome.as_ref().err().map_or(KafkaError::NONE, error_map::of_group);
+    let code = |outcome: &Result<(), GroupError>| outcome.as_ref().err().map_or(KafkaError::NONE, errors::of_group);
     if is_single {
         // The response has no rows, only the error of the one member.
         return leave_refused(&frame, left.first().map_or(KafkaError::NONE, |row| code(&row.outcome)));

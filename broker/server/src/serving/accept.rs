@@ -6,17 +6,18 @@ use std::time::Duration;
 
 use ouzel_runtime::{Listener, TaskHandle};
 
+use crate::addresses::ShardListener;
 use crate::connection::Connection;
 use crate::connection::connections::{ConnectionOpen, Connections};
 use crate::connection::frame_reader::FrameReader;
-use crate::groups::Groups;
-use crate::kafka;
 use crate::kafka::connection::KafkaConnection;
+use crate::kafka::control::ControlPlane;
+use crate::kafka::reading;
 use crate::limits::ACCEPT_RETRY_MS;
-use crate::listeners::ShardListener;
 use crate::native;
 use crate::native::connection::NativeConnection;
 use crate::partitions::Scratch;
+use crate::shard::state::ShardState;
 use crate::wire_protocol::WireProtocol;
 
 /// The accept loops of a shard.
@@ -26,14 +27,20 @@ pub(crate) struct Accepting {
 }
 
 /// Starts one accept loop for each listener.
-pub(crate) fn start(groups: &Rc<Groups>, connections: &Rc<Connections>, listeners: Vec<ShardListener>) -> Accepting {
+pub(crate) fn start(
+    state: &Rc<ShardState>,
+    control: &Rc<dyn ControlPlane>,
+    connections: &Rc<Connections>,
+    listeners: Vec<ShardListener>,
+) -> Accepting {
     let mut accepting = Accepting { listeners: Vec::new(), tasks: Vec::new() };
-    let (state, scratch) = (&groups.state, Rc::default());
+    let scratch = Rc::default();
     for ShardListener { socket, listener: came_by, protocol } in listeners {
         let protocol = protocol.expect("the listener of peers was taken out");
         let listener = Rc::new(state.shard.adopt_listener(socket));
         accepting.tasks.push(state.shard.spawn(accept(
-            Rc::clone(groups),
+            Rc::clone(state),
+            Rc::clone(control),
             Rc::clone(connections),
             Rc::clone(&scratch),
             Rc::clone(&listener),
@@ -54,21 +61,21 @@ impl Accepting {
 }
 
 async fn accept(
-    groups: Rc<Groups>,
+    state: Rc<ShardState>,
+    control: Rc<dyn ControlPlane>,
     connections: Rc<Connections>,
     scratch: Rc<Scratch>,
     listener: Rc<Listener>,
     came_by: usize,
     protocol: WireProtocol,
 ) {
-    let state = &groups.state;
     while !state.stopping.is_set() {
         match listener.accept().await {
             Ok((socket, peer)) => match connections.open(peer.ip(), protocol) {
                 Some(open) => {
-                    let connection = Connection::new(state, &socket, peer, came_by, protocol);
+                    let connection = Connection::new(&state, &socket, peer, came_by, protocol);
                     let frames = FrameReader::new(socket);
-                    drop(state.shard.spawn(serve(open, connection, Rc::clone(&groups), Rc::clone(&scratch), frames)));
+                    drop(state.shard.spawn(serve(open, connection, Rc::clone(&control), Rc::clone(&scratch), frames)));
                 }
                 None => socket.shutdown(),
             },
@@ -86,7 +93,7 @@ async fn accept(
 async fn serve(
     mut open: ConnectionOpen,
     mut connection: Rc<Connection>,
-    groups: Rc<Groups>,
+    control: Rc<dyn ControlPlane>,
     scratch: Rc<Scratch>,
     mut frames: FrameReader,
 ) {
@@ -104,12 +111,12 @@ async fn serve(
     let sender = connection.start_sending();
     let read = match connection.protocol {
         WireProtocol::Native => {
-            let native = NativeConnection::new(&connection, &groups, &scratch);
+            let native = NativeConnection::new(&connection, &control, &scratch);
             native::read_requests(&native, &mut frames).await
         }
         WireProtocol::Kafka => {
-            let kafka = KafkaConnection::new(&connection, &groups, &scratch);
-            kafka::read_requests(&kafka, &mut frames).await
+            let kafka = KafkaConnection::new(&connection, &scratch);
+            reading::read_requests(&kafka, &*control, &mut frames).await
         }
     };
     // Its buffer may be wanted by others before the last response is sent.

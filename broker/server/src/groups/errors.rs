@@ -1,0 +1,139 @@
+//! The reasons why a request about a group fails, and Kafka's error codes for them. Runs on any shard.
+
+use ouzel_groups::GroupError;
+use ouzel_protocol::kafka::KafkaError;
+
+/// Reason why a group's coordinator is not available. All of these states pass.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Unavailable {
+    /// The coordinator is not on this shard, or there is none yet. The client has to look for it again.
+    NotHere,
+    /// The coordinator reads its log.
+    Loading,
+    /// The log of the coordinator cannot be read or written now.
+    Failed,
+}
+
+impl Unavailable {
+    /// Returns the reason as a sentence for people.
+    pub(crate) fn sentence(self) -> &'static str {
+        match self {
+            Self::NotHere => "its coordinator has moved or is moving to another shard",
+            Self::Loading => "its coordinator is reading its log",
+            Self::Failed => "its coordinator cannot read or write its log",
+        }
+    }
+}
+
+pub(crate) fn of_unavailable(error: Unavailable) -> KafkaError {
+    match error {
+        Unavailable::NotHere => KafkaError::NOT_COORDINATOR,
+        Unavailable::Loading => KafkaError::COORDINATOR_LOAD_IN_PROGRESS,
+        Unavailable::Failed => KafkaError::COORDINATOR_NOT_AVAILABLE,
+    }
+}
+
+pub(crate) fn of_group(error: &GroupError) -> KafkaError {
+    match error {
+        GroupError::InvalidGroupId { .. } => KafkaError::INVALID_GROUP_ID,
+        GroupError::UnknownGroup => KafkaError::GROUP_ID_NOT_FOUND,
+        GroupError::UnknownMember => KafkaError::UNKNOWN_MEMBER_ID,
+        GroupError::IllegalGeneration { .. } => KafkaError::ILLEGAL_GENERATION,
+        GroupError::RebalanceInProgress => KafkaError::REBALANCE_IN_PROGRESS,
+        GroupError::FencedInstance => KafkaError::FENCED_INSTANCE_ID,
+        GroupError::MemberIdRequired => KafkaError::MEMBER_ID_REQUIRED,
+        GroupError::GroupFull { .. } => KafkaError::GROUP_MAX_SIZE_REACHED,
+        GroupError::InconsistentProtocol => KafkaError::INCONSISTENT_GROUP_PROTOCOL,
+        GroupError::InvalidSessionTimeout { .. } => KafkaError::INVALID_SESSION_TIMEOUT,
+        GroupError::TooLarge { .. } | GroupError::InvalidRequest { .. } => KafkaError::INVALID_REQUEST,
+        GroupError::FencedMemberEpoch { .. } => KafkaError::FENCED_MEMBER_EPOCH,
+        GroupError::StaleMemberEpoch { .. } => KafkaError::STALE_MEMBER_EPOCH,
+        GroupError::UnreleasedInstance { .. } => KafkaError::UNRELEASED_INSTANCE_ID,
+        GroupError::UnsupportedAssignor => KafkaError::UNSUPPORTED_ASSIGNOR,
+        GroupError::InvalidPattern { .. } => KafkaError::INVALID_REGULAR_EXPRESSION,
+        // Clients know this code as a temporary state, and ask the same coordinator again.
+        GroupError::PatternsBusy => KafkaError::COORDINATOR_LOAD_IN_PROGRESS,
+        GroupError::OffsetMetadataTooLarge { .. } => KafkaError::OFFSET_METADATA_TOO_LARGE,
+        GroupError::NonEmptyGroup => KafkaError::NON_EMPTY_GROUP,
+        GroupError::SubscribedToTopic => KafkaError::GROUP_SUBSCRIBED_TO_TOPIC,
+        GroupError::LimitReached { .. } => KafkaError::GROUP_MAX_SIZE_REACHED,
+    }
+}
+
+/// Maps a refusal of an offset commit to Kafka's error code, as [`of_group`] does, with two exceptions. A limit is a
+/// matter of policy, because no group is full for a commit. A member with a generation gets ILLEGAL_GENERATION if its
+/// group does not exist.
+pub(crate) fn of_commit(error: &GroupError) -> KafkaError {
+    match error {
+        GroupError::UnknownGroup => KafkaError::ILLEGAL_GENERATION,
+        GroupError::LimitReached { .. } => KafkaError::POLICY_VIOLATION,
+        error => of_group(error),
+    }
+}
+
+/// Maps a refusal of a ConsumerGroupHeartbeat to Kafka's error code. A group of another type counts as missing.
+pub(crate) fn of_consumer_group(error: &GroupError) -> KafkaError {
+    match error {
+        GroupError::InconsistentProtocol => KafkaError::GROUP_ID_NOT_FOUND,
+        error => of_group(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ouzel_groups::{Generation, MemberId};
+
+    use super::*;
+
+    /// Lists one value for each variant, and whether a retry can help. A variant that is not listed does not compile.
+    macro_rules! refusals {
+        ($($kind:pat => $value:expr, $waiting_helps:literal;)*) => {{
+            let _ = |refusal: GroupError| match refusal { $($kind => {})* };
+            [$(($value, $waiting_helps)),*]
+        }};
+    }
+
+    /// If a member has to rejoin, a retry of the same request does not help.
+    #[test]
+    fn members_retry_only_where_a_retry_can_help() {
+        use GroupError as E;
+        let (expected, got) = (Generation(1), Generation(2));
+        let refusals = refusals! {
+            E::InvalidGroupId { .. } => E::InvalidGroupId { got: 0, max: 1 }, false;
+            E::UnknownGroup => E::UnknownGroup, false;
+            E::UnknownMember => E::UnknownMember, false;
+            E::IllegalGeneration { .. } => E::IllegalGeneration { expected, got }, false;
+            E::RebalanceInProgress => E::RebalanceInProgress, false;
+            E::FencedInstance => E::FencedInstance, false;
+            E::MemberIdRequired => E::MemberIdRequired, false;
+            E::GroupFull { .. } => E::GroupFull { max: 1 }, false;
+            E::InconsistentProtocol => E::InconsistentProtocol, false;
+            E::InvalidSessionTimeout { .. } => E::InvalidSessionTimeout { got: 0, min: 1, max: 2 }, false;
+            E::TooLarge { .. } => E::TooLarge { what: "x", got: 2, max: 1 }, false;
+            E::OffsetMetadataTooLarge { .. } => E::OffsetMetadataTooLarge { got: 2, max: 1 }, false;
+            E::NonEmptyGroup => E::NonEmptyGroup, false;
+            E::SubscribedToTopic => E::SubscribedToTopic, false;
+            E::InvalidPattern { .. } => E::InvalidPattern { reason: String::new() }, false;
+            E::PatternsBusy => E::PatternsBusy, true;
+            E::InvalidRequest { .. } => E::InvalidRequest { reason: "x" }, false;
+            E::FencedMemberEpoch { .. } => E::FencedMemberEpoch { expected, got }, false;
+            E::StaleMemberEpoch { .. } => E::StaleMemberEpoch { expected, got }, false;
+            E::UnreleasedInstance { .. } => E::UnreleasedInstance { member_id: MemberId::from("x") }, false;
+            E::UnsupportedAssignor => E::UnsupportedAssignor, false;
+            E::LimitReached { .. } => E::LimitReached { what: "x", limit: 1 }, false;
+        };
+        for (error, waiting_helps) in refusals {
+            for code in [of_group(&error), of_commit(&error), of_consumer_group(&error)] {
+                assert_eq!(code.is_retriable(), waiting_helps, "{error:?} is told as {code:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn members_retry_if_their_coordinator_is_unavailable() {
+        use Unavailable::{Failed, Loading, NotHere};
+        for error @ (NotHere | Loading | Failed) in [NotHere, Loading, Failed] {
+            assert!(of_unavailable(error).is_retriable(), "{error:?}");
+        }
+    }
+}
