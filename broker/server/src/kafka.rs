@@ -7,10 +7,7 @@ mod api_versions;
 mod cluster;
 mod config_keys;
 mod config_resources;
-pub(crate) mod connection;
-pub(crate) mod control;
 mod control_connection;
-mod convert;
 mod create_partitions;
 mod create_topics;
 mod delete_records;
@@ -18,36 +15,28 @@ mod delete_topics;
 mod describe_configs;
 mod describe_producers;
 mod features;
-mod fetch;
-mod fetch_session;
 mod groups;
-mod in_order;
 mod init_producer_id;
 mod leader_epoch;
-mod leader_hint;
 mod list_offsets;
 mod log_dirs;
 mod metadata;
-mod names;
-mod produce;
 mod quorum;
-pub(crate) mod reading;
 mod refusal;
 mod replicas;
-pub(crate) mod request;
 mod topic_partitions;
 
 use std::rc::Rc;
 
 use futures_util::future::LocalBoxFuture;
+use ouzel_data_plane::connection::told_nodes::await_elections;
+use ouzel_data_plane::fault::Fault;
+use ouzel_data_plane::kafka::connection::KafkaConnection;
+use ouzel_data_plane::kafka::control::ControlPlane;
+use ouzel_data_plane::kafka::request::{Handled, KafkaRequest, Ticket};
 use ouzel_protocol::kafka::ApiKey;
 
-use crate::connection::told_nodes::await_elections;
-use crate::fault::Fault;
 use crate::groups::Groups;
-use crate::kafka::connection::KafkaConnection;
-use crate::kafka::control::ControlPlane;
-use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 use control_connection::ControlConnection;
 
 /// The control plane of the shard that has these groups.

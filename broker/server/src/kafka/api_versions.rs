@@ -1,9 +1,9 @@
 //! ApiVersions: the APIs, versions and features that this broker offers.
 
+use ouzel_data_plane::kafka::request::{Handled, KafkaRequest, Ticket};
 use ouzel_protocol::kafka::{ApiVersionsRequest, ApiVersionsResponse, KafkaError, is_software_name};
 
 use super::features;
-use super::request::{Handled, KafkaRequest, Ticket};
 use crate::kafka::control_connection::ControlConnection;
 
 /// First version in which a client sends its name and version.

@@ -2,16 +2,17 @@
 //! together.
 
 use ouzel_broker_core::Command;
+use ouzel_data_plane::kafka::names;
+use ouzel_data_plane::kafka::request::{Handled, KafkaRequest, Ticket};
+use ouzel_data_plane::shard::metadata_changes::refresh;
+use ouzel_data_plane::shard::state::ShardState;
 use ouzel_protocol::kafka::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsResult, CreatePartitionsTopic, KafkaError,
 };
 
 use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
-use super::request::{Handled, KafkaRequest, Ticket};
-use super::{names, replicas};
+use super::replicas;
 use crate::kafka::control_connection::ControlConnection;
-use crate::shard::metadata_changes::refresh;
-use crate::shard::state::ShardState;
 
 pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: CreatePartitionsRequest<'_> = request.message()?;

@@ -3,6 +3,8 @@
 
 use std::rc::Rc;
 
+use ouzel_data_plane::kafka::request::{Handled, KafkaRequest, Ticket};
+use ouzel_data_plane::shard::state::ShardState;
 use ouzel_protocol::kafka::{
     DescribeQuorumRequest, DescribeQuorumResponse, KafkaError, QuorumPartitionResponse, QuorumReplica,
     QuorumTopicResponse,
@@ -10,9 +12,7 @@ use ouzel_protocol::kafka::{
 use ouzel_protocol::{NodeId, SetId};
 
 use super::metadata::node;
-use super::request::{Handled, KafkaRequest, Ticket};
 use crate::kafka::control_connection::ControlConnection;
-use crate::shard::state::ShardState;
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
 

@@ -1,0 +1,68 @@
+//! The listeners of a node once they are bound: their addresses, and the sockets of each shard. Values only.
+
+use std::net::SocketAddr;
+
+use ouzel_broker_core::{Endpoint, ListenerProtocol, Registration};
+use ouzel_protocol::DirectoryId;
+use ouzel_runtime::BoundListener as Listening;
+
+use crate::wire_protocol::WireProtocol;
+
+/// The addresses that the broker listens on, with the ports that were bound.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Addresses {
+    /// Public address of the first native listener.
+    pub native: SocketAddr,
+    /// Address of each shard, by index.
+    pub shards: Vec<SocketAddr>,
+    /// Public address of the first Kafka listener.
+    pub kafka: Option<SocketAddr>,
+    /// Address of the admin HTTP server.
+    pub admin: Option<SocketAddr>,
+    /// Every listener, including the ones above.
+    pub listeners: Vec<BoundListener>,
+}
+
+impl Addresses {
+    /// Returns the address at which other nodes join; `None` for a single node.
+    pub fn peer(&self) -> Option<SocketAddr> {
+        self.listeners
+            .iter()
+            .find(|listener| listener.endpoint.protocol == ListenerProtocol::Peer)
+            .map(|peer| peer.bound)
+    }
+
+    pub fn registration(&self, directory_id: DirectoryId, rack: Option<String>) -> Registration {
+        Registration {
+            directory_id,
+            rack,
+            endpoints: self.listeners.iter().map(|listener| listener.endpoint.clone()).collect(),
+        }
+    }
+}
+
+/// A listener of the node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BoundListener {
+    /// Address that is bound.
+    pub bound: SocketAddr,
+    /// Address that clients are told.
+    pub endpoint: Endpoint,
+}
+
+/// A listening socket of one shard.
+#[derive(Debug)]
+pub struct ShardListener {
+    pub socket: Listening,
+    /// The listener that the socket belongs to, as an index of [`Addresses::listeners`].
+    pub listener: usize,
+    /// `None` for the listener of peers.
+    pub protocol: Option<WireProtocol>,
+}
+
+impl ShardListener {
+    /// Takes the socket for peers out of the listeners of a shard.
+    pub fn take_peer(listeners: &mut Vec<Self>) -> Option<Listening> {
+        listeners.extract_if(.., |listener| listener.protocol.is_none()).next().map(|peer| peer.socket)
+    }
+}

@@ -1,0 +1,126 @@
+//! The part of a shard that exists only in a cluster. Starts the replicas and links that the metadata asks for, gives
+//! them their ticks, and hands their leaderships over at a stop.
+
+mod connect;
+mod gossip;
+pub mod join;
+pub mod member;
+mod metadata_set;
+mod proposing;
+mod records;
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+use ouzel_broker_core::replica::{Replica, ReplicaConfig, Role, TICK_MS, first_state};
+use ouzel_broker_core::{MetadataImage, ReplicaSet};
+use ouzel_protocol::SetId;
+use ouzel_runtime::{Inbox, Listener, timeout_at};
+use ouzel_storage::StoredSet;
+
+use crate::replication::local::LocalReplica;
+use crate::replication::machine::Machine;
+use crate::replication::tasks;
+use crate::shard::metadata_messages::PlaneMessage;
+use crate::shard::metadata_plane::MetadataPlane;
+
+use member::Member;
+
+/// Longest wait for successors at a stop.
+const HANDOVER_WAIT: Duration = Duration::from_secs(1);
+
+/// Starts the tasks of a shard. Only shard 0 has the metadata plane.
+pub fn start(member: &Rc<Member>, listener: Listener, plane: Option<(MetadataPlane, Inbox<PlaneMessage>)>) {
+    let metadata = plane.map(|(plane, inbox)| {
+        member.spawn(proposing::serve(Rc::clone(member), inbox));
+        member.spawn(join::announce_start(Rc::clone(member)));
+        metadata_set::machine(&member.state, plane)
+    });
+    member.spawn(follow_metadata(Rc::clone(member), metadata));
+    member.spawn(connect::accept(Rc::clone(member), listener));
+    member.spawn(gossip::spread(Rc::clone(member)));
+    member.spawn(tick(Rc::clone(member)));
+}
+
+/// Gives the replicas their ticks. Stops the node if it gets no more metadata: it would lead topics that it never sees.
+async fn tick(member: Rc<Member>) {
+    let state = &member.state;
+    while state.replica(SetId::METADATA).is_none_or(|metadata| metadata.role() != Role::Damaged) {
+        state.shard.sleep(Duration::from_millis(TICK_MS)).await;
+        state.replicas.borrow().values().for_each(|replica| replica.tick());
+    }
+    // The replica stores meanwhile that it is damaged.
+    state.shard.sleep(HANDOVER_WAIT).await;
+    member.leave("its replica of the metadata has failed");
+}
+
+/// Hands all leaderships of this shard over, as far as there are successors.
+pub async fn hand_over(member: &Member) {
+    let state = &member.state;
+    let replicas: Vec<_> = state.replicas.borrow().values().cloned().collect();
+    replicas.iter().for_each(|replica| replica.event(Replica::retire));
+    let deadline = state.shard.now() + HANDOVER_WAIT;
+    let leads = |replica: &&Rc<LocalReplica>| matches!(replica.role(), Role::Elected | Role::Leading);
+    while let Some(replica) = replicas.iter().find(|replica| replica.role() == Role::Elected)
+        && timeout_at(&state.shard, deadline, replica.moved.notified()).await.is_ok()
+    {
+        // A leader that was elected a moment ago knows its successors only now.
+        replicas.iter().filter(leads).for_each(|replica| replica.event(Replica::retire));
+    }
+    let kept = replicas.iter().filter(leads).count();
+    tracing::info!(kept, shard = state.index.0, "the handover of leaderships has ended");
+}
+
+async fn follow_metadata(member: Rc<Member>, mut metadata: Option<Rc<dyn Machine>>) {
+    let state = &member.state;
+    let (mut stored, mut dialed) = (state.store.stored_sets(), BTreeSet::new());
+    loop {
+        let image = state.topics.image();
+        if let Some(reason) = member.displaced_by(&image) {
+            return member.leave(reason);
+        }
+        let is_here =
+            |set: &ReplicaSet| set.nodes.contains(&state.node) && set.shard(state.links.len() as u16) == state.index;
+        for (id, set) in image.sets().filter(|(_, set)| is_here(set)) {
+            if state.replica(id).is_none() {
+                let machine =
+                    metadata.take_if(|_| id == SetId::METADATA).unwrap_or_else(|| records::machine(&member, id));
+                start_replica(&member, &image, (id, set), stored.remove(&id), machine);
+            }
+            let replica = state.replica(id).expect("it was started");
+            replica.event(|replica| replica.set_plan(image.plan(set)));
+            for node in set.nodes.iter().copied().filter(|node| *node != state.node) {
+                let peer = (node, set.shard(image.members()[&node].registration.shards()));
+                replica.links.borrow_mut().insert(node, member.link(peer));
+                if dialed.insert(peer) {
+                    member.spawn(connect::dial(Rc::clone(&member), peer));
+                }
+            }
+        }
+        state.topics.until(|| state.topics.version() > image.version()).await;
+    }
+}
+
+fn start_replica(
+    member: &Member,
+    image: &MetadataImage,
+    (id, set): (SetId, &ReplicaSet),
+    stored: Option<StoredSet>,
+    machine: Rc<dyn Machine>,
+) {
+    let (state, pending_bytes_max) = (&member.state, member.pending_bytes_max);
+    let config =
+        ReplicaConfig { set: id, id: member.id, pending_bytes_max, window_bytes_max: member.window_bytes_max() };
+    let create = |(state, entries)| Replica::new(config, state, entries, image.plan(set));
+    let blank = || create((first_state(member.id, &set.founders), Vec::new()));
+    let replica = stored.map_or_else(blank, |stored| create(stored.into_log()?));
+    let is_sound = replica.is_some();
+    let replica = replica.or_else(blank).expect("a first state is sound");
+    let (local, tasks) = tasks::start(&state.shard, &state.store, config, replica, machine);
+    if !is_sound {
+        local.fail(&"it has lost entries that it had acknowledged");
+    }
+    member.tasks.borrow_mut().extend(tasks);
+    state.replicas.borrow_mut().insert(id, local);
+}

@@ -1,0 +1,104 @@
+//! The state that the cluster's tasks on one shard share.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use ouzel_broker_core::MetadataImage;
+use ouzel_protocol::{MetadataVersion, NodeId, ReplicaId, ShardIndex};
+use ouzel_runtime::TaskHandle;
+use ouzel_runtime::sync::{Event, Notify, Semaphore};
+
+use crate::peers::link::Link;
+use crate::setup::ShardSetup;
+use crate::shard::state::ShardState;
+
+/// A shard of another node.
+pub(super) type Peer = (NodeId, ShardIndex);
+
+pub(super) const REPLACED: &str = "another data directory has joined the cluster with this node id";
+
+/// Upper bound for the bytes of a set that are not applied. A checkpoint may have to hold them.
+const PENDING_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+pub struct Member {
+    pub(super) state: Rc<ShardState>,
+    pub(super) id: ReplicaId,
+    pub(super) rack: Option<String>,
+    /// See `ReplicaConfig`.
+    pub(super) pending_bytes_max: usize,
+    /// The bytes that this shard had appended when a peer last asked for a copy of records.
+    pub(super) appended_at_copy: Cell<u64>,
+    pub(super) links: RefCell<BTreeMap<Peer, Rc<Link>>>,
+    /// The version of the metadata that each other node has reported. Shard 0 only.
+    pub(super) versions: RefCell<BTreeMap<NodeId, MetadataVersion>>,
+    pub(super) version_heard: Notify,
+    /// One permit: the leader decides a change only when all earlier ones are applied.
+    pub(super) deciding: Semaphore,
+    pub(super) tasks: RefCell<Vec<TaskHandle>>,
+    /// Ends the shard, and with it the broker.
+    failed: Rc<Event>,
+}
+
+impl Member {
+    pub fn new(state: &Rc<ShardState>, setup: &ShardSetup, failed: &Rc<Event>) -> Rc<Self> {
+        Rc::new(Self {
+            state: Rc::clone(state),
+            id: state.topics.image().members()[&state.node].id,
+            rack: setup.cluster.rack.clone(),
+            pending_bytes_max: (setup.store.dirty_bytes_max / 32).min(PENDING_BYTES_MAX),
+            appended_at_copy: Cell::new(0),
+            links: RefCell::default(),
+            versions: RefCell::default(),
+            version_heard: Notify::new(),
+            deciding: Semaphore::new(1),
+            tasks: RefCell::default(),
+            failed: Rc::clone(failed),
+        })
+    }
+
+    /// Returns the bytes of applied entries that a set keeps for replicas that are behind.
+    pub(super) fn window_bytes_max(&self) -> usize {
+        2 * self.pending_bytes_max
+    }
+
+    /// Starts a task that runs until the stop, ahead of the tasks that read new requests of clients.
+    pub(super) fn spawn(&self, task: impl Future<Output = ()> + 'static) {
+        let shard = self.state.shard.clone();
+        self.tasks.borrow_mut().push(self.state.shard.spawn(async move {
+            shard.prefer(true);
+            task.await;
+        }));
+    }
+
+    /// Ends all replicas. Call it before the log is closed.
+    pub fn stop(&self) {
+        self.tasks.take().iter().for_each(TaskHandle::cancel);
+        self.state.replicas.take();
+    }
+
+    pub(super) fn link(&self, peer: Peer) -> Rc<Link> {
+        Rc::clone(self.links.borrow_mut().entry(peer).or_default())
+    }
+
+    /// Returns the reason why this process is not the node that `image` knows.
+    pub(super) fn displaced_by(&self, image: &MetadataImage) -> Option<&'static str> {
+        let (node, incarnation) = (self.state.node, self.state.topics.incarnation);
+        if image.members().get(&node).is_none_or(|member| member.id != self.id) {
+            return Some(REPLACED);
+        }
+        let is_outdated = image.node(node).is_some_and(|started| started.incarnation > incarnation);
+        is_outdated
+            .then_some("the cluster knows a later start of this data directory, so this is an old image of its disk")
+    }
+
+    /// Stops the broker, because it must not take part any more.
+    pub(super) fn leave(&self, reason: &str) {
+        tracing::error!(
+            node = self.state.node.0,
+            reason,
+            "leaving the cluster: with --accept-loss, this data directory joins again as a new member"
+        );
+        self.failed.set();
+    }
+}

@@ -1,0 +1,360 @@
+//! One connection of either protocol: reads request bodies, bounds the requests in flight, sends responses as they
+//! become ready.
+//!
+//! The protocols read the frames (`native.rs`, `kafka.rs`). Reading stops while too many requests are in flight, while
+//! their bytes exceed a limit, and while the shard has no memory for the next body: the permit is taken before the
+//! bytes are read. A fault ends only this connection, with at most one log line. Lives on the shard that accepted the
+//! connection.
+
+pub mod connections;
+pub(crate) mod count;
+pub(crate) mod frame_reader;
+pub(crate) mod request;
+pub(crate) mod response_queue;
+pub mod told_host;
+pub mod told_nodes;
+pub(crate) mod watch;
+pub(crate) mod work_queue;
+
+use std::cell::{Cell, OnceCell};
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::future::{Either, select};
+use ouzel_protocol::ErrorCode;
+use ouzel_protocol::native::{FrameHeader, error_frame};
+use ouzel_runtime::sync::{Event, Permit, Semaphore};
+use ouzel_runtime::{Instant, PeerProgress, Socket, TaskHandle, counting};
+
+use crate::addresses::BoundListener;
+use crate::connection::frame_reader::FrameReader;
+use crate::connection::request::{Arrived, BodyPermits, RequestResources, ResponseBytes};
+use crate::connection::response_queue::ResponseQueue;
+use crate::connection::watch::{Receiving, Watch};
+use crate::fault::Fault;
+use crate::limits;
+use crate::shard::state::ShardState;
+use crate::wire_protocol::WireProtocol;
+
+/// State that the tasks of one connection share.
+pub struct Connection {
+    pub state: Rc<ShardState>,
+    pub peer: SocketAddr,
+    /// The listener that accepted the connection, as an index of the node's listeners.
+    came_by: usize,
+    pub protocol: WireProtocol,
+    pub opened: Instant,
+    /// Name that a native client gave in its Hello. Empty before that.
+    pub client: OnceCell<String>,
+    pub(crate) responses: ResponseQueue,
+    /// Set when no client waits for responses any more. Long polls end then.
+    pub(crate) ended: Event,
+    /// Set when no response can be sent any more.
+    closed: Event,
+    /// Bytes of records in responses that are not sent yet.
+    pub(crate) response_bytes: Semaphore,
+    /// RequestResources by the one fetch of this connection that waits in the shard's queue for memory.
+    pub(crate) response_turn: Semaphore,
+    /// Whether the last fetch read from disk.
+    pub(crate) reads_disk: Cell<bool>,
+    socket: Socket,
+    watch: Watch,
+    places: Semaphore,
+    bulk_places: Semaphore,
+    body_bytes: Semaphore,
+    /// Work of the protocol when the connection ends.
+    at_end: OnceCell<Box<dyn Fn()>>,
+}
+
+impl Connection {
+    /// Creates the state of a connection. `came_by` is the index of its listener.
+    pub(crate) fn new(
+        state: &Rc<ShardState>,
+        socket: &Socket,
+        peer: SocketAddr,
+        came_by: usize,
+        protocol: WireProtocol,
+    ) -> Rc<Self> {
+        Rc::new(Self {
+            state: Rc::clone(state),
+            peer,
+            came_by,
+            protocol,
+            opened: state.shard.now(),
+            client: OnceCell::new(),
+            responses: ResponseQueue::default(),
+            ended: Event::new(),
+            closed: Event::new(),
+            response_bytes: Semaphore::new(limits::CONNECTION_RESPONSE_BYTES_MAX),
+            response_turn: Semaphore::new(1),
+            reads_disk: Cell::new(false),
+            socket: socket.clone(),
+            watch: Watch::new(),
+            places: Semaphore::new(limits::CONNECTION_REQUEST_COUNT_MAX),
+            bulk_places: Semaphore::new(limits::CONNECTION_BULK_COUNT_MAX),
+            body_bytes: Semaphore::new(limits::CONNECTION_REQUEST_BYTES_MAX),
+            at_end: OnceCell::new(),
+        })
+    }
+
+    /// Returns the state for a native client on the same socket. Call it before the first request is read.
+    pub(crate) fn to_native(&self) -> Rc<Self> {
+        Self::new(&self.state, &self.socket, self.peer, self.came_by, WireProtocol::Native)
+    }
+
+    /// Starts the task that sends responses. [`Connection::finish`] waits for its end.
+    pub(crate) fn start_sending(self: &Rc<Self>) -> TaskHandle {
+        let connection = Rc::clone(self);
+        self.state.shard.spawn(async move {
+            let Self { state, responses, socket, watch, protocol, .. } = &*connection;
+            if let Err(fault) = responses.send(state, *protocol, socket, watch).await {
+                connection.fail(&fault);
+            }
+        })
+    }
+
+    /// Ends the connection once its client sends nothing more, or `read` says why it has to end.
+    pub(crate) async fn finish(&self, read: Result<(), Fault>, sender: TaskHandle) {
+        match read {
+            Ok(()) => {
+                // The client may still read. Its requests get their responses, long polls at once.
+                self.ended.set();
+                drop(self.places.acquire(limits::CONNECTION_REQUEST_COUNT_MAX).await);
+                drop(self.bulk_places.acquire(limits::CONNECTION_BULK_COUNT_MAX).await);
+                self.end();
+            }
+            Err(fault) => self.fail(&fault),
+        }
+        sender.join().await;
+    }
+
+    /// Calls `work` when the connection ends. Only its protocol may do this, once.
+    pub(crate) fn at_end(&self, work: impl Fn() + 'static) {
+        assert!(self.at_end.set(Box::new(work)).is_ok(), "a connection has one protocol");
+    }
+
+    /// Returns the listener that accepted the connection. The client is told the addresses of this listener.
+    pub(crate) fn listener(&self) -> &BoundListener {
+        &self.state.addresses.listeners[self.came_by]
+    }
+
+    pub(crate) fn respond(&self, frame: Vec<u8>, held: RequestResources) {
+        let response = ResponseBytes::of(&self.state, frame.len());
+        self.responses.push(|out| {
+            out.push(Bytes::from(frame));
+            RequestResources { _response: Some(response), ..held }
+        });
+    }
+
+    /// Queues a response without records. `write` appends it to the bytes that are sent together.
+    pub(crate) fn respond_with(&self, held: RequestResources, write: impl FnOnce(&mut Vec<u8>)) {
+        self.responses.push(|out| {
+            let before = out.len();
+            out.write(write);
+            RequestResources { _response: Some(ResponseBytes::of(&self.state, out.len() - before)), ..held }
+        });
+    }
+
+    pub(crate) fn refuse(&self, header: &FrameHeader, error: ErrorCode, message: &str, held: RequestResources) {
+        self.respond(error_frame(header.api, header.correlation, error, message), held);
+    }
+
+    /// See [`ResponseQueue::rank_task`].
+    pub(crate) fn rank_task(&self) {
+        self.responses.rank_task(&self.state.shard);
+    }
+
+    /// Waits until another request may be in flight. Fails once the connection is closed, so that requests that still
+    /// arrive are not handled.
+    pub(crate) async fn place(&self) -> Result<Permit, Fault> {
+        self.rank_task();
+        let place = self.places.acquire(1).await;
+        if self.closed.is_set() { Err(Fault::Closed) } else { Ok(place) }
+    }
+
+    /// Frees the place of a dispatched produce request with `bytes` of batches, if it can have a bulk place instead.
+    pub(crate) fn move_to_bulk(&self, held: &mut RequestResources, bytes: usize) {
+        if bytes >= limits::BULK_BYTES_MIN
+            && let Some(place) = self.bulk_places.try_acquire(1)
+        {
+            held._place = place;
+        }
+    }
+
+    pub(crate) fn watch(&self) -> &Watch {
+        &self.watch
+    }
+
+    /// Returns the number of requests without a response yet. The reader itself holds one more place.
+    pub fn request_in_flight_count(&self) -> usize {
+        let bulk_count = limits::CONNECTION_BULK_COUNT_MAX - self.bulk_places.available();
+        limits::CONNECTION_REQUEST_COUNT_MAX.saturating_sub(self.places.available() + 1) + bulk_count
+    }
+
+    /// Returns whether any request of this connection has no response yet.
+    pub(crate) fn is_asking(&self) -> bool {
+        self.request_in_flight_count() > 0
+    }
+
+    /// Returns how much the client has sent and acknowledged, as the kernel counts it. All zero if the connection is
+    /// gone.
+    pub(crate) fn peer_progress(&self) -> PeerProgress {
+        self.socket.peer_progress().unwrap_or_default()
+    }
+
+    /// Ends the connection at once, because the broker stops.
+    pub fn shut(&self) {
+        self.socket.shutdown();
+    }
+
+    /// Waits for a resource of the shard, such as memory, unless the connection is closed meanwhile. The request of a
+    /// client that is gone must not wait in line before others.
+    pub(crate) async fn unless_closed<T>(&self, waiting: impl Future<Output = T>) -> Result<T, Fault> {
+        match select(pin!(waiting), pin!(self.closed.wait())).await {
+            Either::Left((output, _)) => Ok(output),
+            Either::Right(_) => Err(Fault::Closed),
+        }
+    }
+
+    /// Takes the memory for the next part of a body. `taken` bytes of the body are in memory already.
+    async fn body_memory(&self, frames: &FrameReader, taken: usize, body_bytes: usize) -> Result<Permit, Fault> {
+        let ShardState { memory, shard, .. } = &*self.state;
+        if let Some(permit) = memory.body_at_once(taken + frames.here(), body_bytes) {
+            return Ok(permit);
+        }
+        self.watch.waits_for_memory(shard.now());
+        // All bytes that have arrived count. Most of them may still be in the kernel's buffer.
+        let arrived = || {
+            let unread = self.peer_progress().received.saturating_sub(frames.position());
+            usize::try_from(unread).unwrap_or(usize::MAX).saturating_add(taken).min(body_bytes)
+        };
+        let with_more = async {
+            let mut pause = Duration::from_millis(limits::ARRIVED_MORE_MS);
+            loop {
+                if let Some(permit) = memory.body_at_once(arrived(), body_bytes) {
+                    return permit;
+                }
+                shard.sleep(pause).await;
+                pause *= 4;
+            }
+        };
+        // On the heap, because each connection would otherwise have memory for this rare case.
+        let ways = select(Box::pin(with_more), Box::pin(memory.body(arrived(), body_bytes)));
+        let (permit, _) = self.unless_closed(ways).await?.factor_first();
+        self.watch.has_memory(shard.now(), frames.position());
+        self.state.memory_changed();
+        Ok(permit)
+    }
+
+    /// Ends the connection at once, and logs the reason within the limits of [`LogLimit`](crate::log_limit::LogLimit).
+    pub(crate) fn fail(&self, fault: &Fault) {
+        if !self.ended.is_set() {
+            self.ended.set();
+            let shard = self.state.index.0;
+            // A client that disconnects is no error.
+            let is_lost = matches!(fault, Fault::Socket(_) | Fault::Cut { .. } | Fault::Closed);
+            if is_lost || !self.state.lines.closed.admits(self.state.shard.now()) {
+                tracing::debug!(shard, peer = %self.peer, %fault, "connection closed");
+            } else if matches!(fault, Fault::Idle) {
+                tracing::info!(shard, peer = %self.peer, %fault, "connection closed");
+            } else {
+                tracing::warn!(shard, peer = %self.peer, %fault, "connection closed");
+            }
+        }
+        if matches!(fault, Fault::Slow(_)) {
+            self.socket.abort();
+        }
+        self.end();
+    }
+
+    /// Stops sending responses and closes the socket.
+    fn end(&self) {
+        self.closed.set();
+        if let Some(work) = self.at_end.get() {
+            work();
+        }
+        self.responses.close();
+        self.socket.shutdown();
+    }
+}
+
+/// Reads the body of a frame. Offers it to `at_once` first, which handles simple requests without a task, if possible
+/// where the body is in the receive buffer. That takes no memory, and the body leaves the buffer before the next frame
+/// is read. Returns the request with its body if it needs more than that.
+pub(crate) async fn read_request<H>(
+    connection: &Connection,
+    frames: &mut FrameReader,
+    mut arrived: Arrived<H>,
+    body_bytes: usize,
+    at_once: impl Fn(Arrived<H>, &[u8]) -> Result<Option<Arrived<H>>, Fault>,
+) -> Result<Option<(Arrived<H>, Bytes)>, Fault> {
+    let mut is_offered = false;
+    if let Some(body) = frames.whole(body_bytes) {
+        let Some(left) = at_once(arrived, body)? else {
+            frames.consume(body_bytes);
+            return Ok(None);
+        };
+        (arrived, is_offered) = (left, true);
+    }
+    let (body, permits) = read_body(connection, frames, body_bytes).await?;
+    arrived.held.body = Some(permits);
+    arrived.received = connection.state.shard.now();
+    if !is_offered {
+        let Some(left) = at_once(arrived, &body)? else {
+            connection.state.spare_bodies.give_back(body);
+            return Ok(None);
+        };
+        arrived = left;
+    }
+    Ok(Some((arrived, body.freeze())))
+}
+
+/// Reads the body of a frame into memory that is granted as the body arrives (`memory.rs`), so that a header alone
+/// costs nothing. If much memory is free, a client that has just sent a large frame gets all memory for the next one at
+/// once. No byte of that frame is copied a second time.
+pub(crate) async fn read_body(
+    connection: &Connection,
+    frames: &mut FrameReader,
+    body_bytes: usize,
+) -> Result<(BytesMut, BodyPermits), Fault> {
+    let (state, watch) = (&connection.state, &connection.watch);
+    let of_connection_bytes = body_bytes.min(limits::CONNECTION_REQUEST_BYTES_MAX);
+    watch.frame(state.shard.now(), frames.position(), body_bytes);
+    if frames.is_steady()
+        && let Some(of_shard) = state.memory.whole_body(body_bytes)
+        && let Some(of_connection) = connection.body_bytes.try_acquire(of_connection_bytes)
+    {
+        let body = frames.body(state.spare_bodies.take(body_bytes), body_bytes).await?;
+        watch.receiving(Receiving::Nothing);
+        return Ok((body, BodyPermits { _of_connection: of_connection, _of_shard: of_shard }));
+    }
+    if body_bytes > 0 && frames.here() == 0 && !frames.begins().await? {
+        return Err(Fault::Cut { expected: body_bytes, got: 0 });
+    }
+    let of_connection = match connection.body_bytes.try_acquire(of_connection_bytes) {
+        Some(permit) => permit,
+        None => {
+            // Earlier requests of this connection must be finished first. That is not the client's fault.
+            watch.receiving(Receiving::Nothing);
+            let permit = connection.unless_closed(connection.body_bytes.acquire(of_connection_bytes)).await?;
+            watch.frame(state.shard.now(), frames.position(), body_bytes);
+            permit
+        }
+    };
+    let mut of_shard = connection.body_memory(frames, 0, body_bytes).await?;
+    let mut body = frames.body(state.spare_bodies.take(of_shard.count()), of_shard.count()).await?;
+    while body.len() < body_bytes {
+        let granted = connection.body_memory(frames, body.len(), body_bytes).await?;
+        let mut larger = state.spare_bodies.take(granted.count());
+        larger.extend_from_slice(&body);
+        counting::copied(body.len());
+        state.spare_bodies.give_back(body);
+        of_shard = granted;
+        body = frames.body(larger, of_shard.count()).await?;
+    }
+    watch.receiving(Receiving::Nothing);
+    Ok((body, BodyPermits { _of_connection: of_connection, _of_shard: of_shard }))
+}

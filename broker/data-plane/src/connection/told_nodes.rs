@@ -1,0 +1,83 @@
+//! The nodes that a client is told about, each with the address of the listener that the client has connected to here.
+//! Owns no state.
+
+use std::time::Duration;
+
+use ouzel_broker_core::{Endpoint, Registration, ReplicaSet};
+use ouzel_protocol::{NodeId, SetId};
+use ouzel_runtime::timeout_at;
+
+use crate::connection::Connection;
+use crate::connection::told_host::told_host;
+use crate::shard::leaders::Leaders;
+use crate::shard::state::ShardState;
+
+/// Longest time for which a request for leaders waits for elections.
+const ELECTION_WAIT: Duration = Duration::from_millis(250);
+/// Time by which a client may notice the end of a node before this node does. The sockets of a process close in turn.
+const NOTICE_WAIT: Duration = Duration::from_millis(5);
+
+/// A node as one client reaches it.
+pub struct ToldNode {
+    pub id: NodeId,
+    pub host: String,
+    pub port: u16,
+    pub(crate) shard_ports: Vec<u16>,
+    pub rack: Option<String>,
+}
+
+/// Returns the nodes that run and have the listener of this connection, ordered by id. A node that is cut off from the
+/// majority cannot know which nodes run. It names all of them, so that its clients can find the majority.
+pub fn told_nodes(connection: &Connection) -> Vec<ToldNode> {
+    nodes_where(connection, Leaders::is_live)
+}
+
+/// Returns the nodes of [`told_nodes`], and those that have just departed. If one response moves a partition and omits
+/// its old leader, librdkafka forgets the new leader for up to a second.
+pub fn told_and_departed_nodes(connection: &Connection) -> Vec<ToldNode> {
+    nodes_where(connection, |leaders, node| leaders.is_live(node) || leaders.departed.contains(&node))
+}
+
+fn nodes_where(connection: &Connection, is_told: fn(&Leaders, NodeId) -> bool) -> Vec<ToldNode> {
+    let (state, own) = (&connection.state, &connection.listener().endpoint);
+    let (image, leaders) = (state.topics.image(), state.topics.leaders());
+    let told = |id, host, endpoint: &Endpoint| ToldNode {
+        id,
+        host,
+        port: endpoint.port,
+        shard_ports: endpoint.shard_ports.clone(),
+        rack: image.members().get(&id).and_then(|member| member.registration.rack.clone()),
+    };
+    let peer = |id, registration: &Registration| {
+        let is_same = |other: &&Endpoint| other.listener == own.listener && other.protocol == own.protocol;
+        let endpoint = registration.endpoints.iter().find(is_same)?;
+        Some(told(id, endpoint.host.as_deref().unwrap_or(registration.peer_address().0).to_owned(), endpoint))
+    };
+    let is_cut_off = leaders.leader(SetId::METADATA).is_none()
+        && image.set(SetId::METADATA).is_some_and(|set| !has_majority(&leaders, set));
+    let peers = image.members().iter().filter(|(id, _)| **id != state.node && (is_cut_off || is_told(&leaders, **id)));
+    let mut nodes: Vec<_> = peers.filter_map(|(id, member)| peer(*id, &member.registration)).collect();
+    nodes.push(told(state.node, told_host(connection), own));
+    nodes.sort_unstable_by_key(|node| node.id);
+    nodes
+}
+
+/// Waits a moment while replica sets elect, or this node has only just started. Clients ask for leaders as soon as a
+/// connection breaks. If they are told of none, they back off for much longer than an election takes.
+pub async fn await_elections(state: &ShardState) {
+    if !state.topics.leaders().linked.is_empty() {
+        state.shard.sleep(NOTICE_WAIT).await;
+    }
+    let is_settled = || {
+        let (image, leaders) = (state.topics.image(), state.topics.leaders());
+        leaders.is_started && image.sets().all(|(id, set)| leaders.leader(id).is_some() || !has_majority(&leaders, set))
+    };
+    if !is_settled() {
+        // After the time-out, the response says which partitions have no leader.
+        let _ = timeout_at(&state.shard, state.shard.now() + ELECTION_WAIT, state.topics.until(is_settled)).await;
+    }
+}
+
+fn has_majority(leaders: &Leaders, set: &ReplicaSet) -> bool {
+    set.nodes.iter().filter(|node| leaders.is_live(**node)).count() > set.nodes.len() / 2
+}

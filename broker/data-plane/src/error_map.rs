@@ -1,0 +1,342 @@
+//! Maps our errors to the error codes of both protocols, except the errors of groups. Owns no error and no code. Runs
+//! on any shard.
+
+use std::io;
+
+use ouzel_broker_core::MetadataError;
+use ouzel_protocol::kafka::{KafkaError, RecordsError};
+use ouzel_protocol::{BatchError, CodecError, ErrorCode};
+use ouzel_storage::StorageError;
+
+use crate::wire_protocol::TopicsBy;
+
+/// Refuses requests that need transactions, which this broker does not have.
+///
+/// When librdkafka looks for the coordinator of a transaction, it gives up at two codes only: this one and
+/// TRANSACTIONAL_ID_AUTHORIZATION_FAILED. At any other code it asks again for ever. For this code the Java client also
+/// shows the broker's message.
+pub const WITHOUT_TRANSACTIONS: KafkaError = KafkaError::CLUSTER_AUTHORIZATION_FAILED;
+
+pub fn of_storage(error: &StorageError) -> ErrorCode {
+    match error {
+        // At this code, consumers end their poll with an error that names the offset.
+        StorageError::Corrupt { .. } | StorageError::DamagedRecords { .. } => ErrorCode::CorruptMessage,
+        StorageError::Io { source, .. } if is_lost(source) => ErrorCode::CorruptMessage,
+        StorageError::Poisoned { .. } | StorageError::Io { .. } => ErrorCode::StorageError,
+        StorageError::DiskFull { .. } => ErrorCode::DiskFull,
+        StorageError::UnknownPartition { .. } => ErrorCode::UnknownTopicOrPartition,
+        StorageError::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
+        StorageError::BatchTooLarge { .. } => ErrorCode::MessageTooLarge,
+        StorageError::Full { .. } => ErrorCode::PolicyViolation,
+        StorageError::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequence,
+        StorageError::DuplicateSequence { .. } => ErrorCode::DuplicateSequence,
+        StorageError::ProducerFenced { .. } => ErrorCode::InvalidProducerEpoch,
+        StorageError::Closing => ErrorCode::ShuttingDown,
+    }
+}
+
+/// Returns whether another read would fail in the same way: the medium has lost the bytes, or the file is missing or
+/// too short.
+fn is_lost(source: &io::Error) -> bool {
+    /// `EIO`, which `ErrorKind` does not name.
+    const MEDIUM_FAILED: i32 = 5;
+    source.raw_os_error() == Some(MEDIUM_FAILED)
+        || matches!(source.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof)
+}
+
+pub(crate) fn of_batch(error: &BatchError) -> ErrorCode {
+    match error {
+        BatchError::Truncated { .. }
+        | BatchError::LengthTooSmall { .. }
+        | BatchError::TrailingBytes { .. }
+        | BatchError::UnknownMagic { .. }
+        | BatchError::Checksum { .. } => ErrorCode::CorruptMessage,
+        BatchError::TooLarge { .. } | BatchError::Codec(CodecError::TooLarge { .. }) => ErrorCode::MessageTooLarge,
+        BatchError::Codec(CodecError::Unknown { .. }) => ErrorCode::UnsupportedCompression,
+        _ => ErrorCode::InvalidRecord,
+    }
+}
+
+pub(crate) fn of_records(error: &RecordsError) -> ErrorCode {
+    match error {
+        RecordsError::Missing | RecordsError::Several { .. } | RecordsError::Magic { .. } => ErrorCode::InvalidRecord,
+        RecordsError::Version { .. } => ErrorCode::UnsupportedVersion,
+        RecordsError::Zstd { .. } => ErrorCode::UnsupportedCompression,
+        RecordsError::Batch(error) => of_batch(error),
+    }
+}
+
+pub fn kafka(code: ErrorCode) -> KafkaError {
+    match code {
+        // Most requests of Kafka clients name topics by name.
+        ErrorCode::UnknownTopicId => KafkaError::UNKNOWN_TOPIC_OR_PARTITION,
+        // Kafka's code is retriable too, and applies to one partition.
+        ErrorCode::Overloaded | ErrorCode::DiskFull => KafkaError::NOT_ENOUGH_REPLICAS,
+        ErrorCode::ShardUnavailable | ErrorCode::ShuttingDown => KafkaError::LEADER_NOT_AVAILABLE,
+        ErrorCode::MissingKey => KafkaError::INVALID_RECORD,
+        ErrorCode::Unknown => KafkaError::UNKNOWN_SERVER_ERROR,
+        code => KafkaError(i16::try_from(code.to_wire()).unwrap_or(KafkaError::UNKNOWN_SERVER_ERROR.0)),
+    }
+}
+
+/// Maps the error of a request that only the leader of a partition handles. Kafka's brokers never respond with
+/// LEADER_NOT_AVAILABLE there, so not every client retries at that code.
+pub fn of_partition(code: ErrorCode) -> KafkaError {
+    if kafka(code) == KafkaError::LEADER_NOT_AVAILABLE { KafkaError::NOT_LEADER_OR_FOLLOWER } else { kafka(code) }
+}
+
+/// Maps the error of allocating producer ids. Without a leader of the metadata, the code is the one that Kafka's
+/// brokers use while they wait for ids.
+pub fn without_producer_id(cause: ErrorCode) -> KafkaError {
+    match cause {
+        ErrorCode::NotController | ErrorCode::RequestTimedOut => KafkaError::COORDINATOR_LOAD_IN_PROGRESS,
+        cause => kafka(cause),
+    }
+}
+
+/// Maps the error of creating `__consumer_offsets` to the code for a group without a coordinator. Clients look for a
+/// coordinator again as long as there may be one.
+pub fn without_coordinator(cause: ErrorCode) -> KafkaError {
+    if cause.is_retriable() { KafkaError::COORDINATOR_NOT_AVAILABLE } else { kafka(cause) }
+}
+
+/// Maps the error of a partition in a fetch response. Kafka's own consumer ends with an exception at any code that it
+/// does not expect there, even at a retriable one (`FetchCollector.handleInitializeErrors`).
+pub(crate) fn of_fetch(code: ErrorCode, topics_by: TopicsBy) -> KafkaError {
+    match code {
+        ErrorCode::UnknownTopicId if topics_by == TopicsBy::Id => KafkaError::UNKNOWN_TOPIC_ID,
+        ErrorCode::None
+        | ErrorCode::OffsetOutOfRange
+        | ErrorCode::CorruptMessage
+        | ErrorCode::UnknownTopicOrPartition
+        | ErrorCode::UnknownTopicId
+        | ErrorCode::NotLeader
+        | ErrorCode::StorageError => kafka(code),
+        // At this code, the consumer looks for the leader again and retries.
+        code if code.is_retriable() => KafkaError::NOT_LEADER_OR_FOLLOWER,
+        _ => KafkaError::UNKNOWN_SERVER_ERROR,
+    }
+}
+
+pub fn of_metadata(error: &MetadataError) -> ErrorCode {
+    match error {
+        MetadataError::TopicExists { .. } => ErrorCode::TopicAlreadyExists,
+        MetadataError::UnknownTopic { .. } => ErrorCode::UnknownTopicOrPartition,
+        MetadataError::UnknownTopicId { .. } => ErrorCode::UnknownTopicId,
+        MetadataError::IllegalTopicName { .. } | MetadataError::InternalTopic { .. } => ErrorCode::InvalidTopic,
+        MetadataError::InvalidPartitions { .. } => ErrorCode::InvalidPartitions,
+        MetadataError::InvalidReplicationFactor { .. } => ErrorCode::InvalidReplicationFactor,
+        MetadataError::UnknownConfig { .. }
+        | MetadataError::InvalidConfig { .. }
+        | MetadataError::FixedSetting { .. } => ErrorCode::InvalidConfig,
+        MetadataError::LimitReached { .. } | MetadataError::OnlyReplica { .. } => ErrorCode::PolicyViolation,
+        MetadataError::NoNode => ErrorCode::LeaderNotAvailable,
+        // The next attempt draws another id, or names the present member.
+        MetadataError::TopicIdTaken { .. } | MetadataError::Replaced { .. } => ErrorCode::Overloaded,
+        MetadataError::StaleIncarnation { .. }
+        | MetadataError::InvalidShards { .. }
+        | MetadataError::ClusterNamed { .. }
+        | MetadataError::Malformed { .. }
+        | MetadataError::DoesNotFit { .. } => ErrorCode::Unknown,
+    }
+}
+
+pub(crate) fn of_metadata_log(error: &StorageError) -> ErrorCode {
+    match error {
+        // The log was compacted, and the metadata does not fit even so.
+        StorageError::BatchTooLarge { .. } => ErrorCode::PolicyViolation,
+        StorageError::Io { .. } => ErrorCode::StorageError,
+        StorageError::Corrupt { .. } => ErrorCode::Unknown,
+        error => of_storage(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fmt::Debug;
+    use std::path::PathBuf;
+    use std::sync::Arc;
+
+    use ouzel_protocol::{
+        ClusterId, Incarnation, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, Sequence, TopicId,
+    };
+
+    use super::*;
+
+    /// Lists one value for each variant of an error, and whether a retry can help. A variant that is not listed does
+    /// not compile.
+    macro_rules! refusals {
+        ($type:ty { $($kind:pat => $value:expr, $waiting_helps:literal;)* }) => {{
+            #[allow(unreachable_patterns, reason = "a kind may have several values")]
+            let _ = |refusal: $type| match refusal { $($kind => {})* };
+            let rows: Vec<($type, bool)> = vec![$(($value, $waiting_helps)),*];
+            rows
+        }};
+    }
+
+    fn os_error(number: i32) -> Arc<io::Error> {
+        Arc::new(io::Error::from_raw_os_error(number))
+    }
+
+    /// A retry helps if the state passes by itself, or if an operator ends it while clients wait: a full disk, a
+    /// poisoned log.
+    fn of_storage_errors() -> Vec<(StorageError, bool)> {
+        use StorageError as E;
+        let (path, stage, partition, producer) = (PathBuf::new, "read", PartitionId(1), ProducerId(1));
+        let (expected, got) = (Sequence(1), Sequence(2));
+        refusals! { StorageError {
+            E::Poisoned { .. } => E::Poisoned { stage, path: path(), source: os_error(5) }, true;
+            E::Io { .. } => E::Io { stage, path: path(), source: os_error(24) }, true;
+            E::Io { .. } => E::Io { stage, path: path(), source: os_error(5) }, false;
+            E::Io { .. } => E::Io { stage, path: path(), source: os_error(2) }, false;
+            E::Corrupt { .. } => E::Corrupt { what: "segment", path: path(), position: 0, detail: String::new() }, false;
+            E::DamagedRecords { .. } => E::DamagedRecords {
+                partition, from: Offset(0), end: Offset(1), path: path(), position: 0, detail: String::new(),
+            }, false;
+            E::DiskFull { .. } => E::DiskFull { path: path() }, true;
+            E::UnknownPartition { .. } => E::UnknownPartition { partition }, true;
+            E::OffsetOutOfRange { .. } => E::OffsetOutOfRange {
+                partition, offset: Offset(9), log_start: Offset(0), end: Offset(1),
+            }, false;
+            E::BatchTooLarge { .. } => E::BatchTooLarge { bytes: 2, limit: 1 }, false;
+            E::Full { .. } => E::Full { bytes: 2, limit: 1 }, false;
+            E::OutOfOrderSequence { .. } => E::OutOfOrderSequence { partition, producer, expected, got }, false;
+            E::DuplicateSequence { .. } => E::DuplicateSequence { partition, producer, expected, got }, false;
+            E::ProducerFenced { .. } => E::ProducerFenced {
+                partition, producer, current: ProducerEpoch(1), got: ProducerEpoch(0),
+            }, false;
+            E::Closing => E::Closing, true;
+        }}
+    }
+
+    /// A retry helps if the bytes of the batch were damaged on their way.
+    fn of_batch_errors() -> Vec<(BatchError, bool)> {
+        use BatchError as E;
+        refusals! { BatchError {
+            E::Truncated { .. } => E::Truncated { needed: 61, got: 9 }, true;
+            E::LengthTooSmall { .. } => E::LengthTooSmall { got: 1 }, true;
+            E::TrailingBytes { .. } => E::TrailingBytes { expected: 70, got: 71 }, true;
+            E::UnknownMagic { .. } => E::UnknownMagic { got: 9 }, true;
+            E::Checksum { .. } => E::Checksum { expected: 1, got: 2 }, true;
+            E::TooLarge { .. } => E::TooLarge { max: 1, got: 2 }, false;
+            E::Field { .. } => E::Field { field: "count", got: -1 }, false;
+            E::SparseOffsets { .. } => E::SparseOffsets { count: 1, last_offset_delta: 7 }, false;
+            E::Control => E::Control, false;
+            E::UnknownLayout { .. } => E::UnknownLayout { expected: 1, got: 2 }, false;
+            E::Archive { .. } => E::Archive { what: "x" }, false;
+            E::Record { .. } => E::Record { index: 0, what: "x" }, false;
+            E::TrailingRecords { .. } => E::TrailingRecords { got: 1 }, false;
+            E::Codec(_) => E::Codec(CodecError::Unknown { number: 7 }), false;
+            E::Codec(_) => E::Codec(CodecError::Length { expected: 1, got: 2 }), false;
+        }}
+    }
+
+    fn of_records_errors() -> Vec<(RecordsError, bool)> {
+        use RecordsError as E;
+        refusals! { RecordsError {
+            E::Missing => E::Missing, false;
+            E::Several { .. } => E::Several { first_bytes: 70, got: 140 }, false;
+            E::Magic { .. } => E::Magic { got: 1 }, false;
+            E::Version { .. } => E::Version { version: 2 }, false;
+            E::Zstd { .. } => E::Zstd { version: 3 }, false;
+            E::Batch(_) => E::Batch(BatchError::Control), false;
+        }}
+    }
+
+    fn of_metadata_errors() -> Vec<(MetadataError, bool)> {
+        use MetadataError as E;
+        let (name, topic_id) = (String::new, TopicId(1));
+        refusals! { MetadataError {
+            E::TopicExists { .. } => E::TopicExists { name: name() }, false;
+            // The topic may be created soon, and clients give up by themselves.
+            E::UnknownTopic { .. } => E::UnknownTopic { name: name() }, true;
+            E::UnknownTopicId { .. } => E::UnknownTopicId { topic_id }, true;
+            E::IllegalTopicName { .. } => E::IllegalTopicName { name: name(), detail: String::new() }, false;
+            E::InternalTopic { .. } => E::InternalTopic { name: name() }, false;
+            E::InvalidPartitions { .. } => E::InvalidPartitions { got: 0, min: 1, max: 2 }, false;
+            E::InvalidReplicationFactor { .. } => E::InvalidReplicationFactor { got: 3, nodes: 1 }, false;
+            E::FixedSetting { .. } => E::FixedSetting { key: name() }, false;
+            E::UnknownConfig { .. } => E::UnknownConfig { key: name(), known: name() }, false;
+            E::InvalidConfig { .. } => E::InvalidConfig { key: "x", value: name(), expected: name() }, false;
+            E::LimitReached { .. } => E::LimitReached { what: "topics", limit: 1 }, false;
+            E::NoNode => E::NoNode, true;
+            // The next attempt draws another id.
+            E::TopicIdTaken { .. } => E::TopicIdTaken { topic_id }, true;
+            E::StaleIncarnation { .. } => E::StaleIncarnation {
+                node: NodeId(0), got: Incarnation(1), known: Incarnation(2),
+            }, false;
+            E::InvalidShards { .. } => E::InvalidShards { got: 0, max: 1 }, false;
+            E::ClusterNamed { .. } => E::ClusterNamed { cluster_id: ClusterId(1) }, false;
+            E::Replaced { .. } => E::Replaced { node: NodeId(0) }, true;
+            E::OnlyReplica { .. } => E::OnlyReplica { node: NodeId(0), topics: String::new() }, false;
+            E::Malformed { .. } => E::Malformed { what: "record", at: 0, detail: String::new() }, false;
+            E::DoesNotFit { .. } => E::DoesNotFit { version: 1, detail: String::new() }, false;
+        }}
+    }
+
+    fn of_metadata_log_errors() -> Vec<(StorageError, bool)> {
+        use StorageError as E;
+        let (path, stage) = (PathBuf::new, "write");
+        vec![
+            (E::Io { stage, path: path(), source: os_error(24) }, true),
+            (E::Poisoned { stage, path: path(), source: os_error(5) }, true),
+            (E::Corrupt { what: "metadata log", path: path(), position: 0, detail: String::new() }, false),
+            (E::BatchTooLarge { bytes: 2, limit: 1 }, false),
+            (E::Full { bytes: 2, limit: 1 }, false),
+            (E::DiskFull { path: path() }, true),
+        ]
+    }
+
+    /// Lists each error with its code, and whether a retry can help.
+    fn told<E: Debug, T>(refusals: Vec<(E, bool)>, tell: impl Fn(&E) -> T) -> Vec<(String, T, bool)> {
+        refusals.iter().map(|(error, helps)| (format!("{error:?}"), tell(error), *helps)).collect()
+    }
+
+    #[test]
+    fn clients_retry_only_where_a_retry_can_help() {
+        let of_all = [
+            told(of_batch_errors(), of_batch),
+            told(of_records_errors(), of_records),
+            told(of_metadata_errors(), of_metadata),
+            told(of_metadata_log_errors(), of_metadata_log),
+        ];
+        for (error, code, waiting_helps) in of_all.into_iter().flatten() {
+            assert_eq!(code.is_retriable(), waiting_helps, "{error} is told as {code:?}");
+            let retried = [kafka(code), without_coordinator(code)].map(KafkaError::is_retriable);
+            assert_eq!(retried, [waiting_helps; 2], "{error} is told as {:?}", kafka(code));
+        }
+        assert!(!WITHOUT_TRANSACTIONS.is_retriable());
+    }
+
+    #[test]
+    fn consumers_retry_only_where_a_retry_can_help() {
+        for (error, code, waiting_helps) in told(of_storage_errors(), of_storage) {
+            // Producers send a damaged batch again. Consumers end with an exception that names the offset.
+            let is_fetched_again = |error: KafkaError| error.is_retriable() && error != KafkaError::CORRUPT_MESSAGE;
+            assert_eq!(is_fetched_again(of_fetch(code, TopicsBy::Name)), waiting_helps, "{error} is told as {code:?}");
+        }
+    }
+
+    #[test]
+    fn a_fetch_gets_only_error_codes_that_consumers_expect() {
+        let cases = [
+            (ErrorCode::None, KafkaError::NONE),
+            (ErrorCode::OffsetOutOfRange, KafkaError::OFFSET_OUT_OF_RANGE),
+            (ErrorCode::UnknownTopicId, KafkaError::UNKNOWN_TOPIC_OR_PARTITION),
+            (ErrorCode::ShuttingDown, KafkaError::NOT_LEADER_OR_FOLLOWER),
+            (ErrorCode::ShardUnavailable, KafkaError::NOT_LEADER_OR_FOLLOWER),
+            (ErrorCode::LeaderNotAvailable, KafkaError::NOT_LEADER_OR_FOLLOWER),
+            (ErrorCode::Overloaded, KafkaError::NOT_LEADER_OR_FOLLOWER),
+            (ErrorCode::InvalidRequest, KafkaError::UNKNOWN_SERVER_ERROR),
+        ];
+        for (code, expected) in cases {
+            assert_eq!(of_fetch(code, TopicsBy::Name), expected, "{code:?}");
+        }
+        assert_eq!(of_fetch(ErrorCode::UnknownTopicId, TopicsBy::Id), KafkaError::UNKNOWN_TOPIC_ID);
+        for &code in ErrorCode::ALL {
+            // KAFKA_STORAGE_ERROR is 56. Our other codes above 3 map to NOT_LEADER_OR_FOLLOWER (6) or to unknown (-1).
+            let KafkaError(number) = of_fetch(code, TopicsBy::Name);
+            assert!(matches!(number, -1 | 0 | 1 | 2 | 3 | 6 | 56), "{code:?} is told as {number}");
+        }
+    }
+}

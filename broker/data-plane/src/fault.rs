@@ -1,0 +1,40 @@
+//! Reasons why a connection ends. Data alone.
+
+use std::io;
+
+use ouzel_protocol::kafka::{DecodeError, HeaderError};
+use ouzel_protocol::native::FrameError;
+
+/// Reason why a connection ends early. Except for a failed socket, the client is at fault.
+#[derive(Debug, thiserror::Error)]
+pub enum Fault {
+    #[error("not a frame: {0}")]
+    Frame(#[from] FrameError),
+    #[error("a frame of {got} bytes exceeds the limit of {max} bytes")]
+    TooLarge { got: usize, max: usize },
+    /// The client ended the connection within the header or the body of a frame.
+    #[error("the connection ended within a frame: expected {expected} bytes, got {got}")]
+    Cut { expected: usize, got: usize },
+    /// The body of a request does not follow its layout.
+    #[error("{0}")]
+    Body(#[from] DecodeError),
+    /// The header of a Kafka request cannot be parsed, so no response is possible.
+    #[error("{0}")]
+    KafkaHeader(#[from] HeaderError),
+    #[error("protocol violated: {0}")]
+    Protocol(&'static str),
+    /// The client sent no request for too long.
+    #[error("idle for too long")]
+    Idle,
+    /// The client was too slow.
+    #[error("timed out: {0}")]
+    Slow(&'static str),
+    /// The connection was closed while one of its requests waited. The reason is already logged.
+    #[error("closed meanwhile")]
+    Closed,
+    /// A produce request without a response (`acks=0`) failed. Closing the connection is the only way to report that.
+    #[error("a produce request with acks=0 failed: {0}")]
+    Unacknowledged(ouzel_protocol::ErrorCode),
+    #[error("{0}")]
+    Socket(#[from] io::Error),
+}

@@ -1,0 +1,104 @@
+//! Reads the requests of a connection of the Kafka protocol. Handles Produce and Fetch, and passes all others to the
+//! control plane. Owns the differences from the native protocol: both use the same partition owners and lanes.
+//!
+//! Only Produce overlaps Produce, and Fetch overlaps Fetch or Produce. Every other API waits until all earlier requests
+//! of its connection are finished (rule Q2). Responses leave in the order of the requests.
+
+pub mod connection;
+pub mod control;
+mod convert;
+pub mod fetch;
+mod fetch_session;
+mod in_order;
+mod leader_hint;
+pub mod names;
+mod produce;
+pub mod request;
+
+use std::rc::Rc;
+
+use ouzel_protocol::kafka::{ApiKey, ApiVersionsResponse, FRAME_LENGTH_BYTES, HeaderError, append_response};
+
+use crate::connection::frame_reader::FrameReader;
+use crate::connection::read_request;
+use crate::connection::request::{Arrived, RequestResources};
+use crate::fault::Fault;
+use crate::kafka::connection::KafkaConnection;
+use crate::kafka::control::ControlPlane;
+use crate::kafka::fetch::Waiting;
+use crate::kafka::request::{Header, KafkaRequest, Ticket};
+use crate::wire_protocol::{RequestKind, WireProtocol};
+
+/// Handles requests until the client ends the connection.
+pub(crate) async fn read_requests(
+    connection: &Rc<KafkaConnection>,
+    control: &dyn ControlPlane,
+    frames: &mut FrameReader,
+) -> Result<(), Fault> {
+    let state = &connection.state;
+    connection.close_at_end();
+    loop {
+        let place = connection.place().await?;
+        let Some(bytes) = frames.kafka_frame(&state.shard, connection.watch()).await? else { return Ok(()) };
+        if bytes > state.budget.frame_bytes_max {
+            return Err(Fault::TooLarge { got: bytes, max: state.budget.frame_bytes_max });
+        }
+        state.meter.received(WireProtocol::Kafka, FRAME_LENGTH_BYTES + bytes);
+        let started = state.shard.now();
+        let arrived = Arrived { header: None, received: started, held: RequestResources::new(place, state, started) };
+        let at_once = |arrived: Arrived<Option<Header>>, frame: &[u8]| handle_at_once(connection, arrived, frame);
+        let Some((arrived, frame)) = read_request(connection, frames, arrived, bytes, at_once).await? else { continue };
+        let Arrived { header, received, mut held } = arrived;
+        let header = match header.map_or_else(|| Header::parse(connection, &frame), Ok) {
+            Ok(header) => header,
+            Err(HeaderError::UnknownVersion { api: ApiKey::ApiVersions, correlation_id, .. }) => {
+                held.asks(RequestKind::Kafka(ApiKey::ApiVersions));
+                // At any unknown version, the response lists the versions that this broker supports (KIP-511).
+                refuse_unknown_version(connection, correlation_id, held);
+                continue;
+            }
+            Err(error) => return Err(error.into()),
+        };
+        let request = KafkaRequest { header, frame, received };
+        if header.api == ApiKey::Produce {
+            // Awaited, so that the order of produce requests is fixed before the next frame is read.
+            produce::dispatch(connection, request, held).await?;
+            continue;
+        }
+        let ticket = Ticket::new(header, held);
+        if header.api == ApiKey::Fetch {
+            fetch::queue(connection, Waiting::Request(request, ticket));
+            continue;
+        }
+        connection.in_order.turn_of(request.place).await;
+        control.handle(Rc::clone(connection), request, ticket).await?;
+    }
+}
+
+/// Handles or dispatches a request if that takes no waiting. Otherwise returns the request, and nothing has happened.
+fn handle_at_once(
+    connection: &Rc<KafkaConnection>,
+    arrived: Arrived<Option<Header>>,
+    frame: &[u8],
+) -> Result<Option<Arrived<Option<Header>>>, Fault> {
+    // The loop reports an invalid header.
+    let Ok(header) = Header::parse(connection, frame) else { return Ok(Some(arrived)) };
+    let mut arrived = Arrived { header: Some(header), ..arrived };
+    arrived.held.asks(RequestKind::Kafka(header.api));
+    match header.api {
+        ApiKey::Produce => produce::dispatch_at_once(connection, header, arrived, frame),
+        ApiKey::Fetch => fetch::handle_at_once(connection, header, arrived, frame),
+        _ => Ok(Some(arrived)),
+    }
+}
+
+/// Responds to a request in a version that this broker does not know.
+fn refuse_unknown_version(connection: &Rc<KafkaConnection>, correlation_id: i32, held: RequestResources) {
+    let response = ApiVersionsResponse::unsupported_version();
+    connection.in_order.fill(&connection.responses, connection.in_order.take(), |out| {
+        out.write(|out| {
+            append_response(out, 0, correlation_id, &response).expect("version 0 carries versions and an error");
+        });
+        held
+    });
+}

@@ -1,0 +1,64 @@
+//! A connection of the Kafka protocol, with the state that its handlers need. Owns the order of its responses, its
+//! fetch session, and its produce requests between dispatch and response. A native connection that sends Kafka's
+//! requests has one too, but uses none of these.
+
+use std::cell::RefCell;
+use std::ops::Deref;
+use std::rc::Rc;
+
+use crate::connection::Connection;
+use crate::connection::work_queue::WorkQueue;
+use crate::kafka::fetch::{SessionSlot, Waiting};
+use crate::kafka::in_order::InOrder;
+use crate::kafka::produce::{Produced, Topics};
+use crate::partitions::Scratch;
+use crate::partitions::producing::ProducingQueues;
+
+/// A connection, as the handlers of Kafka requests use it.
+pub struct KafkaConnection {
+    connection: Rc<Connection>,
+    /// Holds each response back until the earlier ones are ready.
+    pub(super) in_order: Rc<InOrder>,
+    /// The partitions that a fetch request need not name again.
+    pub(super) fetch_session: SessionSlot,
+    /// Its fetch requests that wait for their turn.
+    pub(super) fetches: Rc<WorkQueue<Waiting>>,
+    /// Its produce requests between dispatch and response.
+    pub(super) producing: Rc<ProducingQueues<Produced>>,
+    /// Memory for the topics of the next produce requests.
+    pub(super) spare_topics: RefCell<Vec<Topics>>,
+    pub(super) scratch: Rc<Scratch>,
+}
+
+impl KafkaConnection {
+    pub(crate) fn new(connection: &Rc<Connection>, scratch: &Rc<Scratch>) -> Rc<Self> {
+        Rc::new(Self {
+            connection: Rc::clone(connection),
+            in_order: Rc::default(),
+            fetch_session: SessionSlot::default(),
+            fetches: Rc::default(),
+            producing: Rc::default(),
+            spare_topics: RefCell::default(),
+            scratch: Rc::clone(scratch),
+        })
+    }
+
+    /// Drops the responses that are ready or awaited when the connection ends.
+    pub(super) fn close_at_end(&self) {
+        let Self { in_order, fetches, producing, .. } = self;
+        let (in_order, fetches, producing) = (Rc::clone(in_order), Rc::clone(fetches), Rc::clone(producing));
+        self.connection.at_end(move || {
+            in_order.close();
+            fetches.close();
+            producing.close();
+        });
+    }
+}
+
+impl Deref for KafkaConnection {
+    type Target = Connection;
+
+    fn deref(&self) -> &Connection {
+        &self.connection
+    }
+}

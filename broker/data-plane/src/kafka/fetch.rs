@@ -1,0 +1,426 @@
+//! Fetch: the same reads and long polls as in the native protocol, within a fetch session (`fetch_session.rs`) or
+//! without one. Records are sent as they are stored; only native batches are converted. Owns the place where a
+//! connection keeps its session, and the memory that the session takes from the shard. Lives on the connection's shard.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ouzel_broker_core::MetadataImage;
+use ouzel_protocol::kafka::{FetchRequest, FetchResponse, FetchTopicResponse, KafkaError};
+use ouzel_protocol::native::FetchRow;
+use ouzel_runtime::sync::Permit;
+use ouzel_runtime::{Instant, Outgoing};
+use smallvec::SmallVec;
+
+use super::convert;
+use super::fetch_session::{FetchSession, Finding, News, read_row};
+use super::leader_hint::LeaderHints;
+use super::names;
+use super::request::{Header, KafkaRequest, Ticket};
+use crate::connection::request::Arrived;
+use crate::error_map;
+use crate::fault::Fault;
+use crate::kafka::connection::KafkaConnection;
+use crate::limits;
+use crate::partitions::fetch::{Wanted, collect, trim};
+use crate::partitions::gathered::{Gathered, Gathering, gather, next_of};
+use crate::rows::{PartitionRef, ReadOutcome, ReadRow};
+use crate::shard::state::ShardState;
+use crate::wire_protocol::TopicsBy;
+
+/// First version in which requests name topics by id (KIP-516).
+const IDS_FROM: i16 = 13;
+/// First version in which responses name new leaders with their addresses (KIP-951).
+const HINTS_FROM: i16 = 16;
+/// Session id and epoch of a client that uses no sessions, such as librdkafka.
+const NO_SESSION: (i32, i32) = (0, -1);
+
+/// A list that needs no allocation for the few partitions of a usual consumer.
+type Few<T> = SmallVec<[T; 4]>;
+
+/// The session of a connection, except while a request uses it, and the permit for the session's memory.
+#[derive(Default)]
+pub(crate) struct SessionSlot {
+    kept: RefCell<Option<FetchSession>>,
+    memory: RefCell<Option<Permit>>,
+}
+
+impl SessionSlot {
+    /// Takes the session for a request, see [`FetchSession::take_up`]. Adjusts the permit for the session's memory.
+    fn take_up(
+        &self,
+        state: &ShardState,
+        fetch: &FetchRequest<'_>,
+        topics_by: TopicsBy,
+    ) -> Result<Option<FetchSession>, KafkaError> {
+        let mut kept = self.kept.borrow_mut();
+        let had = self.memory.take();
+        let had_bytes = had.as_ref().map_or(0, Permit::count);
+        drop(had);
+        let id = (state.shard.random() as i32 & i32::MAX).max(1);
+        let taken = FetchSession::take_up(&mut kept, fetch, topics_by, id, state.memory.session_bytes_free());
+        let session = taken.as_ref().ok().and_then(Option::as_ref).or(kept.as_ref());
+        let bytes = session.map_or(0, FetchSession::bytes);
+        if bytes > 0 {
+            self.memory.replace(Some(state.memory.session(bytes)));
+        }
+        if bytes != had_bytes {
+            state.memory_changed();
+        }
+        taken
+    }
+
+    /// Returns whether a request continues the session and only adds partitions or changes them.
+    fn is_steady(&self, fetch: &FetchRequest<'_>) -> bool {
+        let has_rows = self.kept.borrow().as_ref().is_some_and(|session| !session.rows().is_empty());
+        has_rows && fetch.session_epoch > 0 && fetch.forgotten_topics_data.is_empty()
+    }
+
+    fn put_back(&self, session: FetchSession) {
+        self.kept.replace(Some(session));
+    }
+}
+
+/// A fetch for the task of its connection.
+pub(crate) enum Waiting {
+    Request(KafkaRequest, Ticket),
+    /// The session has all names, so a long poll need not hold the memory of its request.
+    WithinSession(FetchSession, Wanted, Ticket),
+}
+
+/// Queues a request behind the connection's earlier fetches. One task handles them, because they share a session.
+pub(crate) fn queue(connection: &Rc<KafkaConnection>, waiting: Waiting) {
+    if connection.fetches.push(waiting) {
+        let connection = Rc::clone(connection);
+        connection.state.shard.clone().spawn(async move {
+            while let Some(waiting) = connection.fetches.next().await {
+                connection.rank_task();
+                let responded = match waiting {
+                    Waiting::Request(request, ticket) => handle(&connection, request, ticket).await,
+                    Waiting::WithinSession(session, wanted, ticket) => {
+                        handle_within(&connection, session, wanted, ticket).await
+                    }
+                };
+                if let Err(fault) = responded {
+                    connection.fail(&fault);
+                }
+            }
+        });
+    }
+}
+
+/// Handles the steady requests of a consumer in the receive buffer, if no earlier request is in flight: those of a
+/// session that remove no partition, and those without a session whose records are here. Returns any other request.
+pub(crate) fn handle_at_once(
+    connection: &Rc<KafkaConnection>,
+    header: Header,
+    arrived: Arrived<Option<Header>>,
+    frame: &[u8],
+) -> Result<Option<Arrived<Option<Header>>>, Fault> {
+    let fetch: FetchRequest<'_> = header.message(frame)?;
+    let is_turn = connection.in_order.is_turn_of(header.place);
+    if is_turn && (fetch.session_id, fetch.session_epoch) == NO_SESSION {
+        return gather_outside(connection, header, &fetch, arrived);
+    }
+    if !is_turn || !connection.fetch_session.is_steady(&fetch) {
+        return Ok(Some(arrived));
+    }
+    let Arrived { received, mut held, .. } = arrived;
+    held.body = None;
+    let ticket = Ticket::new(header, held);
+    let topics_by = TopicsBy::of(header.version, IDS_FROM);
+    let taken = connection.fetch_session.take_up(&connection.state, &fetch, topics_by);
+    let session = match taken.and_then(|session| session.ok_or(KafkaError::FETCH_SESSION_ID_NOT_FOUND)) {
+        Ok(session) => session,
+        Err(error_code) => {
+            ticket.respond(connection, &FetchResponse { error_code, ..FetchResponse::default() })?;
+            return Ok(None);
+        }
+    };
+    let wanted = wanted(&fetch, received);
+    if let Some((session, ticket)) = respond_gathered(connection, session, &wanted, ticket)? {
+        queue(connection, Waiting::WithinSession(session, wanted, ticket));
+    }
+    Ok(None)
+}
+
+async fn handle(connection: &Rc<KafkaConnection>, request: KafkaRequest, mut ticket: Ticket) -> Result<(), Fault> {
+    // Requests of other kinds come first. They must not wait for memory that this one holds.
+    connection.in_order.turn_of(request.place).await;
+    let fetch: FetchRequest<'_> = request.message()?;
+    let topics_by = TopicsBy::of(request.version, IDS_FROM);
+    let wanted = wanted(&fetch, request.received);
+    match connection.fetch_session.take_up(&connection.state, &fetch, topics_by) {
+        Err(error_code) => ticket.respond(connection, &FetchResponse { error_code, ..FetchResponse::default() }),
+        Ok(None) => handle_outside(connection, &request, topics_by, wanted, ticket).await,
+        Ok(Some(session)) => {
+            drop(request);
+            ticket.held.body = None;
+            handle_within(connection, session, wanted, ticket).await
+        }
+    }
+}
+
+fn wanted(fetch: &FetchRequest<'_>, received: Instant) -> Wanted {
+    let wait_ms = u64::try_from(fetch.max_wait_ms).unwrap_or(0).min(limits::FETCH_WAIT_MS_MAX.into());
+    Wanted {
+        bytes_min: usize::try_from(fetch.min_bytes).unwrap_or(0),
+        bytes_max: u32::try_from(fetch.max_bytes).unwrap_or(0),
+        deadline: received + Duration::from_millis(wait_ms),
+    }
+}
+
+/// Handles a request without a session. The response borrows the names of topics from the frame. So the frame is kept
+/// until the response is written, and so are the permits for all of its bytes, including those after the message.
+async fn handle_outside(
+    connection: &Rc<KafkaConnection>,
+    request: &KafkaRequest,
+    topics_by: TopicsBy,
+    wanted: Wanted,
+    mut ticket: Ticket,
+) -> Result<(), Fault> {
+    let fetch: FetchRequest<'_> = request.message()?;
+    let state = &connection.state;
+    if topics_by == TopicsBy::Name {
+        names::look_up(state, fetch.topics.iter().map(|topic| topic.topic)).await;
+    }
+    let (rows, epochs) = rows_of(state, &fetch, topics_by);
+    let refused = epoch_errors(state, rows.iter().map(|row| row.at).zip(epochs));
+    let (outcomes, permits) = read(connection, &rows, &refused, wanted).await?;
+    let mut records = Vec::new();
+    let mut findings = Vec::with_capacity(outcomes.len());
+    for (outcome, refused) in outcomes.into_iter().zip(refused) {
+        findings.push(found(state, outcome, refused, topics_by, &mut records).await);
+    }
+    ticket.held.records = Some(trim(permits, findings.iter().map(|finding| finding.records_bytes).sum()));
+    respond_outside(connection, &fetch, findings.into_iter(), ticket, next_of(records, Outgoing::push))
+}
+
+/// Handles a request without a session, if all records are in this shard's memory and they are enough for a response.
+/// Otherwise returns the request.
+fn gather_outside(
+    connection: &KafkaConnection,
+    header: Header,
+    fetch: &FetchRequest<'_>,
+    arrived: Arrived<Option<Header>>,
+) -> Result<Option<Arrived<Option<Header>>>, Fault> {
+    let topics_by = TopicsBy::of(header.version, IDS_FROM);
+    let (rows, epochs) = rows_of(&connection.state, fetch, topics_by);
+    let wanted = wanted(fetch, arrived.received);
+    let Some((mut gathered, permits)) = gather_for_kafka(connection, rows.iter().copied(), epochs, &wanted) else {
+        return Ok(Some(arrived));
+    };
+    let mut ticket = Ticket::new(header, arrived.held);
+    ticket.held.records = Some(permits);
+    let Gathered { rows, pieces } = &mut *gathered;
+    let findings = rows.iter().map(|row| finding_of(row, topics_by));
+    respond_outside(connection, fetch, findings, ticket, next_of(pieces.drain(..), Outgoing::share)).map(|()| None)
+}
+
+/// Returns the partitions that a request names, and the leader epochs that the client knows of them.
+fn rows_of(state: &ShardState, fetch: &FetchRequest<'_>, topics_by: TopicsBy) -> (Few<ReadRow>, Few<i32>) {
+    let rows = fetch.topics.iter().flat_map(|topic| {
+        let topic_id = if topics_by == TopicsBy::Id { topic.topic_id } else { names::topic_id(state, topic.topic) };
+        topic
+            .partitions
+            .iter()
+            .map(|asked| (read_row(topic_id, &asked), asked.current_leader_epoch))
+            .collect::<Few<_>>()
+    });
+    rows.unzip()
+}
+
+/// Sends one finding for each partition of the request.
+fn respond_outside(
+    connection: &KafkaConnection,
+    fetch: &FetchRequest<'_>,
+    mut findings: impl Iterator<Item = Finding>,
+    ticket: Ticket,
+    records: impl FnMut(&mut Outgoing, usize),
+) -> Result<(), Fault> {
+    let (mut rows, mut hints) = (Few::new(), LeaderHints::default());
+    for topic in &fetch.topics {
+        rows.extend(topic.partitions.iter().zip(&mut findings).map(|(asked, found)| {
+            let mut row = found.response(asked.partition);
+            if ticket.version() >= HINTS_FROM {
+                row.current_leader =
+                    hints.of(connection, found.error, || names::partition_ref(topic.topic_id, asked.partition));
+            }
+            row
+        }));
+    }
+    let mut rest = rows.as_slice();
+    let topics = fetch.topics.iter().map(|topic| {
+        let partitions = rest.split_off(..topic.partitions.len()).unwrap_or_default().into();
+        FetchTopicResponse { topic: topic.topic, topic_id: topic.topic_id, partitions }
+    });
+    let topics: Few<_> = topics.collect();
+    let response = FetchResponse {
+        responses: topics.as_slice().into(),
+        node_endpoints: hints.endpoints(),
+        ..FetchResponse::default()
+    };
+    ticket.respond_with_records(connection, &response, records)
+}
+
+/// Reads as [`gather`] does, unless the client has a wrong leader epoch or a batch must be converted.
+fn gather_for_kafka<'c>(
+    connection: &'c KafkaConnection,
+    rows: impl Iterator<Item = ReadRow> + Clone,
+    epochs: impl IntoIterator<Item = i32>,
+    wanted: &Wanted,
+) -> Option<(Gathering<'c>, (Permit, Permit))> {
+    let image = connection.state.topics.image();
+    if rows.clone().zip(epochs).any(|(row, epoch)| epoch_error(&connection.state, &image, (row.at, epoch)).is_some()) {
+        return None;
+    }
+    gather(connection, &connection.scratch.gathered, rows, wanted, |pieces| !convert::has_native(pieces))
+}
+
+fn finding_of(row: &FetchRow, topics_by: TopicsBy) -> Finding {
+    Finding::new(error_map::of_fetch(row.error, topics_by), row.high_watermark, row.log_start, row.records_bytes)
+}
+
+/// Handles a request in a session, and puts the session back. The response has only partitions with news for the
+/// client.
+async fn handle_within(
+    connection: &Rc<KafkaConnection>,
+    mut session: FetchSession,
+    wanted: Wanted,
+    mut ticket: Ticket,
+) -> Result<(), Fault> {
+    let state = &connection.state;
+    if !session.is_found_at(state.topics.version()) {
+        names::look_up(state, session.names()).await;
+        session.find(state.topics.version(), |name| names::topic_id(state, name));
+    }
+    let refused = epoch_errors(state, session.rows().iter().map(|row| (row.at(), row.leader_epoch())));
+    let (outcomes, permits) = read(connection, session.rows(), &refused, wanted).await?;
+    let (mut records, mut news) = (Vec::new(), News::new());
+    for (position, (outcome, refused)) in outcomes.into_iter().zip(refused).enumerate() {
+        let finding = found(state, outcome, refused, session.topics_by(), &mut records).await;
+        if session.note(position, &finding) {
+            news.push((position, finding));
+        }
+    }
+    ticket.held.records = Some(trim(permits, news.iter().map(|(_, finding)| finding.records_bytes).sum()));
+    respond_news(connection, session, &news, ticket, next_of(records, Outgoing::push))
+}
+
+/// Handles a request in a session, and puts the session back, if all records are in this shard's memory and they are
+/// enough for a response. Otherwise returns the session.
+fn respond_gathered(
+    connection: &Rc<KafkaConnection>,
+    mut session: FetchSession,
+    wanted: &Wanted,
+    mut ticket: Ticket,
+) -> Result<Option<(FetchSession, Ticket)>, Fault> {
+    if !session.is_found_at(connection.state.topics.version()) {
+        return Ok(Some((session, ticket)));
+    }
+    let rows = session.rows().iter().map(|row| *row.as_ref());
+    let epochs = session.rows().iter().map(|row| row.leader_epoch());
+    let Some((mut gathered, permits)) = gather_for_kafka(connection, rows, epochs, wanted) else {
+        return Ok(Some((session, ticket)));
+    };
+    let mut news = News::new();
+    for (position, row) in gathered.rows.iter().enumerate() {
+        let finding = finding_of(row, session.topics_by());
+        if session.note(position, &finding) {
+            news.push((position, finding));
+        }
+    }
+    ticket.held.records = Some(permits);
+    let records = next_of(gathered.pieces.drain(..), Outgoing::share);
+    respond_news(connection, session, &news, ticket, records)?;
+    Ok(None)
+}
+
+/// Sends the findings that are news for the client, and puts the session back.
+fn respond_news(
+    connection: &KafkaConnection,
+    mut session: FetchSession,
+    news: &News,
+    ticket: Ticket,
+    records: impl FnMut(&mut Outgoing, usize),
+) -> Result<(), Fault> {
+    let responded = {
+        let (mut rows, mut hints) = (session.response_rows(news), LeaderHints::default());
+        if ticket.version() >= HINTS_FROM {
+            for (row, (position, found)) in rows.iter_mut().zip(news) {
+                row.current_leader = hints.of(connection, found.error, || session.rows()[*position].at());
+            }
+        }
+        let responses = session.responses(news, &rows);
+        let response = FetchResponse {
+            session_id: session.id(),
+            responses: responses.as_slice().into(),
+            node_endpoints: hints.endpoints(),
+            ..FetchResponse::default()
+        };
+        ticket.respond_with_records(connection, &response, records)
+    };
+    session.take_turns();
+    connection.fetch_session.put_back(session);
+    responded
+}
+
+/// Reads rows as the native protocol does. If a row is already refused, does not wait for more records.
+async fn read<Row: AsRef<ReadRow>>(
+    connection: &Rc<KafkaConnection>,
+    rows: &[Row],
+    refused: &[Option<KafkaError>],
+    mut wanted: Wanted,
+) -> Result<(Vec<ReadOutcome>, (Permit, Permit)), Fault> {
+    if refused.iter().any(Option::is_some) {
+        wanted.deadline = connection.state.shard.now();
+    }
+    collect(connection, rows, wanted).await
+}
+
+/// Returns the finding for a partition. Appends its records in Kafka's dialect to `records`.
+async fn found(
+    state: &ShardState,
+    outcome: ReadOutcome,
+    refused: Option<KafkaError>,
+    topics_by: TopicsBy,
+    records: &mut Vec<Bytes>,
+) -> Finding {
+    let ReadOutcome { error, high_watermark, log_start, records: stored, .. } = outcome;
+    let (error, pieces) = match refused {
+        Some(error) => (error, Vec::new()),
+        None => match convert::for_kafka(&state.shard, stored).await {
+            Ok(pieces) => (error_map::of_fetch(error, topics_by), pieces),
+            Err(error) => {
+                tracing::error!(shard = state.index.0, %error, "a stored batch cannot be converted");
+                (KafkaError::CORRUPT_MESSAGE, Vec::new())
+            }
+        },
+    };
+    let records_bytes = pieces.iter().map(Bytes::len).sum();
+    records.extend(pieces);
+    Finding::new(error, high_watermark, log_start, records_bytes)
+}
+
+/// Compares the leader epochs that a client knows with the current ones. Returns an error for each one that differs.
+fn epoch_errors(state: &ShardState, asked: impl Iterator<Item = (PartitionRef, i32)>) -> Vec<Option<KafkaError>> {
+    let image = state.topics.image();
+    asked.map(|asked| epoch_error(state, &image, asked)).collect()
+}
+
+fn epoch_error(state: &ShardState, image: &MetadataImage, (at, epoch): (PartitionRef, i32)) -> Option<KafkaError> {
+    let partition = image.partition(at.topic_id, at.partition)?;
+    check_epoch(epoch, names::epoch(&state.topics.resolve(partition))).err()
+}
+
+/// Compares the leader epoch that a client knows, -1 for none, with the current one (KIP-320).
+pub fn check_epoch(asked: i32, current: i32) -> Result<(), KafkaError> {
+    match asked {
+        ..0 => Ok(()),
+        _ if asked < current => Err(KafkaError::FENCED_LEADER_EPOCH),
+        _ if asked > current => Err(KafkaError::UNKNOWN_LEADER_EPOCH),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,192 @@
+//! A request of the Kafka protocol between its arrival and its response. Owns its frame, its permits and its place in
+//! the order of responses. Lives on the connection's shard.
+
+use std::ops::Deref;
+
+use bytes::Bytes;
+use ouzel_protocol::kafka::{
+    ApiKey, EncodeError, FRAME_LENGTH_BYTES, Gap, HeaderError, Message, RequestHeader, append_response,
+    append_response_parts,
+};
+use ouzel_protocol::native::{Api, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, error_frame, response_frame};
+use ouzel_protocol::{CorrelationId, ErrorCode};
+use ouzel_runtime::{Instant, Outgoing};
+
+use super::in_order::Place;
+use crate::connection::request::{RequestResources, ResponseBytes};
+use crate::fault::Fault;
+use crate::kafka::connection::KafkaConnection;
+use crate::wire_protocol::RequestKind;
+
+/// The result of a handler. A fault ends the connection.
+pub type Handled = Result<(), Fault>;
+
+/// The header of a request, and the place of its response.
+#[derive(Clone, Copy)]
+pub struct Header {
+    pub api: ApiKey,
+    pub version: i16,
+    pub correlation_id: i32,
+    pub(crate) place: Place,
+    body_at: usize,
+}
+
+impl Header {
+    /// Parses the header of a request that was just read. Takes the next place in the order of responses. Takes no
+    /// place if the header is invalid.
+    pub(crate) fn parse(connection: &KafkaConnection, frame: &[u8]) -> Result<Self, HeaderError> {
+        Self::parse_at(frame, || Place::InOrder(connection.in_order.take()))
+    }
+
+    /// Parses the header of a request that came in a native frame with this correlation id.
+    pub(crate) fn in_frame(correlation: CorrelationId, body: &[u8]) -> Result<Self, HeaderError> {
+        Self::parse_at(body, || Place::InFrame(correlation))
+    }
+
+    fn parse_at(frame: &[u8], place: impl FnOnce() -> Place) -> Result<Self, HeaderError> {
+        let (header, body) = RequestHeader::decode(frame)?;
+        let RequestHeader { api, version, correlation_id, .. } = header;
+        if !api.is_offered(version) {
+            return Err(HeaderError::UnknownVersion { api, version, correlation_id });
+        }
+        Ok(Self { api, version, correlation_id, place: place(), body_at: frame.len() - body.len() })
+    }
+
+    /// Decodes the message of the request. Its strings and records borrow from the frame.
+    pub(crate) fn message<'a, M: Message<'a>>(&self, frame: &'a [u8]) -> Result<M, Fault> {
+        Ok(M::decode_from(frame.get(self.body_at..).unwrap_or_default(), self.version)?)
+    }
+}
+
+/// A request whose header is decoded.
+pub struct KafkaRequest {
+    pub(crate) header: Header,
+    pub frame: Bytes,
+    /// Time at which the last byte was read.
+    pub(crate) received: Instant,
+}
+
+impl Deref for KafkaRequest {
+    type Target = Header;
+
+    fn deref(&self) -> &Header {
+        &self.header
+    }
+}
+
+impl KafkaRequest {
+    /// Returns the bytes after the header.
+    pub fn body(&self) -> Bytes {
+        self.frame.slice(self.header.body_at..)
+    }
+
+    /// Decodes the message, see [`Header::message`].
+    pub fn message<'a, M: Message<'a>>(&'a self) -> Result<M, Fault> {
+        self.header.message(&self.frame)
+    }
+}
+
+/// The right to respond to a request, with the permits that the request holds until then.
+pub struct Ticket {
+    header: Header,
+    pub(crate) held: RequestResources,
+}
+
+impl Ticket {
+    pub(super) fn version(&self) -> i16 {
+        self.header.version
+    }
+
+    /// Returns the ticket to respond with. Counts the request.
+    pub(crate) fn new(header: Header, mut held: RequestResources) -> Self {
+        held.asks(RequestKind::Kafka(header.api));
+        Self { header, held }
+    }
+
+    /// Sends a response. If the version of the request cannot express the response, the broker has a bug, and the
+    /// connection ends.
+    pub fn respond<'a>(self, connection: &KafkaConnection, response: &impl Message<'a>) -> Result<(), Fault> {
+        let Header { api, version, correlation_id, place, .. } = self.header;
+        if let Place::InFrame(correlation) = place {
+            let mut bytes = Vec::new();
+            append_response(&mut bytes, version, correlation_id, response).map_err(|error| unspeakable(api, &error))?;
+            self.respond_in_frame(connection, correlation, &bytes);
+            return Ok(());
+        }
+        let mut written = Ok(());
+        self.fill(connection, 0, |out| {
+            out.write(|out| written = append_response(out, version, correlation_id, response));
+        });
+        written.map_err(|error| unspeakable(api, &error))
+    }
+
+    /// Sends a response that was encoded elsewhere.
+    pub fn respond_bytes(self, connection: &KafkaConnection, response: Vec<u8>) {
+        match self.header.place {
+            Place::InOrder(_) => self.fill(connection, 0, |out| out.push(Bytes::from(response))),
+            Place::InFrame(correlation) => self.respond_in_frame(connection, correlation, &response),
+        }
+    }
+
+    /// Sends a response, which begins with its length, in a native frame. Refuses the request if the response is larger
+    /// than any frame.
+    fn respond_in_frame(self, connection: &KafkaConnection, correlation: CorrelationId, response: &[u8]) {
+        let body = response.get(FRAME_LENGTH_BYTES..).unwrap_or_default();
+        let frame = if body.len() <= FRAME_BYTES_MAX - FRAME_HEADER_BYTES {
+            response_frame(Api::Control, correlation, |out| out.extend_from_slice(body))
+        } else {
+            let message = format!("the response of {} bytes exceeds the frame limit: request less data", body.len());
+            error_frame(Api::Control, correlation, ErrorCode::PolicyViolation, &message)
+        };
+        connection.respond(frame, self.held);
+    }
+
+    /// Sends a response with records, which are not copied. `records` appends the next bytes of them.
+    pub(crate) fn respond_with_records<'a>(
+        self,
+        connection: &KafkaConnection,
+        response: &impl Message<'a>,
+        mut records: impl FnMut(&mut Outgoing, usize),
+    ) -> Result<(), Fault> {
+        let Header { api, version, correlation_id, .. } = self.header;
+        let (own, gaps) = &mut *connection.scratch.response.borrow_mut();
+        own.clear();
+        gaps.clear();
+        append_response_parts(own, gaps, version, correlation_id, response)
+            .map_err(|error| unspeakable(api, &error))?;
+        self.fill(connection, gaps.iter().map(|gap| gap.bytes).sum(), |out| {
+            let mut sent = 0;
+            for Gap { at, bytes } in gaps.iter() {
+                out.write(|out| out.extend_from_slice(&own[sent..*at]));
+                records(out, *bytes);
+                sent = *at;
+            }
+            out.write(|out| out.extend_from_slice(&own[sent..]));
+        });
+        Ok(())
+    }
+
+    /// Ends a request that wants no response.
+    pub(crate) fn respond_nothing(self, connection: &KafkaConnection) {
+        if let Place::InOrder(place) = self.header.place {
+            connection.in_order.skip(&connection.responses, place);
+        }
+    }
+
+    /// Sends the response that `write` appends. `records_bytes` of it are counted elsewhere.
+    fn fill(self, connection: &KafkaConnection, records_bytes: usize, write: impl FnOnce(&mut Outgoing)) {
+        let Self { header, held } = self;
+        let Place::InOrder(place) = header.place else { unreachable!("no response in a native frame has records") };
+        connection.in_order.fill(&connection.responses, place, |out| {
+            let before = out.len();
+            write(out);
+            let response = ResponseBytes::of(&connection.state, out.len() - before - records_bytes);
+            RequestResources { _response: Some(response), ..held }
+        });
+    }
+}
+
+pub fn unspeakable(api: ApiKey, error: &EncodeError) -> Fault {
+    tracing::error!(?api, %error, "a response could not be written");
+    Fault::Protocol("the response cannot be encoded in this version")
+}

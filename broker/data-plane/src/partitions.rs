@@ -1,0 +1,27 @@
+//! Partitions: the work of their owners, and the calls of other shards to them.
+
+pub(crate) mod compacting;
+pub mod epoch_ends;
+pub(crate) mod fetch;
+pub(crate) mod gathered;
+pub mod owner;
+pub mod owners;
+pub(crate) mod produce;
+pub(crate) mod producing;
+pub(crate) mod retention;
+pub(crate) mod scrubbing;
+
+use std::cell::RefCell;
+
+use ouzel_protocol::kafka::Gap;
+
+/// Reused memory for the requests of a shard that are handled at once. Empty between two requests.
+#[derive(Default)]
+pub(crate) struct Scratch {
+    /// The records that a fetch has read.
+    pub(crate) gathered: RefCell<gathered::Gathered>,
+    /// The batches of a produce request.
+    pub(crate) targets: produce::TargetScratch,
+    /// A response of the Kafka protocol without its records, and the places of the records.
+    pub(crate) response: RefCell<(Vec<u8>, Vec<Gap>)>,
+}

@@ -1,0 +1,505 @@
+//! The work of a partition's owner: appends, reads, looks up offsets, parks long polls. Only here do requests reach the
+//! store. Local connections call these functions, and other shards reach them through the lanes.
+//!
+//! Owns only the order of the appends of each lane. Never parses a client's bytes. Lives on every shard, for the
+//! partitions it owns. A row names the topic and the partition index, and the owner looks them up in its own metadata.
+//! So a row for a partition that was just deleted is refused. A row from newer metadata waits until this shard has
+//! applied that metadata.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::rc::Rc;
+
+use futures_util::future::{join_all, select_all};
+use ouzel_broker_core::Partition;
+use ouzel_protocol::peer::{write_batch, write_log_start};
+use ouzel_protocol::{BatchHeader, Durability, ErrorCode, Offset, OffsetSpec, PartitionId, ProducerId, SetId};
+use ouzel_runtime::{Inbox, Instant, SharedSlice};
+use ouzel_storage::{Ack, PartitionHandle, Reservation, StorageError};
+
+use crate::error_map;
+use crate::limits;
+use crate::replication::local::Proposed;
+use crate::rows::{
+    AppendOutcome, AppendRow, AppendTimes, KnownProducer, OffsetOutcome, PartitionRef, PartitionStatus, ReadOutcome,
+    ReadRow,
+};
+use crate::shard::lanes::ProduceMessage;
+use crate::shard::state::ShardState;
+use crate::shard::status;
+
+/// A batch that is dispatched, or was refused. Without an `ack`, its outcome is final.
+#[derive(Debug)]
+pub struct Dispatched {
+    pub outcome: AppendOutcome,
+    pub(crate) ack: Option<Awaited>,
+}
+
+/// The event that acknowledges a batch.
+#[derive(Debug)]
+pub(crate) enum Awaited {
+    Journal(Ack),
+    Majority(Proposed),
+}
+
+/// The place of a batch, once there is room for it.
+pub(crate) enum Room {
+    Journal(Reservation),
+    Set(SetId),
+}
+
+/// The partition of a batch, and the rules that apply to the batch.
+pub(crate) struct Destination<'a> {
+    pub(crate) partition: Partition,
+    pub(crate) handle: &'a PartitionHandle,
+    /// As [`AppendRow::copies_min`].
+    pub(crate) copies_min: usize,
+}
+
+impl Dispatched {
+    pub(crate) fn refused(error: ErrorCode, now: Instant) -> Self {
+        Self { outcome: AppendOutcome::refused(error, now), ack: None }
+    }
+}
+
+impl AsMut<Dispatched> for Dispatched {
+    fn as_mut(&mut self) -> &mut Dispatched {
+        self
+    }
+}
+
+/// Appends batches in order. When this returns, their places in the log are fixed (dispatched). Waits only for room in
+/// the journal and in memory.
+pub async fn append(state: &ShardState, rows: Vec<AppendRow>) -> Vec<Dispatched> {
+    let mut dispatched = Vec::with_capacity(rows.len());
+    let mut refused = Vec::new();
+    for row in rows {
+        let taken = state.shard.now();
+        let reservation = reserve(state, &row).await;
+        let appended =
+            append_in_order(&mut refused, row.at, &row.header, || append_reserved(state, reservation?, &row, taken));
+        dispatched.push(match appended {
+            Ok(batch) => Dispatched { outcome: batch.outcome.appended_at(state.shard.now()), ..batch },
+            Err(error) => Dispatched::refused(error, taken),
+        });
+    }
+    dispatched
+}
+
+/// Appends a batch unless an earlier batch of the same producer and request was refused. Later batches must not
+/// overtake the refused one.
+pub(crate) fn append_in_order<T>(
+    refused: &mut Vec<(PartitionRef, ProducerId)>,
+    at: PartitionRef,
+    header: &BatchHeader,
+    append: impl FnOnce() -> Result<T, ErrorCode>,
+) -> Result<T, ErrorCode> {
+    let Some(producer) = header.producer().map(|stamp| (at, stamp.id)) else { return append() };
+    if refused.contains(&producer) {
+        return Err(ErrorCode::OutOfOrderSequence);
+    }
+    append().inspect_err(|_| refused.push(producer))
+}
+
+async fn reserve(state: &ShardState, row: &AppendRow) -> Result<Room, ErrorCode> {
+    if let Some(set) = state.topics.owned(row.at)?.set {
+        state.replica(set).ok_or(ErrorCode::NotLeader)?.room().await?;
+        return Ok(Room::Set(set));
+    }
+    state.store.reserve(row.batch.len()).await.map(Room::Journal).map_err(|error| refused(state, &error))
+}
+
+/// Appends a batch for which there is room. The wait for room may have taken long, so the owner of the partition is
+/// checked here again.
+fn append_reserved(state: &ShardState, room: Room, row: &AppendRow, taken: Instant) -> Result<Dispatched, ErrorCode> {
+    let partition = state.topics.owned(row.at)?;
+    let handle = state.store.find(partition.partition_id).map_err(|error| refused(state, &error))?;
+    let to = Destination { partition, handle: &handle, copies_min: row.copies_min };
+    append_to(state, room, to, (&row.header, &row.batch), row.log_append_ms, taken)
+}
+
+/// Appends a batch for which there is room to a partition of this shard, in its current leader epoch. When this
+/// returns, the batch has its place in the log. The caller notes the time of that.
+pub(crate) fn append_to(
+    state: &ShardState,
+    room: Room,
+    to: Destination<'_>,
+    (header, batch): (&BatchHeader, &[u8]),
+    log_append_ms: i64,
+    taken: Instant,
+) -> Result<Dispatched, ErrorCode> {
+    let epoch = to.partition.leader_epoch;
+    let (base_offset, log_start, ack) = match room {
+        Room::Set(set) => propose(state, set, &to, header, batch)?,
+        Room::Journal(reservation) => {
+            let appended = state
+                .store
+                .append_to(reservation, to.handle, epoch, header, batch)
+                .map_err(|error| refused(state, &error))?;
+            (appended.base_offset, appended.log_start, Awaited::Journal(appended.ack))
+        }
+    };
+    let outcome = AppendOutcome {
+        error: ErrorCode::None,
+        base_offset,
+        leader_epoch: epoch,
+        durability: Durability::Disk,
+        log_start,
+        times: AppendTimes { taken, appended: taken, committed: taken },
+        log_append_ms,
+    };
+    Ok(Dispatched { outcome, ack: Some(ack) })
+}
+
+/// Adds a batch to the open entry of its replica set. Returns its offset and the log start.
+fn propose(
+    state: &ShardState,
+    set: SetId,
+    to: &Destination<'_>,
+    header: &BatchHeader,
+    batch: &[u8],
+) -> Result<(Offset, Offset, Awaited), ErrorCode> {
+    let replica = state.replica(set).ok_or(ErrorCode::NotLeader)?;
+    if to.copies_min > 1 && replica.state().in_sync().count() < to.copies_min {
+        return Err(replica.refuse());
+    }
+    // A partition takes any sequence from a producer that it does not know, so it would not notice the gap.
+    if header.base_sequence > 0
+        && replica.has_just_refused()
+        && header.producer().is_some_and(|stamp| !to.handle.knows(stamp.id))
+    {
+        return Err(ErrorCode::NotEnoughReplicas);
+    }
+    let (staged, mut proposed) = replica.propose(batch.len(), |body| {
+        let staged = state.store.stage(set, to.handle, to.partition.leader_epoch, header).map_err(|error| {
+            match refused(state, &error) {
+                // A successor may have the missing batches. This error would make the producer reset its sequences.
+                ErrorCode::OutOfOrderSequence if !replica.has_lease() => ErrorCode::NotLeader,
+                code => code,
+            }
+        })?;
+        if !staged.is_duplicate {
+            write_batch(to.partition.partition_id, &staged.header, batch, body);
+        }
+        Ok(staged)
+    })?;
+    proposed.copies_min = to.copies_min;
+    Ok((staged.header.base_offset, staged.log_start, Awaited::Majority(proposed)))
+}
+
+/// Raises the log start on all replicas of a partition that this shard leads.
+pub(crate) async fn propose_log_start(
+    state: &ShardState,
+    set: SetId,
+    id: PartitionId,
+    to: Offset,
+) -> Result<(), ErrorCode> {
+    let ((), proposed) = state.replica(set).ok_or(ErrorCode::NotLeader)?.propose(0, |body| {
+        write_log_start(id, to, body);
+        Ok(())
+    })?;
+    proposed.committed().await
+}
+
+fn refused(state: &ShardState, error: &StorageError) -> ErrorCode {
+    if !matches!(
+        error,
+        StorageError::UnknownPartition { .. } | StorageError::BatchTooLarge { .. } | StorageError::Closing
+    ) {
+        tracing::debug!(shard = state.index.0, %error, "a batch was refused");
+    }
+    error_map::of_storage(error)
+}
+
+/// Waits until each batch has reached its durability level (produced) or failed. Then every outcome is final.
+pub async fn produced(state: &ShardState, batches: &mut [impl AsMut<Dispatched>]) {
+    let mut has_waited = false;
+    for batch in batches.iter_mut().map(AsMut::as_mut) {
+        let Some(ack) = batch.ack.take() else { continue };
+        has_waited = true;
+        let outcome = match ack {
+            Awaited::Journal(ack) => ack.await.map_err(|error| error_map::of_storage(&error)),
+            Awaited::Majority(proposed) => proposed.committed().await.map(|()| Durability::Disk),
+        };
+        match outcome {
+            Ok(durability) => batch.outcome.durability = durability,
+            Err(error) => {
+                tracing::debug!(shard = state.index.0, %error, "an appended batch was not acknowledged");
+                batch.outcome = AppendOutcome::refused(error, batch.outcome.times.taken);
+            }
+        }
+    }
+    if has_waited {
+        let now = state.shard.now();
+        batches.iter_mut().for_each(|batch| batch.as_mut().outcome.times.committed = now);
+    }
+}
+
+/// Reads partitions in order until `bytes_max` is used up. With `at_least_one`, the first batch of all may be larger,
+/// so that a batch above every limit can still be read.
+pub(crate) async fn read(
+    state: &ShardState,
+    rows: &[ReadRow],
+    mut bytes_max: usize,
+    at_least_one: bool,
+) -> Vec<ReadOutcome> {
+    let mut outcomes = Vec::with_capacity(rows.len());
+    let (mut used, mut deadline) = (0, None);
+    let mut prefetched = 0;
+    for row in rows {
+        let left = bytes_max.saturating_sub(used).min(row.bytes_max);
+        let outcome = match read_one(state, row, left, at_least_one && used == 0).await {
+            Ok(outcome) => outcome,
+            Err(error) => ReadOutcome::refused(error),
+        };
+        used += outcome.bytes();
+        if outcome.is_from_disk
+            && state.shard.now() > *deadline.get_or_insert(state.shard.now() + limits::READ_TIME_MAX)
+        {
+            bytes_max = 0;
+        }
+        if outcome.is_from_disk && outcomes.len() >= prefetched {
+            let later = outcomes.len() + 1;
+            prefetched = later + prefetch(state, &rows[later..], bytes_max.saturating_sub(used));
+        }
+        outcomes.push(outcome);
+    }
+    outcomes
+}
+
+/// Begins the disk reads of the first rows at once, as far as `bytes_max` is sure to reach. Returns their number.
+fn prefetch(state: &ShardState, rows: &[ReadRow], mut bytes_max: usize) -> usize {
+    let mut count = 0;
+    for row in rows.iter().take(limits::PREFETCH_COUNT_MAX) {
+        let Some(left) = bytes_max.checked_sub(row.bytes_max) else { break };
+        if let Ok(partition) = state.readable(row.at) {
+            state.store.prefetch(partition.partition_id, row.offset, row.bytes_max);
+        }
+        (bytes_max, count) = (left, count + 1);
+    }
+    count
+}
+
+/// Appends the records of a row to `pieces` if they are in memory. The returned outcome has no records. If the disk is
+/// needed, returns `None` and appends nothing.
+pub(crate) fn read_at_once(
+    state: &ShardState,
+    row: &ReadRow,
+    at_least_one: bool,
+    pieces: &mut Vec<SharedSlice>,
+) -> Option<ReadOutcome> {
+    let (id, outcome) = match outcome_without_records(state, row, row.bytes_max, at_least_one) {
+        Ok((Some(id), outcome)) => (id, outcome),
+        Ok((None, outcome)) => return Some(outcome),
+        Err(error) => return Some(ReadOutcome::refused(error)),
+    };
+    match state.store.read_cached(id, row.offset, row.bytes_max, at_least_one, pieces) {
+        Ok(true) => Some(outcome),
+        Ok(false) => None,
+        Err(error) => Some(ReadOutcome { error: error_map::of_storage(&error), ..outcome }),
+    }
+}
+
+/// Returns the outcome without the records. The partition id is `None` if there is nothing to read.
+fn outcome_without_records(
+    state: &ShardState,
+    row: &ReadRow,
+    bytes_max: usize,
+    at_least_one: bool,
+) -> Result<(Option<PartitionId>, ReadOutcome), ErrorCode> {
+    let id = state.readable(row.at)?.partition_id;
+    let store = &state.store;
+    let code = |error: StorageError| error_map::of_storage(&error);
+    let high_watermark = store.durable_end(id).map_err(code)?;
+    let log_start = store.log_start(id).map_err(code)?;
+    let mut outcome =
+        ReadOutcome { error: ErrorCode::None, high_watermark, log_start, records: Vec::new(), is_from_disk: false };
+    if row.offset == high_watermark || (bytes_max == 0 && !at_least_one) {
+        let is_out_of_range = row.offset < log_start || row.offset > high_watermark;
+        outcome.error = if is_out_of_range { ErrorCode::OffsetOutOfRange } else { ErrorCode::None };
+        return Ok((None, outcome));
+    }
+    Ok((Some(id), outcome))
+}
+
+async fn read_one(
+    state: &ShardState,
+    row: &ReadRow,
+    bytes_max: usize,
+    at_least_one: bool,
+) -> Result<ReadOutcome, ErrorCode> {
+    let (id, mut outcome) = match outcome_without_records(state, row, bytes_max, at_least_one)? {
+        (Some(id), outcome) => (id, outcome),
+        (None, outcome) => return Ok(outcome),
+    };
+    let store = &state.store;
+    let code = |error: StorageError| error_map::of_storage(&error);
+    // The plan keeps alive the memory and the files that it names. Appends and drops during the read do not change it.
+    let plan = match store.plan_read(id, row.offset, bytes_max, at_least_one) {
+        Ok(plan) => plan,
+        Err(error) => return Ok(ReadOutcome { error: code(error), ..outcome }),
+    };
+    outcome.is_from_disk = plan.needs_disk();
+    let read = if outcome.is_from_disk {
+        store.fetch(id, row.offset, bytes_max, at_least_one).await
+    } else {
+        store.read(plan).await
+    };
+    match read {
+        Ok(records) => outcome.records = records,
+        Err(error) => {
+            // The store logs damaged records itself, once for each place. A deletion may overtake a read.
+            if !matches!(
+                error,
+                StorageError::DamagedRecords { .. }
+                    | StorageError::OffsetOutOfRange { .. }
+                    | StorageError::UnknownPartition { .. }
+            ) {
+                tracing::error!(shard = state.index.0, partition = id.0, offset = row.offset.0, %error, "a read failed");
+            }
+            outcome.error = code(error);
+        }
+    }
+    Ok(outcome)
+}
+
+/// Looks up offsets: the earliest, the latest, that of the newest timestamp, or the first at or after a time.
+pub(crate) async fn offsets(state: &ShardState, rows: &[(PartitionRef, OffsetSpec)]) -> Vec<OffsetOutcome> {
+    let mut outcomes = Vec::with_capacity(rows.len());
+    for (at, spec) in rows {
+        outcomes.push(match offset_one(state, *at, *spec).await {
+            Ok(outcome) => outcome,
+            Err(error) => OffsetOutcome::refused(error),
+        });
+    }
+    outcomes
+}
+
+async fn offset_one(state: &ShardState, at: PartitionRef, spec: OffsetSpec) -> Result<OffsetOutcome, ErrorCode> {
+    offset_in(state, state.readable(at)?, spec).await
+}
+
+/// Looks up an offset in this shard's copy of a partition, whether the shard leads it or not.
+pub async fn offset_in(state: &ShardState, partition: Partition, spec: OffsetSpec) -> Result<OffsetOutcome, ErrorCode> {
+    let (id, store) = (partition.partition_id, &state.store);
+    let code = |error: StorageError| error_map::of_storage(&error);
+    let high_watermark = store.durable_end(id).map_err(code)?;
+    let found = match spec {
+        OffsetSpec::Earliest => Ok(Some((store.log_start(id).map_err(code)?, -1))),
+        OffsetSpec::Latest => Ok(None),
+        OffsetSpec::MaxTimestamp => store.newest_record(id).await,
+        OffsetSpec::Timestamp(timestamp) => store.offset_for_timestamp(id, timestamp).await,
+    };
+    let found = found.map_err(|error| {
+        tracing::error!(shard = state.index.0, partition = id.0, %error, "a lookup by time failed");
+        code(error)
+    })?;
+    let (offset, timestamp) = found.unwrap_or((high_watermark, -1));
+    Ok(OffsetOutcome { error: ErrorCode::None, offset, timestamp, leader_epoch: partition.leader_epoch })
+}
+
+/// Raises the log start of partitions durably, to an offset or to the high watermark. Returns the new log starts.
+pub async fn delete_records(
+    state: &ShardState,
+    rows: &[(PartitionRef, Option<Offset>)],
+) -> Vec<Result<Offset, ErrorCode>> {
+    let mut outcomes = Vec::with_capacity(rows.len());
+    // The partitions are changed at the same time, so that many share one sync.
+    for rows in rows.chunks(limits::DELETING_COUNT_MAX) {
+        outcomes.extend(join_all(rows.iter().map(|(at, to)| delete_records_of(state, *at, *to))).await);
+    }
+    outcomes
+}
+
+async fn delete_records_of(state: &ShardState, at: PartitionRef, to: Option<Offset>) -> Result<Offset, ErrorCode> {
+    let (partition, topic) = state.topics.owned_with_topic(at)?;
+    if topic.is_internal() {
+        return Err(ErrorCode::InvalidTopic);
+    }
+    // Without a lease, the high watermark may be an old one.
+    let id = state.readable(at)?.partition_id;
+    let code = |error: StorageError| error_map::of_storage(&error);
+    let high_watermark = state.store.durable_end(id).map_err(code)?;
+    let to = to.unwrap_or(high_watermark);
+    if to > high_watermark {
+        return Err(ErrorCode::OffsetOutOfRange);
+    }
+    if let Some(set) = partition.set {
+        propose_log_start(state, set, id, to).await?;
+    }
+    state.store.advance_log_start(id, to).await.map_err(code)
+}
+
+/// Returns the status of partitions, for descriptions.
+pub fn status(state: &ShardState, rows: &[PartitionRef]) -> Vec<PartitionStatus> {
+    let (state_word, _) = status::log_state(&state.store.stats());
+    let of_row = |at: &PartitionRef| {
+        let id = state.topics.image().partition(at.topic_id, at.partition)?.partition_id;
+        Some(PartitionStatus {
+            log_start: state.store.log_start(id).ok()?,
+            end_offset: state.store.durable_end(id).ok()?,
+            bytes: state.store.stored_bytes(id).ok()?,
+            segments: state.store.segments(id).ok()?,
+            state: state_word,
+        })
+    };
+    rows.iter().map(|at| of_row(at).unwrap_or(PartitionStatus::OFFLINE)).collect()
+}
+
+/// Returns the idempotent producers that partitions remember. Only durable records count.
+pub fn producers(state: &ShardState, rows: &[(PartitionRef, ())]) -> Vec<Result<Vec<KnownProducer>, ErrorCode>> {
+    let of_row = |(at, ()): &(PartitionRef, ())| {
+        let partition = state.topics.owned(*at)?;
+        let known = state.store.producers(partition.partition_id).map_err(|error| error_map::of_storage(&error))?;
+        let known = known.producers.iter().map(|(id, producer)| KnownProducer {
+            id: *id,
+            epoch: producer.epoch,
+            last_sequence: producer.last().last_sequence(),
+            last_timestamp: producer.last().max_timestamp,
+        });
+        Ok(known.collect())
+    };
+    rows.iter().map(of_row).collect()
+}
+
+/// Waits until one of the partitions has visible records beyond its offset, is dropped or changes its owner, until the
+/// deadline, or until the broker stops.
+pub(crate) async fn park(state: &ShardState, rows: &[(PartitionRef, Offset)], deadline: Instant) {
+    type Waiting<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
+    let mut waiting: Vec<Waiting<'_>> = Vec::with_capacity(rows.len() + 3);
+    if !state.replicas.borrow().is_empty() {
+        waiting.push(Box::pin(state.topics.resigned.notified()));
+    }
+    waiting.push(Box::pin(state.stopping.wait()));
+    waiting.push(Box::pin(state.shard.sleep_until(deadline)));
+    for (at, beyond) in rows {
+        match state.topics.owned(*at) {
+            Ok(partition) => waiting.push(Box::pin(state.store.wait_durable(partition.partition_id, *beyond))),
+            Err(_) => return,
+        }
+    }
+    select_all(waiting).await;
+}
+
+/// Serves the produce lane: appends parts of other shards in the order in which they were dispatched. One task does
+/// this, so that the order is kept.
+pub(crate) async fn produce_lane(state: Rc<ShardState>, mut inbox: Inbox<ProduceMessage>) {
+    // The batches of this lane have arrived completely, and other shards wait for them.
+    state.shard.prefer(true);
+    let mut messages = Vec::new();
+    while inbox.recv_batch(&mut messages).await {
+        for message in messages.drain(..) {
+            state.topics.reached(message.version).await;
+            for part in message.parts {
+                let mut batches = append(&state, part.rows).await;
+                let (task_state, response) = (Rc::clone(&state), part.response);
+                state.shard.spawn(async move {
+                    produced(&task_state, &mut batches).await;
+                    let outcomes = batches.iter().map(|batch| batch.outcome).collect();
+                    // The connection may have ended. The batches are in the log all the same.
+                    drop(response.send(outcomes));
+                });
+            }
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Calls the owners of partitions, on any shard. Owns no state. Runs on any shard.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use ouzel_protocol::{ErrorCode, OffsetSpec};
+
+use crate::partitions::owner;
+use crate::rows::{OffsetOutcome, PartitionRef, PartitionStatus};
+use crate::shard::metadata_changes::refresh;
+use crate::shard::state::ShardState;
+use crate::shard::topic_table::Route;
+
+/// Returns the owners of partitions. If this shard does not know a partition, it asks shard 0 once for the newest
+/// metadata (rule Q1).
+pub(crate) async fn routes(
+    state: &ShardState,
+    rows: impl Iterator<Item = PartitionRef> + Clone,
+) -> Vec<Result<Route, ErrorCode>> {
+    let routes: Vec<_> = rows.clone().map(|at| state.topics.route(at)).collect();
+    let is_unknown =
+        |error: &ErrorCode| matches!(error, ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition);
+    if !routes.iter().any(|route| route.as_ref().err().is_some_and(is_unknown)) {
+        return routes;
+    }
+    refresh(state).await;
+    rows.map(|at| state.topics.route(at)).collect()
+}
+
+/// Runs `work` on the owner of each row. Returns the results in the order of the rows.
+pub async fn of_owners<Row, Outcome, Work>(
+    state: &ShardState,
+    asked: &[(PartitionRef, Row)],
+    refused: impl Fn(ErrorCode) -> Outcome,
+    work: Work,
+) -> Vec<Outcome>
+where
+    Row: Copy + Send + 'static,
+    Outcome: Clone + Send + 'static,
+    Work: AsyncFn(&ShardState, &[(PartitionRef, Row)]) -> Vec<Outcome> + Copy + Send + 'static,
+{
+    let routes = routes(state, asked.iter().map(|(at, _)| *at)).await;
+    along(state, &routes, asked, refused, work).await
+}
+
+/// Runs `work` for each row on the shard that its route names.
+async fn along<Row, Outcome, Work>(
+    state: &ShardState,
+    routes: &[Result<Route, ErrorCode>],
+    asked: &[(PartitionRef, Row)],
+    refused: impl Fn(ErrorCode) -> Outcome,
+    work: Work,
+) -> Vec<Outcome>
+where
+    Row: Copy + Send + 'static,
+    Outcome: Clone + Send + 'static,
+    Work: AsyncFn(&ShardState, &[(PartitionRef, Row)]) -> Vec<Outcome> + Copy + Send + 'static,
+{
+    let mut responses: Vec<Outcome> =
+        routes.iter().map(|route| refused(route.as_ref().err().copied().unwrap_or(ErrorCode::Unknown))).collect();
+    for (shard, indices) in by_shard(routes) {
+        let rows: Vec<_> = indices.iter().filter_map(|index| asked.get(*index)).copied().collect();
+        let of_shard = if shard == state.index {
+            work(state, &rows).await
+        } else {
+            let count = rows.len();
+            let call = async move |there: Rc<ShardState>| work(&there, &rows).await;
+            let response = state.link(shard).requests.call(state.topics.version(), call).await;
+            response.unwrap_or_else(|_| vec![refused(ErrorCode::ShardUnavailable); count])
+        };
+        for (index, response) in indices.into_iter().zip(of_shard) {
+            if let Some(place) = responses.get_mut(index) {
+                *place = response;
+            }
+        }
+    }
+    responses
+}
+
+/// Groups the indices of `routes` by owner, in the order in which the owners first appear. Leaves out the errors.
+pub(crate) fn by_shard(routes: &[Result<Route, ErrorCode>]) -> Vec<(ouzel_protocol::ShardIndex, Vec<usize>)> {
+    let mut groups: Vec<(ouzel_protocol::ShardIndex, Vec<usize>)> = Vec::new();
+    for (index, route) in routes.iter().enumerate() {
+        let Ok(route) = route else { continue };
+        match groups.iter_mut().find(|(shard, _)| *shard == route.shard) {
+            Some((_, indices)) => indices.push(index),
+            None => groups.push((route.shard, vec![index])),
+        }
+    }
+    groups
+}
+
+/// Returns the status of this node's replicas, leaders or followers, in the order of the rows.
+pub async fn statuses(state: &ShardState, rows: &[PartitionRef]) -> Vec<PartitionStatus> {
+    let (image, shards) = (state.topics.image(), u16::try_from(state.links.len()).unwrap_or(u16::MAX));
+    let route = |at: &PartitionRef| {
+        let topic = image.topic(at.topic_id)?;
+        let shard = image.shard_on(topic.partition(at.partition)?, state.node, shards)?;
+        Some(Route { shard, topic: Arc::clone(topic) })
+    };
+    let routes: Vec<_> = rows.iter().map(|at| route(at).ok_or(ErrorCode::UnknownTopicOrPartition)).collect();
+    let rows: Vec<(PartitionRef, ())> = rows.iter().map(|at| (*at, ())).collect();
+    let status = async |state: &ShardState, rows: &[(PartitionRef, ())]| {
+        let places: Vec<PartitionRef> = rows.iter().map(|(at, ())| *at).collect();
+        owner::status(state, &places)
+    };
+    along(state, &routes, &rows, |_| PartitionStatus::OFFLINE, status).await
+}
+
+/// Looks up offsets at the owners, in the order of the rows.
+pub async fn offsets(state: &ShardState, asked: &[(PartitionRef, OffsetSpec)]) -> Vec<OffsetOutcome> {
+    of_owners(state, asked, OffsetOutcome::refused, owner::offsets).await
+}

@@ -1,0 +1,323 @@
+//! A replica on this shard. Every event goes through [`LocalReplica::event`], which sends the messages that follow and
+//! wakes the tasks that have work (`tasks.rs`). Nothing here waits for a disk or a peer.
+
+use std::cell::{Cell, Ref, RefCell};
+use std::collections::BTreeMap;
+use std::rc::{Rc, Weak};
+
+use ouzel_broker_core::replica::mutation::{Rule, is_broken};
+use ouzel_broker_core::replica::{ENTRY_BYTES_TARGET, Replica, ReplicaConfig, Role};
+use ouzel_protocol::peer::{Message, Payload, RaftMessage, SetStatus};
+use ouzel_protocol::{ErrorCode, NodeId, ReplicaId, SetId};
+use ouzel_runtime::Shard;
+use ouzel_runtime::sync::Notify;
+use ouzel_storage::Store;
+
+use crate::peers::link::Link;
+use crate::replication::machine::Machine;
+use crate::replication::proposals::{Fate, Proposals};
+
+/// Time between two announcements that differ only in the lag.
+const LAG_NEWS_MS: u64 = 1_000;
+/// Time after a refusal in which requests may arrive that the producer sent before it learned of the refusal.
+const PIPELINE_MS: u64 = 1_000;
+
+pub struct LocalReplica {
+    pub(super) config: ReplicaConfig,
+    pub(super) shard: Shard,
+    pub(super) store: Store,
+    replica: RefCell<Replica>,
+    machine: Weak<dyn Machine>,
+    /// The link to the replica on each other node.
+    pub(crate) links: RefCell<BTreeMap<NodeId, Rc<Link>>>,
+    pub(super) proposals: RefCell<Proposals>,
+    role: Cell<Role>,
+    /// The last time at which this replica may have refused a batch for a reason that passes, in milliseconds.
+    refused_ms: Cell<u64>,
+    /// The last announcement, and its time in milliseconds.
+    announced: RefCell<Option<(SetStatus, u64)>>,
+    /// Empty between two events.
+    outbox: Cell<Vec<RaftMessage>>,
+    pub(super) has_writes: Notify,
+    pub(super) has_committed: Notify,
+    pub(super) has_rows: Notify,
+    /// Signals every event.
+    pub(crate) moved: Notify,
+}
+
+/// Rows that a leader has accepted.
+pub(crate) struct Proposed {
+    replica: Rc<LocalReplica>,
+    fate: Rc<Fate>,
+    /// Replicas that must have the rows, if that is more than a majority.
+    pub(crate) copies_min: usize,
+}
+
+impl LocalReplica {
+    pub(super) fn new(
+        shard: &Shard,
+        store: &Store,
+        config: ReplicaConfig,
+        replica: Replica,
+        machine: &Rc<dyn Machine>,
+    ) -> Self {
+        Self {
+            config,
+            shard: shard.clone(),
+            store: store.clone(),
+            replica: RefCell::new(replica),
+            machine: Rc::downgrade(machine),
+            links: RefCell::default(),
+            proposals: RefCell::default(),
+            role: Cell::new(Role::Following),
+            refused_ms: Cell::new(0),
+            announced: RefCell::default(),
+            outbox: Cell::default(),
+            has_writes: Notify::new(),
+            has_committed: Notify::new(),
+            has_rows: Notify::new(),
+            moved: Notify::new(),
+        }
+    }
+
+    pub fn state(&self) -> Ref<'_, Replica> {
+        self.replica.borrow()
+    }
+
+    pub fn role(&self) -> Role {
+        self.role.get()
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.shard.now().as_nanos() / 1_000_000
+    }
+
+    /// Returns whether this replica leads, and no other one can.
+    pub(crate) fn has_lease(&self) -> bool {
+        self.role() == Role::Leading && self.state().has_lease(self.now_ms())
+    }
+
+    pub(crate) fn step(&self, message: RaftMessage) {
+        // Records that a full disk cannot apply would fill its checkpoints. Deletions of topics must still arrive.
+        let has_records = message.entries.iter().any(|entry| !entry.is_membership && !entry.body.bytes().is_empty());
+        if self.role() == Role::Damaged
+            || (has_records && message.set != SetId::METADATA && self.store.refuses_appends())
+        {
+            return;
+        }
+        self.event(|replica| replica.step(self.now_ms(), message));
+        if self.role() == Role::Damaged {
+            self.event(Replica::condemn);
+        }
+    }
+
+    pub(crate) fn tick(&self) {
+        if let Some(error) = self.store.poisoned() {
+            return self.fail(&error);
+        }
+        self.proposals.borrow_mut().tick();
+        self.event(|replica| replica.tick(self.now_ms(), !self.store.refuses_appends()));
+        if self.role() == Role::Leading {
+            self.announce();
+        }
+    }
+
+    /// Takes this replica out of its set until the next start.
+    pub(crate) fn fail(&self, error: &dyn std::fmt::Display) {
+        if self.role() != Role::Damaged {
+            tracing::error!(set = self.config.set.0, %error, "a replica has failed");
+            self.event(Replica::damage);
+        }
+    }
+
+    /// Changes the state machine, and does everything that follows.
+    pub(crate) fn event<T>(&self, change: impl FnOnce(&mut Replica) -> T) -> T {
+        let (mut replica, mut outbox) = (self.replica.borrow_mut(), self.outbox.take());
+        let result = change(&mut replica);
+        replica.advance(&mut outbox);
+        outbox.drain(..).for_each(|message| self.send(&mut replica, message));
+        self.outbox.set(outbox);
+        if replica.next_write().is_some() {
+            self.has_writes.notify_all();
+        }
+        if replica.applied() < replica.committed() || replica.offer().is_some() {
+            self.has_committed.notify_all();
+        }
+        let (role, term, applied) = (replica.role(), replica.term(), replica.applied());
+        drop(replica);
+        self.proposals.borrow_mut().decide(matches!(role, Role::Leading | Role::Elected).then_some(term), applied);
+        if role != self.role() {
+            self.change_role(role, term);
+        }
+        if self.proposals.borrow().open_bytes() > 0 {
+            self.has_rows.notify_all();
+        }
+        self.moved.notify_all();
+        result
+    }
+
+    fn send(&self, replica: &mut Replica, mut message: RaftMessage) {
+        let (node, links) = (message.to.node(), self.links.borrow());
+        let has_room =
+            |link: &Link| message.entries.is_empty() || link.queued_bytes() <= 2 * self.config.window_bytes_max;
+        let Some(link) = links.get(&node).filter(|link| link.is_up() && has_room(link)) else {
+            return replica.unreachable(node);
+        };
+        if let Some(snapshot) = &mut message.snapshot {
+            let Some(machine) = self.machine.upgrade() else { return };
+            snapshot.content = Payload::new(machine.snapshot());
+        }
+        link.send(Message::Raft(message));
+    }
+
+    fn change_role(&self, role: Role, term: u64) {
+        let (set, was_leading) = (self.config.set.0, self.role.replace(role) == Role::Leading);
+        if was_leading {
+            tracing::info!(set, term, "no longer the leader of a replica set");
+            self.proposals.borrow_mut().abandon();
+            if !is_broken(Rule::G5) {
+                self.store.unstage(self.config.set);
+            }
+            self.announce();
+        }
+        match role {
+            Role::Leading => {
+                self.refused_ms.set(self.now_ms());
+                tracing::info!(set, term, "leading a replica set");
+                self.announce();
+            }
+            Role::Damaged => tracing::error!(
+                set,
+                "a replica is out of service: if its data directory has lost writes, start the node with --accept-loss, so that it joins as a new member"
+            ),
+            Role::Following | Role::Elected => {}
+        }
+    }
+
+    /// Announces the status if it has changed.
+    fn announce(&self) {
+        let (now_ms, mut announced) = (self.now_ms(), self.announced.borrow_mut());
+        let mut status = match &*announced {
+            Some((last, _)) if self.role() != Role::Leading => SetStatus { leader: None, ..last.clone() },
+            last => SetStatus {
+                set: self.config.set,
+                term: self.state().term(),
+                sequence: last.as_ref().map_or(0, |(last, _)| last.sequence),
+                leader: Some(self.config.id.node()),
+                in_sync: self.state().in_sync().map(ReplicaId::node).collect(),
+                lag_entries: match last {
+                    Some((last, at_ms)) if now_ms < at_ms + LAG_NEWS_MS => last.lag_entries,
+                    _ => self.state().lag_entries(),
+                },
+            },
+        };
+        if announced.as_ref().is_none_or(|(last, _)| *last != status)
+            && let Some(machine) = self.machine.upgrade()
+        {
+            status.sequence += 1;
+            *announced = Some((status.clone(), now_ms));
+            machine.announce(status);
+        }
+    }
+
+    /// Notes that a batch is refused because too few replicas keep up. Returns the error.
+    pub(crate) fn refuse(&self) -> ErrorCode {
+        self.refused_ms.set(self.now_ms());
+        ErrorCode::NotEnoughReplicas
+    }
+
+    /// Returns whether a batch may be overtaking one that was just refused.
+    pub(crate) fn has_just_refused(&self) -> bool {
+        self.now_ms() < self.refused_ms.get() + PIPELINE_MS
+    }
+
+    /// Returns whether the leader takes more rows now (rule G12).
+    pub(crate) fn has_room(&self) -> bool {
+        self.state().has_room(self.proposals.borrow().open_bytes())
+    }
+
+    /// Waits until there is room, or this replica does not lead. Fails without a majority that keeps up, because
+    /// batches for other sets wait behind the caller. Cancel-safe.
+    pub(crate) async fn room(&self) -> Result<(), ErrorCode> {
+        while self.role() == Role::Leading && !self.has_room() {
+            if self.state().in_sync().count() <= self.state().members().voters.len() / 2
+                || self.proposals.borrow().is_stuck()
+            {
+                return Err(self.refuse());
+            }
+            self.moved.notified().await;
+        }
+        Ok(())
+    }
+
+    /// Waits until all rows so far are applied, or their term is over. Has no deadline. Cancel-safe.
+    pub async fn drained(&self) {
+        self.close_entry();
+        let last = self.state().last();
+        while self.proposals.borrow().is_pending(last) {
+            self.moved.notified().await;
+        }
+    }
+
+    /// Lets `write` add about `bytes` bytes to the open entry. If it adds none, the result stands for all earlier rows.
+    pub(crate) fn propose<T>(
+        self: &Rc<Self>,
+        bytes: usize,
+        write: impl FnOnce(&mut Vec<u8>) -> Result<T, ErrorCode>,
+    ) -> Result<(T, Proposed), ErrorCode> {
+        // A large batch is alone in its entry.
+        let is_large = self.store.may_be_set_run(bytes);
+        if is_large || self.proposals.borrow().open_bytes() + bytes > ENTRY_BYTES_TARGET {
+            self.close_entry();
+        }
+        if self.role() != Role::Leading {
+            return Err(ErrorCode::NotLeader);
+        }
+        let written = write(self.proposals.borrow_mut().body())?;
+        let fate = self.proposals.borrow().newest(self.state().applied());
+        if is_large {
+            self.close_entry();
+        }
+        self.has_rows.notify_all();
+        Ok((written, Proposed { replica: Rc::clone(self), fate, copies_min: 0 }))
+    }
+
+    pub(super) fn close_entry(&self) {
+        if self.proposals.borrow().open_bytes() == 0 {
+            return;
+        }
+        self.event(|replica| {
+            let propose =
+                |body| (replica.term(), replica.propose(self.now_ms(), body).expect("only a leader has rows"));
+            self.proposals.borrow_mut().close(self.shard.now(), propose);
+        });
+    }
+}
+
+impl Proposed {
+    /// Waits until the rows are on the disks of a majority, and applied here. After an error, they may still be
+    /// committed: by the next leader, or after a timeout by this one. Cancel-safe.
+    pub(crate) async fn committed(self) -> Result<(), ErrorCode> {
+        self.fate.decided.wait().await;
+        let replica = self.replica;
+        let index = replica.proposals.borrow().outcome(&self.fate)?;
+        let majority = replica.state().members().voters.len() / 2 + 1;
+        while self.copies_min > majority && replica.state().copies(index) < self.copies_min {
+            if replica.state().in_sync().count() < self.copies_min {
+                return Err(ErrorCode::NotEnoughReplicasAfterAppend);
+            }
+            // A leader counts as in sync although its own disk hangs.
+            if replica.proposals.borrow().is_overdue(&self.fate) {
+                return Err(ErrorCode::RequestTimedOut);
+            }
+            replica.moved.notified().await;
+        }
+        Ok(())
+    }
+}
+
+impl std::fmt::Debug for Proposed {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Proposed").field("fate", &self.fate).finish_non_exhaustive()
+    }
+}

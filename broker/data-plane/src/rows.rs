@@ -1,0 +1,178 @@
+//! Requests of shards to the owners of partitions, and their results. Data alone.
+
+use bytes::Bytes;
+use ouzel_protocol::{
+    BatchHeader, Durability, ErrorCode, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence,
+    TopicId,
+};
+use ouzel_runtime::Instant;
+use ouzel_storage::PartitionSegments;
+
+/// Names a partition across shards. The owner looks it up in its own metadata, at this version or a newer one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PartitionRef {
+    pub topic_id: TopicId,
+    pub partition: PartitionIndex,
+}
+
+/// Append time of a batch that keeps its producer's timestamps.
+pub const NO_STAMP: i64 = -1;
+
+/// A checked batch on its way to the owner of its partition.
+#[derive(Debug)]
+pub struct AppendRow {
+    pub at: PartitionRef,
+    pub header: BatchHeader,
+    pub batch: Bytes,
+    /// Replicas that must have the batch before it is acknowledged.
+    pub copies_min: usize,
+    /// As [`AppendOutcome::log_append_ms`].
+    pub log_append_ms: i64,
+}
+
+/// The result of one appended or refused batch.
+#[derive(Clone, Copy, Debug)]
+pub struct AppendOutcome {
+    pub error: ErrorCode,
+    pub(crate) base_offset: Offset,
+    pub(crate) leader_epoch: LeaderEpoch,
+    pub(crate) durability: Durability,
+    pub(crate) log_start: Offset,
+    pub(crate) times: AppendTimes,
+    /// Append time that the broker gave the batch, in milliseconds since 1970, or [`NO_STAMP`].
+    pub(crate) log_append_ms: i64,
+}
+
+/// Times at which a batch passed each stage at its owner.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AppendTimes {
+    /// The owner began to handle the batch.
+    pub(crate) taken: Instant,
+    /// The batch got its place in the log.
+    pub(crate) appended: Instant,
+    /// The batch reached its durability level.
+    pub(crate) committed: Instant,
+}
+
+impl AppendOutcome {
+    /// Sets the time at which the batch got its place in the log.
+    pub(crate) fn appended_at(self, now: Instant) -> Self {
+        Self { times: AppendTimes { appended: now, committed: now, ..self.times }, ..self }
+    }
+
+    pub(crate) fn refused(error: ErrorCode, now: Instant) -> Self {
+        Self {
+            error,
+            base_offset: Offset::ZERO,
+            leader_epoch: LeaderEpoch::NONE,
+            durability: Durability::Disk,
+            log_start: Offset::ZERO,
+            times: AppendTimes { taken: now, appended: now, committed: now },
+            log_append_ms: NO_STAMP,
+        }
+    }
+}
+
+/// A read request for one partition.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReadRow {
+    pub(crate) at: PartitionRef,
+    pub(crate) offset: Offset,
+    pub(crate) bytes_max: usize,
+}
+
+impl AsRef<ReadRow> for ReadRow {
+    fn as_ref(&self) -> &ReadRow {
+        self
+    }
+}
+
+/// The records that were read from one partition, or the error.
+#[derive(Clone, Debug)]
+pub(crate) struct ReadOutcome {
+    pub(crate) error: ErrorCode,
+    pub(crate) high_watermark: Offset,
+    pub(crate) log_start: Offset,
+    pub(crate) records: Vec<Bytes>,
+    /// Whether the records were read from disk.
+    pub(crate) is_from_disk: bool,
+}
+
+impl ReadOutcome {
+    pub(crate) fn refused(error: ErrorCode) -> Self {
+        let (high_watermark, log_start) = (Offset::ZERO, Offset::ZERO);
+        Self { error, high_watermark, log_start, records: Vec::new(), is_from_disk: false }
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.records.iter().map(Bytes::len).sum()
+    }
+}
+
+/// The result of one ListOffsets row.
+#[derive(Clone, Copy, Debug)]
+pub struct OffsetOutcome {
+    pub error: ErrorCode,
+    pub offset: Offset,
+    pub timestamp: i64,
+    pub leader_epoch: LeaderEpoch,
+}
+
+impl OffsetOutcome {
+    pub(crate) fn refused(error: ErrorCode) -> Self {
+        Self { error, offset: Offset::ZERO, timestamp: -1, leader_epoch: LeaderEpoch::NONE }
+    }
+}
+
+/// The end of a leader epoch of one partition.
+#[derive(Clone, Copy, Debug)]
+pub struct EpochEnd {
+    pub error: ErrorCode,
+    /// The current epoch of the partition.
+    pub current: LeaderEpoch,
+    /// The last epoch up to the requested one, and the offset after its last record. `None` for an epoch that has not
+    /// begun.
+    pub end: Option<(LeaderEpoch, Offset)>,
+}
+
+impl EpochEnd {
+    pub fn refused(error: ErrorCode) -> Self {
+        Self { error, current: LeaderEpoch::NONE, end: None }
+    }
+}
+
+const NO_SEGMENTS: PartitionSegments =
+    PartitionSegments { count: 0, oldest_ms: None, newest_ms: None, uncompacted_bytes: 0 };
+
+/// The status of one partition, from its owner.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct PartitionStatus {
+    pub log_start: Offset,
+    pub end_offset: Offset,
+    pub bytes: u64,
+    pub segments: PartitionSegments,
+    /// State of the partition in one word.
+    pub state: &'static str,
+}
+
+impl PartitionStatus {
+    /// The status of a partition whose owner is not known or does not respond.
+    pub const OFFLINE: Self =
+        Self { log_start: Offset::ZERO, end_offset: Offset::ZERO, bytes: 0, segments: NO_SEGMENTS, state: "offline" };
+
+    /// Returns whether the status is from the partition's owner.
+    pub fn is_known(&self) -> bool {
+        self.state != Self::OFFLINE.state
+    }
+}
+
+/// An idempotent producer that a partition remembers.
+#[derive(Clone, Copy, Debug)]
+pub struct KnownProducer {
+    pub id: ProducerId,
+    pub epoch: ProducerEpoch,
+    /// Sequence of the producer's last record.
+    pub last_sequence: Sequence,
+    /// Newest timestamp of the producer's last batch.
+    pub last_timestamp: i64,
+}

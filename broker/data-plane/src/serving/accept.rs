@@ -1,0 +1,125 @@
+//! Accepts connections on all listeners of a shard. Owns the listening sockets. `kafka.rs` and `native.rs` read the
+//! requests of a connection. Runs on every shard.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use ouzel_runtime::{Listener, TaskHandle};
+
+use crate::addresses::ShardListener;
+use crate::connection::Connection;
+use crate::connection::connections::{ConnectionOpen, Connections};
+use crate::connection::frame_reader::FrameReader;
+use crate::kafka;
+use crate::kafka::connection::KafkaConnection;
+use crate::kafka::control::ControlPlane;
+use crate::limits::ACCEPT_RETRY_MS;
+use crate::native;
+use crate::native::connection::NativeConnection;
+use crate::partitions::Scratch;
+use crate::shard::state::ShardState;
+use crate::wire_protocol::WireProtocol;
+
+/// The accept loops of a shard.
+pub struct Accepting {
+    listeners: Vec<Rc<Listener>>,
+    tasks: Vec<TaskHandle>,
+}
+
+/// Starts one accept loop for each listener.
+pub fn start(
+    state: &Rc<ShardState>,
+    control: &Rc<dyn ControlPlane>,
+    connections: &Rc<Connections>,
+    listeners: Vec<ShardListener>,
+) -> Accepting {
+    let mut accepting = Accepting { listeners: Vec::new(), tasks: Vec::new() };
+    let scratch = Rc::default();
+    for ShardListener { socket, listener: came_by, protocol } in listeners {
+        let protocol = protocol.expect("the listener of peers was taken out");
+        let listener = Rc::new(state.shard.adopt_listener(socket));
+        accepting.tasks.push(state.shard.spawn(accept(
+            Rc::clone(state),
+            Rc::clone(control),
+            Rc::clone(connections),
+            Rc::clone(&scratch),
+            Rc::clone(&listener),
+            came_by,
+            protocol,
+        )));
+        accepting.listeners.push(listener);
+    }
+    accepting
+}
+
+impl Accepting {
+    /// Stops accepting connections. Open connections stay open.
+    pub fn stop(self) {
+        self.tasks.iter().for_each(TaskHandle::cancel);
+        self.listeners.iter().for_each(|listener| listener.close());
+    }
+}
+
+async fn accept(
+    state: Rc<ShardState>,
+    control: Rc<dyn ControlPlane>,
+    connections: Rc<Connections>,
+    scratch: Rc<Scratch>,
+    listener: Rc<Listener>,
+    came_by: usize,
+    protocol: WireProtocol,
+) {
+    while !state.stopping.is_set() {
+        match listener.accept().await {
+            Ok((socket, peer)) => match connections.open(peer.ip(), protocol) {
+                Some(open) => {
+                    let connection = Connection::new(&state, &socket, peer, came_by, protocol);
+                    let frames = FrameReader::new(socket);
+                    drop(state.shard.spawn(serve(open, connection, Rc::clone(&control), Rc::clone(&scratch), frames)));
+                }
+                None => socket.shutdown(),
+            },
+            Err(error) => {
+                if state.lines.not_accepted.admits(state.shard.now()) {
+                    tracing::warn!(shard = state.index.0, %error, "a connection was not accepted");
+                }
+                state.shard.sleep(Duration::from_millis(ACCEPT_RETRY_MS)).await;
+            }
+        }
+    }
+}
+
+/// Serves a connection until it ends. A Kafka listener serves native clients too, so one published port is enough.
+async fn serve(
+    mut open: ConnectionOpen,
+    mut connection: Rc<Connection>,
+    control: Rc<dyn ControlPlane>,
+    scratch: Rc<Scratch>,
+    mut frames: FrameReader,
+) {
+    open.serves(&connection);
+    if connection.protocol == WireProtocol::Kafka {
+        match frames.begins_with_hello(&connection.state.shard, connection.watch()).await {
+            Ok(true) => {
+                connection = connection.to_native();
+                open.serves(&connection);
+            }
+            Ok(false) => {}
+            Err(fault) => return connection.fail(&fault),
+        }
+    }
+    let sender = connection.start_sending();
+    let read = match connection.protocol {
+        WireProtocol::Native => {
+            let native = NativeConnection::new(&connection, &control, &scratch);
+            native::read_requests(&native, &mut frames).await
+        }
+        WireProtocol::Kafka => {
+            let kafka = KafkaConnection::new(&connection, &scratch);
+            kafka::read_requests(&kafka, &*control, &mut frames).await
+        }
+    };
+    // Its buffer may be wanted by others before the last response is sent.
+    drop(frames);
+    connection.finish(read, sender).await;
+}

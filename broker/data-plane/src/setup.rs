@@ -1,0 +1,106 @@
+//! The configuration of a shard, which its thread gets at the start. Data alone.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::time::Duration;
+
+use ouzel_broker_core::TopicConfig;
+use ouzel_protocol::{NodeId, ShardIndex};
+use ouzel_storage::StoreConfig;
+
+use crate::budget::ConnectionBudget;
+use crate::limits;
+
+/// The configuration of one shard.
+#[derive(Clone, Debug)]
+pub struct ShardSetup {
+    pub index: ShardIndex,
+    pub node: NodeId,
+    pub cluster: ClusterConfig,
+    pub shards: u16,
+    pub data_dir: PathBuf,
+    pub journal_bytes_max: u64,
+    pub accept_loss: bool,
+    pub store: StoreConfig,
+    pub budget: ConnectionBudget,
+    pub limits: ClientLimits,
+    pub topic_defaults: TopicDefaults,
+    pub topic_config: TopicConfig,
+    /// Connections of the whole node, over all shards.
+    pub connections: Arc<AtomicUsize>,
+}
+
+/// The settings that make a node part of a cluster. The default is a single node.
+#[derive(Clone, Debug, Default)]
+pub struct ClusterConfig {
+    /// Address for other nodes. Shard `i` listens on port + `i`. Without `join`, the first start founds a cluster.
+    pub peer: Option<SocketAddr>,
+    /// Hosts and peer ports of running nodes. Only a data directory that is not a member yet needs them.
+    pub join: Vec<(String, u16)>,
+    /// The replicas of a set are placed in different racks if possible.
+    pub rack: Option<String>,
+    /// Set if the data directory was moved with all its writes, and its original never starts again.
+    pub is_moved: bool,
+}
+
+/// Defaults for topics that this node was started with.
+#[derive(Clone, Copy, Debug)]
+pub struct TopicDefaults {
+    /// Whether a metadata request for an unknown topic creates it (`auto.create.topics.enable`).
+    pub auto_create: bool,
+    /// Partitions of a topic that is created without a partition count (`num.partitions`).
+    pub partitions: u32,
+    /// Pause between two runs of retention in milliseconds (`log.retention.check.interval.ms`).
+    pub retention_check_ms: u64,
+}
+
+impl Default for TopicDefaults {
+    fn default() -> Self {
+        Self { auto_create: true, partitions: 1, retention_check_ms: 300_000 }
+    }
+}
+
+/// Limits after which connections are refused or closed.
+#[derive(Clone, Copy, Debug)]
+pub struct ClientLimits {
+    /// Connections that the node has at once. Further ones are closed when they are accepted.
+    pub count_max: usize,
+    /// Connections from one address at each shard.
+    pub count_per_source_max: usize,
+    /// Time until the Hello of a native client must have arrived, in milliseconds.
+    pub hello_ms: u64,
+    /// Time after which a connection without a request is closed, in milliseconds.
+    pub idle_ms: u64,
+    /// Time in which a client must send a whole frame or take a response, in milliseconds. It also gets the time that
+    /// the bytes take at 1 MiB a second.
+    pub wait_ms: u64,
+    /// Time in which a client must show progress while others wait for the memory that it holds, in milliseconds.
+    pub shortage_ms: u64,
+}
+
+impl Default for ClientLimits {
+    fn default() -> Self {
+        Self {
+            count_max: limits::CONNECTION_COUNT_MAX,
+            count_per_source_max: usize::MAX,
+            hello_ms: limits::HELLO_WAIT_MS_MAX,
+            idle_ms: limits::IDLE_MS_MAX,
+            wait_ms: limits::PEER_WAIT_MS_MAX,
+            shortage_ms: limits::SHORTAGE_MS_MAX,
+        }
+    }
+}
+
+impl ClientLimits {
+    /// Returns the time that a client has to send or to take this many bytes.
+    pub(crate) fn wait(&self, bytes: usize) -> Duration {
+        Duration::from_millis(self.wait_ms + bytes as u64 / limits::PEER_BYTES_PER_MS_MIN)
+    }
+
+    /// Returns the pause between two checks of all connections, in milliseconds.
+    pub(crate) fn look_ms(&self) -> u64 {
+        (self.idle_ms.min(self.wait_ms) / limits::LOOKS_PER_WAIT).min(limits::LOOK_MS_MAX)
+    }
+}

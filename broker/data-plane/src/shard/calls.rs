@@ -1,0 +1,120 @@
+//! Calls to a shard, from another shard or from the admin thread: a closure is sent to the shard and runs there, and
+//! its result is sent back. Owns the limit on unfinished calls. The sender lives on the calling thread, the inbox on
+//! the called shard.
+
+use std::fmt;
+use std::rc::Rc;
+
+use futures_util::future::LocalBoxFuture;
+use ouzel_protocol::MetadataVersion;
+use ouzel_runtime::remote_oneshot::{self, Receiver};
+use ouzel_runtime::sync::Semaphore;
+use ouzel_runtime::{Inbox, Mailbox, Shard};
+
+/// The state that a call can use on the called shard.
+pub trait Callee: 'static {
+    fn shard(&self) -> &Shard;
+
+    /// Waits until the shard has applied this version of the metadata, which the caller knows.
+    fn reached(&self, version: MetadataVersion) -> impl Future<Output = ()>;
+}
+
+/// A closure that starts the work of a call on the called shard. It returns the work if the lane must await it.
+type Begin<S> = Box<dyn FnOnce(Rc<S>) -> Option<LocalBoxFuture<'static, ()>> + Send>;
+
+/// A call that was not started yet.
+pub struct Call<S>(Begin<S>);
+
+/// A call that was not sent yet, and the receiver of its result.
+pub type Prepared<S, R> = (Call<S>, Receiver<R>);
+
+impl<S: 'static> Call<S> {
+    /// Prepares a call whose work runs in a task of its own, so the work may wait.
+    pub fn in_task<F>(work: impl FnOnce(Rc<S>) -> F + Send + 'static) -> Prepared<S, F::Output>
+    where
+        S: Callee,
+        F: Future<Output: Send> + 'static,
+    {
+        let (response, result) = remote_oneshot::channel();
+        let begin: Begin<S> = Box::new(move |callee| {
+            // The caller may have stopped waiting.
+            callee.shard().clone().spawn(async move { drop(response.send(work(callee).await)) });
+            None
+        });
+        (Self(begin), result)
+    }
+
+    /// Prepares a call whose work ends before the lane starts the next call. The work may yield, but must not wait. If
+    /// the caller has stopped waiting, the work does not start.
+    pub fn in_turn<F>(work: impl FnOnce(Rc<S>) -> F + Send + 'static) -> Prepared<S, F::Output>
+    where
+        F: Future<Output: Send> + 'static,
+    {
+        let (response, result) = remote_oneshot::channel();
+        let begin: Begin<S> = Box::new(move |callee| {
+            if response.is_closed() {
+                return None;
+            }
+            Some(Box::pin(async move { drop(response.send(work(callee).await)) }))
+        });
+        (Self(begin), result)
+    }
+}
+
+impl<S> fmt::Debug for Call<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Call").finish_non_exhaustive()
+    }
+}
+
+/// Error: the called shard does not run any more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ShardGone;
+
+/// The link for calls from one shard to one other.
+pub struct CallLink<S> {
+    mailbox: Mailbox<Call<S>>,
+    credits: Semaphore,
+}
+
+impl<S> fmt::Debug for CallLink<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CallLink").field("credits", &self.credits).finish_non_exhaustive()
+    }
+}
+
+impl<S: Callee> CallLink<S> {
+    /// Creates a link for `credit_count` unfinished calls. The mailbox needs room for as many calls from each shard, so
+    /// that it is never full.
+    pub fn new(mailbox: Mailbox<Call<S>>, credit_count: usize) -> Self {
+        Self { mailbox, credits: Semaphore::new(credit_count) }
+    }
+
+    /// Runs `work` on the other shard. If the returned future is dropped, the work continues but its result is lost.
+    pub async fn call<R, F>(
+        &self,
+        version: MetadataVersion,
+        work: impl FnOnce(Rc<S>) -> F + Send + 'static,
+    ) -> Result<R, ShardGone>
+    where
+        R: Send + 'static,
+        F: Future<Output = R> + 'static,
+    {
+        let _credit = self.credits.acquire(1).await;
+        let (call, result) = Call::in_task(async move |callee: Rc<S>| {
+            callee.reached(version).await;
+            work(callee).await
+        });
+        self.mailbox.send(call).map_err(|_| ShardGone)?;
+        result.await.map_err(|_| ShardGone)
+    }
+}
+
+/// Starts the calls that arrive, until every sender is gone.
+pub async fn serve<S>(callee: Rc<S>, mut inbox: Inbox<Call<S>>) {
+    while let Some(Call(begin)) = inbox.recv().await {
+        if let Some(work) = begin(Rc::clone(&callee)) {
+            work.await;
+        }
+    }
+}

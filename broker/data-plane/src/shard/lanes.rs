@@ -1,0 +1,184 @@
+//! The lanes between shards: the senders to every shard. The senders live on the calling shard, the inboxes on the
+//! called one.
+//!
+//! Separate lanes ensure that no kind of message starves another. There are four: produce (in order, one message a
+//! turn), short calls, calls that wait for new records, and metadata. A call holds one of the sender's credits until
+//! its result is back, so queues never overflow (rule T2). Calls have one direction only: connection -> owner,
+//! connection -> metadata plane -> every shard. No lane waits for the lane that feeds it. Groups and the admin server
+//! have lanes of their own, which `node/life.rs` opens.
+//!
+//! Work for another shard is a closure (`calls.rs`). Four messages are typed instead, each for a reason:
+//! - [`ProduceMessage`] carries all batches of one turn, without a closure and a task for each.
+//! - [`PlaneMessage`] is data, so that the metadata plane can make all waiting proposals durable together.
+//! - [`Publish`] is handled with the groups, which this layer may not name in a closure.
+//! - The steps of a start (`node/life.rs`) arrive before the state exists that a closure would get.
+
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+
+use ouzel_broker_core::MetadataImage;
+use ouzel_protocol::{MetadataVersion, TopicId};
+use ouzel_runtime::remote_oneshot::{self, Sender};
+use ouzel_runtime::sync::Notify;
+use ouzel_runtime::{Inbox, Mailbox, Shard};
+
+use crate::limits;
+use crate::rows::{AppendOutcome, AppendRow};
+use crate::shard::calls::{Call, CallLink, ShardGone};
+use crate::shard::metadata_messages::{PlaneMessage, Shortfall};
+use crate::shard::state::ShardState;
+
+/// The batches of one produce request that belong to one shard.
+#[derive(Debug)]
+pub(crate) struct ProducePart {
+    pub(crate) rows: Vec<AppendRow>,
+    pub(crate) response: Sender<Vec<AppendOutcome>>,
+}
+
+/// All parts that one shard had for another in one turn, in the order in which they were dispatched.
+#[derive(Debug)]
+pub struct ProduceMessage {
+    pub(crate) version: MetadataVersion,
+    pub(crate) parts: Vec<ProducePart>,
+}
+
+/// A new metadata version. The receiver applies it before it responds.
+#[derive(Debug)]
+pub struct Publish {
+    pub image: Arc<MetadataImage>,
+    /// Topics that were created, altered or deleted since the previous version.
+    pub changed: Arc<[TopicId]>,
+    /// Receives the steps that the shard could not do, usually none.
+    pub response: Sender<Vec<Shortfall>>,
+}
+
+/// The senders to one shard. Each shard hands them out when it starts.
+#[derive(Clone, Debug)]
+pub struct ShardAddress {
+    pub produce: Mailbox<ProduceMessage>,
+    pub requests: Mailbox<Call<ShardState>>,
+    pub parked: Mailbox<Call<ShardState>>,
+    pub publish: Mailbox<Publish>,
+    /// Only the inbox of shard 0 is read.
+    pub plane: Mailbox<PlaneMessage>,
+}
+
+/// The inboxes of one shard, which it keeps for itself.
+#[derive(Debug)]
+pub struct ShardInboxes {
+    pub records: RecordInboxes,
+    pub publish: Inbox<Publish>,
+    pub plane: Inbox<PlaneMessage>,
+}
+
+/// The receivers of the lanes that carry records and requests about partitions.
+#[derive(Debug)]
+pub struct RecordInboxes {
+    pub(crate) produce: Inbox<ProduceMessage>,
+    pub(crate) requests: Inbox<Call<ShardState>>,
+    pub(crate) parked: Inbox<Call<ShardState>>,
+}
+
+/// Creates the lanes to `shard`, for a node with this many shards.
+pub fn open(shard: &Shard, shards: u16) -> (ShardAddress, ShardInboxes) {
+    let shard_count = usize::from(shards);
+    let (produce, produce_inbox) = shard.mailbox(limits::PRODUCE_LANE_COUNT_MAX);
+    // There is room for every credit of every shard, so a sender that holds a credit never finds the queue full.
+    let (requests, requests_inbox) = shard.mailbox(limits::REQUEST_CREDIT_COUNT * shard_count);
+    let (parked, parked_inbox) = shard.mailbox(limits::PARKED_CREDIT_COUNT * shard_count);
+    let (publish, publish_inbox) = shard.mailbox(limits::PUBLISH_COUNT_MAX);
+    let (plane, plane_inbox) = shard.mailbox(limits::PLANE_COUNT_MAX);
+    (
+        ShardAddress { produce, requests, parked, publish, plane },
+        ShardInboxes {
+            records: RecordInboxes { produce: produce_inbox, requests: requests_inbox, parked: parked_inbox },
+            publish: publish_inbox,
+            plane: plane_inbox,
+        },
+    )
+}
+
+/// The link from one shard to one other, or to itself.
+#[derive(Debug)]
+pub struct ShardLink {
+    /// Lane for short calls about partitions.
+    pub requests: CallLink<ShardState>,
+    /// Lane for long polls. A call ends when a partition has new records, or at the deadline of a fetch.
+    pub(crate) parked: CallLink<ShardState>,
+    produce: Mailbox<ProduceMessage>,
+    publish: Mailbox<Publish>,
+    plane: Mailbox<PlaneMessage>,
+    outbox: RefCell<Vec<ProducePart>>,
+    /// Set when the other shard does not run any more.
+    is_gone: Cell<bool>,
+    outbox_filled: Notify,
+}
+
+impl ShardLink {
+    pub(crate) fn new(address: ShardAddress) -> Self {
+        Self {
+            requests: CallLink::new(address.requests, limits::REQUEST_CREDIT_COUNT),
+            parked: CallLink::new(address.parked, limits::PARKED_CREDIT_COUNT),
+            produce: address.produce,
+            publish: address.publish,
+            plane: address.plane,
+            outbox: RefCell::default(),
+            is_gone: Cell::new(false),
+            outbox_filled: Notify::new(),
+        }
+    }
+
+    /// Queues a part behind all earlier ones. Its place among them is fixed when this returns. If the other shard has
+    /// ended, the part is dropped, and the task that waits for its result gets an error.
+    pub(crate) fn dispatch(&self, part: ProducePart) {
+        if self.is_gone.get() {
+            return;
+        }
+        self.outbox.borrow_mut().push(part);
+        self.outbox_filled.notify_one();
+    }
+
+    /// Sends the dispatched parts, one message a turn, until the other shard ends. The request budget of this shard's
+    /// connections limits the parts that are queued.
+    pub(crate) async fn send_dispatched(&self, version: impl Fn() -> MetadataVersion) {
+        loop {
+            let parts = std::mem::take(&mut *self.outbox.borrow_mut());
+            if parts.is_empty() {
+                self.outbox_filled.notified().await;
+                continue;
+            }
+            let message = ProduceMessage { version: version(), parts };
+            if self.produce.send_wait(message).await.is_err() {
+                // The message was dropped with the response channels of its parts. Those of later parts are dropped
+                // here. The tasks that wait for results get an error.
+                self.is_gone.set(true);
+                let later = std::mem::take(&mut *self.outbox.borrow_mut());
+                drop(later);
+                return;
+            }
+        }
+    }
+
+    /// Sends a metadata version to the shard and waits until the shard has applied it. Returns the steps that the shard
+    /// could not do.
+    pub(crate) async fn publish(
+        &self,
+        image: Arc<MetadataImage>,
+        changed: Arc<[TopicId]>,
+    ) -> Result<Vec<Shortfall>, ShardGone> {
+        let (response, outcome) = remote_oneshot::channel();
+        self.publish.send_wait(Publish { image, changed, response }).await.map_err(|_| ShardGone)?;
+        outcome.await.map_err(|_| ShardGone)
+    }
+
+    /// Sends a message to the metadata plane and waits for the response. Works only on the link to shard 0. The
+    /// response to a proposal is sent once every shard has applied the change.
+    pub(crate) async fn ask_plane<R: Send>(
+        &self,
+        question: impl FnOnce(Sender<R>) -> PlaneMessage,
+    ) -> Result<R, ShardGone> {
+        let (response, outcome) = remote_oneshot::channel();
+        self.plane.send_wait(question(response)).await.map_err(|_| ShardGone)?;
+        outcome.await.map_err(|_| ShardGone)
+    }
+}

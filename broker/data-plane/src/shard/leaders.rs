@@ -1,0 +1,78 @@
+//! The leaders of replica sets and the nodes that run, as far as this node has heard. A plain value that no log has.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ouzel_broker_core::limits::LEADER_EPOCH_MAX;
+use ouzel_broker_core::replica::FIRST_TERM;
+use ouzel_broker_core::{MetadataImage, Partition};
+use ouzel_protocol::peer::SetStatus;
+use ouzel_protocol::{LeaderEpoch, NodeId, SetId};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Leaders {
+    /// This node, and the number of its shards.
+    own: (NodeId, u16),
+    /// Set once the metadata has this start of the node. Before, partitions without replicas have an old epoch.
+    pub is_started: bool,
+    /// The other nodes to which there is a link.
+    pub(crate) linked: BTreeSet<NodeId>,
+    /// The nodes whose link has ended a moment ago.
+    pub(crate) departed: BTreeSet<NodeId>,
+    pub statuses: BTreeMap<SetId, SetStatus>,
+}
+
+impl Leaders {
+    pub(crate) fn new(node: NodeId, shards: u16, is_started: bool) -> Self {
+        let (linked, departed, statuses) = Default::default();
+        Self { own: (node, shards), is_started, linked, departed, statuses }
+    }
+
+    pub fn is_live(&self, node: NodeId) -> bool {
+        node == self.own.0 || self.linked.contains(&node)
+    }
+
+    /// Returns the leader of a set, if it runs.
+    pub fn leader(&self, set: SetId) -> Option<NodeId> {
+        self.statuses.get(&set)?.leader.filter(|node| self.is_live(*node))
+    }
+
+    /// Adds statuses, except those that are older than the known ones.
+    pub(crate) fn merge(&mut self, statuses: impl IntoIterator<Item = SetStatus>) {
+        for status in statuses {
+            if self
+                .statuses
+                .get(&status.set)
+                .is_none_or(|known| (known.term, known.sequence) < (status.term, status.sequence))
+            {
+                self.statuses.insert(status.set, status);
+            }
+        }
+    }
+
+    /// Returns a partition of `image` with its present leader, the leader's shard, and the leader epoch (rule G10).
+    #[inline]
+    pub fn resolve(&self, image: &MetadataImage, partition: &Partition) -> Partition {
+        let Some(set) = partition.set else {
+            let serves = |node: &NodeId| if *node == self.own.0 { self.is_started } else { self.is_live(*node) };
+            return Partition { leader: partition.leader.filter(serves), ..*partition };
+        };
+        let shard_on = |node| {
+            let shards =
+                if node == self.own.0 { self.own.1 } else { image.members().get(&node)?.registration.shards() };
+            image.shard_on(partition, node, shards)
+        };
+        let terms = self.statuses.get(&set).map_or(0, |status| status.term.saturating_sub(FIRST_TERM));
+        let epoch = terms.saturating_add(partition.leader_epoch.0.into()).min(LEADER_EPOCH_MAX.into());
+        let leader = self.leader(set);
+        let shard = leader.and_then(shard_on).unwrap_or_default();
+        Partition { leader, shard, leader_epoch: LeaderEpoch(epoch as u32), ..*partition }
+    }
+
+    /// Returns the replicas of a partition of `image` that run and keep up, in the order of the replicas.
+    pub fn in_sync<'a>(&'a self, image: &'a MetadataImage, partition: &'a Partition) -> impl Iterator<Item = NodeId> {
+        let keeps_up = |node| {
+            partition.set.is_none_or(|set| self.statuses.get(&set).is_some_and(|status| status.in_sync.contains(&node)))
+        };
+        image.replicas(partition).iter().copied().filter(move |node| self.is_live(*node) && keeps_up(*node))
+    }
+}

@@ -1,0 +1,277 @@
+//! The memory of one shard's connections, each part with its permits: request bodies, records in responses, other
+//! responses, fetch sessions. Owns the permits and reports a shortage. `config.rs` has the sizes of the parts. A
+//! request that cannot have memory waits, in order. Nothing is allocated before its permit is taken. Lives on the
+//! connections' shard.
+//!
+//! **Request bodies.** A client can announce a large frame at no cost, so the announced size alone earns no memory. A
+//! body is granted up to [`BODY_GROWTH`] times as much memory as has arrived of it, and grows in steps of
+//! [`BODY_GRANTS_BYTES`](crate::limits::BODY_GRANTS_BYTES). Each size of a grant has its own part of the memory. So
+//! thousands of large frames that stop soon after their header leave enough memory for small requests and for records
+//! of a megabyte. A grant for a whole body may also use the parts for larger grants, down to half of each. A request
+//! that has arrived completely may use that half too.
+//!
+//! There is no deadlock. A body that holds a step waits only for parts of larger grants. The holder of a whole grant
+//! waits only for its client, whose progress `watch.rs` checks.
+
+use std::cell::Cell;
+
+use ouzel_runtime::sync::{Notify, Permit, Semaphore};
+
+use crate::budget::{BodyBudget, ConnectionBudget};
+use crate::limits::{BODY_GROWTH, SMALL_RECORDS_BYTES};
+
+/// The kinds of memory that requests wait for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Shortage {
+    /// Memory of request bodies.
+    pub(crate) requests: bool,
+    /// Memory of responses.
+    pub(crate) responses: bool,
+}
+
+impl Shortage {
+    pub(crate) fn is_any(self) -> bool {
+        self.requests || self.responses
+    }
+}
+
+/// The permits of one shard.
+pub struct ConnectionMemory {
+    budget: ConnectionBudget,
+    /// One semaphore for each of [`ConnectionBudget::bodies`].
+    bodies: [Semaphore; 4],
+    records: Semaphore,
+    small_records: Semaphore,
+    new_reader_records: Semaphore,
+    sessions: Semaphore,
+    /// Bytes of responses without records. They are counted once the responses are made.
+    response_bytes: Cell<usize>,
+    responses_fell: Notify,
+    /// Signals that a request has begun to wait for memory.
+    pub(crate) short: Notify,
+}
+
+impl ConnectionMemory {
+    pub(crate) fn new(budget: ConnectionBudget) -> Self {
+        Self {
+            budget,
+            bodies: budget.bodies.map(|body| Semaphore::new(body.total_bytes)),
+            records: Semaphore::new(budget.record_bytes),
+            small_records: Semaphore::new(budget.small_record_bytes),
+            new_reader_records: Semaphore::new(budget.new_reader_record_bytes),
+            sessions: Semaphore::new(budget.session_bytes),
+            response_bytes: Cell::new(0),
+            responses_fell: Notify::new(),
+            short: Notify::new(),
+        }
+    }
+
+    /// Grants a whole body its memory, if at least half of a part stays free.
+    pub(crate) fn whole_body(&self, bytes: usize) -> Option<Permit> {
+        self.whole_body_down_to(bytes, |total_bytes| total_bytes / 2)
+    }
+
+    /// Grants memory for a whole body or for its next step. The permit counts the bytes that the body may have in
+    /// total. `None` if the body would have to wait.
+    pub fn body_at_once(&self, arrived: usize, announced: usize) -> Option<Permit> {
+        let bytes = grant_bytes(&self.budget.bodies, arrived, announced);
+        let at_once = self.part_for(bytes).try_acquire(bytes);
+        if at_once.is_some() || bytes < announced {
+            return at_once;
+        }
+        if arrived >= announced { self.whole_body_down_to(bytes, |_| 0) } else { self.whole_body(bytes) }
+    }
+
+    /// Grants memory as [`body_at_once`](Self::body_at_once) does, but waits for it in line. Cancel-safe.
+    pub async fn body(&self, arrived: usize, announced: usize) -> Permit {
+        let bytes = grant_bytes(&self.budget.bodies, arrived, announced);
+        self.take(self.part_for(bytes), bytes).await
+    }
+
+    /// Takes the memory of a whole body from the first part in which `left` bytes stay free. `left` gets the size of
+    /// the part.
+    fn whole_body_down_to(&self, bytes: usize, left: impl Fn(usize) -> usize) -> Option<Permit> {
+        let parts = self.budget.bodies.iter().zip(&self.bodies);
+        let mut fitting = parts.filter(|(budget, _)| bytes <= budget.grant_bytes_max);
+        fitting.find_map(|(budget, part)| {
+            if part.available() >= bytes + left(budget.total_bytes) { part.try_acquire(bytes) } else { None }
+        })
+    }
+
+    /// Returns the part for grants of this size.
+    fn part_for(&self, bytes: usize) -> &Semaphore {
+        let mut parts = self.budget.bodies.iter().zip(&self.bodies);
+        let (_, part) = parts
+            .find(|(budget, _)| bytes <= budget.grant_bytes_max)
+            .expect("frames are no larger than the largest grant");
+        part
+    }
+
+    /// Grants memory for the records of a response, if it is free and no other request waits for it.
+    pub fn records_at_once(&self, bytes: usize) -> Option<Permit> {
+        self.records.try_acquire(bytes)
+    }
+
+    /// Grants memory for the records of a small response, from a part that larger ones cannot use.
+    pub(crate) fn small_records_at_once(&self) -> Option<Permit> {
+        self.small_records.try_acquire(SMALL_RECORDS_BYTES.min(self.budget.small_record_bytes))
+    }
+
+    /// Grants memory for the records of a response, and waits for it in line. Clients that have taken few bytes so far
+    /// wait in a line of their own, because they may never read. Cancel-safe.
+    pub(crate) async fn records(&self, bytes: usize, is_new_reader: bool) -> Permit {
+        if is_new_reader {
+            self.take(&self.new_reader_records, bytes.min(self.budget.new_reader_record_bytes)).await
+        } else {
+            self.take(&self.records, bytes).await
+        }
+    }
+
+    /// Returns the bytes that are free for fetch sessions.
+    pub(crate) fn session_bytes_free(&self) -> usize {
+        self.sessions.available()
+    }
+
+    /// Grants memory for a fetch session. It must not need more than [`session_bytes_free`](Self::session_bytes_free).
+    pub(crate) fn session(&self, bytes: usize) -> Permit {
+        self.sessions.try_acquire(bytes).expect("a session is made within what is free, and nobody waits for that")
+    }
+
+    /// Returns the record bytes that one more response may hold. They fall with the free memory, so that clients that
+    /// do not read cannot take everything before they are detected.
+    pub(crate) fn record_bytes_fair(&self) -> usize {
+        (self.records.available() / 4).max(self.budget.record_bytes / 32)
+    }
+
+    /// Waits until responses without records take no more than their budget. Cancel-safe.
+    pub async fn responses_allowed(&self) {
+        while self.response_bytes.get() > self.budget.response_bytes {
+            self.short.notify_one();
+            self.responses_fell.notified().await;
+        }
+    }
+
+    /// Counts the bytes of responses without records that were made, and of those that are gone.
+    pub(crate) fn response_changed(&self, gone: usize, made: usize) {
+        self.response_bytes.set(self.response_bytes.get() + made - gone);
+        if gone > 0 && self.response_bytes.get() <= self.budget.response_bytes {
+            self.responses_fell.notify_all();
+        }
+    }
+
+    /// Returns the kinds of memory that are short. `held` is the chunk memory that only responses still hold.
+    pub(crate) fn shortage(&self, held: usize) -> Shortage {
+        Shortage {
+            requests: self.bodies.iter().any(|part| part.waiting() > 0),
+            responses: self.records.waiting() + self.new_reader_records.waiting() > 0
+                || self.response_bytes.get() > self.budget.response_bytes
+                || held > self.budget.held_bytes,
+        }
+    }
+
+    /// Returns the bytes that the log's chunks may have beside the memory that is in use here.
+    pub(crate) fn left_for_chunks(&self) -> usize {
+        self.budget.shared_bytes.saturating_sub(self.used_bytes())
+    }
+
+    /// Returns the bytes that requests, fetch sessions and responses hold now.
+    pub fn used_bytes(&self) -> usize {
+        let used = |total_bytes: usize, part: &Semaphore| total_bytes.saturating_sub(part.available());
+        let of_bodies = self.budget.bodies.iter().zip(&self.bodies).map(|(body, part)| used(body.total_bytes, part));
+        let of_records = used(self.budget.record_bytes, &self.records)
+            + used(self.budget.small_record_bytes, &self.small_records)
+            + used(self.budget.new_reader_record_bytes, &self.new_reader_records);
+        let of_responses = of_records + self.response_bytes.get();
+        of_bodies.sum::<usize>() + of_responses + used(self.budget.session_bytes, &self.sessions)
+    }
+
+    async fn take(&self, part: &Semaphore, bytes: usize) -> Permit {
+        if let Some(permit) = part.try_acquire(bytes) {
+            return permit;
+        }
+        self.short.notify_one();
+        part.acquire(bytes).await
+    }
+}
+
+/// Returns how much memory a body may have once `arrived` of its `announced` bytes are here. It is all of the body if
+/// that is at most [`BODY_GROWTH`] times as much, otherwise the largest step within that limit.
+fn grant_bytes(parts: &[BodyBudget; 4], arrived: usize, announced: usize) -> usize {
+    let [first, .., last] = parts;
+    let earned = arrived.saturating_mul(BODY_GROWTH).max(first.grant_bytes_max);
+    if announced <= earned {
+        return announced;
+    }
+    let steps = parts.iter().map(|part| part.grant_bytes_max).filter(|step| *step < last.grant_bytes_max);
+    steps.filter(|step| (arrived + 1..=earned).contains(step)).max().unwrap_or(announced)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KIB: usize = 1024;
+    const MIB: usize = 1024 * 1024;
+
+    /// Returns the memory of a shard with 256 MiB, as with the defaults on two cores.
+    fn memory() -> ConnectionMemory {
+        ConnectionMemory::new(ConnectionBudget::new(256 * MIB))
+    }
+
+    #[test]
+    fn a_body_is_granted_memory_in_proportion_to_its_arrived_bytes() {
+        let parts = memory().budget.bodies;
+        for (arrived, announced, granted) in [
+            (1, 0, 0),
+            (1, 100, 100),
+            (1, 30 * MIB, 2 * KIB),
+            (1460, 60 * KIB, 60 * KIB),
+            (2 * KIB, 30 * MIB, 64 * KIB),
+            (64 * KIB - 24, 900_000, 900_000),
+            (64 * KIB - 24, 30 * MIB, 2 * MIB),
+            (2 * MIB, 30 * MIB, 30 * MIB),
+            (30 * MIB, 30 * MIB, 30 * MIB),
+        ] {
+            assert_eq!(grant_bytes(&parts, arrived, announced), granted, "{arrived} of {announced}");
+        }
+    }
+
+    #[test]
+    fn every_body_can_grow_to_its_full_size() {
+        for mib in [16, 64, 256, 4096] {
+            let budget = ConnectionBudget::new(mib * MIB);
+            for announced in [1, 2 * KIB + 1, 65 * KIB, MIB, budget.frame_bytes_max] {
+                let (mut arrived, mut steps) = (1, 0);
+                while arrived < announced {
+                    let granted = grant_bytes(&budget.bodies, arrived, announced);
+                    assert!(granted > arrived && granted <= announced, "{arrived} of {announced}");
+                    (arrived, steps) = (granted, steps + 1);
+                }
+                assert!(steps <= budget.bodies.len(), "{announced} bytes took {steps} steps");
+            }
+        }
+    }
+
+    #[test]
+    fn thousands_of_stalled_large_frames_leave_memory_for_smaller_requests() {
+        for arrived in [1, 2 * KIB, 64 * KIB] {
+            let memory = memory();
+            let stalled: Vec<Permit> = (0..2000).filter_map(|_| memory.body_at_once(arrived, 30 * MIB)).collect();
+            assert!(stalled.iter().all(|permit| permit.count() <= 2 * MIB));
+            for whole in [100, 10 * KIB, 64 * KIB] {
+                assert!(memory.body_at_once(whole, whole).is_some(), "{whole} bytes that are here, beside {arrived}");
+            }
+            assert!(memory.body_at_once(64 * KIB - 24, 900_000).is_some(), "a record of 900 kB, beside {arrived}");
+            drop(stalled);
+            assert_eq!(memory.used_bytes(), 0);
+        }
+    }
+
+    #[test]
+    fn a_request_that_has_arrived_completely_may_use_the_reserved_half() {
+        let memory = memory();
+        let begun: Vec<Permit> = (0..10_000).map_while(|_| memory.body_at_once(2 * KIB, 60 * KIB)).collect();
+        assert!(begun.len() > 500, "{} bodies of 60 KiB", begun.len());
+        assert!(memory.body_at_once(60 * KIB, 60 * KIB).is_some());
+    }
+}

@@ -1,0 +1,111 @@
+//! Changes the metadata for requests: proposes commands to the metadata plane and waits until every shard has applied
+//! them. Owns no state. Runs on any shard.
+
+use std::sync::Arc;
+
+use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
+use ouzel_broker_core::{Command, Record, Topic};
+use ouzel_protocol::{ErrorCode, MetadataVersion, ProducerId, TopicId};
+
+use crate::error_map;
+use crate::limits;
+use crate::shard::metadata_messages::{Changed, PlaneMessage, ProposeError};
+use crate::shard::state::ShardState;
+
+/// The change, or the reason why it was not made, as a code and as a message.
+pub(crate) type Outcome = Result<Changed, (ErrorCode, String)>;
+
+/// Proposes a command. `Ok` holds a message about steps that failed although the change is committed. It is usually
+/// empty.
+pub async fn propose(state: &ShardState, command: Command) -> Result<String, (ErrorCode, String)> {
+    let outcome = propose_all(state, vec![command]).await.pop().expect("each command has an outcome");
+    outcome.map(|changed| changed.shortfall)
+}
+
+/// Proposes commands that do not depend on each other. Returns the outcomes in the same order. Up to
+/// [`limits::CHANGE_COUNT_MAX`] commands share one commit and one publication.
+pub async fn propose_all(state: &ShardState, commands: Vec<Command>) -> Vec<Outcome> {
+    let refused = |code: ErrorCode| Err((code, code.to_string()));
+    let mut outcomes = Vec::with_capacity(commands.len());
+    let mut commands = commands.into_iter().peekable();
+    while commands.peek().is_some() {
+        let some: Vec<Command> = commands.by_ref().take(limits::CHANGE_COUNT_MAX).collect();
+        let count = some.len();
+        if state.stopping.is_set() {
+            outcomes.extend((0..count).map(|_| refused(ErrorCode::ShuttingDown)));
+            continue;
+        }
+        match state.metadata_link().ask_plane(|response| PlaneMessage::Propose { commands: some, response }).await {
+            Ok(made) => outcomes.extend(made.into_iter().map(|outcome| outcome.map_err(|error| told(&error)))),
+            Err(_) => outcomes.extend((0..count).map(|_| refused(ErrorCode::ShardUnavailable))),
+        }
+    }
+    outcomes
+}
+
+fn told(refusal: &ProposeError) -> (ErrorCode, String) {
+    let code = match refusal {
+        ProposeError::Refused(error) => error_map::of_metadata(error),
+        ProposeError::Log(error) => error_map::of_metadata_log(error),
+        ProposeError::Cluster(code, _) => *code,
+    };
+    (code, refusal.to_string())
+}
+
+/// Creates a topic with the defaults. If the topic exists already, returns it.
+pub async fn create_with_defaults(state: &ShardState, name: &str) -> Result<Arc<Topic>, ErrorCode> {
+    let topic_id = TopicId(state.shard.random().max(1));
+    let command = if name == OFFSETS_TOPIC {
+        // The topic would keep one replica for ever. Kafka waits for its brokers too.
+        let image = state.topics.image();
+        if !image.members().is_empty() && image.replication_factor_default() == 1 {
+            return Err(ErrorCode::LeaderNotAvailable);
+        }
+        Command::create_offsets_topic(topic_id)
+    } else {
+        Command::CreateTopic {
+            name: name.to_owned(),
+            topic_id,
+            partitions: state.partition_count_default(),
+            replication_factor: 0,
+            configs: Vec::new(),
+        }
+    };
+    match propose(state, command).await {
+        Ok(_) | Err((ErrorCode::TopicAlreadyExists, _)) => {}
+        // Clients do not expect these codes where they have not asked for a topic.
+        Err((ErrorCode::NotController | ErrorCode::RequestTimedOut, _)) => return Err(ErrorCode::LeaderNotAvailable),
+        Err((error, _)) => return Err(error),
+    }
+    refresh(state).await;
+    state.topics.image().topic_named(name).cloned().ok_or(ErrorCode::LeaderNotAvailable)
+}
+
+/// Waits until this shard has applied the newest committed version.
+pub async fn refresh(state: &ShardState) {
+    let newest: Result<MetadataVersion, _> =
+        state.metadata_link().ask_plane(|response| PlaneMessage::Newest { response }).await;
+    if let Ok(version) = newest {
+        state.topics.reached(version).await;
+    }
+}
+
+/// Waits until this node has every change that the cluster had committed before the call. Returns false if the leader
+/// of the metadata does not confirm that.
+pub async fn catch_up(state: &ShardState) -> bool {
+    // A command without an effect writes nothing, but its response waits for the leader's version.
+    propose(state, Command::AlterCluster { configs: Vec::new() }).await.is_ok()
+}
+
+/// Returns an id for an idempotent producer. No other producer ever gets it.
+pub async fn new_producer_id(state: &ShardState) -> Result<ProducerId, (ErrorCode, String)> {
+    let allocate = async || {
+        let command = Command::AllocateProducerIds { count: limits::PRODUCER_ID_BLOCK };
+        let changed = propose_all(state, vec![command]).await.pop().expect("each command has an outcome")?;
+        match changed.record {
+            Record::ProducerIdBlock { first, count } => Ok((first, count)),
+            other => unreachable!("ids were asked for, not {other:?}"),
+        }
+    };
+    state.producer_ids.take(allocate).await
+}

@@ -1,0 +1,47 @@
+//! Requests to the metadata plane, and its responses. Data alone.
+
+use ouzel_broker_core::{Command, MetadataError, Record};
+use ouzel_protocol::{ErrorCode, MetadataVersion, TopicId};
+use ouzel_runtime::remote_oneshot::Sender;
+use ouzel_storage::StorageError;
+
+/// A request to the plane, from any shard.
+#[derive(Debug)]
+pub enum PlaneMessage {
+    /// Changes the metadata by at most [`CHANGE_COUNT_MAX`](crate::limits::CHANGE_COUNT_MAX) commands. The outcomes
+    /// have the same order.
+    Propose { commands: Vec<Command>, response: Sender<Vec<Result<Changed, ProposeError>>> },
+    /// Asks for the newest committed version.
+    Newest { response: Sender<MetadataVersion> },
+}
+
+/// A change that every shard has applied.
+#[derive(Clone, Debug)]
+pub struct Changed {
+    pub(crate) record: Record,
+    /// Message about steps that failed although the change is committed, such as dropping a partition. Usually empty.
+    pub(crate) shortfall: String,
+}
+
+/// A step that a shard could not do although the change is committed.
+#[derive(Clone, Debug)]
+pub struct Shortfall {
+    /// The topic; `None` if the step concerns every topic.
+    pub(crate) topic_id: Option<TopicId>,
+    /// Message for people.
+    pub(crate) detail: String,
+}
+
+/// Reason why a change was not made.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum ProposeError {
+    /// The state machine refused the command.
+    #[error("{0}")]
+    Refused(#[from] MetadataError),
+    /// The metadata log could not store the change.
+    #[error("{0}")]
+    Log(#[from] StorageError),
+    /// The leader of the metadata refused the command, or did not respond.
+    #[error("{1}")]
+    Cluster(ErrorCode, String),
+}

@@ -1,0 +1,299 @@
+//! The metadata plane: propose -> committed -> apply, as one path. In a cluster, `cluster/proposing.rs` does the first
+//! two steps.
+//!
+//! Owns the node's metadata log and its current image. Lives on shard 0, in one task, so commands are handled one after
+//! the other. The state machine in `broker/core` makes every decision that it can. The response to a change is sent
+//! only when every live shard has applied its version (rule Q1).
+//!
+//! All changes that wait when a turn begins are decided one after the other on a copy of the image, become durable by
+//! one append, and are published once. The copy is cheap, and each shard is told which topics changed, so the cost of a
+//! change does not depend on the number of topics.
+
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use ouzel_broker_core::replica::mutation::{Rule, is_broken};
+use ouzel_broker_core::{
+    Command, MetadataError, MetadataImage, Record, TopicConfig, decode_entry, encode_entry, limits as core_limits,
+};
+use ouzel_protocol::TopicId;
+use ouzel_protocol::units::counted;
+use ouzel_runtime::{Inbox, Shard};
+use ouzel_storage::StorageError;
+use ouzel_storage::metadata_log::{LoadedLog, METADATA_PAYLOAD_BYTES_MAX, MetadataLog};
+
+use crate::limits;
+use crate::shard::lanes::ShardLink;
+use crate::shard::metadata_messages::{Changed, PlaneMessage, ProposeError, Shortfall};
+
+// A turn takes messages until it has enough commands. The last message may contain as many again.
+const _: () = assert!(2 * limits::CHANGE_COUNT_MAX <= core_limits::ENTRY_RECORD_COUNT_MAX);
+/// Upper bound for the bytes of a record: 14 for each partition, and the name and the settings.
+const RECORD_BYTES_MAX: usize = 14 * core_limits::TOPIC_PARTITION_COUNT_MAX as usize + 64 * 1024;
+const _: () = assert!(2 * limits::CHANGE_COUNT_MAX * RECORD_BYTES_MAX <= METADATA_PAYLOAD_BYTES_MAX);
+
+/// Changes that are decided but not durable yet.
+pub(crate) struct Draft {
+    pub(crate) image: MetadataImage,
+    /// The records of these changes. Changes without an effect have none.
+    pub(crate) records: Vec<Record>,
+}
+
+impl Draft {
+    pub(crate) fn of(image: &MetadataImage) -> Self {
+        Self { image: image.clone(), records: Vec::new() }
+    }
+
+    /// Decides a command. No replica set has a term above `term_max`.
+    pub(crate) fn decide(&mut self, command: Command, term_max: u64) -> Result<Record, MetadataError> {
+        let (prerequisite, mut record) = (self.image.prerequisite(&command), self.image.propose(command)?);
+        // The epochs of a deleted topic of this name included the terms of its sets (rule G10).
+        if let Record::TopicCreated { leader_epoch, .. } | Record::TopicAltered { leader_epoch, .. } = &mut record
+            && leader_epoch.0 > 0
+            && !is_broken(Rule::G10)
+        {
+            leader_epoch.0 =
+                term_max.saturating_add(leader_epoch.0.into()).min(core_limits::FIRST_LEADER_EPOCH_MAX.0.into()) as u32;
+        }
+        for record in prerequisite.iter().chain([&record]) {
+            if self.image.is_changed_by(record) {
+                self.image.apply(record).expect("a record applies to the version it was proposed against");
+                self.records.push(record.clone());
+            }
+        }
+        Ok(record)
+    }
+}
+
+/// Reason why the metadata cannot be loaded.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    /// The log cannot be read.
+    #[error(transparent)]
+    Log(#[from] StorageError),
+    /// The log holds records that contradict each other.
+    #[error(transparent)]
+    Records(#[from] MetadataError),
+}
+
+/// The metadata log and the image that follows from it.
+pub struct MetadataPlane {
+    log: MetadataLog,
+    node_defaults: TopicConfig,
+    image: MetadataImage,
+}
+
+impl MetadataPlane {
+    /// Opens the log in `directory` and replays it.
+    pub async fn open(shard: &Shard, directory: &Path, node_defaults: TopicConfig) -> Result<Self, OpenError> {
+        let opened = MetadataLog::open(&shard.fs(), directory).await;
+        let (log, loaded) = opened?;
+        for cut in loaded.cut.iter().chain(&loaded.discarded) {
+            tracing::warn!(path = %cut.path.display(), position = cut.position, index = cut.index, detail = %cut.detail,
+                "torn tail of the metadata log discarded: this change was never acknowledged");
+        }
+        if let Some(place) = &loaded.repaired {
+            tracing::error!(path = %place.path.display(), position = place.position, index = place.index, detail = %place.detail,
+                "metadata log repaired from its copy: nothing is lost; unless the machine has just crashed, check the \
+                 disk");
+        }
+        let mut image = replay(&loaded)?;
+        image.set_node_defaults(node_defaults.clone());
+        image.assert_invariants();
+        Ok(Self { log, node_defaults, image })
+    }
+
+    pub fn image(&self) -> &MetadataImage {
+        &self.image
+    }
+
+    /// Proposes a command, makes it durable and applies it. Does not publish the new image.
+    pub async fn commit(&mut self, command: Command) -> Result<(), ProposeError> {
+        let mut draft = Draft::of(&self.image);
+        draft.decide(command, 0)?;
+        if draft.records.is_empty() {
+            return Ok(());
+        }
+        self.store(&draft.records).await?;
+        self.adopt(draft.image).await;
+        Ok(())
+    }
+
+    /// Makes records durable by one append. If the log is full, compacts it first.
+    async fn store(&mut self, records: &[Record]) -> Result<(), StorageError> {
+        let bytes = encode_entry(records);
+        match self.log.append(&bytes).await {
+            Err(StorageError::Full { .. }) => {
+                self.log.compact(&self.image.encode_snapshot()).await?;
+                self.log.append(&bytes).await?;
+            }
+            appended => {
+                appended?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces the image. The log already contains its changes.
+    async fn adopt(&mut self, image: MetadataImage) {
+        self.image = image;
+        self.compact_if_worth().await;
+    }
+
+    async fn compact_if_worth(&mut self) {
+        if !self.log.wants_compaction() {
+            return;
+        }
+        if let Err(error) = self.log.compact(&self.image.encode_snapshot()).await {
+            // The change stays committed. If the log is poisoned, the next proposal fails with that error.
+            tracing::error!(%error, "the metadata log was not compacted");
+        }
+    }
+
+    /// Handles messages until every sender is gone.
+    pub async fn run(mut self, mut inbox: Inbox<PlaneMessage>, links: Rc<[ShardLink]>) {
+        while let Some(first) = inbox.recv().await {
+            let (mut commands, mut waiting) = (Vec::new(), Vec::new());
+            let mut next = Some(first);
+            while let Some(message) = next {
+                match message {
+                    // Every change whose response was sent before this request is committed.
+                    PlaneMessage::Newest { response } => drop(response.send(self.image.version())),
+                    PlaneMessage::Propose { commands: more, response } => {
+                        assert!(more.len() <= limits::CHANGE_COUNT_MAX, "{} commands in one proposal", more.len());
+                        waiting.push((more.len(), response));
+                        commands.extend(more);
+                    }
+                }
+                next = if commands.len() < limits::CHANGE_COUNT_MAX { inbox.try_recv() } else { None };
+            }
+            let mut outcomes = self.change(commands, &links).await.into_iter();
+            for (count, response) in waiting {
+                // The caller may have stopped waiting.
+                drop(response.send(outcomes.by_ref().take(count).collect()));
+            }
+        }
+    }
+
+    /// Stores and publishes decided changes. Returns the steps that shards could not do.
+    pub(crate) async fn carry_out(
+        &mut self,
+        Draft { image, records }: Draft,
+        links: &[ShardLink],
+    ) -> Result<Vec<Shortfall>, StorageError> {
+        if records.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.store(&records).await?;
+        self.adopt(image).await;
+        tracing::info!(version = self.image.version().0, change = %in_words(&records), "metadata changed");
+        Ok(publish(&Arc::new(self.image.clone()), &changed_topics(&records, &self.image), links).await)
+    }
+
+    /// Stores and publishes the image of another node, if it is newer.
+    pub async fn install(&mut self, mut image: MetadataImage, links: &[ShardLink]) -> Result<(), StorageError> {
+        if image.version() > self.image.version() {
+            self.log.compact(&image.encode_snapshot()).await?;
+            image.set_node_defaults(self.node_defaults.clone());
+            let changed = self.image.topics().chain(image.topics()).map(|topic| topic.topic_id).collect();
+            self.image = image.clone();
+            publish(&Arc::new(image), &changed, links).await;
+        }
+        Ok(())
+    }
+
+    /// Makes several changes together. Each is accepted or refused by itself.
+    async fn change(&mut self, commands: Vec<Command>, links: &[ShardLink]) -> Vec<Result<Changed, ProposeError>> {
+        let mut draft = Draft::of(&self.image);
+        let decided: Vec<Result<Record, MetadataError>> =
+            commands.into_iter().map(|command| draft.decide(command, 0)).collect();
+        let stored = self.carry_out(draft, links).await;
+        if let Err(error) = &stored {
+            tracing::error!(%error, changes = decided.len(), "a metadata change was not committed");
+        }
+        let outcome = |decided: Result<Record, MetadataError>| {
+            let record = decided?;
+            let shortfall = shortfall_of(&record, stored.as_ref().map_err(Clone::clone)?);
+            Ok(Changed { record, shortfall })
+        };
+        decided.into_iter().map(outcome).collect()
+    }
+}
+
+/// Sends an image to every shard. Returns the steps that shards could not do.
+async fn publish(image: &Arc<MetadataImage>, changed: &Arc<[TopicId]>, links: &[ShardLink]) -> Vec<Shortfall> {
+    let publishing = links.iter().map(|link| link.publish(Arc::clone(image), Arc::clone(changed)));
+    let mut shortfalls = Vec::new();
+    for outcome in join_all(publishing).await {
+        match outcome {
+            Ok(of_shard) => shortfalls.extend(of_shard),
+            // A shard that has ended opens no partitions. The process is about to end.
+            Err(_) => shortfalls.push(Shortfall { topic_id: None, detail: "a shard is not running".to_owned() }),
+        }
+    }
+    shortfalls
+}
+
+/// Returns the topics on which the shards have to act.
+fn changed_topics(records: &[Record], image: &MetadataImage) -> Arc<[TopicId]> {
+    let concerns_all = records.iter().any(|record| matches!(record, Record::ClusterConfigured { .. }));
+    let of_all = concerns_all.then(|| image.topics().map(|topic| topic.topic_id));
+    // The image does not contain deleted topics, only the records do.
+    records.iter().filter_map(Record::topic_id).chain(of_all.into_iter().flatten()).collect()
+}
+
+fn shortfall_of(record: &Record, shortfalls: &[Shortfall]) -> String {
+    let concerns = |shortfall: &&Shortfall| shortfall.topic_id.is_none() || shortfall.topic_id == record.topic_id();
+    let details: Vec<&str> = shortfalls.iter().filter(concerns).map(|shortfall| &*shortfall.detail).collect();
+    details.join("; ")
+}
+
+fn replay(loaded: &LoadedLog) -> Result<MetadataImage, MetadataError> {
+    let mut image = match &loaded.snapshot {
+        Some(snapshot) => MetadataImage::decode_snapshot(snapshot)?,
+        None => MetadataImage::new(),
+    };
+    for entry in &loaded.entries {
+        for record in decode_entry(entry)? {
+            image.apply(&record)?;
+        }
+    }
+    Ok(image)
+}
+
+/// Describes the changes in one short phrase for the log.
+fn in_words(records: &[Record]) -> String {
+    match records {
+        [] => "none".to_owned(),
+        [record] => record_in_words(record),
+        [first, rest @ ..] => format!("{} and {} more", record_in_words(first), rest.len()),
+    }
+}
+
+fn record_in_words(record: &Record) -> String {
+    match record {
+        Record::NodeStarted { node, incarnation, shards, moves } => {
+            format!(
+                "node {node} started as {incarnation} with {}, {} moved",
+                counted(shards, "shard"),
+                counted(moves.len(), "partition")
+            )
+        }
+        Record::TopicCreated { name, topic_id, partitions, .. } => {
+            format!("topic {name} ({topic_id}) created with {}", counted(partitions.len(), "partition"))
+        }
+        Record::TopicDeleted { topic_id } => format!("topic {topic_id} deleted"),
+        Record::ProducerIdBlock { first, count } => format!("{count} producer ids allocated, starting at {first}"),
+        Record::NodeRegistered { member } => {
+            format!("node {} registered with directory {}", member.id.node(), member.registration.directory_id)
+        }
+        Record::SetsFounded { sets } => format!("{} replica sets founded", sets.len()),
+        Record::ClusterNamed { cluster_id } => format!("the cluster id is {cluster_id}"),
+        Record::ClusterConfigured { .. } => "settings of the cluster changed".to_owned(),
+        Record::TopicAltered { topic_id, added, .. } => {
+            format!("topic {topic_id} altered, {} added", counted(added.len(), "partition"))
+        }
+    }
+}

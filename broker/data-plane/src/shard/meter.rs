@@ -1,0 +1,334 @@
+//! Measures the requests of a shard: their number and duration for each API, the stages of an acknowledgement, bytes,
+//! hops, refusals. Owns plain cells that only this shard changes. The admin server gets copies (`admin/lane.rs`).
+//!
+//! Durations are differences between times that the handling of a request reads anyway. Beyond those, the clock is read
+//! once for each message of responses that was sent, and once for each request of the Kafka protocol.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use ouzel_protocol::kafka::ApiKey;
+use ouzel_protocol::native::Api;
+use ouzel_protocol::{ErrorCode, TopicId, counters};
+use ouzel_runtime::{Histogram, HistogramCounts, Instant};
+use strum::{IntoStaticStr, VariantArray};
+
+use crate::rows::{AppendOutcome, AppendTimes};
+use crate::wire_protocol::{RequestKind, WireProtocol};
+
+/// The stages of an acknowledgement, in order. Together they take as long as the request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr, VariantArray)]
+#[strum(const_into_str, serialize_all = "lowercase")]
+pub enum Stage {
+    /// From the header of the request to its last byte.
+    Receive,
+    /// Until the owner began to handle the batch, on the connection's shard.
+    Queue,
+    /// The same for a batch that was sent to another shard.
+    Hop,
+    /// Until the batch had its place in the log.
+    Append,
+    /// Until the batch reached its durability level: the journal was written and, at level `disk`, synced.
+    Commit,
+    /// Until the kernel accepted the response.
+    Reply,
+}
+
+#[derive(Debug, Default)]
+struct OfApi {
+    taken: Cell<u64>,
+    responded: Histogram,
+}
+
+#[derive(Debug)]
+pub struct Meter {
+    native: [OfApi; Api::ALL.len()],
+    kafka: [OfApi; ApiKey::ALL.len()],
+    stages: [Histogram; Stage::VARIANTS.len()],
+    protocols: [Cell<ProtocolMeasures>; WireProtocol::VARIANTS.len()],
+    hops: Cell<u64>,
+    connections_refused: Cell<u64>,
+    /// Batches that were not acknowledged, by error code.
+    refused: RefCell<BTreeMap<u16, u64>>,
+    /// Bytes of records in responses, by topic. When a topic is deleted, its entry is removed.
+    read: RefCell<BTreeMap<TopicId, u64>>,
+    /// Sums over the topics without metric series of their own: bytes of batches, records, and bytes read.
+    others: [MonotonicSum; 3],
+}
+
+/// A counter for a sum of other counters, some of which end. It never falls. The sum is known only when it is read. If
+/// a counter ended since the last reading, the increase since then is too low, by up to the value of that counter.
+#[derive(Debug, Default)]
+struct MonotonicSum {
+    sum: Cell<u64>,
+    counted: Cell<u64>,
+}
+
+impl MonotonicSum {
+    fn count(&self, sum: u64) -> u64 {
+        add(&self.counted, sum.saturating_sub(self.sum.replace(sum)));
+        self.counted.get()
+    }
+}
+
+fn add(cell: &Cell<u64>, more: u64) {
+    cell.set(cell.get() + more);
+}
+
+impl Default for Meter {
+    fn default() -> Self {
+        Self {
+            native: std::array::from_fn(|_| OfApi::default()),
+            kafka: std::array::from_fn(|_| OfApi::default()),
+            stages: std::array::from_fn(|_| Histogram::default()),
+            protocols: Default::default(),
+            hops: Cell::new(0),
+            connections_refused: Cell::new(0),
+            refused: RefCell::default(),
+            read: RefCell::default(),
+            others: std::array::from_fn(|_| MonotonicSum::default()),
+        }
+    }
+}
+
+impl Meter {
+    fn of_api(&self, asked: RequestKind) -> Option<&OfApi> {
+        match asked {
+            RequestKind::Native(api) => self.native.get(Api::ALL.iter().position(|known| *known == api)?),
+            RequestKind::Kafka(key) => self.kafka.get(ApiKey::ALL.binary_search(&key).ok()?),
+        }
+    }
+
+    fn count(&self, protocol: WireProtocol, change: impl FnOnce(&mut ProtocolMeasures)) {
+        let counters = &self.protocols[protocol as usize];
+        let mut counted = counters.get();
+        change(&mut counted);
+        counters.set(counted);
+    }
+
+    /// Counts a request. Call it once the API key is parsed.
+    pub(crate) fn taken(&self, asked: RequestKind) {
+        if let Some(of_api) = self.of_api(asked) {
+            add(&of_api.taken, 1);
+        }
+    }
+
+    pub(crate) fn received(&self, protocol: WireProtocol, bytes: usize) {
+        self.count(protocol, |counted| counted.received_bytes += bytes as u64);
+    }
+
+    pub(crate) fn sent(&self, protocol: WireProtocol, bytes: usize) {
+        self.count(protocol, |counted| counted.sent_bytes += bytes as u64);
+    }
+
+    /// Counts a request whose response the kernel has accepted, and measures its duration.
+    pub(crate) fn responded(&self, asked: RequestKind, started: Instant, committed: Option<Instant>, now: Instant) {
+        if let Some(of_api) = self.of_api(asked) {
+            of_api.responded.time(started, now);
+        }
+        if let Some(committed) = committed {
+            self.stage(Stage::Reply, committed, now);
+        }
+    }
+
+    fn stage(&self, stage: Stage, from: Instant, to: Instant) {
+        self.stages[stage as usize].time(from, to);
+    }
+
+    /// Counts the refused batches of a produce request, and measures the stages of the slowest batch. Call it when each
+    /// batch is acknowledged or refused. Returns the time at which the slowest reached its durability level, `None` if
+    /// every batch was refused.
+    pub(crate) fn produced<'a>(
+        &self,
+        (started, received): (Instant, Instant),
+        has_hopped: bool,
+        outcomes: impl Iterator<Item = &'a AppendOutcome>,
+    ) -> Option<Instant> {
+        let mut slowest: Option<AppendTimes> = None;
+        for outcome in outcomes {
+            if !outcome.error.is_none() {
+                self.refused(outcome.error);
+            } else if slowest.is_none_or(|times| times.committed < outcome.times.committed) {
+                slowest = Some(outcome.times);
+            }
+        }
+        let AppendTimes { taken, appended, committed } = slowest?;
+        self.stage(Stage::Receive, started, received);
+        self.stage(if has_hopped { Stage::Hop } else { Stage::Queue }, received, taken);
+        self.stage(Stage::Append, taken, appended);
+        self.stage(Stage::Commit, appended, committed);
+        Some(committed)
+    }
+
+    fn refused(&self, error: ErrorCode) {
+        *self.refused.borrow_mut().entry(error as u16).or_default() += 1;
+    }
+
+    /// Counts a message to another shard, for a produce or a fetch request.
+    pub(crate) fn hopped(&self) {
+        add(&self.hops, 1);
+    }
+
+    /// Counts the bytes of a topic's records in a response.
+    pub(crate) fn read(&self, topic_id: TopicId, bytes: usize) {
+        if bytes > 0 {
+            *self.read.borrow_mut().entry(topic_id).or_default() += bytes as u64;
+        }
+    }
+
+    /// Returns the bytes of records in responses, by topic: up to `count_max` topics after `after`, or the first ones.
+    pub fn read_bytes(&self, after: Option<TopicId>, count_max: usize) -> Vec<(TopicId, u64)> {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let read = self.read.borrow();
+        read.range((from, Bound::Unbounded)).take(count_max).map(|(topic_id, bytes)| (*topic_id, *bytes)).collect()
+    }
+
+    /// Takes the current sums over the topics without metric series of their own, and returns the counters for them.
+    /// The sums may fall, because topics are deleted. The returned counters never do.
+    pub fn others(&self, sums: [u64; 3]) -> [u64; 3] {
+        let mut counted = sums;
+        counted.iter_mut().zip(&self.others).for_each(|(sum, carried)| *sum = carried.count(*sum));
+        counted
+    }
+
+    pub fn forget_topic(&self, topic_id: TopicId) {
+        self.read.borrow_mut().remove(&topic_id);
+    }
+
+    pub(crate) fn connection_opened(&self, protocol: WireProtocol) {
+        self.count(protocol, |counted| {
+            counted.opened += 1;
+            counted.open += 1;
+        });
+    }
+
+    pub(crate) fn connection_closed(&self, protocol: WireProtocol) {
+        self.count(protocol, |counted| counted.open -= 1);
+    }
+
+    pub(crate) fn open_connection_count(&self) -> u64 {
+        self.protocols.iter().map(|protocol| protocol.get().open).sum()
+    }
+
+    pub(crate) fn connection_refused(&self) {
+        add(&self.connections_refused, 1);
+    }
+
+    fn of_apis(&self) -> impl Iterator<Item = (RequestKind, &OfApi)> {
+        let native = Api::ALL.iter().map(|api| RequestKind::Native(*api)).zip(&self.native);
+        native.chain(ApiKey::ALL.iter().map(|key| RequestKind::Kafka(*key)).zip(&self.kafka))
+    }
+
+    /// Returns the requests since the start by API. An API that both protocols have is one counter.
+    pub(crate) fn request_counts(&self) -> BTreeMap<String, u64> {
+        let mut counts = BTreeMap::new();
+        for (asked, of_api) in self.of_apis().filter(|(_, of_api)| of_api.taken.get() > 0) {
+            let name = format!("{}{}", counters::REQUESTS_PREFIX, asked.name().to_ascii_lowercase());
+            *counts.entry(name).or_default() += of_api.taken.get();
+        }
+        counts
+    }
+
+    /// Returns a copy of all counters except those by topic.
+    pub fn measures(&self) -> Measures {
+        let asked = self.of_apis().filter(|(_, of_api)| of_api.taken.get() > 0);
+        Measures {
+            apis: asked.map(|(asked, of_api)| (asked, of_api.taken.get(), of_api.responded.counts())).collect(),
+            stages: self.stages.each_ref().map(Histogram::counts),
+            protocols: self.protocols.each_ref().map(Cell::get),
+            hops: self.hops.get(),
+            connections_refused: self.connections_refused.get(),
+            refused: self.refused.borrow().iter().map(|(error, count)| (*error, *count)).collect(),
+        }
+    }
+}
+
+/// A copy of a shard's counters.
+#[derive(Clone, Debug, Default)]
+pub struct Measures {
+    /// The APIs that were used: requests received, and the durations of those with a response.
+    pub apis: Vec<(RequestKind, u64, HistogramCounts)>,
+    /// The durations of the stages, in the order of [`Stage::VARIANTS`].
+    pub stages: [HistogramCounts; Stage::VARIANTS.len()],
+    /// The counters of the protocols, in the order of [`WireProtocol::VARIANTS`].
+    pub protocols: [ProtocolMeasures; WireProtocol::VARIANTS.len()],
+    pub hops: u64,
+    pub connections_refused: u64,
+    /// Batches that were not acknowledged, by error code.
+    pub refused: Vec<(u16, u64)>,
+}
+
+/// The counters of one protocol.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ProtocolMeasures {
+    pub received_bytes: u64,
+    pub sent_bytes: u64,
+    pub opened: u64,
+    pub open: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_of_both_protocols_are_one_counter() {
+        let meter = Meter::default();
+        for asked in Api::ALL.iter().map(|api| RequestKind::Native(*api)).chain([RequestKind::Native(Api::Produce)]) {
+            meter.taken(asked);
+        }
+        ApiKey::ALL.iter().for_each(|key| meter.taken(RequestKind::Kafka(*key)));
+        let counted = meter.request_counts();
+        assert_eq!(counted.get("requests.produce"), Some(&3));
+        assert_eq!((counted.get("requests.hello"), counted.get("requests.createtopics")), (Some(&1), Some(&1)));
+        let apis = meter.measures().apis;
+        assert_eq!(apis.len(), Api::ALL.len() + ApiKey::ALL.len());
+        assert!(apis.iter().all(|(asked, taken, _)| *taken == 1 || *asked == RequestKind::Native(Api::Produce)));
+    }
+
+    #[test]
+    fn the_read_counter_of_a_deleted_topic_is_removed() {
+        let meter = Meter::default();
+        meter.read(TopicId(1), 10);
+        meter.read(TopicId(2), 20);
+        meter.read(TopicId(1), 5);
+        assert_eq!(meter.read_bytes(None, 1), [(TopicId(1), 15)]);
+        assert_eq!(meter.read_bytes(Some(TopicId(1)), 2), [(TopicId(2), 20)]);
+        meter.forget_topic(TopicId(2));
+        assert_eq!(meter.read_bytes(None, 2), [(TopicId(1), 15)]);
+    }
+
+    #[test]
+    fn a_sum_never_falls_when_topics_are_removed() {
+        let meter = Meter::default();
+        assert_eq!(meter.others([10, 1, 0]), [10, 1, 0]);
+        assert_eq!(meter.others([30, 3, 5]), [30, 3, 5]);
+        assert_eq!(meter.others([12, 0, 5]), [30, 3, 5]);
+        assert_eq!(meter.others([13, 2, 6]), [31, 5, 6]);
+    }
+
+    #[test]
+    fn the_stages_of_an_acknowledgement_are_those_of_its_slowest_batch_and_add_up() {
+        let meter = Meter::default();
+        let at = Instant::from_nanos;
+        let outcome = |taken, appended, committed| AppendOutcome {
+            times: AppendTimes { taken: at(taken), appended: at(appended), committed: at(committed) },
+            ..AppendOutcome::refused(ErrorCode::None, at(0))
+        };
+        let outcomes = [
+            outcome(300, 600, 2000),
+            outcome(400, 700, 5000),
+            AppendOutcome::refused(ErrorCode::MessageTooLarge, at(9000)),
+        ];
+        let committed = meter.produced((at(100), at(200)), true, outcomes.iter());
+        assert_eq!(committed, Some(at(5000)));
+        meter.responded(RequestKind::Native(Api::Produce), at(100), committed, at(5500));
+        let Measures { stages, refused, apis, .. } = meter.measures();
+        assert_eq!(stages.each_ref().map(|stage| stage.sum), [100, 0, 200, 300, 4300, 500]);
+        assert_eq!(refused, [(ErrorCode::MessageTooLarge as u16, 1)]);
+        assert!(apis.is_empty(), "an api shows once it was asked for");
+        let nothing = [AppendOutcome::refused(ErrorCode::MessageTooLarge, at(0))];
+        assert_eq!(meter.produced((at(0), at(0)), false, nothing.iter()), None);
+    }
+}

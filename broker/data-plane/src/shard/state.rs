@@ -1,0 +1,218 @@
+//! The state of one shard, which its tasks share: the store, the view of the metadata, the links to the other shards,
+//! and the memory of connections. One thread, no locks. Lives on every shard.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::select;
+use ouzel_broker_core::{MetadataImage, Partition};
+use ouzel_protocol::{ClusterId, ErrorCode, Incarnation, MetadataVersion, NodeId, SetId, ShardIndex};
+use ouzel_runtime::sync::{Event, Notify, Semaphore};
+use ouzel_runtime::{Instant, Shard};
+use ouzel_storage::Store;
+
+use crate::addresses::Addresses;
+use crate::budget::ConnectionBudget;
+use crate::limits;
+use crate::log_limit::ConnectionLines;
+use crate::replication::local::LocalReplica;
+use crate::rows::PartitionRef;
+use crate::setup::{ClientLimits, ShardSetup, TopicDefaults};
+use crate::shard::calls::Callee;
+use crate::shard::inspecting::Inspecting;
+use crate::shard::lanes::{ShardAddress, ShardLink};
+use crate::shard::memory::ConnectionMemory;
+use crate::shard::meter::Meter;
+use crate::shard::producer_ids::ProducerIds;
+use crate::shard::spare_bodies::SpareBodies;
+use crate::shard::topic_table::TopicTable;
+
+/// The state that the tasks of a serving shard share.
+pub struct ShardState {
+    pub shard: Shard,
+    pub index: ShardIndex,
+    pub node: NodeId,
+    pub store: Store,
+    pub topics: TopicTable,
+    /// The replicas on this shard. A single node has none.
+    pub replicas: RefCell<BTreeMap<SetId, Rc<LocalReplica>>>,
+    /// The version of the metadata that all shards have applied. Only shard 0 of a cluster keeps it.
+    pub(crate) published: Cell<MetadataVersion>,
+    pub links: Rc<[ShardLink]>,
+    pub addresses: Arc<Addresses>,
+    pub budget: ConnectionBudget,
+    pub(crate) producer_ids: ProducerIds,
+    pub limits: ClientLimits,
+    pub topic_defaults: TopicDefaults,
+    pub memory: ConnectionMemory,
+    pub(crate) spare_bodies: SpareBodies,
+    /// Limits the fetches of this shard's connections that hold memory while they read from disk, here or on other
+    /// shards.
+    pub(crate) disk_readers: Semaphore,
+    pub(crate) inspecting: Inspecting,
+    /// Limits the requests for descriptions that are handled at once.
+    pub describing: Semaphore,
+    /// Limits the requests for administrative changes. They may wait for other nodes, so they have their own permits.
+    pub changing: Semaphore,
+    /// Set when the broker stops. No further records are appended then, and long polls end.
+    pub stopping: Event,
+    pub serving_since: Instant,
+    /// Counters since `serving_since`.
+    pub meter: Meter,
+    requests_in_flight: Cell<usize>,
+    idle: Notify,
+    /// Limits the log lines about single connections.
+    pub(crate) lines: ConnectionLines,
+}
+
+impl ShardState {
+    pub fn new(shard: &Shard, setup: &ShardSetup, store: Store, started: StartedNode) -> Rc<Self> {
+        let ShardSetup { index, node, budget, .. } = *setup;
+        let StartedNode { image, incarnation, shard_addresses, addresses } = started;
+        Rc::new(Self {
+            shard: shard.clone(),
+            index,
+            node,
+            store,
+            replicas: RefCell::default(),
+            published: Cell::new(image.version()),
+            topics: TopicTable::new(setup, incarnation, image),
+            links: shard_addresses.into_iter().map(ShardLink::new).collect(),
+            addresses,
+            budget,
+            producer_ids: ProducerIds::new(),
+            limits: setup.limits,
+            topic_defaults: setup.topic_defaults,
+            memory: ConnectionMemory::new(budget),
+            spare_bodies: SpareBodies::default(),
+            disk_readers: Semaphore::new(limits::DISK_READER_COUNT_MAX),
+            inspecting: Inspecting::new(shard),
+            describing: Semaphore::new(limits::DESCRIBING_COUNT_MAX),
+            changing: Semaphore::new(limits::CHANGING_COUNT_MAX),
+            stopping: Event::new(),
+            serving_since: shard.now(),
+            meter: Meter::default(),
+            requests_in_flight: Cell::new(0),
+            idle: Notify::new(),
+            lines: ConnectionLines::default(),
+        })
+    }
+
+    /// Returns the link to a shard, which may be this one.
+    pub fn link(&self, shard: ShardIndex) -> &ShardLink {
+        self.links.get(usize::from(shard.0)).expect("the metadata places partitions on shards that run")
+    }
+
+    pub fn replica(&self, set: SetId) -> Option<Rc<LocalReplica>> {
+        self.replicas.borrow().get(&set).cloned()
+    }
+
+    /// Returns a partition that this shard owns, unless another node may have taken over unnoticed.
+    pub fn readable(&self, at: PartitionRef) -> Result<Partition, ErrorCode> {
+        let partition = self.topics.owned(at)?;
+        let has_lease = partition.set.is_none_or(|set| self.replica(set).is_some_and(|replica| replica.has_lease()));
+        if has_lease { Ok(partition) } else { Err(ErrorCode::NotLeader) }
+    }
+
+    pub fn log_dir(&self) -> String {
+        let path = self.store.data_dir();
+        std::path::absolute(path).unwrap_or_else(|_| path.to_owned()).display().to_string()
+    }
+
+    pub fn cluster_id(&self) -> ClusterId {
+        self.topics.image().cluster_id().expect("a start names the cluster before it serves")
+    }
+
+    /// Returns the link to shard 0, which runs the metadata plane.
+    pub fn metadata_link(&self) -> &ShardLink {
+        self.link(ShardIndex(0))
+    }
+
+    /// Counts a request until the guard is dropped. Requests that arrive after the broker began to stop are not
+    /// counted: a client that retries again and again must not hold up the stop.
+    pub(crate) fn request_taken(self: &Rc<Self>) -> RequestInFlight {
+        let is_counted = !self.stopping.is_set();
+        if is_counted {
+            self.requests_in_flight.set(self.requests_in_flight.get() + 1);
+        }
+        RequestInFlight::new(self, is_counted)
+    }
+
+    /// Gives the log's chunks the memory that connections do not use. Call it when that has changed.
+    pub(crate) fn memory_changed(&self) {
+        self.store.set_memory_budget(self.memory.left_for_chunks());
+    }
+
+    /// Waits for `pause`, or until the broker stops. Returns whether the broker stops.
+    pub async fn stops_within(&self, pause: Duration) -> bool {
+        select(pin!(self.shard.sleep(pause)), pin!(self.stopping.wait())).await;
+        self.stopping.is_set()
+    }
+
+    /// Returns the partition count of a topic that is created without one.
+    pub fn partition_count_default(&self) -> u32 {
+        self.topics.image().partition_count_default().unwrap_or(self.topic_defaults.partitions)
+    }
+
+    pub fn request_in_flight_count(&self) -> usize {
+        self.requests_in_flight.get()
+    }
+
+    /// Waits until every counted request has its response.
+    pub async fn until_no_requests(&self) {
+        while self.requests_in_flight.get() > 0 {
+            self.idle.notified().await;
+        }
+    }
+}
+
+impl Callee for ShardState {
+    fn shard(&self) -> &Shard {
+        &self.shard
+    }
+
+    async fn reached(&self, version: MetadataVersion) {
+        self.topics.reached(version).await;
+    }
+}
+
+/// Counts one request as in flight until it is dropped.
+pub(crate) struct RequestInFlight {
+    state: Rc<ShardState>,
+    is_counted: bool,
+}
+
+impl RequestInFlight {
+    fn new(state: &Rc<ShardState>, is_counted: bool) -> Self {
+        Self { state: Rc::clone(state), is_counted }
+    }
+
+    pub(crate) fn state(&self) -> &ShardState {
+        &self.state
+    }
+}
+
+impl Drop for RequestInFlight {
+    fn drop(&mut self) {
+        if !self.is_counted {
+            return;
+        }
+        self.state.requests_in_flight.set(self.state.requests_in_flight.get() - 1);
+        if self.state.requests_in_flight.get() == 0 {
+            self.state.idle.notify_all();
+        }
+    }
+}
+
+/// The part of a shard's state that is known only when every shard is up.
+#[derive(Debug)]
+pub struct StartedNode {
+    pub image: Arc<MetadataImage>,
+    pub incarnation: Incarnation,
+    pub shard_addresses: Vec<ShardAddress>,
+    pub addresses: Arc<Addresses>,
+}

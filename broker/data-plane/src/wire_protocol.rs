@@ -1,0 +1,52 @@
+//! The two protocols that clients speak, and their requests by name. Data alone.
+
+use ouzel_protocol::kafka::ApiKey;
+use ouzel_protocol::native::Api;
+use strum::{IntoStaticStr, VariantArray};
+
+/// The protocol that a listener's connections speak.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr, VariantArray)]
+#[strum(const_into_str, serialize_all = "lowercase")]
+pub enum WireProtocol {
+    Native,
+    Kafka,
+}
+
+/// The API of a request, in its protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RequestKind {
+    Native(Api),
+    Kafka(ApiKey),
+}
+
+impl RequestKind {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Native(api) => api.name(),
+            Self::Kafka(key) => key.api().name,
+        }
+    }
+
+    pub fn protocol(self) -> WireProtocol {
+        match self {
+            Self::Native(_) => WireProtocol::Native,
+            Self::Kafka(_) => WireProtocol::Kafka,
+        }
+    }
+}
+
+/// How a request names topics. Its response does the same.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TopicsBy {
+    /// By their names.
+    Name,
+    /// By their ids. A topic that was deleted and created again has another id.
+    Id,
+}
+
+impl TopicsBy {
+    /// Returns how a request of `version` names topics. Versions from `ids_from` on use ids.
+    pub fn of(version: i16, ids_from: i16) -> Self {
+        if version >= ids_from { Self::Id } else { Self::Name }
+    }
+}
