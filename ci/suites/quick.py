@@ -15,6 +15,8 @@ from suites.results import Steps
 # Tests that take more than 10 s on 2 cores, as `package/test`. A slow test runs anyway when its own file changed.
 SLOW = {"ouzel/retries", "ouzel-broker/hostile_clients", "ouzel-broker/kafka_hostile", "ouzel-broker/kafka_times",
         "ouzel-groups/migration_schedules", "ouzel-storage/compaction", "ouzel-storage/damage"}
+# Crates whose tests with a real broker are in another crate.
+TESTED_IN = {"broker/data-plane/": "broker/server/src/"}
 # cargo runs each test through this. Tests of unchanged crates are not run: another crate can have a test of the same
 # name, and `--lib` builds the unit tests of all crates.
 RUNNER = 'target."cfg(all())".runner=["sh", "-c", \'case " $QUICK_PACKAGES " in *" $CARGO_PKG_NAME "*) exec "$@" ;; esac\', "sh"]'
@@ -55,6 +57,7 @@ def main():
     revision = english.since(asked.since)
     changed = {*english.git("diff", "--name-only", "--no-renames", revision).splitlines(),
                *english.git("ls-files", "--others", "--exclude-standard").splitlines()}
+    changed |= {other for crate, other in TESTED_IN.items() if any(path.startswith(crate) for path in changed)}
     with open("Cargo.toml", "rb") as file:
         members = tomllib.load(file)["workspace"]["members"]
     found = [targets_of(member, changed, asked.slow) for member in members if any(path.startswith(member + "/") for path in changed)]

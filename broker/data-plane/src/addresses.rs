@@ -32,6 +32,7 @@ impl Addresses {
             .map(|peer| peer.bound)
     }
 
+    /// Returns the entry of this node in the metadata of its cluster.
     pub fn registration(&self, directory_id: DirectoryId, rack: Option<String>) -> Registration {
         Registration {
             directory_id,
@@ -53,6 +54,7 @@ pub struct BoundListener {
 /// A listening socket of one shard.
 #[derive(Debug)]
 pub struct ShardListener {
+    /// The listening socket.
     pub socket: Listening,
     /// The listener that the socket belongs to, as an index of [`Addresses::listeners`].
     pub listener: usize,

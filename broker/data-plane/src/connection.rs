@@ -41,11 +41,15 @@ use crate::wire_protocol::WireProtocol;
 
 /// State that the tasks of one connection share.
 pub struct Connection {
+    /// The shard that serves the connection.
     pub state: Rc<ShardState>,
+    /// Address of the client.
     pub peer: SocketAddr,
     /// The listener that accepted the connection, as an index of the node's listeners.
     came_by: usize,
+    /// The protocol that the client speaks.
     pub protocol: WireProtocol,
+    /// Time at which the connection was accepted.
     pub opened: Instant,
     /// Name that a native client gave in its Hello. Empty before that.
     pub client: OnceCell<String>,

@@ -17,6 +17,7 @@ use crate::wire_protocol::TopicsBy;
 /// shows the broker's message.
 pub const WITHOUT_TRANSACTIONS: KafkaError = KafkaError::CLUSTER_AUTHORIZATION_FAILED;
 
+/// Maps an error of a shard's store to the native code.
 pub fn of_storage(error: &StorageError) -> ErrorCode {
     match error {
         // At this code, consumers end their poll with an error that names the offset.
@@ -66,6 +67,7 @@ pub(crate) fn of_records(error: &RecordsError) -> ErrorCode {
     }
 }
 
+/// Maps a native code to Kafka's.
 pub fn kafka(code: ErrorCode) -> KafkaError {
     match code {
         // Most requests of Kafka clients name topics by name.
@@ -118,6 +120,7 @@ pub(crate) fn of_fetch(code: ErrorCode, topics_by: TopicsBy) -> KafkaError {
     }
 }
 
+/// Maps a refused change of the metadata to the native code.
 pub fn of_metadata(error: &MetadataError) -> ErrorCode {
     match error {
         MetadataError::TopicExists { .. } => ErrorCode::TopicAlreadyExists,

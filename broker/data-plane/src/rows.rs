@@ -11,7 +11,9 @@ use ouzel_storage::PartitionSegments;
 /// Names a partition across shards. The owner looks it up in its own metadata, at this version or a newer one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartitionRef {
+    /// Id of the topic.
     pub topic_id: TopicId,
+    /// Number of the partition in that topic.
     pub partition: PartitionIndex,
 }
 
@@ -21,8 +23,11 @@ pub const NO_STAMP: i64 = -1;
 /// A checked batch on its way to the owner of its partition.
 #[derive(Debug)]
 pub struct AppendRow {
+    /// The partition.
     pub at: PartitionRef,
+    /// The parsed header of `batch`.
     pub header: BatchHeader,
+    /// The whole batch.
     pub batch: Bytes,
     /// Replicas that must have the batch before it is acknowledged.
     pub copies_min: usize,
@@ -33,6 +38,7 @@ pub struct AppendRow {
 /// The result of one appended or refused batch.
 #[derive(Clone, Copy, Debug)]
 pub struct AppendOutcome {
+    /// Reason for a refusal, or `None`.
     pub error: ErrorCode,
     pub(crate) base_offset: Offset,
     pub(crate) leader_epoch: LeaderEpoch,
@@ -112,9 +118,13 @@ impl ReadOutcome {
 /// The result of one ListOffsets row.
 #[derive(Clone, Copy, Debug)]
 pub struct OffsetOutcome {
+    /// Reason for a refusal, or `None`.
     pub error: ErrorCode,
+    /// The offset that was found.
     pub offset: Offset,
+    /// Timestamp of its record in milliseconds since 1970, or -1.
     pub timestamp: i64,
+    /// The leader epoch that the response names.
     pub leader_epoch: LeaderEpoch,
 }
 
@@ -127,6 +137,7 @@ impl OffsetOutcome {
 /// The end of a leader epoch of one partition.
 #[derive(Clone, Copy, Debug)]
 pub struct EpochEnd {
+    /// Reason for a refusal, or `None`.
     pub error: ErrorCode,
     /// The current epoch of the partition.
     pub current: LeaderEpoch,
@@ -136,6 +147,7 @@ pub struct EpochEnd {
 }
 
 impl EpochEnd {
+    /// Returns the result of a refused row.
     pub fn refused(error: ErrorCode) -> Self {
         Self { error, current: LeaderEpoch::NONE, end: None }
     }
@@ -147,9 +159,13 @@ const NO_SEGMENTS: PartitionSegments =
 /// The status of one partition, from its owner.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PartitionStatus {
+    /// Offset of the oldest record.
     pub log_start: Offset,
+    /// Offset after the last record that consumers can read.
     pub end_offset: Offset,
+    /// Size of the stored batches.
     pub bytes: u64,
+    /// Number and age of the segments.
     pub segments: PartitionSegments,
     /// State of the partition in one word.
     pub state: &'static str,
@@ -169,7 +185,9 @@ impl PartitionStatus {
 /// An idempotent producer that a partition remembers.
 #[derive(Clone, Copy, Debug)]
 pub struct KnownProducer {
+    /// Id of the producer.
     pub id: ProducerId,
+    /// Its current epoch.
     pub epoch: ProducerEpoch,
     /// Sequence of the producer's last record.
     pub last_sequence: Sequence,

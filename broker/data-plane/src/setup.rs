@@ -15,6 +15,7 @@ use crate::limits;
 
 /// The configuration of one shard.
 #[derive(Clone, Debug)]
+#[expect(missing_docs, reason = "`BrokerConfig` explains the settings")]
 pub struct ShardSetup {
     pub index: ShardIndex,
     pub node: NodeId,

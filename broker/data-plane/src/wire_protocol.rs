@@ -8,18 +8,23 @@ use strum::{IntoStaticStr, VariantArray};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr, VariantArray)]
 #[strum(const_into_str, serialize_all = "lowercase")]
 pub enum WireProtocol {
+    /// The protocol of ouzel.
     Native,
+    /// The protocol of Apache Kafka.
     Kafka,
 }
 
 /// The API of a request, in its protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestKind {
+    /// A request of the native protocol.
     Native(Api),
+    /// A request of Kafka's protocol.
     Kafka(ApiKey),
 }
 
 impl RequestKind {
+    /// Returns the name of the API.
     pub fn name(self) -> &'static str {
         match self {
             Self::Native(api) => api.name(),
@@ -27,6 +32,7 @@ impl RequestKind {
         }
     }
 
+    /// Returns the protocol of the API.
     pub fn protocol(self) -> WireProtocol {
         match self {
             Self::Native(_) => WireProtocol::Native,

@@ -10,12 +10,14 @@ use crate::args::Cli;
 
 /// Places with commands in backticks, from the root of the repository. Decisions are excluded: they record history, and
 /// commands change.
-const PLACES: [&str; 9] = [
+const PLACES: [&str; 11] = [
     "README.md",
     "docs",
     "tools/cli/src",
     "client/src",
     "broker/core/src",
+    "broker/data-plane/src",
+    "broker/groups/src",
     "broker/server/src",
     "runtime/src",
     "storage/src",

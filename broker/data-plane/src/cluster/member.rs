@@ -21,6 +21,7 @@ pub(super) const REPLACED: &str = "another data directory has joined the cluster
 /// Upper bound for the bytes of a set that are not applied. A checkpoint may have to hold them.
 const PENDING_BYTES_MAX: usize = 8 * 1024 * 1024;
 
+/// One shard as a member of the cluster: its links to other nodes, and its tasks.
 pub struct Member {
     pub(super) state: Rc<ShardState>,
     pub(super) id: ReplicaId,
@@ -41,6 +42,7 @@ pub struct Member {
 }
 
 impl Member {
+    /// Creates the member. It sets `failed` if the shard cannot go on.
     pub fn new(state: &Rc<ShardState>, setup: &ShardSetup, failed: &Rc<Event>) -> Rc<Self> {
         Rc::new(Self {
             state: Rc::clone(state),

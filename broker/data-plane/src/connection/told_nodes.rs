@@ -19,10 +19,14 @@ const NOTICE_WAIT: Duration = Duration::from_millis(5);
 
 /// A node as one client reaches it.
 pub struct ToldNode {
+    /// Id of the node.
     pub id: NodeId,
+    /// Host that the client connects to.
     pub host: String,
+    /// Public port on that host.
     pub port: u16,
     pub(crate) shard_ports: Vec<u16>,
+    /// Rack of the node, if it has one.
     pub rack: Option<String>,
 }
 

@@ -24,8 +24,11 @@ pub type Handled = Result<(), Fault>;
 /// The header of a request, and the place of its response.
 #[derive(Clone, Copy)]
 pub struct Header {
+    /// The API of the request.
     pub api: ApiKey,
+    /// The version of that API.
     pub version: i16,
+    /// The number that the response repeats.
     pub correlation_id: i32,
     pub(crate) place: Place,
     body_at: usize,
@@ -61,6 +64,7 @@ impl Header {
 /// A request whose header is decoded.
 pub struct KafkaRequest {
     pub(crate) header: Header,
+    /// The request with its header, without the length before it.
     pub frame: Bytes,
     /// Time at which the last byte was read.
     pub(crate) received: Instant,
@@ -186,6 +190,7 @@ impl Ticket {
     }
 }
 
+/// Logs that a response cannot be encoded, and returns the fault that ends the connection.
 pub fn unspeakable(api: ApiKey, error: &EncodeError) -> Fault {
     tracing::error!(?api, %error, "a response could not be written");
     Fault::Protocol("the response cannot be encoded in this version")

@@ -31,6 +31,7 @@ use crate::shard::status;
 /// A batch that is dispatched, or was refused. Without an `ack`, its outcome is final.
 #[derive(Debug)]
 pub struct Dispatched {
+    /// The result as far as it is known.
     pub outcome: AppendOutcome,
     pub(crate) ack: Option<Awaited>,
 }

@@ -13,6 +13,7 @@ use ouzel_runtime::{Inbox, Mailbox, Shard};
 
 /// The state that a call can use on the called shard.
 pub trait Callee: 'static {
+    /// Returns the shard on which the calls run.
     fn shard(&self) -> &Shard;
 
     /// Waits until the shard has applied this version of the metadata, which the caller knows.

@@ -5,13 +5,13 @@
 //! turn), short calls, calls that wait for new records, and metadata. A call holds one of the sender's credits until
 //! its result is back, so queues never overflow (rule T2). Calls have one direction only: connection -> owner,
 //! connection -> metadata plane -> every shard. No lane waits for the lane that feeds it. Groups and the admin server
-//! have lanes of their own, which `node/life.rs` opens.
+//! have lanes of their own, which `ouzel_broker` opens.
 //!
 //! Work for another shard is a closure (`calls.rs`). Four messages are typed instead, each for a reason:
 //! - [`ProduceMessage`] carries all batches of one turn, without a closure and a task for each.
 //! - [`PlaneMessage`] is data, so that the metadata plane can make all waiting proposals durable together.
 //! - [`Publish`] is handled with the groups, which this layer may not name in a closure.
-//! - The steps of a start (`node/life.rs`) arrive before the state exists that a closure would get.
+//! - The steps of a start (`ouzel_broker`) arrive before the state exists that a closure would get.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -45,6 +45,7 @@ pub struct ProduceMessage {
 /// A new metadata version. The receiver applies it before it responds.
 #[derive(Debug)]
 pub struct Publish {
+    /// The metadata of this version.
     pub image: Arc<MetadataImage>,
     /// Topics that were created, altered or deleted since the previous version.
     pub changed: Arc<[TopicId]>,
@@ -55,9 +56,13 @@ pub struct Publish {
 /// The senders to one shard. Each shard hands them out when it starts.
 #[derive(Clone, Debug)]
 pub struct ShardAddress {
+    /// Batches to append.
     pub produce: Mailbox<ProduceMessage>,
+    /// Calls that end soon.
     pub requests: Mailbox<Call<ShardState>>,
+    /// Calls that wait for records.
     pub parked: Mailbox<Call<ShardState>>,
+    /// New versions of the metadata.
     pub publish: Mailbox<Publish>,
     /// Only the inbox of shard 0 is read.
     pub plane: Mailbox<PlaneMessage>,
@@ -66,8 +71,11 @@ pub struct ShardAddress {
 /// The inboxes of one shard, which it keeps for itself.
 #[derive(Debug)]
 pub struct ShardInboxes {
+    /// Batches and calls.
     pub records: RecordInboxes,
+    /// New versions of the metadata.
     pub publish: Inbox<Publish>,
+    /// Requests to the metadata plane.
     pub plane: Inbox<PlaneMessage>,
 }
 

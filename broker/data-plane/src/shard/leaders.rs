@@ -8,6 +8,7 @@ use ouzel_broker_core::{MetadataImage, Partition};
 use ouzel_protocol::peer::SetStatus;
 use ouzel_protocol::{LeaderEpoch, NodeId, SetId};
 
+/// One shard's view of the cluster: which nodes it reaches, and who leads each replica set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leaders {
     /// This node, and the number of its shards.
@@ -18,6 +19,7 @@ pub struct Leaders {
     pub(crate) linked: BTreeSet<NodeId>,
     /// The nodes whose link has ended a moment ago.
     pub(crate) departed: BTreeSet<NodeId>,
+    /// The last known state of each set.
     pub statuses: BTreeMap<SetId, SetStatus>,
 }
 
@@ -27,6 +29,7 @@ impl Leaders {
         Self { own: (node, shards), is_started, linked, departed, statuses }
     }
 
+    /// Returns whether `node` is this node, or has a link to it.
     pub fn is_live(&self, node: NodeId) -> bool {
         node == self.own.0 || self.linked.contains(&node)
     }

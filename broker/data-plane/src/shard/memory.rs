@@ -1,5 +1,5 @@
 //! The memory of one shard's connections, each part with its permits: request bodies, records in responses, other
-//! responses, fetch sessions. Owns the permits and reports a shortage. `config.rs` has the sizes of the parts. A
+//! responses, fetch sessions. Owns the permits and reports a shortage. `budget.rs` has the sizes of the parts. A
 //! request that cannot have memory waits, in order. Nothing is allocated before its permit is taken. Lives on the
 //! connections' shard.
 //!

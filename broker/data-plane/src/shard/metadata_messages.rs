@@ -7,6 +7,7 @@ use ouzel_storage::StorageError;
 
 /// A request to the plane, from any shard.
 #[derive(Debug)]
+#[expect(missing_docs, reason = "the variants explain their fields")]
 pub enum PlaneMessage {
     /// Changes the metadata by at most [`CHANGE_COUNT_MAX`](crate::limits::CHANGE_COUNT_MAX) commands. The outcomes
     /// have the same order.

@@ -105,6 +105,7 @@ impl MetadataPlane {
         Ok(Self { log, node_defaults, image })
     }
 
+    /// Returns the metadata with all changes that the plane has applied.
     pub fn image(&self) -> &MetadataImage {
         &self.image
     }

@@ -1,5 +1,5 @@
 //! Measures the requests of a shard: their number and duration for each API, the stages of an acknowledgement, bytes,
-//! hops, refusals. Owns plain cells that only this shard changes. The admin server gets copies (`admin/lane.rs`).
+//! hops, refusals. Owns plain cells that only this shard changes. The admin server gets copies.
 //!
 //! Durations are differences between times that the handling of a request reads anyway. Beyond those, the clock is read
 //! once for each message of responses that was sent, and once for each request of the Kafka protocol.
@@ -41,6 +41,7 @@ struct OfApi {
     responded: Histogram,
 }
 
+/// The counters and histograms of one shard.
 #[derive(Debug)]
 pub struct Meter {
     native: [OfApi; Api::ALL.len()],
@@ -192,6 +193,7 @@ impl Meter {
         counted
     }
 
+    /// Drops the counters of a deleted topic.
     pub fn forget_topic(&self, topic_id: TopicId) {
         self.read.borrow_mut().remove(&topic_id);
     }
@@ -253,7 +255,9 @@ pub struct Measures {
     pub stages: [HistogramCounts; Stage::VARIANTS.len()],
     /// The counters of the protocols, in the order of [`WireProtocol::VARIANTS`].
     pub protocols: [ProtocolMeasures; WireProtocol::VARIANTS.len()],
+    /// Parts of produce and fetch requests that were sent to another shard.
     pub hops: u64,
+    /// Connections that were closed because of a limit on their number.
     pub connections_refused: u64,
     /// Batches that were not acknowledged, by error code.
     pub refused: Vec<(u16, u64)>,
@@ -262,9 +266,13 @@ pub struct Measures {
 /// The counters of one protocol.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ProtocolMeasures {
+    /// Bytes of requests.
     pub received_bytes: u64,
+    /// Bytes of responses.
     pub sent_bytes: u64,
+    /// Connections since the start.
     pub opened: u64,
+    /// Connections that are open now.
     pub open: u64,
 }
 

@@ -33,21 +33,32 @@ use crate::shard::topic_table::TopicTable;
 
 /// The state that the tasks of a serving shard share.
 pub struct ShardState {
+    /// The executor of this thread.
     pub shard: Shard,
+    /// Number of this shard in its node.
     pub index: ShardIndex,
+    /// Id of this node.
     pub node: NodeId,
+    /// The journal and the partitions.
     pub store: Store,
+    /// The metadata that this shard has applied.
     pub topics: TopicTable,
     /// The replicas on this shard. A single node has none.
     pub replicas: RefCell<BTreeMap<SetId, Rc<LocalReplica>>>,
     /// The version of the metadata that all shards have applied. Only shard 0 of a cluster keeps it.
     pub(crate) published: Cell<MetadataVersion>,
+    /// The links to all shards of this node, by index.
     pub links: Rc<[ShardLink]>,
+    /// The listeners of this node.
     pub addresses: Arc<Addresses>,
+    /// The division of `memory`.
     pub budget: ConnectionBudget,
     pub(crate) producer_ids: ProducerIds,
+    /// Limits after which connections are refused or closed.
     pub limits: ClientLimits,
+    /// Defaults that this node was started with.
     pub topic_defaults: TopicDefaults,
+    /// The memory of all connections.
     pub memory: ConnectionMemory,
     pub(crate) spare_bodies: SpareBodies,
     /// Limits the fetches of this shard's connections that hold memory while they read from disk, here or on other
@@ -60,6 +71,7 @@ pub struct ShardState {
     pub changing: Semaphore,
     /// Set when the broker stops. No further records are appended then, and long polls end.
     pub stopping: Event,
+    /// Time at which this state was created.
     pub serving_since: Instant,
     /// Counters since `serving_since`.
     pub meter: Meter,
@@ -70,6 +82,7 @@ pub struct ShardState {
 }
 
 impl ShardState {
+    /// Creates the state of a shard whose store is open.
     pub fn new(shard: &Shard, setup: &ShardSetup, store: Store, started: StartedNode) -> Rc<Self> {
         let ShardSetup { index, node, budget, .. } = *setup;
         let StartedNode { image, incarnation, shard_addresses, addresses } = started;
@@ -107,6 +120,7 @@ impl ShardState {
         self.links.get(usize::from(shard.0)).expect("the metadata places partitions on shards that run")
     }
 
+    /// Returns this shard's replica of a set, if it has one.
     pub fn replica(&self, set: SetId) -> Option<Rc<LocalReplica>> {
         self.replicas.borrow().get(&set).cloned()
     }
@@ -118,11 +132,13 @@ impl ShardState {
         if has_lease { Ok(partition) } else { Err(ErrorCode::NotLeader) }
     }
 
+    /// Returns the absolute path of the data directory.
     pub fn log_dir(&self) -> String {
         let path = self.store.data_dir();
         std::path::absolute(path).unwrap_or_else(|_| path.to_owned()).display().to_string()
     }
 
+    /// Returns the id of the cluster.
     pub fn cluster_id(&self) -> ClusterId {
         self.topics.image().cluster_id().expect("a start names the cluster before it serves")
     }
@@ -158,6 +174,7 @@ impl ShardState {
         self.topics.image().partition_count_default().unwrap_or(self.topic_defaults.partitions)
     }
 
+    /// Returns the number of requests without a response yet, over all connections.
     pub fn request_in_flight_count(&self) -> usize {
         self.requests_in_flight.get()
     }
@@ -211,8 +228,12 @@ impl Drop for RequestInFlight {
 /// The part of a shard's state that is known only when every shard is up.
 #[derive(Debug)]
 pub struct StartedNode {
+    /// The metadata at the start.
     pub image: Arc<MetadataImage>,
+    /// Number of this start.
     pub incarnation: Incarnation,
+    /// The senders to all shards, by index.
     pub shard_addresses: Vec<ShardAddress>,
+    /// The listeners of the node.
     pub addresses: Arc<Addresses>,
 }

@@ -18,9 +18,11 @@ pub struct ShardStatus {
     pub state: &'static str,
     /// Reason why the shard is not online, for people. Empty if it is online.
     pub reason: String,
+    /// The counters, by name.
     pub counters: Counters,
 }
 
+/// Returns the time for which the shard has served, in milliseconds.
 pub fn uptime_ms(state: &ShardState) -> u64 {
     let uptime = state.shard.now().saturating_duration_since(state.serving_since);
     u64::try_from(uptime.as_millis()).unwrap_or(u64::MAX)
@@ -36,6 +38,7 @@ pub(crate) fn log_state(stats: &StoreStats) -> (&'static str, String) {
     }
 }
 
+/// Returns the state and the counters of this shard.
 pub fn describe(state: &ShardState) -> ShardStatus {
     let stats = state.store.stats();
     let (word, reason) = log_state(&stats);

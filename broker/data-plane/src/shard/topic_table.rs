@@ -39,6 +39,7 @@ pub struct TopicTable {
 /// The owner of a partition, and its topic.
 #[derive(Clone, Debug)]
 pub struct Route {
+    /// The owner.
     pub shard: ShardIndex,
     pub(crate) topic: Arc<Topic>,
 }
@@ -91,6 +92,7 @@ impl TopicTable {
         Arc::clone(&self.image.borrow())
     }
 
+    /// Returns the version of the metadata that this shard has applied.
     pub fn version(&self) -> MetadataVersion {
         self.image.borrow().version()
     }
@@ -220,6 +222,7 @@ impl Plan {
     }
 }
 
+/// Returns the settings of a topic in the form that storage takes.
 pub fn partition_config(config: &TopicConfig) -> PartitionConfig {
     let rules = config.rules();
     PartitionConfig {

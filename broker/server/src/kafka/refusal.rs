@@ -1,5 +1,5 @@
 //! The refusal of a part of an administrative request, for Kafka's clients: an error code and a message. Owns the
-//! message; `error_map.rs` maps errors to codes. Lives on the connection's shard.
+//! message; `error_map` maps errors to codes. Lives on the connection's shard.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -222,7 +222,7 @@ pub(crate) async fn commit_start(
 ) -> Result<(), StartError> {
     let node_state = identity::record(node_state, &identity, setup, plane.image(), incarnation).await?;
     if !plane.image().members().is_empty() {
-        // A majority must commit the record, and the start does not wait for one (`cluster/join.rs`).
+        // A majority must commit the record, and the start does not wait for one (`cluster::join`).
         return Ok(());
     }
     commit(plane, start_command(setup, incarnation)).await?;
