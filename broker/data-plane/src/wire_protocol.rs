@@ -6,7 +6,7 @@ use strum::{IntoStaticStr, VariantArray};
 
 /// The protocol that a listener's connections speak.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr, VariantArray)]
-#[strum(const_into_str, serialize_all = "lowercase")]
+#[strum(serialize_all = "lowercase")]
 pub enum WireProtocol {
     /// The protocol of ouzel.
     Native,

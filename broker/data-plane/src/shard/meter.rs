@@ -19,7 +19,7 @@ use crate::wire_protocol::{RequestKind, WireProtocol};
 
 /// The stages of an acknowledgement, in order. Together they take as long as the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr, VariantArray)]
-#[strum(const_into_str, serialize_all = "lowercase")]
+#[strum(serialize_all = "lowercase")]
 pub enum Stage {
     /// From the header of the request to its last byte.
     Receive,

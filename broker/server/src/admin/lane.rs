@@ -386,7 +386,7 @@ pub(super) async fn some_connections(here: Rc<Observed>, count_max: usize) -> Co
         found.push(ConnectionSnapshot {
             shard: state.index.0,
             peer: connection.peer,
-            protocol: connection.protocol.into_str(),
+            protocol: connection.protocol.into(),
             client: connection.client.get().cloned(),
             age_ms: u64::try_from(age.as_millis()).unwrap_or(u64::MAX),
             requests_in_flight: connection.request_in_flight_count(),

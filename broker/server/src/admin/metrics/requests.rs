@@ -18,7 +18,7 @@ pub(super) fn write(text: &mut Text, shards: &[Arc<ShardSnapshot>]) {
     let mut stages = text.family(&table::PRODUCE_STAGE);
     for (index, stage) in Stage::VARIANTS.iter().enumerate() {
         let of_stage = shards.iter().filter_map(|shard| shard.requests.stages.get(index));
-        stages.histogram(&[stage.into_str()], &merged(of_stage));
+        stages.histogram(&[stage.into()], &merged(of_stage));
     }
     let mut refused: BTreeMap<u16, u64> = BTreeMap::new();
     for (error, count) in shards.iter().flat_map(|shard| &shard.requests.refused) {
@@ -38,7 +38,7 @@ pub(super) fn write(text: &mut Text, shards: &[Arc<ShardSnapshot>]) {
 fn by_api(text: &mut Text, shards: &[Arc<ShardSnapshot>]) {
     let mut apis: BTreeMap<(&str, &str), (u64, HistogramCounts)> = BTreeMap::new();
     for (asked, taken, responded) in shards.iter().flat_map(|shard| &shard.requests.apis) {
-        let (all_taken, all_responded) = apis.entry((asked.protocol().into_str(), asked.name())).or_default();
+        let (all_taken, all_responded) = apis.entry((<&str>::from(asked.protocol()), asked.name())).or_default();
         *all_taken += taken;
         all_responded.merge(responded);
     }

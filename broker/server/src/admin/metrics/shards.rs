@@ -92,7 +92,7 @@ pub(super) fn write(text: &mut Text, responses: &[Result<Arc<ShardSnapshot>, NoR
         let mut family = text.family(metric);
         for (shard, snapshot) in &responded {
             for (protocol, of_protocol) in WireProtocol::VARIANTS.iter().zip(&snapshot.requests.protocols) {
-                family.sample(&[shard, protocol.into_str()], value(of_protocol));
+                family.sample(&[shard, protocol.into()], value(of_protocol));
             }
         }
     }
