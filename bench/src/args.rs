@@ -3,17 +3,19 @@
 
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::Result;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
+use ouzel_lanes::load::{Limits, ProduceSettings};
+use ouzel_lanes::payload::Shape;
+use ouzel_lanes::skew::Skew;
 use ouzel_protocol::units::parse_bytes;
-use ouzel_protocol::{Codec, Dialect, Durability};
+use ouzel_protocol::{Codec, Dialect, Durability, TopicId};
+use serde::Serialize;
 
 use crate::embedded::{EmbeddedOptions, own_binary};
-use crate::hold::HoldKind;
-use crate::load::Limits;
-use crate::skew::Skew;
 
 /// Duration of a timed run without `--seconds` and `--records`, in seconds.
 const SECONDS_DEFAULT: f64 = 10.0;
@@ -194,6 +196,26 @@ impl LoadArgs {
         (self.batch_bytes / self.record_bytes).max(1) as u64
     }
 
+    /// Returns the form of the batches.
+    pub(crate) fn shape(&self) -> Shape {
+        let Self { record_bytes, dialect, compression, .. } = *self;
+        Shape { record_bytes, records: self.records_per_batch(), dialect, compression }
+    }
+
+    /// Returns the settings of a closed loop with acks=all over the partitions in turn.
+    pub(crate) fn produce_settings(&self, topic_id: TopicId) -> ProduceSettings {
+        ProduceSettings {
+            topic_id,
+            acks: -1,
+            record_bytes: self.record_bytes,
+            interval: None,
+            phase: Duration::ZERO,
+            batches_per_request: 1,
+            skew: Skew::Uniform,
+            idempotence: !self.no_idempotence,
+        }
+    }
+
     /// Returns the number of connections for a topic on `shards` shards: at least one for each.
     pub(crate) fn connections(&self, shards: u16) -> usize {
         let connections = self.connections.unwrap_or_else(|| self.in_flight.div_ceil(IN_FLIGHT_PER_CONNECTION));
@@ -215,7 +237,7 @@ pub struct ProduceArgs {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=65_536))]
     pub(crate) batches_per_request: u32,
     /// How batches spread over the partitions
-    #[arg(long, value_enum, value_name = "SKEW", default_value = "uniform")]
+    #[arg(long, value_name = "SKEW", default_value = "uniform", value_parser = skew())]
     pub(crate) skew: Skew,
     /// Measure over this many journal wraps instead of --seconds
     #[arg(long, value_name = "ROUNDS", value_parser = parse_seconds, conflicts_with_all = ["seconds", "warmup", "records"])]
@@ -274,6 +296,25 @@ pub struct HoldArgs {
     pub(crate) frame_bytes: usize,
 }
 
+/// The behaviour of the connections.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, clap::ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum HoldKind {
+    /// Send a hello request, then stay idle
+    #[default]
+    Idle,
+    /// Connect and send nothing
+    Silent,
+    /// Park a fetch at the end of a partition
+    LongPoll,
+    /// Send the header of a large frame and stop
+    HeaderOnly,
+    /// Send a large frame, a byte a second
+    ByteASecond,
+    /// Fetch all records and read the response at one byte per second
+    SlowReader,
+}
+
 /// Returns a parser for a choice between names, each with its help text.
 fn names<const N: usize>(names: [(&'static str, &'static str); N]) -> PossibleValuesParser {
     PossibleValuesParser::new(names.map(|(name, help)| PossibleValue::new(name).help(help)))
@@ -297,6 +338,12 @@ pub fn codec() -> impl TypedValueParser<Value = Codec> {
 fn dialect() -> impl TypedValueParser<Value = Dialect> {
     let dialects = [("native", "ouzel's columnar one (magic 79)"), ("kafka", "Kafka's (magic 2)")];
     names(dialects).map(|name| if name == "kafka" { Dialect::Kafka2 } else { Dialect::Native })
+}
+
+fn skew() -> impl TypedValueParser<Value = Skew> {
+    let skews =
+        [("uniform", "One after the other"), ("zipf", "Partition n gets 1/(n + 1) of the batches of partition 0")];
+    names(skews).map(|name| if name == "zipf" { Skew::Zipf } else { Skew::Uniform })
 }
 
 fn durability() -> impl TypedValueParser<Value = Durability> {

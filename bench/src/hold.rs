@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
+use ouzel_lanes::payload::Payloads;
+use ouzel_lanes::wire::Wire;
 use ouzel_protocol::native::{
     Api, FRAME_HEADER_BYTES, FetchPartition, FetchRequest, ProducePartition, ProduceRequest, ProduceResponse,
     request_frame,
@@ -18,12 +20,10 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::args::HoldArgs;
-use crate::payload::Payloads;
+use crate::args::{HoldArgs, HoldKind};
 use crate::process::Usage;
 use crate::session::Session;
 use crate::topic::Topic;
-use crate::wire::Wire;
 
 /// Time between two bytes of a connection that sends or reads them one by one.
 const BYTE_EVERY: Duration = Duration::from_secs(1);
@@ -37,25 +37,6 @@ const SETTLE: Duration = Duration::from_millis(500);
 const SLOW_FETCHES: u64 = 4;
 /// Longest wait of a long poll. The broker may use a shorter one.
 const LONG_POLL_MS: u32 = 3_600_000;
-
-/// The behaviour of the connections.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, clap::ValueEnum)]
-#[serde(rename_all = "kebab-case")]
-pub enum HoldKind {
-    /// Send a hello request, then stay idle
-    #[default]
-    Idle,
-    /// Connect and send nothing
-    Silent,
-    /// Park a fetch at the end of a partition
-    LongPoll,
-    /// Send the header of a large frame and stop
-    HeaderOnly,
-    /// Send a large frame, a byte a second
-    ByteASecond,
-    /// Fetch all records and read the response at one byte per second
-    SlowReader,
-}
 
 /// The result of a hold.
 #[derive(Clone, Debug, Default, Serialize)]

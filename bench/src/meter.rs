@@ -5,27 +5,16 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use ouzel_lanes::load::Run;
+use ouzel_lanes::progress::Phase;
 use ouzel_protocol::counters;
 use serde::Serialize;
 
 use crate::admin_port::{Http, NodeStatus};
-use crate::load::Run;
 use crate::process::Usage;
-use crate::progress::Phase;
 
 /// Time between two requests for the progress of the journal.
 const POLL_EVERY: Duration = Duration::from_millis(50);
-
-/// Limits of a measurement in rounds of the journal instead of seconds.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct WrapLimits {
-    /// Rounds of the journal before the measurement starts.
-    pub(crate) warmup: f64,
-    /// Rounds of the journal that are measured.
-    pub(crate) measured: f64,
-    /// Time limit in seconds for each of the two parts. The report contains the rounds that were reached.
-    pub(crate) seconds_max: f64,
-}
 
 /// Access to a broker under load.
 #[derive(Debug)]

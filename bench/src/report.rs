@@ -1,57 +1,15 @@
-//! The report of a run: one flat object, used for the table and for `--json`. This module owns the latency histogram
-//! and its arithmetic. It never prints. Runs on the generator's thread, once, at the end.
+//! The report of a run: one flat object, used for the table and for `--json`. It never prints. Runs on
+//! the generator's thread, once, at the end.
 
-use std::time::Duration;
-
-use hdrhistogram::Histogram;
 use serde::Serialize;
 
+use ouzel_lanes::latencies::rounded;
 use ouzel_protocol::units::counted;
 
 use crate::meter::StorageWork;
 
-/// Largest latency in a histogram. Longer ones count as this.
-const LATENCY_NS_MAX: u64 = 600 * 1_000_000_000;
 /// If the generator uses a larger share of its core, it was itself the bottleneck (docs/rules.md M1).
 const CLIENT_BOUND_SHARE: f64 = 0.9;
-
-/// Latencies of one kind, in nanoseconds, to three significant digits.
-#[derive(Clone, Debug)]
-pub(crate) struct Latencies {
-    histogram: Histogram<u64>,
-}
-
-impl Latencies {
-    pub(crate) fn new() -> Latencies {
-        let histogram = Histogram::new_with_bounds(1, LATENCY_NS_MAX, 3).expect("constant bounds are valid");
-        Latencies { histogram }
-    }
-
-    /// Counts `count` records (or requests) that took `latency`.
-    pub(crate) fn record(&mut self, latency: Duration, count: u64) {
-        let nanos = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX).clamp(1, LATENCY_NS_MAX);
-        self.histogram.saturating_record_n(nanos, count);
-    }
-
-    #[cfg(test)]
-    pub(crate) fn count(&self) -> u64 {
-        self.histogram.len()
-    }
-
-    /// Returns the latency in microseconds that the share `quantile` (0..=1) does not exceed, or 0 if there are none.
-    pub(crate) fn quantile_us(&self, quantile: f64) -> f64 {
-        if self.histogram.is_empty() {
-            0.0
-        } else {
-            rounded(self.histogram.value_at_quantile(quantile) as f64 / 1e3, 1)
-        }
-    }
-
-    /// Returns the longest latency in microseconds, or 0 if there are none.
-    pub(crate) fn max_us(&self) -> f64 {
-        if self.histogram.is_empty() { 0.0 } else { rounded(self.histogram.max() as f64 / 1e3, 1) }
-    }
-}
 
 /// The report of a run, as `--json` prints it. MB and GB are 10^6 and 10^9 bytes of record values. Latencies are in
 /// microseconds.
@@ -135,12 +93,6 @@ pub(crate) fn cpu_s_per_gb(cpu_s: Option<f64>, bytes: u64) -> Option<f64> {
 /// Returns whether the generator was the bottleneck, if it used this share of its core.
 pub(crate) fn is_client_bound(generator_cpu_share: f64) -> bool {
     generator_cpu_share > CLIENT_BOUND_SHARE
-}
-
-/// Rounds `value` to `digits` decimal places. More digits would exceed the precision of the clocks.
-pub(crate) fn rounded(value: f64, digits: i32) -> f64 {
-    let factor = 10f64.powi(digits);
-    (value * factor).round() / factor
 }
 
 impl Report {
@@ -253,24 +205,6 @@ pub fn grouped(value: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn quantiles_count_records_not_requests() {
-        let mut latencies = Latencies::new();
-        latencies.record(Duration::from_micros(100), 99);
-        latencies.record(Duration::from_millis(10), 1);
-        assert!((latencies.quantile_us(0.5) - 100.0).abs() < 1.0);
-        assert!((latencies.max_us() - 10_000.0).abs() < 20.0);
-        assert_eq!(latencies.count(), 100);
-    }
-
-    #[test]
-    fn an_empty_histogram_returns_zero_and_a_week_counts_as_the_maximum() {
-        let mut latencies = Latencies::new();
-        assert_eq!(latencies.quantile_us(0.99), 0.0);
-        latencies.record(Duration::from_secs(7 * 86_400), 1);
-        assert!(latencies.max_us() >= 599e6);
-    }
 
     #[test]
     fn numbers_are_grouped_and_times_have_a_fitting_unit() {

@@ -6,17 +6,18 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 use ouzel_client::{Admin, Client, ClientConfig};
+use ouzel_lanes::latencies::{Latencies, rounded};
+use ouzel_lanes::load::{Findings, Lane, LaneTask, Run};
+use ouzel_lanes::progress::Progress;
+use ouzel_lanes::wire::Wire;
 use tokio::task::{JoinSet, LocalSet};
 
 use crate::admin_port::Http;
 use crate::args::LoadArgs;
 use crate::embedded::Embedded;
-use crate::load::{Findings, Run};
 use crate::meter::{Cost, Meter, Observed, measure};
-use crate::progress::Progress;
-use crate::report::{Latencies, Report, cpu_s_per_gb, is_client_bound, rounded};
-use crate::topic::{Lane, Topic};
-use crate::wire::Wire;
+use crate::report::{Report, cpu_s_per_gb, is_client_bound};
+use crate::topic::Topic;
 
 /// The surroundings of a run.
 #[derive(Debug)]
@@ -98,11 +99,7 @@ pub(crate) fn block_on<T>(main: impl Future<Output = Result<T>>) -> Result<T> {
 }
 
 /// Runs all lanes to their end and measures the run. The first lane that fails, or a silent broker, ends all of them.
-pub(crate) async fn run_lanes(
-    run: &Rc<Run>,
-    mut broker: Observed<'_>,
-    lanes: Vec<impl Future<Output = Result<()>> + 'static>,
-) -> Result<Option<Cost>> {
+pub(crate) async fn run_lanes(run: &Rc<Run>, mut broker: Observed<'_>, lanes: Vec<LaneTask>) -> Result<Option<Cost>> {
     let mut meter: Option<Meter> = None;
     let mut tasks = JoinSet::new();
     for lane in lanes {

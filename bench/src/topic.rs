@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, bail};
 use ouzel_client::{Admin, Durability, ErrorCode, NewTopic, Offset, OffsetSpec, PartitionIndex, TopicId};
+use ouzel_lanes::load::Lane;
 
 use crate::args::LoadArgs;
 
@@ -22,15 +23,6 @@ pub(crate) struct Topic {
     pub(crate) shards: u16,
     /// Whether the run created the topic and must delete it.
     pub(crate) is_temporary: bool,
-}
-
-/// The task of one connection.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Lane {
-    pub(crate) address: String,
-    pub(crate) partitions: Vec<PartitionIndex>,
-    /// Requests in flight at most.
-    pub(crate) in_flight: usize,
 }
 
 impl Topic {

@@ -3,8 +3,37 @@
 //! Half of a payload is random and half is repeated text, so that a codec reaches about the same ratio as with real
 //! events. Random bytes alone could not be compressed, and zeros would compress too well.
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use ouzel_protocol::{Codec, Dialect};
 use rand::rngs::SmallRng;
 use rand::{Rng, RngCore, SeedableRng};
+
+/// The form of the batches of a load.
+#[derive(Clone, Copy, Debug)]
+pub struct Shape {
+    /// Bytes of each record's value.
+    pub record_bytes: usize,
+    /// Records in a full batch.
+    pub records: u64,
+    /// Layout of the records.
+    pub dialect: Dialect,
+    /// Codec of the batches.
+    pub compression: Codec,
+}
+
+#[cfg(test)]
+impl Shape {
+    pub(crate) fn for_tests(record_bytes: usize, records: u64) -> Self {
+        Self { record_bytes, records, dialect: Dialect::Kafka2, compression: Codec::None }
+    }
+}
+
+/// Returns the time in milliseconds since 1970.
+pub(crate) fn now_ms() -> i64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+}
 
 /// Words in the compressible half of a payload.
 const WORDS: &[&str] = &[
@@ -24,12 +53,13 @@ const WORDS: &[&str] = &[
 
 /// A source of payloads. The same seed produces the same bytes.
 #[derive(Debug)]
-pub(crate) struct Payloads {
+pub struct Payloads {
     rng: SmallRng,
 }
 
 impl Payloads {
-    pub(crate) fn new(seed: u64) -> Payloads {
+    /// Creates a source from its seed.
+    pub fn new(seed: u64) -> Payloads {
         Payloads { rng: SmallRng::seed_from_u64(seed) }
     }
 
@@ -48,7 +78,8 @@ impl Payloads {
         }
     }
 
-    pub(crate) fn make(&mut self, bytes: usize) -> Vec<u8> {
+    /// Returns the next payload, of this length.
+    pub fn make(&mut self, bytes: usize) -> Vec<u8> {
         let mut payload = vec![0; bytes];
         self.fill(&mut payload);
         payload

@@ -7,11 +7,11 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 /// The distribution of batches over partitions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Skew {
-    /// One after the other
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Skew {
+    /// One after the other.
     Uniform,
-    /// Partition n gets 1/(n + 1) of the batches of partition 0
+    /// Partition n gets 1/(n + 1) of the batches of partition 0.
     Zipf,
 }
 

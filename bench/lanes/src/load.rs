@@ -9,6 +9,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,13 +23,10 @@ use ouzel_protocol::{
 };
 use tokio::sync::Notify;
 
-use crate::args::LoadArgs;
-use crate::meter::WrapLimits;
+use crate::latencies::Latencies;
 use crate::progress::{Phase, Progress};
-use crate::report::Latencies;
 use crate::skew::{Picks, Skew};
 use crate::timer::Timer;
-use crate::topic::Lane;
 use crate::wire::{FrameReader, FrameWriter, Wire, check_whole};
 
 /// Requests that are combined into one write at most.
@@ -38,21 +36,47 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Time limit of the broker for one request.
 const REQUEST_TIMEOUT_MS: u32 = 30_000;
 
+/// The loop of one connection.
+pub type LaneTask = Pin<Box<dyn Future<Output = Result<()>>>>;
+
+/// The task of one connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Lane {
+    /// Address of the shard that owns the partitions.
+    pub address: String,
+    /// The partitions of this lane.
+    pub partitions: Vec<PartitionIndex>,
+    /// Requests in flight at most.
+    pub in_flight: usize,
+}
+
+/// Limits of a measurement in rounds of the journal instead of seconds.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct WrapLimits {
+    /// Rounds of the journal before the measurement starts.
+    pub warmup: f64,
+    /// Rounds of the journal that are measured.
+    pub measured: f64,
+    /// Time limit in seconds for each of the two parts. The report contains the rounds that were reached.
+    pub seconds_max: f64,
+}
+
 /// Limits of a run. It ends at the first one that is reached.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Limits {
-    pub(crate) records: Option<u64>,
+pub struct Limits {
+    /// Records to send or read.
+    pub records: Option<u64>,
     /// Seconds to measure.
-    pub(crate) seconds: Option<f64>,
+    pub seconds: Option<f64>,
     /// Seconds of load before the measurement starts.
-    pub(crate) warmup: f64,
+    pub warmup: f64,
     /// Limits in rounds of the journal, instead of both limits in seconds.
-    pub(crate) wraps: Option<WrapLimits>,
+    pub wraps: Option<WrapLimits>,
 }
 
 /// The state that all lanes of a run share: the clock, the budget of records and the findings.
 #[derive(Debug)]
-pub(crate) struct Run {
+pub struct Run {
     /// Start of the load. The times in the records count from here.
     pub(crate) start: Instant,
     /// `None` during a warm-up that is counted in rounds of the journal.
@@ -73,19 +97,24 @@ pub(crate) struct Run {
 
 /// The result of a run: the measured records with the bytes of their values, and all failures.
 #[derive(Clone, Debug)]
-pub(crate) struct Findings {
-    pub(crate) latencies: Latencies,
-    pub(crate) records: u64,
-    pub(crate) bytes: u64,
-    pub(crate) seconds: f64,
+pub struct Findings {
+    /// Latencies of the measured records.
+    pub latencies: Latencies,
+    /// Number of measured records.
+    pub records: u64,
+    /// Bytes of their values.
+    pub bytes: u64,
+    /// Duration of the measurement.
+    pub seconds: f64,
     /// Number of failures, including those of the warm-up.
-    pub(crate) errors: u64,
-    pub(crate) first_error: Option<String>,
+    pub errors: u64,
+    /// Description of the first failure.
+    pub first_error: Option<String>,
 }
 
 impl Run {
     /// Starts the clock of a run.
-    pub(crate) fn start(limits: Limits, progress: Arc<Progress>) -> Run {
+    pub fn start(limits: Limits, progress: Arc<Progress>) -> Run {
         let start = Instant::now();
         let measure_from = start + Duration::from_secs_f64(limits.warmup);
         Run {
@@ -112,12 +141,12 @@ impl Run {
     }
 
     /// Starts a run whose records are not shown on the progress line.
-    pub(crate) fn start_hidden(limits: Limits, progress: Arc<Progress>) -> Run {
+    pub fn start_hidden(limits: Limits, progress: Arc<Progress>) -> Run {
         Run { is_shown: false, ..Run::start(limits, progress) }
     }
 
     /// Starts a run without limits that uses the clock of another run.
-    pub(crate) fn start_unlimited(other: &Run, progress: Arc<Progress>) -> Run {
+    pub fn start_unlimited(other: &Run, progress: Arc<Progress>) -> Run {
         Run { start: other.start, measure_from: other.measure_from.clone(), ..Run::start(Limits::default(), progress) }
     }
 
@@ -165,12 +194,13 @@ impl Run {
         }
     }
 
-    pub(crate) fn wrap_limits(&self) -> Option<WrapLimits> {
+    /// Returns the limits in rounds of the journal, if the run has such.
+    pub fn wrap_limits(&self) -> Option<WrapLimits> {
         self.wrap_limits
     }
 
     /// Waits until the warm-up has ended. Not for runs that are limited in rounds of the journal.
-    pub(crate) async fn warmed_up(&self) {
+    pub async fn warmed_up(&self) {
         let measure_from = self.measure_from.get().expect("the clock decides");
         if measure_from > Instant::now() {
             self.progress.enter(Phase::WarmingUp);
@@ -180,22 +210,23 @@ impl Run {
     }
 
     /// Shows a phase on the progress line.
-    pub(crate) fn enter(&self, phase: Phase) {
+    pub fn enter(&self, phase: Phase) {
         self.progress.enter(phase);
     }
 
-    pub(crate) fn start_measuring(&self, now: Instant) {
+    /// Ends the warm-up.
+    pub fn start_measuring(&self, now: Instant) {
         self.progress.enter(Phase::Measuring);
         self.measure_from.set(Some(now));
     }
 
     /// Ends the run: nothing more is sent.
-    pub(crate) fn end(&self) {
+    pub fn end(&self) {
         self.deadline.set(Some(Instant::now()));
     }
 
     /// Watches the broker. Returns only with an error, when the broker has sent no response for 60 s.
-    pub(crate) async fn watch(&self) -> Result<()> {
+    pub async fn watch(&self) -> Result<()> {
         loop {
             tokio::time::sleep(Duration::from_secs(1)).await;
             if self.last_alive.get().elapsed() > SILENCE_MAX {
@@ -204,7 +235,8 @@ impl Run {
         }
     }
 
-    pub(crate) fn finish(&self) -> Findings {
+    /// Returns the result of the run.
+    pub fn finish(&self) -> Findings {
         let end = if self.records.get() > 0 { self.last_done.get() } else { Instant::now() };
         Findings {
             latencies: self.latencies.borrow().clone(),
@@ -224,39 +256,26 @@ pub(crate) trait BatchSource {
     fn batch(&mut self, partition: PartitionIndex, records: u64, intended: Instant) -> Result<Bytes>;
 }
 
+/// The produce requests of a lane.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ProduceSettings {
-    pub(crate) topic_id: TopicId,
+pub struct ProduceSettings {
+    /// The topic to write.
+    pub topic_id: TopicId,
     /// 0, 1, or -1 for all.
-    pub(crate) acks: i8,
+    pub acks: i8,
     /// Bytes of each record's value.
-    pub(crate) record_bytes: usize,
+    pub record_bytes: usize,
     /// Time between two requests of this lane. `None` runs a closed loop.
-    pub(crate) interval: Option<Duration>,
+    pub interval: Option<Duration>,
     /// Time of the lane's first request after the start. It differs, so that lanes do not send at the same moments.
-    pub(crate) phase: Duration,
+    pub phase: Duration,
     /// Batches in one request. Each is for the next partition of the order, so a request may contain several for the
     /// same one.
-    pub(crate) batches_per_request: usize,
-    pub(crate) skew: Skew,
+    pub batches_per_request: usize,
+    /// The choice of the next partition.
+    pub skew: Skew,
     /// Whether each connection is an idempotent producer.
-    pub(crate) idempotence: bool,
-}
-
-impl ProduceSettings {
-    /// Returns the settings of a closed loop with acks=all over the partitions in turn.
-    pub(crate) fn new(topic_id: TopicId, args: &LoadArgs) -> ProduceSettings {
-        ProduceSettings {
-            topic_id,
-            acks: -1,
-            record_bytes: args.record_bytes,
-            interval: None,
-            phase: Duration::ZERO,
-            batches_per_request: 1,
-            skew: Skew::Uniform,
-            idempotence: !args.no_idempotence,
-        }
-    }
+    pub idempotence: bool,
 }
 
 /// A request without a response.
@@ -473,12 +492,7 @@ impl Slots {
 
 /// Returns the interval between two requests of a lane, if `lanes` lanes together offer `rate` records a second. Also
 /// returns the start time of lane `index`.
-pub(crate) fn pace(
-    rate: Option<f64>,
-    records_per_request: u64,
-    lanes: usize,
-    index: usize,
-) -> (Option<Duration>, Duration) {
+pub fn pace(rate: Option<f64>, records_per_request: u64, lanes: usize, index: usize) -> (Option<Duration>, Duration) {
     let Some(rate) = rate else { return (None, Duration::ZERO) };
     let between_requests = records_per_request as f64 / rate;
     let interval = Duration::from_secs_f64((between_requests * lanes as f64).min(3600.0));

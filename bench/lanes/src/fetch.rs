@@ -9,19 +9,21 @@ use bytes::Bytes;
 use ouzel_protocol::native::{Api, FetchPartition, FetchRequest, FetchResponse, request_frame};
 use ouzel_protocol::{CorrelationId, ErrorCode, Offset, PartitionIndex, TopicId};
 
-use crate::load::Run;
-use crate::topic::Lane;
+use crate::load::{Lane, Run};
 use crate::wire::{FrameWriter, Wire, check_whole};
 
 /// Pause after a refused fetch, so that a sink that continues does not cause a busy loop.
 const REFUSED_PAUSE: Duration = Duration::from_millis(50);
 
+/// The fetch requests of a lane.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct FetchSettings {
-    pub(crate) topic_id: TopicId,
-    pub(crate) bytes_max: u32,
+pub struct FetchSettings {
+    /// The topic to read.
+    pub topic_id: TopicId,
+    /// Largest response, in bytes.
+    pub bytes_max: u32,
     /// Time for which the broker may hold a request without records.
-    pub(crate) wait_ms_max: u32,
+    pub wait_ms_max: u32,
 }
 
 /// A receiver of records, which also chooses the next offsets.
