@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ouzel_protocol::PartitionIndex;
 use ouzel_protocol::partitioning::partition_for_key;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// A function that chooses a partition from the key, the value and the number of partitions.
 pub type CustomPartitioner = dyn Fn(Option<&[u8]>, Option<&[u8]>, u32) -> PartitionIndex + Send + Sync;

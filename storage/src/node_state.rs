@@ -105,7 +105,7 @@ mod tests {
     use ouzel_protocol::Incarnation;
     use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
     use rand::rngs::SmallRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
     use crate::format::node_state::tests::STATE;

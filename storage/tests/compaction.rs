@@ -20,7 +20,7 @@ use ouzel_storage::{
 };
 use rand::distr::uniform::{SampleRange, SampleUniform};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const PARTITION: PartitionId = PartitionId(1);
 const KEYS: u64 = 30;

@@ -21,7 +21,7 @@ use ouzel_storage::{
     retire_old,
 };
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 fn small_config() -> StoreConfig {
     StoreConfig {

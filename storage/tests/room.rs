@@ -18,7 +18,7 @@ use ouzel_storage::{
     recover,
 };
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const KIB: usize = 1024;
 /// Simulated time within which a busy store must write a commit.

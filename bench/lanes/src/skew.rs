@@ -4,7 +4,7 @@
 
 use ouzel_protocol::PartitionIndex;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// The distribution of batches over partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

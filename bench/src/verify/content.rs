@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 
 use ouzel_protocol::Record;
 use rand::rngs::SmallRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 
 /// The first bytes of every value. They distinguish a foreign record from a damaged one.
 const VALUE_MAGIC: [u8; 4] = *b"OUZV";

@@ -11,6 +11,7 @@ mod cluster;
 #[cfg(test)]
 mod cluster_tests;
 mod command;
+mod counts;
 mod entry;
 pub mod internal;
 mod placement;
@@ -22,13 +23,14 @@ mod snapshot;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use imbl::OrdMap;
 use ouzel_protocol::peer::Members;
 use ouzel_protocol::{
     ClusterId, Incarnation, LeaderEpoch, MetadataVersion, NodeId, PartitionId, PartitionIndex, ProducerId, SetId,
     ShardIndex, TopicId,
 };
+use rpds::RedBlackTreeMapSync;
 
+use self::counts::Counts;
 use crate::limits;
 use crate::topic_config::TopicConfig;
 
@@ -55,16 +57,16 @@ pub struct MetadataImage {
     /// Default number of partitions of a new topic (`num.partitions`); `None` if nobody has set it.
     partition_count_default: Option<u32>,
     nodes: BTreeMap<NodeId, NodeState>,
-    topics: OrdMap<TopicId, Arc<Topic>>,
-    names: OrdMap<Arc<str>, TopicId>,
-    /// Number of partitions by leader and shard. A shard without partitions has no row.
-    placed: OrdMap<(NodeId, ShardIndex), usize>,
+    topics: RedBlackTreeMapSync<TopicId, Arc<Topic>>,
+    names: RedBlackTreeMapSync<Arc<str>, TopicId>,
+    /// Number of partitions by leader and shard.
+    placed: Counts<(NodeId, ShardIndex)>,
     partition_count: usize,
     members: Arc<BTreeMap<NodeId, Member>>,
     /// The replica sets by their ids.
     sets: Arc<Vec<ReplicaSet>>,
-    /// Number of partitions by replica set. A set without partitions has no row.
-    set_sizes: OrdMap<SetId, usize>,
+    /// Number of partitions by replica set.
+    set_sizes: Counts<SetId>,
 }
 
 /// The state of a node.
@@ -187,7 +189,7 @@ impl MetadataImage {
 
     /// Returns the number of partitions in a replica set.
     pub fn set_size(&self, id: SetId) -> usize {
-        self.set_sizes.get(&id).copied().unwrap_or(0)
+        self.set_sizes.get(id)
     }
 
     /// Returns the members that a replica set should have. The first 1, 3 or 5 nodes vote.
@@ -274,7 +276,7 @@ impl MetadataImage {
 
     /// Returns the number of partitions that a shard of a node leads.
     pub fn placed_on(&self, node: NodeId, shard: ShardIndex) -> usize {
-        self.placed.get(&(node, shard)).copied().unwrap_or(0)
+        self.placed.get((node, shard))
     }
 
     /// Returns the next id for an idempotent producer. Every lower id is taken.
@@ -284,9 +286,9 @@ impl MetadataImage {
 
     /// Panics if the image contradicts itself. This is always our own bug, never a caller's fault.
     pub fn assert_invariants(&self) {
-        assert_eq!(self.names.len(), self.topics.len(), "one name a topic");
+        assert_eq!(self.names.size(), self.topics.size(), "one name a topic");
         let mut ids = std::collections::BTreeSet::new();
-        let mut placed = OrdMap::new();
+        let mut placed = Counts::default();
         for (name, topic_id) in &self.names {
             let topic = self.topics.get(topic_id).expect("every name leads to a topic");
             assert_eq!(
@@ -301,7 +303,7 @@ impl MetadataImage {
                 if let Some(leader) = partition.leader {
                     let node = self.nodes.get(&leader).expect("leaders are known nodes");
                     assert!(partition.shard.0 < node.shards, "partition {} lies on no shard", partition.partition_id);
-                    *placed.entry((leader, partition.shard)).or_insert(0) += 1;
+                    placed.raise((leader, partition.shard));
                 }
             }
         }

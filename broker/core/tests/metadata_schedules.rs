@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ouzel_broker_core::{Command, MetadataImage, Partition, Record};
 use ouzel_protocol::{ClusterId, Incarnation, NodeId, PartitionId, TopicId};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use seeds::{SeedOnPanic, seeds};
 
 const COMMANDS: usize = 300;

@@ -15,7 +15,7 @@ use ouzel_groups::{
 use ouzel_protocol::kafka::ConsumerGroupHeartbeatRequest;
 use ouzel_protocol::{MetadataVersion, Offset, PartitionIndex, TopicId};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use support::orders::{ORDERS, Orders};
 use support::seeds::{SeedOnPanic, seeds};
 use support::{caller, subscription};

@@ -6,7 +6,7 @@
 mod support;
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use support::seeds::{SeedOnPanic, seeds};
 use support::shard::{Commanded, Shard};
 

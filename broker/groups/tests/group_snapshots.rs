@@ -12,7 +12,7 @@ use ouzel_groups::{
 use ouzel_protocol::kafka::{Array, ConsumerGroupHeartbeatRequest, MemberTopic};
 use ouzel_protocol::{MetadataVersion, Offset, PartitionIndex, TopicId};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use support::seeds::{SeedOnPanic, seeds};
 use support::snapshot::{Snapshots, all};
 use support::{Joining, Scene, hasty, subscription};

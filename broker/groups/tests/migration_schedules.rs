@@ -17,7 +17,7 @@ use ouzel_protocol::kafka::{
 };
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use support::orders::{ORDERS, Orders};
 use support::snapshot::Snapshots;
 use support::{GROUP, Joining, Scene, caller, hasty, subscription};

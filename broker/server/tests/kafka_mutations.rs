@@ -13,7 +13,7 @@ use ouzel_protocol::batch::{BATCH_HEADER_BYTES, batch_crc};
 use ouzel_protocol::kafka::sample::Sampler;
 use ouzel_protocol::kafka::{ApiKey, Request, RequestHeader, append_request};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use support::kafka::{batch, fetch_request, produce_request};
 use support::scene::{Scene, patient};
 

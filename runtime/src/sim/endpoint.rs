@@ -6,7 +6,7 @@ use std::io;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 
 use super::wires::{Packet, Route, Wires};
 use crate::sim_net::Shutdown;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::contents::{Change, Contents, CutTemper, Fate, SECTOR_BYTES};
 use super::disk::{DiskStats, Fault, OpClass, Stop};

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::disk::{SimDisk, Stop};
 use super::driver::{Pace, START, SimMachine, Surroundings};

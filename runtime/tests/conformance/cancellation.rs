@@ -16,7 +16,7 @@ use bytes::{Bytes, BytesMut};
 use ouzel_runtime::sync::oneshot;
 use ouzel_runtime::{ALIGN, AlignedBuf, OpenMode, RunConfig, SendError, Shard, Socket, TailChunk, run, timeout_at};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tempfile::TempDir;
 
 /// The stage of an operation at which its future is dropped.

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use ouzel_runtime::Shard;
 use ouzel_runtime::sim::{Fault, SimDisk, SimOutcome, run_sim};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 

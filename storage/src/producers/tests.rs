@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use ouzel_protocol::LeaderEpoch;
 use ouzel_protocol::batch::Magic;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::format::producers::REMEMBERED_BATCHES;

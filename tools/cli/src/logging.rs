@@ -4,19 +4,47 @@
 use std::io::IsTerminal;
 
 use anyhow::{Context, Result};
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
 
 /// Installs the log for the whole process. The default level is `info` for a broker, and `warn` for all other commands.
 pub(crate) fn install(level: Option<&str>, is_server: bool) -> Result<()> {
     let text = level.unwrap_or(if is_server { "info" } else { "warn" });
-    let filter = EnvFilter::try_new(text).with_context(|| {
+    let filter = filter(text).with_context(|| {
         format!("`{text}` is not a log level; use error, warn, info, debug or trace with --log-level or OUZEL_LOG")
     })?;
-    tracing_subscriber::fmt()
-        .with_env_filter(filter)
+    let lines = tracing_subscriber::fmt::layer()
         .with_writer(std::io::stderr)
         .with_ansi(std::io::stderr().is_terminal())
-        .with_target(false)
+        .with_target(false);
+    tracing_subscriber::registry()
+        .with(filter)
+        .with(lines)
         .try_init()
         .map_err(|error| anyhow::anyhow!("cannot set up logging: {error}"))
+}
+
+/// Parses a list of levels and `module=level` pairs. Skips empty items.
+fn filter(text: &str) -> Option<Targets> {
+    let items: Vec<_> = text.split(',').map(str::trim).filter(|item| !item.is_empty()).collect();
+    // `Targets` takes any other text for the name of a module, and then logs nothing.
+    let is_plain = |item: &&str| item.chars().all(|letter| letter.is_ascii_alphanumeric() || "_-:=".contains(letter));
+    items.iter().all(is_plain).then(|| items.join(",").parse().ok())?
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::Level;
+
+    use super::*;
+
+    #[test]
+    fn a_filter_has_a_default_level_and_levels_of_modules() {
+        let parsed = filter("info, ouzel_storage=debug,").expect("it is valid");
+        assert!(parsed.would_enable("ouzel_storage::commit", &Level::DEBUG));
+        assert!(parsed.would_enable("ouzel_broker", &Level::INFO));
+        assert!(!parsed.would_enable("ouzel_broker", &Level::DEBUG));
+        assert!(["?", "ouzel_storage=loud"].iter().all(|text| filter(text).is_none()));
+    }
 }

@@ -2,21 +2,18 @@
 //! from flags, files and the environment, and formats numbers for people. Never reads a clock. Runs on the CLI's main
 //! thread.
 
+use chrono::{DateTime, Datelike, SecondsFormat};
 pub(crate) use ouzel_protocol::units::parse_bytes;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 /// Parses an RFC 3339 time into milliseconds since 1970.
 pub(crate) fn parse_timestamp_ms(text: &str) -> Option<i64> {
-    let time = OffsetDateTime::parse(text, &Rfc3339).ok()?;
-    i64::try_from(time.unix_timestamp_nanos() / 1_000_000).ok()
+    Some(DateTime::parse_from_rfc3339(text).ok()?.timestamp_millis())
 }
 
 /// Formats milliseconds since 1970 with a fixed width, in UTC. A time outside the calendar stays a number.
 pub(crate) fn rfc_3339(ms: i64) -> String {
-    let Ok(time) = OffsetDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000) else { return ms.to_string() };
-    let (hour, minute, second, milli) = time.to_hms_milli();
-    format!("{}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z", time.date())
+    let time = DateTime::from_timestamp_millis(ms).filter(|time| (0..=9999).contains(&time.year()));
+    time.map_or_else(|| ms.to_string(), |time| time.to_rfc3339_opts(SecondsFormat::Millis, true))
 }
 
 /// Formats a number of bytes in a unit that is easy to read, such as `1.5 KiB`.
@@ -65,6 +62,7 @@ mod tests {
         assert_eq!(parse_timestamp_ms("1970-01-01T01:00:00.5+01:00"), Some(500));
         assert_eq!(parse_timestamp_ms("1970-01-01"), None);
         assert_eq!(rfc_3339(61_020), "1970-01-01T00:01:01.020Z");
+        assert_eq!([-1, 253_402_300_800_000].map(rfc_3339), ["1969-12-31T23:59:59.999Z", "253402300800000"]);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! All random choices come from the caller's generator, so a seed always gives the same inputs. This module knows no
 //! format, and finds the positions of lengths by trying. Runs on any thread.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 /// Largest input that a mutation creates, in bytes.

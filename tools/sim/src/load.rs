@@ -13,7 +13,7 @@ use ouzel_protocol::{
 use ouzel_runtime::sync::Semaphore;
 use ouzel_storage::{Retention, StorageError};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::ledger::Seen;
 use crate::node::{Node, Open, parse};

@@ -22,7 +22,7 @@ use ouzel_storage::{
     AssignedIds, CommittedStart, NodeStateFile, PartitionConfig, RecoveryReport, StorageError, Store, StoreStats,
 };
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use crate::ledger::{Ledger, Seen};

@@ -3,7 +3,7 @@
 
 use ouzel_storage::{ProducerLimits, StoreConfig};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const KIB: usize = 1024;
 

@@ -10,7 +10,7 @@ use ouzel_runtime::{Shard, timeout_at};
 use ouzel_storage::StoreConfig;
 use ouzel_storage::producers::ProducerLimits;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::node::World;
 use crate::plan::{End, LifePlan, RoundPlan};

@@ -8,7 +8,7 @@ use ouzel_runtime::sim::{DiskStats, SimDisk, SimOutcome, run_sim};
 use ouzel_runtime::{Shard, timeout_at};
 use ouzel_storage::{RecoveryReport, StoreStats};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::ledger::Counts;
 use crate::load::Load;

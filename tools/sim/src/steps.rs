@@ -1,7 +1,7 @@
 //! Power cuts at every step of a recorded run: after disk event 1, 2, 3, ... of a life. Unsynced writes are kept,
 //! dropped, torn or reordered. Then the node recovers and appends, and the power is cut again.
 
-use rand::Rng;
+use rand::RngExt;
 
 use crate::plan::{End, LifePlan};
 use crate::recorded::Steps;

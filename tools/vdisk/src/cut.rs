@@ -4,7 +4,7 @@
 use std::fmt;
 
 use clap::ValueEnum;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 /// Fate of one unsynced write.

@@ -123,7 +123,7 @@ impl MetadataImage {
                 return Err(self.does_not_fit(format!("partition {} cannot move there", entry.partition_id)));
             }
         }
-        let mut topics = BTreeMap::new();
+        let mut topics = self.topics.clone();
         for topic in self.topics.values() {
             let mut topic = Arc::clone(topic);
             if topic.partitions.iter().any(|partition| partition.leader == Some(node)) {
@@ -133,12 +133,12 @@ impl MetadataImage {
                     }
                 }
             }
-            topics.insert(topic.topic_id, topic);
+            topics.insert_mut(topic.topic_id, topic);
         }
         if let Some(stranger) = targets.keys().next() {
             return Err(self.does_not_fit(format!("partition {stranger} is not led by node {node}")));
         }
-        self.topics = topics.into();
+        self.topics = topics;
         (self.placed, self.set_sizes) = Default::default();
         for topic in self.topics.clone().values() {
             self.count_in(&topic.partitions);
@@ -179,29 +179,24 @@ impl MetadataImage {
             return Err(self.does_not_fit(format!("topic {} cannot be created", topic.name)));
         }
         self.add_partitions(&topic.partitions);
-        self.names.insert(Arc::from(&*topic.name), topic.topic_id);
-        self.topics.insert(topic.topic_id, Arc::new(topic));
+        self.names.insert_mut(Arc::from(&*topic.name), topic.topic_id);
+        self.topics.insert_mut(topic.topic_id, Arc::new(topic));
         Ok(())
     }
 
     fn apply_delete(&mut self, topic_id: TopicId) -> Result<(), MetadataError> {
-        let Some(topic) = self.topics.remove(&topic_id) else { return Err(self.unknown(topic_id)) };
-        self.names.remove(&*topic.name);
+        let Some(topic) = self.topics.get(&topic_id).cloned() else { return Err(self.unknown(topic_id)) };
+        self.topics.remove_mut(&topic_id);
+        self.names.remove_mut(&*topic.name);
         self.partition_count -= topic.partitions.len();
         for partition in &topic.partitions {
             let above = LeaderEpoch(partition.leader_epoch.0 + 1).min(limits::FIRST_LEADER_EPOCH_MAX);
             self.first_leader_epoch = self.first_leader_epoch.max(above);
             if let Some(set) = partition.set {
-                match self.set_sizes.get_mut(&set).expect("a partition is counted in its set") {
-                    1 => drop(self.set_sizes.remove(&set)),
-                    count => *count -= 1,
-                }
+                self.set_sizes.lower(set);
             }
-            let Some(leader) = partition.leader else { continue };
-            let place = (leader, partition.shard);
-            match self.placed.get_mut(&place).expect("a partition is counted where it lies") {
-                1 => drop(self.placed.remove(&place)),
-                count => *count -= 1,
+            if let Some(leader) = partition.leader {
+                self.placed.lower((leader, partition.shard));
             }
         }
         Ok(())
@@ -234,10 +229,10 @@ impl MetadataImage {
     pub(super) fn count_in(&mut self, partitions: &[Partition]) {
         for partition in partitions {
             if let Some(set) = partition.set {
-                *self.set_sizes.entry(set).or_insert(0) += 1;
+                self.set_sizes.raise(set);
             }
             if let Some(leader) = partition.leader {
-                *self.placed.entry((leader, partition.shard)).or_insert(0) += 1;
+                self.placed.raise((leader, partition.shard));
             }
         }
     }

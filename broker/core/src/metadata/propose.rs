@@ -136,7 +136,7 @@ impl MetadataImage {
         if self.topics.contains_key(&topic_id) {
             return Err(MetadataError::TopicIdTaken { topic_id });
         }
-        if self.topics.len() >= limits::TOPIC_COUNT_MAX {
+        if self.topics.size() >= limits::TOPIC_COUNT_MAX {
             return Err(MetadataError::LimitReached { what: "topics", limit: limits::TOPIC_COUNT_MAX });
         }
         check_config_count(configs.len())?;

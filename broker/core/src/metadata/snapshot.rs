@@ -67,7 +67,7 @@ impl MetadataImage {
             self.members.values().cloned().collect::<Vec<_>>().write(out);
             self.sets.write(out);
         }
-        self.topics.len().write(out);
+        self.topics.size().write(out);
         for topic in self.topics.values() {
             topic.topic_id.write(out);
             topic.name.write(out);
@@ -129,15 +129,16 @@ impl MetadataImage {
         let mut partition_ids = BTreeSet::new();
         for _ in 0..count {
             let topic = read_topic(&mut reader, &image, &mut partition_ids)?;
-            if image.topics.get_max().is_some_and(|(last, _)| *last >= topic.topic_id) {
+            if image.topics.last().is_some_and(|(last, _)| *last >= topic.topic_id) {
                 return Err(malformed(&reader, format!("topic {} is out of order", topic.topic_id)));
             }
-            if image.names.insert(Arc::from(&*topic.name), topic.topic_id).is_some() {
+            if image.names.contains_key(&*topic.name) {
                 return Err(malformed(&reader, format!("topic name {} appears twice", topic.name)));
             }
             image.partition_count += topic.partitions.len();
             image.count_in(&topic.partitions);
-            image.topics.insert(topic.topic_id, Arc::new(topic));
+            image.names.insert_mut(Arc::from(&*topic.name), topic.topic_id);
+            image.topics.insert_mut(topic.topic_id, Arc::new(topic));
         }
         reader.finish()?;
         Ok(image)

@@ -144,7 +144,7 @@ impl Search {
 mod tests {
     use ouzel_protocol::{BatchBuilder, Codec, Dialect};
     use rand::rngs::SmallRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 
@@ -70,7 +70,7 @@ fn random(rng: &mut SmallRng) -> Question {
     let alike = rng.random_bool(0.3);
     let read = |rng: &mut SmallRng| {
         let count = rng.random_range(0..=sizes.len());
-        let mut chosen = (0..sizes.len() as u32).choose_multiple(rng, count);
+        let mut chosen = (0..sizes.len() as u32).sample(rng, count);
         chosen.sort_unstable();
         topics(chosen)
     };
@@ -197,7 +197,7 @@ fn ten_thousand_partitions_are_assigned_to_a_thousand_members() {
     let mut rng = SmallRng::seed_from_u64(7);
     let mut differ = alike.clone();
     for member in &mut differ.members {
-        let mut chosen = (0..100).choose_multiple(&mut rng, 40);
+        let mut chosen = (0..100).sample(&mut rng, 40);
         chosen.sort_unstable();
         *member = topics(chosen);
     }

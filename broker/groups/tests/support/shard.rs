@@ -9,7 +9,7 @@ use ouzel_groups::{
     GroupError, GroupKind, GroupRecord, JoinRequest, Leaving, Now, OffsetCommitRequest, Response, SyncRequest, Waiter,
 };
 use ouzel_protocol::{Offset, PartitionIndex};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use super::{GROUP, at, subscription};

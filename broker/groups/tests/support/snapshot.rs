@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use ouzel_groups::{GroupConfig, GroupCoordinator, GroupRecord, Now, SnapshotCursor, Topics};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 /// The snapshots of one coordinator.

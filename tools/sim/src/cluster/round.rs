@@ -7,7 +7,7 @@ use std::time::Duration;
 use ouzel_storage::StoreConfig;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use strum::VariantArray;
 
 use super::clients::Load;
@@ -29,7 +29,7 @@ pub(super) fn play(seed: u64) -> u64 {
     let pause_ms = if rng.random_ratio(1, 10) { 15..80 } else { 150..500 };
     let large_every = if has_runs(seed) && seed.is_multiple_of(4) { 1 } else { 10 };
     let load = Load::Random { pause_ms_max: topics as u64 * rng.random_range(pause_ms), large_every };
-    for &kind in KINDS.choose_multiple(rng, topics) {
+    for &kind in KINDS.sample(rng, topics) {
         let nodes = Rc::clone(&cluster.nodes);
         cluster.clients.spawn(async move |clients| admin::run_topic(&clients, &nodes, kind, load).await);
     }

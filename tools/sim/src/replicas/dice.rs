@@ -1,7 +1,7 @@
 //! The random numbers of a schedule, and the delays that it has drawn. All times are microseconds.
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 pub(super) const MS: u64 = 1_000;
 pub(super) const SECOND: u64 = 1_000 * MS;
