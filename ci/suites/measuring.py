@@ -201,7 +201,9 @@ class Machine:
         key = (package, name, features)
         if key not in self.examples:
             flags = ["--features", ",".join(features)] if features else []
-            run(["cargo", "build", "--release", "--locked", "-p", package, "--example", name, *flags])
+            # The release profile does not optimize these two crates.
+            levels = [f'--config=profile.release.package.ouzel-{crate}.opt-level="s"' for crate in ("bench", "client")]
+            run(["cargo", "build", "--release", "--locked", "-p", package, "--example", name, *flags, *levels])
             # A build with other features replaces the file, so each build is copied.
             built = os.path.join(self.directory, "-".join([name, *features]))
             shutil.copy(os.path.join(command.TARGET, "release", "examples", name), built)

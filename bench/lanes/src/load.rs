@@ -39,7 +39,7 @@ const REQUEST_TIMEOUT_MS: u32 = 30_000;
 /// The loop of one connection.
 pub type LaneTask = Pin<Box<dyn Future<Output = Result<()>>>>;
 
-/// The task of one connection.
+/// The plan of one connection: its address, partitions and limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lane {
     /// Address of the shard that owns the partitions.

@@ -31,7 +31,7 @@ pub struct AppendRow {
     pub batch: Bytes,
     /// Replicas that must have the batch before it is acknowledged.
     pub copies_min: usize,
-    /// As [`AppendOutcome::log_append_ms`].
+    /// As `AppendOutcome::log_append_ms`.
     pub log_append_ms: i64,
 }
 

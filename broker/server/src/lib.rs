@@ -1,6 +1,7 @@
 //! The broker: its start and stop, the control plane, and the admin server.
 //!
-//! Records do not pass through this crate: `ouzel_data_plane` has the connections, partitions and replicas of a shard.
+//! Produce and fetch requests do not pass through this crate, and the default build does not optimize it.
+//! `ouzel_data_plane` has the connections, partitions and replicas of a shard.
 //! Rules that need no I/O belong to `ouzel_broker_core` and `ouzel_groups`, and files belong to `ouzel_storage`.
 //!
 //! The folders are layers. Each imports only from those below it; `ci/deps` checks this.

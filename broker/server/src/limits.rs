@@ -1,5 +1,6 @@
 //! Every limit of the control plane, the admin server and the start, and the relations between them. Owns constants
 //! only. `ouzel_data_plane` has the limits of connections and partitions.
+//! Times of work are those of the profile `dist`.
 
 use std::time::Duration;
 

@@ -84,7 +84,7 @@ impl KafkaRequest {
         self.frame.slice(self.header.body_at..)
     }
 
-    /// Decodes the message, see [`Header::message`].
+    /// Decodes the message, see `Header::message`.
     pub fn message<'a, M: Message<'a>>(&'a self) -> Result<M, Fault> {
         self.header.message(&self.frame)
     }

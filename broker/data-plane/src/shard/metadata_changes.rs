@@ -23,7 +23,7 @@ pub async fn propose(state: &ShardState, command: Command) -> Result<String, (Er
 }
 
 /// Proposes commands that do not depend on each other. Returns the outcomes in the same order. Up to
-/// [`limits::CHANGE_COUNT_MAX`] commands share one commit and one publication.
+/// `limits::CHANGE_COUNT_MAX` commands share one commit and one publication.
 pub async fn propose_all(state: &ShardState, commands: Vec<Command>) -> Vec<Outcome> {
     let refused = |code: ErrorCode| Err((code, code.to_string()));
     let mut outcomes = Vec::with_capacity(commands.len());

@@ -9,7 +9,7 @@ use ouzel_storage::StorageError;
 #[derive(Debug)]
 #[expect(missing_docs, reason = "the variants explain their fields")]
 pub enum PlaneMessage {
-    /// Changes the metadata by at most [`CHANGE_COUNT_MAX`](crate::limits::CHANGE_COUNT_MAX) commands. The outcomes
+    /// Changes the metadata by at most `CHANGE_COUNT_MAX` commands. The outcomes
     /// have the same order.
     Propose { commands: Vec<Command>, response: Sender<Vec<Result<Changed, ProposeError>>> },
     /// Asks for the newest committed version.
