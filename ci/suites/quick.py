@@ -12,9 +12,8 @@ import tomllib
 from suites import command, english, install
 from suites.results import Steps
 
-# Tests that take more than 10 s on 2 cores, as `package/test`. A slow test runs anyway when its own file changed.
-SLOW = {"ouzel/retries", "ouzel-broker/hostile_clients", "ouzel-broker/kafka_hostile", "ouzel-broker/kafka_times",
-        "ouzel-groups/migration_schedules", "ouzel-storage/compaction", "ouzel-storage/damage"}
+# Tests that take more than 10 s on 2 cores, as `package/test`. A slow test runs anyway when one of its files changed.
+SLOW = {"ouzel-broker/hostile", "ouzel-groups/migration_schedules", "ouzel-storage/compaction", "ouzel-storage/damage"}
 # Crates whose tests with a real broker are in another crate.
 TESTED_IN = {"broker/data-plane/": "broker/server/src/"}
 # cargo runs each test through this. Tests of unchanged crates are not run: another crate can have a test of the same
@@ -29,12 +28,16 @@ def targets_of(directory, changed, is_slow_too):
     package, targets, left_out = manifest["package"]["name"], [], []
     # A target that needs a cargo feature would build the dependencies again.
     with_features = {test["name"] for test in manifest.get("test", []) if "required-features" in test}
-    only_tests = all(re.fullmatch(rf"{directory}/tests/[^/]+\.rs", path) for path in changed if path.startswith(directory + "/"))
-    for path in sorted(glob.glob(f"{directory}/tests/*.rs")):
-        name = os.path.basename(path).removesuffix(".rs")
-        if only_tests and path not in changed:
+    # A test is one file, or a folder with `main.rs`.
+    roots = [path.removesuffix("/main.rs") for path in glob.glob(f"{directory}/tests/*.rs") + glob.glob(f"{directory}/tests/*/main.rs")]
+    # The test of each changed file, or None for a file that tests share.
+    touched = {next((root for root in roots if f"{path}/".startswith(f"{root}/")), None) for path in changed if path.startswith(directory + "/")}
+    only_tests = None not in touched
+    for root in sorted(roots):
+        name = os.path.basename(root).removesuffix(".rs")
+        if only_tests and root not in touched:
             continue
-        if name in with_features or (f"{package}/{name}" in SLOW and not is_slow_too and path not in changed):
+        if name in with_features or (f"{package}/{name}" in SLOW and not is_slow_too and root not in touched):
             left_out.append(f"{package}/{name}")
         else:
             targets += ["--test", name]

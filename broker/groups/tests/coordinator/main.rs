@@ -1,0 +1,16 @@
+//! Tests of the coordinator without a broker. They are modules of one program, because each program takes seconds to
+//! build.
+
+#[path = "../support/mod.rs"]
+mod support;
+
+mod classic_groups;
+mod committed_offsets;
+mod consumer_group_costs;
+mod consumer_groups;
+mod group_coordinator;
+mod group_hostile_log;
+mod group_migration;
+mod group_schedules;
+mod group_snapshots;
+mod static_members;

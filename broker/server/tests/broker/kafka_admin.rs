@@ -1,0 +1,663 @@
+//! Tests of the administration of topics by Kafka's clients. Changes hold on every shard and after a restart, and
+//! refusals have Kafka's error codes.
+
+use ouzel_broker::RunningBroker;
+use ouzel_protocol::kafka::{
+    AUTHORIZED_OPERATIONS_NONE, AclCreation, AclFilter, ActiveProducer, AlterConfigsRequest, AlterConfigsResponse,
+    ApiKey, Array, CreatableAssignment, CreatableConfig, CreatableTopic, CreateAclsRequest, CreateAclsResponse,
+    CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
+    CreateTopicsRequest, CreateTopicsResponse, DeletableTopic, DeleteAclsRequest, DeleteAclsResponse,
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic, DeleteTopicsRequest,
+    DeleteTopicsResponse, DescribeAclsRequest, DescribeAclsResponse, DescribeClusterRequest, DescribeClusterResponse,
+    DescribeConfigsRequest, DescribeConfigsResponse, DescribeLogDirsRequest, DescribeLogDirsResponse,
+    DescribeProducersRequest, DescribeProducersResponse, DescribeQuorumRequest, DescribeQuorumResponse,
+    DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse, KafkaError, LeaderEpochPartition, LeaderEpochTopic, ListConfigResourcesRequest,
+    ListConfigResourcesResponse, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
+    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, LogDirsTopic, MetadataRequest,
+    MetadataResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, ProducersTopic, TopicPartitionsCursor,
+    TopicPartitionsTopic, UpdateFeaturesRequest, UpdateFeaturesResponse, config_source, resource_type,
+};
+use ouzel_protocol::{BatchBuilder, Codec, Dialect, TopicId};
+
+use crate::support;
+use crate::support::directory;
+use crate::support::kafka::{KafkaClient, batch, start};
+
+fn topic(name: &str, partitions: i32) -> CreatableTopic<'_> {
+    CreatableTopic { name, num_partitions: partitions, replication_factor: -1, ..CreatableTopic::default() }
+}
+
+/// Returns the error and the number of partitions of each row.
+fn create(client: &mut KafkaClient, topics: Vec<CreatableTopic<'_>>, validate_only: bool) -> Vec<(KafkaError, i32)> {
+    let asked = CreateTopicsRequest { topics: topics.into(), validate_only, ..CreateTopicsRequest::default() };
+    let response = client.ask(7, &asked);
+    let response: CreateTopicsResponse<'_> = response.decode();
+    response.topics.iter().map(|row| (row.error_code, row.num_partitions)).collect()
+}
+
+#[test]
+fn topics_are_created_as_asked_and_refused_as_kafka_does() {
+    let dir = directory();
+    let broker = start(dir.path(), 3);
+    let mut client = KafkaClient::connect(&broker);
+    assert_eq!(create(&mut client, vec![topic("only-asked", 3)], true), [(KafkaError::NONE, 3)]);
+    assert_eq!(
+        create(&mut client, vec![topic("orders", 6), topic("defaults", -1)], false),
+        [(KafkaError::NONE, 6), (KafkaError::NONE, 1)]
+    );
+    let placed =
+        |partition_index, node: i32| CreatableAssignment { partition_index, broker_ids: [node].into_iter().collect() };
+    let by_hand =
+        |rows: Vec<CreatableAssignment<'static>>| CreatableTopic { assignments: rows.into(), ..topic("by-hand", -1) };
+    let with = |name, key, value| CreatableTopic {
+        configs: [CreatableConfig { name: key, value: Some(value) }].into_iter().collect(),
+        ..topic(name, 1)
+    };
+    let refused = [
+        (topic("orders", 1), KafkaError::TOPIC_ALREADY_EXISTS),
+        (topic("not/legal", 1), KafkaError::INVALID_TOPIC_EXCEPTION),
+        (topic("zero", 0), KafkaError::INVALID_PARTITIONS),
+        (topic("too-many", 1_000_000), KafkaError::INVALID_PARTITIONS),
+        (CreatableTopic { replication_factor: 3, ..topic("three", 1) }, KafkaError::INVALID_REPLICATION_FACTOR),
+        (by_hand(vec![placed(0, 7)]), KafkaError::INVALID_REPLICA_ASSIGNMENT),
+        (by_hand(vec![placed(1, 0)]), KafkaError::INVALID_REPLICA_ASSIGNMENT),
+        (with("unknown", "no.such.key", "1"), KafkaError::INVALID_CONFIG),
+        (with("tiered", "remote.storage.enable", "true"), KafkaError::INVALID_CONFIG),
+        (with("old", "retention.ms", "soon"), KafkaError::INVALID_CONFIG),
+    ];
+    for (asked, expected) in refused {
+        assert_eq!(create(&mut client, vec![asked.clone()], false), [(expected, -1)], "{}", asked.name);
+    }
+    let twice = create(&mut client, vec![topic("twice", 1), topic("twice", 2), topic("once", 1)], false);
+    assert_eq!(
+        twice.iter().map(|(error, _)| *error).collect::<Vec<_>>(),
+        [KafkaError::INVALID_REQUEST, KafkaError::INVALID_REQUEST, KafkaError::NONE]
+    );
+    assert_eq!(create(&mut client, vec![by_hand(vec![placed(1, 0), placed(0, 0)])], false), [(KafkaError::NONE, 2)]);
+    for partition in 0..6 {
+        let row = client.produce("orders", partition, &batch(Codec::None, &["at once"]));
+        assert_eq!(row.error_code, KafkaError::NONE, "every shard has opened its partitions");
+    }
+    assert_eq!(
+        client.produce("only-asked", 0, &batch(Codec::None, &["x"])).error_code,
+        KafkaError::UNKNOWN_TOPIC_OR_PARTITION
+    );
+}
+
+#[test]
+fn topics_are_deleted_by_name_and_by_id() {
+    let dir = directory();
+    let broker = start(dir.path(), 2);
+    let mut client = KafkaClient::connect(&broker);
+    create(&mut client, vec![topic("one", 1), topic("two", 1)], false);
+    let asked = DeleteTopicsRequest { topic_names: ["one", "none"].into_iter().collect(), ..Default::default() };
+    let response = client.ask(5, &asked);
+    let errors =
+        |response: &DeleteTopicsResponse<'_>| response.responses.iter().map(|row| row.error_code).collect::<Vec<_>>();
+    assert_eq!(errors(&response.decode()), [KafkaError::NONE, KafkaError::UNKNOWN_TOPIC_OR_PARTITION]);
+    let metadata = client.ask(12, &ouzel_protocol::kafka::MetadataRequest { topics: None, ..Default::default() });
+    let metadata: ouzel_protocol::kafka::MetadataResponse<'_> = metadata.decode();
+    let two = metadata.topics.iter().next().expect("the other topic");
+    assert_eq!(two.name, Some("two"));
+    let by_id = |topic_id| DeletableTopic { name: None, topic_id };
+    let rows = [by_id(two.topic_id), by_id(TopicId(7))];
+    let response = client.ask(6, &DeleteTopicsRequest { topics: rows.into_iter().collect(), ..Default::default() });
+    let response: DeleteTopicsResponse<'_> = response.decode();
+    assert_eq!(errors(&response), [KafkaError::NONE, KafkaError::UNKNOWN_TOPIC_ID]);
+    assert_eq!(response.responses.iter().next().and_then(|row| row.name), Some("two"));
+    assert_eq!(client.fetch("two", 0, 0).0.error_code, KafkaError::UNKNOWN_TOPIC_OR_PARTITION);
+}
+
+#[test]
+fn partitions_are_added_and_never_taken_away() {
+    let dir = directory();
+    let broker = start(dir.path(), 2);
+    let mut client = KafkaClient::connect(&broker);
+    create(&mut client, vec![topic("orders", 2)], false);
+    client.produce("orders", 1, &batch(Codec::None, &["stays"]));
+    let grow = |client: &mut KafkaClient, count, validate_only| {
+        let row = CreatePartitionsTopic { name: "orders", count, assignments: None };
+        let asked =
+            CreatePartitionsRequest { topics: [row].into_iter().collect(), validate_only, ..Default::default() };
+        let response = client.ask(3, &asked);
+        response.decode::<CreatePartitionsResponse<'_>>().results.iter().next().expect("one topic").error_code
+    };
+    assert_eq!(grow(&mut client, 4, true), KafkaError::NONE);
+    assert_eq!(
+        client.produce("orders", 3, &batch(Codec::None, &["x"])).error_code,
+        KafkaError::UNKNOWN_TOPIC_OR_PARTITION
+    );
+    assert_eq!(grow(&mut client, 4, false), KafkaError::NONE);
+    assert_eq!(client.produce("orders", 3, &batch(Codec::None, &["new"])).base_offset, 0);
+    assert_eq!(client.fetch("orders", 1, 0).0.high_watermark, 1);
+    for count in [4, 3, -1] {
+        assert_eq!(grow(&mut client, count, false), KafkaError::INVALID_PARTITIONS);
+    }
+}
+
+fn delete_records(client: &mut KafkaClient, partition_index: i32, offset: i64) -> (KafkaError, i64) {
+    let row = DeleteRecordsPartition { partition_index, offset };
+    let topic = DeleteRecordsTopic { name: "orders", partitions: [row].into_iter().collect() };
+    let asked = DeleteRecordsRequest { topics: [topic].into_iter().collect(), timeout_ms: 1000 };
+    let response = client.ask(2, &asked);
+    let topic = response.decode::<DeleteRecordsResponse<'_>>().topics.iter().next().expect("one topic");
+    let row = topic.partitions.iter().next().expect("one partition");
+    (row.error_code, row.low_watermark)
+}
+
+#[test]
+fn deleted_records_stay_deleted() {
+    let dir = directory();
+    let restart = |broker: RunningBroker, shards| {
+        broker.stop().expect("a clean stop");
+        start(dir.path(), shards)
+    };
+    let mut broker = start(dir.path(), 2);
+    let mut client = KafkaClient::connect(&broker);
+    create(&mut client, vec![topic("orders", 2)], false);
+    for _ in 0..5 {
+        client.produce("orders", 1, &batch(Codec::None, &["a", "b"]));
+    }
+    assert_eq!(delete_records(&mut client, 1, 11), (KafkaError::OFFSET_OUT_OF_RANGE, -1));
+    assert_eq!(delete_records(&mut client, 7, 0), (KafkaError::UNKNOWN_TOPIC_OR_PARTITION, -1));
+    assert_eq!(delete_records(&mut client, 1, 5), (KafkaError::NONE, 5));
+    assert_eq!(delete_records(&mut client, 1, 3), (KafkaError::NONE, 5), "never back");
+    for shards in [1, 3] {
+        broker = restart(broker, shards);
+        let mut client = KafkaClient::connect(&broker);
+        assert_eq!(client.fetch("orders", 1, 4).0.error_code, KafkaError::OFFSET_OUT_OF_RANGE);
+        let (row, records) = client.fetch("orders", 1, 5);
+        assert_eq!((row.error_code, row.log_start_offset, row.high_watermark), (KafkaError::NONE, 5, 10));
+        assert!(!records.is_empty());
+    }
+    let mut client = KafkaClient::connect(&broker);
+    assert_eq!(delete_records(&mut client, 1, -1), (KafkaError::NONE, 10));
+    assert_eq!(client.produce("orders", 1, &batch(Codec::None, &["after"])).base_offset, 10);
+}
+
+#[test]
+fn the_cluster_its_disk_and_its_epochs_are_described() {
+    let dir = directory();
+    let broker = start(dir.path(), 2);
+    let mut client = KafkaClient::connect(&broker);
+    create(&mut client, vec![topic("orders", 2)], false);
+    client.produce("orders", 0, &batch(Codec::None, &["a", "b"]));
+    let response = client.ask(1, &DescribeClusterRequest::default());
+    let cluster: DescribeClusterResponse<'_> = response.decode();
+    let node = cluster.brokers.iter().next().expect("a broker");
+    assert_eq!((cluster.error_code, cluster.controller_id), (KafkaError::NONE, node.broker_id));
+    let response = client.ask(1, &DescribeClusterRequest { endpoint_type: 2, ..DescribeClusterRequest::default() });
+    assert_eq!(response.decode::<DescribeClusterResponse<'_>>().error_code, KafkaError::MISMATCHED_ENDPOINT_TYPE);
+    let response = client.ask(4, &DescribeLogDirsRequest { topics: None });
+    let directory = response.decode::<DescribeLogDirsResponse<'_>>().results.iter().next().expect("a directory");
+    let orders = directory.topics.iter().next().expect("a topic");
+    let sizes: Vec<_> = orders.partitions.iter().map(|row| row.partition_size).collect();
+    assert!(sizes[0] > 0 && sizes[1] == 0, "{sizes:?}");
+    let response = client.ask(0, &ListPartitionReassignmentsRequest::default());
+    let moving: ListPartitionReassignmentsResponse<'_> = response.decode();
+    assert!(moving.error_code == KafkaError::NONE && moving.topics.is_empty());
+    let all = DescribeClusterRequest { include_cluster_authorized_operations: true, ..Default::default() };
+    let operations =
+        |response: &support::kafka::Raw| response.decode::<DescribeClusterResponse<'_>>().cluster_authorized_operations;
+    assert_eq!(operations(&client.ask(0, &all)), 8096, "what a cluster without authorization allows in Kafka");
+    assert_eq!(operations(&client.ask(0, &DescribeClusterRequest::default())), AUTHORIZED_OPERATIONS_NONE);
+}
+
+#[test]
+fn describe_log_dirs_reports_the_requested_partitions_that_exist() {
+    let dir = directory();
+    let broker = start(dir.path(), 2);
+    let mut client = KafkaClient::connect(&broker);
+    create(&mut client, vec![topic("orders", 4), topic("bills", 1)], false);
+    for partition in [1, 2] {
+        client.produce("orders", partition, &batch(Codec::None, &["a"]));
+    }
+    let rows = [
+        LogDirsTopic { topic: "orders", partitions: [2, 1, 2, 9, -1].into_iter().collect() },
+        LogDirsTopic { topic: "nowhere", partitions: [0].into_iter().collect() },
+    ];
+    for version in 1..=4 {
+        let asked = DescribeLogDirsRequest { topics: Some(rows.clone().into_iter().collect()) };
+        let response = client.ask(version, &asked);
+        let response: DescribeLogDirsResponse<'_> = response.decode();
+        let found = response.results.iter().next().expect("a directory");
+        assert_eq!(
+            (response.error_code, found.error_code, response.results.len()),
+            (KafkaError::NONE, KafkaError::NONE, 1)
+        );
+        assert_eq!(std::path::Path::new(found.log_dir), dir.path(), "from the root");
+        let topics: Vec<_> = found.topics.iter().map(|topic| topic.name).collect();
+        assert_eq!(topics, ["orders"]);
+        let sizes = |row: ouzel_protocol::kafka::LogDirPartition| (row.partition_index, row.partition_size > 0);
+        let partitions: Vec<_> =
+            found.topics.iter().flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>()).collect();
+        assert_eq!(partitions.into_iter().map(sizes).collect::<Vec<_>>(), [(1, true), (2, true)]);
+        assert_eq!(found.usable_bytes > 0, version == 4);
+        assert!(found.total_bytes >= found.usable_bytes);
+    }
+    let none = client.ask(4, &DescribeLogDirsRequest { topics: Some([].into_iter().collect()) });
+    let none: DescribeLogDirsResponse<'_> = none.decode();
+    assert!(none.results.iter().next().expect("a directory").topics.is_empty());
+    let all = client.ask(4, &DescribeLogDirsRequest { topics: None });
+    let all: DescribeLogDirsResponse<'_> = all.decode();
+    let all = all.results.iter().next().expect("a directory");
+    let counts: Vec<_> = all.topics.iter().map(|topic| (topic.name, topic.partitions.len())).collect();
+    assert_eq!(counts, [("bills", 1), ("orders", 4)]);
+}
+
+/// Returns the error, the epoch and its end offset.
+fn epoch_end(client: &mut KafkaClient, partition: i32, current: i32, epoch: i32) -> (KafkaError, i32, i64) {
+    let row = LeaderEpochPartition { partition, current_leader_epoch: current, leader_epoch: epoch };
+    let topic = LeaderEpochTopic { topic: "orders", partitions: [row].into_iter().collect() };
+    let asked = OffsetForLeaderEpochRequest { topics: [topic].into_iter().collect(), ..Default::default() };
+    let response = client.ask(4, &asked);
+    let topic = response.decode::<OffsetForLeaderEpochResponse<'_>>().topics.iter().next().expect("one topic");
+    let row = topic.partitions.iter().next().expect("one partition");
+    (row.error_code, row.leader_epoch, row.end_offset)
+}
+
+#[test]
+fn an_epoch_ends_where_the_next_one_begins() {
+    let dir = directory();
+    for (start_count, shards) in [2u16, 1, 2, 2].into_iter().enumerate() {
+        let broker = start(dir.path(), shards);
+        let mut client = KafkaClient::connect(&broker);
+        match start_count {
+            0 => {
+                create(&mut client, vec![topic("orders", 2)], false);
+                for partition in [0, 1, 1] {
+                    client.produce("orders", partition, &batch(Codec::None, &["a", "b"]));
+                }
+                assert_eq!(epoch_end(&mut client, 1, -1, 0), (KafkaError::NONE, 0, 4));
+                assert_eq!(epoch_end(&mut client, 2, -1, 0), (KafkaError::UNKNOWN_TOPIC_OR_PARTITION, -1, -1));
+            }
+            // The start with epoch 1 writes nothing.
+            1 => assert_eq!(epoch_end(&mut client, 1, 1, 0), (KafkaError::NONE, 0, 4)),
+            2 => {
+                for _ in 0..20 {
+                    client.produce("orders", 1, &batch(Codec::None, &["c"]));
+                }
+            }
+            _ => {
+                let ends = [
+                    ((-1, -1), (KafkaError::NONE, -1, -1)),
+                    ((-1, 0), (KafkaError::NONE, 0, 4)),
+                    ((3, 1), (KafkaError::NONE, 0, 4)),
+                    ((3, 2), (KafkaError::NONE, 2, 24)),
+                    ((3, 3), (KafkaError::NONE, 3, 24)),
+                    ((3, 4), (KafkaError::NONE, -1, -1)),
+                    ((2, 0), (KafkaError::FENCED_LEADER_EPOCH, -1, -1)),
+                    ((4, 0), (KafkaError::UNKNOWN_LEADER_EPOCH, -1, -1)),
+                ];
+                for ((current, epoch), expected) in ends {
+                    assert_eq!(epoch_end(&mut client, 1, current, epoch), expected, "{current} {epoch}");
+                }
+                assert_eq!(epoch_end(&mut client, 0, -1, 2), (KafkaError::NONE, 0, 2), "on the other shard");
+                assert_eq!(delete_records(&mut client, 1, 10), (KafkaError::NONE, 10));
+                assert_eq!(
+                    epoch_end(&mut client, 1, -1, 0),
+                    (KafkaError::NONE, 0, 10),
+                    "what is gone has no other end"
+                );
+            }
+        }
+        broker.stop().expect("a clean stop");
+    }
+}
+
+#[test]
+fn access_control_is_disabled() {
+    let dir = directory();
+    let broker = start(dir.path(), 1);
+    let mut client = KafkaClient::connect(&broker);
+    for version in ApiKey::DescribeAcls.api().offered.clone().expect("offered") {
+        let response = client.ask(version, &DescribeAclsRequest::default());
+        assert_eq!(response.decode::<DescribeAclsResponse<'_>>().error_code, KafkaError::SECURITY_DISABLED);
+        let creations = [AclCreation::default(), AclCreation::default()].into_iter().collect();
+        let response = client.ask(version, &CreateAclsRequest { creations });
+        let created: CreateAclsResponse<'_> = response.decode();
+        assert_eq!(created.results.iter().filter(|rule| rule.error_code == KafkaError::SECURITY_DISABLED).count(), 2);
+        let filters = [AclFilter::default()].into_iter().collect();
+        let response = client.ask(version, &DeleteAclsRequest { filters });
+        let deleted: DeleteAclsResponse<'_> = response.decode();
+        assert!(deleted.filter_results.iter().all(|filter| filter.error_code == KafkaError::SECURITY_DISABLED));
+        assert_eq!(deleted.filter_results.iter().count(), 1);
+    }
+}
+
+#[test]
+fn every_offered_version_gets_a_response_in_that_version() {
+    let dir = directory();
+    let broker = start(dir.path(), 1);
+    let mut client = KafkaClient::connect(&broker);
+    macro_rules! each_version {
+        ($($request:ty => $response:ty;)*) => {$(
+            for version in <$request as ouzel_protocol::kafka::Message<'_>>::API.api().offered.clone().expect("offered") {
+                let response = client.ask(version, &<$request>::default());
+                let _: $response = response.decode();
+            }
+        )*};
+    }
+    each_version! {
+        CreateTopicsRequest<'_> => CreateTopicsResponse<'_>;
+        DeleteTopicsRequest<'_> => DeleteTopicsResponse<'_>;
+        DeleteRecordsRequest<'_> => DeleteRecordsResponse<'_>;
+        OffsetForLeaderEpochRequest<'_> => OffsetForLeaderEpochResponse<'_>;
+        DescribeConfigsRequest<'_> => DescribeConfigsResponse<'_>;
+        AlterConfigsRequest<'_> => AlterConfigsResponse<'_>;
+        DescribeLogDirsRequest<'_> => DescribeLogDirsResponse<'_>;
+        CreatePartitionsRequest<'_> => CreatePartitionsResponse<'_>;
+        IncrementalAlterConfigsRequest<'_> => IncrementalAlterConfigsResponse<'_>;
+        ListPartitionReassignmentsRequest<'_> => ListPartitionReassignmentsResponse<'_>;
+        DescribeClusterRequest => DescribeClusterResponse<'_>;
+        DescribeQuorumRequest<'_> => DescribeQuorumResponse<'_>;
+        UpdateFeaturesRequest<'_> => UpdateFeaturesResponse<'_>;
+        DescribeAclsRequest<'_> => DescribeAclsResponse<'_>;
+        CreateAclsRequest<'_> => CreateAclsResponse<'_>;
+        DeleteAclsRequest<'_> => DeleteAclsResponse<'_>;
+        DescribeProducersRequest<'_> => DescribeProducersResponse<'_>;
+        ListConfigResourcesRequest<'_> => ListConfigResourcesResponse<'_>;
+        DescribeTopicPartitionsRequest<'_> => DescribeTopicPartitionsResponse<'_>;
+    }
+    for version in ApiKey::CreateTopics.api().offered.clone().expect("offered") {
+        let name = format!("v{version}");
+        let asked = CreateTopicsRequest { topics: [topic(&name, 2)].into_iter().collect(), ..Default::default() };
+        let response = client.ask(version, &asked);
+        let row = response.decode::<CreateTopicsResponse<'_>>().topics.iter().next().expect("one topic");
+        assert_eq!((row.name, row.error_code), (name.as_str(), KafkaError::NONE), "{:?}", row.error_message);
+        let counts = if version >= 5 { (2, 1) } else { (-1, -1) };
+        assert_eq!((row.num_partitions, row.replication_factor), counts);
+        assert_eq!(row.topic_id != TopicId(0), version >= 7);
+        let configs = row.configs.expect("nothing is hidden");
+        assert_eq!(configs.is_empty(), version < 5);
+        assert!(configs.iter().all(|config| config.config_source == config_source::DEFAULT && !config.read_only));
+    }
+}
+
+#[test]
+fn topics_are_described_page_by_page() {
+    let dir = directory();
+    let broker = start(dir.path(), 2);
+    let mut client = KafkaClient::connect(&broker);
+    create(&mut client, vec![topic("b", 3), topic("a", 2), topic("c", 1)], false);
+    let mut seen: Vec<(String, i32)> = Vec::new();
+    let mut next: Option<(String, i32)> = None;
+    loop {
+        let cursor = next.as_ref().map(|(topic_name, at)| TopicPartitionsCursor { topic_name, partition_index: *at });
+        let asked = DescribeTopicPartitionsRequest { response_partition_limit: 2, cursor, ..Default::default() };
+        let response = client.ask(0, &asked);
+        let page: DescribeTopicPartitionsResponse<'_> = response.decode();
+        for found in &page.topics {
+            assert_eq!((found.error_code, found.topic_id != TopicId(0)), (KafkaError::NONE, true));
+            let name = found.name.expect("a name");
+            seen.extend(found.partitions.iter().map(|row| (name.to_owned(), row.partition_index)));
+        }
+        next = page.next_cursor.map(|cursor| (cursor.topic_name.to_owned(), cursor.partition_index));
+        if next.is_none() {
+            break;
+        }
+        assert!(seen.len() < 10, "{seen:?}");
+    }
+    let expected = [("a", 0), ("a", 1), ("b", 0), ("b", 1), ("b", 2), ("c", 0)];
+    assert_eq!(seen, expected.map(|(name, partition)| (name.to_owned(), partition)));
+    let names = ["nowhere", "c", "not legal!"].map(|name| TopicPartitionsTopic { name });
+    let asked = DescribeTopicPartitionsRequest { topics: names.into(), ..Default::default() };
+    let response = client.ask(0, &asked);
+    let found: DescribeTopicPartitionsResponse<'_> = response.decode();
+    let errors: Vec<_> = found.topics.iter().map(|row| row.error_code).collect();
+    let (unknown, illegal) = (KafkaError::UNKNOWN_TOPIC_OR_PARTITION, KafkaError::INVALID_TOPIC_EXCEPTION);
+    assert_eq!(errors, [KafkaError::NONE, illegal, unknown], "by name");
+    for (topic_name, partition_index) in [("a", -1), ("b", 0)] {
+        let cursor = Some(TopicPartitionsCursor { topic_name, partition_index });
+        let topics = [TopicPartitionsTopic { name: "a" }].into();
+        let response = client.ask(0, &DescribeTopicPartitionsRequest { topics, cursor, ..Default::default() });
+        let row = response.decode::<DescribeTopicPartitionsResponse<'_>>().topics.iter().next().expect("one topic");
+        assert_eq!(row.error_code, KafkaError::INVALID_REQUEST);
+    }
+}
+
+#[test]
+fn the_configurable_resources_are_listed() {
+    let dir = directory();
+    let broker = start(dir.path(), 1);
+    let mut client = KafkaClient::connect(&broker);
+    create(&mut client, vec![topic("orders", 1)], false);
+    let mut list = |version, types: &[i8]| {
+        let asked = ListConfigResourcesRequest { resource_types: types.iter().copied().collect() };
+        let response = client.ask(version, &asked);
+        let response: ListConfigResourcesResponse<'_> = response.decode();
+        let rows = response.config_resources.iter().map(|row| (row.resource_type, row.resource_name.to_owned()));
+        (response.error_code, rows.collect::<Vec<_>>())
+    };
+    let (orders, node) = ((resource_type::TOPIC, "orders".to_owned()), (resource_type::BROKER, "0".to_owned()));
+    assert_eq!(list(0, &[]), (KafkaError::NONE, vec![]), "only telemetry, and there is none");
+    assert_eq!(list(1, &[]), (KafkaError::NONE, vec![orders.clone(), node]));
+    assert_eq!(list(1, &[resource_type::TOPIC, resource_type::GROUP]), (KafkaError::NONE, vec![orders]));
+    assert_eq!(list(1, &[resource_type::TOPIC, 77]), (KafkaError::UNSUPPORTED_VERSION, vec![]));
+}
+
+#[test]
+fn idempotent_producers_are_described() {
+    let dir = directory();
+    let broker = start(dir.path(), 2);
+    let mut client = KafkaClient::connect(&broker);
+    create(&mut client, vec![topic("orders", 2)], false);
+    let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
+    builder.set_producer(7, 3, 0);
+    builder.push(1000, None, Some(b"a"), &[]);
+    builder.push(1005, None, Some(b"b"), &[]);
+    assert!(client.produce("orders", 1, &builder.build().expect("a batch")).error_code.is_none());
+    client.produce("orders", 0, &batch(Codec::None, &["of nobody"]));
+    let orders = ProducersTopic { name: "orders", partition_indexes: [0, 1, 2].into() };
+    let response = client.ask(0, &DescribeProducersRequest { topics: [orders].into() });
+    let found = response.decode::<DescribeProducersResponse<'_>>().topics.iter().next().expect("one topic");
+    let rows: Vec<_> = found.partitions.iter().map(|row| (row.error_code, row.active_producers)).collect();
+    let producer = ActiveProducer {
+        producer_id: 7,
+        producer_epoch: 3,
+        last_sequence: 1,
+        last_timestamp: 1005,
+        coordinator_epoch: -1,
+        current_txn_start_offset: -1,
+    };
+    assert_eq!(rows[0], (KafkaError::NONE, Array::EMPTY));
+    assert_eq!(rows[1], (KafkaError::NONE, [producer].into()));
+    assert_eq!(rows[2], (KafkaError::UNKNOWN_TOPIC_OR_PARTITION, Array::EMPTY));
+}
+
+#[test]
+fn authorized_operations_are_reported_on_request() {
+    let dir = directory();
+    let broker = start(dir.path(), 1);
+    let mut client = KafkaClient::connect(&broker);
+    create(&mut client, vec![topic("orders", 1)], false);
+    for (is_asked, of_topic, of_cluster) in
+        [(true, 3576, 8096), (false, AUTHORIZED_OPERATIONS_NONE, AUTHORIZED_OPERATIONS_NONE)]
+    {
+        let asked = MetadataRequest {
+            topics: None,
+            include_topic_authorized_operations: is_asked,
+            include_cluster_authorized_operations: is_asked,
+            ..Default::default()
+        };
+        let response = client.ask(8, &asked);
+        let response: MetadataResponse<'_> = response.decode();
+        let row = response.topics.iter().next().expect("a topic");
+        assert_eq!((row.topic_authorized_operations, response.cluster_authorized_operations), (of_topic, of_cluster));
+    }
+}
+
+#[test]
+fn a_refusal_has_a_short_message() {
+    let dir = directory();
+    let broker = start(dir.path(), 1);
+    let mut client = KafkaClient::connect(&broker);
+    create(&mut client, vec![topic("orders", 1)], false);
+    let long = "ü".repeat(16_000);
+    let null = CreatableTopic {
+        configs: [CreatableConfig { name: "segment.bytes", value: None }].into_iter().collect(),
+        ..topic("null", 1)
+    };
+    let placed = |nodes: &[i32]| CreatableTopic {
+        assignments: [CreatableAssignment { partition_index: 0, broker_ids: nodes.iter().copied().collect() }]
+            .into_iter()
+            .collect(),
+        ..topic("placed", -1)
+    };
+    let with_counts = CreatableTopic { num_partitions: 1, ..placed(&[0]) };
+    let unknown = CreatableTopic {
+        configs: [CreatableConfig { name: &long, value: Some("1") }].into_iter().collect(),
+        ..topic("unknown", 1)
+    };
+    let cases = [
+        (topic(&long, 1), KafkaError::INVALID_TOPIC_EXCEPTION, ""),
+        (topic("orders", 1), KafkaError::TOPIC_ALREADY_EXISTS, "Topic 'orders' already exists."),
+        (unknown, KafkaError::INVALID_CONFIG, "unknown topic config"),
+        (null, KafkaError::INVALID_CONFIG, "Null value not supported for topic configs: segment.bytes"),
+        (placed(&[]), KafkaError::INVALID_REPLICA_ASSIGNMENT, "empty replica list"),
+        (placed(&[0, 0]), KafkaError::INVALID_REPLICA_ASSIGNMENT, "more than once"),
+        (with_counts, KafkaError::INVALID_REQUEST, "numPartitions was not set to -1"),
+        (CreatableTopic { replication_factor: 0, ..topic("none", 1) }, KafkaError::INVALID_REPLICATION_FACTOR, "-1 to"),
+    ];
+    for (asked, error, words) in cases {
+        // Version 4 is the newest one whose strings have a length of 16 bits.
+        for version in [4, 7] {
+            let asked = CreateTopicsRequest { topics: [asked.clone()].into_iter().collect(), ..Default::default() };
+            let response = client.ask(version, &asked);
+            let row = response.decode::<CreateTopicsResponse<'_>>().topics.iter().next().expect("one topic");
+            let message = row.error_message.expect("a sentence");
+            assert_eq!(row.error_code, error, "{message}");
+            assert!(message.contains(words) && (1..=512).contains(&message.len()), "{message}");
+        }
+    }
+}
+
+#[test]
+fn topics_that_are_listed_twice_are_not_deleted() {
+    let dir = directory();
+    let broker = start(dir.path(), 1);
+    let mut client = KafkaClient::connect(&broker);
+    create(&mut client, vec![topic("a", 1), topic("b", 1), topic("c", 1)], false);
+    let metadata = client.ask(12, &MetadataRequest { topics: None, ..Default::default() });
+    let metadata: MetadataResponse<'_> = metadata.decode();
+    let ids: Vec<_> = metadata.topics.iter().map(|row| row.topic_id).collect();
+    let named = |name| DeletableTopic { name: Some(name), topic_id: TopicId(0) };
+    let by_id = |topic_id| DeletableTopic { name: None, topic_id };
+    let rows = [
+        named("a"),
+        by_id(ids[0]),
+        by_id(ids[1]),
+        DeletableTopic { name: Some("c"), topic_id: ids[2] },
+        by_id(TopicId(0)),
+        named("nowhere"),
+    ];
+    let response = client.ask(6, &DeleteTopicsRequest { topics: rows.into_iter().collect(), ..Default::default() });
+    let response: DeleteTopicsResponse<'_> = response.decode();
+    let rows: Vec<_> = response.responses.iter().map(|row| (row.name, row.error_code, row.error_message)).collect();
+    let invalid = KafkaError::INVALID_REQUEST;
+    assert_eq!(
+        rows,
+        [
+            (Some("a"), invalid, Some("Duplicate topic name.")),
+            (None, invalid, Some("Duplicate topic id.")),
+            (Some("b"), KafkaError::NONE, None),
+            (Some("c"), invalid, Some("You may not specify both topic name and topic id.")),
+            (None, invalid, Some("Neither topic name nor id were specified.")),
+            (Some("nowhere"), KafkaError::UNKNOWN_TOPIC_OR_PARTITION, Some("This server does not host this topic.")),
+        ]
+    );
+    let metadata = client.ask(12, &MetadataRequest { topics: None, ..Default::default() });
+    let metadata: MetadataResponse<'_> = metadata.decode();
+    assert_eq!(metadata.topics.iter().filter_map(|row| row.name).collect::<Vec<_>>(), ["a", "c"]);
+}
+
+#[test]
+fn new_partitions_may_be_placed_on_this_node_only() {
+    let dir = directory();
+    let broker = start(dir.path(), 1);
+    let mut client = KafkaClient::connect(&broker);
+    create(&mut client, vec![topic("orders", 1), topic("bills", 1)], false);
+    let mut grow = |rows: Vec<(&str, Option<&[&[i32]]>)>| {
+        let row = |(name, nodes): (&'static str, Option<&[&[i32]]>)| CreatePartitionsTopic {
+            name,
+            count: 3,
+            assignments: nodes.map(|nodes| {
+                let row = |nodes: &&[i32]| CreatePartitionsAssignment { broker_ids: nodes.iter().copied().collect() };
+                nodes.iter().map(row).collect()
+            }),
+        };
+        let named = |name: &str| {
+            if name == "orders" {
+                "orders"
+            } else if name == "bills" {
+                "bills"
+            } else {
+                "nowhere"
+            }
+        };
+        let topics = rows.into_iter().map(|(name, nodes)| row((named(name), nodes))).collect();
+        let response = client.ask(3, &CreatePartitionsRequest { topics, ..Default::default() });
+        let response: CreatePartitionsResponse<'_> = response.decode();
+        response.results.iter().map(|row| row.error_code).collect::<Vec<_>>()
+    };
+    assert_eq!(grow(vec![("orders", Some(&[&[0]]))]), [KafkaError::INVALID_REPLICA_ASSIGNMENT], "one of two");
+    assert_eq!(grow(vec![("orders", Some(&[&[0], &[7]]))]), [KafkaError::INVALID_REPLICA_ASSIGNMENT]);
+    assert_eq!(
+        grow(vec![("bills", None), ("nowhere", None), ("bills", None), ("orders", Some(&[&[0], &[0]]))]),
+        [
+            KafkaError::INVALID_REQUEST,
+            KafkaError::UNKNOWN_TOPIC_OR_PARTITION,
+            KafkaError::INVALID_REQUEST,
+            KafkaError::NONE
+        ]
+    );
+    assert_eq!(grow(vec![("orders", None), ("bills", None)]), [KafkaError::INVALID_PARTITIONS, KafkaError::NONE]);
+}
+
+#[test]
+fn of_several_deletions_in_one_partition_the_highest_offset_counts() {
+    let dir = directory();
+    let broker = start(dir.path(), 2);
+    let mut client = KafkaClient::connect(&broker);
+    create(&mut client, vec![topic("orders", 2)], false);
+    for partition in [0, 1] {
+        client.produce("orders", partition, &batch(Codec::None, &["a", "b", "c", "d", "e", "f"]));
+    }
+    let rows = [(0, 2), (1, 5), (1, 3), (1, 4), (0, -2), (9, 0)];
+    let rows = rows.map(|(partition_index, offset)| DeleteRecordsPartition { partition_index, offset });
+    let topic = DeleteRecordsTopic { name: "orders", partitions: rows.into_iter().collect() };
+    let nowhere = DeleteRecordsPartition { partition_index: 0, offset: 0 };
+    let nowhere = DeleteRecordsTopic { name: "nowhere", partitions: [nowhere].into_iter().collect() };
+    let response =
+        client.ask(2, &DeleteRecordsRequest { topics: [topic, nowhere].into_iter().collect(), timeout_ms: 1000 });
+    let response: DeleteRecordsResponse<'_> = response.decode();
+    let rows: Vec<_> = response
+        .topics
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>())
+        .map(|row| (row.error_code, row.low_watermark))
+        .collect();
+    let unknown = (KafkaError::UNKNOWN_TOPIC_OR_PARTITION, -1);
+    assert_eq!(
+        rows,
+        [
+            (KafkaError::NONE, 2),
+            (KafkaError::NONE, 5),
+            (KafkaError::NONE, 5),
+            (KafkaError::NONE, 5),
+            (KafkaError::OFFSET_OUT_OF_RANGE, -1),
+            unknown,
+            unknown
+        ]
+    );
+    for (partition, timestamp, expected) in [(0, -2, 2), (1, -2, 5), (1, 1000, 5), (1, -1, 6)] {
+        let row = ListOffsetsPartition { partition_index: partition, timestamp, ..Default::default() };
+        let topic = ListOffsetsTopic { name: "orders", partitions: [row].into_iter().collect() };
+        let response =
+            client.ask(7, &ListOffsetsRequest { topics: [topic].into_iter().collect(), ..Default::default() });
+        let topic = response.decode::<ListOffsetsResponse<'_>>().topics.iter().next().expect("one topic");
+        let row = topic.partitions.iter().next().expect("one partition");
+        assert_eq!((row.error_code, row.offset), (KafkaError::NONE, expected), "{partition} {timestamp}");
+    }
+}

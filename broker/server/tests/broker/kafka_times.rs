@@ -1,0 +1,127 @@
+//! Tests of ListOffsets by time. The timestamps of the records count, even if the header of their batch has another
+//! one.
+
+use ouzel_protocol::batch::{BATCH_HEADER_BYTES, with_max_timestamp};
+use ouzel_protocol::kafka::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic, KafkaError, ListOffsetsPartition,
+    ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
+};
+use ouzel_protocol::{BatchBuilder, Codec, Dialect, ErrorCode, parse_header};
+
+use crate::support::kafka::{KafkaClient, batch, start};
+use crate::support::{Client, directory};
+
+/// The special timestamp that asks for the newest record.
+const NEWEST: i64 = -3;
+
+/// Returns the error, offset and timestamp of the first record at or after a time.
+fn find(client: &mut KafkaClient, topic: &str, timestamp: i64) -> (KafkaError, i64, i64) {
+    let row = ListOffsetsPartition { partition_index: 0, timestamp, ..ListOffsetsPartition::default() };
+    let topic = ListOffsetsTopic { name: topic, partitions: [row].into_iter().collect() };
+    let asked = ListOffsetsRequest { replica_id: -1, topics: [topic].into_iter().collect(), ..Default::default() };
+    let response = client.ask(7, &asked);
+    let topic = response.decode::<ListOffsetsResponse<'_>>().topics.iter().next().expect("one topic");
+    let row = topic.partitions.iter().next().expect("one partition");
+    (row.error_code, row.offset, row.timestamp)
+}
+
+fn found(offset: i64, timestamp: i64) -> (KafkaError, i64, i64) {
+    (KafkaError::NONE, offset, timestamp)
+}
+
+const NOTHING: (KafkaError, i64, i64) = (KafkaError::NONE, -1, -1);
+
+/// Returns a batch of a thousand records, one for each millisecond. The record with the newest time is in the middle.
+fn dense(codec: Codec, from: i64) -> Vec<u8> {
+    let mut builder = BatchBuilder::new(Dialect::Kafka2, codec, None);
+    for step in 0..1000 {
+        let time = if step == 500 { from + 5000 } else { from + step };
+        builder.push(time, None, Some(&[b'x'; 100]), &[]);
+    }
+    builder.build().expect("a batch")
+}
+
+#[test]
+fn records_are_found_by_time_when_their_producer_left_the_newest_time_empty() {
+    let dir = directory();
+    let mut broker = start(dir.path(), 1);
+    let mut client = KafkaClient::connect(&broker);
+    client.create("times");
+    for (step, codec) in (0..).zip(Codec::ALL) {
+        let mut builder = BatchBuilder::new(Dialect::Kafka2, codec, None);
+        builder.push(10_000 + 1000 * step, None, Some(&[b'v'; 500]), &[]);
+        let batch = builder.build().expect("a batch");
+        let header = with_max_timestamp(&parse_header(&batch).expect("a header"), &batch, -1);
+        let batch = [&header.to_bytes(), &batch[BATCH_HEADER_BYTES..]].concat();
+        assert_eq!(client.produce("times", 0, &batch).base_offset, step);
+    }
+    for _ in 0..2 {
+        for step in 0..5 {
+            assert_eq!(find(&mut client, "times", 9001 + 1000 * step), found(step, 10_000 + 1000 * step));
+        }
+        assert_eq!(find(&mut client, "times", 14_001), NOTHING);
+        assert_eq!(find(&mut client, "times", NEWEST), found(4, 14_000));
+        let (_, records) = client.fetch("times", 0, 3);
+        assert_eq!(parse_header(&records).expect("a header").max_timestamp, 13_000, "the true time is stored");
+        // After a restart the responses come from the disk. They must be the same.
+        broker.stop().expect("a clean stop");
+        broker = start(dir.path(), 1);
+        client = KafkaClient::connect(&broker);
+    }
+    broker.stop().expect("a clean stop");
+}
+
+#[test]
+fn a_record_is_found_by_its_time_inside_a_dense_batch_of_every_codec() {
+    let dir = directory();
+    let broker = start(dir.path(), 1);
+    let mut client = KafkaClient::connect(&broker);
+    client.create("dense");
+    for (number, codec) in (0..).zip(Codec::ALL) {
+        let (from, base) = (100_000 * (number + 1), 1000 * number);
+        assert_eq!(client.produce("dense", 0, &dense(codec, from)).base_offset, base);
+        for step in [0, 1, 499, 777, 999] {
+            let expected = if step > 500 { found(base + 500, from + 5000) } else { found(base + step, from + step) };
+            assert_eq!(find(&mut client, "dense", from + step), expected, "{codec}");
+        }
+        assert_eq!(find(&mut client, "dense", NEWEST), found(base + 500, from + 5000), "{codec}");
+        assert_eq!(find(&mut client, "dense", from + 5001), NOTHING, "{codec}");
+    }
+    broker.stop().expect("a clean stop");
+}
+
+#[test]
+fn a_search_for_the_newest_record_skips_deleted_records() {
+    let dir = directory();
+    let broker = start(dir.path(), 1);
+    let mut client = KafkaClient::connect(&broker);
+    client.create("cut");
+    client.produce("cut", 0, &dense(Codec::Zstd, 100_000));
+    client.produce("cut", 0, &batch(Codec::None, &["old", "older"]));
+    assert_eq!(find(&mut client, "cut", NEWEST), found(500, 105_000));
+    let mut delete = |offset| {
+        let row = DeleteRecordsPartition { partition_index: 0, offset };
+        let topic = DeleteRecordsTopic { name: "cut", partitions: [row].into_iter().collect() };
+        client.ask(1, &DeleteRecordsRequest { topics: [topic].into_iter().collect(), timeout_ms: 1000 });
+        find(&mut client, "cut", NEWEST)
+    };
+    assert_eq!(delete(501), found(999, 100_999));
+    assert_eq!(delete(1000), found(1001, 1001));
+    assert_eq!(delete(1002), NOTHING);
+    broker.stop().expect("a clean stop");
+}
+
+#[test]
+fn a_topic_refuses_records_of_the_far_future_from_native_clients_too() {
+    let dir = directory();
+    let broker = start(dir.path(), 1);
+    let mut client = Client::connect(broker.addresses().native);
+    let topic = client.created("times", 1, &[]);
+    for (timestamp, expected) in [(1000, ErrorCode::None), (i64::MAX / 2, ErrorCode::InvalidTimestamp)] {
+        let mut builder = BatchBuilder::new(Dialect::Native, Codec::None, None);
+        builder.push(timestamp, None, Some(b"value"), &[]);
+        let batch = builder.build().expect("a batch");
+        assert_eq!(client.produce(-1, &[(topic, 0, &batch)])[0].error, expected, "{timestamp}");
+    }
+    broker.stop().expect("a clean stop");
+}

@@ -1,0 +1,46 @@
+//! A test with as many connections as the process may open. It has a program of its own, because it leaves no files
+//! for other tests.
+
+mod support;
+
+use std::io::Write;
+use std::net::TcpStream;
+
+use support::scene::{Scene, patient};
+
+const CONNECTIONS: usize = 10_000;
+/// Open files that are reserved for the broker, the test and the test harness.
+const SPARE_FILES: usize = 500;
+
+/// Returns how many connections, with both ends in this process, the limit of open files allows at once.
+fn connections_at_once() -> usize {
+    let limits = std::fs::read_to_string("/proc/self/limits").expect("procfs");
+    let line = limits.lines().find(|line| line.starts_with("Max open files")).expect("a limit of open files");
+    let soft = line.split_whitespace().nth(3).expect("a soft limit");
+    let files = soft.parse().unwrap_or(usize::MAX);
+    (files.saturating_sub(SPARE_FILES) / 2).min(CONNECTIONS)
+}
+
+#[test]
+fn ten_thousand_connections_that_stop_within_a_frame_delay_no_other_client() {
+    // The broker raises the limit of open files as far as possible, so it starts first.
+    let mut scene = Scene::start(patient());
+    let count = connections_at_once();
+    assert!(count > 0, "the limit of open files leaves room for no connection");
+    let mut left = CONNECTIONS;
+    while left > 0 {
+        let half: Vec<TcpStream> = (0..count.min(left))
+            .map(|number| {
+                let mut stream = scene.stranger();
+                // Some clients send nothing. The others stop within the length, after it, or within the header.
+                stream.write_all(&[0, 0, 1, 0, 0, 3, 0, 9][..number % 9]).expect("the broker reads");
+                stream
+            })
+            .collect();
+        scene.serves();
+        left -= half.len();
+        drop(half);
+        scene.recovers();
+    }
+    scene.ends();
+}
