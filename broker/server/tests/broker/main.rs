@@ -15,6 +15,7 @@ mod internal_topics;
 mod kafka;
 mod kafka_admin;
 mod kafka_configs;
+mod kafka_describe;
 mod kafka_groups;
 mod kafka_sessions;
 mod kafka_times;
