@@ -34,8 +34,10 @@ def produce_warm(*words):
 def produce_steadily(machine, broker, *words):
     """Measures durable produce to one partition. Wraps are counted in payload, which need not all pass the journal."""
     journal_bytes, warm_up_s = machine.journal_mib << 20, machine.journal_mib / 1024
+    # An old binary of `--before` lacks this flag. It asks the native port for the broker's counters.
+    admin = ["--admin", broker.admin] if "--admin" in run([machine.binary, "bench", "produce", "--help"]) else []
     for journals in (3, 6, 12):
-        report = broker.bench("produce", *words, "--partitions", 1, "--durability", "disk", "--admin", broker.admin,
+        report = broker.bench("produce", *words, "--partitions", 1, "--durability", "disk", *admin,
                               "--warmup", warm_up_s, "--records", journals * journal_bytes // RECORD_BYTES)
         machine.settle(broker)
         # The warm-up takes its records from the same number.
