@@ -13,9 +13,9 @@ from suites import command, english, install
 from suites.results import Steps
 
 # Tests that take more than 10 s on 2 cores, as `package/test`. A slow test runs anyway when one of its files changed.
-SLOW = {"ouzel-broker/hostile", "ouzel-groups/migration_schedules", "ouzel-storage/compaction", "ouzel-storage/damage"}
-# Crates whose tests with a real broker are in another crate.
-TESTED_IN = {"broker/data-plane/": "broker/server/src/"}
+SLOW = {"ouzel-broker/hostile", "ouzel-groups/migration_schedules"}
+# Crates that have further tests in another crate.
+TESTED_IN = {"broker/data-plane/": "broker/server/src/", "protocol/src/kafka/": "tools/fuzz/tests/kafka_codec.rs"}
 # cargo runs each test through this. Tests of unchanged crates are not run: another crate can have a test of the same
 # name, and `--lib` builds the unit tests of all crates.
 RUNNER = 'target."cfg(all())".runner=["sh", "-c", \'case " $QUICK_PACKAGES " in *" $CARGO_PKG_NAME "*) exec "$@" ;; esac\', "sh"]'

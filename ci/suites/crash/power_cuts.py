@@ -1,4 +1,4 @@
-"""Power cuts at every step of a compaction, on a simulated disk: storage/tests/compaction.rs with more seeds."""
+"""Power cuts at every step of a compaction, on a simulated disk: storage/tests/store/compaction.rs with more seeds."""
 import glob
 import os
 import re
@@ -15,7 +15,7 @@ WITHIN_S = 1500
 def run(seed, seeds):
     """Runs the test. Returns `passed`, `failed` or `skipped`."""
     print(f"power cuts while the storage compacts, {seeds} seeds from {seed} on")
-    if os.environ.get("CI_PREBUILT") and not glob.glob(os.path.join(command.TARGET, "debug", "deps", "compaction-*")):
+    if os.environ.get("CI_PREBUILT") and not glob.glob(os.path.join(command.TARGET, "debug", "deps", "store-*")):
         print("skipped: the test is not built")
         return "skipped"
     if not shutil.which("cargo"):
@@ -23,7 +23,7 @@ def run(seed, seeds):
         return "skipped"
     features = os.environ.get("CI_FEATURES")
     words = ["cargo", "test", "--locked", "--workspace", *(["--features", f"ouzel/{features}"] if features else []),
-               "--test", "compaction", "power_cut"]
+               "--test", "store", "compaction::a_power_cut"]
     started = time.monotonic()
     environment = {**os.environ, "OUZEL_COMPACTION_SEED": str(seed), "OUZEL_COMPACTION_SEEDS": str(seeds)}
     try:

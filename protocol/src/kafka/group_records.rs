@@ -108,6 +108,7 @@ macro_rules! records {
 
             /// Returns a random record of this kind; of the first kind if `kind` is not known.
             #[cfg(any(test, feature = "samples"))]
+            #[inline]
             pub fn sample(kind: i16, sampler: &mut Sampler) -> StoredGroupRecord<'a> {
                 match kind {
                     $($kind => {

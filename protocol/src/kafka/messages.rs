@@ -43,6 +43,7 @@ macro_rules! messages {
     };
 }
 
+// `#[inline]` leaves these large functions to the tests that call them, which compile them without optimizing.
 #[cfg(any(test, feature = "samples"))]
 macro_rules! either {
     ($sum:ident: $($api:ident: $message:ty;)*) => {
@@ -51,6 +52,7 @@ macro_rules! either {
             ///
             /// # Errors
             /// As [`Message::decode`].
+            #[inline]
             pub fn decode(api: ApiKey, version: i16, body: &'a [u8]) -> Result<$sum<'a>, DecodeError> {
                 match api {
                     $(ApiKey::$api => <$message>::decode(body, version).map($sum::$api),)*
@@ -61,6 +63,7 @@ macro_rules! either {
             ///
             /// # Errors
             /// As [`Message::encode`].
+            #[inline]
             pub fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
                 match self {
                     $($sum::$api(message) => message.encode(version, out),)*
@@ -76,7 +79,7 @@ macro_rules! either {
             }
 
             /// Returns a random message of this API that this version can carry.
-            #[cfg(any(test, feature = "samples"))]
+            #[inline]
             pub fn sample(api: ApiKey, version: i16, sampler: &mut sample::Sampler) -> $sum<'a> {
                 let shape = Shape { version, flexible: api.is_flexible(version) };
                 match api {

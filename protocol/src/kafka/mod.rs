@@ -42,8 +42,6 @@ mod list_offsets;
 mod message;
 mod messages;
 mod metadata;
-#[cfg(test)]
-mod oracle;
 mod produce;
 mod quorum;
 mod reader;

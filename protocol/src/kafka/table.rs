@@ -129,6 +129,7 @@ macro_rules! structures {
             }
 
             #[cfg(any(test, feature = "samples"))]
+            #[inline]
             fn sample(
                 sampler: &mut $crate::kafka::sample::Sampler,
                 shape: $crate::kafka::reader::Shape,

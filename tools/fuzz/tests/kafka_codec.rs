@@ -1,5 +1,5 @@
-//! Tests of every message in every version against another implementation, in both directions, with random values. Owns
-//! the comparison. Tests only.
+//! Tests of every message in every version against another implementation, in both directions, with random values. They
+//! are not in `protocol`, because that crate is optimized in tests, and optimizing both codecs takes half a minute.
 //!
 //! This side encodes a random value. The other side decodes it, and both values must look alike, field by field and
 //! name by name. The other side encodes it again, to the same bytes. This side decodes these bytes and encodes them
@@ -9,14 +9,13 @@ use std::fmt::Debug;
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{ApiKey as TheirKey, RequestKind, ResponseKind};
-
-use super::sample::Sampler;
-use super::*;
+use ouzel_protocol::kafka::sample::Sampler;
+use ouzel_protocol::kafka::{ApiKey, DecodeError, DecodeProblem, EncodeError, Request, Response};
 
 /// Number of random values for each version of each message.
 const ROUNDS: u64 = 40;
 
-/// Versions that the other side lists but cannot read. Tests in `group_offsets.rs` check their bytes.
+/// Versions that the other side lists but cannot read. Tests in `protocol` check their bytes.
 const UNREAD: [(ApiKey, i16); 2] = [(ApiKey::OffsetCommit, 10), (ApiKey::OffsetFetch, 10)];
 
 /// Returns the first seed; `OUZEL_FUZZ_SEED` sets another one.
