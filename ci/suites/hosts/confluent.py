@@ -5,7 +5,7 @@ import threading
 import time
 
 import confluent_kafka
-from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka import OFFSET_BEGINNING
 from confluent_kafka.admin import (AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, NewTopic, OffsetSpec,
                                    ResourceType)
@@ -16,6 +16,8 @@ from suites.hosts.serve import Refused, serve
 
 BOOTSTRAP = sys.argv[1]
 WAIT_S = 30
+# Retries of a commit that was refused for its member epoch.
+STALE_RETRIES = 3
 
 
 def configuration(settings):
@@ -178,7 +180,7 @@ class Verbs(Members):
             # librdkafka's own serialised form has a tag of 7 bytes, followed by the generation.
             return int.from_bytes(consumer.consumer_group_metadata()[7:11], "little", signed=True)
 
-        def commit(places):
+        def commit(places, retries=STALE_RETRIES):
             offsets = ledger.uncommitted(places)
             if not offsets or "assign" in settings:
                 return
@@ -191,6 +193,10 @@ class Verbs(Members):
                 ledger.acked({place: at for place, at in offsets.items() if place in good})
             except KafkaException as error:
                 ledger.say("refused", why=str(error))
+                # The response to a heartbeat with a new epoch is on its way. librdkafka leaves this retry to us.
+                if retries and error.args[0].code() == KafkaError.STALE_MEMBER_EPOCH:
+                    time.sleep(POLL_S)
+                    commit(places, retries - 1)
 
         def assigned(_, partitions):
             ledger.owns(ledger.owned | {place_of(p.topic, p.partition) for p in partitions}, generation())
