@@ -228,7 +228,7 @@ fn malformed_frames_end_their_own_connection_only() {
     let mut witness = KafkaClient::connect(&broker);
     witness.create("orders");
     let frames: [&[u8]; 6] = [
-        &[0x80, 0, 0, 0],
+        &[0x80, 0, 0, 0, 0],
         &[0x7f, 0xff, 0xff, 0xff, 0, 0],
         &[0, 0, 0, 2, 0, 0],
         // An unknown API, and an unknown version.
