@@ -14,6 +14,8 @@ from suites.results import Steps
 
 # After this many seconds the other suites are skipped. The whole run must end within 25 minutes on 2 cores.
 SUITES_START_S_MAX = 1260
+# A build from nothing gains nothing from incremental compilation, and pays for it.
+BUILD_ONCE = {"CARGO_INCREMENTAL": "0", "CARGO_PROFILE_DEV_CODEGEN_UNITS": "1"}
 # Command, time limit, and words. The tests come first, so that a slow machine skips these and not the tests.
 SUITES = [("cluster", 240, "--rounds", 3, "--only", "confluent-kafka", "--only", "native"),
           ("clients", 420), ("groups", 300), ("log-life", 300), ("ecosystem", 240, "--short"), ("console", 300), ("stall", 240, "--short"),
@@ -29,6 +31,7 @@ def main():
     os.chdir(command.ROOT)
     if not command.prepare_rust():
         return 1
+    os.environ.update(BUILD_ONCE | dict(os.environ))
     executors = ["own", "glommio"] if asked.executor == "both" else [asked.executor]
     start_s_max = SUITES_START_S_MAX * len(executors)
 
