@@ -281,7 +281,7 @@ def only(futures):
 
 
 def refusal(error):
-    if isinstance(error, KafkaException) and error.args and isinstance(error.args[0], confluent_kafka.KafkaError):
+    if isinstance(error, KafkaException) and error.args and isinstance(error.args[0], KafkaError):
         return error.args[0].code()
     return None
 
