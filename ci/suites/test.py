@@ -12,14 +12,20 @@ import os
 from suites import command, soak
 from suites.results import Steps
 
-# After this many seconds the other suites are skipped. The whole run must end within 25 minutes on 2 cores.
-SUITES_START_S_MAX = 1260
-# A build from nothing gains nothing from incremental compilation, and pays for it.
+# The whole run must end within 25 minutes on 2 cores. A suite is skipped if it might end later than this.
+END_S_MAX = 1470
+# A slow hour makes a suite take this many times its usual time.
+SLOW_FACTOR = 1.5
+# Usual time of the runtime's tests on glommio, with their build.
+GLOMMIO_S = 90
+# Incremental compilation only slows down a build into an empty directory.
 BUILD_ONCE = {"CARGO_INCREMENTAL": "0", "CARGO_PROFILE_DEV_CODEGEN_UNITS": "1"}
-# Command, time limit, and words. The tests come first, so that a slow machine skips these and not the tests.
-SUITES = [("cluster", 240, "--rounds", 3, "--only", "confluent-kafka", "--only", "native"),
-          ("clients", 420), ("groups", 300), ("log-life", 300), ("ecosystem", 240, "--short"), ("console", 300), ("stall", 240, "--short"),
-          ("crash", 300, "--rounds", 6), ("bit-rot", 300, "--short"), ("power-cut", 300, "--rounds", 20)]
+# Command, usual seconds, time limit, and words. The tests come first, so that a slow machine skips these and not the
+# tests.
+SUITES = [("cluster", 30, 240, "--rounds", 3, "--only", "confluent-kafka", "--only", "native"),
+          ("clients", 160, 420), ("groups", 135, 300), ("log-life", 30, 300), ("ecosystem", 35, 240, "--short"), ("console", 65, 300),
+          ("stall", 5, 240, "--short"), ("crash", 35, 300, "--rounds", 6), ("bit-rot", 20, 300, "--short"),
+          ("power-cut", 30, 300, "--rounds", 20)]
 
 
 def main():
@@ -33,11 +39,13 @@ def main():
         return 1
     os.environ.update(BUILD_ONCE | dict(os.environ))
     executors = ["own", "glommio"] if asked.executor == "both" else [asked.executor]
-    start_s_max = SUITES_START_S_MAX * len(executors)
 
-    def smoke(name, within_s, *words, on=""):
+    def has_time(usual_s):
+        return steps.seconds() + SLOW_FACTOR * usual_s <= END_S_MAX * len(executors)
+
+    def smoke(name, usual_s, within_s, *words, on=""):
         title = f"ci/{name}{on}"
-        if steps.seconds() > start_s_max:
+        if not has_time(usual_s):
             steps.heading(title)
             steps.skip("the time is used up")
         else:
@@ -61,7 +69,7 @@ def main():
         # The tests mostly wait, so the simulators run meanwhile.
         simulated = executor == executors[0] and "CI_PREBUILT" in os.environ and soak.simulate_meanwhile(["--seeds", 1000, "--mutations"], ["--seeds", 1000])
         steps.cargo_test("cargo test --workspace", *features)
-        if executor == "own" and steps.seconds() <= start_s_max:
+        if executor == "own" and has_time(GLOMMIO_S):
             # This builds only the runtime again, so the tests for every executor cost little.
             steps.cargo_test("cargo test -p ouzel-runtime", "--features", "glommio", "--test", "glommio", "--test", "many_sockets", "--test", "signals")
         for title, child in simulated or []:
@@ -70,6 +78,6 @@ def main():
             steps.check(child.returncode == 0, "every seed passes")
         for suite in SUITES:
             smoke(*suite, on=f" on {executor}")
-    smoke("unit", 420, "--short")
+    smoke("unit", 50, 420, "--short")
     steps.heading("done")
     return steps.end()
