@@ -5,14 +5,13 @@ N skipped`; the exit code is 0 only when nothing failed.
 """
 import glob
 import os
-import re
 import shlex
 import tomllib
 
 from suites import command, english, install
 from suites.results import Steps
 
-# Tests that take more than 10 s on 2 cores, as `package/test`. A slow test runs anyway when one of its files changed.
+# Slow tests that the short loop leaves out, as `package/test`. Such a test runs anyway when one of its files changed.
 SLOW = {"ouzel-broker/hostile", "ouzel-groups/migration_schedules"}
 # Crates that have further tests in another crate.
 TESTED_IN = {"broker/data-plane/": "broker/server/src/", "protocol/src/kafka/": "tools/fuzz/tests/kafka_codec.rs"}
@@ -53,7 +52,7 @@ def main():
     parser = command.parser("ci/quick", __doc__, keep=False, profile=False)
     parser.add_argument("--since", metavar="REV", help="compare with this commit (default: the merge base with origin/main, or HEAD~1); "
                         "uncommitted changes count")
-    parser.add_argument("--slow", action="store_true", help="also run the tests that take more than 10 s")
+    parser.add_argument("--slow", action="store_true", help="also run the hostile clients and the schedules of group migration")
     parser.add_argument("--list", action="store_true", help="print the commands instead of running them")
     asked, steps = parser.parse_args(), Steps()
     os.chdir(command.ROOT)
