@@ -78,6 +78,6 @@ def main():
             steps.check(child.returncode == 0, "every seed passes")
         for suite in SUITES:
             smoke(*suite, on=f" on {executor}")
-    smoke("unit", 50, 420, "--short")
+    smoke("package", 50, 420, "--short")
     steps.heading("done")
     return steps.end()

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from suites import install
 from suites.program import Program
-from suites.unit import containers, systemd
+from suites.package import containers, systemd
 
 PATTERNS = {"tar": "*-{0}-linux.tar.gz", "deb": "*_{1}.deb", "rpm": "*.{0}.rpm", "image": "*-{0}-image.tar", "sbom": "*-{0}.cdx.json"}
 # Each script unpacks the file $0 into the current directory.

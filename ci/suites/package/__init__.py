@@ -18,7 +18,7 @@ import subprocess
 from suites import command, install
 from suites.program import Child
 from suites.results import Results
-from suites.unit import artefacts, systemd
+from suites.package import artefacts, systemd
 
 # The highest accepted exposure, in tenths.
 EXPOSURE_MAX = 14
@@ -79,7 +79,7 @@ class Unit(Results):
 
 
 def main():
-    parser = command.parser("ci/unit", __doc__)
+    parser = command.parser("ci/package", __doc__)
     parser.add_argument("--short", action="store_true", help="only the service and the Debian package, as in ci/test")
     parser.add_argument("--packages", metavar="DIR", type=os.path.abspath, help="only run the files that tools/release has written to DIR")
     asked = parser.parse_args()
@@ -90,7 +90,7 @@ def main():
     # The result of dpkg and of the package's scripts must not depend on the user's environment.
     os.environ["DEBIAN_FRONTEND"] = "noninteractive"
     built, counted = None if asked.packages else command.ouzel(asked.profile), Results()
-    with counted.directory("unit", asked.keep) as place:
+    with counted.directory("package", asked.keep) as place:
         os.chmod(place, 0o755)
         unit = Unit(built, place)
         try:
