@@ -6,7 +6,7 @@ import subprocess
 import sys
 import time
 
-from suites.measuring import REFERENCE_SPREAD_MAX, Missing, pinned, spread
+from benchmarks.measuring import REFERENCE_SPREAD_MAX, Missing, pinned, spread
 
 # A reference whose p99 is more than this multiple of its median has measured the host.
 TAIL_MAX = 10
@@ -19,7 +19,7 @@ class Probe:
 
     def __init__(self, *words, core=None):
         self.slices, self.marks = {"subject": [], "reference": []}, []
-        self.process = subprocess.Popen([sys.executable, "-m", "suites.bars.probe", *map(str, words)], stdin=subprocess.PIPE,
+        self.process = subprocess.Popen([sys.executable, "-m", "benchmarks.bars.probe", *map(str, words)], stdin=subprocess.PIPE,
                                         stdout=subprocess.PIPE, text=True, bufsize=1, preexec_fn=None if core is None else pinned(core))
         self.line()
 

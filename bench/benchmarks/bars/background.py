@@ -7,9 +7,9 @@ import time
 from functools import partial
 
 from suites import keyed
-from suites.bars.slices import Probe
-from suites.bars.stage import on
-from suites.measuring import GENERATOR_CORE, Missing, Serve, staying_on
+from benchmarks.bars.slices import Probe
+from benchmarks.bars.stage import on
+from benchmarks.measuring import GENERATOR_CORE, Missing, Serve, staying_on
 
 WORK_S_MAX = 600
 # The broker deletes and compacts as soon as it can.

@@ -2,7 +2,7 @@
 from html import escape
 from statistics import median
 
-from suites.measuring import BOUND_SHARE, REFERENCE_SPREAD_MAX, spread
+from benchmarks.measuring import BOUND_SHARE, REFERENCE_SPREAD_MAX, spread
 from suites.results import table
 
 RATES = {"mb_per_s": "MB/s"}

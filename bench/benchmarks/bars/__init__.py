@@ -13,10 +13,10 @@ import sys
 import time
 import traceback
 
-from suites import measuring
-from suites.bars import bars, slices
-from suites.bars.stage import Stages
-from suites.measuring import Machine, Missing
+from benchmarks import measuring
+from benchmarks.bars import bars, slices
+from benchmarks.bars.stage import Stages
+from benchmarks.measuring import Machine, Missing
 
 HEADER = ("bar", "required", "verdict", "measured")
 LINE = "{:18}  {:36}  {:12}  {}"

@@ -11,9 +11,9 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from functools import partial
 
 from suites import command, nodes, vdisk, wire
-from suites.bars.slices import Probe
-from suites.bars.stage import on
-from suites.measuring import Missing, kernel_workers
+from benchmarks.bars.slices import Probe
+from benchmarks.bars.stage import on
+from benchmarks.measuring import Missing, kernel_workers
 
 TOPIC = "load"
 # 1,000 requests a second with acks=all.

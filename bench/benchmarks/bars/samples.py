@@ -7,9 +7,9 @@ import time
 from functools import partial
 
 from suites import keyed
-from suites.bars.stage import on, warm_broker
-from suites.compare import loads
-from suites.measuring import BROKER_CORE, GENERATOR_CORE, Missing, Serve, kernel_workers, run, staying_on
+from benchmarks.bars.stage import on, warm_broker
+from benchmarks.compare import loads
+from benchmarks.measuring import BROKER_CORE, GENERATOR_CORE, Missing, Serve, kernel_workers, run, staying_on
 
 # All partition comparisons use the same records in flight, batches per request and records per batch (docs/rules.md
 # M3).
@@ -186,7 +186,7 @@ def produce_memory(machine, _):
 
 def run_librdkafka(machine, broker, *words):
     """Returns the report of librdkafka.py, with the CPU seconds per GB of the broker and of the kernel's workers."""
-    program = [machine.confluent(), "-m", "suites.bars.librdkafka", broker.bootstrap, 2 * machine.seconds, *words]
+    program = [machine.confluent(), "-m", "benchmarks.bars.librdkafka", broker.bootstrap, 2 * machine.seconds, *words]
     broker.run("topic", "create", "wire")
     before, workers_s = broker.cpu_s(), kernel_workers()
     sent = json.loads(run(program, core=GENERATOR_CORE))

@@ -16,8 +16,9 @@ import shlex
 import sys
 import time
 
-from suites import install, measuring, wire
-from suites.compare import loads, report, servers
+from benchmarks import measuring
+from benchmarks.compare import loads, report, servers
+from suites import install, wire
 
 ERRORS = (measuring.Missing, install.Unavailable, wire.Refused, OSError, RuntimeError)
 

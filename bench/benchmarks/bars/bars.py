@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Callable
 
-from suites.bars import background, cluster, samples as take, slices
-from suites.compare import report as comparison, servers
-from suites.measuring import BOUND_SHARE, REFERENCE_SPREAD_MAX, spread
+from benchmarks.bars import background, cluster, samples as take, slices
+from benchmarks.compare import report as comparison, servers
+from benchmarks.measuring import BOUND_SHARE, REFERENCE_SPREAD_MAX, spread
 
 # Rounds of the journal over which a throughput bar is measured (docs/rules.md M2). The last file may be half full.
 WRAPS_MIN = 1.8

@@ -6,7 +6,7 @@ import socket
 from dataclasses import dataclass
 
 from suites import brokers, command, install, keyed, wire
-from suites.measuring import BROKER_CORE, Missing, Serve, run
+from benchmarks.measuring import BROKER_CORE, Missing, Serve, run
 from suites.results import until
 
 # Debian 12 has 2.9, which cannot sync before it acknowledges.

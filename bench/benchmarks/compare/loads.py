@@ -7,8 +7,8 @@ import os
 import sys
 from dataclasses import dataclass, replace
 
-from suites.compare import servers
-from suites.measuring import GENERATOR_CORE, Missing, kernel_workers, run
+from benchmarks.compare import servers
+from benchmarks.measuring import GENERATOR_CORE, Missing, kernel_workers, run
 
 # The generator's limits where only the other one counts.
 ANY_BYTES, ANY_SECONDS = 1e15, 600

@@ -1,7 +1,7 @@
 """Stages: brokers and data that several samples or rounds share. A stage is a context manager that takes the machine."""
 import contextlib
 
-from suites.measuring import Serve
+from benchmarks.measuring import Serve
 
 
 def on(stage):
