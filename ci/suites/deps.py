@@ -19,8 +19,7 @@ ALLOWED = {
     "ouzel-storage": "ouzel-runtime ouzel-protocol",
     "ouzel-broker-core": "ouzel-protocol",
     "ouzel-groups": "ouzel-protocol ouzel-broker-core",
-    "ouzel-data-plane": "ouzel-protocol ouzel-runtime ouzel-storage ouzel-broker-core",
-    "ouzel-broker": "ouzel-protocol ouzel-runtime ouzel-storage ouzel-broker-core ouzel-groups ouzel-data-plane",
+    "ouzel-broker": "ouzel-protocol ouzel-runtime ouzel-storage ouzel-broker-core ouzel-groups",
     "ouzel-client": "ouzel-protocol",
     "ouzel-lanes": "ouzel-protocol",
     "ouzel-bench": "ouzel-client ouzel-lanes ouzel-protocol",
@@ -116,7 +115,7 @@ CASES = [
     ("a path that is gone", "names storage/src/no_such_file.rs",
      "echo 'See `storage/src/no_such_file.rs`.' >> docs/architecture.md"),
     ("a lower folder that uses a higher one", "shard/state must not import from partitions/owner",
-     "echo 'use crate::partitions::owner::Dispatched;' >> broker/data-plane/src/shard/state.rs"),
+     "echo 'use crate::partitions::owner::Dispatched;' >> broker/server/src/shard/state.rs"),
     ("a larger circle of imports", "client may have a circle of at most",
      "echo 'use crate::producer::Producer;' >> client/src/error.rs;"
      "echo 'use crate::error::ClientError;' >> client/src/accumulator.rs"),

@@ -35,10 +35,10 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::SystemTime;
 
-use ouzel_data_plane::addresses::Addresses;
 use ouzel_protocol::NodeId;
 use tokio::sync::oneshot;
 
+use crate::addresses::Addresses;
 use crate::cluster_client::Connect;
 use crate::config::{BrokerConfig, ShownSetting};
 use shards::Shards;

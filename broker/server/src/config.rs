@@ -9,9 +9,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use ouzel_broker_core::{ListenerProtocol, TopicConfig};
-use ouzel_data_plane::budget::ConnectionBudget;
-use ouzel_data_plane::limits::RECV_BUFFER_BYTES_MIN;
-use ouzel_data_plane::setup::{ClientLimits, ClusterConfig, ShardSetup, TopicDefaults};
 use ouzel_groups::GroupConfig;
 use ouzel_protocol::units::counted;
 use ouzel_protocol::{NodeId, ShardIndex};
@@ -19,7 +16,10 @@ use ouzel_runtime::ExecutorKind;
 use ouzel_storage::{SEGMENT_DESCRIPTORS, StoreConfig};
 
 use crate::advertise::{Advertised, ListenerConfig, Planned};
+use crate::budget::ConnectionBudget;
 use crate::cluster_client::Connect;
+use crate::limits::RECV_BUFFER_BYTES_MIN;
+use crate::setup::{ClientLimits, ClusterConfig, ShardSetup, TopicDefaults};
 
 const MIB: u64 = 1024 * 1024;
 /// Larger receive buffers take the queued requests of a busy connection with fewer system calls.

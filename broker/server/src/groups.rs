@@ -23,10 +23,6 @@ use std::time::Duration;
 
 use ouzel_broker_core::Topic;
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
-use ouzel_data_plane::rows::PartitionRef;
-use ouzel_data_plane::shard::calls::{Call, CallLink, Callee};
-use ouzel_data_plane::shard::metadata_changes::{create_with_defaults, refresh};
-use ouzel_data_plane::shard::state::ShardState;
 use ouzel_groups::{GroupConfig, HeartbeatOutcome, HeartbeatPace, MonotonicMs, partition_for};
 use ouzel_protocol::{ErrorCode, MetadataVersion, Offset, PartitionIndex, ShardIndex};
 use ouzel_runtime::sync::{Notify, Semaphore};
@@ -34,6 +30,10 @@ use ouzel_runtime::{Mailbox, Shard};
 
 use crate::groups::errors::Unavailable;
 use crate::limits;
+use crate::rows::PartitionRef;
+use crate::shard::calls::{Call, CallLink, Callee};
+use crate::shard::metadata_changes::{create_with_defaults, refresh};
+use crate::shard::state::ShardState;
 use coordinator::Coordinator;
 
 pub(crate) use clock::clock;

@@ -17,20 +17,37 @@
 //! `advertise`), errors (`error`), and small helpers.
 #![forbid(unsafe_code)]
 
+mod addresses;
 mod admin;
 mod advertise;
+mod budget;
+mod cluster;
 pub mod cluster_client;
 mod config;
+mod connection;
 mod data_dir;
 mod error;
+mod error_map;
+mod fault;
 mod groups;
 mod kafka;
 mod limits;
 mod listeners;
+mod log_limit;
+mod native;
 mod node;
+mod partitions;
+mod peers;
 mod process;
+mod replication;
+mod rows;
+mod serving;
 mod settings;
+mod setup;
+mod shard;
+mod wire_protocol;
 
+pub use addresses::{Addresses, BoundListener};
 pub use advertise::{Advertised, ListenerConfig};
 pub use config::{BrokerConfig, ImpossibleSetting, ShownSetting};
 pub use error::{MetadataMismatch, StartError, StopError};
@@ -41,7 +58,6 @@ pub use node::recovery::{RecoverySummary, StartedAfter};
 pub use node::simulated::{SimulatedNode, SimulatedShard};
 pub use node::{Broker, RunningBroker, ServeError, serve};
 pub use ouzel_broker_core::{Endpoint, ListenerProtocol};
-pub use ouzel_data_plane::addresses::{Addresses, BoundListener};
-pub use ouzel_data_plane::setup::{ClientLimits, ClusterConfig, TopicDefaults};
 pub use ouzel_storage::RecoveryProgress;
 pub use settings::{Kind, SETTINGS, Scope, Setting};
+pub use setup::{ClientLimits, ClusterConfig, TopicDefaults};

@@ -1,10 +1,157 @@
-//! Every limit of the control plane, the admin server and the start, and the relations between them. Owns constants
-//! only. `ouzel_data_plane` has the limits of connections and partitions.
-//! Times of work are those of the profile `dist`.
+//! Every limit of the broker, and the relations between them. Owns constants only. `budget.rs` computes the sizes
+//! that follow from the configuration.
 
 use std::time::Duration;
 
-pub(crate) use ouzel_data_plane::limits::ACCEPT_RETRY_MS;
+use ouzel_protocol::native::FRAME_HEADER_BYTES;
+
+/// Requests of one connection without a response yet. At this number, reading stops.
+pub(crate) const CONNECTION_REQUEST_COUNT_MAX: usize = 64;
+/// Further requests of one connection that wait for the disk with [`BULK_BYTES_MIN`] of batches or more. The backlog of
+/// a producer then shares one commit. Their batches count against the memory budget, and outweigh all else they hold.
+pub(crate) const CONNECTION_BULK_COUNT_MAX: usize = 192;
+pub(crate) const BULK_BYTES_MIN: usize = 4096;
+/// Body bytes of one connection's requests without a response yet. At this number, reading stops. A larger body is
+/// accepted alone.
+pub(crate) const CONNECTION_REQUEST_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Record bytes of one connection's fetch responses that are not sent yet. At this number, its fetches wait.
+pub(crate) const CONNECTION_RESPONSE_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Size of the smallest receive buffer.
+pub(crate) const RECV_BUFFER_BYTES_MIN: u32 = 64 * 1024;
+/// Record bytes of a small response, at most.
+pub(crate) const SMALL_RECORDS_BYTES: usize = 64 * 1024;
+/// Bytes that a client must have acknowledged to count as one that reads its responses. The kernel buffers fewer for a
+/// client that does not read.
+pub(crate) const READER_BYTES_MIN: u64 = 1024 * 1024;
+/// Messages with responses that a client must have taken before its connection runs ahead of newer ones. The response
+/// to a native client's Hello is the first.
+pub(crate) const PREFERRED_MESSAGE_COUNT: u32 = 3;
+/// Default for the connections that one node serves at once.
+pub(crate) const CONNECTION_COUNT_MAX: usize = 50_000;
+/// Largest grants of memory for request bodies, one for each part of that memory except the last. The last part has no
+/// such limit.
+pub(crate) const BODY_GRANTS_BYTES: [usize; 3] = [2 * 1024, 64 * 1024, 2 * 1024 * 1024];
+/// Ratio of the memory that a body is granted to the bytes of it that have arrived, at most. It exceeds the ratio
+/// between neighbouring sizes above, so that a full receive buffer is enough for the next size.
+pub(crate) const BODY_GROWTH: usize = 64;
+/// Pause before a body that waits for memory is checked again. Each further pause is four times as long. More of the
+/// body may have arrived by then, which may give it memory at once.
+pub(crate) const ARRIVED_MORE_MS: u64 = 5;
+/// Largest frame of a native client before its Hello is handled.
+pub(crate) const HELLO_FRAME_BYTES_MAX: usize = 66 * 1024 + FRAME_HEADER_BYTES;
+/// Bytes of a client's name that the broker keeps.
+pub(crate) const CLIENT_NAME_BYTES_MAX: usize = 256;
+/// Bytes, or parts, at which a message accepts no further response.
+pub(crate) const MESSAGE_BYTES_MAX: usize = 1024 * 1024;
+pub(crate) const MESSAGE_PART_COUNT_MAX: usize = 512;
+/// Memory that a sent message keeps for the next one.
+pub(crate) const MESSAGE_SPARE_BYTES: usize = 4096;
+/// Fetches of one shard's connections that hold memory while they wait for the disk. This is enough to keep the lanes
+/// of several shards busy, and takes a small part of the memory for records.
+pub(crate) const DISK_READER_COUNT_MAX: usize = 8;
+/// Time after which a fetch reads no more partitions of a shard. The client must get its response before it gives up,
+/// also if the disk is slow or the background budget is small.
+pub(crate) const READ_TIME_MAX: Duration = Duration::from_secs(1);
+/// Partitions of one fetch whose disk reads begin at once.
+pub(crate) const PREFETCH_COUNT_MAX: usize = 16;
+/// Time for which the records of a batch are inspected before other tasks run (rule Q2).
+pub(crate) const INSPECTING_SLICE: Duration = Duration::from_micros(250);
+/// Largest compressed batch that is inspected in the receive buffer. Gzip decompresses this much within a slice.
+pub(crate) const INSPECTING_AT_ONCE_BYTES_MAX: usize = 16 * 1024;
+/// Bytes that are inspected between two readings of the clock. With every codec, they take less than a tenth of a
+/// slice.
+pub(crate) const INSPECTING_CLOCK_BYTES: usize = 16 * 1024;
+/// Batches that take longer than a slice and are inspected at the same time. A shard also keeps this many codecs'
+/// memory for the next batches.
+pub(crate) const INSPECTING_COUNT_MAX: usize = 4;
+/// Decompressed bytes after which a batch waits until no other batch of this size is being inspected. The windows of
+/// some codecs grow with the batch.
+pub(crate) const INSPECTING_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Memory of request bodies that a shard keeps for the next ones, in bytes.
+pub(crate) const SPARE_BODY_BYTES_MAX: usize = 2 * 1024 * 1024;
+
+/// Default for the time until a native client's Hello must have arrived.
+pub(crate) const HELLO_WAIT_MS_MAX: u64 = 10_000;
+/// Default for the time in which a client must send a whole frame or take its responses. The time that follows from
+/// [`PEER_BYTES_PER_MS_MIN`] is added.
+pub(crate) const PEER_WAIT_MS_MAX: u64 = 30_000;
+/// Rate of the slowest client that is waited for: about 1 MiB a second.
+pub(crate) const PEER_BYTES_PER_MS_MIN: u64 = 1024;
+/// Default for the time after which a connection without a request is closed: that of Kafka's
+/// `connections.max.idle.ms`.
+pub(crate) const IDLE_MS_MAX: u64 = 600_000;
+/// Time in which a client must show progress while others wait for the memory that it holds.
+pub(crate) const SHORTAGE_MS_MAX: u64 = 1_000;
+/// Rate that counts as progress in [`SHORTAGE_MS_MAX`]: 64 KiB a second.
+pub(crate) const SHORTAGE_BYTES_PER_MS_MIN: u64 = 64;
+/// Longest pause between two checks of all connections, in milliseconds.
+pub(crate) const LOOK_MS_MAX: u64 = 5_000;
+/// Checks within the shortest timeout of a client.
+pub(crate) const LOOKS_PER_WAIT: u64 = 4;
+/// Time for which connections are checked before requests are handled.
+pub(crate) const LOOKING_SLICE: Duration = Duration::from_micros(50);
+/// Connections that are checked in a slice, about.
+const LOOKING_SLICE_COUNT: usize = 32;
+/// Longest pause between two slices.
+const LOOKING_PAUSE_MAX: Duration = Duration::from_micros(500);
+
+/// Returns the pause between two slices while this many connections are checked. All pauses together take an eighth of
+/// [`SHORTAGE_MS_MAX`] at most.
+pub(crate) fn looking_pause(connections: usize) -> Duration {
+    let slices = u32::try_from(connections / LOOKING_SLICE_COUNT + 1).unwrap_or(u32::MAX);
+    (Duration::from_millis(SHORTAGE_MS_MAX / 8) / slices).min(LOOKING_PAUSE_MAX)
+}
+/// Log lines about single connections that are written within [`LOG_INTERVAL`], for each kind. Further ones are
+/// counted.
+pub(crate) const LOG_LINE_COUNT_MAX: u32 = 10;
+/// Interval for [`LOG_LINE_COUNT_MAX`].
+pub(crate) const LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// Requests for descriptions that a shard handles at once. The size of their responses is known only once they are
+/// made.
+pub(crate) const DESCRIBING_COUNT_MAX: usize = 16;
+/// Requests for administrative changes that a shard handles at once.
+pub(crate) const CHANGING_COUNT_MAX: usize = 16;
+/// Partitions whose log start one request moves at once.
+pub(crate) const DELETING_COUNT_MAX: usize = 256;
+/// Longest time that a fetch waits for records. Clients cannot ask for more.
+pub(crate) const FETCH_WAIT_MS_MAX: u32 = 60_000;
+/// Partitions of one fetch session. `ConnectionBudget::session_bytes` limits all sessions of a shard together.
+pub(crate) const SESSION_PARTITION_COUNT_MAX: usize = 65_536;
+/// Pause after a failed accept, so that a lack of file descriptors does not cause a busy loop.
+pub(crate) const ACCEPT_RETRY_MS: u64 = 50;
+
+/// Produce messages in the mailbox of one shard. Further ones wait at the sender.
+pub(crate) const PRODUCE_LANE_COUNT_MAX: usize = 256;
+/// Calls from one shard to one other without a result yet (rule T2).
+pub(crate) const REQUEST_CREDIT_COUNT: usize = 256;
+/// Parked long polls of one shard at one other.
+pub(crate) const PARKED_CREDIT_COUNT: usize = 16_384;
+/// Versions of the metadata in the mailbox of one shard.
+pub(crate) const PUBLISH_COUNT_MAX: usize = 64;
+/// Requests in the mailbox of the metadata plane.
+pub(crate) const PLANE_COUNT_MAX: usize = 1024;
+/// Metadata changes that one proposal may hold. More would delay the other clients of shard 0 for too long.
+pub(crate) const CHANGE_COUNT_MAX: usize = 128;
+/// Partitions that a shard drops at once. Their journal entries share a commit.
+pub(crate) const DROP_COUNT_MAX: usize = 64;
+/// Producer ids that a shard takes at once. The metadata changes once for this many producers.
+pub(crate) const PRODUCER_ID_BLOCK: u32 = 1000;
+/// Pause between two runs of retention while the disk is full, if the usual one is longer.
+pub(crate) const RETENTION_PAUSE_FULL: Duration = Duration::from_secs(1);
+/// Bytes that the scrub reads at once.
+pub(crate) const SCRUB_BYTES: usize = 256 * 1024;
+/// Pause after [`SCRUB_BYTES`]. The scrub reads about 1 MiB/s on each shard.
+pub(crate) const SCRUB_STEP: Duration = Duration::from_millis(250);
+/// Pause between two scrubs of all partitions.
+pub(crate) const SCRUB_PAUSE: Duration = Duration::from_secs(24 * 3600);
+/// Pause between two searches for partitions that are worth compacting.
+pub(crate) const COMPACTION_PAUSE: Duration = Duration::from_secs(15);
+/// Time until a damaged partition is compacted again.
+pub(crate) const COMPACTION_RETRY: Duration = Duration::from_secs(3600);
+/// Partitions that retention checks before other tasks run. They take a few microseconds.
+pub(crate) const RETENTION_SLICE_COUNT: usize = 64;
+/// Partitions that delete segments at once.
+pub(crate) const EXPIRING_COUNT_MAX: usize = 16;
 
 /// Control messages in the mailbox of one shard.
 pub(crate) const CONTROL_COUNT_MAX: usize = 64;
@@ -108,6 +255,13 @@ pub(crate) const ADMIN_OPENED_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Backlog of each listener.
 pub(crate) const LISTEN_BACKLOG: i32 = 1024;
 
+const _: () = {
+    let [small, medium, large] = BODY_GRANTS_BYTES;
+    assert!(small * BODY_GROWTH >= medium && medium * BODY_GROWTH > large && large < CONNECTION_REQUEST_BYTES_MAX);
+};
+const _: () = assert!(SHORTAGE_MS_MAX < PEER_WAIT_MS_MAX && PEER_WAIT_MS_MAX < IDLE_MS_MAX);
+const _: () = assert!(SHORTAGE_BYTES_PER_MS_MIN < PEER_BYTES_PER_MS_MIN);
+const _: () = assert!(REQUEST_CREDIT_COUNT >= CONNECTION_REQUEST_COUNT_MAX);
 const _: () = assert!(STOP_WAIT_MS_MAX > 2 * DRAIN_WAIT_MS_MAX);
 const _: () = assert!(GROUP_SNAPSHOT_BUFFER_BYTES.is_multiple_of(ouzel_runtime::ALIGN));
 const _: () = assert!(GROUP_SNAPSHOT_SLICE_RECORDS <= GROUP_BATCH_RECORD_COUNT_MAX);

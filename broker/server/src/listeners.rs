@@ -7,11 +7,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::time::{Duration, Instant};
 
 use ouzel_broker_core::{Endpoint, ListenerProtocol};
-use ouzel_data_plane::addresses::{Addresses, BoundListener, ShardListener};
-use ouzel_data_plane::wire_protocol::WireProtocol;
 use ouzel_runtime::BoundListener as Listening;
 use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 
+use crate::addresses::{Addresses, BoundListener, ShardListener};
 use crate::advertise::Planned;
 use crate::config::BrokerConfig;
 use crate::error::StartError;
@@ -19,6 +18,7 @@ use crate::limits::{
     KEEPALIVE_EVERY_S, KEEPALIVE_PROBES, KEEPALIVE_S, LISTEN_BACKLOG, PORT_RETRY_MS, PORT_WAIT_MS_MAX,
     UNACKNOWLEDGED_MS_MAX, UNSENT_BYTES_MAX,
 };
+use crate::wire_protocol::WireProtocol;
 
 /// All addresses and sockets that are bound.
 #[derive(Debug)]

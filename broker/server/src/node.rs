@@ -19,11 +19,11 @@ pub(crate) mod supervise;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 
-use ouzel_data_plane::addresses::Addresses;
 use ouzel_protocol::{Incarnation, ShardIndex};
 use ouzel_runtime::{ExecutorKind, RunConfig, Signals, block_on_thread, probe};
 use ouzel_storage::RecoveryProgress;
 
+use crate::addresses::Addresses;
 use crate::admin::AdminServer;
 use crate::config::BrokerConfig;
 use crate::data_dir::DataDir;

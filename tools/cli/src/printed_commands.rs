@@ -16,7 +16,7 @@ const PLACES: [&str; 12] = [
     "tools/cli/src",
     "client/src",
     "broker/core/src",
-    "broker/data-plane/src",
+    "broker/server/src",
     "broker/groups/src",
     "broker/server/src",
     "runtime/src",

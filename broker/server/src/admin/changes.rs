@@ -9,8 +9,6 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::StatusCode;
 use ouzel_broker_core::Command;
-use ouzel_data_plane::shard::calls::Call;
-use ouzel_data_plane::shard::metadata_changes;
 use ouzel_protocol::{ShardIndex, TopicId};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -22,6 +20,8 @@ use super::remote::Remote;
 use super::responses::{Handled, Named, Refusal, json_of, with_status};
 use crate::cluster_client::{Failure, NewRecord, Reset};
 use crate::limits;
+use crate::shard::calls::Call;
+use crate::shard::metadata_changes;
 
 /// A topic to create. Absent fields have their defaults.
 #[derive(Debug, Deserialize)]

@@ -7,8 +7,6 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::response::Response;
 use ouzel_broker_core::ListenerProtocol;
-use ouzel_data_plane::addresses::BoundListener;
-use ouzel_data_plane::shard::calls::Call;
 use ouzel_protocol::NodeId;
 use serde_json::{Map, Value, json};
 
@@ -17,8 +15,10 @@ use super::responses::{Handled, json_of};
 use super::shards::NoResponse;
 use super::view::View;
 use super::{Admin, metrics};
+use crate::addresses::BoundListener;
 use crate::admin::Mailboxes;
 use crate::process;
+use crate::shard::calls::Call;
 
 type Reported = Result<Box<ShardSnapshot>, NoResponse>;
 

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use axum::extract::State;
-use ouzel_data_plane::shard::calls::Call;
 use ouzel_protocol::ShardIndex;
 use serde_json::json;
 
@@ -11,6 +10,7 @@ use super::Admin;
 use super::lane::{self, ConnectionsSnapshot};
 use super::responses::{Handled, Refusal, json_of};
 use crate::limits::ADMIN_ROW_COUNT_MAX;
+use crate::shard::calls::Call;
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Handled {
     let count_max = ADMIN_ROW_COUNT_MAX / admin.shards.addresses().len().max(1);

@@ -8,8 +8,6 @@ use std::sync::Arc;
 use axum::extract::State;
 use ouzel_broker_core::Partition;
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
-use ouzel_data_plane::rows::PartitionRef;
-use ouzel_data_plane::shard::calls::Call;
 use ouzel_groups::TopicName;
 use ouzel_protocol::{AssignedTopic, MemberDescription, Offset, PartitionIndex, ShardIndex};
 use serde_json::{Value, json};
@@ -24,6 +22,8 @@ use super::view::View;
 use crate::groups::errors::Unavailable;
 use crate::groups::partition_of;
 use crate::limits::ADMIN_ROW_COUNT_MAX;
+use crate::rows::PartitionRef;
+use crate::shard::calls::Call;
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Handled {
     let GroupsSnapshot { groups, group_count, unread_count, .. } = of_node(&admin).await?;

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use ouzel_data_plane::shard::calls::Call;
 use serde_json::{Value, json};
 
 use super::Admin;
 use super::lane;
 use super::responses::with_status;
 use super::shards::{NoResponse, Phase, Shards};
+use crate::shard::calls::Call;
 
 /// Returns 200 if every shard responds, else 503. Lists the state of each shard.
 pub(super) async fn health(State(admin): State<Arc<Admin>>) -> Response {

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant, SystemTime};
 
 use axum::extract::State;
 use axum::response::Response;
-use ouzel_data_plane::shard::calls::Call;
 use ouzel_runtime::HistogramCounts;
 use serde::Serialize;
 use serde_json::json;
@@ -15,6 +14,7 @@ use serde_json::json;
 use super::Admin;
 use super::lane::Observed;
 use super::responses::json_of;
+use crate::shard::calls::Call;
 
 const EVERY_MS: u64 = 5_000;
 const SAMPLE_COUNT_MAX: usize = (3_600_000 / EVERY_MS) as usize;

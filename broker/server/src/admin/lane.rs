@@ -20,23 +20,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ouzel_broker_core::MetadataImage;
-use ouzel_data_plane::connection::connections::Connections;
-use ouzel_data_plane::partitions::owner;
-use ouzel_data_plane::rows::{PartitionRef, PartitionStatus};
-use ouzel_data_plane::shard::calls::Callee;
-use ouzel_data_plane::shard::meter::Measures;
-use ouzel_data_plane::shard::state::ShardState;
-use ouzel_data_plane::shard::status::{self, ShardStatus};
 use ouzel_groups::{GroupCoordinator, GroupKind, GroupListing, TopicName};
 use ouzel_protocol::{GroupDescription, MetadataVersion, Offset, PartitionIndex, TopicId};
 use ouzel_runtime::{Shard, timeout_at};
 use ouzel_storage::{StoreMeasures, StoreStats};
 use serde::Serialize;
 
+use crate::connection::connections::Connections;
 use crate::groups;
 use crate::groups::Groups;
 use crate::groups::errors::Unavailable;
 use crate::limits;
+use crate::partitions::owner;
+use crate::rows::{PartitionRef, PartitionStatus};
+use crate::shard::calls::Callee;
+use crate::shard::meter::Measures;
+use crate::shard::state::ShardState;
+use crate::shard::status::{self, ShardStatus};
 
 /// Bytes of the client's request that a probe imitates.
 const PROBE_BYTES: usize = 100;

@@ -27,8 +27,6 @@ use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use ouzel_broker_core::MetadataImage;
-use ouzel_data_plane::shard::calls::Call;
-use ouzel_data_plane::shard::lanes::ShardAddress;
 
 use super::Admin;
 use super::health::unready;
@@ -36,6 +34,8 @@ use super::lane::{self, KeptTopics, ShardSnapshot, TopicsSnapshot};
 use super::shards::NoResponse;
 use crate::admin::Mailboxes;
 use crate::limits;
+use crate::shard::calls::Call;
+use crate::shard::lanes::ShardAddress;
 use text::Text;
 
 /// The last response of each shard, by index. Only the admin thread locks it.

@@ -7,16 +7,16 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use ouzel_broker_core::Partition;
-use ouzel_data_plane::error_map;
-use ouzel_data_plane::partitions::owner;
-use ouzel_data_plane::rows::PartitionRef;
-use ouzel_data_plane::shard::state::ShardState;
 use ouzel_protocol::{ErrorCode, Offset, OffsetSpec};
 use ouzel_runtime::remote_oneshot::Receiver;
 use ouzel_storage::StorageError;
 
 use super::lane::Observed;
+use crate::error_map;
 use crate::limits::ADMIN_READ_BYTES_MAX;
+use crate::partitions::owner;
+use crate::rows::PartitionRef;
+use crate::shard::state::ShardState;
 
 /// The place where a read begins.
 #[derive(Clone, Copy, Debug)]

@@ -13,8 +13,6 @@ use std::time::{Duration, Instant};
 use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
 use ouzel_broker_core::{ListenerProtocol, Topic};
-use ouzel_data_plane::rows::PartitionRef;
-use ouzel_data_plane::shard::calls::Call;
 use ouzel_protocol::{
     BatchError, BatchHeader, DecodeLimits, DecodedBatch, ErrorCode, Offset, PartitionIndex, Record, batches,
 };
@@ -28,6 +26,8 @@ use super::responses::{Handled, Named, Refusal, json_of};
 use super::schemas::{Decoded, Registry};
 use super::view::View;
 use crate::limits;
+use crate::rows::PartitionRef;
+use crate::shard::calls::Call;
 use query::{Filter, Query};
 
 /// The time after which a scan that skips or decodes records responds with the rows that it has.

@@ -8,8 +8,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::select_ok;
-use ouzel_data_plane::shard::calls::{Call, Prepared};
-use ouzel_data_plane::shard::lanes::ShardAddress;
 use ouzel_protocol::ShardIndex;
 use ouzel_runtime::remote_oneshot::Receiver;
 use ouzel_runtime::{Mailbox, SendError};
@@ -19,6 +17,8 @@ use super::lane::Observed;
 use super::view::View;
 use crate::groups::Groups;
 use crate::limits;
+use crate::shard::calls::{Call, Prepared};
+use crate::shard::lanes::ShardAddress;
 
 /// The time limit for all questions of one request: twice the limit for one question.
 const ASKING_MS_MAX: u64 = 2 * limits::ADMIN_RESPONSE_MS_MAX;
@@ -224,7 +224,7 @@ mod tests {
     use ouzel_runtime::{Inbox, RunConfig, run};
 
     use super::*;
-    use ouzel_data_plane::shard::{calls, lanes};
+    use crate::shard::{calls, lanes};
 
     fn ping() -> Prepared<(), ()> {
         Call::in_turn(async |_| ())

@@ -4,8 +4,6 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use ouzel_broker_core::{ConfigOrigin, Partition, Topic, TopicConfig};
-use ouzel_data_plane::rows::{PartitionRef, PartitionStatus};
-use ouzel_data_plane::shard::calls::Call;
 use ouzel_protocol::ShardIndex;
 use serde_json::{Map, Value, json};
 
@@ -16,6 +14,8 @@ use super::responses::{Handled, Named, Refusal, json_of};
 use super::shards::Asking;
 use super::view::View;
 use crate::limits::ADMIN_ROW_COUNT_MAX;
+use crate::rows::{PartitionRef, PartitionStatus};
+use crate::shard::calls::Call;
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Handled {
     let image = admin.shards.asking().view().await?.image;

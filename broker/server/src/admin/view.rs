@@ -4,10 +4,11 @@
 use std::sync::Arc;
 
 use ouzel_broker_core::{ListenerProtocol, MetadataImage, Partition};
-use ouzel_data_plane::shard::leaders::Leaders;
-use ouzel_data_plane::shard::state::ShardState;
 use ouzel_protocol::{NodeId, ShardIndex};
 use serde::Serialize;
+
+use crate::shard::leaders::Leaders;
+use crate::shard::state::ShardState;
 
 /// The knowledge of one shard at one moment.
 #[derive(Debug)]

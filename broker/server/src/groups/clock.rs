@@ -4,12 +4,12 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use ouzel_data_plane::shard::state::ShardState;
 use ouzel_groups::{MonotonicMs, Now, WallMs};
 use ouzel_runtime::timeout_at;
 
 use super::coordinator::CoordinatorRef;
 use crate::groups::Groups;
+use crate::shard::state::ShardState;
 
 /// Returns the time of an event, by the monotonic clock and by the wall clock.
 pub(super) fn now(state: &ShardState) -> Now {

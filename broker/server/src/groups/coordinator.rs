@@ -15,10 +15,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ouzel_broker_core::{MetadataImage, Topic};
-use ouzel_data_plane::partitions::owner;
-use ouzel_data_plane::rows::{AppendRow, NO_STAMP, PartitionRef};
-use ouzel_data_plane::shard::metadata_changes::catch_up;
-use ouzel_data_plane::shard::state::ShardState;
 use ouzel_groups::{Effects, GroupCoordinator, MonotonicMs, Now, Response, Waiter};
 use ouzel_protocol::batch::check_batch;
 use ouzel_protocol::{ErrorCode, LeaderEpoch};
@@ -30,6 +26,10 @@ use super::snapshot::{self, Stored};
 use super::{Unavailable, clock, records};
 use crate::groups::Groups;
 use crate::limits;
+use crate::partitions::owner;
+use crate::rows::{AppendRow, NO_STAMP, PartitionRef};
+use crate::shard::metadata_changes::catch_up;
+use crate::shard::state::ShardState;
 
 pub(crate) struct Coordinator {
     at: PartitionRef,

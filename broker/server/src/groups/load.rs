@@ -1,8 +1,6 @@
 //! Loading of groups from the log of a partition of `__consumer_offsets`, and from their snapshot if there is one. Owns
 //! the reading; `ouzel_groups` decides the effect of a record. Lives on the shard that owns the partition.
 
-use ouzel_data_plane::rows::PartitionRef;
-use ouzel_data_plane::shard::state::ShardState;
 use ouzel_groups::{GroupConfig, GroupCoordinator};
 use ouzel_protocol::batch::{batches, check_batch};
 use ouzel_protocol::kafka::StoredGroupRecord;
@@ -14,6 +12,8 @@ use ouzel_storage::format::FormatError;
 use super::records;
 use super::snapshot::{self, SnapshotError, SnapshotReader};
 use crate::limits;
+use crate::rows::PartitionRef;
+use crate::shard::state::ShardState;
 
 /// The reason why the groups of a partition could not be loaded.
 #[derive(Debug, thiserror::Error)]

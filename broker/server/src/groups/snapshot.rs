@@ -20,7 +20,6 @@ use std::rc::Rc;
 
 use ouzel_broker_core::Topic;
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
-use ouzel_data_plane::shard::state::ShardState;
 use ouzel_groups::SnapshotCursor;
 use ouzel_protocol::PartitionId;
 
@@ -28,6 +27,7 @@ use super::coordinator::{Coordinator, CoordinatorRef};
 use super::{clock, records};
 use crate::groups::Groups;
 use crate::limits;
+use crate::shard::state::ShardState;
 use file::SnapshotWriter;
 
 pub(super) use file::{SnapshotError, SnapshotReader};

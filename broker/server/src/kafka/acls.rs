@@ -1,13 +1,13 @@
 //! DescribeAcls, CreateAcls and DeleteAcls. This broker has no access control, and returns the same error as Kafka
 //! without an authorizer. MirrorMaker copies ACLs by default. After this error it still copies the rest.
 
-use ouzel_data_plane::kafka::request::{Handled, KafkaRequest, Ticket};
 use ouzel_protocol::kafka::{
     AclFilterResult, CreateAclsRequest, CreateAclsResponse, CreatedAcl, DeleteAclsRequest, DeleteAclsResponse,
     DescribeAclsRequest, DescribeAclsResponse, KafkaError,
 };
 
 use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 
 const ERROR: KafkaError = KafkaError::SECURITY_DISABLED;
 const MESSAGE: Option<&str> = Some("This broker has no access control: every client may do everything.");

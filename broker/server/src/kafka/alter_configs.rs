@@ -5,9 +5,6 @@
 use std::collections::BTreeSet;
 
 use ouzel_broker_core::{Command, ConfigKind, TopicConfig, TopicSetting};
-use ouzel_data_plane::kafka::request::{Handled, KafkaRequest, Ticket};
-use ouzel_data_plane::shard::metadata_changes::refresh;
-use ouzel_data_plane::shard::state::ShardState;
 use ouzel_protocol::kafka::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResponse, AlteredResource, Array,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, IncrementalConfig, KafkaError, config_operation,
@@ -17,6 +14,9 @@ use ouzel_protocol::kafka::{
 use super::metadata;
 use super::refusal::{Refusal, change_all, error_code, error_message, known_topic, repeated};
 use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::shard::metadata_changes::refresh;
+use crate::shard::state::ShardState;
 
 /// Keys with their new values. `None` returns a key to its default.
 type Changes = Vec<(String, Option<String>)>;

@@ -1,10 +1,10 @@
 //! ApiVersions: the APIs, versions and features that this broker offers.
 
-use ouzel_data_plane::kafka::request::{Handled, KafkaRequest, Ticket};
 use ouzel_protocol::kafka::{ApiVersionsRequest, ApiVersionsResponse, KafkaError, is_software_name};
 
 use super::features;
 use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 
 /// First version in which a client sends its name and version.
 const NAMED_FROM: i16 = 3;

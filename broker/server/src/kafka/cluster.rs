@@ -1,14 +1,14 @@
 //! DescribeCluster and ListPartitionReassignments. No partition ever moves to other nodes.
 
-use ouzel_data_plane::connection::told_nodes::told_nodes;
-use ouzel_data_plane::kafka::request::{Handled, KafkaRequest, Ticket};
 use ouzel_protocol::kafka::{
     AUTHORIZED_OPERATIONS_NONE, ClusterBroker, DescribeClusterRequest, DescribeClusterResponse, KafkaError,
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
 };
 
 use super::metadata::{self, CLUSTER_OPERATIONS};
+use crate::connection::told_nodes::told_nodes;
 use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 
 /// Endpoint types that a request can ask for.
 const BROKERS: i8 = 1;

@@ -6,16 +6,16 @@ use std::net::SocketAddr;
 
 use ouzel_broker_core::metadata::internal::OFFSETS_PARTITION_COUNT;
 use ouzel_broker_core::{ConfigKind, ConfigOrigin, ListenerProtocol, Topic, TopicConfig, TopicSetting};
-use ouzel_data_plane::addresses::BoundListener;
-use ouzel_data_plane::connection::told_host::address_of;
-use ouzel_data_plane::setup::{ClientLimits, TopicDefaults};
-use ouzel_data_plane::shard::state::ShardState;
 use ouzel_groups::GroupConfig;
 use ouzel_protocol::kafka::config_source;
 use ouzel_protocol::kafka::config_type::{BOOLEAN, DOUBLE, INT, LIST, LONG, STRING};
 
 use super::metadata;
+use crate::addresses::BoundListener;
+use crate::connection::told_host::address_of;
 use crate::settings::Setting;
+use crate::setup::{ClientLimits, TopicDefaults};
+use crate::shard::state::ShardState;
 
 /// A setting with its value, as DescribeConfigs returns it.
 #[derive(Debug)]

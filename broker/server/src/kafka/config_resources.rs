@@ -1,14 +1,14 @@
 //! ListConfigResources: the type and name of each resource that DescribeConfigs can describe.
 
-use ouzel_data_plane::connection::told_nodes::told_nodes;
-use ouzel_data_plane::kafka::request::{Handled, KafkaRequest, Ticket};
-use ouzel_data_plane::shard::metadata_changes::refresh;
 use ouzel_protocol::kafka::{
     ConfigResource, KafkaError, ListConfigResourcesRequest, ListConfigResourcesResponse, resource_type,
 };
 
 use super::metadata;
+use crate::connection::told_nodes::told_nodes;
 use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::shard::metadata_changes::refresh;
 
 /// First version that lists resources of all types. Version 0 lists only telemetry subscriptions, which this broker
 /// does not have.

@@ -3,9 +3,8 @@
 use std::ops::Deref;
 use std::rc::Rc;
 
-use ouzel_data_plane::kafka::connection::KafkaConnection;
-
 use crate::groups::Groups;
+use crate::kafka::connection::KafkaConnection;
 
 /// A connection of either protocol, with the groups of its shard.
 pub(super) struct ControlConnection {

@@ -2,10 +2,6 @@
 //! together.
 
 use ouzel_broker_core::Command;
-use ouzel_data_plane::kafka::names;
-use ouzel_data_plane::kafka::request::{Handled, KafkaRequest, Ticket};
-use ouzel_data_plane::shard::metadata_changes::refresh;
-use ouzel_data_plane::shard::state::ShardState;
 use ouzel_protocol::kafka::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsResult, CreatePartitionsTopic, KafkaError,
 };
@@ -13,6 +9,10 @@ use ouzel_protocol::kafka::{
 use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
 use super::replicas;
 use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::names;
+use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::shard::metadata_changes::refresh;
+use crate::shard::state::ShardState;
 
 pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: CreatePartitionsRequest<'_> = request.message()?;

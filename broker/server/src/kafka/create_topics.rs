@@ -3,9 +3,6 @@
 use std::collections::BTreeSet;
 
 use ouzel_broker_core::{Command, ConfigEntry, TopicConfig};
-use ouzel_data_plane::kafka::request::{Handled, KafkaRequest, Ticket};
-use ouzel_data_plane::shard::metadata_changes::refresh;
-use ouzel_data_plane::shard::state::ShardState;
 use ouzel_protocol::kafka::{
     CreatableTopic, CreateTopicsRequest, CreateTopicsResponse, CreatedConfig, CreatedTopic, KafkaError,
 };
@@ -14,6 +11,9 @@ use ouzel_protocol::{TopicId, check_topic_name};
 use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
 use super::{config_keys, replicas};
 use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::shard::metadata_changes::refresh;
+use crate::shard::state::ShardState;
 
 /// Value with which a client asks for the broker's default.
 const BROKERS_CHOICE: i32 = -1;

@@ -1,17 +1,17 @@
 //! DeleteRecords: raises the log start of partitions, at their owners. The response is sent when the new log start is
 //! durable.
 
-use ouzel_data_plane::error_map;
-use ouzel_data_plane::kafka::names;
-use ouzel_data_plane::kafka::request::{Handled, KafkaRequest, Ticket};
-use ouzel_data_plane::partitions::owner;
-use ouzel_data_plane::partitions::owners::of_owners;
 use ouzel_protocol::Offset;
 use ouzel_protocol::kafka::{
     DeleteRecordsPartitionResponse, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopicResponse, KafkaError,
 };
 
+use crate::error_map;
 use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::names;
+use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::partitions::owner;
+use crate::partitions::owners::of_owners;
 
 /// Offset that stands for the high watermark, and so for all records.
 const HIGH_WATERMARK: i64 = -1;

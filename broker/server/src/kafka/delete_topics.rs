@@ -2,14 +2,14 @@
 //! id. A newer topic with the same name is then not deleted.
 
 use ouzel_broker_core::Command;
-use ouzel_data_plane::kafka::request::{Handled, KafkaRequest, Ticket};
-use ouzel_data_plane::shard::metadata_changes::refresh;
-use ouzel_data_plane::shard::state::ShardState;
 use ouzel_protocol::TopicId;
 use ouzel_protocol::kafka::{DeletableTopic, DeleteTopicsRequest, DeleteTopicsResponse, DeletedTopic, KafkaError};
 
 use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
 use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::shard::metadata_changes::refresh;
+use crate::shard::state::ShardState;
 
 /// First version with the field `topics` instead of `topic_names`.
 const IN_ROWS: i16 = 6;

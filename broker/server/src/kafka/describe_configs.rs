@@ -2,8 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use ouzel_data_plane::kafka::request::{Handled, KafkaRequest, Ticket};
-use ouzel_data_plane::shard::metadata_changes::refresh;
 use ouzel_protocol::kafka::{
     ConfigSynonym, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse, DescribedConfig,
     DescribedResource, KafkaError, config_source, resource_type,
@@ -13,6 +11,8 @@ use super::config_keys::{Row, broker_rows, cluster_rows, topic_rows};
 use super::metadata;
 use super::refusal::{Refusal, error_code, error_message, known_topic, repeated};
 use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::shard::metadata_changes::refresh;
 
 pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DescribeConfigsRequest<'_> = request.message()?;

@@ -1,20 +1,20 @@
 //! DescribeProducers: the idempotent producers that partitions remember, from the owners of the partitions. Owns the
 //! limit of producers in one response.
 
-use ouzel_data_plane::error_map;
-use ouzel_data_plane::kafka::names;
-use ouzel_data_plane::kafka::request::{Handled, KafkaRequest, Ticket};
-use ouzel_data_plane::partitions::owner;
-use ouzel_data_plane::partitions::owners::of_owners;
-use ouzel_data_plane::rows::{KnownProducer, PartitionRef};
-use ouzel_data_plane::shard::state::ShardState;
 use ouzel_protocol::ErrorCode;
 use ouzel_protocol::kafka::{
     ActiveProducer, DescribeProducersRequest, DescribeProducersResponse, KafkaError, ProducersPartition,
     ProducersTopicResponse,
 };
 
+use crate::error_map;
 use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::names;
+use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::partitions::owner;
+use crate::partitions::owners::of_owners;
+use crate::rows::{KnownProducer, PartitionRef};
+use crate::shard::state::ShardState;
 
 /// Number of producers at which a response is full. The remaining partitions are refused, and the client has to ask for
 /// them in another request.

@@ -3,13 +3,13 @@
 //! Clients change their behaviour by this list. For example, a producer begins transactions as in KIP-890 if
 //! `transaction.version` is 2. So the list has only features that this broker supports.
 
-use ouzel_data_plane::kafka::request::{Handled, KafkaRequest, Ticket};
 use ouzel_protocol::kafka::{
     ApiVersionsResponse, FinalizedFeature, KafkaError, SupportedFeature, UpdateFeaturesRequest, UpdateFeaturesResponse,
     UpdatedFeature,
 };
 
 use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 
 /// A feature and the only version that this broker has of it.
 const FEATURES: [(&str, i16); 1] = [

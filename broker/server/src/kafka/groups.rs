@@ -11,15 +11,15 @@ mod members;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ouzel_data_plane::connection::Connection;
-use ouzel_data_plane::error_map;
-use ouzel_data_plane::fault::Fault;
-use ouzel_data_plane::kafka::request::{Handled, KafkaRequest, Ticket, unspeakable};
 use ouzel_protocol::kafka::{ApiKey, KafkaError, Message, RequestHeader, append_response};
 
+use crate::connection::Connection;
+use crate::error_map;
+use crate::fault::Fault;
 use crate::groups::errors::{self};
 use crate::groups::{CoordinatorRef, at_coordinator, ensure_offsets_topic};
 use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::request::{Handled, KafkaRequest, Ticket, unspeakable};
 
 /// Returns whether a request is about groups. Such a request may wait for other members. So it never takes a permit
 /// that requests with an immediate response share.

@@ -1,12 +1,12 @@
 //! InitProducerId: an id for an idempotent producer. A producer that already has an id gets a new one, which has the
 //! effect of a higher epoch: its sequences begin again.
 
-use ouzel_data_plane::error_map;
-use ouzel_data_plane::kafka::request::{Handled, KafkaRequest, Ticket};
-use ouzel_data_plane::shard::metadata_changes::new_producer_id;
 use ouzel_protocol::kafka::{InitProducerIdRequest, InitProducerIdResponse, KafkaError};
 
+use crate::error_map;
 use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::shard::metadata_changes::new_producer_id;
 
 pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: InitProducerIdRequest<'_> = request.message()?;

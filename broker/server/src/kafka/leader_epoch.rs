@@ -1,20 +1,20 @@
 //! OffsetForLeaderEpoch: the offset at which a leader epoch of a partition ends. With it, a client finds out whether
 //! records that it has read were truncated. The owner of each partition is asked.
 
-use ouzel_data_plane::error_map;
-use ouzel_data_plane::kafka::fetch;
-use ouzel_data_plane::kafka::names;
-use ouzel_data_plane::kafka::request::{Handled, KafkaRequest, Ticket};
-use ouzel_data_plane::partitions::epoch_ends;
-use ouzel_data_plane::partitions::owners::of_owners;
-use ouzel_data_plane::rows::EpochEnd;
 use ouzel_protocol::kafka::{
     KafkaError, LeaderEpochPartition, LeaderEpochPartitionResponse, LeaderEpochTopicResponse,
     OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
 };
 use ouzel_protocol::{ErrorCode, LeaderEpoch};
 
+use crate::error_map;
 use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::fetch;
+use crate::kafka::names;
+use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::partitions::epoch_ends;
+use crate::partitions::owners::of_owners;
+use crate::rows::EpochEnd;
 
 pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: OffsetForLeaderEpochRequest<'_> = request.message()?;

@@ -1,18 +1,18 @@
 //! ListOffsets: the earliest offset, the latest one, an offset by time, or that of the record with the highest
 //! timestamp. The owner of each partition is asked.
 
-use ouzel_data_plane::error_map;
-use ouzel_data_plane::kafka::names;
-use ouzel_data_plane::kafka::request::{Handled, KafkaRequest, Ticket};
-use ouzel_data_plane::partitions::owners;
-use ouzel_data_plane::rows::OffsetOutcome;
 use ouzel_protocol::kafka::{
     KafkaError, ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopicResponse,
 };
 use ouzel_protocol::{ErrorCode, OffsetSpec};
 
+use crate::error_map;
 use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::names;
+use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::partitions::owners;
+use crate::rows::OffsetOutcome;
 
 const LATEST: i64 = OffsetSpec::Latest.to_kafka();
 const EARLIEST: i64 = OffsetSpec::Earliest.to_kafka();
@@ -103,7 +103,7 @@ fn response_row(row: &ListOffsetsPartition, outcome: &OffsetOutcome, version: i1
         return refused(error_map::of_partition(outcome.error));
     }
     let epoch = i32::try_from(outcome.leader_epoch.0).unwrap_or(i32::MAX);
-    if let Err(error) = ouzel_data_plane::kafka::fetch::check_epoch(row.current_leader_epoch, epoch) {
+    if let Err(error) = crate::kafka::fetch::check_epoch(row.current_leader_epoch, epoch) {
         return refused(error);
     }
     // No record matches, so there is no offset. The owner returns the end of the log in this case.

@@ -5,17 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ouzel_broker_core::Topic;
-use ouzel_data_plane::kafka::names;
-use ouzel_data_plane::kafka::request::{Handled, KafkaRequest, Ticket};
-use ouzel_data_plane::partitions::owners::statuses;
-use ouzel_data_plane::rows::{PartitionRef, PartitionStatus};
-use ouzel_data_plane::shard::metadata_changes::refresh;
 use ouzel_protocol::PartitionIndex;
 use ouzel_protocol::kafka::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, KafkaError, LogDir, LogDirPartition, LogDirTopic,
 };
 
 use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::names;
+use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::partitions::owners::statuses;
+use crate::rows::{PartitionRef, PartitionStatus};
+use crate::shard::metadata_changes::refresh;
 
 /// First version that describes the volume.
 const WITH_VOLUME: i16 = 4;

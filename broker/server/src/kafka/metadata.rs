@@ -5,19 +5,19 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ouzel_broker_core::{Partition, Topic};
-use ouzel_data_plane::connection::told_nodes::{ToldNode, told_and_departed_nodes};
-use ouzel_data_plane::error_map;
-use ouzel_data_plane::kafka::names;
-use ouzel_data_plane::kafka::request::{Handled, KafkaRequest, Ticket};
-use ouzel_data_plane::shard::metadata_changes::{create_with_defaults, refresh};
-use ouzel_data_plane::shard::state::ShardState;
 use ouzel_protocol::kafka::{
     AUTHORIZED_OPERATIONS_NONE, KafkaError, MetadataBroker, MetadataPartition, MetadataRequest, MetadataRequestTopic,
     MetadataResponse, MetadataTopic,
 };
 use ouzel_protocol::{NodeId, PartitionIndex, SetId, TopicId, check_topic_name};
 
+use crate::connection::told_nodes::{ToldNode, told_and_departed_nodes};
+use crate::error_map;
 use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::names;
+use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::shard::metadata_changes::{create_with_defaults, refresh};
+use crate::shard::state::ShardState;
 
 /// The version in which an empty list asks for all topics.
 const EMPTY_IS_ALL: i16 = 0;

@@ -3,8 +3,6 @@
 
 use std::rc::Rc;
 
-use ouzel_data_plane::kafka::request::{Handled, KafkaRequest, Ticket};
-use ouzel_data_plane::shard::state::ShardState;
 use ouzel_protocol::kafka::{
     DescribeQuorumRequest, DescribeQuorumResponse, KafkaError, QuorumPartitionResponse, QuorumReplica,
     QuorumTopicResponse,
@@ -13,6 +11,8 @@ use ouzel_protocol::{NodeId, SetId};
 
 use super::metadata::node;
 use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::shard::state::ShardState;
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
 

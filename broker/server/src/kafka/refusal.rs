@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ouzel_broker_core::{Command, MetadataError, MetadataImage, Topic};
-use ouzel_data_plane::error_map;
-use ouzel_data_plane::kafka::names;
-use ouzel_data_plane::shard::metadata_changes::propose_all;
-use ouzel_data_plane::shard::state::ShardState;
 use ouzel_protocol::check_topic_name;
 use ouzel_protocol::kafka::KafkaError;
+
+use crate::error_map;
+use crate::kafka::names;
+use crate::shard::metadata_changes::propose_all;
+use crate::shard::state::ShardState;
 
 /// Longest message, in bytes. A message repeats text from the request, which may be long.
 const MESSAGE_BYTES_MAX: usize = 512;

@@ -1,11 +1,11 @@
 //! Replicas that a client places by hand. A single node accepts only itself. A cluster accepts no assignment, because
 //! partitions share replica sets, whose nodes the cluster chooses. Owns the check.
 
-use ouzel_data_plane::shard::state::ShardState;
 use ouzel_protocol::kafka::{Array, KafkaError};
 
 use super::metadata;
 use super::refusal::Refusal;
+use crate::shard::state::ShardState;
 
 /// Checks the nodes that a client has chosen for a partition.
 pub(super) fn check(state: &ShardState, nodes: &Array<'_, i32>) -> Result<(), Refusal> {

@@ -6,10 +6,6 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use ouzel_broker_core::Topic;
-use ouzel_data_plane::connection::told_nodes::{ToldNode, told_nodes};
-use ouzel_data_plane::kafka::request::{Handled, KafkaRequest, Ticket};
-use ouzel_data_plane::shard::metadata_changes::refresh;
-use ouzel_data_plane::shard::state::ShardState;
 use ouzel_protocol::check_topic_name;
 use ouzel_protocol::kafka::{
     Array, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, DescribedPartition, DescribedTopic,
@@ -17,7 +13,11 @@ use ouzel_protocol::kafka::{
 };
 
 use super::metadata::{self, TOPIC_OPERATIONS};
+use crate::connection::told_nodes::{ToldNode, told_nodes};
 use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::shard::metadata_changes::refresh;
+use crate::shard::state::ShardState;
 
 /// Most partitions of one page: Kafka's `max.request.partition.size.limit`.
 const PAGE_PARTITION_COUNT_MAX: usize = 2000;

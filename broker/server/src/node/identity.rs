@@ -5,16 +5,16 @@ use std::pin::pin;
 
 use futures_util::future::{Either, select};
 use ouzel_broker_core::{MetadataImage, Registration};
-use ouzel_data_plane::addresses::Addresses;
-use ouzel_data_plane::cluster::join::{JoinError, greet_as_empty, join};
-use ouzel_data_plane::setup::ShardSetup;
-use ouzel_data_plane::shard::metadata_plane::MetadataPlane;
 use ouzel_protocol::{DirectoryId, Incarnation};
 use ouzel_runtime::{Listener, Shard};
 use ouzel_storage::NodeStateFile;
 use ouzel_storage::format::node_state::{Fingerprint, NodeState};
 
+use crate::addresses::Addresses;
+use crate::cluster::join::{JoinError, greet_as_empty, join};
 use crate::error::{MetadataMismatch, StartError};
+use crate::setup::ShardSetup;
+use crate::shard::metadata_plane::MetadataPlane;
 
 /// Refuses a start as another node, or with a metadata log that the last start did not leave.
 fn check(state: &NodeState, setup: &ShardSetup, image: &MetadataImage) -> Result<(), StartError> {

@@ -8,17 +8,6 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use ouzel_broker_core::MetadataImage;
-use ouzel_data_plane::addresses::{Addresses, ShardListener};
-use ouzel_data_plane::cluster::{self, member::Member};
-use ouzel_data_plane::connection::connections::Connections;
-use ouzel_data_plane::kafka::control::ControlPlane;
-use ouzel_data_plane::serving::{self, accept};
-use ouzel_data_plane::setup::ShardSetup;
-use ouzel_data_plane::shard::calls;
-use ouzel_data_plane::shard::calls::Call;
-use ouzel_data_plane::shard::lanes::{self, Publish, ShardInboxes};
-use ouzel_data_plane::shard::metadata_plane::{MetadataPlane, OpenError};
-use ouzel_data_plane::shard::state::{ShardState, StartedNode};
 use ouzel_groups::GroupConfig;
 use ouzel_protocol::Incarnation;
 use ouzel_runtime::remote_oneshot::Sender;
@@ -26,16 +15,27 @@ use ouzel_runtime::sync::Event;
 use ouzel_runtime::{BoundListener, Inbox, Listener, Mailbox, Shard, timeout_at};
 use ouzel_storage::{NodeStateFile, RecoveredShard, RecoveryProgress, StorageError, Store};
 
+use crate::addresses::{Addresses, ShardListener};
 use crate::admin::Mailboxes;
 use crate::admin::lane::Observed;
+use crate::cluster::{self, member::Member};
+use crate::connection::connections::Connections;
 use crate::data_dir;
 use crate::error::StartError;
 use crate::groups::{self, Groups};
-use crate::kafka::Handlers;
+use crate::kafka::control::ControlPlane;
+use crate::kafka::handlers::Handlers;
 use crate::limits;
 use crate::node::identity::{self, Identity};
 use crate::node::pulse;
 use crate::node::recovery::{self, NodeRecovered};
+use crate::serving::{self, accept};
+use crate::setup::ShardSetup;
+use crate::shard::calls;
+use crate::shard::calls::Call;
+use crate::shard::lanes::{self, Publish, ShardInboxes};
+use crate::shard::metadata_plane::{MetadataPlane, OpenError};
+use crate::shard::state::{ShardState, StartedNode};
 
 /// The steps of a shard, in the order in which the thread that starts and stops the broker requests them. Each gets one
 /// response, except `Fail`.

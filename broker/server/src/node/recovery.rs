@@ -8,10 +8,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ouzel_broker_core::{Command, MetadataImage};
-use ouzel_data_plane::setup::ShardSetup;
-use ouzel_data_plane::shard::metadata_messages::ProposeError;
-use ouzel_data_plane::shard::metadata_plane::MetadataPlane;
-use ouzel_data_plane::shard::topic_table::partition_config;
 use ouzel_protocol::{ClusterId, Incarnation, PartitionId};
 use ouzel_runtime::Shard;
 use ouzel_storage::{
@@ -23,6 +19,10 @@ use crate::data_dir::{incarnation_of, journals_dir, partitions_dir};
 use crate::error::{MetadataMismatch, StartError};
 use crate::node::identity::Identity;
 use crate::node::{clean_mark, identity};
+use crate::setup::ShardSetup;
+use crate::shard::metadata_messages::ProposeError;
+use crate::shard::metadata_plane::MetadataPlane;
+use crate::shard::topic_table::partition_config;
 
 /// The way in which the start before this one ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::IntoStaticStr)]

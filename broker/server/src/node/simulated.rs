@@ -7,11 +7,6 @@ use std::sync::Arc;
 
 use ouzel_broker_core::replica::Role;
 use ouzel_broker_core::{Command, MetadataImage};
-use ouzel_data_plane::partitions::owner;
-use ouzel_data_plane::rows::PartitionRef;
-use ouzel_data_plane::setup::ShardSetup;
-use ouzel_data_plane::shard::metadata_changes::propose;
-use ouzel_data_plane::shard::state::ShardState;
 use ouzel_protocol::{ErrorCode, NodeId, Offset, PartitionIndex, SetId, ShardIndex, TopicId};
 use ouzel_runtime::sim::{MachineId, World};
 use ouzel_runtime::sync::{Event, oneshot};
@@ -21,6 +16,11 @@ use crate::config::BrokerConfig;
 use crate::error::StartError;
 use crate::listeners;
 use crate::node::{life, steps};
+use crate::partitions::owner;
+use crate::rows::PartitionRef;
+use crate::setup::ShardSetup;
+use crate::shard::metadata_changes::propose;
+use crate::shard::state::ShardState;
 
 /// One start of a node. A failed start, a failed stop and a shard that ends by itself are panics, except for
 /// [`Self::allow_full_disk`].

@@ -3,15 +3,15 @@
 
 use std::sync::Arc;
 
-use ouzel_data_plane::addresses::{Addresses, ShardListener};
-use ouzel_data_plane::shard::state::StartedNode;
 use ouzel_protocol::Incarnation;
 use ouzel_runtime::remote_oneshot::{self, Receiver, Sender};
 use ouzel_storage::RecoveryProgress;
 
+use crate::addresses::{Addresses, ShardListener};
 use crate::error::{StartError, StopError};
 use crate::node::life::{Control, Serving, ShardUp};
 use crate::node::recovery::{NodeRecovered, RecoverySummary};
+use crate::shard::state::StartedNode;
 
 /// Starts all shards, and returns when they serve.
 pub(crate) async fn bring_up(

@@ -1,4 +1,4 @@
-//! The nodes, their links and the queue of events. Drives each replica as `broker/data-plane/src/replication/` does.
+//! The nodes, their links and the queue of events. Drives each replica as `broker/server/src/replication/` does.
 
 use std::collections::{BTreeMap, VecDeque};
 

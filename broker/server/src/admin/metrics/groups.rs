@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use ouzel_data_plane::shard::calls::Call;
 use ouzel_protocol::Offset;
 
 use super::super::groups::{ends, lag};
@@ -12,6 +11,7 @@ use super::super::view::View;
 use super::table;
 use super::text::Text;
 use crate::limits::{METRIC_GROUP_COUNT_MAX, METRIC_GROUP_PARTITION_COUNT_MAX};
+use crate::shard::calls::Call;
 
 /// Groups, and the end offsets of the partitions that they have committed.
 #[derive(Debug, Default)]

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ouzel_data_plane::shard::meter::Stage;
 use ouzel_protocol::ErrorCode;
 use ouzel_runtime::HistogramCounts;
 use strum::VariantArray;
@@ -12,6 +11,7 @@ use strum::VariantArray;
 use super::super::lane::ShardSnapshot;
 use super::table;
 use super::text::Text;
+use crate::shard::meter::Stage;
 
 pub(super) fn write(text: &mut Text, shards: &[Arc<ShardSnapshot>]) {
     by_api(text, shards);

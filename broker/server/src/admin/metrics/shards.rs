@@ -3,8 +3,6 @@
 
 use std::sync::Arc;
 
-use ouzel_data_plane::wire_protocol::WireProtocol;
-
 use strum::VariantArray;
 
 use super::super::lane::ShardSnapshot;
@@ -12,6 +10,7 @@ use super::super::shards::NoResponse;
 use super::table::{self, Metric};
 use super::text::Text;
 use crate::admin::Mailboxes;
+use crate::wire_protocol::WireProtocol;
 
 /// The names of the states of a log.
 const LOG_STATES: [&str; 3] = ["online", "disk-full", "poisoned"];
@@ -54,7 +53,7 @@ static VALUES: &[(&Metric, Value)] = &[
 ];
 
 /// Metrics with one value for each shard and protocol.
-type OfProtocol = fn(&ouzel_data_plane::shard::meter::ProtocolMeasures) -> u64;
+type OfProtocol = fn(&crate::shard::meter::ProtocolMeasures) -> u64;
 static BY_PROTOCOL: &[(&Metric, OfProtocol)] = &[
     (&table::CONNECTIONS, |of_protocol| of_protocol.open),
     (&table::CONNECTIONS_OPENED, |of_protocol| of_protocol.opened),

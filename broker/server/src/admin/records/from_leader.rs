@@ -1,12 +1,12 @@
 //! Reads a partition of which this node has no copy, with a fetch to its leader.
 
-use ouzel_data_plane::rows::PartitionRef;
 use ouzel_protocol::native::{FetchPartition, FetchRequest};
 use ouzel_protocol::{ErrorCode, Offset, OffsetSpec};
 
 use super::super::reading::{ReadFrom, ReadPart};
 use crate::cluster_client::{ClusterClient, Failure};
 use crate::limits::ADMIN_READ_BYTES_MAX;
+use crate::rows::PartitionRef;
 
 /// Reads whole batches from the native listener at `address`, up to [`ADMIN_READ_BYTES_MAX`] unless the first is
 /// larger.

@@ -1,7 +1,6 @@
 //! DescribeGroups, ListGroups and DeleteGroups: groups as operators see them. Each group is handled by its own
 //! coordinator, a list by every shard.
 
-use ouzel_data_plane::kafka::request::{Handled, KafkaRequest, Ticket};
 use ouzel_groups::{GroupCoordinator, GroupDescription, InstanceId, Response};
 use ouzel_protocol::kafka::{
     AUTHORIZED_OPERATIONS_NONE, DeleteGroupsRequest, DeleteGroupsResponse, DeletedGroup, DescribeGroupsRequest,
@@ -12,6 +11,7 @@ use ouzel_protocol::kafka::{
 use crate::groups::errors::{self, Unavailable};
 use crate::groups::{at_coordinator, list as list_groups, offsets_topic};
 use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 
 /// First version in which a missing group is an error (KIP-1043). Earlier versions describe the group as dead.
 const NOT_FOUND_FROM: i16 = 6;

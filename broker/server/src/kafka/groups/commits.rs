@@ -4,8 +4,6 @@
 use std::sync::Arc;
 
 use ouzel_broker_core::{MetadataImage, Topic};
-use ouzel_data_plane::kafka::request::{Handled, KafkaRequest, Ticket};
-use ouzel_data_plane::wire_protocol::TopicsBy;
 use ouzel_groups::{
     Caller, CommitPartition, CommitTopic, CommittedOffset, DeleteTopicOffsets, Generation, GroupCoordinator,
     GroupError, OffsetCommitRequest as CommitRequest, Response, TopicOutcomes,
@@ -22,6 +20,8 @@ use super::{Encoded, Frame, at_group};
 use crate::groups::errors::{self, Unavailable};
 use crate::groups::{CoordinatorRef, at_coordinator, offsets_topic};
 use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::wire_protocol::TopicsBy;
 
 /// First version of OffsetFetch that can ask for several groups.
 const SEVERAL_FROM: i16 = 8;

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use ouzel_broker_core::MetadataImage;
-use ouzel_data_plane::kafka::request::{Handled, KafkaRequest, Ticket};
 use ouzel_groups::{
     ConsumerGroupDescription, ConsumerMemberDescription, Effects, GroupCoordinator, GroupError, HeartbeatCaller,
     HeartbeatOutcome, InstanceId, PartitionSet, Response, TopicName,
@@ -21,6 +20,7 @@ use super::{Encoded, Frame, at_group};
 use crate::groups::errors::{self};
 use crate::groups::{CoordinatorRef, heartbeat_interval_ms, numbers};
 use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 
 /// First version in which members generate their own ids (KIP-1082).
 const MAKES_ITS_ID_FROM: i16 = 1;

@@ -2,17 +2,17 @@
 //! use, as Kafka does.
 
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
-use ouzel_data_plane::connection::told_nodes::{ToldNode, told_nodes};
-use ouzel_data_plane::error_map;
-use ouzel_data_plane::kafka::request::{Handled, KafkaRequest, Ticket};
-use ouzel_data_plane::shard::state::ShardState;
 use ouzel_protocol::kafka::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse, KafkaError, coordinator_type,
 };
 
+use crate::connection::told_nodes::{ToldNode, told_nodes};
+use crate::error_map;
 use crate::groups::{ensure_offsets_topic, offsets_topic, partition_of};
 use crate::kafka::control_connection::ControlConnection;
 use crate::kafka::metadata;
+use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::shard::state::ShardState;
 
 /// First version that can ask for several coordinators (KIP-699).
 const SEVERAL_FROM: i16 = 4;

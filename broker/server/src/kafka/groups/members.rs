@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use ouzel_data_plane::kafka::request::{Handled, KafkaRequest, Ticket};
 use ouzel_groups::{
     Caller, ClassicProtocol, Generation, GroupError, InstanceId, JoinOutcome, JoinRefusal, JoinRequest, Leaving,
     MemberId, Response, SyncOutcome, SyncRequest,
@@ -17,6 +16,7 @@ use super::{Encoded, Frame, at_group};
 use crate::groups::CoordinatorRef;
 use crate::groups::errors::{self};
 use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 
 /// First version in which a member gets its id before it joins (KIP-394).
 const ID_FIRST_FROM: i16 = 4;
