@@ -53,7 +53,7 @@ pub struct BoundListener {
 
 /// A listening socket of one shard.
 #[derive(Debug)]
-pub struct ShardListener {
+pub(crate) struct ShardListener {
     /// The listening socket.
     pub socket: Listening,
     /// The listener that the socket belongs to, as an index of [`Addresses::listeners`].
@@ -64,7 +64,7 @@ pub struct ShardListener {
 
 impl ShardListener {
     /// Takes the socket for peers out of the listeners of a shard.
-    pub fn take_peer(listeners: &mut Vec<Self>) -> Option<Listening> {
+    pub(crate) fn take_peer(listeners: &mut Vec<Self>) -> Option<Listening> {
         listeners.extract_if(.., |listener| listener.protocol.is_none()).next().map(|peer| peer.socket)
     }
 }

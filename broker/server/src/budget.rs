@@ -6,7 +6,7 @@ use crate::limits;
 
 /// Memory for request bodies up to a certain size.
 #[derive(Clone, Copy, Debug)]
-pub struct BodyBudget {
+pub(crate) struct BodyBudget {
     /// Bytes of all grants together.
     pub total_bytes: usize,
     /// Bytes of the largest grant.
@@ -15,7 +15,7 @@ pub struct BodyBudget {
 
 /// Memory of one shard's connections, in bytes.
 #[derive(Clone, Copy, Debug)]
-pub struct ConnectionBudget {
+pub(crate) struct ConnectionBudget {
     /// Memory for everything below and the log's chunks together.
     pub shared_bytes: usize,
     /// Bodies of requests without a response yet, by the size of a grant, the smallest first.
@@ -42,7 +42,7 @@ impl ConnectionBudget {
     /// - 9 are reserved for fixed uses: receive buffers, journal images, indexes, connections.
     /// - Requests, responses and fetch sessions use at most 28 of the other 55, and only as many as they need.
     /// - The log's chunks use the rest.
-    pub fn new(shard_bytes: usize) -> Self {
+    pub(crate) fn new(shard_bytes: usize) -> Self {
         let part = shard_bytes / 64;
         let [small, medium, large] = limits::BODY_GRANTS_BYTES;
         let of = |parts: usize, grant_bytes_max: usize| {

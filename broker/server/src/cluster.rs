@@ -3,8 +3,8 @@
 
 mod connect;
 mod gossip;
-pub mod join;
-pub mod member;
+pub(crate) mod join;
+pub(crate) mod member;
 mod metadata_set;
 mod proposing;
 mod records;
@@ -31,7 +31,7 @@ use member::Member;
 const HANDOVER_WAIT: Duration = Duration::from_secs(1);
 
 /// Starts the tasks of a shard. Only shard 0 has the metadata plane.
-pub fn start(member: &Rc<Member>, listener: Listener, plane: Option<(MetadataPlane, Inbox<PlaneMessage>)>) {
+pub(crate) fn start(member: &Rc<Member>, listener: Listener, plane: Option<(MetadataPlane, Inbox<PlaneMessage>)>) {
     let metadata = plane.map(|(plane, inbox)| {
         member.spawn(proposing::serve(Rc::clone(member), inbox));
         member.spawn(join::announce_start(Rc::clone(member)));
@@ -56,7 +56,7 @@ async fn tick(member: Rc<Member>) {
 }
 
 /// Hands all leaderships of this shard over, as far as there are successors.
-pub async fn hand_over(member: &Member) {
+pub(crate) async fn hand_over(member: &Member) {
     let state = &member.state;
     let replicas: Vec<_> = state.replicas.borrow().values().cloned().collect();
     replicas.iter().for_each(|replica| replica.event(Replica::retire));

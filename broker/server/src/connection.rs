@@ -6,13 +6,13 @@
 //! bytes are read. A fault ends only this connection, with at most one log line. Lives on the shard that accepted the
 //! connection.
 
-pub mod connections;
+pub(crate) mod connections;
 pub(crate) mod count;
 pub(crate) mod frame_reader;
 pub(crate) mod request;
 pub(crate) mod response_queue;
-pub mod told_host;
-pub mod told_nodes;
+pub(crate) mod told_host;
+pub(crate) mod told_nodes;
 pub(crate) mod watch;
 pub(crate) mod work_queue;
 
@@ -40,7 +40,7 @@ use crate::shard::state::ShardState;
 use crate::wire_protocol::WireProtocol;
 
 /// State that the tasks of one connection share.
-pub struct Connection {
+pub(crate) struct Connection {
     /// The shard that serves the connection.
     pub state: Rc<ShardState>,
     /// Address of the client.
@@ -193,7 +193,7 @@ impl Connection {
     }
 
     /// Returns the number of requests without a response yet. The reader itself holds one more place.
-    pub fn request_in_flight_count(&self) -> usize {
+    pub(crate) fn request_in_flight_count(&self) -> usize {
         let bulk_count = limits::CONNECTION_BULK_COUNT_MAX - self.bulk_places.available();
         limits::CONNECTION_REQUEST_COUNT_MAX.saturating_sub(self.places.available() + 1) + bulk_count
     }
@@ -210,7 +210,7 @@ impl Connection {
     }
 
     /// Ends the connection at once, because the broker stops.
-    pub fn shut(&self) {
+    pub(crate) fn shut(&self) {
         self.socket.shutdown();
     }
 

@@ -15,10 +15,10 @@ use crate::wire_protocol::TopicsBy;
 /// When librdkafka looks for the coordinator of a transaction, it gives up at two codes only: this one and
 /// TRANSACTIONAL_ID_AUTHORIZATION_FAILED. At any other code it asks again for ever. For this code the Java client also
 /// shows the broker's message.
-pub const WITHOUT_TRANSACTIONS: KafkaError = KafkaError::CLUSTER_AUTHORIZATION_FAILED;
+pub(crate) const WITHOUT_TRANSACTIONS: KafkaError = KafkaError::CLUSTER_AUTHORIZATION_FAILED;
 
 /// Maps an error of a shard's store to the native code.
-pub fn of_storage(error: &StorageError) -> ErrorCode {
+pub(crate) fn of_storage(error: &StorageError) -> ErrorCode {
     match error {
         // At this code, consumers end their poll with an error that names the offset.
         StorageError::Corrupt { .. } | StorageError::DamagedRecords { .. } => ErrorCode::CorruptMessage,
@@ -68,7 +68,7 @@ pub(crate) fn of_records(error: &RecordsError) -> ErrorCode {
 }
 
 /// Maps a native code to Kafka's.
-pub fn kafka(code: ErrorCode) -> KafkaError {
+pub(crate) fn kafka(code: ErrorCode) -> KafkaError {
     match code {
         // Most requests of Kafka clients name topics by name.
         ErrorCode::UnknownTopicId => KafkaError::UNKNOWN_TOPIC_OR_PARTITION,
@@ -83,13 +83,13 @@ pub fn kafka(code: ErrorCode) -> KafkaError {
 
 /// Maps the error of a request that only the leader of a partition handles. Kafka's brokers never respond with
 /// LEADER_NOT_AVAILABLE there, so not every client retries at that code.
-pub fn of_partition(code: ErrorCode) -> KafkaError {
+pub(crate) fn of_partition(code: ErrorCode) -> KafkaError {
     if kafka(code) == KafkaError::LEADER_NOT_AVAILABLE { KafkaError::NOT_LEADER_OR_FOLLOWER } else { kafka(code) }
 }
 
 /// Maps the error of allocating producer ids. Without a leader of the metadata, the code is the one that Kafka's
 /// brokers use while they wait for ids.
-pub fn without_producer_id(cause: ErrorCode) -> KafkaError {
+pub(crate) fn without_producer_id(cause: ErrorCode) -> KafkaError {
     match cause {
         ErrorCode::NotController | ErrorCode::RequestTimedOut => KafkaError::COORDINATOR_LOAD_IN_PROGRESS,
         cause => kafka(cause),
@@ -98,7 +98,7 @@ pub fn without_producer_id(cause: ErrorCode) -> KafkaError {
 
 /// Maps the error of creating `__consumer_offsets` to the code for a group without a coordinator. Clients look for a
 /// coordinator again as long as there may be one.
-pub fn without_coordinator(cause: ErrorCode) -> KafkaError {
+pub(crate) fn without_coordinator(cause: ErrorCode) -> KafkaError {
     if cause.is_retriable() { KafkaError::COORDINATOR_NOT_AVAILABLE } else { kafka(cause) }
 }
 
@@ -121,7 +121,7 @@ pub(crate) fn of_fetch(code: ErrorCode, topics_by: TopicsBy) -> KafkaError {
 }
 
 /// Maps a refused change of the metadata to the native code.
-pub fn of_metadata(error: &MetadataError) -> ErrorCode {
+pub(crate) fn of_metadata(error: &MetadataError) -> ErrorCode {
     match error {
         MetadataError::TopicExists { .. } => ErrorCode::TopicAlreadyExists,
         MetadataError::UnknownTopic { .. } => ErrorCode::UnknownTopicOrPartition,

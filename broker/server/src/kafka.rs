@@ -1,5 +1,5 @@
-//! Reads the requests of a connection of the Kafka protocol. Handles Produce and Fetch, and passes all others to the
-//! control plane. Owns the differences from the native protocol: both use the same partition owners and lanes.
+//! Reads the requests of a connection of the Kafka protocol. Handles Produce and Fetch, and passes all others to
+//! `handlers.rs`. Owns the differences from the native protocol: both use the same partition owners and lanes.
 //!
 //! Only Produce overlaps Produce, and Fetch overlaps Fetch or Produce. Every other API waits until all earlier requests
 //! of its connection are finished (rule Q2). Responses leave in the order of the requests.
@@ -10,9 +10,7 @@ mod api_versions;
 mod cluster;
 mod config_keys;
 mod config_resources;
-pub mod connection;
-pub mod control;
-mod control_connection;
+pub(crate) mod connection;
 mod convert;
 mod create_partitions;
 mod create_topics;
@@ -21,10 +19,10 @@ mod delete_topics;
 mod describe_configs;
 mod describe_producers;
 mod features;
-pub mod fetch;
+pub(crate) mod fetch;
 mod fetch_session;
 mod groups;
-pub mod handlers;
+pub(crate) mod handlers;
 mod in_order;
 mod init_producer_id;
 mod leader_epoch;
@@ -32,12 +30,12 @@ mod leader_hint;
 mod list_offsets;
 mod log_dirs;
 mod metadata;
-pub mod names;
+pub(crate) mod names;
 mod produce;
 mod quorum;
 mod refusal;
 mod replicas;
-pub mod request;
+pub(crate) mod request;
 mod topic_partitions;
 
 use std::rc::Rc;
@@ -49,17 +47,12 @@ use crate::connection::read_request;
 use crate::connection::request::{Arrived, RequestResources};
 use crate::fault::Fault;
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::control::ControlPlane;
 use crate::kafka::fetch::Waiting;
 use crate::kafka::request::{Header, KafkaRequest, Ticket};
 use crate::wire_protocol::{RequestKind, WireProtocol};
 
 /// Handles requests until the client ends the connection.
-pub(crate) async fn read_requests(
-    connection: &Rc<KafkaConnection>,
-    control: &dyn ControlPlane,
-    frames: &mut FrameReader,
-) -> Result<(), Fault> {
+pub(crate) async fn read_requests(connection: &Rc<KafkaConnection>, frames: &mut FrameReader) -> Result<(), Fault> {
     let state = &connection.state;
     connection.close_at_end();
     loop {
@@ -96,7 +89,7 @@ pub(crate) async fn read_requests(
             continue;
         }
         connection.in_order.turn_of(request.place).await;
-        control.handle(Rc::clone(connection), request, ticket).await?;
+        handlers::handle(connection, &request, ticket).await?;
     }
 }
 

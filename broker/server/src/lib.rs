@@ -41,7 +41,6 @@ mod peers;
 mod process;
 mod replication;
 mod rows;
-mod serving;
 mod settings;
 mod setup;
 mod shard;

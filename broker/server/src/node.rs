@@ -6,6 +6,7 @@
 //! shard opens its store -> shard 0 commits `NodeStarted` (the switch to the new journals, which raises every epoch) ->
 //! every shard serves. A failure in any step ends the threads and changes no durable data.
 
+mod accept;
 pub(crate) mod clean_mark;
 mod identity;
 pub(crate) mod life;

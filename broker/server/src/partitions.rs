@@ -1,11 +1,11 @@
 //! Partitions: the work of their owners, and the calls of other shards to them.
 
 pub(crate) mod compacting;
-pub mod epoch_ends;
+pub(crate) mod epoch_ends;
 pub(crate) mod fetch;
 pub(crate) mod gathered;
-pub mod owner;
-pub mod owners;
+pub(crate) mod owner;
+pub(crate) mod owners;
 pub(crate) mod produce;
 pub(crate) mod producing;
 pub(crate) mod retention;

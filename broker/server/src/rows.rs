@@ -10,7 +10,7 @@ use ouzel_storage::PartitionSegments;
 
 /// Names a partition across shards. The owner looks it up in its own metadata, at this version or a newer one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PartitionRef {
+pub(crate) struct PartitionRef {
     /// Id of the topic.
     pub topic_id: TopicId,
     /// Number of the partition in that topic.
@@ -18,11 +18,11 @@ pub struct PartitionRef {
 }
 
 /// Append time of a batch that keeps its producer's timestamps.
-pub const NO_STAMP: i64 = -1;
+pub(crate) const NO_STAMP: i64 = -1;
 
 /// A checked batch on its way to the owner of its partition.
 #[derive(Debug)]
-pub struct AppendRow {
+pub(crate) struct AppendRow {
     /// The partition.
     pub at: PartitionRef,
     /// The parsed header of `batch`.
@@ -37,7 +37,7 @@ pub struct AppendRow {
 
 /// The result of one appended or refused batch.
 #[derive(Clone, Copy, Debug)]
-pub struct AppendOutcome {
+pub(crate) struct AppendOutcome {
     /// Reason for a refusal, or `None`.
     pub error: ErrorCode,
     pub(crate) base_offset: Offset,
@@ -117,7 +117,7 @@ impl ReadOutcome {
 
 /// The result of one ListOffsets row.
 #[derive(Clone, Copy, Debug)]
-pub struct OffsetOutcome {
+pub(crate) struct OffsetOutcome {
     /// Reason for a refusal, or `None`.
     pub error: ErrorCode,
     /// The offset that was found.
@@ -136,7 +136,7 @@ impl OffsetOutcome {
 
 /// The end of a leader epoch of one partition.
 #[derive(Clone, Copy, Debug)]
-pub struct EpochEnd {
+pub(crate) struct EpochEnd {
     /// Reason for a refusal, or `None`.
     pub error: ErrorCode,
     /// The current epoch of the partition.
@@ -148,7 +148,7 @@ pub struct EpochEnd {
 
 impl EpochEnd {
     /// Returns the result of a refused row.
-    pub fn refused(error: ErrorCode) -> Self {
+    pub(crate) fn refused(error: ErrorCode) -> Self {
         Self { error, current: LeaderEpoch::NONE, end: None }
     }
 }
@@ -158,7 +158,7 @@ const NO_SEGMENTS: PartitionSegments =
 
 /// The status of one partition, from its owner.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct PartitionStatus {
+pub(crate) struct PartitionStatus {
     /// Offset of the oldest record.
     pub log_start: Offset,
     /// Offset after the last record that consumers can read.
@@ -173,18 +173,18 @@ pub struct PartitionStatus {
 
 impl PartitionStatus {
     /// The status of a partition whose owner is not known or does not respond.
-    pub const OFFLINE: Self =
+    pub(crate) const OFFLINE: Self =
         Self { log_start: Offset::ZERO, end_offset: Offset::ZERO, bytes: 0, segments: NO_SEGMENTS, state: "offline" };
 
     /// Returns whether the status is from the partition's owner.
-    pub fn is_known(&self) -> bool {
+    pub(crate) fn is_known(&self) -> bool {
         self.state != Self::OFFLINE.state
     }
 }
 
 /// An idempotent producer that a partition remembers.
 #[derive(Clone, Copy, Debug)]
-pub struct KnownProducer {
+pub(crate) struct KnownProducer {
     /// Id of the producer.
     pub id: ProducerId,
     /// Its current epoch.

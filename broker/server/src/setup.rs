@@ -13,10 +13,9 @@ use ouzel_storage::StoreConfig;
 use crate::budget::ConnectionBudget;
 use crate::limits;
 
-/// The configuration of one shard.
+/// The configuration of one shard. `BrokerConfig` explains the settings.
 #[derive(Clone, Debug)]
-#[expect(missing_docs, reason = "`BrokerConfig` explains the settings")]
-pub struct ShardSetup {
+pub(crate) struct ShardSetup {
     pub index: ShardIndex,
     pub node: NodeId,
     pub cluster: ClusterConfig,

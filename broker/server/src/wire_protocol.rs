@@ -16,7 +16,7 @@ pub enum WireProtocol {
 
 /// The API of a request, in its protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RequestKind {
+pub(crate) enum RequestKind {
     /// A request of the native protocol.
     Native(Api),
     /// A request of Kafka's protocol.
@@ -25,7 +25,7 @@ pub enum RequestKind {
 
 impl RequestKind {
     /// Returns the name of the API.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Native(api) => api.name(),
             Self::Kafka(key) => key.api().name,
@@ -33,7 +33,7 @@ impl RequestKind {
     }
 
     /// Returns the protocol of the API.
-    pub fn protocol(self) -> WireProtocol {
+    pub(crate) fn protocol(self) -> WireProtocol {
         match self {
             Self::Native(_) => WireProtocol::Native,
             Self::Kafka(_) => WireProtocol::Kafka,
@@ -43,7 +43,7 @@ impl RequestKind {
 
 /// How a request names topics. Its response does the same.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum TopicsBy {
+pub(crate) enum TopicsBy {
     /// By their names.
     Name,
     /// By their ids. A topic that was deleted and created again has another id.
@@ -52,7 +52,7 @@ pub enum TopicsBy {
 
 impl TopicsBy {
     /// Returns how a request of `version` names topics. Versions from `ids_from` on use ids.
-    pub fn of(version: i16, ids_from: i16) -> Self {
+    pub(crate) fn of(version: i16, ids_from: i16) -> Self {
         if version >= ids_from { Self::Id } else { Self::Name }
     }
 }

@@ -40,7 +40,7 @@ pub enum JoinError {
 ///
 /// Returns `None` if this node is to found the cluster: it is the first node of `--join`, and all others have said that
 /// they are empty. A node that does not respond may have the cluster's data, so it prevents that.
-pub async fn join(
+pub(crate) async fn join(
     shard: &Shard,
     setup: &ShardSetup,
     known: &MetadataImage,
@@ -122,7 +122,7 @@ async fn ask(
 }
 
 /// Tells other nodes that want to join that this node belongs to no cluster either.
-pub async fn greet_as_empty(shard: &Shard, listener: &Listener) -> Infallible {
+pub(crate) async fn greet_as_empty(shard: &Shard, listener: &Listener) -> Infallible {
     let hello = Hello { cluster_id: 0, replica: None, shard: ShardIndex(0), features: 0 };
     loop {
         let Ok((socket, address)) = listener.accept().await else {

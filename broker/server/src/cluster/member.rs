@@ -22,7 +22,7 @@ pub(super) const REPLACED: &str = "another data directory has joined the cluster
 const PENDING_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// One shard as a member of the cluster: its links to other nodes, and its tasks.
-pub struct Member {
+pub(crate) struct Member {
     pub(super) state: Rc<ShardState>,
     pub(super) id: ReplicaId,
     pub(super) rack: Option<String>,
@@ -43,7 +43,7 @@ pub struct Member {
 
 impl Member {
     /// Creates the member. It sets `failed` if the shard cannot go on.
-    pub fn new(state: &Rc<ShardState>, setup: &ShardSetup, failed: &Rc<Event>) -> Rc<Self> {
+    pub(crate) fn new(state: &Rc<ShardState>, setup: &ShardSetup, failed: &Rc<Event>) -> Rc<Self> {
         Rc::new(Self {
             state: Rc::clone(state),
             id: state.topics.image().members()[&state.node].id,
@@ -74,7 +74,7 @@ impl Member {
     }
 
     /// Ends all replicas. Call it before the log is closed.
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.tasks.take().iter().for_each(TaskHandle::cancel);
         self.state.replicas.take();
     }

@@ -20,7 +20,7 @@ use crate::shard::state::ShardState;
 use crate::wire_protocol::WireProtocol;
 
 /// The open connections of one shard, with their limits.
-pub struct Connections {
+pub(crate) struct Connections {
     state: Rc<ShardState>,
     count: ConnectionCount,
     /// Connections by an id of this shard. `None` until a connection is served.
@@ -31,7 +31,7 @@ pub struct Connections {
 
 impl Connections {
     /// Creates an empty list. `of_node` counts the connections of all shards.
-    pub fn new(state: &Rc<ShardState>, of_node: Arc<AtomicUsize>) -> Self {
+    pub(crate) fn new(state: &Rc<ShardState>, of_node: Arc<AtomicUsize>) -> Self {
         Self {
             state: Rc::clone(state),
             count: ConnectionCount::new(of_node, state.limits),
@@ -59,12 +59,12 @@ impl Connections {
     }
 
     /// Returns the connections that are served now.
-    pub fn all(&self) -> Vec<Rc<Connection>> {
+    pub(crate) fn all(&self) -> Vec<Rc<Connection>> {
         self.open.borrow().values().flatten().cloned().collect()
     }
 
     /// Waits until every connection is closed.
-    pub async fn until_none(&self) {
+    pub(crate) async fn until_none(&self) {
         while !self.open.borrow().is_empty() {
             self.changed.notified().await;
         }

@@ -20,7 +20,7 @@ fn host_of(listener: &BoundListener, peer: SocketAddr) -> String {
 }
 
 /// Returns the address that a client at `peer` is told for a listener, as `HOST:PORT`.
-pub fn address_of(listener: &BoundListener, peer: SocketAddr) -> String {
+pub(crate) fn address_of(listener: &BoundListener, peer: SocketAddr) -> String {
     let (host, port) = (host_of(listener, peer), listener.endpoint.port);
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }

@@ -18,7 +18,7 @@ const ELECTION_WAIT: Duration = Duration::from_millis(250);
 const NOTICE_WAIT: Duration = Duration::from_millis(5);
 
 /// A node as one client reaches it.
-pub struct ToldNode {
+pub(crate) struct ToldNode {
     /// Id of the node.
     pub id: NodeId,
     /// Host that the client connects to.
@@ -32,13 +32,13 @@ pub struct ToldNode {
 
 /// Returns the nodes that run and have the listener of this connection, ordered by id. A node that is cut off from the
 /// majority cannot know which nodes run. It names all of them, so that its clients can find the majority.
-pub fn told_nodes(connection: &Connection) -> Vec<ToldNode> {
+pub(crate) fn told_nodes(connection: &Connection) -> Vec<ToldNode> {
     nodes_where(connection, Leaders::is_live)
 }
 
 /// Returns the nodes of [`told_nodes`], and those that have just departed. If one response moves a partition and omits
 /// its old leader, librdkafka forgets the new leader for up to a second.
-pub fn told_and_departed_nodes(connection: &Connection) -> Vec<ToldNode> {
+pub(crate) fn told_and_departed_nodes(connection: &Connection) -> Vec<ToldNode> {
     nodes_where(connection, |leaders, node| leaders.is_live(node) || leaders.departed.contains(&node))
 }
 
@@ -68,7 +68,7 @@ fn nodes_where(connection: &Connection, is_told: fn(&Leaders, NodeId) -> bool) -
 
 /// Waits a moment while replica sets elect, or this node has only just started. Clients ask for leaders as soon as a
 /// connection breaks. If they are told of none, they back off for much longer than an election takes.
-pub async fn await_elections(state: &ShardState) {
+pub(crate) async fn await_elections(state: &ShardState) {
     if !state.topics.leaders().linked.is_empty() {
         state.shard.sleep(NOTICE_WAIT).await;
     }

@@ -6,26 +6,26 @@ use ouzel_protocol::kafka::{
     DescribeAclsRequest, DescribeAclsResponse, KafkaError,
 };
 
-use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 
 const ERROR: KafkaError = KafkaError::SECURITY_DISABLED;
 const MESSAGE: Option<&str> = Some("This broker has no access control: every client may do everything.");
 
-pub(super) fn describe(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) fn describe(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let _: DescribeAclsRequest<'_> = request.message()?;
     let response =
         DescribeAclsResponse { error_code: ERROR, error_message: MESSAGE, ..DescribeAclsResponse::default() };
     ticket.respond(connection, &response)
 }
 
-pub(super) fn create(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) fn create(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: CreateAclsRequest<'_> = request.message()?;
     let results = asked.creations.iter().map(|_| CreatedAcl { error_code: ERROR, error_message: MESSAGE });
     ticket.respond(connection, &CreateAclsResponse { results: results.collect(), ..CreateAclsResponse::default() })
 }
 
-pub(super) fn delete(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) fn delete(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DeleteAclsRequest<'_> = request.message()?;
     let refused = AclFilterResult { error_code: ERROR, error_message: MESSAGE, ..AclFilterResult::default() };
     let filter_results = asked.filters.iter().map(|_| refused.clone()).collect();

@@ -13,7 +13,7 @@ use ouzel_protocol::kafka::{
 
 use super::metadata;
 use super::refusal::{Refusal, change_all, error_code, error_message, known_topic, repeated};
-use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
@@ -26,7 +26,7 @@ type Resource<'a> = (i8, &'a str);
 
 type Altered<'a> = (Resource<'a>, Result<(), Refusal>);
 
-pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: AlterConfigsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
@@ -41,7 +41,7 @@ pub(super) async fn handle(connection: &ControlConnection, request: &KafkaReques
     ticket.respond(connection, &AlterConfigsResponse { responses: rows(&outcomes), ..AlterConfigsResponse::default() })
 }
 
-pub(super) async fn incremental(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn incremental(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: IncrementalAlterConfigsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;

@@ -3,13 +3,13 @@
 use ouzel_protocol::kafka::{ApiVersionsRequest, ApiVersionsResponse, KafkaError, is_software_name};
 
 use super::features;
-use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 
 /// First version in which a client sends its name and version.
 const NAMED_FROM: i16 = 3;
 
-pub(super) fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: ApiVersionsRequest<'_> = request.message()?;
     let is_nameless = request.version >= NAMED_FROM
         && !(is_software_name(asked.client_software_name) && is_software_name(asked.client_software_version));

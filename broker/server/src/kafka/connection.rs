@@ -8,6 +8,7 @@ use std::rc::Rc;
 
 use crate::connection::Connection;
 use crate::connection::work_queue::WorkQueue;
+use crate::groups::Groups;
 use crate::kafka::fetch::{SessionSlot, Waiting};
 use crate::kafka::in_order::InOrder;
 use crate::kafka::produce::{Produced, Topics};
@@ -15,8 +16,10 @@ use crate::partitions::Scratch;
 use crate::partitions::producing::ProducingQueues;
 
 /// A connection, as the handlers of Kafka requests use it.
-pub struct KafkaConnection {
+pub(crate) struct KafkaConnection {
     connection: Rc<Connection>,
+    /// The consumer groups of the connection's shard.
+    pub(super) groups: Rc<Groups>,
     /// Holds each response back until the earlier ones are ready.
     pub(super) in_order: Rc<InOrder>,
     /// The partitions that a fetch request need not name again.
@@ -31,9 +34,10 @@ pub struct KafkaConnection {
 }
 
 impl KafkaConnection {
-    pub(crate) fn new(connection: &Rc<Connection>, scratch: &Rc<Scratch>) -> Rc<Self> {
+    pub(crate) fn new(connection: &Rc<Connection>, groups: &Rc<Groups>, scratch: &Rc<Scratch>) -> Rc<Self> {
         Rc::new(Self {
             connection: Rc::clone(connection),
+            groups: Rc::clone(groups),
             in_order: Rc::default(),
             fetch_session: SessionSlot::default(),
             fetches: Rc::default(),

@@ -8,13 +8,13 @@ use ouzel_protocol::kafka::{
 
 use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
 use super::replicas;
-use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 
-pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: CreatePartitionsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;

@@ -10,7 +10,7 @@ use ouzel_protocol::{TopicId, check_topic_name};
 
 use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
 use super::{config_keys, replicas};
-use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
@@ -26,7 +26,7 @@ struct Created {
     configs: Vec<ConfigEntry>,
 }
 
-pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: CreateTopicsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;

@@ -6,7 +6,7 @@ use ouzel_protocol::TopicId;
 use ouzel_protocol::kafka::{DeletableTopic, DeleteTopicsRequest, DeleteTopicsResponse, DeletedTopic, KafkaError};
 
 use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
-use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
@@ -21,7 +21,7 @@ struct Deleted<'a> {
     outcome: Result<(), Refusal>,
 }
 
-pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DeleteTopicsRequest<'_> = request.message()?;
     let state = &connection.state;
     let topics: Vec<DeletableTopic<'_>> = if request.version >= IN_ROWS {

@@ -10,11 +10,11 @@ use ouzel_protocol::kafka::{
 use super::config_keys::{Row, broker_rows, cluster_rows, topic_rows};
 use super::metadata;
 use super::refusal::{Refusal, error_code, error_message, known_topic, repeated};
-use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 use crate::shard::metadata_changes::refresh;
 
-pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DescribeConfigsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
@@ -33,7 +33,7 @@ pub(super) async fn handle(connection: &ControlConnection, request: &KafkaReques
 }
 
 fn describe(
-    connection: &ControlConnection,
+    connection: &KafkaConnection,
     asked: &DescribeConfigsResource<'_>,
     repeated: &BTreeSet<(i8, &str)>,
 ) -> Result<Vec<Row>, Refusal> {

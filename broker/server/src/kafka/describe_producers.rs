@@ -8,7 +8,7 @@ use ouzel_protocol::kafka::{
 };
 
 use crate::error_map;
-use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 use crate::partitions::owner;
@@ -22,7 +22,7 @@ const PRODUCER_COUNT_MAX: usize = 100_000;
 /// Partitions whose producers are looked up together. The last of these groups can take a response over its limit.
 const AT_ONCE_COUNT: usize = 64;
 
-pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DescribeProducersRequest<'_> = request.message()?;
     let state = &connection.state;
     names::look_up(state, asked.topics.iter().map(|topic| topic.name)).await;

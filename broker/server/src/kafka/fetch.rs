@@ -416,7 +416,7 @@ fn epoch_error(state: &ShardState, image: &MetadataImage, (at, epoch): (Partitio
 }
 
 /// Compares the leader epoch that a client knows, -1 for none, with the current one (KIP-320).
-pub fn check_epoch(asked: i32, current: i32) -> Result<(), KafkaError> {
+pub(crate) fn check_epoch(asked: i32, current: i32) -> Result<(), KafkaError> {
     match asked {
         ..0 => Ok(()),
         _ if asked < current => Err(KafkaError::FENCED_LEADER_EPOCH),

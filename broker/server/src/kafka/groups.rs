@@ -18,7 +18,7 @@ use crate::error_map;
 use crate::fault::Fault;
 use crate::groups::errors::{self};
 use crate::groups::{CoordinatorRef, at_coordinator, ensure_offsets_topic};
-use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket, unspeakable};
 
 /// Returns whether a request is about groups. Such a request may wait for other members. So it never takes a permit
@@ -47,7 +47,7 @@ pub(super) fn is_of_member(api: ApiKey) -> bool {
     matches!(api, ApiKey::Heartbeat | ApiKey::ConsumerGroupHeartbeat | ApiKey::OffsetCommit | ApiKey::LeaveGroup)
 }
 
-pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     match request.api {
         ApiKey::FindCoordinator => find::handle(connection, request, ticket).await,
         ApiKey::JoinGroup => members::join(connection, request, ticket).await,
@@ -112,7 +112,7 @@ impl Frame {
 /// `refused` makes the response. If the request may create its group, it may also create `__consumer_offsets`, because
 /// native clients do not look for a coordinator first.
 async fn at_group<F: Future<Output = Encoded> + 'static>(
-    connection: &ControlConnection,
+    connection: &KafkaConnection,
     request: &KafkaRequest,
     ticket: Ticket,
     group_id: &str,

@@ -1,17 +1,12 @@
-//! Handles Kafka's requests about topics, settings, groups and offsets, with one file for each API or small family.
-//! Clients of both protocols send them. Runs on the connection's shard.
-
-use std::rc::Rc;
+//! Passes Kafka's requests about topics, settings, groups and offsets to their handlers: one file for each API or small
+//! family. Clients of both protocols send them. Runs on the connection's shard.
 
 use futures_util::future::LocalBoxFuture;
 use ouzel_protocol::kafka::ApiKey;
 
 use crate::connection::told_nodes::await_elections;
 use crate::fault::Fault;
-use crate::groups::Groups;
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::control::ControlPlane;
-use crate::kafka::control_connection::ControlConnection;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 use crate::kafka::{
     acls, alter_configs, api_versions, cluster, config_resources, create_partitions, create_topics, delete_records,
@@ -19,22 +14,17 @@ use crate::kafka::{
     list_offsets, log_dirs, metadata, quorum, topic_partitions,
 };
 
-/// The control plane of the shard that has these groups.
-pub(crate) struct Handlers(pub(crate) Rc<Groups>);
-
-impl ControlPlane for Handlers {
-    fn handle(
-        &self,
-        connection: Rc<KafkaConnection>,
-        request: KafkaRequest,
-        ticket: Ticket,
-    ) -> LocalBoxFuture<'_, Handled> {
-        let connection = ControlConnection { connection, groups: Rc::clone(&self.0) };
-        Box::pin(async move { handle(&connection, &request, ticket).await })
-    }
+/// Handles a request that came on a connection of either protocol, and responds through `ticket`. The future is large,
+/// so it is boxed: the task of an idle connection stays small.
+pub(crate) fn handle<'a>(
+    connection: &'a KafkaConnection,
+    request: &'a KafkaRequest,
+    ticket: Ticket,
+) -> LocalBoxFuture<'a, Handled> {
+    Box::pin(dispatch(connection, request, ticket))
 }
 
-async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+async fn dispatch(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let state = &connection.state;
     if request.api == ApiKey::ApiVersions {
         // Every client begins with this request, and the response has a few hundred bytes, so it does not wait until
@@ -87,7 +77,7 @@ async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: 
 }
 
 /// Returns whether a request asks for a change that a majority of the nodes must commit.
-fn is_change(connection: &ControlConnection, request: &KafkaRequest) -> Result<bool, Fault> {
+fn is_change(connection: &KafkaConnection, request: &KafkaRequest) -> Result<bool, Fault> {
     Ok(match request.api {
         ApiKey::Metadata => metadata::creates_topics(&connection.state, &request.message()?),
         ApiKey::CreateTopics

@@ -4,11 +4,11 @@
 use ouzel_protocol::kafka::{InitProducerIdRequest, InitProducerIdResponse, KafkaError};
 
 use crate::error_map;
-use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 use crate::shard::metadata_changes::new_producer_id;
 
-pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: InitProducerIdRequest<'_> = request.message()?;
     let state = &connection.state;
     let taken = if asked.transactional_id.is_some() {

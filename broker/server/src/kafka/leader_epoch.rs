@@ -8,7 +8,7 @@ use ouzel_protocol::kafka::{
 use ouzel_protocol::{ErrorCode, LeaderEpoch};
 
 use crate::error_map;
-use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::connection::KafkaConnection;
 use crate::kafka::fetch;
 use crate::kafka::names;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket};
@@ -16,7 +16,7 @@ use crate::partitions::epoch_ends;
 use crate::partitions::owners::of_owners;
 use crate::rows::EpochEnd;
 
-pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: OffsetForLeaderEpochRequest<'_> = request.message()?;
     let state = &connection.state;
     names::look_up(state, asked.topics.iter().map(|topic| topic.topic)).await;

@@ -10,7 +10,7 @@ use ouzel_protocol::kafka::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, KafkaError, LogDir, LogDirPartition, LogDirTopic,
 };
 
-use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 use crate::partitions::owners::statuses;
@@ -20,7 +20,7 @@ use crate::shard::metadata_changes::refresh;
 /// First version that describes the volume.
 const WITH_VOLUME: i16 = 4;
 
-pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DescribeLogDirsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;

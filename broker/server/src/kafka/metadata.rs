@@ -13,7 +13,7 @@ use ouzel_protocol::{NodeId, PartitionIndex, SetId, TopicId, check_topic_name};
 
 use crate::connection::told_nodes::{ToldNode, told_and_departed_nodes};
 use crate::error_map;
-use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 use crate::shard::metadata_changes::{create_with_defaults, refresh};
@@ -28,7 +28,7 @@ enum Found {
     Refused { error: KafkaError, name: Option<String>, topic_id: TopicId },
 }
 
-pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: MetadataRequest<'_> = request.message()?;
     let state = &connection.state;
     let found = match &asked.topics {

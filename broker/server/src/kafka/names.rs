@@ -12,7 +12,7 @@ use crate::shard::state::ShardState;
 
 /// Waits for the newest committed metadata if one of these names is legal but unknown to this shard (rule Q1: a shard
 /// asks once before it calls a topic unknown).
-pub async fn look_up<'a>(state: &ShardState, names: impl Iterator<Item = &'a str>) {
+pub(crate) async fn look_up<'a>(state: &ShardState, names: impl Iterator<Item = &'a str>) {
     let image = state.topics.image();
     let mut names = names;
     if names.any(|name| image.topic_named(name).is_none() && check_topic_name(name).is_ok()) {
@@ -22,21 +22,21 @@ pub async fn look_up<'a>(state: &ShardState, names: impl Iterator<Item = &'a str
 }
 
 /// Returns the topic with this name, as this shard knows it.
-pub fn topic(state: &ShardState, name: &str) -> Option<Arc<Topic>> {
+pub(crate) fn topic(state: &ShardState, name: &str) -> Option<Arc<Topic>> {
     state.topics.image().topic_named(name).cloned()
 }
 
 /// Returns the id of the topic with this name, or 0 if there is none. No topic has the id 0.
-pub fn topic_id(state: &ShardState, name: &str) -> TopicId {
+pub(crate) fn topic_id(state: &ShardState, name: &str) -> TopicId {
     state.topics.image().topic_named(name).map_or(TopicId(0), |topic| topic.topic_id)
 }
 
 /// Returns the partition with this index in a message. A negative index becomes one that no partition has.
-pub fn partition_ref(topic_id: TopicId, number: i32) -> PartitionRef {
+pub(crate) fn partition_ref(topic_id: TopicId, number: i32) -> PartitionRef {
     PartitionRef { topic_id, partition: PartitionIndex(number.cast_unsigned()) }
 }
 
 /// Returns the leader epoch of a resolved partition in the type that Kafka's messages use.
-pub fn epoch(partition: &Partition) -> i32 {
+pub(crate) fn epoch(partition: &Partition) -> i32 {
     i32::try_from(partition.leader_epoch.0).unwrap_or(i32::MAX)
 }

@@ -10,13 +10,13 @@ use ouzel_protocol::kafka::{
 use ouzel_protocol::{NodeId, SetId};
 
 use super::metadata::node;
-use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 use crate::shard::state::ShardState;
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
-pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DescribeQuorumRequest<'_> = request.message()?;
     let state = &connection.state;
     let members =

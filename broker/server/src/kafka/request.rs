@@ -19,11 +19,11 @@ use crate::kafka::connection::KafkaConnection;
 use crate::wire_protocol::RequestKind;
 
 /// The result of a handler. A fault ends the connection.
-pub type Handled = Result<(), Fault>;
+pub(crate) type Handled = Result<(), Fault>;
 
 /// The header of a request, and the place of its response.
 #[derive(Clone, Copy)]
-pub struct Header {
+pub(crate) struct Header {
     /// The API of the request.
     pub api: ApiKey,
     /// The version of that API.
@@ -62,7 +62,7 @@ impl Header {
 }
 
 /// A request whose header is decoded.
-pub struct KafkaRequest {
+pub(crate) struct KafkaRequest {
     pub(crate) header: Header,
     /// The request with its header, without the length before it.
     pub frame: Bytes,
@@ -80,18 +80,18 @@ impl Deref for KafkaRequest {
 
 impl KafkaRequest {
     /// Returns the bytes after the header.
-    pub fn body(&self) -> Bytes {
+    pub(crate) fn body(&self) -> Bytes {
         self.frame.slice(self.header.body_at..)
     }
 
     /// Decodes the message, see `Header::message`.
-    pub fn message<'a, M: Message<'a>>(&'a self) -> Result<M, Fault> {
+    pub(crate) fn message<'a, M: Message<'a>>(&'a self) -> Result<M, Fault> {
         self.header.message(&self.frame)
     }
 }
 
 /// The right to respond to a request, with the permits that the request holds until then.
-pub struct Ticket {
+pub(crate) struct Ticket {
     header: Header,
     pub(crate) held: RequestResources,
 }
@@ -109,7 +109,7 @@ impl Ticket {
 
     /// Sends a response. If the version of the request cannot express the response, the broker has a bug, and the
     /// connection ends.
-    pub fn respond<'a>(self, connection: &KafkaConnection, response: &impl Message<'a>) -> Result<(), Fault> {
+    pub(crate) fn respond<'a>(self, connection: &KafkaConnection, response: &impl Message<'a>) -> Result<(), Fault> {
         let Header { api, version, correlation_id, place, .. } = self.header;
         if let Place::InFrame(correlation) = place {
             let mut bytes = Vec::new();
@@ -125,7 +125,7 @@ impl Ticket {
     }
 
     /// Sends a response that was encoded elsewhere.
-    pub fn respond_bytes(self, connection: &KafkaConnection, response: Vec<u8>) {
+    pub(crate) fn respond_bytes(self, connection: &KafkaConnection, response: Vec<u8>) {
         match self.header.place {
             Place::InOrder(_) => self.fill(connection, 0, |out| out.push(Bytes::from(response))),
             Place::InFrame(correlation) => self.respond_in_frame(connection, correlation, &response),
@@ -191,7 +191,7 @@ impl Ticket {
 }
 
 /// Logs that a response cannot be encoded, and returns the fault that ends the connection.
-pub fn unspeakable(api: ApiKey, error: &EncodeError) -> Fault {
+pub(crate) fn unspeakable(api: ApiKey, error: &EncodeError) -> Fault {
     tracing::error!(?api, %error, "a response could not be written");
     Fault::Protocol("the response cannot be encoded in this version")
 }

@@ -14,7 +14,7 @@ use ouzel_protocol::kafka::{
 
 use super::metadata::{self, TOPIC_OPERATIONS};
 use crate::connection::told_nodes::{ToldNode, told_nodes};
-use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
@@ -22,7 +22,7 @@ use crate::shard::state::ShardState;
 /// Most partitions of one page: Kafka's `max.request.partition.size.limit`.
 const PAGE_PARTITION_COUNT_MAX: usize = 2000;
 
-pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DescribeTopicPartitionsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;

@@ -6,8 +6,8 @@ use std::ops::Deref;
 use std::rc::Rc;
 
 use crate::connection::Connection;
+use crate::groups::Groups;
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::control::ControlPlane;
 use crate::native::produce::Produced;
 use crate::partitions::Scratch;
 use crate::partitions::producing::ProducingQueues;
@@ -15,7 +15,7 @@ use crate::partitions::producing::ProducingQueues;
 /// The state of one native connection.
 pub(crate) struct NativeConnection {
     connection: Rc<Connection>,
-    pub(super) control: Rc<dyn ControlPlane>,
+    groups: Rc<Groups>,
     /// The same connection for the handlers of Kafka's requests, once it sends one.
     kafka: OnceCell<Rc<KafkaConnection>>,
     /// Its produce requests between dispatch and response.
@@ -24,19 +24,24 @@ pub(crate) struct NativeConnection {
 }
 
 impl NativeConnection {
-    pub(crate) fn new(connection: &Rc<Connection>, control: &Rc<dyn ControlPlane>, scratch: &Rc<Scratch>) -> Rc<Self> {
+    pub(crate) fn new(connection: &Rc<Connection>, groups: &Rc<Groups>, scratch: &Rc<Scratch>) -> Rc<Self> {
         let producing = Rc::new(ProducingQueues::default());
         connection.at_end({
             let producing = Rc::clone(&producing);
             move || producing.close()
         });
-        let (connection, control, scratch) = (Rc::clone(connection), Rc::clone(control), Rc::clone(scratch));
-        Rc::new(Self { connection, control, kafka: OnceCell::new(), producing, scratch })
+        Rc::new(Self {
+            connection: Rc::clone(connection),
+            groups: Rc::clone(groups),
+            kafka: OnceCell::new(),
+            producing,
+            scratch: Rc::clone(scratch),
+        })
     }
 
     /// Returns this connection for the handlers of Kafka's requests.
     pub(super) fn kafka(&self) -> &Rc<KafkaConnection> {
-        self.kafka.get_or_init(|| KafkaConnection::new(&self.connection, &self.scratch))
+        self.kafka.get_or_init(|| KafkaConnection::new(&self.connection, &self.groups, &self.scratch))
     }
 }
 

@@ -8,6 +8,7 @@ use ouzel_protocol::kafka::{ApiKey, HeaderError};
 
 use crate::connection::request::Request;
 use crate::fault::Fault;
+use crate::kafka::handlers;
 use crate::kafka::request::{Header, KafkaRequest, Ticket};
 use crate::native::connection::NativeConnection;
 
@@ -27,5 +28,5 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
         }
     };
     let request = KafkaRequest { header: parsed, frame: body, received };
-    connection.control.handle(Rc::clone(connection.kafka()), request, Ticket::new(parsed, held)).await
+    handlers::handle(connection.kafka(), &request, Ticket::new(parsed, held)).await
 }

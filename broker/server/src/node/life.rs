@@ -19,17 +19,16 @@ use crate::addresses::{Addresses, ShardListener};
 use crate::admin::Mailboxes;
 use crate::admin::lane::Observed;
 use crate::cluster::{self, member::Member};
-use crate::connection::connections::Connections;
+use crate::connection::connections::{self, Connections};
 use crate::data_dir;
 use crate::error::StartError;
 use crate::groups::{self, Groups};
-use crate::kafka::control::ControlPlane;
-use crate::kafka::handlers::Handlers;
 use crate::limits;
+use crate::node::accept;
 use crate::node::identity::{self, Identity};
 use crate::node::pulse;
 use crate::node::recovery::{self, NodeRecovered};
-use crate::serving::{self, accept};
+use crate::partitions::{compacting, owner, retention, scrubbing};
 use crate::setup::ShardSetup;
 use crate::shard::calls;
 use crate::shard::calls::Call;
@@ -276,21 +275,26 @@ impl Life {
         let groups = Groups::new(&state, self.group_config, group_links);
         let connections = Rc::new(Connections::new(&state, Arc::clone(&self.setup.connections)));
         state.store.begin();
-        let Inboxes { lanes: ShardInboxes { records, publish, plane }, groups: calls, admin } = inboxes;
+        let Inboxes { lanes: ShardInboxes { produce, requests, parked, publish, plane }, groups: calls, admin } =
+            inboxes;
         let snapshot_offset = {
             let groups = Rc::clone(&groups);
-            Box::new(move |partition| groups::snapshot_offset(&groups, partition))
+            move |partition| groups::snapshot_offset(&groups, partition)
         };
-        for (name, task) in serving::vital_tasks(&state, records, &connections, snapshot_offset) {
-            self.spawn_vital(&state, name, task);
-        }
+        self.spawn_vital(&state, "produce lane", owner::produce_lane(Rc::clone(&state), produce));
+        self.spawn_vital(&state, "request lane", calls::serve(Rc::clone(&state), requests));
+        self.spawn_vital(&state, "lane of long polls", calls::serve(Rc::clone(&state), parked));
+        self.spawn_vital(&state, "watch", connections::watchman(Rc::clone(&connections)));
+        self.spawn_vital(&state, "retention", retention::keeper(Rc::clone(&state)));
+        self.spawn_vital(&state, "compaction", compacting::compactor(Rc::clone(&state), snapshot_offset));
+        self.spawn_vital(&state, "scrub", scrubbing::scrubber(Rc::clone(&state)));
         self.spawn_vital(&state, "group lane", calls::serve(Rc::clone(&groups), calls));
         self.spawn_vital(&state, "clock of groups", groups::clock(Rc::clone(&groups)));
         let observed =
             Observed { state: Rc::clone(&state), groups: Rc::clone(&groups), connections: Rc::clone(&connections) };
         self.spawn_vital(&state, "admin lane", calls::serve(Rc::new(observed), admin));
         self.spawn_vital(&state, "publish lane", publish_lane(Rc::clone(&groups), publish));
-        self.tasks.extend(serving::start_links(&state));
+        self.tasks.extend((0..state.links.len()).map(|link| self.shard.spawn(send_batches(Rc::clone(&state), link))));
         let peer = ShardListener::take_peer(&mut listeners).map(|socket| self.shard.adopt_listener(socket));
         if let Some(peer) = peer.or(self.peer.take()) {
             let member = self.member.insert(Member::new(&state, &self.setup, &self.failed));
@@ -310,8 +314,7 @@ impl Life {
         let (groups, connections) = self.running.as_ref().expect("a shard serves before it accepts");
         let (topics, deadline) = (&groups.state.topics, groups.state.serving_since + limits::CLUSTER_WAIT);
         let _ = timeout_at(&self.shard, deadline, topics.until(|| topics.leaders().is_started)).await;
-        let control: Rc<dyn ControlPlane> = Rc::new(Handlers(Rc::clone(groups)));
-        self.accepting = Some(accept::start(&groups.state, &control, connections, std::mem::take(&mut self.listeners)));
+        self.accepting = Some(accept::start(&groups.state, groups, connections, std::mem::take(&mut self.listeners)));
     }
 
     async fn drain(&mut self) {
@@ -365,6 +368,14 @@ impl From<OpenError> for StartError {
             OpenError::Records(error) => Self::Metadata(error),
         }
     }
+}
+
+/// Sends dispatched batches to the shard with the index `link`.
+async fn send_batches(state: Rc<ShardState>, link: usize) {
+    // Clients wait for the batches that this task sends.
+    state.shard.prefer(true);
+    let Some(link) = state.links.get(link) else { return };
+    link.send_dispatched(|| state.topics.version()).await;
 }
 
 /// Applies new versions of the metadata, one after another.

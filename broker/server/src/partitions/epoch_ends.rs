@@ -17,7 +17,7 @@ use crate::shard::state::ShardState;
 
 /// Returns the ends of these epochs, in the order of the rows. Each epoch is searched for once, even if several rows
 /// ask for it: a search may read from disk, and a client can send many rows at little cost.
-pub async fn ends(state: &ShardState, rows: &[(PartitionRef, LeaderEpoch)]) -> Vec<EpochEnd> {
+pub(crate) async fn ends(state: &ShardState, rows: &[(PartitionRef, LeaderEpoch)]) -> Vec<EpochEnd> {
     let mut found: BTreeMap<(TopicId, PartitionIndex, LeaderEpoch), EpochEnd> = BTreeMap::new();
     let mut ends = Vec::with_capacity(rows.len());
     for (at, epoch) in rows {

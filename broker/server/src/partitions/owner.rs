@@ -30,7 +30,7 @@ use crate::shard::status;
 
 /// A batch that is dispatched, or was refused. Without an `ack`, its outcome is final.
 #[derive(Debug)]
-pub struct Dispatched {
+pub(crate) struct Dispatched {
     /// The result as far as it is known.
     pub outcome: AppendOutcome,
     pub(crate) ack: Option<Awaited>,
@@ -71,7 +71,7 @@ impl AsMut<Dispatched> for Dispatched {
 
 /// Appends batches in order. When this returns, their places in the log are fixed (dispatched). Waits only for room in
 /// the journal and in memory.
-pub async fn append(state: &ShardState, rows: Vec<AppendRow>) -> Vec<Dispatched> {
+pub(crate) async fn append(state: &ShardState, rows: Vec<AppendRow>) -> Vec<Dispatched> {
     let mut dispatched = Vec::with_capacity(rows.len());
     let mut refused = Vec::new();
     for row in rows {
@@ -213,7 +213,7 @@ fn refused(state: &ShardState, error: &StorageError) -> ErrorCode {
 }
 
 /// Waits until each batch has reached its durability level (produced) or failed. Then every outcome is final.
-pub async fn produced(state: &ShardState, batches: &mut [impl AsMut<Dispatched>]) {
+pub(crate) async fn produced(state: &ShardState, batches: &mut [impl AsMut<Dispatched>]) {
     let mut has_waited = false;
     for batch in batches.iter_mut().map(AsMut::as_mut) {
         let Some(ack) = batch.ack.take() else { continue };
@@ -381,7 +381,11 @@ async fn offset_one(state: &ShardState, at: PartitionRef, spec: OffsetSpec) -> R
 }
 
 /// Looks up an offset in this shard's copy of a partition, whether the shard leads it or not.
-pub async fn offset_in(state: &ShardState, partition: Partition, spec: OffsetSpec) -> Result<OffsetOutcome, ErrorCode> {
+pub(crate) async fn offset_in(
+    state: &ShardState,
+    partition: Partition,
+    spec: OffsetSpec,
+) -> Result<OffsetOutcome, ErrorCode> {
     let (id, store) = (partition.partition_id, &state.store);
     let code = |error: StorageError| error_map::of_storage(&error);
     let high_watermark = store.durable_end(id).map_err(code)?;
@@ -400,7 +404,7 @@ pub async fn offset_in(state: &ShardState, partition: Partition, spec: OffsetSpe
 }
 
 /// Raises the log start of partitions durably, to an offset or to the high watermark. Returns the new log starts.
-pub async fn delete_records(
+pub(crate) async fn delete_records(
     state: &ShardState,
     rows: &[(PartitionRef, Option<Offset>)],
 ) -> Vec<Result<Offset, ErrorCode>> {
@@ -432,7 +436,7 @@ async fn delete_records_of(state: &ShardState, at: PartitionRef, to: Option<Offs
 }
 
 /// Returns the status of partitions, for descriptions.
-pub fn status(state: &ShardState, rows: &[PartitionRef]) -> Vec<PartitionStatus> {
+pub(crate) fn status(state: &ShardState, rows: &[PartitionRef]) -> Vec<PartitionStatus> {
     let (state_word, _) = status::log_state(&state.store.stats());
     let of_row = |at: &PartitionRef| {
         let id = state.topics.image().partition(at.topic_id, at.partition)?.partition_id;
@@ -448,7 +452,7 @@ pub fn status(state: &ShardState, rows: &[PartitionRef]) -> Vec<PartitionStatus>
 }
 
 /// Returns the idempotent producers that partitions remember. Only durable records count.
-pub fn producers(state: &ShardState, rows: &[(PartitionRef, ())]) -> Vec<Result<Vec<KnownProducer>, ErrorCode>> {
+pub(crate) fn producers(state: &ShardState, rows: &[(PartitionRef, ())]) -> Vec<Result<Vec<KnownProducer>, ErrorCode>> {
     let of_row = |(at, ()): &(PartitionRef, ())| {
         let partition = state.topics.owned(*at)?;
         let known = state.store.producers(partition.partition_id).map_err(|error| error_map::of_storage(&error))?;

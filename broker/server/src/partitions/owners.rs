@@ -28,7 +28,7 @@ pub(crate) async fn routes(
 }
 
 /// Runs `work` on the owner of each row. Returns the results in the order of the rows.
-pub async fn of_owners<Row, Outcome, Work>(
+pub(crate) async fn of_owners<Row, Outcome, Work>(
     state: &ShardState,
     asked: &[(PartitionRef, Row)],
     refused: impl Fn(ErrorCode) -> Outcome,
@@ -91,7 +91,7 @@ pub(crate) fn by_shard(routes: &[Result<Route, ErrorCode>]) -> Vec<(ouzel_protoc
 }
 
 /// Returns the status of this node's replicas, leaders or followers, in the order of the rows.
-pub async fn statuses(state: &ShardState, rows: &[PartitionRef]) -> Vec<PartitionStatus> {
+pub(crate) async fn statuses(state: &ShardState, rows: &[PartitionRef]) -> Vec<PartitionStatus> {
     let (image, shards) = (state.topics.image(), u16::try_from(state.links.len()).unwrap_or(u16::MAX));
     let route = |at: &PartitionRef| {
         let topic = image.topic(at.topic_id)?;
@@ -108,6 +108,6 @@ pub async fn statuses(state: &ShardState, rows: &[PartitionRef]) -> Vec<Partitio
 }
 
 /// Looks up offsets at the owners, in the order of the rows.
-pub async fn offsets(state: &ShardState, asked: &[(PartitionRef, OffsetSpec)]) -> Vec<OffsetOutcome> {
+pub(crate) async fn offsets(state: &ShardState, asked: &[(PartitionRef, OffsetSpec)]) -> Vec<OffsetOutcome> {
     of_owners(state, asked, OffsetOutcome::refused, owner::offsets).await
 }

@@ -22,7 +22,7 @@ const LAG_NEWS_MS: u64 = 1_000;
 /// Time after a refusal in which requests may arrive that the producer sent before it learned of the refusal.
 const PIPELINE_MS: u64 = 1_000;
 
-pub struct LocalReplica {
+pub(crate) struct LocalReplica {
     pub(super) config: ReplicaConfig,
     pub(super) shard: Shard,
     pub(super) store: Store,
@@ -80,11 +80,11 @@ impl LocalReplica {
         }
     }
 
-    pub fn state(&self) -> Ref<'_, Replica> {
+    pub(crate) fn state(&self) -> Ref<'_, Replica> {
         self.replica.borrow()
     }
 
-    pub fn role(&self) -> Role {
+    pub(crate) fn role(&self) -> Role {
         self.role.get()
     }
 
@@ -251,7 +251,7 @@ impl LocalReplica {
     }
 
     /// Waits until all rows so far are applied, or their term is over. Has no deadline. Cancel-safe.
-    pub async fn drained(&self) {
+    pub(crate) async fn drained(&self) {
         self.close_entry();
         let last = self.state().last();
         while self.proposals.borrow().is_pending(last) {

@@ -12,7 +12,7 @@ use ouzel_runtime::sync::Semaphore;
 use ouzel_runtime::{Inbox, Mailbox, Shard};
 
 /// The state that a call can use on the called shard.
-pub trait Callee: 'static {
+pub(crate) trait Callee: 'static {
     /// Returns the shard on which the calls run.
     fn shard(&self) -> &Shard;
 
@@ -24,14 +24,14 @@ pub trait Callee: 'static {
 type Begin<S> = Box<dyn FnOnce(Rc<S>) -> Option<LocalBoxFuture<'static, ()>> + Send>;
 
 /// A call that was not started yet.
-pub struct Call<S>(Begin<S>);
+pub(crate) struct Call<S>(Begin<S>);
 
 /// A call that was not sent yet, and the receiver of its result.
-pub type Prepared<S, R> = (Call<S>, Receiver<R>);
+pub(crate) type Prepared<S, R> = (Call<S>, Receiver<R>);
 
 impl<S: 'static> Call<S> {
     /// Prepares a call whose work runs in a task of its own, so the work may wait.
-    pub fn in_task<F>(work: impl FnOnce(Rc<S>) -> F + Send + 'static) -> Prepared<S, F::Output>
+    pub(crate) fn in_task<F>(work: impl FnOnce(Rc<S>) -> F + Send + 'static) -> Prepared<S, F::Output>
     where
         S: Callee,
         F: Future<Output: Send> + 'static,
@@ -47,7 +47,7 @@ impl<S: 'static> Call<S> {
 
     /// Prepares a call whose work ends before the lane starts the next call. The work may yield, but must not wait. If
     /// the caller has stopped waiting, the work does not start.
-    pub fn in_turn<F>(work: impl FnOnce(Rc<S>) -> F + Send + 'static) -> Prepared<S, F::Output>
+    pub(crate) fn in_turn<F>(work: impl FnOnce(Rc<S>) -> F + Send + 'static) -> Prepared<S, F::Output>
     where
         F: Future<Output: Send> + 'static,
     {
@@ -70,10 +70,10 @@ impl<S> fmt::Debug for Call<S> {
 
 /// Error: the called shard does not run any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ShardGone;
+pub(crate) struct ShardGone;
 
 /// The link for calls from one shard to one other.
-pub struct CallLink<S> {
+pub(crate) struct CallLink<S> {
     mailbox: Mailbox<Call<S>>,
     credits: Semaphore,
 }
@@ -87,12 +87,12 @@ impl<S> fmt::Debug for CallLink<S> {
 impl<S: Callee> CallLink<S> {
     /// Creates a link for `credit_count` unfinished calls. The mailbox needs room for as many calls from each shard, so
     /// that it is never full.
-    pub fn new(mailbox: Mailbox<Call<S>>, credit_count: usize) -> Self {
+    pub(crate) fn new(mailbox: Mailbox<Call<S>>, credit_count: usize) -> Self {
         Self { mailbox, credits: Semaphore::new(credit_count) }
     }
 
     /// Runs `work` on the other shard. If the returned future is dropped, the work continues but its result is lost.
-    pub async fn call<R, F>(
+    pub(crate) async fn call<R, F>(
         &self,
         version: MetadataVersion,
         work: impl FnOnce(Rc<S>) -> F + Send + 'static,
@@ -112,7 +112,7 @@ impl<S: Callee> CallLink<S> {
 }
 
 /// Starts the calls that arrive, until every sender is gone.
-pub async fn serve<S>(callee: Rc<S>, mut inbox: Inbox<Call<S>>) {
+pub(crate) async fn serve<S>(callee: Rc<S>, mut inbox: Inbox<Call<S>>) {
     while let Some(Call(begin)) = inbox.recv().await {
         if let Some(work) = begin(Rc::clone(&callee)) {
             work.await;

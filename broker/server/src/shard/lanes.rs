@@ -5,13 +5,13 @@
 //! turn), short calls, calls that wait for new records, and metadata. A call holds one of the sender's credits until
 //! its result is back, so queues never overflow (rule T2). Calls have one direction only: connection -> owner,
 //! connection -> metadata plane -> every shard. No lane waits for the lane that feeds it. Groups and the admin server
-//! have lanes of their own, which `ouzel_broker` opens.
+//! have lanes of their own, which `node/life.rs` opens.
 //!
 //! Work for another shard is a closure (`calls.rs`). Four messages are typed instead, each for a reason:
 //! - [`ProduceMessage`] carries all batches of one turn, without a closure and a task for each.
 //! - [`PlaneMessage`] is data, so that the metadata plane can make all waiting proposals durable together.
 //! - [`Publish`] is handled with the groups, which this layer may not name in a closure.
-//! - The steps of a start (`ouzel_broker`) arrive before the state exists that a closure would get.
+//! - The steps of a start (`node/life.rs`) arrive before the state exists that a closure would get.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -37,14 +37,14 @@ pub(crate) struct ProducePart {
 
 /// All parts that one shard had for another in one turn, in the order in which they were dispatched.
 #[derive(Debug)]
-pub struct ProduceMessage {
+pub(crate) struct ProduceMessage {
     pub(crate) version: MetadataVersion,
     pub(crate) parts: Vec<ProducePart>,
 }
 
 /// A new metadata version. The receiver applies it before it responds.
 #[derive(Debug)]
-pub struct Publish {
+pub(crate) struct Publish {
     /// The metadata of this version.
     pub image: Arc<MetadataImage>,
     /// Topics that were created, altered or deleted since the previous version.
@@ -55,7 +55,7 @@ pub struct Publish {
 
 /// The senders to one shard. Each shard hands them out when it starts.
 #[derive(Clone, Debug)]
-pub struct ShardAddress {
+pub(crate) struct ShardAddress {
     /// Batches to append.
     pub produce: Mailbox<ProduceMessage>,
     /// Calls that end soon.
@@ -70,25 +70,18 @@ pub struct ShardAddress {
 
 /// The inboxes of one shard, which it keeps for itself.
 #[derive(Debug)]
-pub struct ShardInboxes {
-    /// Batches and calls.
-    pub records: RecordInboxes,
+pub(crate) struct ShardInboxes {
+    pub(crate) produce: Inbox<ProduceMessage>,
+    pub(crate) requests: Inbox<Call<ShardState>>,
+    pub(crate) parked: Inbox<Call<ShardState>>,
     /// New versions of the metadata.
     pub publish: Inbox<Publish>,
     /// Requests to the metadata plane.
     pub plane: Inbox<PlaneMessage>,
 }
 
-/// The receivers of the lanes that carry records and requests about partitions.
-#[derive(Debug)]
-pub struct RecordInboxes {
-    pub(crate) produce: Inbox<ProduceMessage>,
-    pub(crate) requests: Inbox<Call<ShardState>>,
-    pub(crate) parked: Inbox<Call<ShardState>>,
-}
-
 /// Creates the lanes to `shard`, for a node with this many shards.
-pub fn open(shard: &Shard, shards: u16) -> (ShardAddress, ShardInboxes) {
+pub(crate) fn open(shard: &Shard, shards: u16) -> (ShardAddress, ShardInboxes) {
     let shard_count = usize::from(shards);
     let (produce, produce_inbox) = shard.mailbox(limits::PRODUCE_LANE_COUNT_MAX);
     // There is room for every credit of every shard, so a sender that holds a credit never finds the queue full.
@@ -99,7 +92,9 @@ pub fn open(shard: &Shard, shards: u16) -> (ShardAddress, ShardInboxes) {
     (
         ShardAddress { produce, requests, parked, publish, plane },
         ShardInboxes {
-            records: RecordInboxes { produce: produce_inbox, requests: requests_inbox, parked: parked_inbox },
+            produce: produce_inbox,
+            requests: requests_inbox,
+            parked: parked_inbox,
             publish: publish_inbox,
             plane: plane_inbox,
         },
@@ -108,7 +103,7 @@ pub fn open(shard: &Shard, shards: u16) -> (ShardAddress, ShardInboxes) {
 
 /// The link from one shard to one other, or to itself.
 #[derive(Debug)]
-pub struct ShardLink {
+pub(crate) struct ShardLink {
     /// Lane for short calls about partitions.
     pub requests: CallLink<ShardState>,
     /// Lane for long polls. A call ends when a partition has new records, or at the deadline of a fetch.

@@ -36,7 +36,7 @@ impl Shortage {
 }
 
 /// The permits of one shard.
-pub struct ConnectionMemory {
+pub(crate) struct ConnectionMemory {
     budget: ConnectionBudget,
     /// One semaphore for each of [`ConnectionBudget::bodies`].
     bodies: [Semaphore; 4],
@@ -73,7 +73,7 @@ impl ConnectionMemory {
 
     /// Grants memory for a whole body or for its next step. The permit counts the bytes that the body may have in
     /// total. `None` if the body would have to wait.
-    pub fn body_at_once(&self, arrived: usize, announced: usize) -> Option<Permit> {
+    pub(crate) fn body_at_once(&self, arrived: usize, announced: usize) -> Option<Permit> {
         let bytes = grant_bytes(&self.budget.bodies, arrived, announced);
         let at_once = self.part_for(bytes).try_acquire(bytes);
         if at_once.is_some() || bytes < announced {
@@ -83,7 +83,7 @@ impl ConnectionMemory {
     }
 
     /// Grants memory as [`body_at_once`](Self::body_at_once) does, but waits for it in line. Cancel-safe.
-    pub async fn body(&self, arrived: usize, announced: usize) -> Permit {
+    pub(crate) async fn body(&self, arrived: usize, announced: usize) -> Permit {
         let bytes = grant_bytes(&self.budget.bodies, arrived, announced);
         self.take(self.part_for(bytes), bytes).await
     }
@@ -108,7 +108,7 @@ impl ConnectionMemory {
     }
 
     /// Grants memory for the records of a response, if it is free and no other request waits for it.
-    pub fn records_at_once(&self, bytes: usize) -> Option<Permit> {
+    pub(crate) fn records_at_once(&self, bytes: usize) -> Option<Permit> {
         self.records.try_acquire(bytes)
     }
 
@@ -144,7 +144,7 @@ impl ConnectionMemory {
     }
 
     /// Waits until responses without records take no more than their budget. Cancel-safe.
-    pub async fn responses_allowed(&self) {
+    pub(crate) async fn responses_allowed(&self) {
         while self.response_bytes.get() > self.budget.response_bytes {
             self.short.notify_one();
             self.responses_fell.notified().await;
@@ -175,7 +175,7 @@ impl ConnectionMemory {
     }
 
     /// Returns the bytes that requests, fetch sessions and responses hold now.
-    pub fn used_bytes(&self) -> usize {
+    pub(crate) fn used_bytes(&self) -> usize {
         let used = |total_bytes: usize, part: &Semaphore| total_bytes.saturating_sub(part.available());
         let of_bodies = self.budget.bodies.iter().zip(&self.bodies).map(|(body, part)| used(body.total_bytes, part));
         let of_records = used(self.budget.record_bytes, &self.records)

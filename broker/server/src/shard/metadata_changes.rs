@@ -17,14 +17,14 @@ pub(crate) type Outcome = Result<Changed, (ErrorCode, String)>;
 
 /// Proposes a command. `Ok` holds a message about steps that failed although the change is committed. It is usually
 /// empty.
-pub async fn propose(state: &ShardState, command: Command) -> Result<String, (ErrorCode, String)> {
+pub(crate) async fn propose(state: &ShardState, command: Command) -> Result<String, (ErrorCode, String)> {
     let outcome = propose_all(state, vec![command]).await.pop().expect("each command has an outcome");
     outcome.map(|changed| changed.shortfall)
 }
 
 /// Proposes commands that do not depend on each other. Returns the outcomes in the same order. Up to
 /// `limits::CHANGE_COUNT_MAX` commands share one commit and one publication.
-pub async fn propose_all(state: &ShardState, commands: Vec<Command>) -> Vec<Outcome> {
+pub(crate) async fn propose_all(state: &ShardState, commands: Vec<Command>) -> Vec<Outcome> {
     let refused = |code: ErrorCode| Err((code, code.to_string()));
     let mut outcomes = Vec::with_capacity(commands.len());
     let mut commands = commands.into_iter().peekable();
@@ -53,7 +53,7 @@ fn told(refusal: &ProposeError) -> (ErrorCode, String) {
 }
 
 /// Creates a topic with the defaults. If the topic exists already, returns it.
-pub async fn create_with_defaults(state: &ShardState, name: &str) -> Result<Arc<Topic>, ErrorCode> {
+pub(crate) async fn create_with_defaults(state: &ShardState, name: &str) -> Result<Arc<Topic>, ErrorCode> {
     let topic_id = TopicId(state.shard.random().max(1));
     let command = if name == OFFSETS_TOPIC {
         // The topic would keep one replica for ever. Kafka waits for its brokers too.
@@ -82,7 +82,7 @@ pub async fn create_with_defaults(state: &ShardState, name: &str) -> Result<Arc<
 }
 
 /// Waits until this shard has applied the newest committed version.
-pub async fn refresh(state: &ShardState) {
+pub(crate) async fn refresh(state: &ShardState) {
     let newest: Result<MetadataVersion, _> =
         state.metadata_link().ask_plane(|response| PlaneMessage::Newest { response }).await;
     if let Ok(version) = newest {
@@ -92,13 +92,13 @@ pub async fn refresh(state: &ShardState) {
 
 /// Waits until this node has every change that the cluster had committed before the call. Returns false if the leader
 /// of the metadata does not confirm that.
-pub async fn catch_up(state: &ShardState) -> bool {
+pub(crate) async fn catch_up(state: &ShardState) -> bool {
     // A command without an effect writes nothing, but its response waits for the leader's version.
     propose(state, Command::AlterCluster { configs: Vec::new() }).await.is_ok()
 }
 
 /// Returns an id for an idempotent producer. No other producer ever gets it.
-pub async fn new_producer_id(state: &ShardState) -> Result<ProducerId, (ErrorCode, String)> {
+pub(crate) async fn new_producer_id(state: &ShardState) -> Result<ProducerId, (ErrorCode, String)> {
     let allocate = async || {
         let command = Command::AllocateProducerIds { count: limits::PRODUCER_ID_BLOCK };
         let changed = propose_all(state, vec![command]).await.pop().expect("each command has an outcome")?;

@@ -7,8 +7,7 @@ use ouzel_storage::StorageError;
 
 /// A request to the plane, from any shard.
 #[derive(Debug)]
-#[expect(missing_docs, reason = "the variants explain their fields")]
-pub enum PlaneMessage {
+pub(crate) enum PlaneMessage {
     /// Changes the metadata by at most `CHANGE_COUNT_MAX` commands. The outcomes
     /// have the same order.
     Propose { commands: Vec<Command>, response: Sender<Vec<Result<Changed, ProposeError>>> },
@@ -18,7 +17,7 @@ pub enum PlaneMessage {
 
 /// A change that every shard has applied.
 #[derive(Clone, Debug)]
-pub struct Changed {
+pub(crate) struct Changed {
     pub(crate) record: Record,
     /// Message about steps that failed although the change is committed, such as dropping a partition. Usually empty.
     pub(crate) shortfall: String,
@@ -26,7 +25,7 @@ pub struct Changed {
 
 /// A step that a shard could not do although the change is committed.
 #[derive(Clone, Debug)]
-pub struct Shortfall {
+pub(crate) struct Shortfall {
     /// The topic; `None` if the step concerns every topic.
     pub(crate) topic_id: Option<TopicId>,
     /// Message for people.
@@ -35,7 +34,7 @@ pub struct Shortfall {
 
 /// Reason why a change was not made.
 #[derive(Clone, Debug, thiserror::Error)]
-pub enum ProposeError {
+pub(crate) enum ProposeError {
     /// The state machine refused the command.
     #[error("{0}")]
     Refused(#[from] MetadataError),

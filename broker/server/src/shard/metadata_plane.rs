@@ -79,7 +79,7 @@ pub enum OpenError {
 }
 
 /// The metadata log and the image that follows from it.
-pub struct MetadataPlane {
+pub(crate) struct MetadataPlane {
     log: MetadataLog,
     node_defaults: TopicConfig,
     image: MetadataImage,
@@ -87,7 +87,7 @@ pub struct MetadataPlane {
 
 impl MetadataPlane {
     /// Opens the log in `directory` and replays it.
-    pub async fn open(shard: &Shard, directory: &Path, node_defaults: TopicConfig) -> Result<Self, OpenError> {
+    pub(crate) async fn open(shard: &Shard, directory: &Path, node_defaults: TopicConfig) -> Result<Self, OpenError> {
         let opened = MetadataLog::open(&shard.fs(), directory).await;
         let (log, loaded) = opened?;
         for cut in loaded.cut.iter().chain(&loaded.discarded) {
@@ -106,12 +106,12 @@ impl MetadataPlane {
     }
 
     /// Returns the metadata with all changes that the plane has applied.
-    pub fn image(&self) -> &MetadataImage {
+    pub(crate) fn image(&self) -> &MetadataImage {
         &self.image
     }
 
     /// Proposes a command, makes it durable and applies it. Does not publish the new image.
-    pub async fn commit(&mut self, command: Command) -> Result<(), ProposeError> {
+    pub(crate) async fn commit(&mut self, command: Command) -> Result<(), ProposeError> {
         let mut draft = Draft::of(&self.image);
         draft.decide(command, 0)?;
         if draft.records.is_empty() {
@@ -154,7 +154,7 @@ impl MetadataPlane {
     }
 
     /// Handles messages until every sender is gone.
-    pub async fn run(mut self, mut inbox: Inbox<PlaneMessage>, links: Rc<[ShardLink]>) {
+    pub(crate) async fn run(mut self, mut inbox: Inbox<PlaneMessage>, links: Rc<[ShardLink]>) {
         while let Some(first) = inbox.recv().await {
             let (mut commands, mut waiting) = (Vec::new(), Vec::new());
             let mut next = Some(first);
@@ -194,7 +194,7 @@ impl MetadataPlane {
     }
 
     /// Stores and publishes the image of another node, if it is newer.
-    pub async fn install(&mut self, mut image: MetadataImage, links: &[ShardLink]) -> Result<(), StorageError> {
+    pub(crate) async fn install(&mut self, mut image: MetadataImage, links: &[ShardLink]) -> Result<(), StorageError> {
         if image.version() > self.image.version() {
             self.log.compact(&image.encode_snapshot()).await?;
             image.set_node_defaults(self.node_defaults.clone());

@@ -43,7 +43,7 @@ struct OfApi {
 
 /// The counters and histograms of one shard.
 #[derive(Debug)]
-pub struct Meter {
+pub(crate) struct Meter {
     native: [OfApi; Api::ALL.len()],
     kafka: [OfApi; ApiKey::ALL.len()],
     stages: [Histogram; Stage::VARIANTS.len()],
@@ -179,7 +179,7 @@ impl Meter {
     }
 
     /// Returns the bytes of records in responses, by topic: up to `count_max` topics after `after`, or the first ones.
-    pub fn read_bytes(&self, after: Option<TopicId>, count_max: usize) -> Vec<(TopicId, u64)> {
+    pub(crate) fn read_bytes(&self, after: Option<TopicId>, count_max: usize) -> Vec<(TopicId, u64)> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let read = self.read.borrow();
         read.range((from, Bound::Unbounded)).take(count_max).map(|(topic_id, bytes)| (*topic_id, *bytes)).collect()
@@ -187,14 +187,14 @@ impl Meter {
 
     /// Takes the current sums over the topics without metric series of their own, and returns the counters for them.
     /// The sums may fall, because topics are deleted. The returned counters never do.
-    pub fn others(&self, sums: [u64; 3]) -> [u64; 3] {
+    pub(crate) fn others(&self, sums: [u64; 3]) -> [u64; 3] {
         let mut counted = sums;
         counted.iter_mut().zip(&self.others).for_each(|(sum, carried)| *sum = carried.count(*sum));
         counted
     }
 
     /// Drops the counters of a deleted topic.
-    pub fn forget_topic(&self, topic_id: TopicId) {
+    pub(crate) fn forget_topic(&self, topic_id: TopicId) {
         self.read.borrow_mut().remove(&topic_id);
     }
 
@@ -233,7 +233,7 @@ impl Meter {
     }
 
     /// Returns a copy of all counters except those by topic.
-    pub fn measures(&self) -> Measures {
+    pub(crate) fn measures(&self) -> Measures {
         let asked = self.of_apis().filter(|(_, of_api)| of_api.taken.get() > 0);
         Measures {
             apis: asked.map(|(asked, of_api)| (asked, of_api.taken.get(), of_api.responded.counts())).collect(),
@@ -248,7 +248,7 @@ impl Meter {
 
 /// A copy of a shard's counters.
 #[derive(Clone, Debug, Default)]
-pub struct Measures {
+pub(crate) struct Measures {
     /// The APIs that were used: requests received, and the durations of those with a response.
     pub apis: Vec<(RequestKind, u64, HistogramCounts)>,
     /// The durations of the stages, in the order of [`Stage::VARIANTS`].
@@ -265,7 +265,7 @@ pub struct Measures {
 
 /// The counters of one protocol.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct ProtocolMeasures {
+pub(crate) struct ProtocolMeasures {
     /// Bytes of requests.
     pub received_bytes: u64,
     /// Bytes of responses.

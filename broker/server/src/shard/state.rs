@@ -32,7 +32,7 @@ use crate::shard::spare_bodies::SpareBodies;
 use crate::shard::topic_table::TopicTable;
 
 /// The state that the tasks of a serving shard share.
-pub struct ShardState {
+pub(crate) struct ShardState {
     /// The executor of this thread.
     pub shard: Shard,
     /// Number of this shard in its node.
@@ -83,7 +83,7 @@ pub struct ShardState {
 
 impl ShardState {
     /// Creates the state of a shard whose store is open.
-    pub fn new(shard: &Shard, setup: &ShardSetup, store: Store, started: StartedNode) -> Rc<Self> {
+    pub(crate) fn new(shard: &Shard, setup: &ShardSetup, store: Store, started: StartedNode) -> Rc<Self> {
         let ShardSetup { index, node, budget, .. } = *setup;
         let StartedNode { image, incarnation, shard_addresses, addresses } = started;
         Rc::new(Self {
@@ -116,35 +116,35 @@ impl ShardState {
     }
 
     /// Returns the link to a shard, which may be this one.
-    pub fn link(&self, shard: ShardIndex) -> &ShardLink {
+    pub(crate) fn link(&self, shard: ShardIndex) -> &ShardLink {
         self.links.get(usize::from(shard.0)).expect("the metadata places partitions on shards that run")
     }
 
     /// Returns this shard's replica of a set, if it has one.
-    pub fn replica(&self, set: SetId) -> Option<Rc<LocalReplica>> {
+    pub(crate) fn replica(&self, set: SetId) -> Option<Rc<LocalReplica>> {
         self.replicas.borrow().get(&set).cloned()
     }
 
     /// Returns a partition that this shard owns, unless another node may have taken over unnoticed.
-    pub fn readable(&self, at: PartitionRef) -> Result<Partition, ErrorCode> {
+    pub(crate) fn readable(&self, at: PartitionRef) -> Result<Partition, ErrorCode> {
         let partition = self.topics.owned(at)?;
         let has_lease = partition.set.is_none_or(|set| self.replica(set).is_some_and(|replica| replica.has_lease()));
         if has_lease { Ok(partition) } else { Err(ErrorCode::NotLeader) }
     }
 
     /// Returns the absolute path of the data directory.
-    pub fn log_dir(&self) -> String {
+    pub(crate) fn log_dir(&self) -> String {
         let path = self.store.data_dir();
         std::path::absolute(path).unwrap_or_else(|_| path.to_owned()).display().to_string()
     }
 
     /// Returns the id of the cluster.
-    pub fn cluster_id(&self) -> ClusterId {
+    pub(crate) fn cluster_id(&self) -> ClusterId {
         self.topics.image().cluster_id().expect("a start names the cluster before it serves")
     }
 
     /// Returns the link to shard 0, which runs the metadata plane.
-    pub fn metadata_link(&self) -> &ShardLink {
+    pub(crate) fn metadata_link(&self) -> &ShardLink {
         self.link(ShardIndex(0))
     }
 
@@ -164,23 +164,23 @@ impl ShardState {
     }
 
     /// Waits for `pause`, or until the broker stops. Returns whether the broker stops.
-    pub async fn stops_within(&self, pause: Duration) -> bool {
+    pub(crate) async fn stops_within(&self, pause: Duration) -> bool {
         select(pin!(self.shard.sleep(pause)), pin!(self.stopping.wait())).await;
         self.stopping.is_set()
     }
 
     /// Returns the partition count of a topic that is created without one.
-    pub fn partition_count_default(&self) -> u32 {
+    pub(crate) fn partition_count_default(&self) -> u32 {
         self.topics.image().partition_count_default().unwrap_or(self.topic_defaults.partitions)
     }
 
     /// Returns the number of requests without a response yet, over all connections.
-    pub fn request_in_flight_count(&self) -> usize {
+    pub(crate) fn request_in_flight_count(&self) -> usize {
         self.requests_in_flight.get()
     }
 
     /// Waits until every counted request has its response.
-    pub async fn until_no_requests(&self) {
+    pub(crate) async fn until_no_requests(&self) {
         while self.requests_in_flight.get() > 0 {
             self.idle.notified().await;
         }
@@ -227,7 +227,7 @@ impl Drop for RequestInFlight {
 
 /// The part of a shard's state that is known only when every shard is up.
 #[derive(Debug)]
-pub struct StartedNode {
+pub(crate) struct StartedNode {
     /// The metadata at the start.
     pub image: Arc<MetadataImage>,
     /// Number of this start.

@@ -13,7 +13,7 @@ pub(crate) type Counters = BTreeMap<String, u64>;
 
 /// The state and the counters of a shard.
 #[derive(Debug)]
-pub struct ShardStatus {
+pub(crate) struct ShardStatus {
     /// State in one word: `online`, `disk-full` or `poisoned`.
     pub state: &'static str,
     /// Reason why the shard is not online, for people. Empty if it is online.
@@ -23,7 +23,7 @@ pub struct ShardStatus {
 }
 
 /// Returns the time for which the shard has served, in milliseconds.
-pub fn uptime_ms(state: &ShardState) -> u64 {
+pub(crate) fn uptime_ms(state: &ShardState) -> u64 {
     let uptime = state.shard.now().saturating_duration_since(state.serving_since);
     u64::try_from(uptime.as_millis()).unwrap_or(u64::MAX)
 }
@@ -39,7 +39,7 @@ pub(crate) fn log_state(stats: &StoreStats) -> (&'static str, String) {
 }
 
 /// Returns the state and the counters of this shard.
-pub fn describe(state: &ShardState) -> ShardStatus {
+pub(crate) fn describe(state: &ShardState) -> ShardStatus {
     let stats = state.store.stats();
     let (word, reason) = log_state(&stats);
     let named = [

@@ -22,7 +22,7 @@ use crate::shard::metadata_messages::Shortfall;
 
 /// The image that this shard serves from.
 #[derive(Debug)]
-pub struct TopicTable {
+pub(crate) struct TopicTable {
     node: NodeId,
     shard: ShardIndex,
     image: RefCell<Arc<MetadataImage>>,
@@ -38,7 +38,7 @@ pub struct TopicTable {
 
 /// The owner of a partition, and its topic.
 #[derive(Clone, Debug)]
-pub struct Route {
+pub(crate) struct Route {
     /// The owner.
     pub shard: ShardIndex,
     pub(crate) topic: Arc<Topic>,
@@ -53,7 +53,7 @@ impl TopicTable {
     }
 
     /// Returns the leaders that this shard has heard of. The pointer changes only with the content.
-    pub fn leaders(&self) -> Arc<Leaders> {
+    pub(crate) fn leaders(&self) -> Arc<Leaders> {
         Arc::clone(&self.leaders.borrow())
     }
 
@@ -71,40 +71,40 @@ impl TopicTable {
     }
 
     /// Waits until a condition on the image or the leaders holds. Cancel-safe.
-    pub async fn until(&self, holds: impl Fn() -> bool) {
+    pub(crate) async fn until(&self, holds: impl Fn() -> bool) {
         while !holds() {
             self.changed.notified().await;
         }
     }
 
     /// Returns a partition of the metadata with its present leader, the leader's shard, and the leader epoch.
-    pub fn resolve(&self, partition: &Partition) -> Partition {
+    pub(crate) fn resolve(&self, partition: &Partition) -> Partition {
         self.leaders.borrow().resolve(&self.image.borrow(), partition)
     }
 
     /// Returns whether this shard stores a partition of the metadata, as its leader or as a follower.
-    pub fn stores(&self, partition: &Partition) -> bool {
+    pub(crate) fn stores(&self, partition: &Partition) -> bool {
         self.image.borrow().shard_on(partition, self.node, self.shards) == Some(self.shard)
     }
 
     /// Returns the newest image that this shard has applied.
-    pub fn image(&self) -> Arc<MetadataImage> {
+    pub(crate) fn image(&self) -> Arc<MetadataImage> {
         Arc::clone(&self.image.borrow())
     }
 
     /// Returns the version of the metadata that this shard has applied.
-    pub fn version(&self) -> MetadataVersion {
+    pub(crate) fn version(&self) -> MetadataVersion {
         self.image.borrow().version()
     }
 
     /// Waits until this shard has applied `version`. That version is already on its way: the metadata plane sends it to
     /// every shard.
-    pub async fn reached(&self, version: MetadataVersion) {
+    pub(crate) async fn reached(&self, version: MetadataVersion) {
         self.until(|| self.version() >= version).await;
     }
 
     /// Returns the owner of a partition. Any shard can ask.
-    pub fn route(&self, at: PartitionRef) -> Result<Route, ErrorCode> {
+    pub(crate) fn route(&self, at: PartitionRef) -> Result<Route, ErrorCode> {
         let image = self.image.borrow();
         let topic = image.topic(at.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
         let partition = self.resolve(topic.partition(at.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?);
@@ -116,7 +116,7 @@ impl TopicTable {
     }
 
     /// Returns the partition if this shard owns it.
-    pub fn owned(&self, at: PartitionRef) -> Result<Partition, ErrorCode> {
+    pub(crate) fn owned(&self, at: PartitionRef) -> Result<Partition, ErrorCode> {
         let image = self.image.borrow();
         let topic = image.topic(at.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
         self.owned_of(topic, at)
@@ -141,7 +141,7 @@ impl TopicTable {
     ///
     /// Returns the partitions that could not be dropped. The image is published all the same, because it is committed.
     /// The next start removes the rest.
-    pub async fn act_on(&self, image: Arc<MetadataImage>, changed: &[TopicId], store: &Store) -> Vec<Shortfall> {
+    pub(crate) async fn act_on(&self, image: Arc<MetadataImage>, changed: &[TopicId], store: &Store) -> Vec<Shortfall> {
         if image.node(self.node) != self.image.borrow().node(self.node) {
             // An earlier start with other shards may be committed late. The next start finds it in the metadata log.
             let old = self.image();
@@ -223,7 +223,7 @@ impl Plan {
 }
 
 /// Returns the settings of a topic in the form that storage takes.
-pub fn partition_config(config: &TopicConfig) -> PartitionConfig {
+pub(crate) fn partition_config(config: &TopicConfig) -> PartitionConfig {
     let rules = config.rules();
     PartitionConfig {
         durability: rules.durability,

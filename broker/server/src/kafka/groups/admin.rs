@@ -10,7 +10,7 @@ use ouzel_protocol::kafka::{
 
 use crate::groups::errors::{self, Unavailable};
 use crate::groups::{at_coordinator, list as list_groups, offsets_topic};
-use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 
 /// First version in which a missing group is an error (KIP-1043). Earlier versions describe the group as dead.
@@ -19,7 +19,7 @@ const NOT_FOUND_FROM: i16 = 6;
 /// (8).
 pub(super) const GROUP_OPERATIONS: i32 = 0b1_0100_1000;
 
-pub(super) async fn describe(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn describe(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DescribeGroupsRequest<'_> = request.message()?;
     let found = describe_each(connection, asked.groups.iter(), GroupCoordinator::describe_classic).await;
     let operations = if asked.include_authorized_operations { GROUP_OPERATIONS } else { AUTHORIZED_OPERATIONS_NONE };
@@ -44,7 +44,7 @@ pub(super) async fn describe(connection: &ControlConnection, request: &KafkaRequ
 
 /// Describes each group at its coordinator. Returns `None` for a group that does not exist.
 pub(super) async fn describe_each<'a, R: Send + 'static>(
-    connection: &ControlConnection,
+    connection: &KafkaConnection,
     group_ids: impl Iterator<Item = &'a str>,
     describe: fn(&GroupCoordinator, &str) -> Option<R>,
 ) -> Vec<Result<Option<R>, Unavailable>> {
@@ -82,7 +82,7 @@ fn described<'a>(group: &'a GroupDescription, blank: DescribedGroup<'a>) -> Desc
     }
 }
 
-pub(super) async fn list(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn list(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: ListGroupsRequest<'_> = request.message()?;
     let owned = |filter: Vec<&str>| filter.into_iter().map(str::to_owned).collect::<Vec<_>>();
     let (states, kinds) = (owned(asked.states_filter.iter().collect()), owned(asked.types_filter.iter().collect()));
@@ -100,7 +100,7 @@ pub(super) async fn list(connection: &ControlConnection, request: &KafkaRequest,
     )
 }
 
-pub(super) async fn delete(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn delete(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DeleteGroupsRequest<'_> = request.message()?;
     let mut results = Vec::with_capacity(asked.groups_names.len());
     for group_id in &asked.groups_names {

@@ -19,7 +19,7 @@ use ouzel_protocol::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use super::{Encoded, Frame, at_group};
 use crate::groups::errors::{self, Unavailable};
 use crate::groups::{CoordinatorRef, at_coordinator, offsets_topic};
-use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 use crate::wire_protocol::TopicsBy;
 
@@ -47,7 +47,7 @@ fn unknown_topic(topics_by: TopicsBy) -> KafkaError {
     }
 }
 
-pub(super) async fn commit(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn commit(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: OffsetCommitRequest<'_> = request.message()?;
     let refused = |frame: &Frame, error| commit_response(frame, |_, _| Some(error), &[]);
     at_group(connection, request, ticket, asked.group_id, true, commit_here, refused).await
@@ -167,7 +167,7 @@ struct WantedTopic {
 /// The member that fetches offsets, and its epoch. Only members of groups whose broker assigns partitions send them.
 type Asker = (Option<String>, Generation);
 
-pub(super) async fn fetch(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn fetch(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: OffsetFetchRequest<'_> = request.message()?;
     let topics_by = TopicsBy::of(request.version, IDS_FROM);
     if request.version < SEVERAL_FROM {
@@ -208,7 +208,7 @@ fn wanted(topics: Option<&Array<'_, OffsetFetchTopic<'_>>>) -> Wanted {
 }
 
 async fn fetch_group(
-    connection: &ControlConnection,
+    connection: &KafkaConnection,
     group_id: &str,
     (member_id, epoch): Asker,
     topics_by: TopicsBy,
@@ -315,7 +315,7 @@ fn fetch_row(index: i32, commit: Option<&CommittedOffset>, error_code: KafkaErro
     }
 }
 
-pub(super) async fn delete(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn delete(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: OffsetDeleteRequest<'_> = request.message()?;
     if offsets_topic(&connection.state).is_none() {
         let error_code = KafkaError::GROUP_ID_NOT_FOUND;

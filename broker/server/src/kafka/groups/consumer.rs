@@ -19,7 +19,7 @@ use super::admin::{GROUP_OPERATIONS, describe_each};
 use super::{Encoded, Frame, at_group};
 use crate::groups::errors::{self};
 use crate::groups::{CoordinatorRef, heartbeat_interval_ms, numbers};
-use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 
 /// First version in which members generate their own ids (KIP-1082).
@@ -27,7 +27,7 @@ const MAKES_ITS_ID_FROM: i16 = 1;
 /// Type of a member that uses this protocol. Members with the classic protocol have type 0.
 const MEMBER_OF_CONSUMER: i8 = 1;
 
-pub(super) async fn heartbeat(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn heartbeat(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: ConsumerGroupHeartbeatRequest<'_> = request.message()?;
     let refused = |frame: &Frame, error| refused(frame, error, None);
     let joins = asked.member_epoch == MemberEpoch::JOIN.0;
@@ -83,7 +83,7 @@ fn refused(frame: &Frame, error_code: KafkaError, error: Option<&GroupError>) ->
     })
 }
 
-pub(super) async fn describe(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn describe(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: ConsumerGroupDescribeRequest<'_> = request.message()?;
     let state = &connection.state;
     let found = describe_each(connection, asked.group_ids.iter(), GroupCoordinator::describe_consumer).await;

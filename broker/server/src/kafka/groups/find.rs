@@ -9,7 +9,7 @@ use ouzel_protocol::kafka::{
 use crate::connection::told_nodes::{ToldNode, told_nodes};
 use crate::error_map;
 use crate::groups::{ensure_offsets_topic, offsets_topic, partition_of};
-use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::connection::KafkaConnection;
 use crate::kafka::metadata;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 use crate::shard::state::ShardState;
@@ -23,7 +23,7 @@ struct Found {
     message: Option<String>,
 }
 
-pub(super) async fn handle(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: FindCoordinatorRequest<'_> = request.message()?;
     let state = &connection.state;
     let found = find(state, asked.key_type).await;

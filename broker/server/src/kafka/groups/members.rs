@@ -15,7 +15,7 @@ use ouzel_protocol::kafka::{
 use super::{Encoded, Frame, at_group};
 use crate::groups::CoordinatorRef;
 use crate::groups::errors::{self};
-use crate::kafka::control_connection::ControlConnection;
+use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket};
 
 /// First version in which a member gets its id before it joins (KIP-394).
@@ -27,7 +27,7 @@ const NULL_PROTOCOL_FROM: i16 = 7;
 /// First version in which several members can leave in one request.
 const SEVERAL_LEAVE_FROM: i16 = 3;
 
-pub(super) async fn join(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn join(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: JoinGroupRequest<'_> = request.message()?;
     at_group(connection, request, ticket, asked.group_id, false, join_here, |frame, error| {
         let asked: JoinGroupRequest<'_> = frame.message()?;
@@ -95,7 +95,7 @@ fn join_refused(frame: &Frame, error_code: KafkaError, member_id: &str) -> Encod
     })
 }
 
-pub(super) async fn sync(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn sync(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: SyncGroupRequest<'_> = request.message()?;
     at_group(connection, request, ticket, asked.group_id, false, sync_here, sync_refused).await
 }
@@ -132,7 +132,7 @@ fn sync_refused(frame: &Frame, error_code: KafkaError) -> Encoded {
     frame.response(&SyncGroupResponse { error_code, ..SyncGroupResponse::default() })
 }
 
-pub(super) async fn heartbeat(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn heartbeat(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: HeartbeatRequest<'_> = request.message()?;
     at_group(connection, request, ticket, asked.group_id, false, heartbeat_here, heartbeat_response).await
 }
@@ -156,7 +156,7 @@ fn heartbeat_response(frame: &Frame, error_code: KafkaError) -> Encoded {
     frame.response(&HeartbeatResponse { error_code, ..HeartbeatResponse::default() })
 }
 
-pub(super) async fn leave(connection: &ControlConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn leave(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: LeaveGroupRequest<'_> = request.message()?;
     at_group(connection, request, ticket, asked.group_id, false, leave_here, leave_refused).await
 }

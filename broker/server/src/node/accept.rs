@@ -10,9 +10,9 @@ use crate::addresses::ShardListener;
 use crate::connection::Connection;
 use crate::connection::connections::{ConnectionOpen, Connections};
 use crate::connection::frame_reader::FrameReader;
+use crate::groups::Groups;
 use crate::kafka;
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::control::ControlPlane;
 use crate::limits::ACCEPT_RETRY_MS;
 use crate::native;
 use crate::native::connection::NativeConnection;
@@ -21,15 +21,15 @@ use crate::shard::state::ShardState;
 use crate::wire_protocol::WireProtocol;
 
 /// The accept loops of a shard.
-pub struct Accepting {
+pub(crate) struct Accepting {
     listeners: Vec<Rc<Listener>>,
     tasks: Vec<TaskHandle>,
 }
 
 /// Starts one accept loop for each listener.
-pub fn start(
+pub(crate) fn start(
     state: &Rc<ShardState>,
-    control: &Rc<dyn ControlPlane>,
+    groups: &Rc<Groups>,
     connections: &Rc<Connections>,
     listeners: Vec<ShardListener>,
 ) -> Accepting {
@@ -40,7 +40,7 @@ pub fn start(
         let listener = Rc::new(state.shard.adopt_listener(socket));
         accepting.tasks.push(state.shard.spawn(accept(
             Rc::clone(state),
-            Rc::clone(control),
+            Rc::clone(groups),
             Rc::clone(connections),
             Rc::clone(&scratch),
             Rc::clone(&listener),
@@ -54,7 +54,7 @@ pub fn start(
 
 impl Accepting {
     /// Stops accepting connections. Open connections stay open.
-    pub fn stop(self) {
+    pub(crate) fn stop(self) {
         self.tasks.iter().for_each(TaskHandle::cancel);
         self.listeners.iter().for_each(|listener| listener.close());
     }
@@ -62,7 +62,7 @@ impl Accepting {
 
 async fn accept(
     state: Rc<ShardState>,
-    control: Rc<dyn ControlPlane>,
+    groups: Rc<Groups>,
     connections: Rc<Connections>,
     scratch: Rc<Scratch>,
     listener: Rc<Listener>,
@@ -75,7 +75,7 @@ async fn accept(
                 Some(open) => {
                     let connection = Connection::new(&state, &socket, peer, came_by, protocol);
                     let frames = FrameReader::new(socket);
-                    drop(state.shard.spawn(serve(open, connection, Rc::clone(&control), Rc::clone(&scratch), frames)));
+                    drop(state.shard.spawn(serve(open, connection, Rc::clone(&groups), Rc::clone(&scratch), frames)));
                 }
                 None => socket.shutdown(),
             },
@@ -93,7 +93,7 @@ async fn accept(
 async fn serve(
     mut open: ConnectionOpen,
     mut connection: Rc<Connection>,
-    control: Rc<dyn ControlPlane>,
+    groups: Rc<Groups>,
     scratch: Rc<Scratch>,
     mut frames: FrameReader,
 ) {
@@ -111,12 +111,12 @@ async fn serve(
     let sender = connection.start_sending();
     let read = match connection.protocol {
         WireProtocol::Native => {
-            let native = NativeConnection::new(&connection, &control, &scratch);
+            let native = NativeConnection::new(&connection, &groups, &scratch);
             native::read_requests(&native, &mut frames).await
         }
         WireProtocol::Kafka => {
-            let kafka = KafkaConnection::new(&connection, &scratch);
-            kafka::read_requests(&kafka, &*control, &mut frames).await
+            let kafka = KafkaConnection::new(&connection, &groups, &scratch);
+            kafka::read_requests(&kafka, &mut frames).await
         }
     };
     // Its buffer may be wanted by others before the last response is sent.
