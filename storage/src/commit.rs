@@ -364,12 +364,11 @@ fn apply(core: &Rc<Core>, effect: Effect) {
                 partition.cover_by_carry(effect.first_file, effect.end);
                 partition.replay_from = partition.replay_from.max(effect.first_sequence);
             }
-            EntryKind::Truncate => partition.replay_from = partition.replay_from.max(effect.first_sequence),
             // The log start moves here and not in the task that waits, because a checkpoint that covers this commit
             // must contain it.
             EntryKind::LogStart if mutation::is(Mutation::LateLogStart) => {}
             EntryKind::LogStart => partition.log_start = partition.log_start.max(effect.end_offset),
-            EntryKind::Drop | EntryKind::Handoff | EntryKind::SetEntry | EntryKind::SetState | EntryKind::SetRun => {}
+            EntryKind::Drop | EntryKind::SetEntry | EntryKind::SetState | EntryKind::SetRun => {}
         }
         if effect.batches > 0 {
             core.flushing.note_grown(&mut partition);

@@ -91,8 +91,7 @@ impl Extent {
     /// Returns the extent that may be compacted once the log is synced up to position `synced`.
     fn of(partition: &Partition, synced: u64, lag_ms_min: u64, now_ms: i64) -> Self {
         let mut extent = Self { dirty_since_ms: i64::MAX, ..Self::default() };
-        // Replay applies a truncation to the segments as they were before, so they must not change.
-        if partition.phase != Phase::Open || partition.is_truncated {
+        if partition.phase != Phase::Open {
             return extent;
         }
         let segments = &partition.segments;
@@ -236,7 +235,7 @@ impl<'a> Run<'a> {
     }
 
     /// Lets other tasks run when the slice is over, and pauses while somebody appends. Fails if the run must end,
-    /// because the store stops, or because the partition was dropped or cut.
+    /// because the store stops, or because the partition was dropped.
     async fn pace(&mut self) -> Result<(), StorageError> {
         let core = self.core;
         let now = core.shard.now();
@@ -450,7 +449,7 @@ mod tests {
             (2 * MIB, 2 * MIB),
             "a part that is new makes a segment dirty"
         );
-        partition.is_truncated = true;
+        partition.phase = Phase::Dropped;
         assert_eq!(extent(&partition, 0).count, 0);
     }
 

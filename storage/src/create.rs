@@ -5,6 +5,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use ouzel_protocol::batch::batches;
 use ouzel_protocol::{Incarnation, ShardIndex};
 use ouzel_runtime::{ChunkLedger, Shard};
 
@@ -20,14 +21,13 @@ use crate::journal::{Journal, JournalFile};
 use crate::journal_files::create_file;
 use crate::memory::reclaimer;
 use crate::overlap;
-use crate::partition::{POSITION_MIN, Partition, Segment};
+use crate::partition::{BatchRef, POSITION_MIN, Partition, Segment};
 use crate::recover::journal_dir;
 use crate::recovered::{RecoveredPartition, RecoveredShard};
 use crate::recycle::recycler;
 use crate::removal::freer;
 use crate::room::Entries;
 use crate::space::spare_journal_bytes;
-use crate::truncate::batch_refs;
 
 /// See [`crate::Store::create`].
 pub(crate) async fn create(
@@ -149,9 +149,20 @@ fn restore(ledger: Arc<ChunkLedger>, recovered: RecoveredPartition, config: Part
     if let Some(last) = segments.back_mut() {
         last.end += recovered.tail.len() as u64;
     }
-    partition.reset_to(segments, position, recovered.end_offset);
+    partition.restore_segments(segments, position, recovered.end_offset);
     let refs = batch_refs(&recovered.tail, recovered.tail_first_batch, position);
     partition.restore_tail(&recovered.tail, refs.into_iter());
     partition.producers = recovered.producers;
     partition
+}
+
+/// Returns the batches that start in `bytes`, whose first byte has log position `at`.
+fn batch_refs(bytes: &[u8], first_batch: usize, at: u64) -> Vec<BatchRef> {
+    let mut position = at + first_batch as u64;
+    let mut refs = Vec::new();
+    for (header, stored) in batches(bytes.get(first_batch..).unwrap_or(&[])).flatten() {
+        refs.push(BatchRef::of(&header, position));
+        position += stored.len() as u64;
+    }
+    refs
 }

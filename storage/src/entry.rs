@@ -85,7 +85,7 @@ impl QueuedEntry {
         let partition = handle.borrow();
         let carry = partition.carry()?;
         let mut parts = carry.parts;
-        parts.insert(0, shared_bytes(&carried_prefix(carry.first_batch, 0)));
+        parts.insert(0, shared_bytes(&carried_prefix(carry.first_batch)));
         let mut entry = Self::new(EntryKind::Carry, handle, &partition, parts);
         entry.header.position = carry.position;
         entry.end = partition.appended;

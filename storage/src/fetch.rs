@@ -2,7 +2,7 @@
 //! Lives on the owner shard.
 //!
 //! The index tells where batches begin, so an extent is read once and has only whole batches. All special cases take
-//! the plain read of `read.rs`: the end of a segment, damage, a truncation, a lack of memory.
+//! the plain read of `read.rs`: the end of a segment, damage, a lack of memory.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -40,8 +40,9 @@ pub(crate) async fn fetch(
     let Some(disk) = first.disk() else { return read::execute(core, first).await };
     if let Some(reader) = Reader::open(core, disk).await
         && let Some(parts) = reader.collect().await
-        && core.partitions.find(id)?.borrow().cuts == disk.cuts
     {
+        // The partition may have been dropped meanwhile.
+        core.partitions.find(id)?;
         return Ok(parts);
     }
     drop(first);
@@ -84,7 +85,7 @@ impl<'a> Reader<'a> {
             return None;
         }
         let (id, segment) = (plan.segment, core.open_segment(plan.segment).await.ok()?);
-        let content = Content { partition: id.partition, cuts: plan.cuts, base: id.base, generation: id.generation };
+        let content = Content { partition: id.partition, base: id.base, generation: id.generation };
         let start = segment.index.borrow().floor_by_offset(plan.wanted.from).map_or(0, |slot| slot.position);
         Some(Self { core, plan, segment, content, start })
     }

@@ -56,24 +56,15 @@ pub(crate) async fn flusher(core: Rc<Core>, rank: usize) {
 
 /// Writes every durable whole block of a partition into its segments. Returns the bytes written. There is one flush per
 /// partition at a time: a second caller waits for the first and then writes the rest. After an error, the bytes that
-/// were not written stay in memory and in the journal.
+/// were not written stay in memory and in the journal. Must not be cancelled.
 pub(crate) async fn flush_partition(core: &Rc<Core>, id: PartitionId) -> Result<u64, StorageError> {
     let Ok(partition) = core.partitions.find(id) else { return Ok(0) };
-    alone(core, &partition, write_pieces(core, &partition)).await
-}
-
-/// Does work while nobody else flushes the partition. Must not be cancelled.
-pub(crate) async fn alone<T>(
-    core: &Core,
-    partition: &SharedPartition,
-    work: impl Future<Output = Result<T, StorageError>>,
-) -> Result<T, StorageError> {
     while partition.borrow().flushing {
         core.flushing.ended.notified().await;
         core.life.check_poison()?;
     }
     partition.borrow_mut().flushing = true;
-    let result = work.await;
+    let result = write_pieces(core, &partition).await;
     partition.borrow_mut().flushing = false;
     core.flushing.ended.notify_all();
     result

@@ -25,7 +25,7 @@
 //! | `background` | Limits all disk operations that can wait. |
 //! | `read`, `view`, `timestamps` | Find and read records, by offset and by time. |
 //! | `fetch`, `read_cache` | Read ahead for consumers that are behind, and share the bytes among them. |
-//! | `retention`, `compaction`, `truncate` | Remove records by age, by key, or from the end. |
+//! | `retention`, `compaction`, `delete` | Remove records by age, by key, below a new log start, or with their partition. |
 //! | `removal`, `freeing`, `strays` | Remove segment files, free their space in steps, and find files that no log knows. |
 //! | `recover`, `recovered`, `scan`, `replay` | Recover partitions after a start. |
 //! | `node_state` | Stores the identity of the node, and switches to the journals of a new start. |
@@ -50,6 +50,7 @@ mod compaction;
 pub mod config;
 mod core;
 mod create;
+mod delete;
 mod direct;
 mod entry;
 mod error;
@@ -94,7 +95,6 @@ mod store;
 mod strays;
 mod sync;
 mod timestamps;
-mod truncate;
 mod view;
 mod zeros;
 

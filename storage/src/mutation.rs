@@ -14,8 +14,6 @@ pub enum Mutation {
     NoChainCheck,
     /// A journal file is reused before the checkpoint that allows it.
     RecycleBeforeCheckpoint,
-    /// Truncation changes memory and segments but writes no entry.
-    NoTruncateEntry,
     /// A new log start takes effect where its caller waits, not with its commit.
     LateLogStart,
     /// Recycling carries remainders even if the journal has no room for them.
@@ -28,13 +26,12 @@ pub enum Mutation {
 
 impl Mutation {
     /// Every mutation of storage with its name on the command line.
-    pub const ALL: [(&'static str, Mutation); 10] = [
+    pub const ALL: [(&'static str, Mutation); 9] = [
         ("no_fdatasync", Mutation::NoFdatasync),
         ("ack_at_write", Mutation::AckAtWrite),
         ("ack_out_of_order", Mutation::AckOutOfOrder),
         ("no_chain_check", Mutation::NoChainCheck),
         ("recycle_before_checkpoint", Mutation::RecycleBeforeCheckpoint),
-        ("no_truncate_entry", Mutation::NoTruncateEntry),
         ("late_log_start", Mutation::LateLogStart),
         ("carry_without_room", Mutation::CarryWithoutRoom),
         ("run_without_sync", Mutation::RunWithoutSync),

@@ -110,8 +110,6 @@ pub(crate) struct Carry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     Open,
-    /// A truncation is in progress. Appends are refused, and flushes wait.
-    Truncating,
     /// The partition was dropped and accepts nothing any more.
     Dropped,
 }
@@ -143,18 +141,12 @@ pub(crate) struct Partition {
     pub(crate) durable: u64,
     pub(crate) written: u64,
     pub(crate) synced: u64,
-    /// First commit that replay needs for this partition. Its earlier entries are obsolete: truncated, or carried
-    /// since.
+    /// First commit that replay needs for this partition. Its earlier entries are obsolete: they were carried since.
     pub(crate) replay_from: u64,
     /// The log is compacted up to this offset: no two records below it have the same key.
     pub(crate) compacted_to: Offset,
     /// Set while a compaction is running.
     pub(crate) compacting: bool,
-    /// Set if the log was truncated since the start.
-    pub(crate) is_truncated: bool,
-    /// How often the log was cut. A task compares the count before and after a wait, because a cut invalidates earlier
-    /// positions.
-    pub(crate) cuts: u64,
     /// Set while a flush of this partition is in progress.
     pub(crate) flushing: bool,
     /// The flush ranks that contain this partition (`ranks.rs`).
@@ -200,8 +192,6 @@ impl Partition {
             replay_from: 0,
             compacted_to: Offset::ZERO,
             compacting: false,
-            is_truncated: false,
-            cuts: 0,
             flushing: false,
             ranked: Ranked::default(),
             tail: Tail::new(ledger),
@@ -497,14 +487,10 @@ impl Partition {
         true
     }
 
-    /// Sets the state of a log that ends at `written` and has nothing in memory. Recovery and truncation then restore
-    /// the tail.
-    pub(crate) fn reset_to(&mut self, segments: VecDeque<Segment>, written: u64, end_offset: Offset) {
-        assert!(self.runs.is_empty(), "a log is flushed before it is cut");
-        self.cuts += 1;
+    /// Gives a new partition its recovered segments, which end at `written`. [`Self::restore_tail`] follows.
+    pub(crate) fn restore_segments(&mut self, segments: VecDeque<Segment>, written: u64, end_offset: Offset) {
+        assert!(self.segments.is_empty(), "only a new partition is restored");
         self.segments = segments;
-        self.tail.clear();
-        self.coverage.clear();
         self.appended = written;
         self.durable = written;
         self.written = written;

@@ -51,9 +51,8 @@ impl Core {
     }
 
     /// Waits for the permit of an entry that appends no records. Such entries have priority over batches and are
-    /// accepted on a full disk. The caller must not hold anything that recycling waits for: a partition that is being
-    /// cut, a flush, a sync. Cancel-safe. Fails with [`StorageError::BatchTooLarge`] for more bytes than the journal
-    /// can ever take.
+    /// accepted on a full disk. The caller must not hold anything that recycling waits for: a flush or a sync.
+    /// Cancel-safe. Fails with [`StorageError::BatchTooLarge`] for more bytes than the journal can ever take.
     pub(crate) async fn permit(self: &Rc<Self>, payload_bytes: usize) -> Result<Reservation, StorageError> {
         let (cost, limit) = (self.config.journal_cost(Entries::one(payload_bytes)), self.config.recycled_room());
         if cost > limit {

@@ -179,7 +179,7 @@ impl ProducerState {
         Verdict::Append
     }
 
-    /// Remembers a batch that is in the log. Called during replay and during a scan of the log.
+    /// Remembers a batch that is in the log. Called during replay.
     pub fn replay(&mut self, header: &BatchHeader, now_ms: i64, limits: ProducerLimits) {
         self.follow(header, now_ms, true, limits);
         self.undo.clear();
@@ -266,37 +266,6 @@ impl ProducerState {
         producers.sort_unstable_by_key(|(id, _)| *id);
         ProducerSnapshot { end_offset, producers }
     }
-
-    /// Returns the state after a cut at `cut`, or `None` if the log is needed to find it. All batches must be durable.
-    pub fn cut_without_log(&self, cut: Offset) -> Option<Self> {
-        assert!(self.undo.is_empty(), "a log is cut when all of it is durable");
-        let untouched = self.producers.values().all(|producer| producer.last().base_offset < cut);
-        untouched.then(|| self.clone())
-    }
-
-    /// Returns the state after a cut. `scanned` is the state that the remaining log yields, and `self` the state before
-    /// the cut. Batches of segments that were deleted are taken from `self`, if it still knows them.
-    pub fn cut(&self, scanned: ProducerState, cut: Offset) -> Self {
-        assert!(self.undo.is_empty(), "a log is cut when all of it is durable");
-        let mut producers = scanned.producers;
-        for (id, before) in &self.producers {
-            let kept = before.batches().partition_point(|batch| batch.base_offset < cut);
-            let kept = &before.batches()[..kept];
-            match producers.get_mut(id) {
-                Some(found) => {
-                    found.last_used_ms = before.last_used_ms;
-                    if found.epoch == before.epoch && !kept.is_empty() {
-                        let complete = found.complete || before.complete;
-                        let all = found.batches().iter().chain(kept);
-                        *found = of_batches(found, all.copied().collect(), complete);
-                    }
-                }
-                None if kept.is_empty() => {}
-                None => drop(producers.insert(*id, of_batches(before, kept.to_vec(), before.complete))),
-            }
-        }
-        Self::of(producers)
-    }
 }
 
 fn remembered(stamp: ProducerStamp, header: &BatchHeader, placing: Placing) -> RememberedBatch {
@@ -366,18 +335,6 @@ fn take_back(producer: &mut Option<Producer>, undo: &Undo) {
             producer.last_used_ms = *last_used_ms;
         }
     }
-}
-
-/// Returns the producer with other batches of its epoch. There must be at least one; duplicates are dropped.
-fn of_batches(like: &Producer, mut batches: Vec<RememberedBatch>, complete: bool) -> Producer {
-    batches.sort_unstable_by_key(|batch| batch.base_offset);
-    batches.dedup_by_key(|batch| batch.base_offset);
-    let mut producer = Producer::new(like.epoch, batches[0], like.last_used_ms);
-    for batch in batches.into_iter().skip(1) {
-        drop(extend(&mut producer, like.epoch, batch, like.last_used_ms));
-    }
-    producer.complete = complete;
-    producer
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ use crate::format::index::IndexMap;
 use crate::partition::{Partition, Phase, Slices, align_up};
 use crate::segment::{OpenSegment, Wanted};
 
-/// How often a read makes a new plan because the log was cut or lost its beginning meanwhile.
+/// How often a read makes a new plan because the log lost a segment meanwhile.
 const REPLANS_MAX: usize = 4;
 
 /// The plan of a read. Owns everything that the read needs.
@@ -34,8 +34,6 @@ enum Kind {
 #[derive(Debug)]
 pub(crate) struct DiskPlan {
     pub(crate) segment: SegmentId,
-    /// How often the log had been cut when the plan was made.
-    pub(crate) cuts: u64,
     /// Bytes from the start of the segment to the end of the log.
     pub(crate) log_bytes: u64,
     pub(crate) wanted: Wanted,
@@ -106,7 +104,7 @@ pub(crate) fn plan(
         leader_epoch: partition.leader_epoch,
     };
     let log_bytes = partition.appended - segment.start;
-    Ok(ReadPlan(Kind::Disk(DiskPlan { segment: segment.id(partition.id), cuts: partition.cuts, log_bytes, wanted })))
+    Ok(ReadPlan(Kind::Disk(DiskPlan { segment: segment.id(partition.id), log_bytes, wanted })))
 }
 
 /// See [`crate::Store::read`].
@@ -183,12 +181,11 @@ fn shared(parts: &[SharedSlice]) -> Vec<Bytes> {
     parts.iter().cloned().map(Bytes::from).collect()
 }
 
-/// Returns whether the log was cut, or lost the segment, since the plan was made.
+/// Returns whether the log has lost the segment since the plan was made.
 fn is_overtaken(core: &Rc<Core>, plan: &DiskPlan) -> Result<bool, StorageError> {
     let handle = core.partitions.find(plan.segment.partition)?;
     let partition = handle.borrow();
-    Ok(partition.cuts != plan.cuts
-        || !partition.segments.iter().any(|segment| segment.id(partition.id) == plan.segment))
+    Ok(!partition.segments.iter().any(|segment| segment.id(partition.id) == plan.segment))
 }
 
 async fn read_disk(core: &Rc<Core>, plan: &DiskPlan) -> Result<Vec<Bytes>, StorageError> {

@@ -17,11 +17,10 @@ use ouzel_runtime::sync::Notify;
 
 use scans::Scans;
 
-/// One content of a segment. Compaction and truncation change it, so that older extents are never found again.
+/// One content of a segment. Compaction changes it, so that older extents are never found again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Content {
     pub(crate) partition: PartitionId,
-    pub(crate) cuts: u64,
     pub(crate) base: Offset,
     pub(crate) generation: u32,
 }
@@ -154,7 +153,7 @@ impl ReadCache {
     pub(crate) fn forget(&self, partition: PartitionId) {
         let mut state = self.state.borrow_mut();
         state.scans.forget(partition);
-        let first = (Content { partition, cuts: 0, base: Offset::ZERO, generation: 0 }, 0);
+        let first = (Content { partition, base: Offset::ZERO, generation: 0 }, 0);
         while let Some((&key, _)) = state.extents.range(first..).next().filter(|((of, _), _)| of.partition == partition)
         {
             state.take(key);

@@ -37,7 +37,7 @@
 //! |---|---|---|
 //! | a | partition that the metadata does not know yet | as for a live one: old metadata must not destroy records |
 //! | b | partition dropped | skip |
-//! | c | commit below the partition's `replay_from` or its last truncation | skip: cut away, carried since, or checkpointed before the cut |
+//! | c | commit below the partition's `replay_from` or its last drop | skip: carried or dropped since |
 //! | d | fragment without its first | skip if its bytes are in synced segments, else refuse |
 //! | e | data wholly below the segment's valid bytes | skip: already in the segment |
 //! | f | data across that boundary | keep the part behind it |
@@ -45,13 +45,12 @@
 //! | h | data in the next segment | pad and flush the tail, then open the segment |
 //! | i | data anywhere else | refuse: a gap |
 //! | j | carry | replace the tail from the carry's position on |
-//! | k | truncate | end segments and tail at the cut |
-//! | l | log start | raise it, never lower it; forget segments wholly below it |
-//! | m | drop | forget the partition's state |
-//! | n | entry or state of a replica set | as when it became durable (`format/sets.rs`) |
-//! | o | applied batch | as data, with the bytes of its set's entry; as row d if that entry is gone |
-//! | p | run | as data, but note the checksums of its blocks, which the segment has already; refuse if its file is too short |
-//! | q | applied batch of a set run | as a run, behind the bytes of its first block |
+//! | k | log start | raise it, never lower it; forget segments wholly below it |
+//! | l | drop | forget the partition's state |
+//! | m | entry or state of a replica set | as when it became durable (`format/sets.rs`) |
+//! | n | applied batch | as data, with the bytes of its set's entry; as row d if that entry is gone |
+//! | o | run | as data, but note the checksums of its blocks, which the segment has already; refuse if its file is too short |
+//! | p | applied batch of a set run | as a run, behind the bytes of its first block |
 //!
 //! Everything accepted is synced before recovery returns (J3): journals before they are read, segments at the end.
 
@@ -134,7 +133,7 @@ async fn replay_journals(
             let directory = journal_dir(data_dir, committed.incarnation, index);
             let scan = scan_journal(shard, &directory, committed.incarnation, losses, progress).await?;
             note_scan(&mut report, &scan);
-            let mut replay = Replay::new(shard, data_dir, config, &scan.checkpoint, live, assigned, &scan.truncated)
+            let mut replay = Replay::new(shard, data_dir, config, &scan.checkpoint, live, assigned, &scan.last_drops)
                 .map_err(|error| StorageError::corrupt("checkpoint", &directory, 0, error))?;
             if !scan.given_up.is_empty() {
                 replay.accept_gaps();

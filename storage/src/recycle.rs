@@ -112,7 +112,7 @@ pub(crate) async fn recycle(core: &Rc<Core>, number: u64) -> Result<(), StorageE
         let (shard, carried_ms) = (core.shard_index, since());
         tracing::debug!(shard, number, flush_count, carry_count, flushed_ms, synced_ms, carried_ms, "recycling");
         if core.partitions.all().iter().any(|partition| partition.borrow().is_pinned_by(number)) {
-            // The partition waits for a commit in flight or for a truncation. Both end by themselves.
+            // The partition waits for a commit in flight, which ends by itself.
             core.shard.sleep(std::time::Duration::from_millis(1)).await;
         }
         core.life.check_poison()?;

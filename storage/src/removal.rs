@@ -4,7 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use ouzel_protocol::{Offset, PartitionId};
+use ouzel_protocol::PartitionId;
 use ouzel_runtime::OpenMode;
 
 use crate::core::Core;
@@ -106,7 +106,7 @@ pub(crate) async fn remove_partition_files(core: &Rc<Core>, handle: &SharedParti
     for segment in large {
         deleted.extend(take_segment(core, segment).await);
     }
-    core.segments.forget(id, Offset::ZERO);
+    core.segments.forget(id);
     core.segments.forget_directory(id);
     core.flushing.ended.notify_all();
     let directory = partition_dir(&core.data_dir, id);

@@ -18,12 +18,11 @@ use crate::error::StorageError;
 use crate::format::FormatError;
 use crate::format::checkpoint::Checkpoint;
 use crate::format::commit::{EntryHeader, EntryKind, parse_commit, split_carried};
-use crate::format::producers::ProducerSnapshot;
 use crate::format::run::Reference;
 use crate::format::set_run::SetRunReference;
 use crate::format::sets::StoredSets;
 use crate::partition::{BatchRef, align_down, align_up};
-use crate::producers::{ProducerLimits, ProducerState};
+use crate::producers::ProducerLimits;
 use crate::recovered::{AssignedIds, LostRecords, RecoveredPartition, RecoveredSegment};
 use crate::scan::{CommitRef, Losses};
 use crate::segment::SegmentFiles;
@@ -41,7 +40,7 @@ pub(crate) struct Replay<'a> {
     tail_bytes: usize,
     live: &'a BTreeMap<PartitionId, PartitionConfig>,
     assigned: AssignedIds,
-    truncated: &'a BTreeMap<PartitionId, u64>,
+    last_drops: &'a BTreeMap<PartitionId, u64>,
     /// Set if commits were given up, so that entries may miss earlier records.
     has_gaps: bool,
     partitions: BTreeMap<PartitionId, Replayed>,
@@ -57,7 +56,7 @@ impl<'a> Replay<'a> {
         checkpoint: &Checkpoint,
         live: &'a BTreeMap<PartitionId, PartitionConfig>,
         assigned: AssignedIds,
-        truncated: &'a BTreeMap<PartitionId, u64>,
+        last_drops: &'a BTreeMap<PartitionId, u64>,
     ) -> Result<Self, FormatError> {
         let partitions: Result<_, FormatError> = checkpoint
             .partitions
@@ -74,7 +73,7 @@ impl<'a> Replay<'a> {
             tail_bytes: 0,
             live,
             assigned,
-            truncated,
+            last_drops,
             has_gaps: false,
             partitions: partitions?,
             sets: ReplayedSets::new(&checkpoint.sets),
@@ -121,7 +120,7 @@ impl<'a> Replay<'a> {
                 continue; // row b: dropped partition
             }
             let partition = self.partitions.entry(id).or_insert_with(|| Replayed::empty(id, 0));
-            if partition.is_obsolete(&header, commit.sequence, self.truncated.get(&id).copied().unwrap_or(0)) {
+            if partition.is_obsolete(&header, commit.sequence, self.last_drops.get(&id).copied().unwrap_or(0)) {
                 continue; // row c: obsolete entry
             }
             if self.has_gaps {
@@ -228,7 +227,7 @@ async fn apply(
             Err(_) => Ok(Some("payload is not a run")),
         },
         EntryKind::SetRun => {
-            // Row q: an applied batch whose entry is a set run.
+            // Row p: an applied batch whose entry is a set run.
             let place = (header.partition, header.segment_base, header.position);
             let reference = SetRunReference::decode(payload).ok();
             let in_place =
@@ -239,12 +238,8 @@ async fn apply(
             apply_run(files, partition, header, &head, run).await
         }
         EntryKind::Carry => apply_carry(files, partition, header, payload).await, // row j: carry
-        EntryKind::Truncate => {
-            (partition.replay_from, partition.begun) = (sequence, sequence);
-            apply_truncate(files, partition, header, payload).await // row k: truncation
-        }
         EntryKind::LogStart => {
-            // Row l: log start.
+            // Row k: log start.
             let state = &mut partition.state;
             state.log_start = state.log_start.max(header.base_offset);
             let keep = state.segments.iter().rposition(|segment| segment.base <= state.log_start).unwrap_or(0);
@@ -255,11 +250,11 @@ async fn apply(
             Ok(None)
         }
         EntryKind::Drop => {
-            // Row m: drop.
+            // Row l: drop.
             *partition = Replayed::empty(partition.state.id, sequence);
             Ok(None)
         }
-        EntryKind::Handoff | EntryKind::SetEntry | EntryKind::SetState | EntryKind::Applied => Ok(None),
+        EntryKind::SetEntry | EntryKind::SetState | EntryKind::Applied => Ok(None),
     }
 }
 
@@ -320,7 +315,7 @@ async fn apply_data(
     Ok(None)
 }
 
-/// Applies row p. Never writes the blocks of the run: a torn write would destroy their only copy. `head`
+/// Applies row o. Never writes the blocks of the run: a torn write would destroy their only copy. `head`
 /// has the first bytes of the first batch, if the run has not written their block.
 async fn apply_run(
     files: &SegmentFiles,
@@ -400,7 +395,7 @@ async fn apply_carry(
     header: &EntryHeader,
     payload: &[u8],
 ) -> Result<Option<&'static str>, StorageError> {
-    let Some((first_batch, [], bytes)) = split_carried(payload) else { return Ok(Some("carry without its prefix")) };
+    let Some((first_batch, bytes)) = split_carried(payload) else { return Ok(Some("carry without its prefix")) };
     if enter_segment(files, partition, header.segment_base).await?.is_none() {
         return Ok(None);
     }
@@ -414,53 +409,6 @@ async fn apply_carry(
     state.ownership_epoch = state.ownership_epoch.max(header.ownership_epoch);
     if let Some(segment) = state.segments.last_mut() {
         segment.end_offset = header.end_offset;
-    }
-    Ok(problem)
-}
-
-async fn apply_truncate(
-    files: &SegmentFiles,
-    partition: &mut Replayed,
-    header: &EntryHeader,
-    payload: &[u8],
-) -> Result<Option<&'static str>, StorageError> {
-    let Some((first_batch, producers, bytes)) = split_carried(payload) else {
-        return Ok(Some("truncation without its prefix"));
-    };
-    let producers = match producers {
-        [] => ProducerSnapshot { end_offset: header.end_offset, producers: Vec::new() },
-        bytes => match ProducerSnapshot::decode(bytes) {
-            Ok(snapshot) if snapshot.end_offset == header.end_offset => snapshot,
-            _ => return Ok(Some("truncation without its producers")),
-        },
-    };
-    if partition.first_base > header.segment_base {
-        // The log start has moved past the cut since. The checkpoint only knows segments that were appended later.
-        return Ok(None);
-    }
-    while partition.state.segments.last().is_some_and(|last| last.base > header.segment_base) {
-        partition.state.segments.pop();
-        partition.state.tail.clear();
-        partition.batches.clear();
-    }
-    files.forget(partition.state.id, header.segment_base);
-    enter_segment(files, partition, header.segment_base).await?;
-    let segment = partition.state.segments.last_mut().expect("entered");
-    if header.position > segment.bytes {
-        return Ok(Some("truncation behind the checkpoint"));
-    }
-    // Ranges behind the cut may be gone or rewritten already, so the side file must be opened with the shorter length.
-    segment.bytes = header.position;
-    partition.state.tail.clear();
-    partition.batches.clear();
-    let problem = replace_tail(partition, header.position, first_batch, bytes);
-    partition.producers_end = producers.end_offset;
-    let state = &mut partition.state;
-    state.producers = ProducerState::from_snapshot(producers);
-    state.end_offset = header.end_offset;
-    state.compacted_to = state.compacted_to.min(header.end_offset);
-    if let Some(segment) = state.segments.last_mut() {
-        segment.end_offset = header.end_offset.max(segment.base);
     }
     Ok(problem)
 }

@@ -18,6 +18,7 @@ use crate::ack::Ack;
 use crate::admission::Reservation;
 use crate::append::{PartitionHandle, admit_producer, check_batch, place};
 use crate::core::Core;
+use crate::delete::raise_log_start;
 use crate::entry::QueuedEntry;
 use crate::error::StorageError;
 use crate::format::commit::EntryKind;
@@ -27,7 +28,6 @@ use crate::retention::{self, Retention};
 use crate::set_runs::SetRun;
 use crate::settle::{is_needed, settle};
 use crate::store::Store;
-use crate::truncate::raise_log_start;
 
 /// A batch that a leader has accepted.
 #[derive(Clone, Copy, Debug)]

@@ -8,11 +8,11 @@ use std::rc::Rc;
 use ouzel_protocol::{Offset, PartitionId};
 
 use crate::core::Core;
+use crate::delete::{advance_log_start, remove_below_log_start};
 use crate::error::StorageError;
 use crate::flush::flush_partition;
 use crate::partition::{Partition, Phase, Segment};
 use crate::sync::sync_partition;
-use crate::truncate::{advance_log_start, remove_below_log_start};
 
 /// The rules for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -168,7 +168,7 @@ pub(crate) mod tests {
             seen_ms: None,
             generation: 0,
         });
-        partition.reset_to(segments.collect(), count * MIB, Offset(10 * count));
+        partition.restore_segments(segments.collect(), count * MIB, Offset(10 * count));
         partition
     }
 

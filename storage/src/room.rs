@@ -2,7 +2,7 @@
 //! take, and the bytes that files have for them. Pure functions, called when entries are queued and when journal files
 //! are released.
 //!
-//! Every entry takes a permit before it is queued: data, carries, truncations, log starts, drops. At all times
+//! Every entry takes a permit before it is queued: data, carries, log starts, drops. At all times
 //!
 //! ```text
 //! queued + promised <= room

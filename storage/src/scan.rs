@@ -37,8 +37,8 @@ pub(crate) struct CommitRef {
     previous_checksum: u32,
     checksum: u32,
     seal: bool,
-    /// Fragments of truncations: partition, whether it is the first fragment, whether it is the last.
-    truncations: Vec<(PartitionId, bool, bool)>,
+    /// The partitions that the commit drops.
+    drops: Vec<PartitionId>,
     /// The repaired bytes of a commit that is damaged in the file.
     mended: Option<Rc<Vec<u8>>>,
 }
@@ -55,11 +55,11 @@ impl CommitRef {
             previous_checksum: header.fields.previous_checksum,
             checksum: header.checksum,
             seal: header.seal,
-            truncations: commit
+            drops: commit
                 .entries()
                 .flatten()
-                .filter(|(entry, _)| entry.kind == EntryKind::Truncate)
-                .map(|(entry, _)| (entry.partition, entry.first_fragment, entry.last_fragment))
+                .filter(|(entry, _)| entry.kind == EntryKind::Drop)
+                .map(|(entry, _)| entry.partition)
                 .collect(),
             mended: None,
         }
@@ -93,8 +93,8 @@ pub(crate) struct JournalScan {
     pub(crate) given_up: Vec<CutReport>,
     pub(crate) unsealed: bool,
     pub(crate) wraps: u64,
-    /// First commit of the last whole truncation of each partition. Earlier entries of the partition are obsolete.
-    pub(crate) truncated: BTreeMap<PartitionId, u64>,
+    /// Commit of the last drop of each partition. Earlier entries of the partition are obsolete.
+    pub(crate) last_drops: BTreeMap<PartitionId, u64>,
     files: Vec<ScanFile>,
 }
 
@@ -470,23 +470,15 @@ fn decide(
     let unsealed = accepted.last().is_some_and(|last| !last.seal);
     // Files are used in turn and numbered in order. If there are more numbers than files, files were reused.
     let wraps = u64::from(checkpoint.replay_file).saturating_sub(1) / files.len().max(1) as u64;
-    let truncated = truncations(&accepted);
+    let last_drops = last_drops(&accepted);
     let (mended, given_up) = (Vec::new(), Vec::new());
-    JournalScan { checkpoint, accepted, truncated, cut, mended, given_up, unsealed, wraps, files }
+    JournalScan { checkpoint, accepted, last_drops, cut, mended, given_up, unsealed, wraps, files }
 }
 
-fn truncations(accepted: &[CommitRef]) -> BTreeMap<PartitionId, u64> {
-    let mut begun = BTreeMap::new();
-    let mut whole = BTreeMap::new();
+fn last_drops(accepted: &[CommitRef]) -> BTreeMap<PartitionId, u64> {
+    let mut last = BTreeMap::new();
     for commit in accepted {
-        for (partition, first, last) in &commit.truncations {
-            if *first {
-                begun.insert(*partition, commit.sequence);
-            }
-            if *last && let Some(sequence) = begun.get(partition) {
-                whole.insert(*partition, *sequence);
-            }
-        }
+        last.extend(commit.drops.iter().map(|partition| (*partition, commit.sequence)));
     }
-    whole
+    last
 }

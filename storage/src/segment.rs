@@ -287,22 +287,6 @@ impl OpenSegment {
         Ok(2 + u64::from(stale))
     }
 
-    /// Forgets everything from byte `position` on, which must be a boundary of the side file's ranges.
-    pub(crate) fn truncate(&self, position: u64, max_timestamp: i64) {
-        let covered = self.check.borrow_mut().truncate(position);
-        assert_eq!(covered, position, "truncation lands on a range boundary");
-        self.index.borrow_mut().truncate(position);
-        self.max_timestamp.set(max_timestamp);
-        if let Some(side) = self.check_side.borrow_mut().as_mut() {
-            side.on_disk = 0;
-        }
-        if let Some(side) = self.index_side.borrow_mut().as_mut() {
-            side.stale = side.stale.max(side.on_disk);
-            side.on_disk = 0;
-        }
-        self.dirty.set(true);
-    }
-
     /// Reads the stored bytes that cover `from..to` and checks them. Returns them with the position of their first byte
     /// and their number. The error names the position of the first range that does not match its checksum.
     pub(crate) async fn read(&self, from: u64, to: u64) -> Result<(AlignedBuf, u64, usize), StorageError> {

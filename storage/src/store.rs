@@ -20,6 +20,7 @@ use crate::compaction::{self, Compacted, Compaction};
 use crate::config::{CARRY_BYTES_MAX, PartitionConfig, StoreConfig};
 use crate::core::Core;
 use crate::create::create;
+use crate::delete;
 use crate::error::StorageError;
 use crate::fetch;
 use crate::flush::flush_partition;
@@ -34,7 +35,6 @@ use crate::retention::{self, Retention};
 use crate::strays::remove_strays;
 use crate::sync::sync_segments;
 use crate::timestamps;
-use crate::truncate;
 
 /// One shard's storage.
 #[derive(Clone)]
@@ -79,7 +79,7 @@ impl Store {
     /// # Errors
     /// [`StorageError::UnknownPartition`], or the error of the disk.
     pub async fn drop_partition(&self, id: PartitionId) -> Result<(), StorageError> {
-        truncate::drop_partition(&self.0, id).await
+        delete::drop_partition(&self.0, id).await
     }
 
     /// Changes a partition's settings from the next append on.
@@ -347,23 +347,13 @@ impl Store {
         timestamps::newest_record(&self.0, id).await
     }
 
-    /// Removes all records from offset `to` on. A batch that contains `to` is removed whole. Returns the new end
-    /// offset. The change is durable when this returns. Meanwhile appends to the partition are refused, and its flushes
-    /// wait.
-    ///
-    /// # Errors
-    /// [`StorageError::OffsetOutOfRange`] if `to` is below the log start or beyond the end, or the error of the disk.
-    pub async fn truncate(&self, id: PartitionId, to: Offset) -> Result<Offset, StorageError> {
-        truncate::truncate(&self.0, id, to).await
-    }
-
     /// Raises the log start to `to`, and removes the segments that are wholly below it. The change is durable when this
     /// returns. Returns the log start.
     ///
     /// # Errors
     /// [`StorageError::OffsetOutOfRange`] if `to` is beyond the durable end, or the error of the disk.
     pub async fn advance_log_start(&self, id: PartitionId, to: Offset) -> Result<Offset, StorageError> {
-        truncate::advance_log_start(&self.0, id, to).await
+        delete::advance_log_start(&self.0, id, to).await
     }
 
     /// Returns whether [`Self::expire`] would change anything. Cheap. Call it for every partition periodically: the age

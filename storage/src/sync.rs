@@ -47,18 +47,16 @@ pub(crate) async fn sync_where(core: &Rc<Core>, wanted: impl Fn(&Partition) -> b
     for handle in core.partitions.all() {
         let partition = handle.borrow();
         if partition.written > partition.synced && wanted(&partition) {
-            targets.insert(partition.id, (handle.clone(), partition.written, partition.cuts));
+            targets.insert(partition.id, (handle.clone(), partition.written));
         }
     }
     let dirty = core.segments.dirty(|id| targets.contains_key(&id));
     let limit = if core.permits.has_waiting() { SYNCS_IN_FLIGHT_PRESSED } else { SYNCS_IN_FLIGHT };
     core.settled(sync_all_of(core, dirty, limit).await)?;
-    for (handle, written, cuts) in targets.into_values() {
+    for (handle, written) in targets.into_values() {
         let mut partition = handle.borrow_mut();
-        if partition.cuts == cuts {
-            partition.sync_to(written);
-            core.cache.note_clean(partition.id);
-        }
+        partition.sync_to(written);
+        core.cache.note_clean(partition.id);
     }
     core.flushing.ended.notify_all();
     core.evict();

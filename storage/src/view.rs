@@ -1,5 +1,5 @@
 //! A view of one whole segment: its file up to `written`, and memory from there on. Owner shard. Only for rare scans
-//! (truncation, search by time); the fast read path is `read.rs`.
+//! (search by time); the fast read path is `read.rs`.
 
 use std::rc::Rc;
 
@@ -23,7 +23,7 @@ pub(crate) struct SegmentView {
 }
 
 impl SegmentView {
-    /// Opens a view of the segment as it is now. The partition must not be truncated while the view is used.
+    /// Opens a view of the segment as it is now.
     pub(crate) async fn open(
         core: &Rc<Core>,
         handle: &SharedPartition,
@@ -54,21 +54,8 @@ impl SegmentView {
         slot.map_or(self.segment.base, |slot| slot.offset)
     }
 
-    /// Returns the start of a batch at or below a byte position.
-    pub(crate) fn floor_by_position(&self, position: u64) -> u64 {
-        self.floor(|open| open.index.borrow().last_start_within(position))
-    }
-
     fn floor(&self, find: impl Fn(&OpenSegment) -> Option<u64>) -> u64 {
         self.open.as_deref().and_then(find).unwrap_or(0)
-    }
-
-    /// Returns the end of the last checksum range at or below a byte position; 0 if there is none.
-    pub(crate) fn range_boundary(&self, position: u64) -> u64 {
-        let Some(open) = &self.open else { return 0 };
-        let check = open.check.borrow();
-        let whole = check.slots().partition_point(|slot| slot.end() <= position.min(self.valid));
-        whole.checked_sub(1).and_then(|last| check.slots().get(last)).map_or(0, |slot| slot.end())
     }
 
     /// Returns a copy of the stored bytes `from..to` (positions in the segment).

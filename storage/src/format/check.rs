@@ -331,16 +331,6 @@ impl CheckMap {
         crc.update(bytes);
         crc.finish()
     }
-
-    /// Forgets every range that extends beyond `bytes`. Returns the number of bytes that are still covered, at most
-    /// `bytes`.
-    pub fn truncate(&mut self, bytes: u64) -> u64 {
-        let keep = self.slots.partition_point(|slot| slot.end() <= bytes);
-        self.slots.truncate(keep);
-        let covered = self.covered_bytes();
-        self.unproven.retain(|position| u64::from(*position) < covered);
-        covered
-    }
 }
 
 const VERSION_RULE: &str = "version of check file";

@@ -190,12 +190,6 @@ impl IndexMap {
     pub(crate) fn next_start_after(&self, position: u64) -> Option<u64> {
         self.slots.get(self.slots.partition_point(|slot| slot.position <= position)).map(|slot| slot.position)
     }
-
-    /// Forgets every slot at or beyond a byte position of the segment.
-    pub fn truncate(&mut self, bytes: u64) {
-        let keep = self.slots.partition_point(|slot| slot.position < bytes);
-        self.slots.truncate(keep);
-    }
 }
 
 /// Returns the CRC-32C over the bytes before the CRC field of a slot.

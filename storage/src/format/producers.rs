@@ -1,7 +1,7 @@
 //! The producer snapshot: the idempotent producers that a partition remembers, at one offset (rule J11).
 //!
 //! Owns the bytes. `producers.rs` decides which producers are remembered. Any thread may call these functions. A
-//! snapshot is part of a checkpoint or a truncation entry, whose checksums cover it. All fields are little-endian, and
+//! snapshot is part of a checkpoint, whose checksum covers it. All fields are little-endian, and
 //! every size is a multiple of 8.
 //!
 //! | Bytes | Header field | Why here |

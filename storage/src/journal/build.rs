@@ -123,7 +123,7 @@ fn push_fragment(writer: &mut CommitWriter<'_>, placed: &mut PlacedEntry, bytes:
         counting::copied(bytes);
     }
     placed.sent_bytes += bytes;
-    if matches!(placed.entry.header.kind, EntryKind::Data | EntryKind::Run | EntryKind::Carry | EntryKind::Truncate)
+    if matches!(placed.entry.header.kind, EntryKind::Data | EntryKind::Run | EntryKind::Carry)
         && let Some(partition) = &placed.entry.partition
     {
         // Replay needs the whole entry, so every file that holds a fragment stays until all of its bytes are synced.

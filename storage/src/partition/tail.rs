@@ -192,12 +192,6 @@ impl Tail {
         while self.batches.pop_front_if(|batch| batch.position < position).is_some() {}
     }
 
-    pub(super) fn clear(&mut self) {
-        self.chunks.clear();
-        self.bytes = 0;
-        self.batches.clear();
-    }
-
     /// Returns whether the oldest chunk ends at or below log position `synced`.
     pub(crate) fn has_clean(&self, synced: u64) -> bool {
         self.chunks.front().is_some_and(|chunk| chunk.end() <= synced)

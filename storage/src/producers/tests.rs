@@ -271,58 +271,6 @@ fn the_verdicts_on_any_schedule_equal_those_of_a_model_that_remembers_every_batc
 }
 
 #[test]
-fn after_a_cut_the_state_equals_that_of_the_remaining_log() {
-    for seed in seeds() {
-        let _seed = SeedOnPanic(seed);
-        let mut rng = SmallRng::seed_from_u64(seed);
-        let (mut model, mut state) = (Model::default(), ProducerState::default());
-        for step in 0..80 {
-            let (stamp, delta) = random_batch(&mut rng, &model);
-            let placing = Placing { base_offset: model.end(), journal_index: 0, now_ms: 0, may_grow: true };
-            if state.admit(stamp, &header(stamp, Offset::ZERO, delta), placing, NEVER) == Verdict::Append {
-                model.0.push(Entry { stamp, base_offset: model.end(), delta, now_ms: 0 });
-            }
-            state.settle(model.end());
-            if step % 8 != 7 {
-                continue;
-            }
-            let keep = rng.random_range(0..=model.0.len());
-            let cut = model.0.get(keep).map_or(model.end(), |entry| entry.base_offset);
-            let mut scanned = ProducerState::default();
-            for entry in &model.0[..keep] {
-                scanned.replay(&entry.header(), 0, NEVER);
-            }
-            let after = state.cut(scanned, cut);
-            if let Some(untouched) = state.cut_without_log(cut) {
-                assert_eq!(untouched, after, "what no cut reaches needs no log");
-            }
-            model.0.truncate(keep);
-            state = after;
-            assert_eq!(state.snapshot(cut, 0, NEVER), model.snapshot(cut, 0, NEVER));
-        }
-    }
-}
-
-#[test]
-fn a_cut_keeps_the_known_batches_of_deleted_segments() {
-    let stamp =
-        |id, sequence| ProducerStamp { id: ProducerId(id), epoch: ProducerEpoch(0), base_sequence: Sequence(sequence) };
-    let mut state = ProducerState::default();
-    for at in 0..6u32 {
-        let id = u64::from(at % 2);
-        state.replay(&header(stamp(id, at / 2), Offset(u64::from(at)), 0), 5, LIMITS);
-    }
-    // The segments below offset 4 were deleted; the cut removes offset 5.
-    let mut scanned = ProducerState::default();
-    scanned.replay(&header(stamp(0, 2), Offset(4), 0), 9, LIMITS);
-    let after = state.cut(scanned, Offset(5));
-    for (id, batches) in [(0, 3), (1, 2)] {
-        let producer = after.producer(ProducerId(id)).expect("known");
-        assert_eq!((producer.batches().len(), producer.complete, producer.last_used_ms), (batches, true, 5));
-    }
-}
-
-#[test]
 fn a_partition_on_a_full_shard_evicts_its_own_producer_but_always_admits_one() {
     let mut state = ProducerState::default();
     for id in 0..3 {

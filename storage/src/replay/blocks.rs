@@ -51,7 +51,7 @@ pub(super) fn note_blocks(open: &OpenSegment, partition: &mut Replayed, checksum
 }
 
 /// Ends a log without a tail at its last whole batch. The segment may have the beginning of a batch whose rest was in a
-/// lost commit. As in a truncation, the bytes behind the last whole range become the tail. Changes no file.
+/// lost commit. The bytes behind the last whole range become the tail. Changes no file.
 pub(super) async fn cut_half_batch(open: &OpenSegment, partition: &mut Replayed) -> Result<(), StorageError> {
     let valid = partition.valid_bytes();
     let floor = |position| open.index.borrow().last_start_within(position).unwrap_or(0);

@@ -21,7 +21,7 @@ use crate::recovered::{RecoveredPartition, RecoveredSegment};
 pub(super) struct Replayed {
     pub(super) state: RecoveredPartition,
     pub(super) replay_from: u64,
-    /// Commit in which the last carry, truncation or drop began. Earlier entries of the same commit are obsolete, like
+    /// Commit in which the last carry or drop began. Earlier entries of the same commit are obsolete, like
     /// those of earlier commits.
     pub(super) begun: u64,
     /// Base offset of the log's first segment, even if replay has not opened it yet. Entries of earlier segments are
@@ -57,15 +57,15 @@ impl Replayed {
         }
     }
 
-    /// Notes an entry of commit `sequence`, and returns whether it is obsolete. `truncated` is the commit of the last
-    /// truncation.
-    pub(super) fn is_obsolete(&mut self, header: &EntryHeader, sequence: u64, truncated: u64) -> bool {
-        // Everything below the cut was synced and checkpointed before the truncation. The rest was cut away.
-        let replay_from = self.replay_from.max(truncated);
+    /// Notes an entry of commit `sequence`, and returns whether it is obsolete. `last_drop` is the commit of the
+    /// partition's last drop, or 0.
+    pub(super) fn is_obsolete(&mut self, header: &EntryHeader, sequence: u64, last_drop: u64) -> bool {
+        // The files that the entries before a drop refer to may be gone.
+        let replay_from = self.replay_from.max(last_drop);
         let begins_anew = match header.kind {
-            EntryKind::Truncate => true,
-            // A carry before the last truncation in the same commit is obsolete too.
-            EntryKind::Carry => truncated != sequence || self.begun == sequence,
+            EntryKind::Drop => true,
+            // A carry before the last drop in the same commit is obsolete too.
+            EntryKind::Carry => last_drop != sequence || self.begun == sequence,
             _ => false,
         };
         if header.first_fragment && begins_anew {

@@ -33,7 +33,7 @@ impl ReplayedSets {
         Self { sets: checkpointed.clone(), checkpointed: checkpointed.clone(), references: BTreeSet::new(), open: None }
     }
 
-    /// Applies row n. An entry that begins before the start of replay is applied, replaced or in the checkpoint.
+    /// Applies row m. An entry that begins before the start of replay is applied, replaced or in the checkpoint.
     pub(super) fn apply(&mut self, header: &EntryHeader, payload: &[u8]) -> Result<(), DecodeError> {
         let Assembled::Whole(header, payload) = assemble(&mut self.open, header, payload) else { return Ok(()) };
         if !header.last_fragment {
@@ -53,7 +53,7 @@ impl ReplayedSets {
         Ok(())
     }
 
-    /// Turns an applied batch into a data entry (row o), or into the set run that has it (row q). Returns its size
+    /// Turns an applied batch into a data entry (row n), or into the set run that has it (row p). Returns its size
     /// alone if its bytes are gone.
     pub(super) fn resolve<'a>(&'a self, header: &mut EntryHeader, payload: &'a [u8]) -> Result<&'a [u8], usize> {
         if header.kind != EntryKind::Applied {

@@ -28,7 +28,7 @@ fn entry(kind: EntryKind, end_offset: u64, segment_base: u64, position: u64) -> 
     }
 }
 
-/// Returns a checkpoint that was written right after a truncation to offset 0 in commit [`SEQUENCE`].
+/// Returns a checkpoint from which replay begins at commit [`SEQUENCE`].
 fn checkpoint() -> Checkpoint {
     let partition = PartitionCheckpoint {
         partition: PARTITION,
@@ -56,7 +56,7 @@ fn checkpoint() -> Checkpoint {
 }
 
 #[test]
-fn a_truncation_also_removes_a_carry_before_it_in_the_same_commit() {
+fn a_drop_also_removes_a_carry_before_it_in_the_same_commit() {
     let mut bytes = vec![0; BLOCK];
     let fields = CommitHeaderFields {
         journal_id: 1,
@@ -67,9 +67,9 @@ fn a_truncation_also_removes_a_carry_before_it_in_the_same_commit() {
         written_at_ms: 0,
     };
     let mut writer = CommitWriter::new(&mut bytes, fields);
-    let carried = [&carried_prefix(0, 0)[..], &[1; 100]];
+    let carried = [&carried_prefix(0)[..], &[1; 100]];
     writer.push(&entry(EntryKind::Carry, 70, 50, 4096), &carried).expect("fits");
-    writer.push(&entry(EntryKind::Truncate, 0, 0, 0), &[&carried_prefix(0, 0)]).expect("fits");
+    writer.push(&entry(EntryKind::Drop, 0, 0, 0), &[]).expect("fits");
     writer.finish();
     let config = PartitionConfig {
         durability: Durability::Disk,
@@ -77,11 +77,12 @@ fn a_truncation_also_removes_a_carry_before_it_in_the_same_commit() {
         segment_bytes: 1024 * 1024,
         batch_bytes_max: 1024 * 1024,
     };
-    let (live, truncated) = (BTreeMap::from([(PARTITION, config)]), BTreeMap::from([(PARTITION, SEQUENCE)]));
+    let live = BTreeMap::from([(PARTITION, config)]);
+    let last_drops = BTreeMap::from([(PARTITION, SEQUENCE)]);
     let outcome = run_sim(1, SimDisk::new(1), |shard| async move {
         let assigned = AssignedIds { next: PartitionId(2) };
         let (data_dir, store) = (Path::new("/data"), StoreConfig::default());
-        let mut replay = Replay::new(&shard, data_dir, &store, &checkpoint(), &live, assigned, &truncated)?;
+        let mut replay = Replay::new(&shard, data_dir, &store, &checkpoint(), &live, assigned, &last_drops)?;
         let commit = CommitRef::new(0, 0, &parse_commit(&bytes).expect("whole"));
         replay.apply_commit(&bytes, &commit, Path::new("/data/journal")).await.expect("applied");
         Ok::<_, FormatError>(replay.finish(crate::Losses::Refuse).await.expect("finished"))

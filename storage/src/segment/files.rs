@@ -29,7 +29,7 @@ pub(crate) struct SegmentFiles {
     open_max: usize,
     open: RefCell<BTreeMap<SegmentKey, (u64, Rc<OpenSegment>)>>,
     /// Segments that are being opened, and whether each was forgotten meanwhile. The opening may then have found the
-    /// state before a cut.
+    /// files of a segment that was removed.
     opening: RefCell<BTreeMap<SegmentKey, bool>>,
     opened: Notify,
     clock: Cell<u64>,
@@ -212,12 +212,10 @@ impl SegmentFiles {
             .collect()
     }
 
-    /// Forgets the open files of a partition from `base` on.
-    pub(crate) fn forget(&self, partition: PartitionId, base: Offset) {
-        self.open.borrow_mut().retain(|(id, segment_base, _), _| *id != partition || *segment_base < base);
-        let mut opening = self.opening.borrow_mut();
-        for (_, is_forgotten) in opening.range_mut((partition, base, 0)..).take_while(|((id, ..), _)| *id == partition)
-        {
+    /// Forgets the open files of a partition.
+    pub(crate) fn forget(&self, partition: PartitionId) {
+        self.open.borrow_mut().retain(|(id, ..), _| *id != partition);
+        for (_, is_forgotten) in self.opening.borrow_mut().iter_mut().filter(|((id, ..), _)| *id == partition) {
             *is_forgotten = true;
         }
     }

@@ -20,7 +20,7 @@ pub(super) struct Side {
     pub(super) path: PathBuf,
     /// Bytes that were written to the file, and are perhaps not synced.
     pub(super) on_disk: u64,
-    /// Bytes of the file that may hold slots of an older content: cut away, or never checkpointed before a crash.
+    /// Bytes of the file that may hold slots of an older content, which was not checkpointed before a crash.
     pub(super) stale: u64,
 }
 

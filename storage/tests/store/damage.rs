@@ -23,7 +23,7 @@ use ouzel_protocol::batch::batches;
 use ouzel_protocol::{Incarnation, PartitionId, ShardIndex};
 use ouzel_runtime::Shard;
 use ouzel_runtime::sim::SimDisk;
-use ouzel_storage::format::commit::{EntryKind, parse_commit};
+use ouzel_storage::format::commit::parse_commit;
 use ouzel_storage::{
     AssignedIds, CommittedStart, CutReport, Losses, Recovered, RecoveryProgress, RecoveryReport, StorageError, Store,
     recover_watched,
@@ -37,7 +37,7 @@ const BLOCK: usize = 4096;
 const SECTOR: usize = 512;
 const DATA: &str = "/data";
 const JOURNAL: &str = "/data/journals/0000000000000001-0000";
-/// Number of partitions: two with appends only, one with a truncation, and one with a new log start.
+/// Number of partitions: two with appends only, one with a synced segment, and one with a new log start.
 const LIVE: u64 = 4;
 /// Number of random subsets for a commit with more than ten sectors.
 const SUBSETS_DRAWN: u64 = 500;
@@ -387,10 +387,6 @@ fn a_destroyed_commit_is_refused_until_its_loss_is_accepted_and_then_every_lost_
         let Ok(commit) = parse_commit(&bytes[at..]) else { continue };
         let range = at..at + commit.padded_bytes();
         if (path, &range) == (&scene.last.0, &scene.last.1) {
-            continue;
-        }
-        if commit.entries().flatten().any(|(entry, _)| entry.kind == EntryKind::Truncate) {
-            // Without this commit the truncated records are still there, so there is no loss to accept.
             continue;
         }
         let disk = scene.disk.snapshot();

@@ -1,4 +1,4 @@
-//! Tests the store against a `Vec`: random appends, reads, truncations, new log starts, drops and restarts. The limits
+//! Tests the store against a `Vec`: random appends, reads, new log starts, drops and restarts. The limits
 //! are so small that commits are split into fragments, segments roll, tails are carried and the journal wraps many
 //! times. Runs on real files with O_DIRECT and, far more often, on the simulated disk.
 
@@ -57,9 +57,7 @@ fn partition_config(id: u64) -> PartitionConfig {
 struct Model {
     log_start: Offset,
     batches: Vec<(Offset, Offset, Vec<u8>)>,
-    /// Producer state at the start of `headers`. `None` if `headers` has all batches from the beginning.
-    base: Option<ProducerSnapshot>,
-    /// Headers of all later batches that were not truncated, including those below the log start.
+    /// Headers of all batches, including those below the log start.
     headers: Vec<BatchHeader>,
 }
 
@@ -68,31 +66,8 @@ impl Model {
         self.batches.last().map_or(self.log_start, |batch| batch.1)
     }
 
-    /// Takes over the store's producer state after a truncation of a log that has lost its first records. The store
-    /// must know every producer whose batches are still in the log. It may have forgotten producers whose batches are
-    /// gone.
-    fn adopt(&mut self, found: ProducerSnapshot) {
-        let mut held = ProducerState::default();
-        for (_, _, bytes) in &self.batches {
-            held.replay(&parse_header(bytes).expect("own batch"), 0, small_config().producers);
-        }
-        let end = self.end().max(self.log_start);
-        for (id, producer) in &held.snapshot(end, 0, small_config().producers).producers {
-            let known = found.producers.iter().find(|(found, _)| found == id).map(|(_, producer)| *producer);
-            let known = known.unwrap_or_else(|| panic!("producer {id} is forgotten"));
-            let newest = producer.batches().iter().rev().zip(known.batches().iter().rev());
-            assert!(known.epoch == producer.epoch && known.batches().len() >= producer.batches().len());
-            assert!(
-                newest.clone().all(|(held, known)| held.base_offset == known.base_offset),
-                "{known:?}, {producer:?}"
-            );
-        }
-        self.base = Some(found);
-        self.headers.clear();
-    }
-
     fn producers(&self) -> ProducerState {
-        let mut producers = self.base.clone().map(ProducerState::from_snapshot).unwrap_or_default();
+        let mut producers = ProducerState::default();
         for header in &self.headers {
             producers.replay(header, 0, small_config().producers);
         }
@@ -300,29 +275,12 @@ impl Node {
         assert!(&joined == bytes, "bytes at {from} of {id}");
     }
 
-    async fn truncate(&mut self, store: &Store, id: PartitionId) {
-        let model = self.models[&id].clone();
-        let to = Offset(self.rng.random_range(model.log_start.0..=model.end().0));
-        let end = store.truncate(id, to).await.expect("truncated");
-        let model = self.models.get_mut(&id).expect("live");
-        model.batches.retain(|batch| batch.1 <= to);
-        model.headers.retain(|header| header.end_offset() <= to);
-        assert_eq!(end, model.end().max(model.log_start), "truncating {id} to {to}");
-        self.settle(store, id).await;
-        let model = self.models.get_mut(&id).expect("live");
-        if model.log_start > Offset::ZERO {
-            model.adopt(without_times(store.producers(id).expect("open")));
-        }
-        self.check_producers(store, id);
-    }
-
     async fn step(&mut self, stores: &[Store]) {
         let ids: Vec<PartitionId> = self.models.keys().copied().collect();
         let id = ids[self.rng.random_range(0..ids.len())];
         let store = &stores[(id.0 % stores.len() as u64) as usize];
         match self.rng.random_range(0..100) {
-            0..2 => self.truncate(store, id).await,
-            2..4 => {
+            0..4 => {
                 self.settle(store, id).await;
                 let model = self.models.get_mut(&id).expect("live");
                 // The new log start is at the beginning of a batch, because the model keeps whole batches.

@@ -172,8 +172,8 @@ fn log_starts_that_advance_at_the_same_time_survive_a_power_cut() {
     }
 }
 
-/// Appends to every partition, then truncates the last batch of each partition at the same time.
-async fn cut_all(shard: Shard, sizes: Sizes, seed: u64, batch_bytes: usize) -> ouzel_storage::StoreStats {
+/// Appends to every partition, then moves the log start of each partition at the same time.
+async fn move_all(shard: Shard, sizes: Sizes, seed: u64, batch_bytes: usize) -> ouzel_storage::StoreStats {
     const BATCHES: u64 = 6;
     let store = sizes.open(&shard, None, 1).await;
     watch(&shard, &store, seed);
@@ -186,15 +186,15 @@ async fn cut_all(shard: Shard, sizes: Sizes, seed: u64, batch_bytes: usize) -> o
             ack.await.expect("durable");
         }
     }
-    let cuts = (0..sizes.partitions).map(|id| {
+    let moves = (0..sizes.partitions).map(|id| {
         let store = store.clone();
         shard.spawn(async move {
-            let end = store.truncate(PartitionId(id), Offset(BATCHES - 1)).await.expect("cut");
-            assert_eq!(end, Offset(BATCHES - 1));
+            let log_start = store.advance_log_start(PartitionId(id), Offset(BATCHES - 1)).await.expect("moved");
+            assert_eq!(log_start, Offset(BATCHES - 1));
         })
     });
-    for cut in cuts.collect::<Vec<_>>() {
-        cut.join().await;
+    for moved in moves.collect::<Vec<_>>() {
+        moved.join().await;
     }
     store.stats()
 }
@@ -203,7 +203,7 @@ async fn cut_all(shard: Shard, sizes: Sizes, seed: u64, batch_bytes: usize) -> o
 fn a_journal_works_with_more_partitions_than_it_can_carry() {
     for seed in 1..=2 {
         // 60 remainders of nearly 4 KiB are more than this journal may carry when it is recycled.
-        let outcome = run_sim(seed, SimDisk::new(seed), |shard| cut_all(shard, Sizes::small(60), seed, 3_900));
+        let outcome = run_sim(seed, SimDisk::new(seed), |shard| move_all(shard, Sizes::small(60), seed, 3_900));
         let SimOutcome::Done(stats) = outcome else { panic!("seed {seed}: it did not end") };
         assert!(stats.segments_ended > 0 && stats.carries > 0, "seed {seed}: {stats:?}");
     }

@@ -6,7 +6,6 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use ouzel_protocol::LeaderEpoch;
 use ouzel_runtime::{Shard, timeout_at};
 use ouzel_storage::StorageError;
 
@@ -103,7 +102,7 @@ async fn probe(shard: &Shard, world: &World, open: &Open) -> Result<(), String> 
     };
     let id = world.ledger.borrow_mut().next_id();
     let (header, batch) = payload::build(id, open.partition, None, 1, PROBE_BYTES);
-    let epoch = LeaderEpoch(open.epoch.get());
+    let epoch = open.epoch;
     let appended = open.store.append(reservation, open.partition, epoch, &header, &batch);
     let appended = appended.map_err(|error| format!("append: {error}"))?;
     let (base, end) = (appended.base_offset, appended.last_offset.next());

@@ -138,7 +138,7 @@ async fn life_of(shard: &Shard, world: &Rc<World>, life: LifePlan, failure: Fail
 pub(crate) async fn read_all(node: &Node) -> Result<(), String> {
     let all: Vec<_> = node.open.borrow().values().cloned().collect();
     for open in all {
-        if open.busy.get() || open.gone.get() {
+        if open.gone.get() {
             continue;
         }
         let visible = open.store.durable_end(open.partition).unwrap_or(Offset::ZERO);

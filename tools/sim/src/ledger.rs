@@ -59,8 +59,8 @@ struct Log {
     log_start_asked: Offset,
     /// Rises whenever batches are removed while readers run.
     generation: u64,
-    /// Promises about this offset and later ones are void, because a truncation or a drop is in progress.
-    void_from: Option<Offset>,
+    /// Whether a drop is in progress. Then all promises are void.
+    is_dropping: bool,
     dropped: bool,
 }
 
@@ -74,7 +74,6 @@ pub(crate) struct Counts {
     pub(crate) verified: u64,
     pub(crate) lost_unpromised: u64,
     pub(crate) lost_written: u64,
-    pub(crate) truncations: u64,
     pub(crate) log_start_moves: u64,
     pub(crate) drops: u64,
 }
@@ -155,8 +154,8 @@ impl Ledger {
     ) {
         self.tell(|| format!("{partition}: acked {} at {base}, {level:?}, visible to {visible_end}", id.0));
         let Some(log) = self.logs.get_mut(&partition) else { return };
-        // A truncation or a drop may have removed the batch meanwhile, or may still do so. Then nothing is promised.
-        if log.is_void(base) {
+        // A drop may have removed the batch meanwhile, or may still do so. Then nothing is promised.
+        if log.is_dropping {
             return;
         }
         let Some(entry) = log.timeline.get_mut(&base).filter(|entry| entry.seen.id == id) else { return };
@@ -198,13 +197,13 @@ impl Ledger {
         expected
     }
 
-    /// Checks the result of that read. If a truncation or a drop has overtaken the read, the result may be shorter, but
-    /// its batches must not differ.
+    /// Checks the result of that read. If a new log start or a drop has overtaken the read, the result may be shorter,
+    /// but its batches must not differ.
     pub(crate) fn shown(&mut self, partition: PartitionId, from: Offset, expected: &Expected, seen: &[Seen]) {
         self.tell(|| {
             format!("{partition}: shown from {from}: {:?}", seen.iter().map(|seen| seen.base.0).collect::<Vec<_>>())
         });
-        // A read that a truncation has overtaken may show batches that were appended since.
+        // A read that was overtaken is planned again, so it may show batches that were appended since.
         let newer = self.logs.get(&partition).filter(|_| self.overtaken(partition, expected));
         if let Err(what) = check_read(from, expected, seen, newer) {
             self.violate(format!("partition {partition}: read from {from}: {what}"));
@@ -216,7 +215,7 @@ impl Ledger {
                 self.violate(taken);
             }
             if let Some(log) = self.logs.get_mut(&partition)
-                && !log.is_void(batch.base)
+                && !log.is_dropping
                 && let Some(entry) = log.timeline.get_mut(&batch.base)
                 && entry.seen.id == batch.id
             {
@@ -229,37 +228,8 @@ impl Ledger {
     /// Returns whether batches were removed since a read was planned, or are being removed now.
     pub(crate) fn overtaken(&self, partition: PartitionId, expected: &Expected) -> bool {
         self.logs.get(&partition).is_none_or(|log| {
-            log.generation != expected.generation || log.void_from.is_some() || log.log_start_asked > log.log_start
+            log.generation != expected.generation || log.is_dropping || log.log_start_asked > log.log_start
         })
-    }
-
-    /// Returns the first offset at or after `from` at which a batch begins or the log ends. Returns `None` if that is
-    /// before `log_start`.
-    pub(crate) fn boundary(&self, partition: PartitionId, log_start: Offset, from: u64) -> Option<Offset> {
-        let log = self.logs.get(&partition)?;
-        let next = log.timeline.range(Offset(from)..).next().map_or(log.end, |(base, _)| *base);
-        (next >= log_start).then_some(next)
-    }
-
-    /// Records that a truncation to `to` begins. Promises about the batches that it removes become void.
-    pub(crate) fn truncating(&mut self, partition: PartitionId, to: Offset) {
-        self.tell(|| format!("{partition}: truncating to {to}"));
-        let Some(log) = self.logs.get_mut(&partition) else { return };
-        log.generation += 1;
-        log.void_from = Some(to);
-        for (_, entry) in log.timeline.range_mut(to..) {
-            (entry.must, entry.acked) = (Must::No, false);
-        }
-    }
-
-    /// Records that a truncation has ended. Nothing at or after `to` may ever be read again.
-    pub(crate) fn truncated(&mut self, partition: PartitionId, to: Offset) {
-        self.tell(|| format!("{partition}: truncated to {to}"));
-        let Some(log) = self.logs.get_mut(&partition) else { return };
-        log.generation += 1;
-        drop(log.timeline.split_off(&to));
-        (log.end, log.void_from) = (to, None);
-        self.counts.truncations += 1;
     }
 
     /// Records that a move of the log start begins.
@@ -292,7 +262,7 @@ impl Ledger {
         let Some(log) = self.logs.get_mut(&partition) else { return };
         log.generation += 1;
         log.log_start_asked = Offset::MAX;
-        log.void_from = Some(Offset::ZERO);
+        log.is_dropping = true;
         for entry in log.timeline.values_mut() {
             (entry.must, entry.acked) = (Must::No, false);
         }
@@ -357,10 +327,6 @@ impl Ledger {
 }
 
 impl Log {
-    fn is_void(&self, base: Offset) -> bool {
-        self.void_from.is_some_and(|from| base >= from)
-    }
-
     /// Compares a whole log after a restart with the timeline, and then makes it the timeline. Returns the lost
     /// batches, about which nothing was promised, or nothing any more.
     fn settle(&mut self, log_start: Offset, end: Offset, seen: &[Seen]) -> Result<BTreeMap<Offset, Entry>, String> {
@@ -409,7 +375,7 @@ impl Log {
             (entry.must, entry.shown) = (Must::Always, true);
         }
         (self.end, self.log_start, self.log_start_asked) = (end, log_start, log_start);
-        self.void_from = None;
+        self.is_dropping = false;
         self.generation += 1;
         Ok(lost)
     }
@@ -570,23 +536,6 @@ mod tests {
         again.id = ledger.next_id();
         ledger.appended(PARTITION, again);
         assert!(ledger.violation().unwrap().contains("two batches"));
-    }
-
-    #[test]
-    fn a_finished_truncation_holds_and_an_unfinished_one_may_or_may_not() {
-        let (mut ledger, seen) = ledger_with(3);
-        for seen in &seen {
-            ack(&mut ledger, seen, Durability::Disk);
-        }
-        ledger.truncating(PARTITION, Offset(20));
-        let expected = ledger.expect(PARTITION, Offset(0), Offset(30));
-        ledger.shown(PARTITION, Offset(0), &expected, &seen);
-        restart(&mut ledger, &seen[..2]);
-        assert_eq!(ledger.violation(), None);
-        ledger.truncating(PARTITION, Offset(10));
-        ledger.truncated(PARTITION, Offset(10));
-        restart(&mut ledger, &seen[..2]);
-        assert!(ledger.violation().is_some());
     }
 
     #[test]

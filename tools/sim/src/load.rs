@@ -1,5 +1,5 @@
 //! The load on a serving node: producers with several batches in flight, readers, tailing readers, and concurrent tasks
-//! that change topics, truncate logs and move log starts. The ledger gets every result, and decides whether promises
+//! that change topics and move log starts. The ledger gets every result, and decides whether promises
 //! are kept.
 
 use std::cell::{Cell, RefCell};
@@ -7,9 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use ouzel_broker_core::{Command, MetadataImage};
-use ouzel_protocol::{
-    Durability, LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerStamp, TopicId, patched_prefix,
-};
+use ouzel_protocol::{Durability, Offset, ProducerEpoch, ProducerId, ProducerStamp, TopicId, patched_prefix};
 use ouzel_runtime::sync::Semaphore;
 use ouzel_storage::{Retention, StorageError};
 use rand::rngs::SmallRng;
@@ -105,7 +103,7 @@ impl Load {
                 }
                 Err(error) => return self.violate(format!("reserve of {bytes} bytes failed: {error}")),
             };
-            if open.busy.get() || open.gone.get() {
+            if open.gone.get() {
                 drop(reservation);
                 if self.changers.get() == 0 {
                     // A failing disk has stopped a change of this partition in the middle. Only a restart opens the
@@ -119,7 +117,7 @@ impl Load {
             let id = world.ledger.borrow_mut().next_id();
             let stamp = rng.random_bool(0.7).then(|| open.stamp(producer, records));
             let (header, batch) = payload::build(id, open.partition, stamp, records, bytes);
-            let epoch = LeaderEpoch(open.epoch.get());
+            let epoch = open.epoch;
             let appended = match open.store.append(reservation, open.partition, epoch, &header, &batch) {
                 Ok(appended) => appended,
                 Err(error) if self.node.world.excuses(&error) => {
@@ -169,8 +167,8 @@ impl Load {
                 let mut ledger = self.node.world.ledger.borrow_mut();
                 ledger.acked(open.partition, seen.base, seen.id, level, visible);
             }
-            // A truncation or drop may overtake an acknowledgement.
-            Err(_) if open.gone.get() || open.epoch.get() != seen.epoch.0 || open.busy.get() => {}
+            // A drop may overtake an acknowledgement.
+            Err(_) if open.gone.get() => {}
             Err(error) if self.node.world.excuses(&error) => {}
             Err(error) => self.violate(format!("partition {}: batch at {} failed: {error}", open.partition, seen.base)),
         }
@@ -224,7 +222,7 @@ impl Load {
                 Err(what) => self.violate(format!("partition {id}: read at {from}: {what}")),
             },
             Err(error) => {
-                // A truncation or a drop may remove the planned batches. Then the store may refuse the read.
+                // A new log start or a drop may remove the planned batches. Then the store may refuse the read.
                 let overtaken = self.node.world.ledger.borrow().overtaken(id, &expected);
                 if !overtaken && !self.node.world.excuses(&error) {
                     self.violate(format!("partition {id}: read at {from}: {error}"));
@@ -247,12 +245,11 @@ impl Load {
         while self.changes_left.get() > 0 && result.is_ok() && !self.failed() {
             self.changes_left.set(self.changes_left.get() - 1);
             self.pause(&mut rng, 20_000).await;
-            result = match rng.random_range(0..12u32) {
+            result = match rng.random_range(0..8u32) {
                 0 => self.create_topic(&mut rng).await,
                 1 => self.drop_topic(&mut rng).await,
                 2 => self.alter_topic(&mut rng).await,
-                3..=6 => self.truncate(&mut rng).await,
-                7..=9 => match self.pick(&mut rng) {
+                3..=5 => match self.pick(&mut rng) {
                     Some(open) => self.move_log_start(&open, &mut rng).await,
                     None => Ok(()),
                 },
@@ -302,10 +299,6 @@ impl Load {
 
     async fn drop_topic(&self, rng: &mut SmallRng) -> Result<(), String> {
         let Some(open) = self.pick(rng) else { return Ok(()) };
-        if self.node.open.borrow().values().any(|other| other.topic == open.topic && other.busy.get()) {
-            // A leader truncates only partitions that it keeps, so their topic is not dropped meanwhile.
-            return Ok(());
-        }
         self.node.drop_topic(&open.topic).await
     }
 
@@ -332,31 +325,6 @@ impl Load {
         Ok(())
     }
 
-    async fn truncate(&self, rng: &mut SmallRng) -> Result<(), String> {
-        let Some(open) = self.pick(rng) else { return Ok(()) };
-        if open.busy.get() || open.moves.get() > 0 {
-            // Storage relies on its caller: nothing else may cut the log during a truncation.
-            return Ok(());
-        }
-        let id = open.partition;
-        let (start, end) = (open.log_start(), open.end());
-        let Some(to) = self.node.world.ledger.borrow().boundary(id, start, rng.random_range(start.0..=end.0)) else {
-            return Ok(());
-        };
-        open.busy.set(true);
-        self.node.world.ledger.borrow_mut().truncating(id, to);
-        let truncated = open.store.truncate(id, to).await;
-        truncated.map_err(|error| format!("truncation of partition {id} to {to}: {error}"))?;
-        self.node.world.ledger.borrow_mut().truncated(id, to);
-        let after = open.end();
-        if after < end {
-            open.learn_sequences();
-        }
-        open.epoch.set(open.epoch.get() + 1);
-        open.busy.set(false);
-        if after == to { Ok(()) } else { Err(format!("partition {id} was truncated to {to} and ends at {after}")) }
-    }
-
     /// Moves the log starts of all partitions at once, as one DeleteRecords request does.
     async fn move_all_log_starts(self: &Rc<Self>, rng: &mut SmallRng) -> Result<(), String> {
         let all: Vec<Rc<Open>> = self.node.open.borrow().values().cloned().collect();
@@ -377,7 +345,7 @@ impl Load {
 
     /// Moves the log start of a partition: to a random offset, or as far as retention requires.
     async fn move_log_start(&self, open: &Open, rng: &mut SmallRng) -> Result<(), String> {
-        if open.busy.get() || open.gone.get() {
+        if open.gone.get() {
             return Ok(());
         }
         let id = open.partition;
@@ -457,11 +425,6 @@ impl Open {
     /// Returns the end of the readable records; zero if the partition is gone.
     fn visible(&self) -> Offset {
         self.store.durable_end(self.partition).unwrap_or(Offset::ZERO)
-    }
-
-    /// Returns the offset of the next batch; zero if the partition is gone.
-    fn end(&self) -> Offset {
-        self.store.end_offset(self.partition).unwrap_or(Offset::ZERO)
     }
 }
 

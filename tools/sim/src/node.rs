@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use ouzel_broker_core::{Command, MetadataImage, Record};
 use ouzel_protocol::{
-    BatchHeader, ClusterId, DirectoryId, Incarnation, MetadataVersion, NodeId, Offset, PartitionId, ProducerId,
-    Sequence, ShardIndex, batches, check_batch,
+    BatchHeader, ClusterId, DirectoryId, Incarnation, LeaderEpoch, MetadataVersion, NodeId, Offset, PartitionId,
+    ProducerId, Sequence, ShardIndex, batches, check_batch,
 };
 use ouzel_runtime::Shard;
 use ouzel_runtime::sync::Semaphore;
@@ -67,12 +67,8 @@ pub(crate) struct Open {
     pub(crate) topic: String,
     pub(crate) shard_index: usize,
     pub(crate) store: Store,
-    /// Current leader epoch. It starts at 1000 times the epoch of the metadata, which leaves room for the truncations
-    /// of this life: each starts an epoch of its own, as a new leader would.
-    pub(crate) epoch: Cell<u32>,
+    pub(crate) epoch: LeaderEpoch,
     pub(crate) config: RefCell<PartitionConfig>,
-    /// Whether a truncation is in progress. Then nothing may be appended.
-    pub(crate) busy: Cell<bool>,
     /// Number of log-start moves in progress.
     pub(crate) moves: Cell<u32>,
     pub(crate) gone: Cell<bool>,
@@ -222,9 +218,8 @@ impl Node {
             topic: topic.to_owned(),
             shard_index: usize::from(partition.shard.0),
             store: self.stores[usize::from(partition.shard.0)].clone(),
-            epoch: Cell::new(partition.leader_epoch.0 * 1000),
+            epoch: partition.leader_epoch,
             config: RefCell::new(self.world.partition_config(config)),
-            busy: Cell::new(false),
             moves: Cell::new(0),
             gone: Cell::new(false),
             sequences: RefCell::default(),
@@ -452,7 +447,7 @@ fn check_producers(open: &Open, log_start: Offset, log: &ProducerState) -> Resul
 
 impl Open {
     /// Sets the next sequence of each producer from the state of the partition.
-    pub(crate) fn learn_sequences(&self) {
+    fn learn_sequences(&self) {
         let known = self.store.producers(self.partition).map(|known| known.producers).unwrap_or_default();
         let next = known.iter().map(|(id, producer)| (*id, producer.last().last_sequence().after(1)));
         *self.sequences.borrow_mut() = next.collect();

@@ -27,7 +27,7 @@ pub(crate) struct LifePlan {
     pub(crate) batches: u32,
     pub(crate) producers: u32,
     pub(crate) readers: u32,
-    /// Number of changes: truncations, log-start moves, and topics that are created, dropped or altered.
+    /// Number of changes: log-start moves, and topics that are created, dropped or altered.
     pub(crate) changes: u32,
     /// Number of tasks that make these changes concurrently.
     pub(crate) changers: u32,

@@ -33,7 +33,6 @@ impl Totals {
             (&mut sum.counts.verified, counts.verified),
             (&mut sum.counts.lost_unpromised, counts.lost_unpromised),
             (&mut sum.counts.lost_written, counts.lost_written),
-            (&mut sum.counts.truncations, counts.truncations),
             (&mut sum.counts.log_start_moves, counts.log_start_moves),
             (&mut sum.counts.drops, counts.drops),
             (&mut sum.disk.ops, disk.ops),
@@ -72,10 +71,7 @@ impl Totals {
             "lost, allowed    {} never acked, {} acked at written before a cut",
             counts.lost_unpromised, counts.lost_written
         );
-        println!(
-            "changes          {} truncations, {} log-start moves, {} drops",
-            counts.truncations, counts.log_start_moves, counts.drops
-        );
+        println!("changes          {} log-start moves, {} drops", counts.log_start_moves, counts.drops);
         println!("torn tails       {} ({} crashes with a commit in flight)", sum.torn_tails, sum.unsealed);
         println!("journal          {} wraps, {} carries, {} checkpoints", sum.wraps, sum.carries, sum.checkpoints);
         println!("every promise held");

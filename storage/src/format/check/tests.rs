@@ -143,15 +143,6 @@ fn stored_bytes_verify_only_unchanged_whole_and_in_their_place() {
 }
 
 #[test]
-fn truncation_keeps_whole_ranges_only() {
-    for (bytes, covered) in [(0, 0), (4095, 0), (4096, 4096), (69631, 4096), (77824, 77824), (u64::MAX, 77824)] {
-        let mut map = sample();
-        assert_eq!(map.truncate(bytes), covered, "{bytes}");
-        assert_eq!(map.covered_bytes(), covered);
-    }
-}
-
-#[test]
 fn a_damaged_side_file_keeps_every_slot_but_the_damaged_one() {
     let (sound, valid_bytes) = (sample(), 77824);
     for_every_flipped_bit(&sound.to_bytes(), |at, bytes| {

@@ -5,7 +5,7 @@
 //!
 //! | Bytes | Entry field | Why here |
 //! |---|---|---|
-//! | 0 | kind: 1 data, 2 carry, 3 truncate, 4 log start, 5 drop, 6 handoff, 7 to 9 of replica sets, 10 run, 11 set run | see `format/sets.rs`, `run.rs`, `set_run.rs` |
+//! | 0 | kind: 1 data, 2 carry, 4 log start, 5 drop, 7 to 9 of replica sets, 10 run, 11 set run | 3 and 6 are reserved; see `format/sets.rs`, `run.rs`, `set_run.rs` |
 //! | 1 | flags: bit 0 first, bit 1 last fragment | a batch exists only when its last fragment does (J14) |
 //! | 2..4 | zero | |
 //! | 4..8 | length of the payload | then zeros to a multiple of 8 |
@@ -32,7 +32,8 @@ const FRAGMENT_LAST: u8 = 2;
 
 const _: () = assert!(size_of::<EntryBytes>() == ENTRY_HEADER_BYTES);
 
-/// The effect of an entry on its partition.
+/// The effect of an entry on its partition. The numbers 3 and 6 are reserved: no broker has written them, but the golden
+/// bytes and older readers give them a meaning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum EntryKind {
@@ -40,14 +41,10 @@ pub enum EntryKind {
     Data = 1,
     /// Bytes of an earlier commit, carried forward so that its file may be reused (J9).
     Carry = 2,
-    /// The log was cut.
-    Truncate = 3,
     /// The log start moved.
     LogStart = 4,
     /// The partition was dropped.
     Drop = 5,
-    /// The partition was handed to another shard.
-    Handoff = 6,
     /// An entry in the log of a replica set. It changes no partition yet.
     SetEntry = 7,
     /// The vote of a replica, and how far it has applied its log.
@@ -75,15 +72,14 @@ impl EntryKind {
         Ok(match byte {
             1 => Self::Data,
             2 => Self::Carry,
-            3 => Self::Truncate,
             4 => Self::LogStart,
             5 => Self::Drop,
-            6 => Self::Handoff,
             7 => Self::SetEntry,
             8 => Self::SetState,
             9 => Self::Applied,
             10 => Self::Run,
             11 => Self::SetRun,
+            3 | 6 => return Err(FormatError::new("kind of journal entry (not reserved)", 1u8, byte)),
             other => return Err(FormatError::new("kind of journal entry (at most)", 11u8, other)),
         })
     }
@@ -108,24 +104,19 @@ pub struct EntryHeader {
     pub leader_epoch: LeaderEpoch,
 }
 
-/// Returns the first bytes in the payload of carries and truncations: the position of the first batch in the stored
-/// bytes (u32), and the length of the producer snapshot before them (u32; 0 for carries).
-pub(crate) fn carried_prefix(first_batch: u64, producer_bytes: usize) -> [u8; 8] {
-    let whole = "segments are addressed by 32 bits";
-    let mut prefix = [0; 8];
-    prefix[..4].copy_from_slice(&u32::try_from(first_batch).expect(whole).to_le_bytes());
-    prefix[4..].copy_from_slice(&u32::try_from(producer_bytes).expect("producers are limited").to_le_bytes());
-    prefix
+/// Returns the first bytes in the payload of a carry: the position of the first batch in the stored bytes (u32), and four
+/// zeros.
+pub(crate) fn carried_prefix(first_batch: u64) -> [u8; 8] {
+    let first_batch = u32::try_from(first_batch).expect("segments are addressed by 32 bits");
+    u64::from(first_batch).to_le_bytes()
 }
 
-/// Splits such a payload into the position of the first batch, the producer snapshot, and the stored bytes.
-pub(crate) fn split_carried(payload: &[u8]) -> Option<(usize, &[u8], &[u8])> {
+/// Splits the payload of a carry into the position of the first batch and the stored bytes.
+pub(crate) fn split_carried(payload: &[u8]) -> Option<(usize, &[u8])> {
     let (first_batch, rest) = payload.split_first_chunk::<4>()?;
-    let (producer_bytes, rest) = rest.split_first_chunk::<4>()?;
+    let (zeros, bytes) = rest.split_first_chunk::<4>()?;
     let first_batch = usize::try_from(u32::from_le_bytes(*first_batch)).ok()?;
-    let producer_bytes = usize::try_from(u32::from_le_bytes(*producer_bytes)).ok()?;
-    let (producers, bytes) = rest.split_at_checked(producer_bytes)?;
-    (first_batch <= bytes.len()).then_some((first_batch, producers, bytes))
+    (is_blank(zeros) && first_batch <= bytes.len()).then_some((first_batch, bytes))
 }
 
 /// Iterator over the entries of a commit. Stops after the first error.

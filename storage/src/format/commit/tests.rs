@@ -34,11 +34,8 @@ fn entry(kind: EntryKind) -> EntryHeader {
     }
 }
 
-fn truncate_entry() -> EntryHeader {
-    let mut truncate = entry(EntryKind::Truncate);
-    (truncate.first_fragment, truncate.last_fragment) = (true, true);
-    (truncate.base_offset, truncate.end_offset) = (Offset(1005), Offset(0));
-    truncate
+fn log_start_entry() -> EntryHeader {
+    EntryHeader { last_fragment: true, base_offset: Offset(1005), end_offset: Offset(0), ..entry(EntryKind::LogStart) }
 }
 
 /// Returns a commit with two entries: one with 13 payload bytes in two parts, and one without a payload.
@@ -46,7 +43,7 @@ fn sample() -> Vec<u8> {
     let mut buf = vec![0xaa; 2 * BLOCK];
     let mut writer = CommitWriter::new(&mut buf, fields());
     writer.push(&entry(EntryKind::Data), &[b"hello, ", b"ouzel!"]).unwrap();
-    writer.push(&truncate_entry(), &[]).unwrap();
+    writer.push(&log_start_entry(), &[]).unwrap();
     let (padded_bytes, _) = writer.finish();
     buf.truncate(padded_bytes);
     buf
@@ -77,7 +74,7 @@ fn a_commit_reads_back_as_it_was_written() {
     assert!(!commit.header().seal);
     assert_eq!(commit.header().entry_count, 2);
     assert_eq!(commit.header().length, 64 + 56 + 16 + 56);
-    let expected = vec![(entry(EntryKind::Data), b"hello, ouzel!".to_vec()), (truncate_entry(), Vec::new())];
+    let expected = vec![(entry(EntryKind::Data), b"hello, ouzel!".to_vec()), (log_start_entry(), Vec::new())];
     assert_eq!(entries(&commit), expected);
     assert_eq!(peek_header(bytes.first_chunk().unwrap()).unwrap(), *commit.header());
 }
@@ -92,7 +89,11 @@ fn a_commit_without_entries_is_a_seal() {
 
 #[test]
 fn the_bytes_of_version_1_are_the_golden_ones() {
-    assert_eq!(sample(), GOLDEN);
+    // The second entry of the golden commit has kind 3, which is reserved now.
+    let mut bytes = sample();
+    bytes[64 + 56 + 16] = 3;
+    reseal(&mut bytes);
+    assert_eq!(bytes, GOLDEN);
     assert_eq!(seal(), GOLDEN_SEAL);
 }
 
@@ -160,6 +161,8 @@ fn every_rule_behind_the_checksum_is_checked() {
         (52, 3, "one entry too many"),
         (52, 0, "entries in a seal"),
         (64, 0, "entry kind 0"),
+        (64, 3, "reserved entry kind 3"),
+        (64, 6, "reserved entry kind 6"),
         (64, 12, "entry kind 12"),
         (65, 4, "unknown fragment flag"),
         (66, 1, "reserved byte of entry"),

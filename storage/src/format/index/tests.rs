@@ -114,12 +114,3 @@ fn a_search_by_timestamp_skips_only_older_records() {
     assert_eq!(position(501), Some(65_600));
     assert_eq!(IndexMap::new(SEGMENT).floor_by_timestamp(1), None);
 }
-
-#[test]
-fn truncation_forgets_slots_at_or_beyond_the_cut() {
-    for (bytes, count) in [(0, 0), (1, 1), (32_768, 1), (32_769, 2), (VALID_BYTES, 3)] {
-        let mut map = sample();
-        map.truncate(bytes);
-        assert_eq!(map.slots().len(), count, "{bytes}");
-    }
-}

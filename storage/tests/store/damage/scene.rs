@@ -15,8 +15,8 @@ use ouzel_runtime::Shard;
 use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
 use ouzel_storage::format::commit::parse_commit;
 use ouzel_storage::{
-    AssignedIds, CommittedStart, CutReport, PartitionConfig, ProducerLimits, Recovered, RecoveryReport, StorageError,
-    Store, StoreConfig, recover,
+    AssignedIds, CommittedStart, CutReport, PartitionConfig, ProducerLimits, Recovered, RecoveryReport, Retention,
+    StorageError, Store, StoreConfig, recover,
 };
 
 use super::{BLOCK, DATA, LIVE};
@@ -164,9 +164,11 @@ pub(crate) fn scene(history: History, last_batches: &[(u64, usize)]) -> Scene {
             if rounds == 0 {
                 store.drop_partition(PartitionId(LIVE)).await.expect("dropped");
                 appender.append_all(&[(2, 3_900), (2, 500), (3, 500)]).await;
-                let end = store.end_offset(PartitionId(2)).expect("open");
-                store.truncate(PartitionId(2), Offset(end.0 - 1)).await.expect("truncated");
-                appender.sequences.insert(PartitionId(2), 2);
+                // These batches begin a second segment. The removal of the first one syncs it and writes a checkpoint.
+                let second = appender.append_all(&[(2, 3_900), (2, 500)]).await[0].1;
+                store.advance_log_start(PartitionId(2), second).await.expect("moved");
+                let keep = Retention { bytes_max: None, age_ms_max: None, segment_ms_max: u64::MAX };
+                store.expire(PartitionId(2), keep).await.expect("removed");
                 store.advance_log_start(PartitionId(3), Offset(1)).await.expect("moved");
             }
             rounds += 1;

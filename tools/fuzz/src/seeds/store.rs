@@ -131,7 +131,7 @@ fn entry(kind: EntryKind, partition: u64, base: u64, end: u64, position: u64) ->
 }
 
 fn every_entry() -> Vec<(EntryHeader, Vec<u8>)> {
-    [EntryKind::Carry, EntryKind::Truncate, EntryKind::LogStart, EntryKind::Handoff, EntryKind::Drop]
+    [EntryKind::Carry, EntryKind::LogStart, EntryKind::Drop]
         .into_iter()
         .map(|kind| (entry(kind, 1, 0, 0, 0), Vec::new()))
         .chain([(entry(EntryKind::Data, 2, 20, 21, 4096), b"thirteen byte".to_vec())])

@@ -74,15 +74,13 @@ pub(super) fn check_file(bytes: &[u8]) -> bool {
 }
 
 fn one_check_file(bytes: &[u8], valid_bytes: u64) -> bool {
-    let Ok(mut map) = bounded(Heap::ROWS, bytes.len(), || CheckMap::from_bytes(SEGMENT, bytes, valid_bytes)) else {
+    let Ok(map) = bounded(Heap::ROWS, bytes.len(), || CheckMap::from_bytes(SEGMENT, bytes, valid_bytes)) else {
         return false;
     };
     assert!(bytes.starts_with(&map.to_bytes()), "{map:?} came back as other bytes");
     assert_eq!(map.covered_bytes(), valid_bytes);
     let whole = map.ranges_covering(0, valid_bytes);
     assert_eq!(whole, map.slots());
-    let half = map.truncate(valid_bytes / 2);
-    assert!(half <= valid_bytes / 2 && half == map.covered_bytes());
     true
 }
 
