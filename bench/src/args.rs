@@ -8,14 +8,14 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
-use ouzel_lanes::load::{Limits, ProduceSettings};
-use ouzel_lanes::payload::Shape;
-use ouzel_lanes::skew::Skew;
 use ouzel_protocol::units::parse_bytes;
 use ouzel_protocol::{Codec, Dialect, Durability, TopicId};
 use serde::Serialize;
 
 use crate::embedded::{EmbeddedOptions, own_binary};
+use crate::load::{Limits, ProduceSettings};
+use crate::payload::Shape;
+use crate::skew::Skew;
 
 /// Duration of a timed run without `--seconds` and `--records`, in seconds.
 const SECONDS_DEFAULT: f64 = 10.0;

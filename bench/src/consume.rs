@@ -6,14 +6,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
-use ouzel_lanes::counter::{Counter, Range};
-use ouzel_lanes::fetch::FetchSettings;
-use ouzel_lanes::load::{Limits, Run};
-use ouzel_lanes::progress::{Phase, Progress};
 use ouzel_protocol::{Offset, OffsetSpec, PartitionIndex};
 
 use crate::args::{ConsumeArgs, LoadArgs};
+use crate::counter::{Counter, Range};
+use crate::fetch::FetchSettings;
+use crate::load::{Limits, Run};
 use crate::produce::fill;
+use crate::progress::{Phase, Progress};
 use crate::report::Report;
 use crate::session::{ReportHead, Session, block_on, connect_lanes, report, run_lanes};
 

@@ -6,15 +6,15 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use anyhow::{Result, bail};
-use ouzel_lanes::fetch::FetchSettings;
-use ouzel_lanes::load::{ProduceSettings, Run, pace};
-use ouzel_lanes::progress::Progress;
-use ouzel_lanes::stamped::{self, STAMP_BYTES, Shared};
 use ouzel_protocol::OffsetSpec;
 
 use crate::args::EndToEndArgs;
+use crate::fetch::FetchSettings;
+use crate::load::{ProduceSettings, Run, pace};
+use crate::progress::Progress;
 use crate::report::Report;
 use crate::session::{ReportHead, Session, block_on, connect_lanes, report, run_lanes};
+use crate::stamped::{self, STAMP_BYTES, Shared};
 
 /// Largest response to a fetch, in bytes.
 const FETCH_BYTES: u32 = 4 * 1024 * 1024;

@@ -7,8 +7,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
-use ouzel_lanes::payload::Payloads;
-use ouzel_lanes::wire::Wire;
 use ouzel_protocol::native::{
     Api, FRAME_HEADER_BYTES, FetchPartition, FetchRequest, ProducePartition, ProduceRequest, ProduceResponse,
     request_frame,
@@ -21,9 +19,11 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::args::{HoldArgs, HoldKind};
+use crate::payload::Payloads;
 use crate::process::Usage;
 use crate::session::Session;
 use crate::topic::Topic;
+use crate::wire::Wire;
 
 /// Time between two bytes of a connection that sends or reads them one by one.
 const BYTE_EVERY: Duration = Duration::from_secs(1);

@@ -5,13 +5,13 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use ouzel_lanes::load::Run;
-use ouzel_lanes::progress::Phase;
 use ouzel_protocol::counters;
 use serde::Serialize;
 
 use crate::admin_port::{Http, NodeStatus};
+use crate::load::Run;
 use crate::process::Usage;
+use crate::progress::Phase;
 
 /// Time between two requests for the progress of the journal.
 const POLL_EVERY: Duration = Duration::from_millis(50);

@@ -5,14 +5,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use anyhow::Result;
-use ouzel_lanes::load::{Lane, Limits, ProduceSettings, Run, WrapLimits, pace};
-use ouzel_lanes::progress::Progress;
-use ouzel_lanes::skew::Skew;
-use ouzel_lanes::templates::{self, Templates};
 
 use crate::args::{LoadArgs, ProduceArgs};
+use crate::load::{Lane, Limits, ProduceSettings, Run, WrapLimits, pace};
+use crate::progress::Progress;
 use crate::report::Report;
 use crate::session::{ReportHead, Session, block_on, connect_lanes, report, run_lanes};
+use crate::skew::Skew;
+use crate::templates::{self, Templates};
 
 /// Runs the benchmark on this thread. Refused batches are in the report.
 pub fn run(args: &ProduceArgs, progress: &Arc<Progress>) -> Result<Report> {

@@ -3,9 +3,9 @@
 
 use serde::Serialize;
 
-use ouzel_lanes::latencies::rounded;
 use ouzel_protocol::units::counted;
 
+use crate::latencies::rounded;
 use crate::meter::StorageWork;
 
 /// If the generator uses a larger share of its core, it was itself the bottleneck (docs/rules.md M1).

@@ -6,18 +6,18 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 use ouzel_client::{Admin, Client, ClientConfig};
-use ouzel_lanes::latencies::{Latencies, rounded};
-use ouzel_lanes::load::{Findings, Lane, LaneTask, Run};
-use ouzel_lanes::progress::Progress;
-use ouzel_lanes::wire::Wire;
 use tokio::task::{JoinSet, LocalSet};
 
 use crate::admin_port::Http;
 use crate::args::LoadArgs;
 use crate::embedded::Embedded;
+use crate::latencies::{Latencies, rounded};
+use crate::load::{Findings, Lane, LaneTask, Run};
 use crate::meter::{Cost, Meter, Observed, measure};
+use crate::progress::Progress;
 use crate::report::{Report, cpu_s_per_gb, is_client_bound};
 use crate::topic::Topic;
+use crate::wire::Wire;
 
 /// The surroundings of a run.
 #[derive(Debug)]

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, bail};
 use ouzel_client::{Admin, Durability, ErrorCode, NewTopic, Offset, OffsetSpec, PartitionIndex, TopicId};
-use ouzel_lanes::load::Lane;
 
 use crate::args::LoadArgs;
+use crate::load::Lane;
 
 /// The topic config for the durability level.
 pub(crate) const DURABILITY_KEY: &str = "ouzel.durability";

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use ouzel_client::{Admin, Client, ClientConfig, NewTopic, OffsetSpec};
-use ouzel_lanes::wire::Wire;
 use ouzel_protocol::native::{Api, FetchPartition, FetchRequest, FetchResponse};
 use ouzel_protocol::{Durability, LeaderEpoch, Offset, PartitionIndex, TopicId};
 use parking_lot::Mutex;
@@ -14,6 +13,7 @@ use parking_lot::Mutex;
 use super::ledger::{Fault, Ledger, Loss, Lost};
 use super::load::for_each_record;
 use crate::topic::DURABILITY_KEY;
+use crate::wire::Wire;
 
 /// The topics, one for each durability level.
 pub(super) const TOPICS: [(&str, Durability); 2] =

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use bytes::Bytes;
-use ouzel_lanes::wire::{FrameReader, FrameWriter, Wire};
 use ouzel_protocol::native::{
     Api, FetchPartition, FetchRequest, FetchResponse, FrameHeader, ProducePartition, ProduceRequest, ProduceResponse,
 };
@@ -25,6 +24,7 @@ use tokio::task::JoinSet;
 use super::content::{Identity, batch_shape};
 use super::layout::Layout;
 use super::ledger::{BatchKey, Fault, Ledger};
+use crate::wire::{FrameReader, FrameWriter, Wire};
 
 /// Number of concurrent producers.
 pub(super) const PRODUCERS: u32 = 4;

@@ -10,7 +10,7 @@ use crate::args::Cli;
 
 /// Places with commands in backticks, from the root of the repository. Decisions are excluded: they record history, and
 /// commands change.
-const PLACES: [&str; 12] = [
+const PLACES: [&str; 11] = [
     "README.md",
     "docs",
     "tools/cli/src",
@@ -22,7 +22,6 @@ const PLACES: [&str; 12] = [
     "runtime/src",
     "storage/src",
     "bench/src",
-    "bench/lanes/src",
 ];
 const HISTORY: &str = "docs/decisions";
 
