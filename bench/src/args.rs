@@ -237,7 +237,7 @@ pub struct ProduceArgs {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=65_536))]
     pub(crate) batches_per_request: u32,
     /// How batches spread over the partitions
-    #[arg(long, value_name = "SKEW", default_value = "uniform", value_parser = skew())]
+    #[arg(long, value_enum, value_name = "SKEW", default_value = "uniform")]
     pub(crate) skew: Skew,
     /// Measure over this many journal wraps instead of --seconds
     #[arg(long, value_name = "ROUNDS", value_parser = parse_seconds, conflicts_with_all = ["seconds", "warmup", "records"])]
@@ -338,12 +338,6 @@ pub fn codec() -> impl TypedValueParser<Value = Codec> {
 fn dialect() -> impl TypedValueParser<Value = Dialect> {
     let dialects = [("native", "ouzel's columnar one (magic 79)"), ("kafka", "Kafka's (magic 2)")];
     names(dialects).map(|name| if name == "kafka" { Dialect::Kafka2 } else { Dialect::Native })
-}
-
-fn skew() -> impl TypedValueParser<Value = Skew> {
-    let skews =
-        [("uniform", "One after the other"), ("zipf", "Partition n gets 1/(n + 1) of the batches of partition 0")];
-    names(skews).map(|name| if name == "zipf" { Skew::Zipf } else { Skew::Uniform })
 }
 
 fn durability() -> impl TypedValueParser<Value = Durability> {

@@ -15,7 +15,7 @@ use crate::load::{Limits, Run};
 use crate::produce::fill;
 use crate::progress::{Phase, Progress};
 use crate::report::Report;
-use crate::session::{ReportHead, Session, block_on, connect_lanes, report, run_lanes};
+use crate::session::{ReportHead, Session, block_on, connect_workers, report, run_workers};
 
 /// Records that are written first if the topic is empty and no number is given: 256 MiB at 1 KiB each.
 const FILL_RECORDS: u64 = 262_144;
@@ -42,15 +42,15 @@ pub fn run(args: &ConsumeArgs, progress: &Arc<Progress>) -> Result<Report> {
         if ranges.values().all(Range::is_empty) {
             bail!("topic {} is empty", session.topic.name);
         }
-        let lanes = connect_lanes(session.lanes(load, true)).await?;
-        let connections = lanes.len();
+        let workers = connect_workers(session.workers(load, true)).await?;
+        let connections = workers.len();
         let run = Rc::new(Run::start(limits(load), progress.clone()));
         let settings = FetchSettings { topic_id: session.topic.topic_id, bytes_max, wait_ms_max: WAIT_MS_MAX };
         let is_repeated = load.seconds.is_some() || load.records.is_some();
-        let tasks = lanes
+        let tasks = workers
             .into_iter()
-            .map(|(lane, wire)| {
-                let mine = lane.partitions.iter().map(|partition| (*partition, ranges[partition])).collect();
+            .map(|(worker, wire)| {
+                let mine = worker.partitions.iter().map(|partition| (*partition, ranges[partition])).collect();
                 let sink = Counter {
                     run: run.clone(),
                     ranges: mine,
@@ -58,10 +58,10 @@ pub fn run(args: &ConsumeArgs, progress: &Arc<Progress>) -> Result<Report> {
                     check: args.check,
                     record_bytes: load.record_bytes as u64,
                 };
-                sink.consume((lane, wire), settings)
+                sink.consume((worker, wire), settings)
             })
             .collect();
-        let cost = run_lanes(&run, session.observed(), tasks).await?;
+        let cost = run_workers(&run, session.observed(), tasks).await?;
         let head =
             ReportHead { bench: "consume", latency_of: "fetch to response", connections, rate: None, acks: None };
         let report = report(&head, load, &session, &run.finish(), cost, progress);

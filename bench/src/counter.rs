@@ -8,13 +8,13 @@ use std::time::Instant;
 use anyhow::{Result, bail};
 use ouzel_protocol::{ErrorCode, Offset, PartitionIndex, batches, check_batch};
 
-use crate::fetch::{FetchSettings, FetchSink, fetch_lane};
-use crate::load::{Lane, LaneTask, Run};
+use crate::fetch::{FetchSettings, FetchSink, fetch_worker};
+use crate::load::{Run, Worker, WorkerTask};
 use crate::wire::Wire;
 
 /// The offsets to read of a partition, and the position.
 #[derive(Clone, Copy, Debug)]
-pub struct Range {
+pub(crate) struct Range {
     start: Offset,
     end: Offset,
     next: Offset,
@@ -23,34 +23,34 @@ pub struct Range {
 
 impl Range {
     /// Returns the range from `start` up to `end`, positioned at its start.
-    pub fn new(start: Offset, end: Offset) -> Self {
+    pub(crate) fn new(start: Offset, end: Offset) -> Self {
         Self { start, end, next: start, is_given_up: false }
     }
 
     /// Returns whether there is nothing to read.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.start >= self.end
     }
 }
 
 /// A sink that counts records by the headers of their batches.
-pub struct Counter {
+pub(crate) struct Counter {
     /// The run that gets the counts.
-    pub run: Rc<Run>,
+    pub(crate) run: Rc<Run>,
     /// The offsets to read.
-    pub ranges: BTreeMap<PartitionIndex, Range>,
+    pub(crate) ranges: BTreeMap<PartitionIndex, Range>,
     /// Whether a partition is read again after its end.
-    pub is_repeated: bool,
+    pub(crate) is_repeated: bool,
     /// Whether the checksum of each batch is checked.
-    pub check: bool,
+    pub(crate) check: bool,
     /// Bytes that each record counts as.
-    pub record_bytes: u64,
+    pub(crate) record_bytes: u64,
 }
 
 impl Counter {
     /// Returns the loop of one connection.
-    pub fn consume(self, lane: (Lane, Wire), settings: FetchSettings) -> LaneTask {
-        Box::pin(fetch_lane(self.run.clone(), lane, settings, self))
+    pub(crate) fn consume(self, worker: (Worker, Wire), settings: FetchSettings) -> WorkerTask {
+        Box::pin(fetch_worker(self.run.clone(), worker, settings, self))
     }
 }
 

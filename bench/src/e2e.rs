@@ -13,7 +13,7 @@ use crate::fetch::FetchSettings;
 use crate::load::{ProduceSettings, Run, pace};
 use crate::progress::Progress;
 use crate::report::Report;
-use crate::session::{ReportHead, Session, block_on, connect_lanes, report, run_lanes};
+use crate::session::{ReportHead, Session, block_on, connect_workers, report, run_workers};
 use crate::stamped::{self, STAMP_BYTES, Shared};
 
 /// Largest response to a fetch, in bytes.
@@ -21,7 +21,7 @@ const FETCH_BYTES: u32 = 4 * 1024 * 1024;
 /// Longest wait of a fetch for records. The end of the run is noticed after this time at the latest.
 const WAIT_MS_MAX: u32 = 100;
 /// Fetches in flight on one connection at most. Each covers several partitions.
-const FETCHES_PER_LANE: usize = 8;
+const FETCHES_PER_WORKER: usize = 8;
 
 /// Runs the benchmark on this thread. Lost, repeated and misplaced records are in the report.
 pub fn run(args: &EndToEndArgs, progress: &Arc<Progress>) -> Result<Report> {
@@ -32,25 +32,25 @@ pub fn run(args: &EndToEndArgs, progress: &Arc<Progress>) -> Result<Report> {
     block_on(async {
         let mut session = Session::open(load).await?;
         let starts = session.topic.offsets(&session.admin, OffsetSpec::Latest).await?;
-        let lanes = session.lanes(load, true);
-        let consuming = connect_lanes(lanes.clone()).await?;
-        let lanes = connect_lanes(lanes).await?;
-        let connections = lanes.len();
+        let workers = session.workers(load, true);
+        let consuming = connect_workers(workers.clone()).await?;
+        let workers = connect_workers(workers).await?;
+        let connections = workers.len();
         let shared = Rc::new(Shared::new(connections));
         // Acknowledgements have a run of their own, because only records that arrive count for the result.
         let acks = Rc::new(Run::start_hidden(load.limits(), progress.clone()));
         let run = Rc::new(Run::start_unlimited(&acks, progress.clone()));
         let mut tasks = Vec::new();
-        for (index, (lane, (mut fetched, wire))) in lanes.into_iter().zip(consuming).enumerate() {
+        for (index, (worker, (mut fetched, wire))) in workers.into_iter().zip(consuming).enumerate() {
             let (interval, phase) = pace(args.rate, load.records_per_batch(), connections, index);
             let settings = ProduceSettings { interval, phase, ..load.produce_settings(session.topic.topic_id) };
-            tasks.push(stamped::produce(acks.clone(), lane, settings, load.shape(), shared.clone()));
-            fetched.in_flight = FETCHES_PER_LANE;
+            tasks.push(stamped::produce(acks.clone(), worker, settings, load.shape(), shared.clone()));
+            fetched.in_flight = FETCHES_PER_WORKER;
             let settings =
                 FetchSettings { topic_id: session.topic.topic_id, bytes_max: FETCH_BYTES, wait_ms_max: WAIT_MS_MAX };
             tasks.push(stamped::consume(run.clone(), (fetched, wire), settings, &starts, shared.clone()));
         }
-        let cost = run_lanes(&run, session.observed(), tasks).await?;
+        let cost = run_workers(&run, session.observed(), tasks).await?;
         let acks = acks.finish();
         let mut findings = run.finish();
         findings.errors += acks.errors;
@@ -58,7 +58,7 @@ pub fn run(args: &EndToEndArgs, progress: &Arc<Progress>) -> Result<Report> {
         let head = ReportHead {
             bench: "e2e",
             latency_of: if args.rate.is_some() { "intended send to receipt" } else { "send to receipt" },
-            // Each lane has one connection to produce and one to consume.
+            // Each worker has one connection to produce and one to consume.
             connections: connections * 2,
             rate: args.rate,
             acks: Some(&acks.latencies),

@@ -9,21 +9,21 @@ use bytes::Bytes;
 use ouzel_protocol::native::{Api, FetchPartition, FetchRequest, FetchResponse, request_frame};
 use ouzel_protocol::{CorrelationId, ErrorCode, Offset, PartitionIndex, TopicId};
 
-use crate::load::{Lane, Run};
+use crate::load::{Run, Worker};
 use crate::wire::{FrameWriter, Wire, check_whole};
 
 /// Pause after a refused fetch, so that a sink that continues does not cause a busy loop.
 const REFUSED_PAUSE: Duration = Duration::from_millis(50);
 
-/// The fetch requests of a lane.
+/// The fetch requests of a worker.
 #[derive(Clone, Copy, Debug)]
-pub struct FetchSettings {
+pub(crate) struct FetchSettings {
     /// The topic to read.
-    pub topic_id: TopicId,
+    pub(crate) topic_id: TopicId,
     /// Largest response, in bytes.
-    pub bytes_max: u32,
+    pub(crate) bytes_max: u32,
     /// Time for which the broker may hold a request without records.
-    pub wait_ms_max: u32,
+    pub(crate) wait_ms_max: u32,
 }
 
 /// A receiver of records, which also chooses the next offsets.
@@ -37,21 +37,27 @@ pub(crate) trait FetchSink {
 }
 
 /// Fetches over one connection until the sink has finished all partitions.
-pub(crate) async fn fetch_lane(
+pub(crate) async fn fetch_worker(
     run: Rc<Run>,
-    (lane, wire): (Lane, Wire),
+    (worker, wire): (Worker, Wire),
     settings: FetchSettings,
     sink: impl FetchSink,
 ) -> Result<()> {
-    let address = lane.address.clone();
-    fetch(run, lane, wire, settings, sink).await.with_context(|| format!("fetch from {address}"))
+    let address = worker.address.clone();
+    fetch(run, worker, wire, settings, sink).await.with_context(|| format!("fetch from {address}"))
 }
 
-async fn fetch(run: Rc<Run>, lane: Lane, wire: Wire, settings: FetchSettings, mut sink: impl FetchSink) -> Result<()> {
+async fn fetch(
+    run: Rc<Run>,
+    worker: Worker,
+    wire: Wire,
+    settings: FetchSettings,
+    mut sink: impl FetchSink,
+) -> Result<()> {
     let Wire { mut reader, mut writer, .. } = wire;
-    let groups_count = lane.in_flight.min(lane.partitions.len()).max(1);
+    let groups_count = worker.in_flight.min(worker.partitions.len()).max(1);
     let groups: Vec<Vec<PartitionIndex>> = (0..groups_count)
-        .map(|group| lane.partitions.iter().copied().skip(group).step_by(groups_count).collect())
+        .map(|group| worker.partitions.iter().copied().skip(group).step_by(groups_count).collect())
         .collect();
     let mut sent_at = vec![Instant::now(); groups_count];
     let mut outstanding = 0;

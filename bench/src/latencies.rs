@@ -9,7 +9,7 @@ const LATENCY_NS_MAX: u64 = 600 * 1_000_000_000;
 
 /// Latencies of one kind, in nanoseconds, to three significant digits.
 #[derive(Clone, Debug)]
-pub struct Latencies {
+pub(crate) struct Latencies {
     histogram: Histogram<u64>,
 }
 
@@ -31,7 +31,7 @@ impl Latencies {
     }
 
     /// Returns the latency in microseconds that the share `quantile` (0..=1) does not exceed, or 0 if there are none.
-    pub fn quantile_us(&self, quantile: f64) -> f64 {
+    pub(crate) fn quantile_us(&self, quantile: f64) -> f64 {
         if self.histogram.is_empty() {
             0.0
         } else {
@@ -40,13 +40,13 @@ impl Latencies {
     }
 
     /// Returns the longest latency in microseconds, or 0 if there are none.
-    pub fn max_us(&self) -> f64 {
+    pub(crate) fn max_us(&self) -> f64 {
         if self.histogram.is_empty() { 0.0 } else { rounded(self.histogram.max() as f64 / 1e3, 1) }
     }
 }
 
 /// Rounds `value` to `digits` decimal places. More digits would exceed the precision of the clocks.
-pub fn rounded(value: f64, digits: i32) -> f64 {
+pub(crate) fn rounded(value: f64, digits: i32) -> f64 {
     let factor = 10f64.powi(digits);
     (value * factor).round() / factor
 }

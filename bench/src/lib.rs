@@ -2,32 +2,32 @@
 //! starts. It judges no figures, touches no files of a broker and prints nothing. It runs on its callers' threads, on
 //! tokio, in its own process: no shard ever executes this code.
 //!
-//! Start in [`produce`], [`consume`] or [`e2e`]. Each opens a `session` on a `topic`, runs the loops of
-//! `load` and `fetch`, and ends with a [`report`]. [`verify`] kills brokers and checks their records against a
-//! ledger.
+//! Start in [`produce`], [`consume`] or [`e2e`]. Each opens a `session` on a `topic`, runs one *worker* for each
+//! connection, and ends with a [`report`]. The loops of a worker are in `load` and `fetch`. [`verify`] kills brokers
+//! and checks their records against a ledger.
 #![forbid(unsafe_code)]
 
 pub mod admin_port;
 pub mod args;
 pub mod consume;
-pub mod counter;
+mod counter;
 pub mod e2e;
 pub mod embedded;
-pub mod fetch;
+mod fetch;
 pub mod hold;
-pub mod latencies;
-pub mod load;
+mod latencies;
+mod load;
 mod meter;
-pub mod payload;
+mod payload;
 pub mod process;
 pub mod produce;
 pub mod progress;
 pub mod report;
 mod session;
-pub mod skew;
-pub mod stamped;
-pub mod templates;
+mod skew;
+mod stamped;
+mod templates;
 mod timer;
 mod topic;
 pub mod verify;
-pub mod wire;
+mod wire;

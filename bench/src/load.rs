@@ -37,46 +37,46 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 const REQUEST_TIMEOUT_MS: u32 = 30_000;
 
 /// The loop of one connection.
-pub type LaneTask = Pin<Box<dyn Future<Output = Result<()>>>>;
+pub(crate) type WorkerTask = Pin<Box<dyn Future<Output = Result<()>>>>;
 
-/// The plan of one connection: its address, partitions and limit.
+/// The share of a load that one connection carries: its address, partitions and limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Lane {
+pub(crate) struct Worker {
     /// Address of the shard that owns the partitions.
-    pub address: String,
-    /// The partitions of this lane.
-    pub partitions: Vec<PartitionIndex>,
+    pub(crate) address: String,
+    /// The partitions of this worker.
+    pub(crate) partitions: Vec<PartitionIndex>,
     /// Requests in flight at most.
-    pub in_flight: usize,
+    pub(crate) in_flight: usize,
 }
 
 /// Limits of a measurement in rounds of the journal instead of seconds.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct WrapLimits {
+pub(crate) struct WrapLimits {
     /// Rounds of the journal before the measurement starts.
-    pub warmup: f64,
+    pub(crate) warmup: f64,
     /// Rounds of the journal that are measured.
-    pub measured: f64,
+    pub(crate) measured: f64,
     /// Time limit in seconds for each of the two parts. The report contains the rounds that were reached.
-    pub seconds_max: f64,
+    pub(crate) seconds_max: f64,
 }
 
 /// Limits of a run. It ends at the first one that is reached.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Limits {
+pub(crate) struct Limits {
     /// Records to send or read.
-    pub records: Option<u64>,
+    pub(crate) records: Option<u64>,
     /// Seconds to measure.
-    pub seconds: Option<f64>,
+    pub(crate) seconds: Option<f64>,
     /// Seconds of load before the measurement starts.
-    pub warmup: f64,
+    pub(crate) warmup: f64,
     /// Limits in rounds of the journal, instead of both limits in seconds.
-    pub wraps: Option<WrapLimits>,
+    pub(crate) wraps: Option<WrapLimits>,
 }
 
-/// The state that all lanes of a run share: the clock, the budget of records and the findings.
+/// The state that all workers of a run share: the clock, the budget of records and the findings.
 #[derive(Debug)]
-pub struct Run {
+pub(crate) struct Run {
     /// Start of the load. The times in the records count from here.
     pub(crate) start: Instant,
     /// `None` during a warm-up that is counted in rounds of the journal.
@@ -97,24 +97,24 @@ pub struct Run {
 
 /// The result of a run: the measured records with the bytes of their values, and all failures.
 #[derive(Clone, Debug)]
-pub struct Findings {
+pub(crate) struct Findings {
     /// Latencies of the measured records.
-    pub latencies: Latencies,
+    pub(crate) latencies: Latencies,
     /// Number of measured records.
-    pub records: u64,
+    pub(crate) records: u64,
     /// Bytes of their values.
-    pub bytes: u64,
+    pub(crate) bytes: u64,
     /// Duration of the measurement.
-    pub seconds: f64,
+    pub(crate) seconds: f64,
     /// Number of failures, including those of the warm-up.
-    pub errors: u64,
+    pub(crate) errors: u64,
     /// Description of the first failure.
-    pub first_error: Option<String>,
+    pub(crate) first_error: Option<String>,
 }
 
 impl Run {
     /// Starts the clock of a run.
-    pub fn start(limits: Limits, progress: Arc<Progress>) -> Run {
+    pub(crate) fn start(limits: Limits, progress: Arc<Progress>) -> Run {
         let start = Instant::now();
         let measure_from = start + Duration::from_secs_f64(limits.warmup);
         Run {
@@ -141,12 +141,12 @@ impl Run {
     }
 
     /// Starts a run whose records are not shown on the progress line.
-    pub fn start_hidden(limits: Limits, progress: Arc<Progress>) -> Run {
+    pub(crate) fn start_hidden(limits: Limits, progress: Arc<Progress>) -> Run {
         Run { is_shown: false, ..Run::start(limits, progress) }
     }
 
     /// Starts a run without limits that uses the clock of another run.
-    pub fn start_unlimited(other: &Run, progress: Arc<Progress>) -> Run {
+    pub(crate) fn start_unlimited(other: &Run, progress: Arc<Progress>) -> Run {
         Run { start: other.start, measure_from: other.measure_from.clone(), ..Run::start(Limits::default(), progress) }
     }
 
@@ -195,12 +195,12 @@ impl Run {
     }
 
     /// Returns the limits in rounds of the journal, if the run has such.
-    pub fn wrap_limits(&self) -> Option<WrapLimits> {
+    pub(crate) fn wrap_limits(&self) -> Option<WrapLimits> {
         self.wrap_limits
     }
 
     /// Waits until the warm-up has ended. Not for runs that are limited in rounds of the journal.
-    pub async fn warmed_up(&self) {
+    pub(crate) async fn warmed_up(&self) {
         let measure_from = self.measure_from.get().expect("the clock decides");
         if measure_from > Instant::now() {
             self.progress.enter(Phase::WarmingUp);
@@ -210,23 +210,23 @@ impl Run {
     }
 
     /// Shows a phase on the progress line.
-    pub fn enter(&self, phase: Phase) {
+    pub(crate) fn enter(&self, phase: Phase) {
         self.progress.enter(phase);
     }
 
     /// Ends the warm-up.
-    pub fn start_measuring(&self, now: Instant) {
+    pub(crate) fn start_measuring(&self, now: Instant) {
         self.progress.enter(Phase::Measuring);
         self.measure_from.set(Some(now));
     }
 
     /// Ends the run: nothing more is sent.
-    pub fn end(&self) {
+    pub(crate) fn end(&self) {
         self.deadline.set(Some(Instant::now()));
     }
 
     /// Watches the broker. Returns only with an error, when the broker has sent no response for 60 s.
-    pub async fn watch(&self) -> Result<()> {
+    pub(crate) async fn watch(&self) -> Result<()> {
         loop {
             tokio::time::sleep(Duration::from_secs(1)).await;
             if self.last_alive.get().elapsed() > SILENCE_MAX {
@@ -236,7 +236,7 @@ impl Run {
     }
 
     /// Returns the result of the run.
-    pub fn finish(&self) -> Findings {
+    pub(crate) fn finish(&self) -> Findings {
         let end = if self.records.get() > 0 { self.last_done.get() } else { Instant::now() };
         Findings {
             latencies: self.latencies.borrow().clone(),
@@ -256,26 +256,26 @@ pub(crate) trait BatchSource {
     fn batch(&mut self, partition: PartitionIndex, records: u64, intended: Instant) -> Result<Bytes>;
 }
 
-/// The produce requests of a lane.
+/// The produce requests of a worker.
 #[derive(Clone, Copy, Debug)]
-pub struct ProduceSettings {
+pub(crate) struct ProduceSettings {
     /// The topic to write.
-    pub topic_id: TopicId,
+    pub(crate) topic_id: TopicId,
     /// 0, 1, or -1 for all.
-    pub acks: i8,
+    pub(crate) acks: i8,
     /// Bytes of each record's value.
-    pub record_bytes: usize,
-    /// Time between two requests of this lane. `None` runs a closed loop.
-    pub interval: Option<Duration>,
-    /// Time of the lane's first request after the start. It differs, so that lanes do not send at the same moments.
-    pub phase: Duration,
+    pub(crate) record_bytes: usize,
+    /// Time between two requests of this worker. `None` runs a closed loop.
+    pub(crate) interval: Option<Duration>,
+    /// Time of the worker's first request after the start. It differs, so that workers do not send at the same moments.
+    pub(crate) phase: Duration,
     /// Batches in one request. Each is for the next partition of the order, so a request may contain several for the
     /// same one.
-    pub batches_per_request: usize,
+    pub(crate) batches_per_request: usize,
     /// The choice of the next partition.
-    pub skew: Skew,
+    pub(crate) skew: Skew,
     /// Whether each connection is an idempotent producer.
-    pub idempotence: bool,
+    pub(crate) idempotence: bool,
 }
 
 /// A request without a response.
@@ -301,9 +301,9 @@ struct Slots {
 /// Sends batches over one connection until the run is over, then waits for the remaining responses. Calls
 /// `acknowledged` with the partition and the number of records of each acknowledged batch. A refused batch is a finding
 /// of the run, not an error.
-pub(crate) async fn produce_lane(
+pub(crate) async fn produce_worker(
     run: Rc<Run>,
-    (lane, mut wire): (Lane, Wire),
+    (worker, mut wire): (Worker, Wire),
     settings: ProduceSettings,
     mut source: impl BatchSource,
     acknowledged: impl Fn(PartitionIndex, u64),
@@ -313,22 +313,22 @@ pub(crate) async fn produce_lane(
         false => None,
     };
     let slots = Slots {
-        slots: RefCell::new(vec![None; lane.in_flight]),
-        free: RefCell::new((0..lane.in_flight).rev().collect()),
+        slots: RefCell::new(vec![None; worker.in_flight]),
+        free: RefCell::new((0..worker.in_flight).rev().collect()),
         freed: Notify::new(),
         outstanding: Cell::new(0),
         is_sender_done: Cell::new(false),
         sender_done: Notify::new(),
     };
-    let send = send_batches(&run, &lane, (settings, stamps.as_ref()), &mut source, &slots, wire.writer);
+    let send = send_batches(&run, &worker, (settings, stamps.as_ref()), &mut source, &slots, wire.writer);
     let receive = receive_acks(&run, (settings, stamps.as_ref()), &slots, wire.reader, &acknowledged);
-    tokio::try_join!(send, receive).with_context(|| format!("produce to {}", lane.address))?;
+    tokio::try_join!(send, receive).with_context(|| format!("produce to {}", worker.address))?;
     Ok(())
 }
 
 async fn send_batches(
     run: &Run,
-    lane: &Lane,
+    worker: &Worker,
     (settings, stamps): (ProduceSettings, Option<&Stamps>),
     source: &mut impl BatchSource,
     slots: &Slots,
@@ -336,7 +336,7 @@ async fn send_batches(
 ) -> Result<()> {
     let mut timer = Timer::new()?;
     let mut next_intended = run.start + settings.phase;
-    let mut picks = Picks::new(settings.skew, &lane.partitions);
+    let mut picks = Picks::new(settings.skew, &worker.partitions);
     loop {
         if settings.interval.is_some() {
             timer.wait_until(next_intended).await?;
@@ -490,12 +490,17 @@ impl Slots {
     }
 }
 
-/// Returns the interval between two requests of a lane, if `lanes` lanes together offer `rate` records a second. Also
-/// returns the start time of lane `index`.
-pub fn pace(rate: Option<f64>, records_per_request: u64, lanes: usize, index: usize) -> (Option<Duration>, Duration) {
+/// Returns the interval between two requests of a worker, if `workers` workers together offer `rate` records a second.
+/// Also returns the start time of worker `index`.
+pub(crate) fn pace(
+    rate: Option<f64>,
+    records_per_request: u64,
+    workers: usize,
+    index: usize,
+) -> (Option<Duration>, Duration) {
     let Some(rate) = rate else { return (None, Duration::ZERO) };
     let between_requests = records_per_request as f64 / rate;
-    let interval = Duration::from_secs_f64((between_requests * lanes as f64).min(3600.0));
+    let interval = Duration::from_secs_f64((between_requests * workers as f64).min(3600.0));
     (Some(interval), Duration::from_secs_f64((between_requests * index as f64).min(3600.0)))
 }
 
@@ -536,7 +541,7 @@ mod tests {
     }
 
     #[test]
-    fn lanes_share_the_rate_and_send_at_different_times() {
+    fn workers_share_the_rate_and_send_at_different_times() {
         let (interval, phase) = pace(Some(16_000.0), 16, 4, 3);
         assert_eq!((interval, phase), (Some(Duration::from_millis(4)), Duration::from_millis(3)));
         assert_eq!(pace(None, 16, 4, 3), (None, Duration::ZERO));

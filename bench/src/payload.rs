@@ -11,15 +11,15 @@ use rand::{Rng, RngExt, SeedableRng};
 
 /// The form of the batches of a load.
 #[derive(Clone, Copy, Debug)]
-pub struct Shape {
+pub(crate) struct Shape {
     /// Bytes of each record's value.
-    pub record_bytes: usize,
+    pub(crate) record_bytes: usize,
     /// Records in a full batch.
-    pub records: u64,
+    pub(crate) records: u64,
     /// Layout of the records.
-    pub dialect: Dialect,
+    pub(crate) dialect: Dialect,
     /// Codec of the batches.
-    pub compression: Codec,
+    pub(crate) compression: Codec,
 }
 
 #[cfg(test)]
@@ -53,13 +53,13 @@ const WORDS: &[&str] = &[
 
 /// A source of payloads. The same seed produces the same bytes.
 #[derive(Debug)]
-pub struct Payloads {
+pub(crate) struct Payloads {
     rng: SmallRng,
 }
 
 impl Payloads {
     /// Creates a source from its seed.
-    pub fn new(seed: u64) -> Payloads {
+    pub(crate) fn new(seed: u64) -> Payloads {
         Payloads { rng: SmallRng::seed_from_u64(seed) }
     }
 
@@ -79,7 +79,7 @@ impl Payloads {
     }
 
     /// Returns the next payload, of this length.
-    pub fn make(&mut self, bytes: usize) -> Vec<u8> {
+    pub(crate) fn make(&mut self, bytes: usize) -> Vec<u8> {
         let mut payload = vec![0; bytes];
         self.fill(&mut payload);
         payload

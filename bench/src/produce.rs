@@ -7,10 +7,10 @@ use std::sync::Arc;
 use anyhow::Result;
 
 use crate::args::{LoadArgs, ProduceArgs};
-use crate::load::{Lane, Limits, ProduceSettings, Run, WrapLimits, pace};
+use crate::load::{Limits, ProduceSettings, Run, Worker, WrapLimits, pace};
 use crate::progress::Progress;
 use crate::report::Report;
-use crate::session::{ReportHead, Session, block_on, connect_lanes, report, run_lanes};
+use crate::session::{ReportHead, Session, block_on, connect_workers, report, run_workers};
 use crate::skew::Skew;
 use crate::templates::{self, Templates};
 
@@ -24,12 +24,12 @@ pub fn run(args: &ProduceArgs, progress: &Arc<Progress>) -> Result<Report> {
     });
     block_on(async {
         let mut session = Session::open(load).await?;
-        let lanes = connect_lanes(lanes(&session, load, args.skew)).await?;
-        let connections = lanes.len();
+        let workers = connect_workers(workers(&session, load, args.skew)).await?;
+        let connections = workers.len();
         let templates = Rc::new(Templates::build(load.shape())?);
         let run = Rc::new(Run::start(Limits { wraps, ..load.limits() }, progress.clone()));
         let mut tasks = Vec::with_capacity(connections);
-        for (index, lane) in lanes.into_iter().enumerate() {
+        for (index, worker) in workers.into_iter().enumerate() {
             let records_per_request = load.records_per_batch() * batches_per_request as u64;
             let (interval, phase) = pace(args.rate, records_per_request, connections, index);
             let settings = ProduceSettings {
@@ -40,9 +40,9 @@ pub fn run(args: &ProduceArgs, progress: &Arc<Progress>) -> Result<Report> {
                 skew: args.skew,
                 ..load.produce_settings(session.topic.topic_id)
             };
-            tasks.push(templates::produce(&run, lane, settings, &templates, index));
+            tasks.push(templates::produce(&run, worker, settings, &templates, index));
         }
-        let cost = run_lanes(&run, session.observed(), tasks).await?;
+        let cost = run_workers(&run, session.observed(), tasks).await?;
         let head = ReportHead {
             bench: "produce",
             latency_of: if args.rate.is_some() { "intended send to ack" } else { "send to ack" },
@@ -56,29 +56,31 @@ pub fn run(args: &ProduceArgs, progress: &Arc<Progress>) -> Result<Report> {
     })
 }
 
-/// Returns the lanes of the run. Uniform lanes divide the partitions of a shard among them. Skewed lanes each use all
-/// partitions of their shard, because otherwise the distribution would depend on the number of connections.
-fn lanes(session: &Session, load: &LoadArgs, skew: Skew) -> Vec<Lane> {
-    let mut lanes = session.lanes(load, false);
+/// Returns the workers of the run. Uniform workers divide the partitions of a shard among them. Skewed workers each use
+/// all partitions of their shard, because otherwise the distribution would depend on the number of connections.
+fn workers(session: &Session, load: &LoadArgs, skew: Skew) -> Vec<Worker> {
+    let mut workers = session.workers(load, false);
     if skew != Skew::Uniform {
-        for lane in &mut lanes {
-            let here = session.topic.partitions.iter().filter(|(_, address)| *address == lane.address);
-            lane.partitions = here.map(|(partition, _)| *partition).collect();
+        for worker in &mut workers {
+            let here = session.topic.partitions.iter().filter(|(_, address)| *address == worker.address);
+            worker.partitions = here.map(|(partition, _)| *partition).collect();
         }
     }
-    lanes
+    workers
 }
 
 /// Writes `records` records to the session's topic at full speed.
 pub(crate) async fn fill(session: &mut Session, load: &LoadArgs, records: u64, progress: &Arc<Progress>) -> Result<()> {
     let limits = Limits { records: Some(records), ..Limits::default() };
-    let lanes = connect_lanes(session.lanes(load, false)).await?;
+    let workers = connect_workers(session.workers(load, false)).await?;
     let templates = Rc::new(Templates::build(load.shape())?);
     let run = Rc::new(Run::start(limits, progress.clone()));
     let settings = ProduceSettings { idempotence: false, ..load.produce_settings(session.topic.topic_id) };
-    let lanes =
-        lanes.into_iter().enumerate().map(|(index, lane)| templates::produce(&run, lane, settings, &templates, index));
-    run_lanes(&run, session.observed(), lanes.collect()).await?;
+    let workers = workers
+        .into_iter()
+        .enumerate()
+        .map(|(index, worker)| templates::produce(&run, worker, settings, &templates, index));
+    run_workers(&run, session.observed(), workers.collect()).await?;
     let findings = run.finish();
     match findings.first_error {
         Some(error) => anyhow::bail!("cannot fill topic {}: {error}", session.topic.name),

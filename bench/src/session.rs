@@ -12,7 +12,7 @@ use crate::admin_port::Http;
 use crate::args::LoadArgs;
 use crate::embedded::Embedded;
 use crate::latencies::{Latencies, rounded};
-use crate::load::{Findings, Lane, LaneTask, Run};
+use crate::load::{Findings, Run, Worker, WorkerTask};
 use crate::meter::{Cost, Meter, Observed, measure};
 use crate::progress::Progress;
 use crate::report::{Report, cpu_s_per_gb, is_client_bound};
@@ -48,9 +48,9 @@ impl Session {
         Ok(Session { embedded, admin, topic, broker_pid, status })
     }
 
-    /// Plans the connections of a load; see [`Topic::lanes`].
-    pub(crate) fn lanes(&self, args: &LoadArgs, is_exclusive: bool) -> Vec<Lane> {
-        self.topic.lanes(args.connections(self.topic.shards), args.in_flight, is_exclusive)
+    /// Plans the connections of a load; see [`Topic::workers`].
+    pub(crate) fn workers(&self, args: &LoadArgs, is_exclusive: bool) -> Vec<Worker> {
+        self.topic.workers(args.connections(self.topic.shards), args.in_flight, is_exclusive)
     }
 
     /// Returns access to the broker's figures during a load.
@@ -82,12 +82,12 @@ async fn connect(bootstrap: &str) -> Result<Admin> {
     Ok(Client::connect(bootstrap, config).await?.admin())
 }
 
-/// Connects all lanes before the clock starts.
-pub(crate) async fn connect_lanes(lanes: Vec<Lane>) -> Result<Vec<(Lane, Wire)>> {
-    let mut connected = Vec::with_capacity(lanes.len());
-    for lane in lanes {
-        let wire = Wire::connect(&lane.address).await?;
-        connected.push((lane, wire));
+/// Connects all workers before the clock starts.
+pub(crate) async fn connect_workers(workers: Vec<Worker>) -> Result<Vec<(Worker, Wire)>> {
+    let mut connected = Vec::with_capacity(workers.len());
+    for worker in workers {
+        let wire = Wire::connect(&worker.address).await?;
+        connected.push((worker, wire));
     }
     Ok(connected)
 }
@@ -98,22 +98,27 @@ pub(crate) fn block_on<T>(main: impl Future<Output = Result<T>>) -> Result<T> {
     LocalSet::new().block_on(&runtime, main)
 }
 
-/// Runs all lanes to their end and measures the run. The first lane that fails, or a silent broker, ends all of them.
-pub(crate) async fn run_lanes(run: &Rc<Run>, mut broker: Observed<'_>, lanes: Vec<LaneTask>) -> Result<Option<Cost>> {
+/// Runs all workers to their end and measures the run. The first worker that fails, or a silent broker, ends all of
+/// them.
+pub(crate) async fn run_workers(
+    run: &Rc<Run>,
+    mut broker: Observed<'_>,
+    workers: Vec<WorkerTask>,
+) -> Result<Option<Cost>> {
     let mut meter: Option<Meter> = None;
     let mut tasks = JoinSet::new();
-    for lane in lanes {
-        tasks.spawn_local(lane);
+    for worker in workers {
+        tasks.spawn_local(worker);
     }
     let all = async {
         while let Some(ended) = tasks.join_next().await {
-            ended.context("a lane panicked")??;
+            ended.context("a worker panicked")??;
         }
         Ok::<(), anyhow::Error>(())
     };
     let measuring = async {
         measure(run, &mut broker, &mut meter).await?;
-        // The lanes end the run. This branch returns only errors.
+        // The workers end the run. This branch returns only errors.
         std::future::pending::<Result<()>>().await
     };
     tokio::select! {

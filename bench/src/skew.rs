@@ -1,5 +1,5 @@
 //! The choice of the partition for the next batch: in turn, or at random with a few partitions that get most batches
-//! (Zipf). The choice is deterministic for a lane, so that two runs offer the same load. Runs on the generator's
+//! (Zipf). The choice is deterministic for a worker, so that two runs offer the same load. Runs on the generator's
 //! thread.
 
 use ouzel_protocol::PartitionIndex;
@@ -7,15 +7,15 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 /// The distribution of batches over partitions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Skew {
-    /// One after the other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Skew {
+    /// One after the other
     Uniform,
-    /// Partition n gets 1/(n + 1) of the batches of partition 0.
+    /// Partition n gets 1/(n + 1) of the batches of partition 0
     Zipf,
 }
 
-/// The sequence of partitions of one lane.
+/// The sequence of partitions of one worker.
 #[derive(Debug)]
 pub(crate) struct Picks<'a> {
     partitions: &'a [PartitionIndex],

@@ -13,13 +13,13 @@ use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use ouzel_protocol::{BatchBuilder, DecodeLimits, DecodedBatch, ErrorCode, Offset, PartitionIndex, batches};
 
-use crate::fetch::{FetchSettings, FetchSink, fetch_lane};
-use crate::load::{BatchSource, Lane, LaneTask, ProduceSettings, Run, produce_lane};
+use crate::fetch::{FetchSettings, FetchSink, fetch_worker};
+use crate::load::{BatchSource, ProduceSettings, Run, Worker, WorkerTask, produce_worker};
 use crate::payload::{Payloads, Shape, now_ms};
 use crate::wire::Wire;
 
 /// Bytes of the number and the time.
-pub const STAMP_BYTES: usize = 16;
+pub(crate) const STAMP_BYTES: usize = 16;
 /// Number of payloads that are used in turn, so that building a batch only copies bytes.
 const PAYLOADS: usize = 64;
 /// Acknowledged records count as lost if nothing has arrived in their partition for this long.
@@ -27,41 +27,41 @@ const MISSING_AFTER: Duration = Duration::from_secs(10);
 
 /// The state that the producers and consumers of one run share.
 #[derive(Debug, Default)]
-pub struct Shared {
+pub(crate) struct Shared {
     acknowledged: RefCell<BTreeMap<PartitionIndex, u64>>,
     producers: Cell<usize>,
 }
 
 impl Shared {
     /// Returns the state of a run with this many producers.
-    pub fn new(producers: usize) -> Self {
+    pub(crate) fn new(producers: usize) -> Self {
         Self { producers: Cell::new(producers), ..Self::default() }
     }
 }
 
 /// Returns the loop of one consumer. `starts` has the end offset of each partition before the run.
-pub fn consume(
+pub(crate) fn consume(
     run: Rc<Run>,
-    lane: (Lane, Wire),
+    worker: (Worker, Wire),
     settings: FetchSettings,
     starts: &BTreeMap<PartitionIndex, Offset>,
     shared: Rc<Shared>,
-) -> LaneTask {
-    let checks = lane.0.partitions.iter().map(|partition| (*partition, Check::new(starts[partition]))).collect();
-    Box::pin(fetch_lane(run.clone(), lane, settings, Checker { run, shared, checks }))
+) -> WorkerTask {
+    let checks = worker.0.partitions.iter().map(|partition| (*partition, Check::new(starts[partition]))).collect();
+    Box::pin(fetch_worker(run.clone(), worker, settings, Checker { run, shared, checks }))
 }
 
 /// Returns the loop of one producer.
-pub fn produce(
+pub(crate) fn produce(
     run: Rc<Run>,
-    lane: (Lane, Wire),
+    worker: (Worker, Wire),
     settings: ProduceSettings,
     shape: Shape,
     shared: Rc<Shared>,
-) -> LaneTask {
+) -> WorkerTask {
     Box::pin(async move {
         let source = StampedSource::new(shape, run.start);
-        let result = produce_lane(run, lane, settings, source, |partition, records| {
+        let result = produce_worker(run, worker, settings, source, |partition, records| {
             *shared.acknowledged.borrow_mut().entry(partition).or_default() += records;
         });
         result.await?;

@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use bytes::Bytes;
 use ouzel_protocol::{BatchBuilder, PartitionIndex};
 
-use crate::load::{BatchSource, Lane, LaneTask, ProduceSettings, Run, produce_lane};
+use crate::load::{BatchSource, ProduceSettings, Run, Worker, WorkerTask, produce_worker};
 use crate::payload::{Payloads, Shape, now_ms};
 use crate::wire::Wire;
 
@@ -17,14 +17,14 @@ const TEMPLATES: u64 = 4;
 
 /// Batches that are built before the clock starts.
 #[derive(Debug)]
-pub struct Templates {
+pub(crate) struct Templates {
     shape: Shape,
     full: Vec<Bytes>,
 }
 
 impl Templates {
     /// Builds the batches. Fails if they are too large.
-    pub fn build(shape: Shape) -> Result<Templates> {
+    pub(crate) fn build(shape: Shape) -> Result<Templates> {
         let records = shape.records;
         let full = (0..TEMPLATES).map(|seed| build_batch(shape, seed, records)).collect::<Result<_>>()?;
         Ok(Templates { shape, full })
@@ -32,15 +32,15 @@ impl Templates {
 }
 
 /// Returns the loop of one connection, which sends the templates from number `turn` on.
-pub fn produce(
+pub(crate) fn produce(
     run: &Rc<Run>,
-    lane: (Lane, Wire),
+    worker: (Worker, Wire),
     settings: ProduceSettings,
     templates: &Rc<Templates>,
     turn: usize,
-) -> LaneTask {
+) -> WorkerTask {
     let source = TemplateSource { templates: templates.clone(), turn };
-    Box::pin(produce_lane(run.clone(), lane, settings, source, |_, _| {}))
+    Box::pin(produce_worker(run.clone(), worker, settings, source, |_, _| {}))
 }
 
 /// A source that returns the templates in turn. It builds the last, shorter batch of a run on demand.

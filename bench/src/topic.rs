@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail};
 use ouzel_client::{Admin, Durability, ErrorCode, NewTopic, Offset, OffsetSpec, PartitionIndex, TopicId};
 
 use crate::args::LoadArgs;
-use crate::load::Lane;
+use crate::load::Worker;
 
 /// The topic config for the durability level.
 pub(crate) const DURABILITY_KEY: &str = "ouzel.durability";
@@ -75,30 +75,30 @@ impl Topic {
     /// Plans the connections. Spreads `connections` over the shards that own partitions, the partitions of a shard over
     /// its connections, and `in_flight` over all connections. With `is_exclusive`, each partition uses only one
     /// connection, so that its order is kept. There are then at most as many connections as partitions.
-    pub(crate) fn lanes(&self, connections: usize, in_flight: usize, is_exclusive: bool) -> Vec<Lane> {
+    pub(crate) fn workers(&self, connections: usize, in_flight: usize, is_exclusive: bool) -> Vec<Worker> {
         let mut by_shard: BTreeMap<&str, Vec<PartitionIndex>> = BTreeMap::new();
         for (partition, address) in &self.partitions {
             by_shard.entry(address).or_default().push(*partition);
         }
         let shards = by_shard.len().max(1);
-        let mut lanes = Vec::new();
+        let mut workers = Vec::new();
         for (index, (address, partitions)) in by_shard.into_iter().enumerate() {
             let share = (connections / shards + usize::from(index < connections % shards)).max(1);
             let count = if is_exclusive { share.min(partitions.len()) } else { share };
-            for lane in 0..count {
+            for worker in 0..count {
                 let mine = if partitions.len() < count {
                     partitions.clone()
                 } else {
-                    partitions.iter().copied().skip(lane).step_by(count).collect()
+                    partitions.iter().copied().skip(worker).step_by(count).collect()
                 };
-                lanes.push(Lane { address: address.to_string(), partitions: mine, in_flight: 0 });
+                workers.push(Worker { address: address.to_string(), partitions: mine, in_flight: 0 });
             }
         }
-        let count = lanes.len().max(1);
-        for (index, lane) in lanes.iter_mut().enumerate() {
-            lane.in_flight = (in_flight / count + usize::from(index < in_flight % count)).max(1);
+        let count = workers.len().max(1);
+        for (index, worker) in workers.iter_mut().enumerate() {
+            worker.in_flight = (in_flight / count + usize::from(index < in_flight % count)).max(1);
         }
-        lanes
+        workers
     }
 }
 
@@ -157,15 +157,15 @@ mod tests {
     }
 
     #[test]
-    fn every_partition_is_on_exactly_one_exclusive_lane_at_its_own_shard() {
+    fn every_partition_is_on_exactly_one_exclusive_worker_at_its_own_shard() {
         for (partitions, shards, connections) in [(1, 1, 8), (16, 2, 4), (5, 3, 7), (1024, 4, 4), (3, 3, 1)] {
             let topic = topic(partitions, shards);
-            let lanes = topic.lanes(connections, 256, true);
+            let workers = topic.workers(connections, 256, true);
             let mut seen: Vec<u32> = Vec::new();
-            for lane in &lanes {
-                assert!(!lane.partitions.is_empty());
-                for partition in &lane.partitions {
-                    assert_eq!(lane.address, topic.partitions[partition.0 as usize].1);
+            for worker in &workers {
+                assert!(!worker.partitions.is_empty());
+                for partition in &worker.partitions {
+                    assert_eq!(worker.address, topic.partitions[partition.0 as usize].1);
                     seen.push(partition.0);
                 }
             }
@@ -177,9 +177,9 @@ mod tests {
     #[test]
     fn the_total_of_requests_in_flight_does_not_depend_on_the_partitions() {
         for (partitions, shards, connections) in [(1, 1, 4), (1024, 2, 4), (7, 2, 6)] {
-            let lanes = topic(partitions, shards).lanes(connections, 256, false);
-            assert_eq!(lanes.len(), connections);
-            assert_eq!(lanes.iter().map(|lane| lane.in_flight).sum::<usize>(), 256);
+            let workers = topic(partitions, shards).workers(connections, 256, false);
+            assert_eq!(workers.len(), connections);
+            assert_eq!(workers.iter().map(|worker| worker.in_flight).sum::<usize>(), 256);
         }
     }
 }

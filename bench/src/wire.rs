@@ -25,30 +25,30 @@ const INIT_PRODUCER_ID_VERSION: i16 = 4;
 
 /// A connection after the Hello.
 #[derive(Debug)]
-pub struct Wire {
+pub(crate) struct Wire {
     /// The half for responses.
-    pub reader: FrameReader,
+    pub(crate) reader: FrameReader,
     /// The half for requests.
-    pub writer: FrameWriter,
+    pub(crate) writer: FrameWriter,
     next_correlation: u64,
 }
 
 /// The receiving half of a connection.
 #[derive(Debug)]
-pub struct FrameReader {
+pub(crate) struct FrameReader {
     half: OwnedReadHalf,
     buf: BytesMut,
 }
 
 /// The sending half of a connection.
 #[derive(Debug)]
-pub struct FrameWriter {
+pub(crate) struct FrameWriter {
     half: OwnedWriteHalf,
 }
 
 impl Wire {
     /// Connects to `address` (`host:port`) and sends the Hello.
-    pub async fn connect(address: &str) -> Result<Wire> {
+    pub(crate) async fn connect(address: &str) -> Result<Wire> {
         let stream = TcpStream::connect(address)
             .await
             .with_context(|| format!("cannot connect to {address}; is a broker running there?"))?;
@@ -71,12 +71,12 @@ impl Wire {
     }
 
     /// Returns the socket, for callers that no longer use frames. Drops received bytes that were not read.
-    pub fn into_stream(self) -> TcpStream {
+    pub(crate) fn into_stream(self) -> TcpStream {
         self.reader.half.reunite(self.writer.half).expect("both halves are of this connection")
     }
 
     /// Sends one request and waits for the body of its response. No other request may be in flight.
-    pub async fn call(&mut self, api: Api, body: impl FnOnce(&mut Vec<u8>)) -> Result<Bytes> {
+    pub(crate) async fn call(&mut self, api: Api, body: impl FnOnce(&mut Vec<u8>)) -> Result<Bytes> {
         let correlation = CorrelationId(self.next_correlation);
         self.next_correlation += 1;
         self.writer.send(vec![Bytes::from(request_frame(api, correlation, body))]).await?;
@@ -118,7 +118,7 @@ pub(crate) fn check_whole(header: &FrameHeader, body: &[u8]) -> Result<()> {
 
 impl FrameReader {
     /// Returns the next frame, or `None` if the broker closed the connection between two frames. Cancel-safe.
-    pub async fn next(&mut self) -> Result<Option<(FrameHeader, Bytes)>> {
+    pub(crate) async fn next(&mut self) -> Result<Option<(FrameHeader, Bytes)>> {
         loop {
             let mut wanted = READ_BYTES;
             if self.buf.len() >= FRAME_HEADER_BYTES {
@@ -144,7 +144,7 @@ impl FrameReader {
 
 impl FrameWriter {
     /// Sends all parts in order, with as few system calls as possible. Not cancel-safe: a frame may be cut off.
-    pub async fn send(&mut self, parts: Vec<Bytes>) -> Result<()> {
+    pub(crate) async fn send(&mut self, parts: Vec<Bytes>) -> Result<()> {
         let mut first = 0;
         let mut offset = 0;
         while first < parts.len() {
