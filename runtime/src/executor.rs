@@ -156,7 +156,7 @@ impl Core {
         self.with_task(self.polled.get(), entry).unwrap_or(false)
     }
 
-    pub(crate) fn spawn(self: &Rc<Self>, future: Pin<Box<dyn Future<Output = ()>>>) -> TaskHandle {
+    pub(crate) fn spawn(self: &Rc<Self>, future: impl Future<Output = ()> + 'static) -> TaskHandle {
         let join = Rc::new(Join::default());
         if self.ending.get() {
             join.finish();
@@ -173,7 +173,7 @@ impl Core {
         let waker = TaskWaker::queued(task, &self.shared);
         waker.preferred.store(is_preferred, Ordering::Relaxed);
         slot.task = Some(Task {
-            future: Some(future),
+            future: Some(Box::pin(future)),
             waker: Waker::from(Arc::clone(&waker)),
             queue_entry: Arc::clone(&waker),
             #[cfg(feature = "glommio")]
@@ -192,20 +192,14 @@ impl Core {
 
     /// Runs until `main` is ready or the simulator ends the run. Does not drop the tasks.
     pub(crate) fn block_on<F: Future>(self: &Rc<Self>, main: F) -> Result<F::Output, Halt> {
-        let (mut main, mut output) = (pin!(main), None);
-        self.poll_until(&mut |context| main.as_mut().poll(context).map(|ready| output = Some(ready)))?;
-        Ok(output.expect("the main future is ready"))
-    }
-
-    /// Runs the event loop. It is not generic, so that it is compiled with the optimization of this crate.
-    fn poll_until(&self, main: &mut dyn FnMut(&mut Context<'_>) -> Poll<()>) -> Result<(), Halt> {
+        let mut main = pin!(main);
         let main_waker = TaskWaker::queued(TaskKey::MAIN, &self.shared);
         self.push_ready(Arc::clone(&main_waker));
         let waker = Waker::from(main_waker);
         let mut busy_turns = 0;
         loop {
-            if self.poll_ready(|| main(&mut Context::from_waker(&waker))).is_ready() {
-                return Ok(());
+            if let Poll::Ready(output) = self.poll_ready(|| main.as_mut().poll(&mut Context::from_waker(&waker))) {
+                return Ok(output);
             }
             let idle = self.ready.borrow().is_empty();
             match &self.driver {

@@ -90,7 +90,7 @@ impl Shard {
 
     /// Starts a task. It runs when the current task waits. At the end of the run, an unfinished task is dropped.
     pub fn spawn(&self, future: impl Future<Output = ()> + 'static) -> TaskHandle {
-        self.core.spawn(Box::pin(future))
+        self.core.spawn(future)
     }
 
     /// Sets whether the calling task is preferred, and the tasks that it spawns from now on. Ready tasks that are

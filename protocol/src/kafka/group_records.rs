@@ -64,7 +64,6 @@ macro_rules! records {
             ///
             /// # Errors
             /// The stored bytes do not match their kind. The disk, or the writer of the record, is at fault.
-            #[inline]
             pub fn decode(key: &'a [u8], value: Option<&'a [u8]>) -> Result<Option<Self>, DecodeError> {
                 let mut reader = Reader::new("key of a group record", key, KEY, DATA_ELEMENTS_MAX);
                 let kind = i16::read(&mut reader, "kind")?;
@@ -82,7 +81,6 @@ macro_rules! records {
             ///
             /// # Errors
             /// A string is longer than its length field allows: the caller is at fault, and `out` is unchanged.
-            #[inline]
             pub fn encode_key(&self, out: &mut Vec<u8>) -> Result<(), EncodeError> {
                 match self {
                     $(StoredGroupRecord::$name(key, _) => write_prefixed($kind, key, KEY, stringify!($name), out),)*
@@ -94,7 +92,6 @@ macro_rules! records {
             ///
             /// # Errors
             /// As [`encode_key`](Self::encode_key).
-            #[inline]
             pub fn encode_value(&self, out: &mut Vec<u8>) -> Result<bool, EncodeError> {
                 match self {
                     $(StoredGroupRecord::$name(_, Some(value)) => {
@@ -108,7 +105,6 @@ macro_rules! records {
 
             /// Returns a random record of this kind; of the first kind if `kind` is not known.
             #[cfg(any(test, feature = "samples"))]
-            #[inline]
             pub fn sample(kind: i16, sampler: &mut Sampler) -> StoredGroupRecord<'a> {
                 match kind {
                     $($kind => {

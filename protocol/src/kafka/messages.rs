@@ -43,7 +43,6 @@ macro_rules! messages {
     };
 }
 
-// `#[inline]` leaves these large functions to the tests that call them, which compile them without optimizing.
 #[cfg(any(test, feature = "samples"))]
 macro_rules! either {
     ($sum:ident: $($api:ident: $message:ty;)*) => {
@@ -52,7 +51,6 @@ macro_rules! either {
             ///
             /// # Errors
             /// As [`Message::decode`].
-            #[inline]
             pub fn decode(api: ApiKey, version: i16, body: &'a [u8]) -> Result<$sum<'a>, DecodeError> {
                 match api {
                     $(ApiKey::$api => <$message>::decode(body, version).map($sum::$api),)*
@@ -63,7 +61,6 @@ macro_rules! either {
             ///
             /// # Errors
             /// As [`Message::encode`].
-            #[inline]
             pub fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
                 match self {
                     $($sum::$api(message) => message.encode(version, out),)*
@@ -79,7 +76,6 @@ macro_rules! either {
             }
 
             /// Returns a random message of this API that this version can carry.
-            #[inline]
             pub fn sample(api: ApiKey, version: i16, sampler: &mut sample::Sampler) -> $sum<'a> {
                 let shape = Shape { version, flexible: api.is_flexible(version) };
                 match api {

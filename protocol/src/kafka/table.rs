@@ -10,9 +10,6 @@
 //!   error.
 //!
 //! The fields have the order of the wire, and tagged fields that of their tags. Kafka keeps the same tables as JSON.
-//!
-//! The functions are `#[inline]` to save build time: only a crate that uses one compiles it, at that crate's level of
-//! optimization. Most messages are used by unoptimized crates only.
 
 /// Defines structures from tables. The module's documentation explains the syntax.
 macro_rules! structures {
@@ -33,7 +30,6 @@ macro_rules! structures {
         )*}
 
         impl $(<$life>)? Default for $name $(<$life>)? {
-            #[inline]
             fn default() -> Self {
                 Self {$(
                     $field: $crate::kafka::table::or_default!($($default)?),
@@ -45,7 +41,6 @@ macro_rules! structures {
 
         #[allow(unused_mut, unused_variables, unused_comparisons, reason = "not every table uses all of it")]
         impl<'a> $crate::kafka::field::Field<'a> for $name $(<$life>)? {
-            #[inline]
             fn read(
                 reader: &mut $crate::kafka::reader::Reader<'a>,
                 _: &'static str,
@@ -77,7 +72,6 @@ macro_rules! structures {
                 Ok(value)
             }
 
-            #[inline]
             fn write(
                 &self,
                 writer: &mut $crate::kafka::writer::Writer<'_>,
@@ -117,7 +111,6 @@ macro_rules! structures {
                 Ok(())
             }
 
-            #[inline]
             fn bytes_min(shape: $crate::kafka::reader::Shape) -> usize {
                 let mut bytes = usize::from(shape.flexible);
                 $($crate::kafka::table::untagged! { [$($tag)?] {
@@ -129,7 +122,6 @@ macro_rules! structures {
             }
 
             #[cfg(any(test, feature = "samples"))]
-            #[inline]
             fn sample(
                 sampler: &mut $crate::kafka::sample::Sampler,
                 shape: $crate::kafka::reader::Shape,

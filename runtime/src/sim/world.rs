@@ -130,7 +130,7 @@ impl World {
         let core = Core::new(index, Driver::Sim(driver.clone()), ShardShared::simulated());
         let (sender, receiver) = oneshot::channel();
         let future = Box::pin(current::enter(&core, || main(Shard::of(&core))));
-        let main = Some(Shard::of(&core).spawn(async move { drop(sender.send(future.await)) }));
+        let main = Some(core.spawn(async move { drop(sender.send(future.await)) }));
         self.cores.push(WorldCore { index, machine, core, driver, main, timer_at: NEVER, disk_at: NEVER });
         receiver
     }

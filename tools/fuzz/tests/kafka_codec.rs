@@ -1,5 +1,4 @@
-//! Tests of every message in every version against another implementation, in both directions, with random values. They
-//! are not in `protocol`, because that crate is optimized in tests, and optimizing both codecs takes half a minute.
+//! Tests of every message in every version against another implementation, in both directions, with random values.
 //!
 //! This side encodes a random value. The other side decodes it, and both values must look alike, field by field and
 //! name by name. The other side encodes it again, to the same bytes. This side decodes these bytes and encodes them
