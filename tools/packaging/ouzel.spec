@@ -30,7 +30,7 @@ fi
 if [ "$1" = 0 ]; then
   systemctl --no-reload disable ouzel.service || :
   [ ! -d /run/systemd/system ] || systemctl stop ouzel.service || :
-  rm -rf /var/lib/ouzel-witness
+  rm -rf /var/lib/ouzel-marker
 fi
 
 %postun

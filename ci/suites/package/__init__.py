@@ -26,7 +26,7 @@ SERVICE = os.path.join(command.ROOT, "tools", "systemd", "ouzel.service")
 INSTALLED = ["/usr/bin/ouzel", "/etc/ouzel/ouzel.toml", "/usr/lib/sysusers.d/ouzel.conf", "/usr/lib/tmpfiles.d/ouzel.conf",
              "/usr/share/bash-completion/completions/ouzel", "/usr/share/zsh/vendor-completions/_ouzel",
              "/usr/share/fish/vendor_completions.d/ouzel.fish"]
-LEFTOVERS = ["/etc/ouzel", "/var/lib/ouzel", "/var/lib/ouzel-witness", "/usr/bin/ouzel", "/usr/share/doc/ouzel",
+LEFTOVERS = ["/etc/ouzel", "/var/lib/ouzel", "/var/lib/ouzel-marker", "/usr/bin/ouzel", "/usr/share/doc/ouzel",
              "/etc/systemd/system/multi-user.target.wants/ouzel.service"]
 
 

@@ -175,7 +175,7 @@ class Systemd:
 
     def purge(self):
         self.says("dpkg", "--purge", "ouzel")
-        self.says("sh", "-c", 'test ! -e /etc/ouzel && test ! -e /usr/bin/ouzel && test ! -e /var/lib/ouzel-witness')
+        self.says("sh", "-c", 'test ! -e /etc/ouzel && test ! -e /usr/bin/ouzel && test ! -e /var/lib/ouzel-marker')
         return self.has_records()
 
     def has_records(self):

@@ -183,7 +183,7 @@ pub(crate) struct ServeArgs {
     /// File outside of the data directory that remembers it; the start is refused if the data are gone, as on a missing
     /// mount
     #[arg(long, value_name = "FILE")]
-    pub(crate) witness: Option<PathBuf>,
+    pub(crate) data_dir_marker: Option<PathBuf>,
     /// Stop when stdin is closed: for programs that start a broker and must not leave it behind
     #[arg(long, hide = true)]
     pub(crate) stop_with_stdin: bool,

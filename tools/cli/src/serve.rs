@@ -1,7 +1,7 @@
 //! `ouzel serve`: starts a broker from the settings, reports when it is ready, and ends with it. This module prints the
 //! ready line and notifies systemd; the broker is a library. Runs on the process's main thread, which only waits.
 
-mod witness;
+mod data_dir_marker;
 
 use std::io::Read;
 use std::path::Path;
@@ -12,7 +12,7 @@ use ouzel_storage::StorageError;
 use rustix::process::{Signal, getpid, kill_process, set_parent_process_death_signal};
 use serde_json::{Value, json};
 
-use self::witness::Witness;
+use self::data_dir_marker::DataDirMarker;
 use crate::args::ServeArgs;
 use crate::config::Effective;
 use crate::doctor::{check_mounted, mount_in_memory};
@@ -39,7 +39,7 @@ pub(crate) fn run(args: &ServeArgs, json: bool) -> Result<()> {
     config.cluster.is_moved = args.moved;
     let data_dir = config.data_dir.clone();
     check_mounted(&data_dir)?;
-    let witness = args.witness.as_ref().map(|file| Witness::check(file, &data_dir)).transpose()?;
+    let marker = args.data_dir_marker.as_ref().map(|file| DataDirMarker::check(file, &data_dir)).transpose()?;
     warn_of_data_in_memory(&data_dir);
     warn_of_unreachable_addresses(&config);
     let stop_with_stdin = args.stop_with_stdin;
@@ -53,8 +53,8 @@ pub(crate) fn run(args: &ServeArgs, json: bool) -> Result<()> {
             notify(&word);
         },
         |broker| {
-            if let Some(Err(error)) = witness.as_ref().map(Witness::record) {
-                tracing::warn!(%error, "cannot write the file of --witness: a missing mount may go unnoticed");
+            if let Some(Err(error)) = marker.as_ref().map(DataDirMarker::record) {
+                tracing::warn!(%error, "cannot write the file of --data-dir-marker: a missing mount may go unnoticed");
             }
             ready(broker, stop_with_stdin, json);
         },

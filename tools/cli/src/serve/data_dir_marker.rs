@@ -1,5 +1,6 @@
-//! The witness: a file outside of the data directory that names the data of the last start. Without it, a data
-//! directory whose file system is not mounted looks like a new one. The file has one line: directory id, space, path.
+//! The data directory marker: a file outside of the data directory that names the data of the last start. Without it, a
+//! data directory whose file system is not mounted looks like a new one. The file has one line: directory id, space,
+//! path.
 
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -7,21 +8,21 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use ouzel_storage::format::node_state::{FILE_NAME, NodeState, decode};
 
-/// A witness that has no objection to a data directory.
+/// A marker file, and a data directory that has passed its check.
 #[derive(Debug)]
-pub(super) struct Witness {
+pub(super) struct DataDirMarker {
     file: PathBuf,
     data_dir: PathBuf,
 }
 
-impl Witness {
+impl DataDirMarker {
     /// Fails if the last start had other data at this path. Another path is the operator's choice, and passes.
     pub(super) fn check(file: &Path, data_dir: &Path) -> Result<Self> {
-        let witness = Self { file: std::path::absolute(file)?, data_dir: std::path::absolute(data_dir)? };
+        let marker = Self { file: std::path::absolute(file)?, data_dir: std::path::absolute(data_dir)? };
         let line = String::from_utf8_lossy(&read_if_there(file)?).into_owned();
         if let Some((id, path)) = line.trim_end_matches('\n').split_once(' ')
-            && Path::new(path) == witness.data_dir
-            && witness.directory_id()?.as_deref() != Some(id)
+            && Path::new(path) == marker.data_dir
+            && marker.directory_id()?.as_deref() != Some(id)
         {
             bail!(
                 "{path} does not have the data of the last start; if its file system is not mounted, mount it; to \
@@ -29,7 +30,7 @@ impl Witness {
                 file.display()
             );
         }
-        Ok(witness)
+        Ok(marker)
     }
 
     /// Writes the file. Call it when the broker has started, because a start can change the directory id.
