@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use ouzel_client::{
-    Calling, Client, ClientConfig, ConsumedRecord, ConsumerConfig, GroupConsumer, GroupConsumerConfig, Offset,
+    Client, ClientConfig, ConsumedRecord, ConsumerConfig, GroupConsumer, GroupConsumerConfig, ListenerFuture, Offset,
     OffsetCommitter, OutOfRange, RebalanceListener, Subscription, TopicPartition,
 };
 use parking_lot::Mutex;
@@ -144,19 +144,19 @@ impl Shared {
 }
 
 impl RebalanceListener for Shared {
-    fn assigned<'a>(&'a mut self, partitions: &'a [TopicPartition]) -> Calling<'a> {
+    fn assigned<'a>(&'a mut self, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
         self.0.lock().owns(|owned| owned.extend(partitions.iter().cloned()));
         Box::pin(std::future::ready(()))
     }
 
-    fn revoked<'a>(&'a mut self, partitions: &'a [TopicPartition], offsets: &'a OffsetCommitter) -> Calling<'a> {
+    fn revoked<'a>(&'a mut self, partitions: &'a [TopicPartition], offsets: &'a OffsetCommitter) -> ListenerFuture<'a> {
         Box::pin(async move {
             self.commit(offsets, |at| partitions.contains(at)).await;
             self.0.lock().owns(|owned| owned.retain(|at| !partitions.contains(at)));
         })
     }
 
-    fn lost<'a>(&'a mut self, partitions: &'a [TopicPartition]) -> Calling<'a> {
+    fn lost<'a>(&'a mut self, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
         self.0.lock().owns(|owned| owned.retain(|at| !partitions.contains(at)));
         Box::pin(std::future::ready(()))
     }

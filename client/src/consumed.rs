@@ -46,8 +46,8 @@ impl ConsumedHeader {
     }
 }
 
-/// Appends the records of one complete batch to `out`, from offset `from` on. Control batches and fillers contain
-/// none. If the batch is damaged, `out` gets none of its records.
+/// Appends the records of one complete batch to `out`, from offset `from` on. Control batches and placeholder batches
+/// contain none. If the batch is damaged, `out` gets none of its records.
 pub(crate) fn read_batch(
     batch: &Bytes,
     from: Offset,
@@ -57,7 +57,7 @@ pub(crate) fn read_batch(
 ) -> Result<(), BatchError> {
     let decoded = DecodedBatch::decode(batch, &DecodeLimits::default())?;
     let header = decoded.header();
-    if header.is_control() || header.is_filler() {
+    if header.is_control() || header.is_placeholder() {
         return Ok(());
     }
     let leader_epoch = Some(header.leader_epoch).filter(|epoch| *epoch != LeaderEpoch::NONE);

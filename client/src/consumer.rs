@@ -299,7 +299,7 @@ impl Consumer {
         }
         self.decoded_slot = Some((chunk.slot, chunk.end));
         if self.decoded.is_empty() {
-            // The batch is a control batch or a filler, or all its records are below the position.
+            // The batch is a control batch or a placeholder batch, or all its records are below the position.
             self.positions[chunk.slot] = chunk.end;
         }
         self.cut_decoded(topic, partition);

@@ -25,7 +25,7 @@ use crate::group_config::{GroupConsumerConfig, Subscription};
 pub use commits::OffsetCommitter;
 use commits::Order;
 use heartbeats::Shared;
-pub use listener::{Calling, RebalanceListener};
+pub use listener::{ListenerFuture, RebalanceListener};
 pub(crate) use membership::{Assignment, GroupMember, Heard, Heartbeat, by_topic};
 use membership::{Life, Membership};
 

@@ -119,7 +119,7 @@ pub use error::ClientError;
 pub use group_admin::{ListedGroup, OffsetReset, ResetTo};
 pub use group_calls::TopicPartition;
 pub use group_config::{GroupConsumerConfig, Subscription};
-pub use group_consumer::{Calling, GroupConsumer, OffsetCommitter, RebalanceListener};
+pub use group_consumer::{GroupConsumer, ListenerFuture, OffsetCommitter, RebalanceListener};
 pub use partitioner::{CustomPartitioner, Partitioner};
 pub use producer::{Producer, ProducerStatus};
 pub use record::Record;

@@ -136,7 +136,7 @@ impl BatchHeader {
     /// Returns a batch without records that takes the offsets `from..end`, or as many of them as a batch can. A replica
     /// stores it in place of records that its leader has already removed.
     #[must_use]
-    pub fn filler(from: Offset, end: Offset, leader_epoch: LeaderEpoch) -> Self {
+    pub fn placeholder(from: Offset, end: Offset, leader_epoch: LeaderEpoch) -> Self {
         let header = Self {
             base_offset: from,
             batch_length: BATCH_LENGTH_MIN as u32,
@@ -155,9 +155,9 @@ impl BatchHeader {
         Self { crc: batch_crc(&header.to_bytes()), ..header }
     }
 
-    /// Returns whether this is a [`filler`](Self::filler).
+    /// Returns whether this is a [`placeholder`](Self::placeholder) batch.
     #[must_use]
-    pub const fn is_filler(&self) -> bool {
+    pub const fn is_placeholder(&self) -> bool {
         self.record_count == 0
     }
 

@@ -9,8 +9,8 @@ mod probe;
 mod ring;
 
 pub use clock::{ClockState, clock_state};
-pub use direct_io::{DirectIoLack, direct_io};
+pub use direct_io::{DirectIoError, direct_io};
 pub use flush::{FlushPlan, FlushStage, FlushTimes, measure_flushes};
 pub use kernel::{KERNEL_MIN, kernel_is_too_old, kernel_release};
 pub use probe::{ProbeError, ProbeReport, probe};
-pub use ring::{ON_EPOLL, RingLack, choose_executor};
+pub use ring::{ON_EPOLL, RingError, choose_executor};

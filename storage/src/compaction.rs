@@ -375,7 +375,7 @@ impl<'a> Run<'a> {
         if header.is_control() || header.base_offset >= self.end {
             return Ok(Fate::Stays);
         }
-        if header.is_filler() {
+        if header.is_placeholder() {
             return Ok(Fate::Goes);
         }
         let decoded = reader.decode(batch)?;

@@ -196,21 +196,22 @@ impl Store {
     /// The errors of [`Store::apply`].
     pub async fn fill(&self, id: PartitionId, end: Offset) -> Result<(), StorageError> {
         while self.end_offset(id)? < end {
-            let filler =
-                BatchHeader::filler(self.end_offset(id)?, end, self.0.partitions.find(id)?.borrow().leader_epoch);
-            tracing::debug!(partition = id.0, from = filler.base_offset.0, end = end.0, "filling removed offsets");
-            self.apply(id, &filler, &filler.to_bytes(), None).await?;
+            let placeholder =
+                BatchHeader::placeholder(self.end_offset(id)?, end, self.0.partitions.find(id)?.borrow().leader_epoch);
+            tracing::debug!(partition = id.0, from = placeholder.base_offset.0, end = end.0, "filling removed offsets");
+            self.apply(id, &placeholder, &placeholder.to_bytes(), None).await?;
         }
         Ok(())
     }
 
-    /// Appends a batch that was read from another replica, behind fillers for the offsets before it. Cancel-safe.
+    /// Appends a batch that was read from another replica, behind placeholder batches for the offsets before it.
+    /// Cancel-safe.
     ///
     /// # Errors
     /// The errors of [`Store::apply`].
     pub async fn import(&self, id: PartitionId, header: &BatchHeader, batch: &[u8]) -> Result<(), StorageError> {
         // The gaps of two replicas need not begin at the same offset.
-        if header.is_filler() && (header.producer().is_none() || header.base_offset < self.end_offset(id)?) {
+        if header.is_placeholder() && (header.producer().is_none() || header.base_offset < self.end_offset(id)?) {
             return self.fill(id, header.end_offset()).await;
         }
         self.fill(id, header.base_offset).await?;
@@ -218,19 +219,20 @@ impl Store {
         self.apply(id, &BatchHeader { leader_epoch, ..*header }, batch, None).await
     }
 
-    /// Returns a filler for each batch that a partition would recognise as a retry, in the order of the log. Each has
-    /// the producer and the sequences of its batch. If the batch is removed, another replica imports the filler.
+    /// Returns a placeholder batch for each batch that a partition would recognise as a retry, in the order of the log.
+    /// Each has the producer and the sequences of its batch. If the batch is removed, another replica imports the
+    /// placeholder batch.
     ///
     /// # Errors
     /// The errors of [`Store::producers`].
-    pub fn stand_ins(&self, id: PartitionId) -> Result<Vec<BatchHeader>, StorageError> {
+    pub fn placeholders(&self, id: PartitionId) -> Result<Vec<BatchHeader>, StorageError> {
         let mut headers = Vec::new();
         for (id, producer) in self.producers(id)?.producers {
             headers.extend(producer.batches().iter().map(|batch| {
                 let mut bytes =
-                    BatchHeader::filler(batch.base_offset, batch.last_offset().next(), LeaderEpoch(0)).to_bytes();
+                    BatchHeader::placeholder(batch.base_offset, batch.last_offset().next(), LeaderEpoch(0)).to_bytes();
                 restamp(&mut bytes, ProducerStamp { id, epoch: producer.epoch, base_sequence: batch.base_sequence });
-                parse_header(&bytes).expect("a filler is a batch")
+                parse_header(&bytes).expect("a placeholder is a batch")
             }));
         }
         headers.sort_unstable_by_key(|header| header.base_offset);

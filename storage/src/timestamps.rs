@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use ouzel_protocol::batch::BatchHeader;
-use ouzel_protocol::records::{Found, Inspected, Inspector, Sought};
+use ouzel_protocol::records::{Inspection, Inspector, OffsetAndTimestamp, RecordQuery};
 use ouzel_protocol::{Offset, PartitionId};
 use ouzel_runtime::timeout_at;
 
@@ -73,8 +73,8 @@ async fn first_in_segment(
         .await?;
         let Some((position, header)) = found else { return Ok(None) };
         let bytes = view.bytes(position, position + header.total_bytes() as u64).await?;
-        let sought = Sought { timestamp, offset: log_start };
-        if let Some(hit) = inspect(core, &header, &bytes, sought).await.found {
+        let query = RecordQuery { timestamp, offset: log_start };
+        if let Some(hit) = inspect(core, &header, &bytes, query).await.found {
             return Ok(Some(hit));
         }
         *reached = header.end_offset();
@@ -83,7 +83,10 @@ async fn first_in_segment(
 }
 
 /// See [`crate::Store::newest_record`].
-pub(crate) async fn newest_record(core: &Rc<Core>, id: PartitionId) -> Result<Option<Found>, StorageError> {
+pub(crate) async fn newest_record(
+    core: &Rc<Core>,
+    id: PartitionId,
+) -> Result<Option<OffsetAndTimestamp>, StorageError> {
     let handle = core.partitions.find(id)?;
     let (newest, end) = {
         let partition = handle.borrow();
@@ -143,25 +146,25 @@ async fn newest_of_part(
     if let Some((position, header)) = cut {
         let batch = view.bytes(position, position + header.total_bytes() as u64).await?;
         // No record has this timestamp, so all of them are searched.
-        let sought = Sought { timestamp: i64::MAX, offset: log_start };
-        newest = newest.max(Some(inspect(core, &header, &batch, sought).await.newest_timestamp));
+        let query = RecordQuery { timestamp: i64::MAX, offset: log_start };
+        newest = newest.max(Some(inspect(core, &header, &batch, query).await.newest_timestamp));
     }
     Ok(newest)
 }
 
 /// Searches a stored batch for a record. If the batch cannot be decoded, returns its own offset, so that at worst a
 /// reader begins one batch too early. Yields to other tasks between two pieces.
-pub(crate) async fn inspect(core: &Rc<Core>, header: &BatchHeader, batch: &[u8], sought: Sought) -> Inspected {
+pub(crate) async fn inspect(core: &Rc<Core>, header: &BatchHeader, batch: &[u8], query: RecordQuery) -> Inspection {
     let mut inspector = Inspector::default();
-    let mut step = inspector.begin(header, batch, Some(sought)).and_then(|()| inspector.step(batch));
+    let mut step = inspector.begin(header, batch, Some(query)).and_then(|()| inspector.step(batch));
     loop {
         match step {
             Ok(Some(inspected)) => return inspected,
             Ok(None) => core.shard.yield_now().await,
             Err(_) => {
                 let newest_timestamp = header.max_timestamp;
-                let found = Some((header.base_offset.max(sought.offset), newest_timestamp));
-                return Inspected { newest_timestamp, found, ..Inspected::default() };
+                let found = Some((header.base_offset.max(query.offset), newest_timestamp));
+                return Inspection { newest_timestamp, found, ..Inspection::default() };
             }
         }
         step = inspector.step(batch);

@@ -76,6 +76,6 @@ impl From<DecodeError> for MetadataError {
 
 /// Returns the error for bytes before the position of `reader` that can be read, but cannot be true.
 pub(crate) fn malformed(reader: &Reader<'_>, detail: impl Into<String>) -> MetadataError {
-    let (what, at) = reader.place();
+    let (what, at) = reader.location();
     MetadataError::Malformed { what, at, detail: detail.into() }
 }

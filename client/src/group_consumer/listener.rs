@@ -6,13 +6,13 @@ use super::commits::OffsetCommitter;
 use crate::group_calls::TopicPartition;
 
 /// The future of a listener's call.
-pub type Calling<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
+pub type ListenerFuture<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
 /// A listener for assigned, revoked and lost partitions. It is called only within calls for records, so never while the
 /// program processes a record. If the future of such a call is dropped, the next call repeats the notification.
 pub trait RebalanceListener: Send + 'static {
     /// Handles newly assigned partitions. They are read from the group's committed offsets.
-    fn assigned<'a>(&'a mut self, partitions: &'a [TopicPartition]) -> Calling<'a> {
+    fn assigned<'a>(&'a mut self, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
         let _ = partitions;
         Box::pin(std::future::ready(()))
     }
@@ -20,14 +20,14 @@ pub trait RebalanceListener: Send + 'static {
     /// Handles revoked partitions. They are given back when the returned future is ready; until then nobody else reads
     /// them. No more of their records are returned, and auto-commit has committed their positions. The program can
     /// commit other offsets with `offsets`.
-    fn revoked<'a>(&'a mut self, partitions: &'a [TopicPartition], offsets: &'a OffsetCommitter) -> Calling<'a> {
+    fn revoked<'a>(&'a mut self, partitions: &'a [TopicPartition], offsets: &'a OffsetCommitter) -> ListenerFuture<'a> {
         let _ = (partitions, offsets);
         Box::pin(std::future::ready(()))
     }
 
     /// Handles lost partitions. The member was fenced, and others may already read them. Their offsets can no longer be
     /// committed.
-    fn lost<'a>(&'a mut self, partitions: &'a [TopicPartition]) -> Calling<'a> {
+    fn lost<'a>(&'a mut self, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
         let _ = partitions;
         Box::pin(std::future::ready(()))
     }

@@ -22,7 +22,7 @@ impl<'a> Reader<'a> {
 
     /// Returns the name of the message and the position of the next byte, for errors.
     #[must_use]
-    pub fn place(&self) -> (&'static str, usize) {
+    pub fn location(&self) -> (&'static str, usize) {
         (self.message, self.at)
     }
 

@@ -47,7 +47,7 @@ pub fn write_log_start(partition: PartitionId, offset: Offset, out: &mut Vec<u8>
 /// Returns the rows of a body. The caller must stop at the first error.
 pub fn rows(body: &[u8]) -> impl Iterator<Item = Result<(PartitionId, Row<'_>), DecodeError>> {
     let mut reader = Reader::new("rows of a replica set", body);
-    std::iter::from_fn(move || (reader.place().1 < body.len()).then(|| read_row(&mut reader)))
+    std::iter::from_fn(move || (reader.location().1 < body.len()).then(|| read_row(&mut reader)))
 }
 
 fn read_row<'a>(reader: &mut Reader<'a>) -> Result<(PartitionId, Row<'a>), DecodeError> {
@@ -55,7 +55,7 @@ fn read_row<'a>(reader: &mut Reader<'a>) -> Result<(PartitionId, Row<'a>), Decod
     match kind {
         BATCH => {
             let length = reader.read("length")?;
-            let (position, bytes) = (reader.place().1, reader.take("batch", length)?);
+            let (position, bytes) = (reader.location().1, reader.take("batch", length)?);
             let header = parse_header(bytes).ok().filter(|header| header.total_bytes() == length);
             let header = header.ok_or_else(|| reader.unknown("length", "the length of one batch", length as u64))?;
             Ok((partition, Row::Batch { header, bytes, position }))

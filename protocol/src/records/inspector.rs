@@ -13,7 +13,7 @@ use crate::ids::Offset;
 
 /// A record to find: the first one that meets both conditions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Sought {
+pub struct RecordQuery {
     /// Lowest timestamp of the record, in ms.
     pub timestamp: i64,
     /// Lowest offset of the record.
@@ -21,29 +21,29 @@ pub struct Sought {
 }
 
 /// Offset and timestamp of the record that was found.
-pub type Found = (Offset, i64);
+pub type OffsetAndTimestamp = (Offset, i64);
 
-impl Sought {
+impl RecordQuery {
     #[inline]
-    pub(super) fn meets(self, offset: u64, timestamp: i64) -> Option<Found> {
+    pub(super) fn meets(self, offset: u64, timestamp: i64) -> Option<OffsetAndTimestamp> {
         (timestamp >= self.timestamp && offset >= self.offset.0).then_some((Offset(offset), timestamp))
     }
 }
 
 /// The result of an inspection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Inspected {
-    /// The highest timestamp of the records that were read, from the sought offset on, in ms.
+pub struct Inspection {
+    /// The highest timestamp of the records that were read, from the query's offset on, in ms.
     pub newest_timestamp: i64,
     /// The lowest timestamp of the same records, in ms; `i64::MAX` for a native batch, where it is not known.
     pub oldest_timestamp: i64,
     /// The record to find, if the batch has it. The inspection then ends, and may not have read all records after it.
-    pub found: Option<Found>,
+    pub found: Option<OffsetAndTimestamp>,
     /// Whether a record that was read has no key. A compacted topic cannot keep such records.
     pub has_null_key: bool,
 }
 
-impl Default for Inspected {
+impl Default for Inspection {
     /// Returns the result for no records.
     fn default() -> Self {
         Self { newest_timestamp: i64::MIN, oldest_timestamp: i64::MAX, found: None, has_null_key: false }
@@ -66,12 +66,12 @@ enum Task {
         newest_timestamp: i64,
         has_null_key: bool,
     },
-    Done(Inspected),
+    Done(Inspection),
 }
 
 impl Default for Task {
     fn default() -> Self {
-        Self::Done(Inspected::default())
+        Self::Done(Inspection::default())
     }
 }
 
@@ -87,23 +87,23 @@ impl Inspector {
     ///
     /// # Errors
     /// The batch is not such a batch; the caller is at fault.
-    pub fn begin(&mut self, header: &BatchHeader, batch: &[u8], sought: Option<Sought>) -> Result<(), BatchError> {
+    pub fn begin(&mut self, header: &BatchHeader, batch: &[u8], query: Option<RecordQuery>) -> Result<(), BatchError> {
         let limits = DecodeLimits::default();
         let codec = header.codec()?;
         if header.magic == Magic::Kafka2 {
             let compressed_bytes = batch.len().saturating_sub(BATCH_HEADER_BYTES);
             self.decompressor.begin(codec, limits.cap(compressed_bytes));
-            self.task = Task::Kafka2(RecordsCheck::new(header, sought));
+            self.task = Task::Kafka2(RecordsCheck::new(header, query));
             return Ok(());
         }
-        if let Some(sought) = sought {
+        if let Some(query) = query {
             // Timestamps and offsets are never compressed.
-            self.task = Task::Done(native::check_archive(header, batch, &limits)?.find(header, sought));
+            self.task = Task::Done(native::check_archive(header, batch, &limits)?.find(header, query));
             return Ok(());
         }
         let (newest_timestamp, has_null_key) = (header.max_timestamp, native::has_null_key(batch)?);
         self.task = match codec {
-            Codec::None => Task::Done(Inspected { newest_timestamp, has_null_key, ..Inspected::default() }),
+            Codec::None => Task::Done(Inspection { newest_timestamp, has_null_key, ..Inspection::default() }),
             _ => {
                 let (blob, bytes) = native::blob(batch)?;
                 self.decompressor.begin(codec, limits.cap(blob.len()));
@@ -118,7 +118,7 @@ impl Inspector {
     /// # Errors
     /// The records are malformed, their number differs from the header's, or they exceed the limits; the producer is at
     /// fault.
-    pub fn step(&mut self, batch: &[u8]) -> Result<Option<Inspected>, BatchError> {
+    pub fn step(&mut self, batch: &[u8]) -> Result<Option<Inspection>, BatchError> {
         match &mut self.task {
             Task::Done(inspected) => Ok(Some(*inspected)),
             Task::Kafka2(check) => {
@@ -139,7 +139,7 @@ impl Inspector {
                 if got > bytes || (is_last && got < bytes) {
                     return Err(CodecError::Length { expected: bytes, got }.into());
                 }
-                Ok(is_last.then_some(Inspected { newest_timestamp, has_null_key, ..Inspected::default() }))
+                Ok(is_last.then_some(Inspection { newest_timestamp, has_null_key, ..Inspection::default() }))
             }
         }
     }

@@ -21,7 +21,7 @@ use crate::ids::Offset;
 use crate::limits::{DECOMPRESSED_BYTES_MAX, DECOMPRESSED_RATIO_MAX};
 
 pub use builder::BatchBuilder;
-pub use inspector::{Found, Inspected, Inspector, Sought};
+pub use inspector::{Inspection, Inspector, OffsetAndTimestamp, RecordQuery};
 pub use recompress::recompressed;
 pub use rewriter::BatchRewriter;
 

@@ -14,7 +14,7 @@ use rkyv::ser::allocator::SubAllocator;
 use rkyv::vec::ArchivedVec;
 use rkyv::{Archive, Portable, Serialize};
 
-use super::{Header, Inspected, Record, Sought, Source};
+use super::{Header, Inspection, Record, RecordQuery, Source};
 use crate::batch::{BATCH_HEADER_BYTES, BatchError, BatchHeader};
 use crate::ids::Offset;
 
@@ -190,18 +190,18 @@ impl Columns {
 
 impl ArchivedColumns {
     /// Finds a record by its time and offset. Reads neither keys nor values.
-    pub(crate) fn find(&self, header: &BatchHeader, sought: Sought) -> Inspected {
+    pub(crate) fn find(&self, header: &BatchHeader, query: RecordQuery) -> Inspection {
         let timestamp = header.is_log_append_time().then_some(header.max_timestamp);
         let has_null_key = self.key_nulls.iter().any(|bits| *bits != 0);
-        let mut inspected = Inspected { has_null_key, ..Inspected::default() };
+        let mut inspected = Inspection { has_null_key, ..Inspection::default() };
         for index in 0..self.key_ends.len() {
             let offset = header.base_offset.0.saturating_add(self.offset_delta(index));
             let timestamp =
                 timestamp.unwrap_or_else(|| header.base_timestamp.wrapping_add(self.timestamp_delta(index)));
-            if offset >= sought.offset.0 {
+            if offset >= query.offset.0 {
                 inspected.newest_timestamp = inspected.newest_timestamp.max(timestamp);
             }
-            inspected.found = sought.meets(offset, timestamp);
+            inspected.found = query.meets(offset, timestamp);
             if inspected.found.is_some() {
                 break;
             }

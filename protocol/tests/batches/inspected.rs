@@ -5,7 +5,7 @@ use std::io::Write;
 
 use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
 use ouzel_protocol::batch::{BATCH_HEADER_BYTES, with_append_time, with_max_timestamp};
-use ouzel_protocol::records::{Inspected, Inspector, Sought};
+use ouzel_protocol::records::{Inspection, Inspector, RecordQuery};
 use ouzel_protocol::{
     BatchError, BatchHeader, Codec, CodecError, DecodeLimits, DecodedBatch, Dialect, Offset, check_batch,
     check_produced, parse_header,
@@ -16,9 +16,9 @@ use crate::support::{DIALECTS, Owned, TIMESTAMP, build, golden, many_records, od
 
 const COMPRESSING: [Codec; 4] = [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
 
-fn inspect_with(inspector: &mut Inspector, batch: &[u8], sought: Option<Sought>) -> Result<Inspected, BatchError> {
+fn inspect_with(inspector: &mut Inspector, batch: &[u8], query: Option<RecordQuery>) -> Result<Inspection, BatchError> {
     let header = parse_header(batch)?;
-    inspector.begin(&header, batch, sought)?;
+    inspector.begin(&header, batch, query)?;
     loop {
         if let Some(inspected) = inspector.step(batch)? {
             return Ok(inspected);
@@ -102,16 +102,16 @@ fn the_first_record_at_or_after_a_time_and_an_offset_is_found() {
             let batch = build(dialect, codec, &records);
             for (timestamp, offset) in [(0, 0), (TIMESTAMP + 500, 0), (TIMESTAMP + 990, 7), (0, 59), (i64::MAX, 0)] {
                 let first = records.iter().find(|record| record.timestamp >= timestamp && record.offset >= offset);
-                let sought = Sought { timestamp, offset: Offset(offset) };
-                let inspected = inspect_with(&mut Inspector::default(), &batch, Some(sought)).unwrap();
+                let query = RecordQuery { timestamp, offset: Offset(offset) };
+                let inspected = inspect_with(&mut Inspector::default(), &batch, Some(query)).unwrap();
                 assert_eq!(inspected.found, first.map(|record| (Offset(record.offset), record.timestamp)));
             }
             let header = check_produced(&batch).unwrap();
             let header = with_append_time(&header, &batch, TIMESTAMP + 7);
             let batch = with_header(&header, &batch);
             assert_eq!(check_batch(&batch), Ok(header));
-            let sought = |timestamp| Some(Sought { timestamp, offset: Offset(3) });
-            let found = |timestamp| inspect_with(&mut Inspector::default(), &batch, sought(timestamp)).unwrap().found;
+            let query = |timestamp| Some(RecordQuery { timestamp, offset: Offset(3) });
+            let found = |timestamp| inspect_with(&mut Inspector::default(), &batch, query(timestamp)).unwrap().found;
             assert_eq!(found(TIMESTAMP + 7), Some((Offset(3), TIMESTAMP + 7)));
             assert_eq!(found(TIMESTAMP + 8), None);
         }

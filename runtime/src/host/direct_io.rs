@@ -15,7 +15,7 @@ use crate::sys;
 /// A reason why a directory has no usable direct I/O.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages name the fields")]
-pub enum DirectIoLack {
+pub enum DirectIoError {
     #[error("the file system of {} has no direct I/O (O_DIRECT)", .dir.display())]
     NotThere { dir: PathBuf },
     #[error("no file can be created in {} ({source})", .dir.display())]
@@ -26,7 +26,7 @@ pub enum DirectIoLack {
     Blocks { dir: PathBuf, align: usize },
 }
 
-impl DirectIoLack {
+impl DirectIoError {
     /// Returns the remedy, as an instruction without a full stop.
     #[must_use]
     pub fn remedy(&self) -> &'static str {
@@ -47,14 +47,14 @@ impl DirectIoLack {
 /// Writes and reads one block directly. Returns the alignment in bytes that direct I/O in `dir` needs.
 ///
 /// # Errors
-/// [`DirectIoLack`] (operator).
-pub fn direct_io(dir: &Path) -> Result<usize, DirectIoLack> {
+/// [`DirectIoError`] (operator).
+pub fn direct_io(dir: &Path) -> Result<usize, DirectIoError> {
     let owned = || dir.to_owned();
     let file = nameless_file(dir).map_err(|source| match source.raw_os_error() {
-        Some(libc::EINVAL) => DirectIoLack::NotThere { dir: owned() },
-        _ => DirectIoLack::Create { dir: owned(), source },
+        Some(libc::EINVAL) => DirectIoError::NotThere { dir: owned() },
+        _ => DirectIoError::Create { dir: owned(), source },
     })?;
-    write_and_read(&file).map_err(|source| DirectIoLack::Write { dir: owned(), source })?;
+    write_and_read(&file).map_err(|source| DirectIoError::Write { dir: owned(), source })?;
     // The file is unlinked, so only `/proc` still has a path to it.
     let by_descriptor = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
     let align = match sys::direct_io_align(&by_descriptor) {
@@ -62,7 +62,7 @@ pub fn direct_io(dir: &Path) -> Result<usize, DirectIoLack> {
         Ok(None) | Err(_) => ALIGN,
         Ok(Some((memory, offset))) => memory.max(offset) as usize,
     };
-    if align > ALIGN { Err(DirectIoLack::Blocks { dir: owned(), align }) } else { Ok(align.max(1)) }
+    if align > ALIGN { Err(DirectIoError::Blocks { dir: owned(), align }) } else { Ok(align.max(1)) }
 }
 
 /// Creates a file for direct I/O and unlinks it at once, so that it disappears with the process, even after a crash.
@@ -94,7 +94,7 @@ mod tests {
     #[test]
     fn the_error_names_a_missing_directory() {
         let lack = direct_io(Path::new("/nowhere/at/all")).expect_err("there is no such directory");
-        assert!(matches!(lack, DirectIoLack::Create { .. }));
+        assert!(matches!(lack, DirectIoError::Create { .. }));
         assert!(lack.to_string().contains("/nowhere/at/all"), "{lack}");
     }
 

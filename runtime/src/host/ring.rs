@@ -13,7 +13,7 @@ pub const ON_EPOLL: &str = "the broker uses epoll, which is slower and equally d
 /// A reason why a shard cannot have its ring.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages name the fields")]
-pub enum RingLack {
+pub enum RingError {
     /// With 1, io_uring is off for all but one group. With 2, it is off for everybody.
     #[error("io_uring is switched off (kernel.io_uring_disabled = {value})")]
     SwitchedOff { value: u32 },
@@ -34,7 +34,7 @@ pub enum RingLack {
     Other { detail: String },
 }
 
-impl RingLack {
+impl RingError {
     /// Returns the remedy, as an instruction without a full stop.
     #[must_use]
     pub fn remedy(&self) -> &'static str {
@@ -71,7 +71,7 @@ impl RingLack {
 /// Returns the executor that `wanted` means on this host, and the reasons against io_uring. Unless the executor is
 /// epoll, any reason prevents a start. If epoll is wanted, io_uring is not tried: a filter may kill the process for it.
 #[must_use]
-pub fn choose_executor(wanted: ExecutorKind) -> (ExecutorKind, Vec<RingLack>) {
+pub fn choose_executor(wanted: ExecutorKind) -> (ExecutorKind, Vec<RingError>) {
     let lacks = if wanted == ExecutorKind::Epoll { Vec::new() } else { ring_lacks() };
     match wanted {
         ExecutorKind::Own if lacks.is_empty() => (ExecutorKind::IoUring, lacks),
@@ -81,9 +81,9 @@ pub fn choose_executor(wanted: ExecutorKind) -> (ExecutorKind, Vec<RingLack>) {
 }
 
 /// Returns everything that prevents a shard's ring, or an empty list if a ring can be created.
-fn ring_lacks() -> Vec<RingLack> {
+fn ring_lacks() -> Vec<RingError> {
     if is_older(&kernel_release(), RING_KERNEL_MIN) {
-        return vec![RingLack::TooOld { what: "the features of Linux 6.1".to_owned() }];
+        return vec![RingError::TooOld { what: "the features of Linux 6.1".to_owned() }];
     }
     let ring: io::Result<IoUring> = IoUring::builder()
         .setup_single_issuer()
@@ -98,7 +98,7 @@ fn ring_lacks() -> Vec<RingLack> {
     let mut lacks = Vec::new();
     let params = ring.params();
     if !(params.is_feature_nodrop() && params.is_feature_ext_arg() && params.is_feature_skip_cqe_on_success()) {
-        lacks.push(RingLack::TooOld { what: "NODROP, EXT_ARG or CQE_SKIP".to_owned() });
+        lacks.push(RingError::TooOld { what: "NODROP, EXT_ARG or CQE_SKIP".to_owned() });
     }
     let mut operations = Probe::new();
     if let Err(error) = ring.submitter().register_probe(&mut operations).and_then(|()| ring.submit()) {
@@ -120,23 +120,23 @@ fn ring_lacks() -> Vec<RingLack> {
     let missing: Vec<_> =
         needed.iter().filter(|(code, _)| !operations.is_supported(*code)).map(|(_, name)| *name).collect();
     if !missing.is_empty() {
-        lacks.push(RingLack::TooOld { what: missing.join(", ") });
+        lacks.push(RingError::TooOld { what: missing.join(", ") });
     }
     lacks
 }
 
 /// Finds out who denies a ring, from the kernel's error, the value of `kernel.io_uring_disabled`, and whether a seccomp
 /// filter applies to this process. A filter may also return ENOSYS: Docker's does so for calls that it does not know.
-fn denied(error: &io::Error, disabled: u32, is_filtered: bool) -> RingLack {
+fn denied(error: &io::Error, disabled: u32, is_filtered: bool) -> RingError {
     match (error.raw_os_error(), disabled) {
-        (Some(libc::EPERM), 1..) => RingLack::SwitchedOff { value: disabled },
-        (Some(libc::EPERM | libc::EACCES | libc::ENOSYS), _) if is_filtered => RingLack::Seccomp,
-        (Some(libc::EPERM | libc::EACCES), _) => RingLack::Forbidden,
-        (Some(libc::ENOSYS), _) => RingLack::NotBuilt,
-        (Some(libc::ENOMEM), _) => RingLack::Memory,
-        (Some(libc::EMFILE | libc::ENFILE), _) => RingLack::Descriptors,
-        (Some(libc::EINVAL), _) => RingLack::TooOld { what: "DEFER_TASKRUN or SINGLE_ISSUER".to_owned() },
-        _ => RingLack::Other { detail: error.to_string() },
+        (Some(libc::EPERM), 1..) => RingError::SwitchedOff { value: disabled },
+        (Some(libc::EPERM | libc::EACCES | libc::ENOSYS), _) if is_filtered => RingError::Seccomp,
+        (Some(libc::EPERM | libc::EACCES), _) => RingError::Forbidden,
+        (Some(libc::ENOSYS), _) => RingError::NotBuilt,
+        (Some(libc::ENOMEM), _) => RingError::Memory,
+        (Some(libc::EMFILE | libc::ENFILE), _) => RingError::Descriptors,
+        (Some(libc::EINVAL), _) => RingError::TooOld { what: "DEFER_TASKRUN or SINGLE_ISSUER".to_owned() },
+        _ => RingError::Other { detail: error.to_string() },
     }
 }
 
@@ -161,25 +161,25 @@ mod tests {
     #[test]
     fn each_cause_of_a_denied_ring_is_recognised() {
         let by = |error, disabled, is_filtered| denied(&io::Error::from_raw_os_error(error), disabled, is_filtered);
-        assert_eq!(by(libc::EPERM, 2, true), RingLack::SwitchedOff { value: 2 });
-        assert_eq!(by(libc::EPERM, 0, true), RingLack::Seccomp);
-        assert_eq!(by(libc::ENOSYS, 0, true), RingLack::Seccomp);
-        assert_eq!(by(libc::EPERM, 0, false), RingLack::Forbidden);
-        assert_eq!(by(libc::ENOSYS, 0, false), RingLack::NotBuilt);
-        assert_eq!(by(libc::ENOMEM, 0, true), RingLack::Memory);
-        assert!(matches!(by(libc::EINVAL, 0, false), RingLack::TooOld { .. }));
+        assert_eq!(by(libc::EPERM, 2, true), RingError::SwitchedOff { value: 2 });
+        assert_eq!(by(libc::EPERM, 0, true), RingError::Seccomp);
+        assert_eq!(by(libc::ENOSYS, 0, true), RingError::Seccomp);
+        assert_eq!(by(libc::EPERM, 0, false), RingError::Forbidden);
+        assert_eq!(by(libc::ENOSYS, 0, false), RingError::NotBuilt);
+        assert_eq!(by(libc::ENOMEM, 0, true), RingError::Memory);
+        assert!(matches!(by(libc::EINVAL, 0, false), RingError::TooOld { .. }));
     }
 
     #[test]
     fn each_lack_has_the_right_remedy() {
         for (lack, words) in [
-            (RingLack::SwitchedOff { value: 2 }, "sysctl -w kernel.io_uring_disabled=0"),
-            (RingLack::SwitchedOff { value: 2 }, "/etc/sysctl.d/90-ouzel.conf"),
-            (RingLack::SwitchedOff { value: 1 }, "/etc/sysctl.d/90-ouzel.conf"),
-            (RingLack::SwitchedOff { value: 1 }, "io_uring_group"),
-            (RingLack::Seccomp, "seccomp="),
-            (RingLack::Memory, "LimitMEMLOCK"),
-            (RingLack::TooOld { what: "MSG_RING".to_owned() }, "6.1"),
+            (RingError::SwitchedOff { value: 2 }, "sysctl -w kernel.io_uring_disabled=0"),
+            (RingError::SwitchedOff { value: 2 }, "/etc/sysctl.d/90-ouzel.conf"),
+            (RingError::SwitchedOff { value: 1 }, "/etc/sysctl.d/90-ouzel.conf"),
+            (RingError::SwitchedOff { value: 1 }, "io_uring_group"),
+            (RingError::Seccomp, "seccomp="),
+            (RingError::Memory, "LimitMEMLOCK"),
+            (RingError::TooOld { what: "MSG_RING".to_owned() }, "6.1"),
         ] {
             assert!(lack.remedy().contains(words), "{lack}");
         }

@@ -73,7 +73,8 @@ mod tests {
 
     #[test]
     fn a_reference_is_read_back_and_no_change_of_its_bytes_goes_unseen() {
-        let batches = [(0, 3), (3, 4)].map(|(from, to)| BatchHeader::filler(Offset(from), Offset(to), LeaderEpoch(1)));
+        let batches =
+            [(0, 3), (3, 4)].map(|(from, to)| BatchHeader::placeholder(Offset(from), Offset(to), LeaderEpoch(1)));
         let reference = Reference { batches: batches.to_vec(), checksums: vec![0x0102_0304], remainder: vec![8, 9] };
         let (bytes, position) = (reference.encode(), BLOCK as u64 - 120);
         assert_eq!(

@@ -190,11 +190,11 @@ async fn read(store: &Store, extent: Extent, bytes_max: usize, out: &mut Vec<u8>
     let mut parts = store.read(store.plan_read(id, next.max(log_start), bytes_max, true)?).await?;
     let bytes = if parts.len() == 1 { parts.remove(0) } else { parts.concat().into() };
     out.reserve(bytes.len() + bytes.len() / 8);
-    let stand_ins = LazyCell::new(|| store.stand_ins(id).unwrap_or_default());
+    let placeholders = LazyCell::new(|| store.placeholders(id).unwrap_or_default());
     let write_gap = |from: Offset, end: Offset, out: &mut Vec<u8>| {
         if from < end {
-            let at = |offset| stand_ins.partition_point(|header| header.base_offset < offset);
-            stand_ins[at(from)..at(end)].iter().for_each(|header| write_batch(id, header, &header.to_bytes(), out));
+            let at = |offset| placeholders.partition_point(|header| header.base_offset < offset);
+            placeholders[at(from)..at(end)].iter().for_each(|header| write_batch(id, header, &header.to_bytes(), out));
         }
     };
     for (header, batch) in batches(&bytes).flatten() {

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use ouzel_broker_core::{Partition, Topic};
 use ouzel_protocol::batch::{parse_header, with_append_time, with_max_timestamp};
 use ouzel_protocol::kafka::range_in;
-use ouzel_protocol::records::{Inspected, recompressed};
+use ouzel_protocol::records::{Inspection, recompressed};
 use ouzel_protocol::{BatchError, BatchHeader, ErrorCode, ProducerId};
 use ouzel_runtime::remote_oneshot;
 use ouzel_runtime::sync::Permit;
@@ -42,7 +42,7 @@ struct Target {
     topic: Arc<Topic>,
     partition: PartitionHandle,
     owned: Partition,
-    inspected: Inspected,
+    inspected: Inspection,
 }
 
 /// The memory of one shard for the list of [`Targets`].
@@ -78,7 +78,7 @@ impl<'s> Targets<'s> {
             Some(set) if state.replica(set).is_some_and(|replica| replica.has_room()) => {}
             Some(_) => return false,
         }
-        let inspected = Inspected::default();
+        let inspected = Inspection::default();
         self.list.push(Target { at, batch: range, topic, partition, owned, inspected });
         true
     }
@@ -270,7 +270,7 @@ fn admit(
     topic: &Topic,
     header: BatchHeader,
     batch: &[u8],
-    inspected: &Inspected,
+    inspected: &Inspection,
     now_ms: i64,
 ) -> Result<(BatchHeader, i64), ErrorCode> {
     let rules = topic.config.rules();

@@ -7,7 +7,7 @@
 
 use std::cell::RefCell;
 
-use ouzel_protocol::records::{Inspected, Inspector};
+use ouzel_protocol::records::{Inspection, Inspector};
 use ouzel_protocol::{BatchError, BatchHeader, Codec};
 use ouzel_runtime::sync::{Permit, Semaphore};
 use ouzel_runtime::{Instant, Shard};
@@ -41,7 +41,7 @@ impl Inspecting {
         header: &BatchHeader,
         batch: &[u8],
         turn: &mut Turn,
-    ) -> Result<Inspected, BatchError> {
+    ) -> Result<Inspection, BatchError> {
         if turn.is_over {
             turn.end(&self.shard).await;
         }
@@ -85,9 +85,9 @@ impl AtOnce<'_> {
     /// keys are looked at only with `needs_keys`. `None` means that only [`Inspecting::inspect`] can tell: the slice is
     /// over, or the batch is malformed. A compressed batch that may take longer than a slice is not begun here, because
     /// `inspect` would begin it again.
-    pub(crate) fn inspect(&mut self, header: &BatchHeader, batch: &[u8], needs_keys: bool) -> Option<Inspected> {
+    pub(crate) fn inspect(&mut self, header: &BatchHeader, batch: &[u8], needs_keys: bool) -> Option<Inspection> {
         if !needs_keys && !Inspector::is_needed(header) {
-            return Some(Inspected { newest_timestamp: header.max_timestamp, ..Inspected::default() });
+            return Some(Inspection { newest_timestamp: header.max_timestamp, ..Inspection::default() });
         }
         if header.codec() != Ok(Codec::None) && batch.len() > limits::INSPECTING_AT_ONCE_BYTES_MAX {
             return None;
@@ -139,7 +139,7 @@ impl<'s> Task<'s> {
     }
 
     /// Inspects records until the turn is over. Returns the findings after the last record.
-    fn slice(&mut self, batch: &[u8], turn: &mut Turn) -> Result<Option<Inspected>, BatchError> {
+    fn slice(&mut self, batch: &[u8], turn: &mut Turn) -> Result<Option<Inspection>, BatchError> {
         loop {
             let before = self.inspector.inspected_bytes();
             let inspected = self.inspector.step(batch)?;

@@ -10,8 +10,9 @@ use std::time::Duration;
 use ouzel_broker::{RunningBroker, StartError};
 use ouzel_client::protocol::kafka::ConsumerGroupHeartbeatRequest;
 use ouzel_client::{
-    Calling, Client, ClientConfig, ErrorCode, GroupConsumer, GroupConsumerConfig, NewTopic, Offset, OffsetCommitter,
-    OutOfRange, PartitionIndex, ProducerConfig, RebalanceListener, Record, Subscription, TopicPartition,
+    Client, ClientConfig, ErrorCode, GroupConsumer, GroupConsumerConfig, ListenerFuture, NewTopic, Offset,
+    OffsetCommitter, OutOfRange, PartitionIndex, ProducerConfig, RebalanceListener, Record, Subscription,
+    TopicPartition,
 };
 use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
@@ -118,17 +119,17 @@ impl Told {
 }
 
 impl RebalanceListener for Told {
-    fn assigned<'a>(&'a mut self, partitions: &'a [TopicPartition]) -> Calling<'a> {
+    fn assigned<'a>(&'a mut self, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
         self.note("assigned", partitions);
         Box::pin(std::future::ready(()))
     }
 
-    fn revoked<'a>(&'a mut self, partitions: &'a [TopicPartition], _: &'a OffsetCommitter) -> Calling<'a> {
+    fn revoked<'a>(&'a mut self, partitions: &'a [TopicPartition], _: &'a OffsetCommitter) -> ListenerFuture<'a> {
         self.note("revoked", partitions);
         Box::pin(std::future::ready(()))
     }
 
-    fn lost<'a>(&'a mut self, partitions: &'a [TopicPartition]) -> Calling<'a> {
+    fn lost<'a>(&'a mut self, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
         self.note("lost", partitions);
         Box::pin(std::future::ready(()))
     }
@@ -217,7 +218,7 @@ struct Slow {
 }
 
 impl RebalanceListener for Slow {
-    fn revoked<'a>(&'a mut self, partitions: &'a [TopicPartition], offsets: &'a OffsetCommitter) -> Calling<'a> {
+    fn revoked<'a>(&'a mut self, partitions: &'a [TopicPartition], offsets: &'a OffsetCommitter) -> ListenerFuture<'a> {
         Box::pin(async move {
             self.asked.send((partitions.to_vec(), offsets.clone())).expect("the test listens");
             self.response.notified().await;

@@ -5,7 +5,7 @@
 
 use crate::batch::BatchHeader;
 use crate::records::varint::Cursor;
-use crate::records::{Inspected, Sought};
+use crate::records::{Inspection, RecordQuery};
 
 /// The largest number of bytes that one step reads: length, attributes, timestamp delta, offset delta and key length.
 const STEP_BYTES_MAX: usize = 5 + 1 + 10 + 5 + 5;
@@ -40,15 +40,15 @@ pub(crate) struct RecordsCheck {
     /// Bytes of a key or value to skip before `next`.
     pass: usize,
     headers: u32,
-    sought: Option<Sought>,
-    inspected: Inspected,
+    query: Option<RecordQuery>,
+    inspected: Inspection,
     /// The end of the last piece, if it may have cut a field.
     held: [u8; STEP_BYTES_MAX],
     held_bytes: usize,
 }
 
 impl RecordsCheck {
-    pub(crate) fn new(header: &BatchHeader, sought: Option<Sought>) -> Self {
+    pub(crate) fn new(header: &BatchHeader, query: Option<RecordQuery>) -> Self {
         Self {
             base_offset: header.base_offset.0,
             base_timestamp: header.base_timestamp,
@@ -61,8 +61,8 @@ impl RecordsCheck {
             left: 0,
             pass: 0,
             headers: 0,
-            sought,
-            inspected: Inspected::default(),
+            query,
+            inspected: Inspection::default(),
             held: [0; STEP_BYTES_MAX],
             held_bytes: 0,
         }
@@ -74,7 +74,7 @@ impl RecordsCheck {
     }
 
     /// Returns the result for the records so far.
-    pub(crate) fn inspected(&self) -> Inspected {
+    pub(crate) fn inspected(&self) -> Inspection {
         self.inspected
     }
 
@@ -179,12 +179,12 @@ impl RecordsCheck {
         self.offset_delta_min = offset_delta + 1;
         let timestamp = self.timestamp.unwrap_or_else(|| self.base_timestamp.wrapping_add(timestamp_delta));
         let offset = self.base_offset.saturating_add(offset_delta.unsigned_abs());
-        if self.sought.is_none_or(|sought| offset >= sought.offset.0) {
+        if self.query.is_none_or(|query| offset >= query.offset.0) {
             self.inspected.newest_timestamp = self.inspected.newest_timestamp.max(timestamp);
             self.inspected.oldest_timestamp = self.inspected.oldest_timestamp.min(timestamp);
         }
-        if let Some(sought) = self.sought {
-            self.inspected.found = self.inspected.found.or_else(|| sought.meets(offset, timestamp));
+        if let Some(query) = self.query {
+            self.inspected.found = self.inspected.found.or_else(|| query.meets(offset, timestamp));
         }
         self.inspected.has_null_key |= !self.field(cursor)?;
         self.next = Next::Value;

@@ -2,7 +2,7 @@
 //! module words the findings.
 
 use ouzel_runtime::ExecutorKind;
-use ouzel_runtime::host::{KERNEL_MIN, ON_EPOLL, RingLack, choose_executor, kernel_is_too_old, kernel_release};
+use ouzel_runtime::host::{KERNEL_MIN, ON_EPOLL, RingError, choose_executor, kernel_is_too_old, kernel_release};
 
 use super::finding::Finding;
 
@@ -30,7 +30,7 @@ pub(super) fn look(wanted: ExecutorKind) -> Vec<Finding> {
     findings
 }
 
-fn judge(lack: &RingLack, executor: ExecutorKind) -> Finding {
+fn judge(lack: &RingError, executor: ExecutorKind) -> Finding {
     match executor {
         ExecutorKind::Epoll => Finding::wanting("io_uring", format!("{lack}, so {ON_EPOLL}"), lack.remedy()),
         _ => Finding::blocking("io_uring", lack.to_string(), lack.remedy()),
@@ -44,9 +44,9 @@ mod tests {
 
     #[test]
     fn a_denied_io_uring_blocks_only_if_it_is_required() {
-        let fallback = judge(&RingLack::Seccomp, ExecutorKind::Epoll);
+        let fallback = judge(&RingError::Seccomp, ExecutorKind::Epoll);
         assert_eq!(fallback.state, State::Wanting);
         assert!(["seccomp", "epoll", "docs/containers.md"].iter().all(|word| fallback.seen.contains(word)));
-        assert_eq!(judge(&RingLack::Seccomp, ExecutorKind::IoUring).state, State::Blocking);
+        assert_eq!(judge(&RingError::Seccomp, ExecutorKind::IoUring).state, State::Blocking);
     }
 }

@@ -4,7 +4,7 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use ouzel_runtime::host::{DirectIoLack, direct_io};
+use ouzel_runtime::host::{DirectIoError, direct_io};
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 
 use super::finding::{Finding, shell_word};
@@ -95,7 +95,7 @@ impl Place {
             Ok(align) => Finding::good("direct I/O", format!("works, in blocks of {align} bytes; ouzel uses 4096")),
             Err(lack) => {
                 let check = match lack {
-                    DirectIoLack::Blocks { .. } => "alignment",
+                    DirectIoError::Blocks { .. } => "alignment",
                     _ => "direct I/O",
                 };
                 Finding::blocking(check, lack.to_string(), lack.remedy())
