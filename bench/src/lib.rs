@@ -17,7 +17,7 @@ mod fetch;
 pub mod hold;
 mod latencies;
 mod load;
-mod meter;
+mod measurement;
 mod payload;
 pub mod process;
 pub mod produce;

@@ -6,7 +6,7 @@ use serde::Serialize;
 use ouzel_protocol::units::counted;
 
 use crate::latencies::rounded;
-use crate::meter::StorageWork;
+use crate::measurement::StorageWork;
 
 /// If the generator uses a larger share of its core, it was itself the bottleneck (docs/rules.md M1).
 const CLIENT_BOUND_SHARE: f64 = 0.9;

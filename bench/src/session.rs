@@ -13,7 +13,7 @@ use crate::args::LoadArgs;
 use crate::embedded::Embedded;
 use crate::latencies::{Latencies, rounded};
 use crate::load::{Findings, Run, Worker, WorkerTask};
-use crate::meter::{Cost, Meter, Observed, measure};
+use crate::measurement::{Cost, Meter, Observed, measure};
 use crate::progress::Progress;
 use crate::report::{Report, cpu_s_per_gb, is_client_bound};
 use crate::topic::Topic;

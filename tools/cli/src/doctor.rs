@@ -4,13 +4,13 @@
 
 mod clock;
 mod cores;
+mod data_dir;
 mod device;
 mod finding;
 mod flush;
 mod kernel;
 mod limits;
 mod mount;
-mod place;
 mod progress;
 mod report;
 mod space;
@@ -24,10 +24,10 @@ use anyhow::{Result, bail};
 use ouzel_broker::BrokerConfig;
 use ouzel_runtime::host::{FlushPlan, FlushTimes, measure_flushes};
 
+use self::data_dir::Place;
 use self::device::Device;
 use self::finding::{Finding, State};
 use self::mount::Mount;
-use self::place::Place;
 use self::progress::Progress;
 use self::verdict::Verdict;
 use crate::args::DoctorArgs;

@@ -6,8 +6,8 @@ use std::path::Path;
 use ouzel_broker::BrokerConfig;
 use rustix::fs::statvfs;
 
+use super::data_dir::Place;
 use super::finding::Finding;
-use super::place::Place;
 use crate::units::{exact_bytes, human_bytes};
 
 const MIB: u64 = 1024 * 1024;

@@ -1,6 +1,6 @@
 //! From a line of stdin to a line of stdout, through a real broker, with and without a `kill -9` in between.
 
-mod finding;
+mod discovery;
 mod records;
 
 use std::collections::BTreeSet;
