@@ -106,17 +106,17 @@ impl Ledger {
         change(&mut self.owned);
         self.positions.retain(|at, _| self.owned.contains(at));
         self.acknowledged.retain(|at, _| self.owned.contains(at));
-        let places: Vec<_> = spelled(self.owned.iter().map(|at| (at.clone(), ()))).into_keys().collect();
-        self.say("owns", json!({ "at": places }));
+        let partitions: Vec<_> = spelled(self.owned.iter().map(|at| (at.clone(), ()))).into_keys().collect();
+        self.say("owns", json!({ "at": partitions }));
     }
 
     /// Returns the offsets to commit. They never cover records that are not in the ledger as read, and never repeat a
     /// commit.
-    fn uncommitted(&mut self, is_asked: impl Fn(&TopicPartition) -> bool) -> Vec<(TopicPartition, Offset)> {
+    fn uncommitted(&mut self, is_selected: impl Fn(&TopicPartition) -> bool) -> Vec<(TopicPartition, Offset)> {
         self.flush();
         let is_new = |at: &TopicPartition, offset| self.acknowledged.get(at) != Some(&offset);
-        let asked = self.positions.iter().filter(|(at, offset)| is_asked(at) && is_new(at, **offset));
-        asked.map(|(at, offset)| (at.clone(), *offset)).collect()
+        let selected = self.positions.iter().filter(|(at, offset)| is_selected(at) && is_new(at, **offset));
+        selected.map(|(at, offset)| (at.clone(), *offset)).collect()
     }
 }
 
@@ -125,8 +125,8 @@ impl Ledger {
 struct Shared(Arc<Mutex<Ledger>>);
 
 impl Shared {
-    async fn commit(&self, committer: &OffsetCommitter, is_asked: impl Fn(&TopicPartition) -> bool) {
-        let offsets = self.0.lock().uncommitted(is_asked);
+    async fn commit(&self, committer: &OffsetCommitter, is_selected: impl Fn(&TopicPartition) -> bool) {
+        let offsets = self.0.lock().uncommitted(is_selected);
         if offsets.is_empty() {
             return;
         }

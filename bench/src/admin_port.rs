@@ -223,16 +223,16 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
         let mut http = Http::new(&format!("localhost:{}", address.port()));
-        let asked = async {
+        let server = async {
             let (mut stream, _) = listener.accept().await.expect("a connection");
             let mut request = vec![0; 1024];
             let bytes = stream.read(&mut request).await.expect("a request");
             stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").await.expect("it reads");
             String::from_utf8_lossy(&request[..bytes]).into_owned()
         };
-        let (response, asked) = tokio::join!(http.get("/metrics"), asked);
+        let (response, request) = tokio::join!(http.get("/metrics"), server);
         response.expect("a response");
-        assert!(asked.lines().any(|line| line.to_ascii_lowercase() == format!("host: {address}")), "{asked}");
+        assert!(request.lines().any(|line| line.to_ascii_lowercase() == format!("host: {address}")), "{request}");
     }
 
     #[tokio::test]

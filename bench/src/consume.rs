@@ -61,7 +61,7 @@ pub fn run(args: &ConsumeArgs, progress: &Arc<Progress>) -> Result<Report> {
                 sink.consume((worker, wire), settings)
             })
             .collect();
-        let cost = run_workers(&run, session.observed(), tasks).await?;
+        let cost = run_workers(&run, session.broker_probe(), tasks).await?;
         let head =
             ReportHead { bench: "consume", latency_of: "fetch to response", connections, rate: None, acks: None };
         let report = report(&head, load, &session, &run.finish(), cost, progress);

@@ -145,8 +145,8 @@ mod tests {
         // count.
         counter.receive(PartitionIndex(0), &[batch(2, 3), batch(5, 9)].concat(), now, now).expect("received");
         assert_eq!(counter.position(PartitionIndex(0)), None);
-        let findings = counter.run.finish();
-        assert_eq!((findings.records, findings.bytes, findings.errors), (6, 30, 0));
+        let result = counter.run.finish();
+        assert_eq!((result.records, result.bytes, result.errors), (6, 30, 0));
     }
 
     #[test]
@@ -156,8 +156,8 @@ mod tests {
         let mut damaged = batch(7, 1);
         *damaged.last_mut().expect("byte") ^= 1;
         counter.receive(PartitionIndex(0), &[batch(3, 4), damaged].concat(), now, now).expect("received");
-        let findings = counter.run.finish();
-        assert_eq!(findings.errors, 4);
-        assert!(findings.first_error.expect("error").contains("follows 0"));
+        let result = counter.run.finish();
+        assert_eq!(result.errors, 4);
+        assert!(result.first_error.expect("error").contains("follows 0"));
     }
 }

@@ -50,11 +50,11 @@ pub fn run(args: &EndToEndArgs, progress: &Arc<Progress>) -> Result<Report> {
                 FetchSettings { topic_id: session.topic.topic_id, bytes_max: FETCH_BYTES, wait_ms_max: WAIT_MS_MAX };
             tasks.push(stamped::consume(run.clone(), (fetched, wire), settings, &starts, shared.clone()));
         }
-        let cost = run_workers(&run, session.observed(), tasks).await?;
+        let cost = run_workers(&run, session.broker_probe(), tasks).await?;
         let acks = acks.finish();
-        let mut findings = run.finish();
-        findings.errors += acks.errors;
-        findings.first_error = acks.first_error.or(findings.first_error);
+        let mut result = run.finish();
+        result.errors += acks.errors;
+        result.first_error = acks.first_error.or(result.first_error);
         let head = ReportHead {
             bench: "e2e",
             latency_of: if args.rate.is_some() { "intended send to receipt" } else { "send to receipt" },
@@ -63,7 +63,7 @@ pub fn run(args: &EndToEndArgs, progress: &Arc<Progress>) -> Result<Report> {
             rate: args.rate,
             acks: Some(&acks.latencies),
         };
-        let report = report(&head, load, &session, &findings, cost, progress);
+        let report = report(&head, load, &session, &result, cost, progress);
         session.close().await?;
         Ok(report)
     })

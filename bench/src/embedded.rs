@@ -65,22 +65,22 @@ impl EmbeddedOptions {
 
 /// The addresses of a broker's ready line. `None` if it printed `-`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Ready {
+struct ReadyLine {
     kafka: Option<String>,
     native: Option<String>,
     admin: Option<String>,
 }
 
-impl Ready {
+impl ReadyLine {
     /// Parses a line such as `ouzel ready kafka=- native=127.0.0.1:9192 admin=- shards=2`. Returns `None` for any other
     /// line.
-    fn parse(line: &str) -> Option<Ready> {
+    fn parse(line: &str) -> Option<ReadyLine> {
         let words = line.trim_end().strip_prefix("ouzel ready ")?;
         let address = |name: &str| {
             let value = words.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='))?;
             (value != "-").then(|| value.to_string())
         };
-        Some(Ready { kafka: address("kafka"), native: address("native"), admin: address("admin") })
+        Some(ReadyLine { kafka: address("kafka"), native: address("native"), admin: address("admin") })
     }
 }
 
@@ -89,15 +89,15 @@ impl Ready {
 pub struct Embedded {
     options: EmbeddedOptions,
     directory: TempDir,
-    running: Option<Running>,
+    running: Option<BrokerProcess>,
 }
 
 #[derive(Debug)]
-struct Running {
+struct BrokerProcess {
     child: Child,
     /// Kept open. The broker ends when this pipe closes, so it does not outlive a generator that was killed.
     stdin: Option<ChildStdin>,
-    ready: Ready,
+    ready: ReadyLine,
 }
 
 impl Embedded {
@@ -233,7 +233,7 @@ impl Embedded {
         if tail.is_empty() { "(empty)".to_string() } else { tail.join(" | ") }
     }
 
-    fn running(&self) -> &Running {
+    fn running(&self) -> &BrokerProcess {
         self.running.as_ref().expect("the broker was killed and not restarted")
     }
 
@@ -267,7 +267,7 @@ impl Embedded {
         let stdin = child.stdin.take();
         match wait_ready(&mut child) {
             Ok(ready) if ready.native.is_some() => {
-                self.running = Some(Running { child, stdin, ready });
+                self.running = Some(BrokerProcess { child, stdin, ready });
                 Ok(())
             }
             Ok(_) => {
@@ -311,13 +311,13 @@ fn lies_in_memory(mounts: &str, path: &Path) -> bool {
 }
 
 /// Reads the child's stdout until its ready line. A thread, which ends with the child, reads the rest.
-fn wait_ready(child: &mut Child) -> Result<Ready> {
+fn wait_ready(child: &mut Child) -> Result<ReadyLine> {
     let stdout = child.stdout.take().context("the child has no stdout")?;
     let (sender, receiver) = mpsc::channel();
     std::thread::Builder::new().name("embedded-stdout".to_string()).spawn(move || {
         for line in BufReader::new(stdout).lines() {
             let Ok(line) = line else { break };
-            if let Some(ready) = Ready::parse(&line) {
+            if let Some(ready) = ReadyLine::parse(&line) {
                 // The receiver is gone after the first ready line or the time limit. Later lines have no reader.
                 let _ = sender.send(ready);
             }
@@ -345,10 +345,10 @@ mod tests {
 
     #[test]
     fn the_ready_line_is_parsed_and_a_dash_is_no_address() {
-        let ready = Ready::parse("ouzel ready kafka=- native=127.0.0.1:9192 admin=- shards=2\n").expect("ready");
+        let ready = ReadyLine::parse("ouzel ready kafka=- native=127.0.0.1:9192 admin=- shards=2\n").expect("ready");
         assert_eq!(ready.native.as_deref(), Some("127.0.0.1:9192"));
         assert_eq!((ready.kafka, ready.admin), (None, None));
-        assert_eq!(Ready::parse("ouzel is warming up"), None);
+        assert_eq!(ReadyLine::parse("ouzel is warming up"), None);
     }
 
     #[test]

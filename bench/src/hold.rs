@@ -84,7 +84,7 @@ async fn hold(args: &HoldArgs) -> Result<HoldReport> {
     tokio::time::sleep(SETTLE).await;
     let before = usage();
     let (end, ended) = watch::channel(false);
-    let mut held = JoinSet::new();
+    let mut holders = JoinSet::new();
     let address = session.embedded.as_ref().map_or_else(|| args.load.bootstrap(), |own| own.bootstrap().to_string());
     let ends = session.topic.offsets(&session.admin, OffsetSpec::Latest).await?;
     let end_offset = session.topic.partitions.first().and_then(|(first, _)| ends.get(first)).copied();
@@ -94,7 +94,7 @@ async fn hold(args: &HoldArgs) -> Result<HoldReport> {
     for _ in 0..connections {
         let Ok(stream) = open(&address, args.kind).await else { continue };
         opened += 1;
-        held.spawn_local(keep(args.kind, stream, Rc::clone(&begin), ended.clone()));
+        holders.spawn_local(keep(args.kind, stream, Rc::clone(&begin), ended.clone()));
     }
     if opened == 0 {
         bail!("the broker at {address} accepted none of {connections} connections");
@@ -122,7 +122,7 @@ async fn hold(args: &HoldArgs) -> Result<HoldReport> {
     report.broker_rss_bytes_added = after.rss_bytes.saturating_sub(before.rss_bytes);
     report.broker_rss_bytes_max = after.rss_bytes_max;
     end.send_replace(true);
-    while let Some(kept) = held.join_next().await {
+    while let Some(kept) = holders.join_next().await {
         report.ended += usize::from(!kept.unwrap_or(false));
     }
     session.close().await?;

@@ -2,10 +2,10 @@
 //! flight, and the start time of each latency. They do not choose the content of a batch. Run on the generator's one
 //! thread.
 //!
-//! Closed loop: a request is sent when a response makes room, and its latency starts when it is passed to the socket.
+//! Closed loop: a request is sent when a response frees a slot, and its latency starts when it is passed to the socket.
 //! Open loop (`rate`): requests have intended times that do not depend on responses, and every latency starts at the
-//! intended time, even if the request had to wait for room. So a broker that stalls is charged for each request that it
-//! delayed (no coordinated omission).
+//! intended time, even if the request had to wait for a slot. So a broker that stalls is charged for each request that
+//! it delayed (no coordinated omission).
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -25,7 +25,7 @@ use tokio::sync::Notify;
 
 use crate::latencies::Latencies;
 use crate::progress::{Phase, Progress};
-use crate::skew::{Picks, Skew};
+use crate::skew::{PartitionPicker, Skew};
 use crate::timer::Timer;
 use crate::wire::{FrameReader, FrameWriter, Wire, check_whole};
 
@@ -74,7 +74,7 @@ pub(crate) struct Limits {
     pub(crate) wraps: Option<WrapLimits>,
 }
 
-/// The state that all workers of a run share: the clock, the budget of records and the findings.
+/// The state that all workers of a run share: the clock, the budget of records and the results.
 #[derive(Debug)]
 pub(crate) struct Run {
     /// Start of the load. The times in the records count from here.
@@ -97,7 +97,7 @@ pub(crate) struct Run {
 
 /// The result of a run: the measured records with the bytes of their values, and all failures.
 #[derive(Clone, Debug)]
-pub(crate) struct Findings {
+pub(crate) struct RunResult {
     /// Latencies of the measured records.
     pub(crate) latencies: Latencies,
     /// Number of measured records.
@@ -236,9 +236,9 @@ impl Run {
     }
 
     /// Returns the result of the run.
-    pub(crate) fn finish(&self) -> Findings {
+    pub(crate) fn finish(&self) -> RunResult {
         let end = if self.records.get() > 0 { self.last_done.get() } else { Instant::now() };
-        Findings {
+        RunResult {
             latencies: self.latencies.borrow().clone(),
             records: self.records.get(),
             bytes: self.bytes.get(),
@@ -336,7 +336,7 @@ async fn send_batches(
 ) -> Result<()> {
     let mut timer = Timer::new()?;
     let mut next_intended = run.start + settings.phase;
-    let mut picks = Picks::new(settings.skew, &worker.partitions);
+    let mut picker = PartitionPicker::new(settings.skew, &worker.partitions);
     loop {
         if settings.interval.is_some() {
             timer.wait_until(next_intended).await?;
@@ -366,7 +366,7 @@ async fn send_batches(
             let mut partitions = Vec::with_capacity(settings.batches_per_request);
             let mut left = records;
             while left > 0 {
-                let (partition, of_batch) = (picks.next(), left.min(records_per_batch));
+                let (partition, of_batch) = (picker.next(), left.min(records_per_batch));
                 left -= of_batch;
                 let mut batch = source.batch(partition, of_batch, intended)?;
                 if let Some(stamps) = stamps {
@@ -526,9 +526,9 @@ mod tests {
         assert_eq!(run.finish().records, 0);
         let measure_from = run.measure_from.get().expect("the clock decides");
         run.done(measure_from + Duration::from_secs(1), Duration::from_micros(5), 16, 16_384);
-        let findings = run.finish();
-        assert_eq!((findings.records, findings.bytes, findings.latencies.count()), (16, 16_384, 16));
-        assert!((findings.seconds - 1.0).abs() < 1e-6);
+        let result = run.finish();
+        assert_eq!((result.records, result.bytes, result.latencies.count()), (16, 16_384, 16));
+        assert!((result.seconds - 1.0).abs() < 1e-6);
     }
 
     #[test]
@@ -536,8 +536,8 @@ mod tests {
         let run = run(None, None, 0.0);
         run.fail(2, || "first".to_string());
         run.fail(1, || "second".to_string());
-        let findings = run.finish();
-        assert_eq!((findings.errors, findings.first_error.as_deref()), (3, Some("first")));
+        let result = run.finish();
+        assert_eq!((result.errors, result.first_error.as_deref()), (3, Some("first")));
     }
 
     #[test]

@@ -18,14 +18,14 @@ const POLL_EVERY: Duration = Duration::from_millis(50);
 
 /// Access to a broker under load.
 #[derive(Debug)]
-pub(crate) struct Observed<'a> {
+pub(crate) struct BrokerProbe<'a> {
     /// Its process id, if this process can read its figures.
     pub(crate) pid: Option<u32>,
     /// Its admin port, if it is known.
     pub(crate) status: Option<&'a mut Http>,
 }
 
-impl Observed<'_> {
+impl BrokerProbe<'_> {
     async fn node(&mut self) -> Result<Option<NodeStatus>> {
         Ok(match &mut self.status {
             Some(status) => Some(status.node().await?),
@@ -46,7 +46,7 @@ impl Observed<'_> {
 
 /// The figures of both processes at the start of the measurement.
 #[derive(Debug)]
-pub(crate) struct Meter {
+pub(crate) struct Measurement {
     started: Instant,
     own: Usage,
     broker: Option<(u32, Usage)>,
@@ -80,7 +80,7 @@ pub struct StorageWork {
     pub wraps_before: f64,
 }
 
-/// The difference between two readings of a [`Meter`].
+/// The difference between the end and the start of a [`Measurement`].
 #[derive(Clone, Debug)]
 pub(crate) struct Cost {
     /// Share of one core that the generator used.
@@ -93,22 +93,22 @@ pub(crate) struct Cost {
     pub(crate) storage: Option<StorageWork>,
 }
 
-impl Meter {
-    /// Reads the figures into `meter`. Those of the processes come first, because a short load may end before the admin
-    /// port responds. Cancel-safe.
-    async fn start(broker: &mut Observed<'_>, meter: &mut Option<Meter>) -> Result<()> {
-        let meter = meter.insert(Meter {
+impl Measurement {
+    /// Reads the figures into `measurement`. Those of the processes come first, because a short load may end before the
+    /// admin port responds. Cancel-safe.
+    async fn start(broker: &mut BrokerProbe<'_>, measurement: &mut Option<Measurement>) -> Result<()> {
+        let measurement = measurement.insert(Measurement {
             node: None,
             started: Instant::now(),
             own: Usage::of_self().unwrap_or_default(),
             broker: broker.pid.and_then(|pid| Usage::of(pid).ok().map(|usage| (pid, usage))),
         });
-        meter.node = broker.node().await?;
+        measurement.node = broker.node().await?;
         Ok(())
     }
 
     /// Returns the costs since the start.
-    pub(crate) async fn stop(&self, broker: &mut Observed<'_>) -> Result<Cost> {
+    pub(crate) async fn stop(&self, broker: &mut BrokerProbe<'_>) -> Result<Cost> {
         let elapsed = self.started.elapsed().as_secs_f64().max(1e-9);
         let own = Usage::of_self().unwrap_or_default();
         let used = self.broker.and_then(|(pid, before)| Usage::of(pid).ok().map(|after| (before, after)));
@@ -123,24 +123,28 @@ impl Meter {
     }
 }
 
-/// Waits for the start of the measurement and reads the meter. If the run is limited in rounds of the journal, also
+/// Waits for the start of the measurement and reads the figures. If the run is limited in rounds of the journal, also
 /// waits for its end and ends the run. Otherwise the run's own clock ends it.
-pub(crate) async fn measure(run: &Run, broker: &mut Observed<'_>, meter: &mut Option<Meter>) -> Result<()> {
+pub(crate) async fn measure(
+    run: &Run,
+    broker: &mut BrokerProbe<'_>,
+    measurement: &mut Option<Measurement>,
+) -> Result<()> {
     let Some(window) = run.wrap_limits() else {
         run.warmed_up().await;
-        return Meter::start(broker, meter).await;
+        return Measurement::start(broker, measurement).await;
     };
     run.enter(Phase::WarmingUp);
     wait_for_wraps(broker, window.warmup, window.seconds_max).await?;
     let from = broker.wraps().await?;
-    Meter::start(broker, meter).await?;
+    Measurement::start(broker, measurement).await?;
     run.start_measuring(Instant::now());
     wait_for_wraps(broker, from + window.measured, window.seconds_max).await?;
     run.end();
     Ok(())
 }
 
-async fn wait_for_wraps(broker: &mut Observed<'_>, wanted: f64, seconds_max: f64) -> Result<()> {
+async fn wait_for_wraps(broker: &mut BrokerProbe<'_>, wanted: f64, seconds_max: f64) -> Result<()> {
     let deadline = Instant::now() + Duration::from_secs_f64(seconds_max);
     while Instant::now() < deadline && broker.wraps().await? < wanted {
         tokio::time::sleep(POLL_EVERY).await;
@@ -181,9 +185,10 @@ mod tests {
     async fn a_load_that_ends_before_the_admin_port_responds_has_its_cpu_time() {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
         let mut status = Http::new(&silent.local_addr().expect("bound").to_string());
-        let (mut broker, mut meter) = (Observed { pid: Some(std::process::id()), status: Some(&mut status) }, None);
-        assert!(tokio::time::timeout(Duration::ZERO, Meter::start(&mut broker, &mut meter)).await.is_err());
-        assert!(meter.is_some_and(|meter| meter.broker.is_some()));
+        let (mut broker, mut measurement) =
+            (BrokerProbe { pid: Some(std::process::id()), status: Some(&mut status) }, None);
+        assert!(tokio::time::timeout(Duration::ZERO, Measurement::start(&mut broker, &mut measurement)).await.is_err());
+        assert!(measurement.is_some_and(|measurement| measurement.broker.is_some()));
     }
 
     fn node(rows: &[(&str, u64)]) -> NodeStatus {

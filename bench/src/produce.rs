@@ -42,7 +42,7 @@ pub fn run(args: &ProduceArgs, progress: &Arc<Progress>) -> Result<Report> {
             };
             tasks.push(templates::produce(&run, worker, settings, &templates, index));
         }
-        let cost = run_workers(&run, session.observed(), tasks).await?;
+        let cost = run_workers(&run, session.broker_probe(), tasks).await?;
         let head = ReportHead {
             bench: "produce",
             latency_of: if args.rate.is_some() { "intended send to ack" } else { "send to ack" },
@@ -80,9 +80,9 @@ pub(crate) async fn fill(session: &mut Session, load: &LoadArgs, records: u64, p
         .into_iter()
         .enumerate()
         .map(|(index, worker)| templates::produce(&run, worker, settings, &templates, index));
-    run_workers(&run, session.observed(), workers.collect()).await?;
-    let findings = run.finish();
-    match findings.first_error {
+    run_workers(&run, session.broker_probe(), workers.collect()).await?;
+    let result = run.finish();
+    match result.first_error {
         Some(error) => anyhow::bail!("cannot fill topic {}: {error}", session.topic.name),
         None => Ok(()),
     }

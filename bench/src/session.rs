@@ -12,8 +12,8 @@ use crate::admin_port::Http;
 use crate::args::LoadArgs;
 use crate::embedded::Embedded;
 use crate::latencies::{Latencies, rounded};
-use crate::load::{Findings, Run, Worker, WorkerTask};
-use crate::measurement::{Cost, Meter, Observed, measure};
+use crate::load::{Run, RunResult, Worker, WorkerTask};
+use crate::measurement::{BrokerProbe, Cost, Measurement, measure};
 use crate::progress::Progress;
 use crate::report::{Report, cpu_s_per_gb, is_client_bound};
 use crate::topic::Topic;
@@ -54,8 +54,8 @@ impl Session {
     }
 
     /// Returns access to the broker's figures during a load.
-    pub(crate) fn observed(&mut self) -> Observed<'_> {
-        Observed { pid: self.broker_pid, status: self.status.as_mut() }
+    pub(crate) fn broker_probe(&mut self) -> BrokerProbe<'_> {
+        BrokerProbe { pid: self.broker_pid, status: self.status.as_mut() }
     }
 
     /// Kills the embedded broker and starts it again, so that its memory is empty.
@@ -102,10 +102,10 @@ pub(crate) fn block_on<T>(main: impl Future<Output = Result<T>>) -> Result<T> {
 /// them.
 pub(crate) async fn run_workers(
     run: &Rc<Run>,
-    mut broker: Observed<'_>,
+    mut broker: BrokerProbe<'_>,
     workers: Vec<WorkerTask>,
 ) -> Result<Option<Cost>> {
-    let mut meter: Option<Meter> = None;
+    let mut measurement: Option<Measurement> = None;
     let mut tasks = JoinSet::new();
     for worker in workers {
         tasks.spawn_local(worker);
@@ -117,7 +117,7 @@ pub(crate) async fn run_workers(
         Ok::<(), anyhow::Error>(())
     };
     let measuring = async {
-        measure(run, &mut broker, &mut meter).await?;
+        measure(run, &mut broker, &mut measurement).await?;
         // The workers end the run. This branch returns only errors.
         std::future::pending::<Result<()>>().await
     };
@@ -126,8 +126,8 @@ pub(crate) async fn run_workers(
         result = run.watch() => result?,
         result = measuring => result?,
     }
-    match meter {
-        Some(meter) => Ok(Some(meter.stop(&mut broker).await?)),
+    match measurement {
+        Some(measurement) => Ok(Some(measurement.stop(&mut broker).await?)),
         None => Ok(None),
     }
 }
@@ -150,31 +150,31 @@ pub(crate) fn report(
     head: &ReportHead<'_>,
     args: &LoadArgs,
     session: &Session,
-    findings: &Findings,
+    result: &RunResult,
     cost: Option<Cost>,
     progress: &Arc<Progress>,
 ) -> Report {
-    let latencies = &findings.latencies;
+    let latencies = &result.latencies;
     let share = cost.as_ref().map_or(0.0, |cost| cost.generator_cpu_share);
     let broker_cpu_s = cost.as_ref().and_then(|cost| cost.broker_cpu_s);
     Report {
         bench: head.bench.to_string(),
-        records: findings.records,
-        bytes: findings.bytes,
-        seconds: rounded(findings.seconds, 6),
-        records_per_s: rounded(findings.records as f64 / findings.seconds, 1),
-        mb_per_s: rounded(findings.bytes as f64 / 1e6 / findings.seconds, 3),
+        records: result.records,
+        bytes: result.bytes,
+        seconds: rounded(result.seconds, 6),
+        records_per_s: rounded(result.records as f64 / result.seconds, 1),
+        mb_per_s: rounded(result.bytes as f64 / 1e6 / result.seconds, 3),
         p50_us: latencies.quantile_us(0.5),
         p90_us: latencies.quantile_us(0.9),
         p99_us: latencies.quantile_us(0.99),
         p999_us: latencies.quantile_us(0.999),
         max_us: latencies.max_us(),
         latency_of: head.latency_of.to_string(),
-        broker_cpu_s_per_gb: cpu_s_per_gb(broker_cpu_s, findings.bytes),
+        broker_cpu_s_per_gb: cpu_s_per_gb(broker_cpu_s, result.bytes),
         durability: session.topic.durability.clone(),
         partitions: u32::try_from(session.topic.partitions.len()).unwrap_or(u32::MAX),
-        errors: findings.errors,
-        first_error: findings.first_error.clone(),
+        errors: result.errors,
+        first_error: result.first_error.clone(),
         record_bytes: args.record_bytes,
         batch_bytes: args.batch_bytes,
         connections: head.connections,

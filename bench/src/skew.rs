@@ -17,7 +17,7 @@ pub(crate) enum Skew {
 
 /// The sequence of partitions of one worker.
 #[derive(Debug)]
-pub(crate) struct Picks<'a> {
+pub(crate) struct PartitionPicker<'a> {
     partitions: &'a [PartitionIndex],
     turn: usize,
     /// For each partition the sum of its weight and all weights before it. Empty if the partitions take turns.
@@ -25,9 +25,9 @@ pub(crate) struct Picks<'a> {
     random: SmallRng,
 }
 
-impl<'a> Picks<'a> {
+impl<'a> PartitionPicker<'a> {
     /// Creates the sequence for `partitions`, which must not be empty.
-    pub(crate) fn new(skew: Skew, partitions: &'a [PartitionIndex]) -> Picks<'a> {
+    pub(crate) fn new(skew: Skew, partitions: &'a [PartitionIndex]) -> PartitionPicker<'a> {
         let mut total = 0.0;
         let weights = match skew {
             Skew::Uniform => Vec::new(),
@@ -39,7 +39,7 @@ impl<'a> Picks<'a> {
                 })
                 .collect(),
         };
-        Picks { partitions, turn: 0, weights, random: SmallRng::seed_from_u64(partitions.len() as u64) }
+        PartitionPicker { partitions, turn: 0, weights, random: SmallRng::seed_from_u64(partitions.len() as u64) }
     }
 
     /// Returns the partition of the next batch.
@@ -65,9 +65,9 @@ mod tests {
     fn counts(skew: Skew, partitions: u32, draws: usize) -> Vec<usize> {
         let partitions: Vec<PartitionIndex> = (0..partitions).map(PartitionIndex).collect();
         let mut counts = vec![0; partitions.len()];
-        let mut picks = Picks::new(skew, &partitions);
+        let mut picker = PartitionPicker::new(skew, &partitions);
         for _ in 0..draws {
-            counts[picks.next().0 as usize] += 1;
+            counts[picker.next().0 as usize] += 1;
         }
         counts
     }

@@ -170,7 +170,7 @@ impl FetchSink for Checker {
         for batch in batches(records) {
             let (_, bytes) = batch?;
             let decoded = DecodedBatch::decode(bytes, &DecodeLimits::default())?;
-            let mut stamped = Stamped::default();
+            let mut stamped = StampGroup::default();
             for record in decoded.records() {
                 let record = record?;
                 if record.offset < check.offset {
@@ -211,13 +211,13 @@ impl FetchSink for Checker {
 
 /// Consecutive records with the same stamp, which are counted together.
 #[derive(Debug, Default)]
-struct Stamped {
+struct StampGroup {
     stamp: u64,
     records: u64,
     bytes: u64,
 }
 
-impl Stamped {
+impl StampGroup {
     fn add(&mut self, run: &Run, now: Instant, stamp: u64, bytes: u64) {
         if stamp != self.stamp {
             self.flush(run, now);
@@ -283,8 +283,8 @@ mod tests {
         let mut checker = checker(start);
         let now = Instant::now();
         checker.receive(PARTITION, &batches.concat(), now, now).expect("received");
-        let findings = checker.run.finish();
-        (findings.records, findings.errors)
+        let result = checker.run.finish();
+        (result.records, result.errors)
     }
 
     #[test]

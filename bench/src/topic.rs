@@ -115,9 +115,9 @@ async fn create(admin: &Admin, name: &str, args: &LoadArgs) -> Result<()> {
     }
 }
 
-type Located = (TopicId, Vec<(PartitionIndex, String)>, u16);
+type TopicLocation = (TopicId, Vec<(PartitionIndex, String)>, u16);
 
-async fn locate(admin: &Admin, name: &str) -> Result<Located> {
+async fn locate(admin: &Admin, name: &str) -> Result<TopicLocation> {
     let response = admin.metadata(Some(vec![name.to_string()])).await?;
     let topic = response.topics.iter().find(|topic| topic.name == name).context("the response omits the topic")?;
     if topic.error != ErrorCode::None {

@@ -24,7 +24,7 @@ use rand::rngs::SmallRng;
 pub use broker_log::Recoveries;
 pub use disk::CutWrites;
 use disk::Disk;
-pub use ledger::Lost;
+pub use ledger::LostRecords;
 use ledger::Totals;
 use stage::Stage;
 
@@ -75,7 +75,7 @@ pub struct VerifyReport {
     /// The effect of the power cuts on unsynced writes.
     pub cut_writes: CutWrites,
     /// Acknowledged records of level `written` that were lost in power cuts. Such losses are allowed.
-    pub lost: Lost,
+    pub lost: LostRecords,
     /// Records that were sent.
     pub records_sent: u64,
     /// Records that were acknowledged.

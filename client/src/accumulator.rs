@@ -13,9 +13,9 @@ use std::time::Instant;
 use ouzel_protocol::limits::BATCH_BYTES_MAX;
 use ouzel_protocol::{BatchBuilder, PartitionIndex};
 
-pub(crate) use batch::{Batch, Dispatch, Sending};
+pub(crate) use batch::{Batch, Dispatch, InFlightBatch};
 pub(crate) use identity::Identity;
-use identity::{Identities, Numbering};
+use identity::{Identities, SequenceCounter};
 
 use crate::address::Address;
 use crate::backoff::Backoff;
@@ -56,7 +56,7 @@ struct Queue {
     state: QueueState,
     /// The result of the batch in flight, for [`Accumulator::outstanding`].
     away: Option<Arc<Completion>>,
-    numbering: Numbering,
+    numbering: SequenceCounter,
 }
 
 /// The state of the first batch in a queue.
@@ -77,7 +77,7 @@ enum QueueState {
 struct OpenBatch {
     builder: BatchBuilder,
     completion: Arc<Completion>,
-    held_bytes: usize,
+    reserved_bytes: usize,
     opened: Instant,
     serial: u64,
     /// The linger has ended, but an earlier batch is in flight. This one grows until that one is settled.
@@ -86,7 +86,7 @@ struct OpenBatch {
 
 /// The result of [`Accumulator::push`].
 #[derive(Debug)]
-pub(crate) enum Pushed {
+pub(crate) enum PushOutcome {
     /// The record is in a batch. `wake` says whether the sender must be woken.
     Accepted { delivery: Delivery, wake: bool },
     /// The topic is unknown. Add it first.
@@ -184,15 +184,15 @@ impl Accumulator {
     pub(crate) fn push(
         &mut self,
         record: &Record<'_>,
-        held_bytes: usize,
+        reserved_bytes: usize,
         wall_ms: i64,
         now: Instant,
-    ) -> Result<Pushed, ClientError> {
+    ) -> Result<PushOutcome, ClientError> {
         if self.closed {
             return Err(ClientError::Closed);
         }
         let Some(&topic) = self.by_name.get(record.topic) else {
-            return Ok(Pushed::UnknownTopic);
+            return Ok(PushOutcome::UnknownTopic);
         };
         let record_bytes = record.bytes();
         let key = QueueKey { topic, partition: self.choose(topic, record, record_bytes)? };
@@ -213,12 +213,12 @@ impl Accumulator {
         let index = open.builder.len();
         let timestamp = record.timestamp.unwrap_or(wall_ms);
         open.builder.push(timestamp, record.key, record.value, record.headers);
-        open.held_bytes += held_bytes;
+        open.reserved_bytes += reserved_bytes;
         let delivery = open.completion.delivery(u32::try_from(index).unwrap_or(u32::MAX));
         if open.builder.bytes_estimate() >= batch_bytes {
             wake |= self.close_batch(key);
         }
-        Ok(Pushed::Accepted { delivery, wake })
+        Ok(PushOutcome::Accepted { delivery, wake })
     }
 
     fn choose(&mut self, topic: usize, record: &Record<'_>, bytes: usize) -> Result<PartitionIndex, ClientError> {
@@ -263,7 +263,7 @@ impl Accumulator {
         self.queue(key).open = Some(OpenBatch {
             builder,
             completion: Completion::new(key.partition),
-            held_bytes: 0,
+            reserved_bytes: 0,
             opened: now,
             serial,
             due: false,
@@ -289,7 +289,7 @@ impl Accumulator {
             builder: open.builder,
             built: None,
             completion: open.completion,
-            held_bytes: open.held_bytes,
+            reserved_bytes: open.reserved_bytes,
             deadline: open.opened + delivery_timeout,
             attempts: 0,
             last_error: None,
@@ -411,7 +411,7 @@ impl Accumulator {
         }
     }
 
-    fn take_head(&mut self, key: QueueKey) -> Sending {
+    fn take_head(&mut self, key: QueueKey) -> InFlightBatch {
         let topic = &mut self.topics[key.topic];
         let queue = &mut topic.queues[key.partition.0 as usize];
         let mut batch = queue.closed.pop_front().expect("only queues with a head are taken from");
@@ -420,7 +420,7 @@ impl Accumulator {
         }
         queue.state = QueueState::Away;
         queue.away = Some(Arc::clone(&batch.completion));
-        Sending { key, topic: Arc::clone(&topic.name), topic_id: topic.topic.id, partition: key.partition, batch }
+        InFlightBatch { key, topic: Arc::clone(&topic.name), topic_id: topic.topic.id, partition: key.partition, batch }
     }
 
     /// Counts the end of a request to `owner`. Queues that were parked because of it are ready again.
@@ -473,7 +473,7 @@ impl Accumulator {
             }
         }
         self.batches -= 1;
-        self.freed_bytes += batch.held_bytes;
+        self.freed_bytes += batch.reserved_bytes;
         batch.completion.complete(result);
         if self.spare.len() < SPARE_BUILDERS {
             let mut builder = batch.builder;

@@ -148,9 +148,9 @@ impl InFlight {
 }
 
 /// A guard that removes a request from those in flight when its caller stops waiting.
-struct Forget<'a>(&'a InFlight, CorrelationId);
+struct InFlightGuard<'a>(&'a InFlight, CorrelationId);
 
-impl Drop for Forget<'_> {
+impl Drop for InFlightGuard<'_> {
     fn drop(&mut self) {
         self.0.forget(self.1);
     }
@@ -264,7 +264,7 @@ impl Connection {
         encode: impl FnOnce(CorrelationId) -> Vec<Bytes>,
     ) -> Result<Bytes, ClientError> {
         let (correlation, response) = self.inner.in_flight.register(api, what)?;
-        let _forget = Forget(&self.inner.in_flight, correlation);
+        let _forget = InFlightGuard(&self.inner.in_flight, correlation);
         let parts = encode(correlation);
         self.check_size(&parts)?;
         let responded = async {

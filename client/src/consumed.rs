@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ouzel_protocol::{BatchError, DecodeLimits, DecodedBatch, LeaderEpoch, Offset, PartitionIndex, Record};
 
-/// A record with its place in the log. Its bytes are slices, which keep the whole fetched frame in memory. To keep a
+/// A record with its position in the log. Its bytes are slices, which keep the whole fetched frame in memory. To keep a
 /// few records for long, copy them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsumedRecord {

@@ -273,7 +273,7 @@ impl Consumer {
     /// Decodes the next prefetched batch. Returns `false` if there is none. With `errors`, returns pending errors
     /// first.
     pub(crate) fn read_chunk(&mut self, errors: bool) -> Result<bool, ClientError> {
-        let (chunk, has_room) = {
+        let (chunk, has_capacity) = {
             let mut state = self.shared.state.lock();
             if state.is_empty() {
                 return Err(ClientError::NothingAssigned);
@@ -286,7 +286,7 @@ impl Consumer {
                 None => return Ok(false),
             }
         };
-        if has_room {
+        if has_capacity {
             self.shared.wake.notify_one();
         }
         let (topic, partition) = (&chunk.topic, chunk.partition);

@@ -18,7 +18,7 @@ use crate::metadata::{MetadataImage, TopicState};
 
 /// Fetches in flight to one owner. More than one, so that a long poll for idle partitions does not delay busy ones.
 const FETCHES_PER_OWNER: usize = 8;
-/// Longest wait of a long poll while the buffer has no room for another partition of the same owner.
+/// Longest wait of a long poll while the buffer has no capacity for another partition of the same owner.
 const SHORT_WAIT_MS: u32 = 50;
 
 /// The index of an assigned partition. Never reused for another one.
@@ -38,7 +38,7 @@ pub(crate) struct Chunk {
 }
 
 #[derive(Debug)]
-struct Assigned {
+struct AssignedPartition {
     topic: Arc<str>,
     partition: PartitionIndex,
     /// The topic id, if only the topic with this id may be read.
@@ -68,7 +68,7 @@ enum Phase {
 
 /// A partition in a fetch request, with its generation at that time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Asked {
+pub(crate) struct PartitionRequest {
     pub(crate) slot: Slot,
     pub(crate) generation: u64,
     pub(crate) topic_id: TopicId,
@@ -80,7 +80,7 @@ pub(crate) struct Asked {
 pub(crate) struct FetchPlan {
     pub(crate) owner: Option<Address>,
     pub(crate) request: FetchRequest,
-    pub(crate) asked: Vec<Asked>,
+    pub(crate) requested: Vec<PartitionRequest>,
 }
 
 /// A position to be looked up.
@@ -95,7 +95,7 @@ pub(crate) struct Reset {
 
 /// The next steps after the result of a fetch was stored.
 #[derive(Debug, Default)]
-pub(crate) struct Applied {
+pub(crate) struct ApplyOutcome {
     /// The routing table is out of date.
     pub(crate) wants_metadata: bool,
     /// The reader has new records or an error.
@@ -108,7 +108,7 @@ pub(crate) struct Applied {
 pub(crate) struct FetchState {
     config: ConsumerConfig,
     backoff: Backoff,
-    slots: Vec<Assigned>,
+    slots: Vec<AssignedPartition>,
     by_name: HashMap<(Arc<str>, PartitionIndex), Slot>,
     /// Slots with prefetched batches, in the order of their turns.
     readable: VecDeque<Slot>,
@@ -150,7 +150,7 @@ impl FetchState {
     ) -> Slot {
         let key = (Arc::clone(topic), partition);
         let slot = *self.by_name.entry(key).or_insert_with(|| {
-            self.slots.push(Assigned {
+            self.slots.push(AssignedPartition {
                 topic: Arc::clone(topic),
                 partition,
                 topic_id: None,
@@ -224,7 +224,7 @@ impl FetchState {
     pub(crate) fn plan(&mut self, image: &MetadataImage, now: Instant) -> Vec<FetchPlan> {
         let mut plans: HashMap<Option<Address>, FetchPlan> = HashMap::new();
         let mut withheld: Vec<Option<Address>> = Vec::new();
-        let room = self.config.prefetch_bytes.saturating_sub(self.buffered_bytes);
+        let capacity = self.config.prefetch_bytes.saturating_sub(self.buffered_bytes);
         self.turn = (self.turn + 1) % self.slots.len().max(1);
         for index in 0..self.slots.len() {
             let slot = (index + self.turn) % self.slots.len();
@@ -257,7 +257,7 @@ impl FetchState {
                 }
             };
             let owner = topic.owner(assigned.partition).cloned();
-            if room == 0 || assigned.buffered_bytes >= self.config.partition_bytes_max as usize {
+            if capacity == 0 || assigned.buffered_bytes >= self.config.partition_bytes_max as usize {
                 withheld.push(owner);
                 continue;
             }
@@ -270,14 +270,14 @@ impl FetchState {
             }
             assigned.in_flight = true;
             assigned.retry_at = None;
-            let plan = plans.entry(owner.clone()).or_insert_with(|| new_plan(&self.config, owner, room));
+            let plan = plans.entry(owner.clone()).or_insert_with(|| new_plan(&self.config, owner, capacity));
             plan.request.partitions.push(FetchPartition {
                 topic_id: topic.id,
                 partition: assigned.partition,
                 offset: assigned.fetch_at,
                 max_bytes: self.config.partition_bytes_max,
             });
-            plan.asked.push(Asked {
+            plan.requested.push(PartitionRequest {
                 slot,
                 generation: assigned.generation,
                 topic_id: topic.id,
@@ -311,26 +311,26 @@ impl FetchState {
     /// Handles the result of one partition in a fetch.
     pub(crate) fn apply(
         &mut self,
-        asked: &Asked,
+        requested: &PartitionRequest,
         result: Result<&FetchResult, ClientError>,
         now: Instant,
         jitter: f64,
-    ) -> Applied {
-        let assigned = &mut self.slots[asked.slot];
-        if assigned.generation != asked.generation {
-            return Applied::default();
+    ) -> ApplyOutcome {
+        let assigned = &mut self.slots[requested.slot];
+        if assigned.generation != requested.generation {
+            return ApplyOutcome::default();
         }
         assigned.in_flight = false;
         let error = match result {
-            Ok(row) if row.error.is_none() => match self.store(asked.slot, row) {
+            Ok(row) if row.error.is_none() => match self.store(requested.slot, row) {
                 Ok(wake_reader) => {
-                    self.slots[asked.slot].failures = 0;
-                    return Applied { wake_reader, ..Applied::default() };
+                    self.slots[requested.slot].failures = 0;
+                    return ApplyOutcome { wake_reader, ..ApplyOutcome::default() };
                 }
                 Err(error) => error,
             },
             Ok(row) if row.error == ErrorCode::OffsetOutOfRange => {
-                return self.out_of_range(asked.slot);
+                return self.out_of_range(requested.slot);
             }
             Ok(row) if row.error == ErrorCode::CorruptMessage => {
                 // For a produced batch this error may pass, but a stored batch stays damaged.
@@ -344,19 +344,19 @@ impl FetchState {
             Err(error) => error,
         };
         if error.is_retriable() {
-            let assigned = &mut self.slots[asked.slot];
+            let assigned = &mut self.slots[requested.slot];
             assigned.failures = assigned.failures.saturating_add(1);
             assigned.retry_at = Some(now + self.backoff.delay(assigned.failures, jitter));
             tracing::debug!(topic = %assigned.topic, partition = %assigned.partition, offset = %assigned.fetch_at, %error, "fetch failed, trying again");
-            return Applied { wants_metadata: error.wants_metadata(), ..Applied::default() };
+            return ApplyOutcome { wants_metadata: error.wants_metadata(), ..ApplyOutcome::default() };
         }
-        self.stop(asked.slot, error)
+        self.stop(requested.slot, error)
     }
 
-    fn stop(&mut self, slot: Slot, error: ClientError) -> Applied {
+    fn stop(&mut self, slot: Slot, error: ClientError) -> ApplyOutcome {
         self.slots[slot].phase = Phase::Stopped;
         self.errors.push_back(error);
-        Applied { wake_reader: true, ..Applied::default() }
+        ApplyOutcome { wake_reader: true, ..ApplyOutcome::default() }
     }
 
     /// Buffers the batches of a row. Returns whether the partition has batches to read.
@@ -394,7 +394,7 @@ impl FetchState {
         Ok(!self.slots[slot].chunks.is_empty())
     }
 
-    fn out_of_range(&mut self, slot: Slot) -> Applied {
+    fn out_of_range(&mut self, slot: Slot) -> ApplyOutcome {
         let assigned = &mut self.slots[slot];
         let spec = match self.config.out_of_range {
             OutOfRange::Earliest => OffsetSpec::Earliest,
@@ -413,7 +413,7 @@ impl FetchState {
             partition: assigned.partition,
             spec,
         };
-        Applied { reset: Some(reset), ..Applied::default() }
+        ApplyOutcome { reset: Some(reset), ..ApplyOutcome::default() }
     }
 
     /// Handles the result of a position lookup. Returns whether the reader has a new error.
@@ -443,7 +443,7 @@ impl FetchState {
         self.errors.pop_front()
     }
 
-    /// Returns the next batch; partitions take turns. The flag says whether a full buffer now has room for another
+    /// Returns the next batch; partitions take turns. The flag says whether a full buffer now has capacity for another
     /// fetch.
     pub(crate) fn take_chunk(&mut self) -> Option<(Chunk, bool)> {
         let slot = self.readable.pop_front()?;
@@ -470,14 +470,14 @@ impl FetchState {
     }
 }
 
-fn new_plan(config: &ConsumerConfig, owner: Option<Address>, room: usize) -> FetchPlan {
+fn new_plan(config: &ConsumerConfig, owner: Option<Address>, capacity: usize) -> FetchPlan {
     let request = FetchRequest {
         max_wait_ms: u32::try_from(config.fetch_wait.as_millis()).unwrap_or(u32::MAX),
         min_bytes: config.fetch_bytes_min,
-        max_bytes: config.fetch_bytes_max.min(u32::try_from(room).unwrap_or(u32::MAX)),
+        max_bytes: config.fetch_bytes_max.min(u32::try_from(capacity).unwrap_or(u32::MAX)),
         partitions: Vec::new(),
     };
-    FetchPlan { owner, request, asked: Vec::new() }
+    FetchPlan { owner, request, requested: Vec::new() }
 }
 
 #[cfg(test)]

@@ -64,31 +64,31 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 async fn fetch(shared: Arc<Shared>, plan: FetchPlan) {
     let cluster = &shared.cluster;
     let seen = cluster.image().generation;
-    let held = Duration::from_millis(plan.request.max_wait_ms.into());
+    let max_wait = Duration::from_millis(plan.request.max_wait_ms.into());
     let responded = async {
         let connection = cluster.connection_towards(plan.owner.as_ref()).await?;
-        let response = connection.fetch(&plan.request, cluster.config.request_timeout + held).await?;
+        let response = connection.fetch(&plan.request, cluster.config.request_timeout + max_wait).await?;
         check_rows(&plan, &response, &connection)?;
         Ok::<FetchResponse, ClientError>(response)
     };
     let has_moved = |image: &MetadataImage| {
-        plan.asked.iter().any(|row| image.owner(row.topic_id, row.partition) != plan.owner.as_ref())
+        plan.requested.iter().any(|row| image.owner(row.topic_id, row.partition) != plan.owner.as_ref())
     };
-    let responded = cluster.unless_outdated(held, responded, has_moved).await;
+    let responded = cluster.unless_outdated(max_wait, responded, has_moved).await;
     let mut wants_metadata = false;
     let mut wake_reader = false;
     {
         let mut state = shared.state.lock();
         let now = Instant::now();
-        for (row, asked) in plan.asked.iter().enumerate() {
+        for (row, requested) in plan.requested.iter().enumerate() {
             let result = match &responded {
                 Ok(response) => Ok(&response.partitions[row]),
                 Err(error) => Err(error.clone()),
             };
-            let applied = state.apply(asked, result, now, rand::random());
-            wants_metadata |= applied.wants_metadata;
-            wake_reader |= applied.wake_reader;
-            if let Some(reset) = applied.reset {
+            let outcome = state.apply(requested, result, now, rand::random());
+            wants_metadata |= outcome.wants_metadata;
+            wake_reader |= outcome.wake_reader;
+            if let Some(reset) = outcome.reset {
                 tokio::spawn(look_up(Arc::clone(&shared), reset));
             }
         }
@@ -112,12 +112,12 @@ async fn refresh(shared: Arc<Shared>, seen: u64) {
 
 /// Checks that the rows of a response are those of its request, in the same order.
 fn check_rows(plan: &FetchPlan, response: &FetchResponse, connection: &Connection) -> Result<(), ClientError> {
-    let matches = plan.asked.len() == response.partitions.len()
+    let matches = plan.requested.len() == response.partitions.len()
         && plan
-            .asked
+            .requested
             .iter()
             .zip(&response.partitions)
-            .all(|(asked, row)| asked.topic_id == row.topic_id && asked.partition == row.partition);
+            .all(|(requested, row)| requested.topic_id == row.topic_id && requested.partition == row.partition);
     if matches {
         return Ok(());
     }

@@ -16,7 +16,7 @@ use crate::cluster::Cluster;
 use crate::config::invalid;
 use crate::control::{ControlResponse, code_of, index_of, version};
 use crate::error::ClientError;
-use crate::group_consumer::{Assignment, GroupMember, Heard, Heartbeat, by_topic};
+use crate::group_consumer::{Assignment, GroupMember, Heartbeat, HeartbeatResponse, by_topic};
 
 /// A partition with the name of its topic.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -63,7 +63,7 @@ pub(crate) fn partition_at(index: i32) -> PartitionIndex {
 }
 
 impl Cluster {
-    pub(crate) async fn group_heartbeat(&self, heartbeat: &Heartbeat) -> Result<Heard, ClientError> {
+    pub(crate) async fn group_heartbeat(&self, heartbeat: &Heartbeat) -> Result<HeartbeatResponse, ClientError> {
         let owned = heartbeat.owned.iter().flatten();
         let owned = owned.map(|(topic_id, indexes)| MemberTopic { topic_id: *topic_id, partitions: indexes.into() });
         let request = ConsumerGroupHeartbeatRequest {
@@ -86,7 +86,7 @@ impl Cluster {
             None => None,
         };
         let interval = Duration::from_millis(response.heartbeat_interval_ms.cast_unsigned().into());
-        Ok(Heard { epoch: MemberEpoch(response.member_epoch), interval, assignment })
+        Ok(HeartbeatResponse { epoch: MemberEpoch(response.member_epoch), interval, assignment })
     }
 
     /// Returns the assigned partitions with the names of their topics. Leaves out deleted topics.

@@ -22,12 +22,12 @@ use crate::consumer::Consumer;
 use crate::error::ClientError;
 use crate::group_calls::TopicPartition;
 use crate::group_config::{GroupConsumerConfig, Subscription};
+use commits::CommitOrder;
 pub use commits::OffsetCommitter;
-use commits::Order;
 use heartbeats::Shared;
 pub use listener::{ListenerFuture, RebalanceListener};
-pub(crate) use membership::{Assignment, GroupMember, Heard, Heartbeat, by_topic};
-use membership::{Life, Membership};
+pub(crate) use membership::{Assignment, GroupMember, Heartbeat, HeartbeatResponse, by_topic};
+use membership::{Membership, MembershipId};
 
 /// A consumer of the partitions that the group coordinator assigns to it.
 ///
@@ -46,8 +46,8 @@ pub struct GroupConsumer {
     consumer: Consumer,
     listener: Option<Box<dyn RebalanceListener>>,
     group: Arc<str>,
-    order: Arc<Order>,
-    life: Life,
+    order: Arc<CommitOrder>,
+    membership_id: MembershipId,
     /// The partitions that are read.
     owned: Assignment,
     /// The last committed offset of each partition that is read.
@@ -75,9 +75,9 @@ impl Drop for GroupConsumer {
 }
 
 /// A guard that shows the background task that a call for records is waiting.
-struct Waiting<'a>(&'a Shared);
+struct PollGuard<'a>(&'a Shared);
 
-impl Drop for Waiting<'_> {
+impl Drop for PollGuard<'_> {
     fn drop(&mut self) {
         self.0.is_waiting.store(false, Ordering::Relaxed);
     }
@@ -87,7 +87,7 @@ impl GroupConsumer {
     pub(crate) fn start(cluster: Arc<Cluster>, config: GroupConsumerConfig) -> GroupConsumer {
         let member_id = format!("{:032x}", rand::random::<u128>());
         let membership = Membership::new(config.clone(), member_id);
-        let life = membership.wanted().0;
+        let membership_id = membership.wanted().0;
         let shared = Arc::new(Shared::new(Arc::clone(&cluster), membership));
         let fetch = ConsumerConfig { out_of_range: config.offset_reset, ..config.fetch.clone() };
         GroupConsumer {
@@ -99,7 +99,7 @@ impl GroupConsumer {
             listener: None,
             group: config.group.as_str().into(),
             order: Arc::default(),
-            life,
+            membership_id,
             owned: Assignment::new(),
             committed: HashMap::new(),
             revoking: Assignment::new(),
@@ -139,7 +139,7 @@ impl GroupConsumer {
     pub fn subscribe(&mut self, subscription: Subscription) -> Result<(), ClientError> {
         subscription.check()?;
         self.shared.membership().subscribe(subscription);
-        self.shared.speak.notify_one();
+        self.shared.heartbeat.notify_one();
         Ok(())
     }
 
@@ -204,10 +204,10 @@ impl GroupConsumer {
     async fn wait_for_records(&mut self) -> Result<(), ClientError> {
         let shared = Arc::clone(&self.shared);
         shared.is_waiting.store(true, Ordering::Relaxed);
-        let _waiting = Waiting(&shared);
+        let _waiting = PollGuard(&shared);
         if shared.membership().has_lapsed() {
             shared.membership().revive();
-            shared.speak.notify_one();
+            shared.heartbeat.notify_one();
         }
         loop {
             if self.is_unsettled() || shared.commit_due.load(Ordering::Acquire) {
@@ -255,9 +255,9 @@ impl GroupConsumer {
         }
         let mut failures = 0;
         loop {
-            let (life, target) = self.shared.membership().settle();
-            if life != self.life {
-                self.lose_all(life);
+            let (membership_id, target) = self.shared.membership().settle();
+            if membership_id != self.membership_id {
+                self.lose_all(membership_id);
             }
             if !self.losing.is_empty() {
                 self.tell_lost().await;
@@ -309,14 +309,14 @@ impl GroupConsumer {
 
     /// Reports the partitions that are read to the coordinator, if they have changed.
     fn acknowledge(&self) {
-        if self.shared.membership().acknowledge(self.life, &self.owned) {
-            self.shared.speak.notify_one();
+        if self.shared.membership().acknowledge(self.membership_id, &self.owned) {
+            self.shared.heartbeat.notify_one();
         }
     }
 
     /// Stops reading all partitions, because the member has lost them.
-    fn lose_all(&mut self, life: Life) {
-        self.life = life;
+    fn lose_all(&mut self, membership_id: MembershipId) {
+        self.membership_id = membership_id;
         for at in self.owned.keys() {
             self.consumer.release(&at.topic, at.partition);
         }
@@ -436,7 +436,12 @@ impl GroupConsumer {
     /// Returns an object that commits offsets for this member until the member loses its partitions.
     #[must_use]
     pub fn committer(&self) -> OffsetCommitter {
-        OffsetCommitter::new(Arc::clone(&self.shared), Arc::clone(&self.group), self.life, Arc::clone(&self.order))
+        OffsetCommitter::new(
+            Arc::clone(&self.shared),
+            Arc::clone(&self.group),
+            self.membership_id,
+            Arc::clone(&self.order),
+        )
     }
 
     /// Commits the positions of all partitions, so all returned records count as processed. The offsets are durable

@@ -6,8 +6,8 @@ use ouzel_protocol::native::{FRAME_HEADER_BYTES, FrameError, FrameHeader};
 /// Bytes to reserve while the size of the next frame is unknown.
 const READ_BYTES: usize = 64 * 1024;
 
-/// Returns the next complete frame of `buf`, or `None` if bytes are missing; `buf` then has room for them. The body is
-/// a slice of `buf`, not a copy. After an error, the rest of the stream cannot be read either.
+/// Returns the next complete frame of `buf`, or `None` if bytes are missing; `buf` then has capacity for them. The body
+/// is a slice of `buf`, not a copy. After an error, the rest of the stream cannot be read either.
 pub(crate) fn next_frame(buf: &mut BytesMut) -> Result<Option<(FrameHeader, Bytes)>, FrameError> {
     let header = match FrameHeader::parse(buf) {
         Ok(header) => header,

@@ -17,7 +17,7 @@
 //! let metadata = producer.send(Record::to("orders").key(b"42").value(b"one tea")).await?;
 //! println!("partition {} offset {}", metadata.partition, metadata.offset);
 //!
-//! // Bulk: await only the room in the buffer, and learn of failures from `flush`.
+//! // Bulk: await only capacity in the buffer, and learn of failures from `flush`.
 //! for number in 0..100_000 {
 //!     producer.enqueue(Record::to("orders").value(number.to_string().as_bytes())).await?;
 //! }

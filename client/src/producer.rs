@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use crate::accumulator::{Accumulator, Pushed};
+use crate::accumulator::{Accumulator, PushOutcome};
 use crate::cluster::Cluster;
 use crate::config::ProducerConfig;
 use crate::delivery::{Delivery, RecordMetadata};
@@ -91,10 +91,10 @@ impl Producer {
             Ok(permits) if bytes <= bytes_max => permits,
             _ => return Err(ClientError::RecordTooLarge { bytes, bytes_max }),
         };
-        let room = match shared.room.try_acquire_many(permits) {
-            Ok(room) => room,
+        let reservation = match shared.capacity.try_acquire_many(permits) {
+            Ok(reservation) => reservation,
             // A full buffer does not close open batches early: under load it is often full, and the linger is short.
-            Err(_) => shared.room.acquire_many(permits).await.map_err(|_| ClientError::Closed)?,
+            Err(_) => shared.capacity.acquire_many(permits).await.map_err(|_| ClientError::Closed)?,
         };
         loop {
             let pushed = {
@@ -102,15 +102,15 @@ impl Producer {
                 shared.accumulator.lock().push(&record, bytes, wall_ms, Instant::now())?
             };
             match pushed {
-                Pushed::Accepted { delivery, wake } => {
+                PushOutcome::Accepted { delivery, wake } => {
                     // The permits are returned when the batch is settled.
-                    room.forget();
+                    reservation.forget();
                     if wake {
                         shared.wake.notify_one();
                     }
                     return Ok(delivery);
                 }
-                Pushed::UnknownTopic => {
+                PushOutcome::UnknownTopic => {
                     let topic = shared.cluster.topic(record.topic).await?;
                     shared.accumulator.lock().add_topic(&topic);
                 }

@@ -10,7 +10,7 @@ use ouzel_protocol::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 
-use crate::accumulator::{Accumulator, Dispatch, Identity, Sending};
+use crate::accumulator::{Accumulator, Dispatch, Identity, InFlightBatch};
 use crate::cluster::Cluster;
 use crate::config::Acks;
 use crate::control::version;
@@ -24,7 +24,7 @@ pub(crate) struct Shared {
     pub(crate) acks: Acks,
     pub(crate) accumulator: Mutex<Accumulator>,
     /// A semaphore with one permit for each free byte of the buffer.
-    pub(crate) room: Semaphore,
+    pub(crate) capacity: Semaphore,
     /// Wakes the sender when there is new work.
     pub(crate) wake: Notify,
 }
@@ -35,14 +35,14 @@ impl Shared {
             cluster,
             acks,
             accumulator: Mutex::new(accumulator),
-            room: Semaphore::new(buffer_bytes),
+            capacity: Semaphore::new(buffer_bytes),
             wake: Notify::new(),
         }
     }
 
     /// Refuses further records. The sender ends once all earlier ones are settled.
     pub(crate) fn close(&self) {
-        self.room.close();
+        self.capacity.close();
         self.accumulator.lock().close();
         self.wake.notify_one();
     }
@@ -62,7 +62,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             let asks = accumulator.asks_for_identity();
             (dispatches, deadline, accumulator.take_freed(), done, asks)
         };
-        shared.room.add_permits(freed);
+        shared.capacity.add_permits(freed);
         if asks {
             tokio::spawn(identify(Arc::clone(&shared)));
         }
@@ -174,7 +174,7 @@ async fn send(shared: Arc<Shared>, dispatch: Dispatch) {
         accumulator.request_done(&owner);
         accumulator.take_freed()
     };
-    shared.room.add_permits(freed);
+    shared.capacity.add_permits(freed);
     shared.wake.notify_one();
 }
 
@@ -184,7 +184,7 @@ fn is_unknown_topic(error: &ClientError) -> bool {
 
 /// Builds the request. Returns it with one entry for each batch: the error if the batch could not be built and was left
 /// out.
-fn build(shared: &Shared, batches: &mut [Sending]) -> (ProduceRequest, Vec<Option<ClientError>>) {
+fn build(shared: &Shared, batches: &mut [InFlightBatch]) -> (ProduceRequest, Vec<Option<ClientError>>) {
     let timeout_ms = u32::try_from(shared.cluster.config.request_timeout.as_millis());
     let mut request = ProduceRequest {
         acks: shared.acks.to_wire(),
@@ -209,7 +209,7 @@ fn build(shared: &Shared, batches: &mut [Sending]) -> (ProduceRequest, Vec<Optio
 
 /// Returns the result of every batch that was sent, in order.
 fn results(
-    batches: &[Sending],
+    batches: &[InFlightBatch],
     failed: &[Option<ClientError>],
     request: &ProduceRequest,
     response: Option<ProduceResponse>,

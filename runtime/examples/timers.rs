@@ -33,8 +33,8 @@ fn main() -> io::Result<()> {
     let flags = Flags::read(&["seconds", "cpu", "executor", "data-dir"]);
     let seconds: f64 = flags.get("seconds").unwrap_or(3.0);
     let executor: ExecutorKind = flags.get("executor").unwrap_or_default();
-    let place: PathBuf = flags.get("data-dir").unwrap_or_else(|| ".".into());
-    let dir = tempfile::tempdir_in(place)?;
+    let parent: PathBuf = flags.get("data-dir").unwrap_or_else(|| ".".into());
+    let dir = tempfile::tempdir_in(parent)?;
     let config = RunConfig { cpu: flags.get("cpu"), executor, ..RunConfig::default() };
     let path = dir.path().to_owned();
     let measured = run(config, |shard| async move { measure(&shard, &path, Duration::from_secs_f64(seconds)).await })??;
@@ -42,14 +42,14 @@ fn main() -> io::Result<()> {
     Ok(())
 }
 
-struct Measured {
+struct Measurement {
     /// In nanoseconds, ascending.
     late: Vec<u64>,
     commits: u64,
     busy_turns: u64,
 }
 
-impl Measured {
+impl Measurement {
     fn late_us(&self, percentile: f64) -> f64 {
         let at = (self.late.len() as f64 * percentile / 100.0) as usize;
         self.late.get(at.min(self.late.len().saturating_sub(1))).map_or(f64::NAN, |nanos| *nanos as f64 / 1000.0)
@@ -69,7 +69,7 @@ impl Measured {
     }
 }
 
-async fn measure(shard: &Shard, dir: &Path, length: Duration) -> io::Result<Measured> {
+async fn measure(shard: &Shard, dir: &Path, length: Duration) -> io::Result<Measurement> {
     let journal = shard.fs().open(&dir.join("journal"), OpenMode::Create).await?;
     let segment = shard.fs().open(&dir.join("segment"), OpenMode::Create).await?;
     // The file is filled first, so that the measured writes overwrite, as they do in a recycled journal file.
@@ -92,7 +92,7 @@ async fn measure(shard: &Shard, dir: &Path, length: Duration) -> io::Result<Meas
     load.iter().for_each(ouzel_runtime::TaskHandle::cancel);
     let mut late = late.take();
     late.sort_unstable();
-    Ok(Measured { late, commits: commits.get(), busy_turns: busy_turns.get() })
+    Ok(Measurement { late, commits: commits.get(), busy_turns: busy_turns.get() })
 }
 
 /// Writes and syncs, round and round.

@@ -8,10 +8,10 @@ use crate::sim_net::SimPort;
 /// A bound, listening socket of the kernel or of a simulated world. Connections wait in its backlog until a shard
 /// adopts the socket.
 #[derive(Debug)]
-pub struct BoundListener(pub(crate) Bound);
+pub struct BoundListener(pub(crate) BoundSocket);
 
 #[derive(Debug)]
-pub(crate) enum Bound {
+pub(crate) enum BoundSocket {
     Kernel(TcpListener),
     Sim { port: SimPort, address: SocketAddr },
 }
@@ -23,14 +23,14 @@ impl BoundListener {
     /// Those of the kernel.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         match &self.0 {
-            Bound::Kernel(listener) => listener.local_addr(),
-            Bound::Sim { address, .. } => Ok(*address),
+            BoundSocket::Kernel(listener) => listener.local_addr(),
+            BoundSocket::Sim { address, .. } => Ok(*address),
         }
     }
 }
 
 impl From<TcpListener> for BoundListener {
     fn from(listener: TcpListener) -> Self {
-        Self(Bound::Kernel(listener))
+        Self(BoundSocket::Kernel(listener))
     }
 }

@@ -28,30 +28,30 @@ pub(crate) fn run_core<T>(core: &Rc<Core>, how: impl FnOnce(&Rc<Core>) -> T) -> 
         return None;
     }
     CURRENT.set(Some(Rc::clone(core)));
-    let _running = Running(core);
+    let _running = RunGuard(core);
     Some(how(core))
 }
 
 /// Runs `action` with `core` as the shard of this thread, and does not end the core. The cores of a simulated world
 /// share a thread in this way.
 pub(crate) fn enter<T>(core: &Rc<Core>, action: impl FnOnce() -> T) -> T {
-    let _entered = Entered(CURRENT.replace(Some(Rc::clone(core))));
+    let _entered = EnterGuard(CURRENT.replace(Some(Rc::clone(core))));
     action()
 }
 
 /// A guard that restores the thread's earlier shard, also when a panic unwinds.
-struct Entered(Option<Rc<Core>>);
+struct EnterGuard(Option<Rc<Core>>);
 
-impl Drop for Entered {
+impl Drop for EnterGuard {
     fn drop(&mut self) {
         drop(CURRENT.replace(self.0.take()));
     }
 }
 
 /// A shard's thread while it runs. Dropping it ends the run, also when a panic unwinds.
-struct Running<'a>(&'a Core);
+struct RunGuard<'a>(&'a Core);
 
-impl Drop for Running<'_> {
+impl Drop for RunGuard<'_> {
     fn drop(&mut self) {
         self.0.end();
         drop(CURRENT.take());

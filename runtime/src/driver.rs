@@ -58,7 +58,7 @@ pub(crate) enum FileBuf {
 /// The result of a [`FileOp`]: the count (bytes, or the length) or the error. The lent buffer is returned in both
 /// cases.
 #[derive(Debug)]
-pub(crate) struct FileDone {
+pub(crate) struct FileCompletion {
     pub(crate) result: io::Result<u64>,
     pub(crate) buf: FileBuf,
 }
@@ -113,7 +113,7 @@ pub(crate) enum FsResponse {
 
 /// The result of [`SimDriver::advance`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Advance {
+pub(crate) enum AdvanceResult {
     /// At least one completion was delivered, or the clock reached the deadline.
     Progress,
     /// The run has ended, for this reason.
@@ -144,7 +144,7 @@ pub(crate) trait SimDriver {
     /// Draws a number from the seed.
     fn random(&self) -> u128;
     /// Starts an operation on an open file.
-    fn file(&self, file: SimFile, op: FileOp, done: oneshot::Sender<FileDone>);
+    fn file(&self, file: SimFile, op: FileOp, done: oneshot::Sender<FileCompletion>);
     /// Starts an operation on paths.
     fn fs(&self, op: FsOp, done: oneshot::Sender<io::Result<FsResponse>>);
     /// Closes a file after its last handle was dropped. Operations in flight still complete.
@@ -154,5 +154,5 @@ pub(crate) trait SimDriver {
     /// Delivers the next completion, or moves the clock to `deadline` (the earliest timer) if that is earlier. Returns
     /// `Halt::Stalled` if there is neither. Never blocks. The executor calls this when no task is ready, and now and
     /// then while tasks keep it busy.
-    fn advance(&self, deadline: Option<Instant>) -> Advance;
+    fn advance(&self, deadline: Option<Instant>) -> AdvanceResult;
 }

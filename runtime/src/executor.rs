@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 
-use crate::driver::{Advance, Driver, Halt};
+use crate::driver::{AdvanceResult, Driver, Halt};
 use crate::time::Instant;
 use crate::wake::{ShardShared, TaskKey, TaskWaker};
 
@@ -70,7 +70,7 @@ struct Task {
     /// The glommio task that polls this task, set at its first poll. Only this core may wake it.
     #[cfg(feature = "glommio")]
     runner: Option<Waker>,
-    join: Rc<Join>,
+    join: Rc<JoinState>,
 }
 
 impl Task {
@@ -85,13 +85,13 @@ impl Task {
 }
 
 #[derive(Default)]
-struct Join {
+struct JoinState {
     finished: Cell<bool>,
     cancelled: Cell<bool>,
     waiters: RefCell<Vec<Waker>>,
 }
 
-impl Join {
+impl JoinState {
     fn finish(&self) {
         self.finished.set(true);
         let waiters = std::mem::take(&mut *self.waiters.borrow_mut());
@@ -157,7 +157,7 @@ impl Core {
     }
 
     pub(crate) fn spawn(self: &Rc<Self>, future: impl Future<Output = ()> + 'static) -> TaskHandle {
-        let join = Rc::new(Join::default());
+        let join = Rc::new(JoinState::default());
         if self.ending.get() {
             join.finish();
             return TaskHandle { core: Weak::new(), task: TaskKey::MAIN, join };
@@ -209,9 +209,9 @@ impl Core {
                     if idle || busy_turns >= BUSY_TURNS_PER_EVENT {
                         busy_turns = 0;
                         match sim.advance(self.next_deadline()) {
-                            Advance::Progress => {}
-                            Advance::Halt(Halt::Stalled) if !idle => {}
-                            Advance::Halt(halt) => return Err(halt),
+                            AdvanceResult::Progress => {}
+                            AdvanceResult::Halt(Halt::Stalled) if !idle => {}
+                            AdvanceResult::Halt(halt) => return Err(halt),
                         }
                     }
                 }
@@ -303,7 +303,7 @@ impl Core {
         }
     }
 
-    fn cancel(&self, key: TaskKey, join: &Join) {
+    fn cancel(&self, key: TaskKey, join: &JoinState) {
         if join.finished.get() {
             return;
         }
@@ -425,7 +425,7 @@ impl Drop for Sleep {
 pub struct TaskHandle {
     core: Weak<Core>,
     task: TaskKey,
-    join: Rc<Join>,
+    join: Rc<JoinState>,
 }
 
 impl TaskHandle {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use io_uring::types::FsyncFlags;
 
 use crate::buf::{ALIGN, AlignedBuf, ReadBuf, WriteBuf};
-use crate::driver::{Driver, FileBuf, FileDone, FileOp, SimFile};
+use crate::driver::{Driver, FileBuf, FileCompletion, FileOp, SimFile};
 use crate::executor::Core;
 use crate::helper;
 use crate::ring::RingDriver;
@@ -305,7 +305,7 @@ impl FileInner {
     }
 
     /// Runs one operation on the driver of this file.
-    async fn submit(self: &Rc<Self>, op: FileOp) -> FileDone {
+    async fn submit(self: &Rc<Self>, op: FileOp) -> FileCompletion {
         match (&self.handle, &self.core.driver) {
             (Handle::Ring { driver, file: Some(file) }, _) => self.submit_to_ring(driver, file, op).await,
             (Handle::Sim(file), Driver::Sim(sim)) => {
@@ -322,12 +322,12 @@ impl FileInner {
         driver: &Rc<RingDriver>,
         file: &Arc<std::fs::File>,
         op: FileOp,
-    ) -> FileDone {
+    ) -> FileCompletion {
         match op {
             FileOp::Read { buf, bytes, offset } => self.read_on_ring(driver, buf, bytes, offset).await,
             FileOp::Write { buf, start, offset, is_synced } => {
                 let (result, buf) = driver.start(Op::write(self, buf, start, offset, is_synced)).await;
-                FileDone { result: result.map(|count| count as u64), buf: FileBuf::Write(buf) }
+                FileCompletion { result: result.map(|count| count as u64), buf: FileBuf::Write(buf) }
             }
             FileOp::Datasync => self.sync_on_ring(driver, FsyncFlags::DATASYNC).await,
             FileOp::Sync => self.sync_on_ring(driver, FsyncFlags::empty()).await,
@@ -348,7 +348,7 @@ impl FileInner {
         mut buf: ReadBuf,
         bytes: usize,
         offset: u64,
-    ) -> FileDone {
+    ) -> FileCompletion {
         while buf.filled() < bytes {
             let start = buf.filled();
             let result;
@@ -358,15 +358,15 @@ impl FileInner {
                 Ok(count) if count == 0 || !count.is_multiple_of(ALIGN) => break,
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return FileDone { result: Err(error), buf: FileBuf::Read(buf) },
+                Err(error) => return FileCompletion { result: Err(error), buf: FileBuf::Read(buf) },
             }
         }
-        FileDone { result: Ok(buf.filled() as u64), buf: FileBuf::Read(buf) }
+        FileCompletion { result: Ok(buf.filled() as u64), buf: FileBuf::Read(buf) }
     }
 
-    async fn sync_on_ring(self: &Rc<Self>, driver: &Rc<RingDriver>, flags: FsyncFlags) -> FileDone {
+    async fn sync_on_ring(self: &Rc<Self>, driver: &Rc<RingDriver>, flags: FsyncFlags) -> FileCompletion {
         let (result, ()) = driver.start(Op::sync(self, flags)).await;
-        FileDone { result: result.map(|_| 0), buf: FileBuf::None }
+        FileCompletion { result: result.map(|_| 0), buf: FileBuf::None }
     }
 
     async fn on_helper(
@@ -374,9 +374,9 @@ impl FileInner {
         driver: &Rc<RingDriver>,
         file: &Arc<std::fs::File>,
         action: impl FnOnce(&std::fs::File) -> io::Result<u64> + Send + 'static,
-    ) -> FileDone {
+    ) -> FileCompletion {
         let file = Arc::clone(file);
-        FileDone { result: helper::call(driver, move || action(&file)).await, buf: FileBuf::None }
+        FileCompletion { result: helper::call(driver, move || action(&file)).await, buf: FileBuf::None }
     }
 }
 

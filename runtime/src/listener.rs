@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use crate::bound_listener::{Bound, BoundListener};
+use crate::bound_listener::{BoundListener, BoundSocket};
 use crate::driver::Driver;
 use crate::executor::Core;
 use crate::ring::RingDriver;
@@ -37,10 +37,10 @@ struct Handle {
     core: Rc<Core>,
     address: SocketAddr,
     /// `None` if the socket and the shard are not both real or both of a simulated world.
-    inside: Option<Inside>,
+    backend: Option<Backend>,
 }
 
-enum Inside {
+enum Backend {
     Ring(Rc<ListenerState>),
     Sim(Rc<dyn SimNetwork>, SimPort),
 }
@@ -49,11 +49,11 @@ enum Inside {
 pub(crate) struct ListenerState {
     fd: OwnedFd,
     driver: Rc<RingDriver>,
-    accept: RefCell<Accept>,
+    accept: RefCell<AcceptState>,
 }
 
 #[derive(Default)]
-struct Accept {
+struct AcceptState {
     waiting: VecDeque<OwnedFd>,
     armed: Option<OpKey>,
     cancelling: bool,
@@ -66,8 +66,8 @@ struct Accept {
 impl Listener {
     pub(crate) fn adopt(core: &Rc<Core>, listener: BoundListener) -> Self {
         let address = listener.local_addr().unwrap_or_else(|_| SocketAddr::from(([0, 0, 0, 0], 0)));
-        let inside = match (&core.driver, listener.0) {
-            (Driver::Ring(driver), Bound::Kernel(listener)) => {
+        let backend = match (&core.driver, listener.0) {
+            (Driver::Ring(driver), BoundSocket::Kernel(listener)) => {
                 // The ring waits only on a blocking socket. On a non-blocking one, the accept would complete with
                 // EAGAIN. Epoll needs that result.
                 if let Err(error) = listener.set_nonblocking(driver.is_on_epoll()) {
@@ -75,12 +75,14 @@ impl Listener {
                 }
                 let fd = OwnedFd::from(listener);
                 let state = ListenerState { fd, driver: Rc::clone(driver), accept: RefCell::default() };
-                Some(Inside::Ring(Rc::new(state)))
+                Some(Backend::Ring(Rc::new(state)))
             }
-            (Driver::Sim(sim), Bound::Sim { port, .. }) => sim.network().map(|network| Inside::Sim(network, port)),
+            (Driver::Sim(sim), BoundSocket::Sim { port, .. }) => {
+                sim.network().map(|network| Backend::Sim(network, port))
+            }
             _ => None,
         };
-        Self { handle: Rc::new(Handle { core: Rc::clone(core), address, inside }) }
+        Self { handle: Rc::new(Handle { core: Rc::clone(core), address, backend }) }
     }
 
     /// Waits for the next connection. If descriptors or memory are short, waits and tries again. Skips connections that
@@ -90,9 +92,9 @@ impl Listener {
     /// `ConnectionAborted` after [`close`](Self::close). `Unsupported` for a real socket in the simulator. Any other
     /// error means that the listening socket is broken.
     pub async fn accept(&self) -> io::Result<(Socket, SocketAddr)> {
-        let state = match self.handle.inside.as_ref().ok_or(io::ErrorKind::Unsupported)? {
-            Inside::Ring(state) => state,
-            Inside::Sim(network, port) => {
+        let state = match self.handle.backend.as_ref().ok_or(io::ErrorKind::Unsupported)? {
+            Backend::Ring(state) => state,
+            Backend::Sim(network, port) => {
                 let stream = poll_fn(|cx| network.poll_accept(port, cx)).await.ok_or_else(closed)?;
                 let peer = stream.peer();
                 return Ok((Socket::in_sim(stream), peer));
@@ -157,9 +159,9 @@ impl fmt::Debug for Listener {
 
 impl Handle {
     fn close(&self) {
-        match &self.inside {
-            Some(Inside::Ring(state)) => state.close(),
-            Some(Inside::Sim(network, port)) => network.close(port),
+        match &self.backend {
+            Some(Backend::Ring(state)) => state.close(),
+            Some(Backend::Sim(network, port)) => network.close(port),
             None => {}
         }
     }

@@ -68,7 +68,7 @@ pub struct Inbox<T> {
 }
 
 pub(crate) fn mailbox<T: Send>(capacity: usize) -> (Mailbox<T>, Inbox<T>) {
-    assert!(capacity > 0, "a mailbox needs room for one message");
+    assert!(capacity > 0, "a mailbox needs capacity for one message");
     let state = State { queue: VecDeque::new(), closed: false, senders: 1, reader: None, writers: VecDeque::new() };
     let inner = Arc::new(Inner { capacity, state: Mutex::new(state) });
     (Mailbox { inner: Arc::clone(&inner) }, Inbox { inner })
@@ -83,8 +83,8 @@ impl<T: Send> Mailbox<T> {
         self.push(message, None)
     }
 
-    /// Waits for room and puts `message` at the end of the queue. If the future is dropped, the message is dropped
-    /// unsent.
+    /// Waits for a free slot and puts `message` at the end of the queue. If the future is dropped, the message is
+    /// dropped unsent.
     ///
     /// # Errors
     /// [`SendError::Closed`], with the message, if the reader is gone.

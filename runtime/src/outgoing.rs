@@ -44,13 +44,13 @@ impl Part {
 
 /// The position in a message up to which it was sent.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Sent {
+pub(crate) struct SendPosition {
     part: usize,
     bytes: usize,
 }
 
 /// The memory that the next send covers.
-pub(crate) enum Aim {
+pub(crate) enum SendRange {
     /// One range of bytes.
     Run { address: *const u8, bytes: usize },
     /// A message header that points to several ranges.
@@ -142,7 +142,7 @@ impl Outgoing {
     }
 
     /// Points to the bytes after `sent`, as many as one send can take.
-    pub(crate) fn aim(&mut self, sent: Sent) -> Aim {
+    pub(crate) fn aim(&mut self, sent: SendPosition) -> SendRange {
         let Inner { own, parts, vectors, header, .. } = &mut *self.0;
         vectors.clear();
         let (mut length, mut skip) = (0, sent.bytes);
@@ -159,17 +159,17 @@ impl Outgoing {
             }
         }
         match vectors.as_slice() {
-            [one] => Aim::Run { address: one.iov_base.cast_const().cast(), bytes: length },
+            [one] => SendRange::Run { address: one.iov_base.cast_const().cast(), bytes: length },
             _ => {
                 header.msg_iov = vectors.as_mut_ptr();
                 header.msg_iovlen = vectors.len() as _;
-                Aim::Vectors(header)
+                SendRange::Vectors(header)
             }
         }
     }
 
     /// Copies up to `bytes_max` bytes after `sent`, and moves `sent` behind them. For the simulated network.
-    pub(crate) fn copy_next(&self, sent: &mut Sent, bytes_max: usize) -> Bytes {
+    pub(crate) fn copy_next(&self, sent: &mut SendPosition, bytes_max: usize) -> Bytes {
         let mut copy = Vec::with_capacity(bytes_max.min(self.len()));
         while copy.len() < bytes_max && !self.is_sent(*sent) {
             let bytes = &self.0.parts[sent.part].bytes(&self.0.own)[sent.bytes..];
@@ -181,12 +181,12 @@ impl Outgoing {
     }
 
     /// Returns whether nothing follows `sent`.
-    pub(crate) fn is_sent(&self, sent: Sent) -> bool {
+    pub(crate) fn is_sent(&self, sent: SendPosition) -> bool {
         sent.part == self.0.parts.len()
     }
 
     /// Moves `sent` forward by `count` bytes.
-    pub(crate) fn advance(&self, sent: &mut Sent, mut count: usize) {
+    pub(crate) fn advance(&self, sent: &mut SendPosition, mut count: usize) {
         while count > 0 {
             let left = self.0.parts[sent.part].bytes(&self.0.own).len() - sent.bytes;
             if count < left {
@@ -194,7 +194,7 @@ impl Outgoing {
                 return;
             }
             count -= left;
-            *sent = Sent { part: sent.part + 1, bytes: 0 };
+            *sent = SendPosition { part: sent.part + 1, bytes: 0 };
         }
     }
 }
@@ -247,10 +247,10 @@ mod tests {
     #[test]
     fn a_send_continues_where_the_last_one_stopped() {
         let mut outgoing: Outgoing = [&b"abc"[..], b"defg"].into_iter().map(Bytes::from_static).collect();
-        let mut sent = Sent::default();
-        assert!(matches!(outgoing.aim(sent), Aim::Vectors(_)));
+        let mut sent = SendPosition::default();
+        assert!(matches!(outgoing.aim(sent), SendRange::Vectors(_)));
         outgoing.advance(&mut sent, 4);
-        assert!(matches!(outgoing.aim(sent), Aim::Run { bytes: 3, .. }));
+        assert!(matches!(outgoing.aim(sent), SendRange::Run { bytes: 3, .. }));
         outgoing.advance(&mut sent, 3);
         assert!(outgoing.is_sent(sent));
     }

@@ -44,7 +44,7 @@ use crate::wake::ShardShared;
 
 use entries::Completion;
 use epoll::Epoll;
-use ops::{Detached, Memory, Op};
+use ops::{Memory, NoFuture, Op};
 use owner::Connection;
 use recv_pool::RecvPool;
 use slab::{OpKey, OpSlab, Token};
@@ -61,7 +61,7 @@ pub struct Operations {
     /// Operations that the kernel works on, including a few of the runtime's own.
     pub in_flight: usize,
     /// Operations in flight, and completed ones whose result nobody has taken yet.
-    pub held: usize,
+    pub occupied: usize,
 }
 
 /// The driver of one io_uring, with everything that is in the ring.
@@ -81,14 +81,14 @@ pub(crate) struct RingDriver {
     /// Every connection that may have unread buffers, for [`relieve`](Self::relieve).
     sockets: RefCell<Vec<Weak<dyn Connection>>>,
     /// Shards that were sent a message and have not looked yet.
-    told: RefCell<Vec<Told>>,
+    pending_wakes: RefCell<Vec<PendingWake>>,
     /// Unread bytes are not moved out of the pool before this time.
     relief_due: Cell<Instant>,
     closed: Cell<bool>,
 }
 
 /// A shard that was sent a message to wake it.
-struct Told {
+struct PendingWake {
     shard: Arc<ShardShared>,
     since: Instant,
 }
@@ -99,7 +99,7 @@ struct Inner {
     /// The substitute for `ring`, until the end of the run.
     epoll: Option<Box<Epoll>>,
     ops: OpSlab,
-    /// Entries for which the submission queue had no room.
+    /// Entries for which the submission queue had no free slot.
     backlog: VecDeque<Entry>,
 }
 
@@ -121,7 +121,7 @@ impl RingDriver {
             scratch: RefCell::default(),
             crowded: RefCell::default(),
             sockets: RefCell::default(),
-            told: RefCell::default(),
+            pending_wakes: RefCell::default(),
             relief_due: Cell::new(Instant::monotonic()),
             closed: Cell::new(false),
         });
@@ -149,7 +149,7 @@ impl RingDriver {
     /// Counts the operations in the slab.
     pub(crate) fn operations(&self) -> Operations {
         let inner = self.inner.borrow();
-        Operations { in_flight: inner.ops.live(), held: inner.ops.held() }
+        Operations { in_flight: inner.ops.live(), occupied: inner.ops.occupied() }
     }
 
     /// Counts an operation of the helper thread as a disk operation until the guard is dropped.
@@ -171,7 +171,7 @@ impl RingDriver {
     }
 
     /// Starts an operation whose owner gets the completions. Fails with `NotConnected` if the run is over.
-    pub(crate) fn start_detached(&self, op: Op<Detached>) -> io::Result<OpKey> {
+    pub(crate) fn start_detached(&self, op: Op<NoFuture>) -> io::Result<OpKey> {
         if self.closed.get() {
             return Err(io::ErrorKind::NotConnected.into());
         }
@@ -208,9 +208,9 @@ impl RingDriver {
         // SAFETY: a message uses no memory. The comment above covers the descriptor.
         unsafe { inner.push(entry) };
         drop(inner);
-        let mut told = self.told.borrow_mut();
-        if !told.iter().any(|told| told.shard.id == target.id) {
-            told.push(Told { shard: Arc::clone(target), since: Instant::monotonic() });
+        let mut pending_wakes = self.pending_wakes.borrow_mut();
+        if !pending_wakes.iter().any(|wake| wake.shard.id == target.id) {
+            pending_wakes.push(PendingWake { shard: Arc::clone(target), since: Instant::monotonic() });
         }
     }
 
@@ -227,7 +227,7 @@ impl RingDriver {
     /// wait.
     pub(crate) fn look(&self, idle: bool) -> bool {
         self.settle_crowded();
-        self.sweep_told();
+        self.sweep_pending_wakes();
         if self.flush_backlog() + self.drain() > 0 {
             return false;
         }
@@ -258,7 +258,7 @@ impl RingDriver {
 
     /// Returns the latest end of a sleep: `deadline`, or earlier if another shard may need a second notification.
     fn wake_at(&self, deadline: Option<Instant>) -> Option<Instant> {
-        if self.told.borrow().is_empty() {
+        if self.pending_wakes.borrow().is_empty() {
             return deadline;
         }
         let again = Instant::monotonic() + RENOTIFY;
@@ -327,19 +327,19 @@ impl RingDriver {
     }
 
     /// Signals the eventfd of each shard that has not looked within [`RENOTIFY`], because a message is only a hint.
-    fn sweep_told(&self) {
-        let mut told = self.told.borrow_mut();
-        if told.is_empty() {
+    fn sweep_pending_wakes(&self) {
+        let mut pending_wakes = self.pending_wakes.borrow_mut();
+        if pending_wakes.is_empty() {
             return;
         }
         let now = Instant::monotonic();
-        told.retain_mut(|told| {
-            if !told.is_due() {
+        pending_wakes.retain_mut(|wake| {
+            if !wake.is_due() {
                 return false;
             }
-            if now - told.since >= RENOTIFY {
-                sys::poke(&told.shard.event);
-                told.since = now;
+            if now - wake.since >= RENOTIFY {
+                sys::poke(&wake.shard.event);
+                wake.since = now;
             }
             true
         });
@@ -347,16 +347,16 @@ impl RingDriver {
 
     /// Signals the eventfd of `shard` because the message to it failed: its completion queue overflowed, or its ring is
     /// gone.
-    fn told_in_vain(&self, shard: u32) {
-        if let Some(told) = self.told.borrow().iter().find(|told| told.shard.id == shard) {
-            sys::poke(&told.shard.event);
+    fn wake_failed(&self, shard: u32) {
+        if let Some(wake) = self.pending_wakes.borrow().iter().find(|wake| wake.shard.id == shard) {
+            sys::poke(&wake.shard.event);
         }
     }
 
     /// Signals the eventfd of each shard that has not looked yet, because this ring ends and its messages with it.
     fn tell_all_again(&self) {
-        let told = std::mem::take(&mut *self.told.borrow_mut());
-        told.iter().filter(|told| told.is_due()).for_each(|told| sys::poke(&told.shard.event));
+        let pending_wakes = std::mem::take(&mut *self.pending_wakes.borrow_mut());
+        pending_wakes.iter().filter(|wake| wake.is_due()).for_each(|wake| sys::poke(&wake.shard.event));
     }
 
     /// Registers a connection for [`relieve`](Self::relieve).
@@ -402,7 +402,7 @@ impl RingDriver {
     }
 }
 
-impl Told {
+impl PendingWake {
     /// Returns whether the shard still runs and has not looked since it was notified.
     fn is_due(&self) -> bool {
         self.shard.notified.load(Ordering::SeqCst) && self.shard.ring_fd.load(Ordering::SeqCst) >= 0
@@ -459,7 +459,7 @@ impl Inner {
         }
     }
 
-    /// Queues an entry if the submission queue has room.
+    /// Queues an entry if the submission queue has a free slot.
     ///
     /// # Safety
     /// As for [`push`](Self::push).
@@ -469,7 +469,7 @@ impl Inner {
         unsafe { ring.submission().push(entry).is_ok() }
     }
 
-    /// Moves entries from the backlog into the submission queue while there is room. Returns whether some are left.
+    /// Moves entries from the backlog into the submission queue while it has free slots. Returns whether some are left.
     fn refill(&mut self) -> bool {
         while let Some(entry) = self.backlog.pop_front() {
             // SAFETY: the backlog has only entries of `push`.

@@ -185,7 +185,7 @@ impl Shard {
             Driver::Ring(driver) => driver,
             Driver::Sim(sim) => {
                 let stream = sim.network().ok_or(io::ErrorKind::Unsupported)?.connect(address);
-                poll_fn(|cx| stream.poll_room(cx)).await?;
+                poll_fn(|cx| stream.poll_capacity(cx)).await?;
                 return Ok(Socket::in_sim(stream));
             }
         };
@@ -219,7 +219,7 @@ impl Shard {
     pub fn operations(&self) -> Operations {
         match &self.core.driver {
             Driver::Ring(ring) => ring.operations(),
-            Driver::Sim(sim) => Operations { in_flight: sim.disk_in_flight(), held: sim.disk_in_flight() },
+            Driver::Sim(sim) => Operations { in_flight: sim.disk_in_flight(), occupied: sim.disk_in_flight() },
         }
     }
 }

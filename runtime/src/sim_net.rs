@@ -15,7 +15,7 @@ pub(crate) type SimPort = Arc<u64>;
 
 /// The network as one machine sees it.
 pub(crate) trait SimNetwork {
-    /// Starts to connect. The stream has room once it is connected.
+    /// Starts to connect. The stream has capacity once it is connected.
     fn connect(&self, address: SocketAddr) -> Box<dyn SimStream>;
     /// Takes the next connection. Returns `None` if the listening socket is closed.
     fn poll_accept(&self, port: &SimPort, cx: &mut Context<'_>) -> Poll<Option<Box<dyn SimStream>>>;
@@ -28,8 +28,8 @@ pub(crate) trait SimStream {
     /// Takes up to `bytes_max` received bytes. Returns none at the end of the stream.
     fn poll_read(&self, bytes_max: usize, cx: &mut Context<'_>) -> Poll<io::Result<Vec<u8>>>;
     /// Returns the free bytes of the send buffer, once there are any.
-    fn poll_room(&self, cx: &mut Context<'_>) -> Poll<io::Result<usize>>;
-    /// Appends to the send buffer. Call it right after `poll_room`.
+    fn poll_capacity(&self, cx: &mut Context<'_>) -> Poll<io::Result<usize>>;
+    /// Appends to the send buffer. Call it right after `poll_capacity`.
     fn write(&self, bytes: Bytes);
     /// Ends one direction or both.
     fn shutdown(&self, how: Shutdown);

@@ -57,7 +57,7 @@ pub(crate) struct SocketState {
     fd: OwnedFd,
     driver: Rc<RingDriver>,
     peer: SocketAddr,
-    receive: RefCell<Receive>,
+    receive: RefCell<ReceiveState>,
     /// Number of `PoolBuf`s of this connection that tasks hold.
     lent: Cell<usize>,
     /// The send in progress holds the permit.
@@ -67,7 +67,7 @@ pub(crate) struct SocketState {
 }
 
 #[derive(Default)]
-struct Receive {
+struct ReceiveState {
     /// Received bytes that nobody has read yet, in order.
     unread: VecDeque<Piece>,
     /// Set if the last piece was large. A multishot receive would then take more buffers than the connection may hold.

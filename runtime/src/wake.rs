@@ -22,10 +22,10 @@ pub(crate) struct ShardShared {
     pub(crate) parked: AtomicBool,
     /// Set if something was put into `remote` since the shard last looked.
     pub(crate) notified: AtomicBool,
-    remote: Mutex<Remote>,
+    remote: Mutex<RemoteQueue>,
 }
 
-struct Remote {
+struct RemoteQueue {
     closed: bool,
     ready: Vec<Arc<TaskWaker>>,
 }
@@ -50,12 +50,12 @@ impl ShardShared {
             event,
             parked: AtomicBool::new(false),
             notified: AtomicBool::new(false),
-            remote: Mutex::new(Remote { closed: false, ready: Vec::new() }),
+            remote: Mutex::new(RemoteQueue { closed: false, ready: Vec::new() }),
         })
     }
 
     /// Locks the queue. No code that can panic runs under the lock.
-    fn remote(&self) -> MutexGuard<'_, Remote> {
+    fn remote(&self) -> MutexGuard<'_, RemoteQueue> {
         self.remote.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

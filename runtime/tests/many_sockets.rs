@@ -16,7 +16,7 @@ fn open_files() -> usize {
 }
 
 /// Returns how many connections, with both ends in this process, the limit of open files allows at once.
-fn connections_at_once() -> usize {
+fn connections_max() -> usize {
     let limits = std::fs::read_to_string("/proc/self/limits").expect("procfs");
     let line = limits.lines().find(|line| line.starts_with("Max open files")).expect("a limit of open files");
     let soft = line.split_whitespace().nth(3).expect("a soft limit");
@@ -50,15 +50,15 @@ fn ten_thousand_closed_connections_leave_nothing_open() {
     for executor in ExecutorKind::COMPILED.iter().filter(|executor| **executor != ExecutorKind::Own) {
         let outside = open_files();
         run(RunConfig { executor: *executor, ..RunConfig::default() }, |shard| async move {
-            let at_once = connections_at_once();
-            assert!(at_once > 0, "the limit of open files leaves room for no connection");
+            let connection_count = connections_max();
+            assert!(connection_count > 0, "the limit of open files leaves room for no connection");
             // The first round opens the files that the runtime keeps, such as that of the helper thread.
             round(&shard, 1).await;
             settle(&shard, None).await;
             let (files, operations) = (open_files(), shard.operations());
             let mut left = CONNECTIONS;
             while left > 0 {
-                let connections = left.min(at_once);
+                let connections = left.min(connection_count);
                 round(&shard, connections).await;
                 left -= connections;
                 settle(&shard, Some(files)).await;

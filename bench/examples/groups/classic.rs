@@ -26,7 +26,7 @@ impl heartbeats::Member for Member {
     /// Joins all members. They are assigned no partitions.
     fn join(members: &mut [Member]) -> Result<()> {
         for member in &mut *members {
-            let asked = JoinGroupRequest {
+            let request = JoinGroupRequest {
                 group_id: &member.group,
                 session_timeout_ms: 60_000,
                 rebalance_timeout_ms: 60_000,
@@ -34,7 +34,7 @@ impl heartbeats::Member for Member {
                 protocols: [JoinProtocol { name: "range", metadata: b"" }].into_iter().collect(),
                 ..Default::default()
             };
-            member.connection.send(3, &asked)?;
+            member.connection.send(3, &request)?;
         }
         for member in &mut *members {
             member.connection.receive()?;
@@ -43,13 +43,13 @@ impl heartbeats::Member for Member {
             (member.member_id, member.generation) = (response.member_id.to_owned(), response.generation_id);
         }
         for member in &mut *members {
-            let asked = SyncGroupRequest {
+            let request = SyncGroupRequest {
                 group_id: &member.group,
                 generation_id: member.generation,
                 member_id: &member.member_id,
                 ..Default::default()
             };
-            member.connection.send(2, &asked)?;
+            member.connection.send(2, &request)?;
         }
         for member in &mut *members {
             member.connection.receive()?;
@@ -60,13 +60,13 @@ impl heartbeats::Member for Member {
     }
 
     fn beat(&mut self) -> Result<()> {
-        let asked = HeartbeatRequest {
+        let request = HeartbeatRequest {
             group_id: &self.group,
             generation_id: self.generation,
             member_id: &self.member_id,
             ..Default::default()
         };
-        self.connection.send(4, &asked)?;
+        self.connection.send(4, &request)?;
         self.connection.receive()?;
         let response: HeartbeatResponse = self.connection.response(ApiKey::Heartbeat, 4)?;
         ensure!(response.error_code == KafkaError::NONE, "a heartbeat was refused: {:?}", response.error_code);

@@ -34,8 +34,8 @@ fn commit(connection: &mut Connection, group_id: &str, partitions: std::ops::Ran
     };
     let topic = OffsetCommitTopic { name: TOPIC, partitions: partitions.map(row).collect(), ..Default::default() };
     let topics = [topic].into_iter().collect();
-    let asked = OffsetCommitRequest { group_id, generation_id_or_member_epoch: -1, topics, ..Default::default() };
-    connection.send(8, &asked)?;
+    let request = OffsetCommitRequest { group_id, generation_id_or_member_epoch: -1, topics, ..Default::default() };
+    connection.send(8, &request)?;
     connection.receive()?;
     let response: OffsetCommitResponse<'_> = connection.response(ApiKey::OffsetCommit, 8)?;
     let error = response.topics.iter().flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>());

@@ -56,7 +56,7 @@ impl Member {
         let partitions = self.owned.iter().copied().collect();
         let owned = MemberTopic { topic_id: self.topic_id, partitions };
         let owned = (!self.owned.is_empty()).then_some(owned);
-        let asked = ConsumerGroupHeartbeatRequest {
+        let request = ConsumerGroupHeartbeatRequest {
             group_id: &self.group,
             member_id: &self.member_id,
             member_epoch: self.epoch,
@@ -65,7 +65,7 @@ impl Member {
             topic_partitions: self.has_news.then(|| owned.into_iter().collect()),
             ..Default::default()
         };
-        self.connection.send(VERSION, &asked)?;
+        self.connection.send(VERSION, &request)?;
         self.connection.receive()?;
         let response: ConsumerGroupHeartbeatResponse<'_> =
             self.connection.response(ApiKey::ConsumerGroupHeartbeat, VERSION)?;

@@ -36,12 +36,12 @@ pub(super) trait Member: Sized {
 }
 
 /// A barrier for all threads. If one of them fails, all fail.
-struct Together {
+struct StartBarrier {
     barrier: Barrier,
     has_failed: AtomicBool,
 }
 
-impl Together {
+impl StartBarrier {
     fn wait<T>(&self, outcome: Result<T>) -> Result<T> {
         self.has_failed.fetch_or(outcome.is_err(), Ordering::Relaxed);
         self.barrier.wait();
@@ -53,7 +53,7 @@ impl Together {
 
 /// Returns the broker's CPU time as a share of one core, and in microseconds for each heartbeat.
 pub(super) fn cost<M: Member>(broker: &Embedded) -> Result<(f64, f64)> {
-    let together = Together { barrier: Barrier::new(THREADS), has_failed: AtomicBool::new(false) };
+    let together = StartBarrier { barrier: Barrier::new(THREADS), has_failed: AtomicBool::new(false) };
     let usages = on_threads(THREADS, broker.kafka(), |number, _| {
         let opened = groups_of(number).map(|group| M::open(broker.kafka(), group)).collect();
         let mut members: Vec<M> = together.wait(opened)?;

@@ -53,9 +53,9 @@ fn prepare(address: &str) -> Result<()> {
     ensure!(error.is_none(), "the topic was not created: {error:?}");
     let limit = Instant::now() + PATIENCE;
     loop {
-        let asked =
+        let request =
             FindCoordinatorRequest { coordinator_keys: ["group-0"].into_iter().collect(), ..Default::default() };
-        connection.send(4, &asked)?;
+        connection.send(4, &request)?;
         connection.receive()?;
         let response: FindCoordinatorResponse<'_> = connection.response(ApiKey::FindCoordinator, 4)?;
         if response.coordinators.iter().all(|row| row.error_code == KafkaError::NONE) {

@@ -10,7 +10,7 @@ use ouzel_protocol::native::{Api, FetchPartition, FetchRequest, FetchResponse};
 use ouzel_protocol::{Durability, LeaderEpoch, Offset, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 
-use super::ledger::{Fault, Ledger, Loss, Lost};
+use super::ledger::{Ledger, Loss, LostRecords, Violation};
 use super::load::for_each_record;
 use crate::topic::DURABILITY_KEY;
 use crate::wire::Wire;
@@ -75,12 +75,12 @@ pub(super) async fn discover(bootstrap: &str) -> Result<Layout> {
     let mut partitions = Vec::new();
     for (topic, _) in TOPICS {
         let info = response.topics.iter().find(|info| info.name == topic && info.error.is_none());
-        let info = info.ok_or_else(|| Fault(format!("topic {topic} is gone")))?;
+        let info = info.ok_or_else(|| Violation(format!("topic {topic} is gone")))?;
         for index in (0..PARTITIONS).map(PartitionIndex) {
             let name = format!("{topic}/{index}");
             let row = info.partitions.iter().find(|row| row.index == index);
-            let row = row.ok_or_else(|| Fault(format!("partition {name} is gone")))?;
-            let leader = row.leader.ok_or_else(|| Fault(format!("partition {name} has no leader")))?;
+            let row = row.ok_or_else(|| Violation(format!("partition {name} is gone")))?;
+            let leader = row.leader.ok_or_else(|| Violation(format!("partition {name} has no leader")))?;
             let node =
                 response.nodes.iter().find(|node| node.node == leader).context("metadata names an unknown leader")?;
             let port = node.shard_ports.get(usize::from(row.shard.0)).context("metadata names an unknown shard")?;
@@ -98,12 +98,12 @@ pub(super) async fn discover(bootstrap: &str) -> Result<Layout> {
 
 /// Reads every partition from its log start to its high watermark, from the shard that owns it, and compares the
 /// records with the ledger. `loss` says which records may be missing. Nothing may be produced meanwhile. Returns the
-/// high watermarks and the missing records. The error is a [`Fault`] if a rule of the ledger is broken.
+/// high watermarks and the missing records. The error is a [`Violation`] if a rule of the ledger is broken.
 pub(super) async fn check_everything(
     layout: &Layout,
     ledger: &Mutex<Ledger>,
     loss: Loss,
-) -> Result<(Vec<Offset>, Lost)> {
+) -> Result<(Vec<Offset>, LostRecords)> {
     let admin = Client::connect(layout.bootstrap.as_str(), ClientConfig::default()).await?.admin();
     let mut wires: HashMap<&str, Wire> = HashMap::new();
     let mut ends = Vec::new();
@@ -117,7 +117,7 @@ pub(super) async fn check_everything(
         let start = list_offset(&admin, target, OffsetSpec::Earliest).await?;
         ensure!(
             start == Offset::ZERO,
-            Fault(format!("{}: the log starts at {start}, nothing was deleted", target.name))
+            Violation(format!("{}: the log starts at {start}, nothing was deleted", target.name))
         );
         let end = list_offset(&admin, target, OffsetSpec::Latest).await?;
         let mut position = start;
@@ -126,7 +126,10 @@ pub(super) async fn check_everything(
             let (pieces, high_watermark) = fetch(wire, target, position).await?;
             ensure!(
                 high_watermark == end,
-                Fault(format!("{}: the high watermark moved from {end} to {high_watermark} without load", target.name))
+                Violation(format!(
+                    "{}: the high watermark moved from {end} to {high_watermark} without load",
+                    target.name
+                ))
             );
             for_each_record(&pieces, |epoch, record| {
                 // The first batch may start before the requested offset.
@@ -137,7 +140,7 @@ pub(super) async fn check_everything(
                 ledger.lock().passed(partition_index, epoch, record)
             })?;
             if position == before {
-                bail!(Fault(format!(
+                bail!(Violation(format!(
                     "{}: nothing can be read at offset {position}, the high watermark is {end}",
                     target.name
                 )));
@@ -161,7 +164,10 @@ pub(super) async fn read_starts(layout: &Layout, ledger: &Mutex<Ledger>) -> Resu
         })?;
         ensure!(
             count > 0 || high_watermark == Offset::ZERO,
-            Fault(format!("{}: nothing can be read at offset 0, the high watermark is {high_watermark}", target.name))
+            Violation(format!(
+                "{}: nothing can be read at offset 0, the high watermark is {high_watermark}",
+                target.name
+            ))
         );
     }
     Ok(())
@@ -171,7 +177,7 @@ async fn list_offset(admin: &Admin, target: &Target, at: OffsetSpec) -> Result<O
     let (topic, _) = target.name.split_once('/').context("the name of a partition has that of its topic")?;
     match admin.list_offsets(topic, &[(target.partition, at)]).await {
         Ok(offsets) => offsets.first().copied().context("an empty response to a request for offsets"),
-        Err(error) if error.code().is_some() => bail!(Fault(format!("{}: no offsets: {error}", target.name))),
+        Err(error) if error.code().is_some() => bail!(Violation(format!("{}: no offsets: {error}", target.name))),
         Err(error) => Err(error.into()),
     }
 }
@@ -182,6 +188,6 @@ async fn fetch(wire: &mut Wire, target: &Target, offset: Offset) -> Result<(Vec<
     let request = FetchRequest { max_wait_ms: 0, min_bytes: 1, max_bytes: PASS_FETCH_BYTES, partitions: vec![row] };
     let mut response = FetchResponse::decode(wire.call(Api::Fetch, |out| request.encode(out)).await?)?;
     let row = response.partitions.pop().ok_or_else(|| anyhow!("an empty response to a fetch"))?;
-    ensure!(row.error.is_none(), Fault(format!("{}: cannot read at offset {offset}: {}", target.name, row.error)));
+    ensure!(row.error.is_none(), Violation(format!("{}: cannot read at offset {offset}: {}", target.name, row.error)));
     Ok((row.records, row.high_watermark))
 }

@@ -28,10 +28,10 @@ use super::content::{Identity, Size};
 /// A broken rule, with the expected and the actual state.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(super) struct Fault(pub(super) String);
+pub(super) struct Violation(pub(super) String);
 
-macro_rules! fault {
-    ($($part:tt)*) => { return Err(Fault(format!($($part)*))) };
+macro_rules! violation {
+    ($($part:tt)*) => { return Err(Violation(format!($($part)*))) };
 }
 
 /// The key of a batch in the ledger: its producer, and its index among the batches of that producer.
@@ -69,14 +69,14 @@ pub(super) enum Loss {
 /// Acknowledged records that a pass found missing, and that may be missing. They are counted by the time between their
 /// acknowledgement and the end of the broker, in whole milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Lost(BTreeMap<u64, u64>);
+pub struct LostRecords(BTreeMap<u64, u64>);
 
-impl Lost {
+impl LostRecords {
     fn note(&mut self, age: Duration, records: u64) {
         *self.0.entry(age.as_millis() as u64).or_default() += records;
     }
 
-    pub(super) fn add(&mut self, other: &Lost) {
+    pub(super) fn add(&mut self, other: &LostRecords) {
         other.0.iter().for_each(|(age_ms, records)| *self.0.entry(*age_ms).or_default() += records);
     }
 
@@ -97,7 +97,7 @@ impl Lost {
 }
 
 /// Prints the number of records at each age: `12 at 0 ms, 40 at 3 ms`.
-impl fmt::Display for Lost {
+impl fmt::Display for LostRecords {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ages: Vec<String> = self.0.iter().map(|(age_ms, records)| format!("{records} at {age_ms} ms")).collect();
         f.write_str(&ages.join(", "))
@@ -106,7 +106,7 @@ impl fmt::Display for Lost {
 
 /// A batch that was sent to the broker.
 #[derive(Clone, Debug)]
-struct Sent {
+struct SentBatch {
     partition_index: usize,
     run_index: usize,
     first_sequence: u64,
@@ -156,7 +156,7 @@ pub(super) struct Ledger {
     seed: u64,
     partitions: Vec<PartitionLog>,
     /// For each producer, its batches in the order in which they were sent, which is the order of their sequences.
-    producers: Vec<Vec<Sent>>,
+    producers: Vec<Vec<SentBatch>>,
     totals: Totals,
     scratch: Vec<u8>,
 }
@@ -192,13 +192,13 @@ impl Ledger {
 
     /// Notes a start of the broker. `epochs` are the leader epochs of the partitions from its metadata. Fails if one of
     /// them has not risen.
-    pub(super) fn started(&mut self, epochs: &[LeaderEpoch]) -> Result<(), Fault> {
+    pub(super) fn started(&mut self, epochs: &[LeaderEpoch]) -> Result<(), Violation> {
         assert_eq!(epochs.len(), self.partitions.len());
         for (partition, &epoch) in self.partitions.iter_mut().zip(epochs) {
             if let Some(&earlier) = partition.epochs.last()
                 && epoch <= earlier
             {
-                fault!("{}: leader epoch {epoch} after a restart, {earlier} before it", partition.name);
+                violation!("{}: leader epoch {epoch} after a restart, {earlier} before it", partition.name);
             }
             partition.epochs.push(epoch);
             partition.has_failed = false;
@@ -218,7 +218,7 @@ impl Ledger {
         let batches = &mut self.producers[producer as usize];
         let first_sequence = batches.last().map_or(0, |last| last.first_sequence + u64::from(last.record_count));
         let key = BatchKey { producer, batch_index: batches.len() };
-        batches.push(Sent {
+        batches.push(SentBatch {
             partition_index,
             run_index,
             first_sequence,
@@ -261,23 +261,25 @@ impl Ledger {
         epoch: LeaderEpoch,
         durability: Durability,
         at: Instant,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), Violation> {
         let sent = &mut self.producers[key.producer as usize][key.batch_index];
         let partition = &self.partitions[sent.partition_index];
         let name = &partition.name;
         if sent.outcome != Outcome::Unknown {
-            fault!("{name}: the batch at offset {base} was acknowledged twice: {:?} before", sent.outcome);
+            violation!("{name}: the batch at offset {base} was acknowledged twice: {:?} before", sent.outcome);
         }
         if sent.is_sent_to_failed {
-            fault!("{name}: the batch at offset {base} was acknowledged after the partition had reported a failure");
+            violation!(
+                "{name}: the batch at offset {base} was acknowledged after the partition had reported a failure"
+            );
         }
         if partition.durability == Durability::Disk && durability != Durability::Disk {
-            fault!(
+            violation!(
                 "{name}: the batch at offset {base} was acknowledged at level {durability}, the topic asks for disk"
             );
         }
         if epoch != partition.epochs[sent.run_index] {
-            fault!(
+            violation!(
                 "{name}: offset {base} acknowledged under leader epoch {epoch}, metadata has {}",
                 partition.epochs[sent.run_index]
             );
@@ -293,12 +295,12 @@ impl Ledger {
         partition_index: usize,
         epoch: LeaderEpoch,
         record: &Record<'_>,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), Violation> {
         let Ledger { seed, partitions, producers, totals, scratch } = self;
         let partition = &mut partitions[partition_index];
         let (name, offset) = (&partition.name, record.offset);
         let Some(identity) = record.value.and_then(Identity::of_value) else {
-            fault!("{name}: offset {offset} holds a record that no producer sent");
+            violation!("{name}: offset {offset} holds a record that no producer sent");
         };
         let sent = producers.get_mut(identity.producer as usize).and_then(|batches| {
             let after = batches.partition_point(|sent| sent.first_sequence <= identity.sequence);
@@ -306,29 +308,29 @@ impl Ledger {
         });
         let Some(sent) = sent.filter(|sent| identity.sequence < sent.first_sequence + u64::from(sent.record_count))
         else {
-            fault!("{name}: offset {offset} holds {identity:?}, which was never sent");
+            violation!("{name}: offset {offset} holds {identity:?}, which was never sent");
         };
         if sent.partition_index != partition_index {
-            fault!(
+            violation!(
                 "{name}: offset {offset} holds {identity:?}, which was sent to partition number {}",
                 sent.partition_index
             );
         }
         if let Some(what) = identity.difference(*seed, sent.size, record, scratch) {
-            fault!("{name}: offset {offset} holds {identity:?}, but {what} is not as it was sent");
+            violation!("{name}: offset {offset} holds {identity:?}, but {what} is not as it was sent");
         }
         if sent.is_gone {
-            fault!("{name}: offset {offset} holds {identity:?}, which was not there after the end of its run");
+            violation!("{name}: offset {offset} holds {identity:?}, which was not there after the end of its run");
         }
         let in_batch = identity.sequence - sent.first_sequence;
         let Some(base) = offset.0.checked_sub(in_batch).map(Offset) else {
-            fault!("{name}: offset {offset} holds {identity:?}, record {in_batch} of its batch");
+            violation!("{name}: offset {offset} holds {identity:?}, record {in_batch} of its batch");
         };
         if *sent.found.get_or_insert(base) != base {
-            fault!("{name}: the batch of {identity:?} is at offset {base} and at {:?}", sent.found);
+            violation!("{name}: the batch of {identity:?} is at offset {base} and at {:?}", sent.found);
         }
         if epoch != partition.epochs[sent.run_index] {
-            fault!(
+            violation!(
                 "{name}: offset {offset} carries leader epoch {epoch}, it was sent under {}",
                 partition.epochs[sent.run_index]
             );
@@ -336,16 +338,16 @@ impl Ledger {
         if let Outcome::Acked { base: acked, .. } = sent.outcome
             && acked != base
         {
-            fault!("{name}: the batch of {identity:?} was acknowledged at offset {acked} but is stored at {base}");
+            violation!("{name}: the batch of {identity:?} was acknowledged at offset {acked} but is stored at {base}");
         }
-        let place = offset.0 as usize;
-        if partition.fingerprints.len() <= place {
-            partition.fingerprints.resize(place + 1, 0);
+        let index = offset.0 as usize;
+        if partition.fingerprints.len() <= index {
+            partition.fingerprints.resize(index + 1, 0);
         }
         let fingerprint = identity.mixed(u64::from(epoch.0)) | 1;
-        let earlier = std::mem::replace(&mut partition.fingerprints[place], fingerprint);
+        let earlier = std::mem::replace(&mut partition.fingerprints[index], fingerprint);
         if earlier != 0 && earlier != fingerprint {
-            fault!("{name}: offset {offset} held another record when it was read before; now {identity:?}");
+            violation!("{name}: offset {offset} held another record when it was read before; now {identity:?}");
         }
         sent.seen_count += 1;
         totals.records_read += 1;
@@ -365,10 +367,10 @@ impl Ledger {
         partition_index: usize,
         epoch: LeaderEpoch,
         record: &Record<'_>,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), Violation> {
         let partition = &mut self.partitions[partition_index];
         if record.offset != partition.next_in_pass {
-            fault!("{}: got offset {}, expected {}", partition.name, record.offset, partition.next_in_pass);
+            violation!("{}: got offset {}, expected {}", partition.name, record.offset, partition.next_in_pass);
         }
         partition.next_in_pass = record.offset.next();
         self.observed(partition_index, epoch, record)
@@ -377,24 +379,24 @@ impl Ledger {
     /// Ends a pass. `ends` are the high watermarks of the partitions, up to which everything was read. `loss` says
     /// which records may be missing after the end of the last run. Returns the missing records. Fails if other records
     /// are missing, or if batches are out of order.
-    pub(super) fn end_pass(&mut self, ends: &[Offset], loss: Loss) -> Result<Lost, Fault> {
+    pub(super) fn end_pass(&mut self, ends: &[Offset], loss: Loss) -> Result<LostRecords, Violation> {
         for (partition, &end) in self.partitions.iter().zip(ends) {
             if partition.next_in_pass != end {
-                fault!(
+                violation!(
                     "{}: reading ended at offset {}, the high watermark is {end}",
                     partition.name,
                     partition.next_in_pass
                 );
             }
             if partition.fingerprints.len() as u64 > end.0 {
-                fault!(
+                violation!(
                     "{}: offset {} was read before and is gone, the log ends at {end}",
                     partition.name,
                     partition.fingerprints.len() - 1
                 );
             }
         }
-        let mut lost = Lost::default();
+        let mut lost = LostRecords::default();
         for (producer, batches) in self.producers.iter().enumerate() {
             self.check_order(producer, batches, (ends, loss), &mut lost)?;
         }
@@ -406,18 +408,18 @@ impl Ledger {
     fn check_order(
         &self,
         producer: usize,
-        batches: &[Sent],
+        batches: &[SentBatch],
         (ends, loss): (&[Offset], Loss),
-        lost: &mut Lost,
-    ) -> Result<(), Fault> {
+        lost: &mut LostRecords,
+    ) -> Result<(), Violation> {
         /// The end of the last batch found in a partition, and the first missing batch of the current run.
         #[derive(Clone, Default)]
-        struct Place {
+        struct PartitionCursor {
             run_index: usize,
             end: u64,
             missing: Option<u64>,
         }
-        let mut places = vec![Place::default(); self.partitions.len()];
+        let mut cursors = vec![PartitionCursor::default(); self.partitions.len()];
         for sent in batches {
             let name = &self.partitions[sent.partition_index].name;
             let what = || {
@@ -427,51 +429,54 @@ impl Ledger {
                     sent.first_sequence + u64::from(sent.record_count) - 1
                 )
             };
-            let place = &mut places[sent.partition_index];
-            if place.run_index != sent.run_index {
-                *place = Place { run_index: sent.run_index, end: place.end, missing: None };
+            let cursor = &mut cursors[sent.partition_index];
+            if cursor.run_index != sent.run_index {
+                *cursor = PartitionCursor { run_index: sent.run_index, end: cursor.end, missing: None };
             }
             if sent.seen_count == 0 {
                 if sent.outcome != Outcome::Refused {
-                    place.missing = place.missing.or(Some(sent.first_sequence));
+                    cursor.missing = cursor.missing.or(Some(sent.first_sequence));
                 }
                 if !sent.is_gone {
                     sent.check_loss(ends[sent.partition_index], loss, lost)
-                        .map_err(|Fault(why)| Fault(format!("{}, {why}", what())))?;
+                        .map_err(|Violation(why)| Violation(format!("{}, {why}", what())))?;
                 }
                 continue;
             }
             if sent.seen_count != sent.record_count {
-                fault!("{}: only {} of its {} records are there", what(), sent.seen_count, sent.record_count);
+                violation!("{}: only {} of its {} records are there", what(), sent.seen_count, sent.record_count);
             }
             let base = sent.found.map_or(0, |offset| offset.0);
-            if base < place.end {
-                fault!("{} is at offset {base}, in front of an earlier batch that ends at {}", what(), place.end);
+            if base < cursor.end {
+                violation!("{} is at offset {base}, in front of an earlier batch that ends at {}", what(), cursor.end);
             }
-            if let Some(missing) = place.missing {
-                fault!("{} is there, but the batch in front of it that begins with sequence {missing} is not", what());
+            if let Some(missing) = cursor.missing {
+                violation!(
+                    "{} is there, but the batch in front of it that begins with sequence {missing} is not",
+                    what()
+                );
             }
-            place.end = base + u64::from(sent.record_count);
+            cursor.end = base + u64::from(sent.record_count);
         }
         Ok(())
     }
 }
 
-impl Sent {
+impl SentBatch {
     /// Checks a batch that a pass up to `end` is the first to miss.
-    fn check_loss(&self, end: Offset, loss: Loss, lost: &mut Lost) -> Result<(), Fault> {
+    fn check_loss(&self, end: Offset, loss: Loss, lost: &mut LostRecords) -> Result<(), Violation> {
         let Outcome::Acked { base, epoch, durability, at } = self.outcome else { return Ok(()) };
         let acked = format!("acknowledged at level {durability} at offset {base} under epoch {epoch}, is LOST");
-        let Loss::Written { ended_at, age_max } = loss else { fault!("{acked}") };
+        let Loss::Written { ended_at, age_max } = loss else { violation!("{acked}") };
         if durability != Durability::Written {
-            fault!("{acked}");
+            violation!("{acked}");
         }
         if base < end {
-            fault!("{acked}, and the log continues after it, to {end}");
+            violation!("{acked}, and the log continues after it, to {end}");
         }
         let age = ended_at.saturating_duration_since(at);
         if age > age_max {
-            fault!("{acked}, {} ms after the response; {} ms are allowed", age.as_millis(), age_max.as_millis());
+            violation!("{acked}, {} ms after the response; {} ms are allowed", age.as_millis(), age_max.as_millis());
         }
         lost.note(age, u64::from(self.record_count));
         Ok(())

@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 
 use super::content::{Identity, batch_shape};
 use super::layout::Layout;
-use super::ledger::{BatchKey, Fault, Ledger};
+use super::ledger::{BatchKey, Ledger, Violation};
 use crate::wire::{FrameReader, FrameWriter, Wire};
 
 /// Number of concurrent producers.
@@ -137,7 +137,7 @@ impl Shared {
     /// expected.
     fn note(&self, result: Result<()>) {
         let Err(error) = result else { return };
-        if error.is::<Fault>() || !self.is_ending() {
+        if error.is::<Violation>() || !self.is_ending() {
             self.failure.lock().get_or_insert(error);
         }
     }
@@ -146,12 +146,12 @@ impl Shared {
 /// The rows of one produce request: the index of the partition, and the key of the batch in the ledger.
 type Keys = Vec<(usize, BatchKey)>;
 /// The requests in flight on one connection, by correlation id.
-type Pending = Arc<Mutex<HashMap<u64, Keys>>>;
+type PendingRequests = Arc<Mutex<HashMap<u64, Keys>>>;
 
 /// An open connection of a producer.
-struct Line {
+struct ProducerConnection {
     writer: FrameWriter,
-    pending: Pending,
+    pending: PendingRequests,
     permits: Arc<Semaphore>,
     correlation_next: u64,
 }
@@ -162,7 +162,7 @@ struct Producer {
     shared: Arc<Shared>,
     number: u32,
     rng: SmallRng,
-    lines: HashMap<String, Line>,
+    lines: HashMap<String, ProducerConnection>,
     readers: JoinSet<()>,
     value: Vec<u8>,
 }
@@ -240,9 +240,9 @@ impl Producer {
 
     async fn open(&mut self, address: &str) -> Result<()> {
         let Wire { reader, writer, .. } = Wire::connect(address).await?;
-        let line = Line {
+        let line = ProducerConnection {
             writer,
-            pending: Pending::default(),
+            pending: PendingRequests::default(),
             permits: Arc::new(Semaphore::new(IN_FLIGHT_MAX)),
             // Not 0, so that the response to the Hello cannot be mistaken for another one.
             correlation_next: 1000,
@@ -293,7 +293,7 @@ impl Producer {
 async fn read_responses(
     shared: &Shared,
     mut reader: FrameReader,
-    pending: &Pending,
+    pending: &PendingRequests,
     permits: &Semaphore,
 ) -> Result<()> {
     while let Some((header, body)) = reader.next().await? {
@@ -346,7 +346,7 @@ fn refuse(shared: &Shared, key: BatchKey, error: ErrorCode) -> Result<()> {
         ErrorCode::StorageError => shared.disk_dying.load(Ordering::SeqCst),
         _ => false,
     };
-    ensure!(is_allowed, Fault(format!("the broker refused a valid batch: {} ({error})", error.name())));
+    ensure!(is_allowed, Violation(format!("the broker refused a valid batch: {} ({error})", error.name())));
     shared.ledger.lock().refused(key, error);
     Ok(())
 }
@@ -390,9 +390,9 @@ async fn watch(shared: &Shared, mut positions: Vec<Offset>) -> Result<()> {
 /// Calls `visit` with every record of the complete batches in `pieces`, and with the leader epoch of its batch.
 pub(super) fn for_each_record(
     pieces: &[Bytes],
-    mut visit: impl FnMut(LeaderEpoch, &Record<'_>) -> Result<(), Fault>,
+    mut visit: impl FnMut(LeaderEpoch, &Record<'_>) -> Result<(), Violation>,
 ) -> Result<()> {
-    let unsound = |error| Fault(format!("the broker served an invalid batch: {error}"));
+    let unsound = |error| Violation(format!("the broker served an invalid batch: {error}"));
     for piece in pieces {
         for batch in batches(piece) {
             let (header, bytes) = batch.map_err(unsound)?;

@@ -16,7 +16,7 @@ use tokio::runtime::Runtime;
 use super::disk::{CutWrites, Disk};
 use super::ending::{End, Ending, Moment};
 use super::layout;
-use super::ledger::{Ledger, Loss, Lost};
+use super::ledger::{Ledger, Loss, LostRecords};
 use super::load::{Load, PRODUCERS};
 use crate::args::VerifyArgs;
 use crate::embedded::{Embedded, EmbeddedOptions, default_parent, own_binary};
@@ -50,7 +50,7 @@ pub(super) struct Stage<'a> {
     pub(super) kills: u32,
     pub(super) cuts: u32,
     pub(super) cut_writes: CutWrites,
-    pub(super) lost: Lost,
+    pub(super) lost: LostRecords,
 }
 
 impl<'a> Stage<'a> {
@@ -97,7 +97,7 @@ impl<'a> Stage<'a> {
             kills: 0,
             cuts: 0,
             cut_writes: CutWrites::default(),
-            lost: Lost::default(),
+            lost: LostRecords::default(),
         };
         stage.note_start()?;
         Ok(stage)
@@ -173,7 +173,7 @@ impl<'a> Stage<'a> {
     }
 
     /// Compares all records that the restarted broker stores with the ledger.
-    pub(super) fn read_everything(&mut self, loss: Loss) -> Result<Lost> {
+    pub(super) fn read_everything(&mut self, loss: Loss) -> Result<LostRecords> {
         let bootstrap = self.embedded.bootstrap().to_owned();
         self.layout = self.within(layout::discover(&bootstrap))?;
         self.note_start()?;

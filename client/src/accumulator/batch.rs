@@ -21,7 +21,7 @@ pub(crate) struct Batch {
     pub(super) built: Option<Bytes>,
     pub(super) completion: Arc<Completion>,
     /// Bytes of the producer's buffer that the records use.
-    pub(super) held_bytes: usize,
+    pub(super) reserved_bytes: usize,
     pub(super) estimate_bytes: usize,
     pub(super) records: u32,
     /// The stamp by which the broker recognises the batch in every attempt. `None` before the first attempt, or without
@@ -65,7 +65,7 @@ impl Batch {
 
 /// A batch in flight, with its destination.
 #[derive(Debug)]
-pub(crate) struct Sending {
+pub(crate) struct InFlightBatch {
     pub(crate) key: QueueKey,
     pub(crate) topic: Arc<str>,
     pub(crate) topic_id: TopicId,
@@ -78,7 +78,7 @@ pub(crate) struct Sending {
 pub(crate) struct Dispatch {
     /// The address of the owner. `None` if no owner is known: the request then goes to any broker.
     pub(crate) owner: Option<Address>,
-    pub(crate) batches: Vec<Sending>,
+    pub(crate) batches: Vec<InFlightBatch>,
     /// The earliest delivery deadline of the batches.
     pub(crate) deadline: Instant,
     pub(super) bytes: usize,

@@ -27,12 +27,12 @@ pub(super) struct Identities {
     pub(super) enabled: bool,
     pub(super) current: Option<Identity>,
     /// Set while a request for a producer id is in progress.
-    pub(super) asked: bool,
+    pub(super) is_requested: bool,
 }
 
 impl Identities {
     pub(super) fn new(enabled: bool) -> Identities {
-        Identities { enabled, current: None, asked: false }
+        Identities { enabled, current: None, is_requested: false }
     }
 
     /// Returns whether batches need a stamp, but there is no identity.
@@ -42,7 +42,7 @@ impl Identities {
 
     /// Raises the epoch, because the sequence of a partition is unknown. Has no effect if the epoch has risen since the
     /// partition's last batch.
-    pub(super) fn leave(&mut self, numbering: &Numbering) {
+    pub(super) fn leave(&mut self, numbering: &SequenceCounter) {
         if self.current.is_some() && self.current == numbering.identity {
             self.current = self.current.and_then(Identity::next);
         }
@@ -51,16 +51,16 @@ impl Identities {
 
 /// The next sequence of one partition.
 #[derive(Debug, Default)]
-pub(super) struct Numbering {
+pub(super) struct SequenceCounter {
     identity: Option<Identity>,
     next: Sequence,
 }
 
-impl Numbering {
+impl SequenceCounter {
     /// Returns the stamp of the partition's next batch. The batch before it must be settled.
     pub(super) fn stamp(&mut self, identity: Identity, records: u32) -> ProducerStamp {
         if self.identity != Some(identity) {
-            *self = Numbering { identity: Some(identity), next: Sequence::ZERO };
+            *self = SequenceCounter { identity: Some(identity), next: Sequence::ZERO };
         }
         let base_sequence = self.next;
         self.next = self.next.after(records);

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use ouzel_protocol::{ErrorCode, LeaderEpoch, Offset};
 
-use super::{Accumulator, Batch, Identity, QueueKey, QueueState, Sending};
+use super::{Accumulator, Batch, Identity, InFlightBatch, QueueKey, QueueState};
 use crate::delivery::BatchAck;
 use crate::error::ClientError;
 
@@ -12,12 +12,12 @@ impl Accumulator {
     /// Takes back a batch with its result. The batch is settled, or waits for a retry.
     pub(crate) fn returned(
         &mut self,
-        sending: Sending,
+        sending: InFlightBatch,
         result: Result<BatchAck, ClientError>,
         now: Instant,
         jitter: f64,
     ) {
-        let Sending { key, mut batch, .. } = sending;
+        let InFlightBatch { key, mut batch, .. } = sending;
         self.queue(key).away = None;
         self.queue(key).state = QueueState::Idle;
         let result = self.judge_sequence(key, &mut batch, result);
@@ -104,8 +104,8 @@ impl Accumulator {
     /// Returns whether the caller must request a producer id now. The caller must then call `identified`,
     /// `not_identified` or `identity_refused`.
     pub(crate) fn asks_for_identity(&mut self) -> bool {
-        let asks = self.wants_identity() && !self.identities.asked;
-        self.identities.asked |= asks;
+        let asks = self.wants_identity() && !self.identities.is_requested;
+        self.identities.is_requested |= asks;
         asks
     }
 
@@ -117,17 +117,17 @@ impl Accumulator {
     /// Sets the producer id and epoch that a broker has assigned.
     pub(crate) fn identified(&mut self, identity: Identity) {
         self.identities.current = Some(identity);
-        self.identities.asked = false;
+        self.identities.is_requested = false;
     }
 
     /// Ends the request for a producer id, because no batch waits for one.
     pub(crate) fn not_identified(&mut self) {
-        self.identities.asked = false;
+        self.identities.is_requested = false;
     }
 
     /// Fails all batches that wait for a producer id, because no broker will assign one.
     pub(crate) fn identity_refused(&mut self, error: &ClientError) {
-        self.identities.asked = false;
+        self.identities.is_requested = false;
         for key in std::mem::take(&mut self.ready) {
             while let Some(batch) = self.queue(key).closed.pop_front() {
                 self.give_up(key, batch, error.clone());

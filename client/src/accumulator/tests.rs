@@ -33,8 +33,8 @@ fn accumulator(config: ProducerConfig, partitions: usize) -> Accumulator {
 fn push(accumulator: &mut Accumulator, partition: u32, value: &[u8], now: Instant) -> Delivery {
     let record = Record::to("t").partition(PartitionIndex(partition)).value(value);
     match accumulator.push(&record, record.bytes(), 0, now).unwrap() {
-        Pushed::Accepted { delivery, .. } => delivery,
-        Pushed::UnknownTopic => panic!("the topic was added"),
+        PushOutcome::Accepted { delivery, .. } => delivery,
+        PushOutcome::UnknownTopic => panic!("the topic was added"),
     }
 }
 
@@ -216,7 +216,7 @@ fn oversized_records_and_unknown_partitions_are_refused() {
     assert!(matches!(error, ClientError::RecordTooLarge { bytes_max: 2000, .. }));
     let error = accumulator.push(&Record::to("t").partition(PartitionIndex(1)), 0, 0, now);
     assert!(matches!(error, Err(ClientError::UnknownPartition { count: 1, .. })));
-    assert!(matches!(accumulator.push(&Record::to("u"), 0, 0, now), Ok(Pushed::UnknownTopic)));
+    assert!(matches!(accumulator.push(&Record::to("u"), 0, 0, now), Ok(PushOutcome::UnknownTopic)));
     accumulator.close();
     let record = Record::to("t");
     assert!(matches!(accumulator.push(&record, 0, 0, now), Err(ClientError::Closed)));

@@ -22,10 +22,10 @@ const NEXT_NODE_AFTER: Duration = Duration::from_millis(100);
 /// Time without a response after which a request is overdue, and the time between two refreshes from then on.
 const OVERDUE_AFTER: Duration = Duration::from_millis(200);
 /// Longest part of a long poll that passes without a refresh.
-const HELD_UNCHECKED_MAX: Duration = Duration::from_millis(600);
+const WAIT_UNCHECKED_MAX: Duration = Duration::from_millis(600);
 
 /// The next routing table, and the id of its cluster.
-type Refreshed = (MetadataImage, Option<String>);
+type RefreshResult = (MetadataImage, Option<String>);
 
 impl Cluster {
     /// Refreshes the routing table, unless it is already newer than generation `seen`. Only one refresh runs at a time.
@@ -58,11 +58,11 @@ impl Cluster {
         }
     }
 
-    /// Waits for a request that a broker may hold for `held`. While the request is overdue, refreshes the routing
+    /// Waits for a request that a broker may hold for `max_wait`. While the request is overdue, refreshes the routing
     /// table, and gives the request up if `is_outdated` says that it went to the wrong node.
     pub(crate) async fn unless_outdated<T>(
         &self,
-        mut held: Duration,
+        mut max_wait: Duration,
         request: impl Future<Output = Result<T, ClientError>>,
         is_outdated: impl Fn(&MetadataImage) -> bool,
     ) -> Result<T, ClientError> {
@@ -71,9 +71,9 @@ impl Cluster {
         }
         let outdated = async {
             loop {
-                let (seen, pause) = (self.image().generation, held.min(HELD_UNCHECKED_MAX) + OVERDUE_AFTER);
+                let (seen, pause) = (self.image().generation, max_wait.min(WAIT_UNCHECKED_MAX) + OVERDUE_AFTER);
                 sleep(pause).await;
-                held = held.saturating_sub(pause);
+                max_wait = max_wait.saturating_sub(pause);
                 // Boxed, so that requests that are in time do not carry the state of a refresh.
                 if Box::pin(self.refresh(seen)).await.is_ok_and(|image| is_outdated(&image)) {
                     return;
@@ -88,15 +88,15 @@ impl Cluster {
     }
 
     /// Asks one node after another without waiting for the slow ones. Returns the first usable response.
-    async fn ask_in_turn(&self, image: &MetadataImage, known_id: Option<&str>) -> Result<Refreshed, ClientError> {
-        let (mut turns, mut asked, mut last) = (self.turns(image).into_iter(), FuturesUnordered::new(), None);
+    async fn ask_in_turn(&self, image: &MetadataImage, known_id: Option<&str>) -> Result<RefreshResult, ClientError> {
+        let (mut turns, mut requests, mut last) = (self.turns(image).into_iter(), FuturesUnordered::new(), None);
         // A node that has lost its data may have founded another cluster. It counts only if no other node responds.
         let mut foreign = None;
         loop {
             if let Some(address) = turns.next() {
-                asked.push(async move { self.ask_node(&self.connection(&address).await?, image, known_id).await });
+                requests.push(async move { self.ask_node(&self.connection(&address).await?, image, known_id).await });
             }
-            match timeout(NEXT_NODE_AFTER, asked.next()).await {
+            match timeout(NEXT_NODE_AFTER, requests.next()).await {
                 Ok(Some(Ok(refreshed))) if known_id.is_some() && refreshed.1.as_deref() != known_id => {
                     foreign = Some(refreshed)
                 }
@@ -127,7 +127,7 @@ impl Cluster {
         connection: &Connection,
         image: &MetadataImage,
         known_id: Option<&str>,
-    ) -> Result<Refreshed, ClientError> {
+    ) -> Result<RefreshResult, ClientError> {
         let request = MetadataRequest { topics: Some(self.topics.lock().iter().cloned().collect()) };
         let (response, address) =
             (connection.metadata(&request, self.config.request_timeout).await?, connection.address());

@@ -46,10 +46,10 @@ fn batch(base: u64, count: u32) -> Bytes {
     bytes.into()
 }
 
-fn row(asked: &Asked, error: ErrorCode, records: Vec<Bytes>) -> FetchResult {
+fn row(requested: &PartitionRequest, error: ErrorCode, records: Vec<Bytes>) -> FetchResult {
     FetchResult {
-        topic_id: asked.topic_id,
-        partition: asked.partition,
+        topic_id: requested.topic_id,
+        partition: requested.partition,
         error,
         high_watermark: Offset(1000),
         log_start: Offset(0),
@@ -67,7 +67,7 @@ fn every_owner_gets_one_request_for_its_partitions() {
     let mut state = state(ConsumerConfig::default(), 6);
     let mut plans = state.plan(&image(6), Instant::now());
     plans.sort_by_key(|plan| plan.owner.clone());
-    let counts: Vec<_> = plans.iter().map(|plan| (plan.asked.len(), plan.request.partitions.len())).collect();
+    let counts: Vec<_> = plans.iter().map(|plan| (plan.requested.len(), plan.request.partitions.len())).collect();
     assert_eq!(counts, [(3, 3), (3, 3)]);
     assert!(state.plan(&image(6), Instant::now()).is_empty(), "all are in flight");
 }
@@ -80,8 +80,8 @@ fn the_position_follows_fetched_batches_and_older_records_are_skipped() {
     let plan = only(state.plan(&image(1), now));
     assert_eq!(plan.request.partitions[0].offset, Offset(5));
     let whole = [batch(0, 10), batch(10, 3)].concat();
-    let result = row(&plan.asked[0], ErrorCode::None, vec![whole.into()]);
-    assert!(state.apply(&plan.asked[0], Ok(&result), now, 0.5).wake_reader);
+    let result = row(&plan.requested[0], ErrorCode::None, vec![whole.into()]);
+    assert!(state.apply(&plan.requested[0], Ok(&result), now, 0.5).wake_reader);
     let (chunk, _) = state.take_chunk().unwrap();
     assert_eq!((chunk.slot, chunk.from, chunk.end), (slot, Offset(5), Offset(10)));
     let (chunk, _) = state.take_chunk().unwrap();
@@ -97,8 +97,8 @@ fn a_result_from_before_a_seek_is_dropped() {
     state.assign(&"t".into(), None, PartitionIndex(0), Offset(100));
     let old = only(state.plan(&image(1), now));
     state.assign(&"t".into(), None, PartitionIndex(0), Offset(5));
-    let result = row(&old.asked[0], ErrorCode::None, vec![batch(100, 10)]);
-    state.apply(&old.asked[0], Ok(&result), now, 0.5);
+    let result = row(&old.requested[0], ErrorCode::None, vec![batch(100, 10)]);
+    state.apply(&old.requested[0], Ok(&result), now, 0.5);
     assert!(state.take_chunk().is_none());
     assert_eq!(only(state.plan(&image(1), now)).request.partitions[0].offset, Offset(5));
 }
@@ -108,9 +108,9 @@ fn after_a_retriable_error_the_fetch_is_repeated_at_the_same_offset() {
     let now = Instant::now();
     let mut state = state(ConsumerConfig::default(), 1);
     let plan = only(state.plan(&image(1), now));
-    let result = row(&plan.asked[0], ErrorCode::NotLeader, vec![]);
-    let applied = state.apply(&plan.asked[0], Ok(&result), now, 1.0);
-    assert!(applied.wants_metadata && !applied.wake_reader);
+    let result = row(&plan.requested[0], ErrorCode::NotLeader, vec![]);
+    let outcome = state.apply(&plan.requested[0], Ok(&result), now, 1.0);
+    assert!(outcome.wants_metadata && !outcome.wake_reader);
     state.fetch_done(&plan.owner);
     assert!(state.plan(&image(1), now).is_empty());
     let retry = state.next_retry().unwrap();
@@ -123,15 +123,15 @@ fn a_permanent_error_stops_only_its_partition() {
     let now = Instant::now();
     let mut state = state(ConsumerConfig::default(), 4);
     for plan in state.plan(&image(4), now) {
-        for asked in &plan.asked {
-            let code = if asked.partition.0 == 0 { ErrorCode::InvalidRequest } else { ErrorCode::None };
+        for requested in &plan.requested {
+            let code = if requested.partition.0 == 0 { ErrorCode::InvalidRequest } else { ErrorCode::None };
             let records = if code.is_none() { vec![batch(0, 1)] } else { vec![] };
-            state.apply(asked, Ok(&row(asked, code, records)), now, 0.5);
+            state.apply(requested, Ok(&row(requested, code, records)), now, 0.5);
         }
     }
     assert!(matches!(state.take_error(), Some(ClientError::Partition { .. })));
-    let asked: usize = state.plan(&image(4), now).iter().map(|plan| plan.asked.len()).sum();
-    assert_eq!(asked, 3);
+    let requested: usize = state.plan(&image(4), now).iter().map(|plan| plan.requested.len()).sum();
+    assert_eq!(requested, 3);
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn damaged_records_stop_their_partition_and_the_error_names_the_offset_to_seek_f
     let mut state = state(ConsumerConfig::default(), 1);
     let slot = state.assign(&"t".into(), None, PartitionIndex(0), Offset(5));
     let plan = only(state.plan(&image(1), now));
-    state.apply(&plan.asked[0], Ok(&row(&plan.asked[0], ErrorCode::CorruptMessage, vec![])), now, 0.5);
+    state.apply(&plan.requested[0], Ok(&row(&plan.requested[0], ErrorCode::CorruptMessage, vec![])), now, 0.5);
     assert!(matches!(state.take_error(), Some(ClientError::Damaged { offset: Offset(5), .. })));
     assert!(state.plan(&image(1), now + SECOND).is_empty(), "asking again would find the same");
     assert_eq!(state.assign(&"t".into(), None, PartitionIndex(0), Offset(6)), slot);
@@ -157,11 +157,11 @@ fn out_of_range_follows_the_policy() {
     ] {
         let mut state = state(ConsumerConfig { out_of_range: policy, ..ConsumerConfig::default() }, 1);
         let plan = only(state.plan(&image(1), now));
-        let result = row(&plan.asked[0], ErrorCode::OffsetOutOfRange, vec![]);
-        let applied = state.apply(&plan.asked[0], Ok(&result), now, 0.5);
-        assert_eq!(applied.reset.as_ref().map(|reset| reset.spec), spec);
+        let result = row(&plan.requested[0], ErrorCode::OffsetOutOfRange, vec![]);
+        let outcome = state.apply(&plan.requested[0], Ok(&result), now, 0.5);
+        assert_eq!(outcome.reset.as_ref().map(|reset| reset.spec), spec);
         assert!(state.plan(&image(1), now).is_empty());
-        match applied.reset {
+        match outcome.reset {
             Some(reset) => {
                 state.reset_done(&reset, Ok(Offset(77)));
                 assert_eq!(only(state.plan(&image(1), now)).request.partitions[0].offset, Offset(77));
@@ -178,15 +178,15 @@ fn no_fetch_starts_while_the_prefetch_budget_is_used_up() {
     let config = ConsumerConfig { prefetch_bytes: size * 3, ..ConsumerConfig::default() };
     let mut state = state(config, 2);
     for plan in state.plan(&image(2), now) {
-        let asked = plan.asked[0];
+        let requested = plan.requested[0];
         let records = vec![batch(0, 10), batch(10, 10)];
-        state.apply(&asked, Ok(&row(&asked, ErrorCode::None, records)), now, 0.5);
+        state.apply(&requested, Ok(&row(&requested, ErrorCode::None, records)), now, 0.5);
         state.fetch_done(&plan.owner);
     }
     assert!(state.plan(&image(2), now).is_empty(), "four batches are more than three");
     assert!(!state.take_chunk().unwrap().1);
-    let (_, has_room) = state.take_chunk().unwrap();
-    assert!(has_room);
+    let (_, has_capacity) = state.take_chunk().unwrap();
+    assert!(has_capacity);
     assert_eq!(state.plan(&image(2), now).len(), 2);
 }
 
@@ -195,9 +195,9 @@ fn partitions_take_turns() {
     let now = Instant::now();
     let mut state = state(ConsumerConfig::default(), 2);
     for plan in state.plan(&image(2), now) {
-        let asked = plan.asked[0];
+        let requested = plan.requested[0];
         let records = vec![batch(0, 1), batch(1, 1), batch(2, 1)];
-        state.apply(&asked, Ok(&row(&asked, ErrorCode::None, records)), now, 0.5);
+        state.apply(&requested, Ok(&row(&requested, ErrorCode::None, records)), now, 0.5);
     }
     let order: Vec<u32> = std::iter::from_fn(|| state.take_chunk()).map(|(chunk, _)| chunk.partition.0).collect();
     for pair in order.windows(2) {
@@ -207,20 +207,20 @@ fn partitions_take_turns() {
 }
 
 #[test]
-fn a_partition_without_room_shortens_the_long_poll_of_its_owner() {
+fn a_partition_without_capacity_shortens_the_long_poll_of_its_owner() {
     let now = Instant::now();
     let config = ConsumerConfig { partition_bytes_max: 1, ..ConsumerConfig::default() };
     let mut state = state(config, 3);
     let plans = state.plan(&image(3), now);
-    let plan = plans.iter().find(|plan| plan.asked.len() == 2).unwrap();
+    let plan = plans.iter().find(|plan| plan.requested.len() == 2).unwrap();
     assert_eq!(plan.request.max_wait_ms, 500);
-    for asked in &plan.asked {
-        let records = if asked.partition.0 == 0 { vec![batch(0, 1)] } else { vec![] };
-        state.apply(asked, Ok(&row(asked, ErrorCode::None, records)), now, 0.5);
+    for requested in &plan.requested {
+        let records = if requested.partition.0 == 0 { vec![batch(0, 1)] } else { vec![] };
+        state.apply(requested, Ok(&row(requested, ErrorCode::None, records)), now, 0.5);
     }
     state.fetch_done(&plan.owner);
     let next = only(state.plan(&image(3), now));
-    assert_eq!((next.asked.len(), next.request.max_wait_ms), (1, SHORT_WAIT_MS));
+    assert_eq!((next.requested.len(), next.request.max_wait_ms), (1, SHORT_WAIT_MS));
 }
 
 #[test]
@@ -252,8 +252,8 @@ fn a_partition_assigned_by_topic_id_is_not_read_from_another_topic_of_that_name(
     assert_eq!(state.assign(&"t".into(), None, PartitionIndex(0), Offset(6)), slot);
     assert!(state.plan(&image(1), Instant::now()).is_empty());
     meant(&mut state, 1);
-    assert_eq!(only(state.plan(&image(1), Instant::now())).asked[0].topic_id, TopicId(1));
+    assert_eq!(only(state.plan(&image(1), Instant::now())).requested[0].topic_id, TopicId(1));
     state.release("t", PartitionIndex(0));
     assert_eq!(state.assign(&"t".into(), None, PartitionIndex(0), Offset(5)), slot);
-    assert_eq!(only(state.plan(&image(1), Instant::now())).asked[0].slot, slot);
+    assert_eq!(only(state.plan(&image(1), Instant::now())).requested[0].slot, slot);
 }

@@ -11,7 +11,7 @@ use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use super::heartbeats::Shared;
-use super::membership::Life;
+use super::membership::MembershipId;
 use crate::error::ClientError;
 use crate::group_calls::TopicPartition;
 
@@ -23,13 +23,13 @@ const EPOCH_WAIT: Duration = Duration::from_millis(500);
 pub struct OffsetCommitter {
     shared: Arc<Shared>,
     group: Arc<str>,
-    life: Life,
-    order: Arc<Order>,
+    membership_id: MembershipId,
+    order: Arc<CommitOrder>,
 }
 
 /// The order of a member's commits. An older commit never overwrites a newer one.
 #[derive(Default)]
-pub(super) struct Order {
+pub(super) struct CommitOrder {
     next: AtomicU64,
     /// The number of the last successful commit of each partition.
     last: Mutex<HashMap<TopicPartition, u64>>,
@@ -39,7 +39,7 @@ pub(super) struct Order {
     topic_ids: std::sync::Mutex<HashMap<TopicPartition, TopicId>>,
 }
 
-impl Order {
+impl CommitOrder {
     /// Waits for the commit in progress and then refuses all further commits of `partitions`, even those already
     /// requested.
     pub(super) async fn give_back(&self, partitions: &[TopicPartition]) {
@@ -76,8 +76,13 @@ impl std::fmt::Debug for OffsetCommitter {
 }
 
 impl OffsetCommitter {
-    pub(super) fn new(shared: Arc<Shared>, group: Arc<str>, life: Life, order: Arc<Order>) -> OffsetCommitter {
-        OffsetCommitter { shared, group, life, order }
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        group: Arc<str>,
+        membership_id: MembershipId,
+        order: Arc<CommitOrder>,
+    ) -> OffsetCommitter {
+        OffsetCommitter { shared, group, membership_id, order }
     }
 
     /// Commits offsets. The offset of a partition is that of the next record to read. The offsets are durable when this
@@ -93,7 +98,7 @@ impl OffsetCommitter {
         self.commit_as(number, offsets).await
     }
 
-    /// Returns the number of a new commit, which fixes its place in the order.
+    /// Returns the number of a new commit, which fixes its position in the order.
     pub(super) fn number(&self) -> u64 {
         self.order.next.fetch_add(1, Ordering::Relaxed) + 1
     }
@@ -126,7 +131,7 @@ impl OffsetCommitter {
         let mut retries = cluster.retries();
         loop {
             news.mark_unchanged();
-            let Some(member) = self.shared.membership().committer(self.life) else {
+            let Some(member) = self.shared.membership().committer(self.membership_id) else {
                 return Err(self.refused("the member was fenced and has lost its partitions".to_owned()));
             };
             let error = match cluster.commit_offsets(&self.group, Some(member), offsets, &assigned).await {
@@ -137,11 +142,11 @@ impl OffsetCommitter {
                 // The member epoch is out of date, or was when the request was sent. A heartbeat returns the current
                 // one.
                 Some(ErrorCode::StaleMemberEpoch) if retries.has_time() => {
-                    self.shared.speak.notify_one();
+                    self.shared.heartbeat.notify_one();
                     let _ = timeout(EPOCH_WAIT, news.changed()).await;
                 }
                 Some(ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId) => {
-                    self.shared.speak.notify_one();
+                    self.shared.heartbeat.notify_one();
                     return Err(error);
                 }
                 _ => retries.pause(error).await?,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until};
 
-use super::membership::{AfterFailure, Membership};
+use super::membership::{FailureAction, Membership};
 use crate::cluster::Cluster;
 use crate::error::ClientError;
 use crate::group_config::GroupConsumerConfig;
@@ -23,7 +23,7 @@ pub(crate) struct Shared {
     /// A counter that rises whenever there is news for the program.
     news: watch::Sender<u64>,
     /// Requests a heartbeat now.
-    pub(crate) speak: Notify,
+    pub(crate) heartbeat: Notify,
     /// Set when offsets must be committed.
     pub(crate) commit_due: AtomicBool,
     /// Set when a commit in the background has failed.
@@ -41,7 +41,7 @@ impl Shared {
             cluster,
             membership: Mutex::new(membership),
             news: watch::Sender::new(0),
-            speak: Notify::new(),
+            heartbeat: Notify::new(),
             commit_due: AtomicBool::new(false),
             commit_failed: AtomicBool::new(false),
             calls: AtomicU64::new(0),
@@ -65,35 +65,35 @@ impl Shared {
 
     pub(crate) fn close(&self) {
         self.is_closed.store(true, Ordering::Release);
-        self.speak.notify_one();
+        self.heartbeat.notify_one();
     }
 }
 
 /// Sends heartbeats until the member is closed, and then leaves the group.
 pub(crate) async fn run(shared: Arc<Shared>, config: GroupConsumerConfig) {
-    let mut stuck = Stuck { calls: 0, since: Instant::now() };
+    let mut poll_timer = PollTimer { calls: 0, since: Instant::now() };
     let mut commit_at = config.auto_commit_interval.map(|interval| Instant::now() + interval);
-    let mut speak_at = Some(Instant::now());
+    let mut heartbeat_at = Some(Instant::now());
     let mut failures = 0;
     let mut failing_since = Instant::now();
     while !shared.is_closed.load(Ordering::Acquire) {
         let now = Instant::now();
-        if stuck.look(&shared, now) >= config.poll_interval_max && shared.membership().may_lapse() {
+        if poll_timer.look(&shared, now) >= config.poll_interval_max && shared.membership().may_lapse() {
             lapse(&shared, config.poll_interval_max).await;
-            speak_at = None;
+            heartbeat_at = None;
         }
         if commit_at.is_some_and(|at| at <= now) {
             commit_at = config.auto_commit_interval.map(|interval| now + interval);
             shared.commit_due.store(true, Ordering::Release);
             shared.tell();
         }
-        if speak_at.is_some_and(|at| at <= now) {
-            match speak(&shared).await {
-                Spoken::Heard(interval) => {
+        if heartbeat_at.is_some_and(|at| at <= now) {
+            match heartbeat(&shared).await {
+                HeartbeatOutcome::Accepted(interval) => {
                     failures = 0;
-                    speak_at = Some(Instant::now() + interval);
+                    heartbeat_at = Some(Instant::now() + interval);
                 }
-                Spoken::Failed(error, AfterFailure::Retry) => {
+                HeartbeatOutcome::Failed(error, FailureAction::Retry) => {
                     if failures == 0 {
                         failing_since = now;
                     }
@@ -105,20 +105,20 @@ pub(crate) async fn run(shared: Arc<Shared>, config: GroupConsumerConfig) {
                         shared.tell();
                     }
                     let wait = shared.cluster.config.backoff().random_delay(failures);
-                    speak_at = (!is_over).then(|| Instant::now() + wait);
+                    heartbeat_at = (!is_over).then(|| Instant::now() + wait);
                 }
-                Spoken::Failed(_, AfterFailure::Rejoin) => speak_at = Some(Instant::now()),
-                Spoken::Failed(_, AfterFailure::End) => speak_at = None,
+                HeartbeatOutcome::Failed(_, FailureAction::Rejoin) => heartbeat_at = Some(Instant::now()),
+                HeartbeatOutcome::Failed(_, FailureAction::End) => heartbeat_at = None,
             }
             continue;
         }
-        let next = [speak_at, commit_at].into_iter().flatten().fold(now + LOOK_INTERVAL, Instant::min);
+        let next = [heartbeat_at, commit_at].into_iter().flatten().fold(now + LOOK_INTERVAL, Instant::min);
         tokio::select! {
             () = sleep_until(next) => {}
-            () = shared.speak.notified() => {
+            () = shared.heartbeat.notified() => {
                 // A member that has failed for good sends nothing more. During a failure, the backoff decides.
                 if shared.membership().failure().is_none() && failures == 0 && !shared.membership().has_lapsed() {
-                    speak_at = Some(Instant::now());
+                    heartbeat_at = Some(Instant::now());
                 }
             }
         }
@@ -126,24 +126,24 @@ pub(crate) async fn run(shared: Arc<Shared>, config: GroupConsumerConfig) {
     say_farewell(&shared).await;
 }
 
-enum Spoken {
-    Heard(Duration),
-    Failed(ClientError, AfterFailure),
+enum HeartbeatOutcome {
+    Accepted(Duration),
+    Failed(ClientError, FailureAction),
 }
 
-async fn speak(shared: &Shared) -> Spoken {
+async fn heartbeat(shared: &Shared) -> HeartbeatOutcome {
     let request = shared.membership().heartbeat();
     let outcome = shared.cluster.group_heartbeat(&request).await;
     let (spoken, is_news) = {
         let mut membership = shared.membership();
         let before = (membership.epoch(), membership.wanted());
         let spoken = match outcome {
-            Ok(response) => Spoken::Heard(membership.heard(response)),
+            Ok(response) => HeartbeatOutcome::Accepted(membership.on_response(response)),
             Err(error) => {
                 let next = membership.failed(error.clone());
                 let (group, member_id) = (&request.group_id, membership.member_id());
                 tracing::debug!(%group, %member_id, %error, ?next, "a heartbeat failed");
-                Spoken::Failed(error, next)
+                HeartbeatOutcome::Failed(error, next)
             }
         };
         let has_changed = before != (membership.epoch(), membership.wanted());
@@ -173,17 +173,17 @@ async fn say_farewell(shared: &Shared) {
 }
 
 /// The time since the program last called for records.
-struct Stuck {
+struct PollTimer {
     calls: u64,
     since: Instant,
 }
 
-impl Stuck {
+impl PollTimer {
     /// Returns the time without a call for records. A call in progress counts as a new one.
     fn look(&mut self, shared: &Shared, now: Instant) -> Duration {
         let calls = shared.calls.load(Ordering::Relaxed);
         if calls != self.calls || shared.is_waiting.load(Ordering::Relaxed) {
-            *self = Stuck { calls, since: now };
+            *self = PollTimer { calls, since: now };
             return Duration::ZERO;
         }
         now - self.since

@@ -34,7 +34,7 @@ pub(crate) struct Heartbeat {
 
 /// The response to a heartbeat.
 #[derive(Debug)]
-pub(crate) struct Heard {
+pub(crate) struct HeartbeatResponse {
     pub(crate) epoch: MemberEpoch,
     /// Time until the next heartbeat.
     pub(crate) interval: Duration,
@@ -53,7 +53,7 @@ pub(crate) struct GroupMember {
 /// The number of a membership. After each loss of all partitions the client starts a new one, and the old one's
 /// partitions and offsets no longer count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Life(u64);
+pub(crate) struct MembershipId(u64);
 
 /// The phase of the membership.
 #[derive(Debug, Clone)]
@@ -68,7 +68,7 @@ enum Phase {
 
 /// The next step after a failed heartbeat.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum AfterFailure {
+pub(crate) enum FailureAction {
     /// Send the heartbeat again after a backoff.
     Retry,
     /// Join again. All partitions are lost.
@@ -84,7 +84,7 @@ pub(crate) struct Membership {
     member_id: String,
     phase: Phase,
     epoch: MemberEpoch,
-    life: Life,
+    membership_id: MembershipId,
     target: Arc<Assignment>,
     /// The partitions that the program has seen since it last acknowledged. It may read them, even outside `target`.
     settling: Assignment,
@@ -105,7 +105,7 @@ impl Membership {
             member_id,
             phase: Phase::Joining,
             epoch: MemberEpoch::JOIN,
-            life: Life::default(),
+            membership_id: MembershipId::default(),
             target: Arc::default(),
             settling: Assignment::new(),
             owned: Assignment::new(),
@@ -124,13 +124,13 @@ impl Membership {
     }
 
     /// Returns the assigned partitions, and the number of the membership.
-    pub(crate) fn wanted(&self) -> (Life, Arc<Assignment>) {
-        (self.life, Arc::clone(&self.target))
+    pub(crate) fn wanted(&self) -> (MembershipId, Arc<Assignment>) {
+        (self.membership_id, Arc::clone(&self.target))
     }
 
     /// The same as [`wanted`](Self::wanted), for the program, which may now begin to read these partitions. The broker
     /// gives none of them to another member before [`acknowledge`](Self::acknowledge).
-    pub(crate) fn settle(&mut self) -> (Life, Arc<Assignment>) {
+    pub(crate) fn settle(&mut self) -> (MembershipId, Arc<Assignment>) {
         self.settling.extend(Assignment::clone(&self.target));
         self.wanted()
     }
@@ -154,9 +154,9 @@ impl Membership {
         matches!(self.phase, Phase::Lapsed)
     }
 
-    /// Returns the member to commit as, or `None` if the membership `life` is over.
-    pub(crate) fn committer(&self, life: Life) -> Option<GroupMember> {
-        (self.life == life && matches!(self.phase, Phase::Member)).then(|| GroupMember {
+    /// Returns the member to commit as, or `None` if that membership is over.
+    pub(crate) fn committer(&self, membership_id: MembershipId) -> Option<GroupMember> {
+        (self.membership_id == membership_id && matches!(self.phase, Phase::Member)).then(|| GroupMember {
             member_id: self.member_id.clone(),
             epoch: self.epoch,
             instance_id: self.config.instance_id.clone(),
@@ -164,24 +164,24 @@ impl Membership {
     }
 
     /// Sets the partitions that the program reads. It begins to read others only after the next
-    /// [`settle`](Self::settle). Has no effect if the membership `life` is over. Returns whether the broker must be
+    /// [`settle`](Self::settle). Has no effect if that membership is over. Returns whether the broker must be
     /// told.
-    pub(crate) fn acknowledge(&mut self, life: Life, owned: &Assignment) -> bool {
-        if self.life != life {
+    pub(crate) fn acknowledge(&mut self, membership_id: MembershipId, owned: &Assignment) -> bool {
+        if self.membership_id != membership_id {
             return false;
         }
         self.settling.clear();
         self.owned.clone_from(owned);
-        self.reported.as_ref() != Some(&self.held())
+        self.reported.as_ref() != Some(&self.claimed())
     }
 
     /// Returns the partitions that the program reads, or may begin to read before the next heartbeat.
-    fn held(&self) -> Assignment {
-        let mut held = self.owned.clone();
+    fn claimed(&self) -> Assignment {
+        let mut claimed = self.owned.clone();
         for (at, topic_id) in self.settling.iter().chain(&*self.target) {
-            held.insert(at.clone(), *topic_id);
+            claimed.insert(at.clone(), *topic_id);
         }
-        held
+        claimed
     }
 
     /// Changes the subscription.
@@ -193,9 +193,9 @@ impl Membership {
     /// Returns the next heartbeat.
     pub(crate) fn heartbeat(&mut self) -> Heartbeat {
         let everything = std::mem::take(&mut self.says_everything);
-        let held = self.held();
-        let owned = (everything || self.reported.as_ref() != Some(&held)).then(|| by_topic(&held));
-        self.reported = Some(held);
+        let claimed = self.claimed();
+        let owned = (everything || self.reported.as_ref() != Some(&claimed)).then(|| by_topic(&claimed));
+        self.reported = Some(claimed);
         let subscription = std::mem::take(&mut self.says_subscription) || everything;
         let Subscription { topics, pattern } = &self.config.subscription;
         let timeout_ms = i32::try_from(self.config.rebalance_timeout.as_millis()).unwrap_or(i32::MAX);
@@ -229,39 +229,39 @@ impl Membership {
     }
 
     /// Handles the response to a heartbeat. Returns the time until the next heartbeat.
-    pub(crate) fn heard(&mut self, heard: Heard) -> Duration {
+    pub(crate) fn on_response(&mut self, response: HeartbeatResponse) -> Duration {
         self.phase = Phase::Member;
-        self.epoch = heard.epoch;
-        if let Some(assignment) = heard.assignment
+        self.epoch = response.epoch;
+        if let Some(assignment) = response.assignment
             && *self.target != assignment
         {
             self.target = Arc::new(assignment);
             // The broker waits for a report after each change, even if partitions came and went unseen by the program.
             self.reported = None;
         }
-        heard.interval
+        response.interval
     }
 
     /// Handles a failed heartbeat.
-    pub(crate) fn failed(&mut self, error: ClientError) -> AfterFailure {
+    pub(crate) fn failed(&mut self, error: ClientError) -> FailureAction {
         // The request or the response may be lost, so the next heartbeat contains everything.
         self.says_everything = true;
         match error.code() {
             Some(ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId) => {
                 self.lose(Phase::Joining);
-                AfterFailure::Rejoin
+                FailureAction::Rejoin
             }
             // The group was deleted. To a member that joins, the code says that the group is of another kind.
             Some(ErrorCode::GroupIdNotFound) if self.epoch != MemberEpoch::JOIN => {
                 self.lose(Phase::Joining);
-                AfterFailure::Rejoin
+                FailureAction::Rejoin
             }
             // Another member with this instance id disappeared without leaving. Its session will soon expire.
-            Some(ErrorCode::UnreleasedInstanceId) if matches!(self.phase, Phase::Joining) => AfterFailure::Retry,
-            _ if error.is_retriable() => AfterFailure::Retry,
+            Some(ErrorCode::UnreleasedInstanceId) if matches!(self.phase, Phase::Joining) => FailureAction::Retry,
+            _ if error.is_retriable() => FailureAction::Retry,
             _ => {
                 self.lose(Phase::Failed(error));
-                AfterFailure::End
+                FailureAction::End
             }
         }
     }
@@ -286,7 +286,7 @@ impl Membership {
     fn lose(&mut self, phase: Phase) {
         self.phase = phase;
         self.epoch = MemberEpoch::JOIN;
-        self.life = Life(self.life.0 + 1);
+        self.membership_id = MembershipId(self.membership_id.0 + 1);
         self.target = Arc::default();
         self.settling.clear();
         self.owned.clear();
@@ -318,10 +318,10 @@ mod tests {
         Membership::new(config, "m".to_owned())
     }
 
-    fn response(epoch: i32, partitions: Option<&[u32]>) -> Heard {
+    fn response(epoch: i32, partitions: Option<&[u32]>) -> HeartbeatResponse {
         let at = |index: &u32| (TopicPartition::new("orders", PartitionIndex(*index)), TopicId(5));
         let assignment = partitions.map(|indexes| indexes.iter().map(at).collect());
-        Heard { epoch: MemberEpoch(epoch), interval: Duration::from_secs(5), assignment }
+        HeartbeatResponse { epoch: MemberEpoch(epoch), interval: Duration::from_secs(5), assignment }
     }
 
     fn refusal(code: ErrorCode) -> ClientError {
@@ -338,12 +338,12 @@ mod tests {
         let join = member.heartbeat();
         assert_eq!((join.member_epoch, owned(&join)), (MemberEpoch::JOIN, Some(Vec::new())));
         assert!(join.topics.is_some() && join.rebalance_timeout_ms == Some(300_000));
-        assert_eq!(member.heard(response(3, Some(&[0, 1]))), Duration::from_secs(5));
-        let (life, target) = member.settle();
-        assert!(member.acknowledge(life, &target), "the broker must be told");
+        assert_eq!(member.on_response(response(3, Some(&[0, 1]))), Duration::from_secs(5));
+        let (membership_id, target) = member.settle();
+        assert!(member.acknowledge(membership_id, &target), "the broker must be told");
         let next = member.heartbeat();
         assert_eq!((next.member_epoch, owned(&next), next.topics), (MemberEpoch(3), Some(vec![0, 1]), None));
-        assert!(!member.acknowledge(life, &target), "it was told");
+        assert!(!member.acknowledge(membership_id, &target), "it was told");
         assert_eq!(owned(&member.heartbeat()), None);
         member.subscribe(Subscription::pattern("o.*"));
         let changed = member.heartbeat();
@@ -354,9 +354,9 @@ mod tests {
     fn partitions_that_the_program_never_saw_are_given_back() {
         let mut member = member(None);
         member.heartbeat();
-        member.heard(response(3, Some(&[0, 1])));
+        member.on_response(response(3, Some(&[0, 1])));
         assert_eq!(owned(&member.heartbeat()), Some(vec![0, 1]), "the program may begin to read them at any time");
-        member.heard(response(3, Some(&[1])));
+        member.on_response(response(3, Some(&[1])));
         assert_eq!(owned(&member.heartbeat()), Some(vec![1]));
     }
 
@@ -364,13 +364,13 @@ mod tests {
     fn partitions_in_use_are_kept_until_the_application_releases_them() {
         let mut member = member(None);
         member.heartbeat();
-        member.heard(response(3, Some(&[0])));
-        let (life, _) = member.settle();
-        member.heard(response(3, Some(&[])));
+        member.on_response(response(3, Some(&[0])));
+        let (membership_id, _) = member.settle();
+        member.on_response(response(3, Some(&[])));
         // The first attempt failed half-way, and the application tries again.
         member.settle();
         assert_eq!(owned(&member.heartbeat()), Some(vec![0]));
-        assert!(member.acknowledge(life, &Assignment::new()), "the broker waits for this");
+        assert!(member.acknowledge(membership_id, &Assignment::new()), "the broker waits for this");
         assert_eq!(owned(&member.heartbeat()), Some(Vec::new()));
     }
 
@@ -378,36 +378,36 @@ mod tests {
     fn after_a_lost_response_the_next_heartbeat_is_complete_and_keeps_the_epoch() {
         let mut member = member(None);
         member.heartbeat();
-        member.heard(response(3, Some(&[0])));
-        let (life, target) = member.settle();
-        member.acknowledge(life, &target);
+        member.on_response(response(3, Some(&[0])));
+        let (membership_id, target) = member.settle();
+        member.acknowledge(membership_id, &target);
         member.heartbeat();
         let lost =
             ClientError::Group { group: "g".to_owned(), code: ErrorCode::NotCoordinator, message: String::new() };
-        assert_eq!(member.failed(lost), AfterFailure::Retry);
+        assert_eq!(member.failed(lost), FailureAction::Retry);
         let again = member.heartbeat();
         assert_eq!((again.member_epoch, owned(&again)), (MemberEpoch(3), Some(vec![0])));
         assert!(again.topics.is_some());
-        assert_eq!(member.wanted(), (life, target), "it is still the same member");
+        assert_eq!(member.wanted(), (membership_id, target), "it is still the same member");
     }
 
     #[test]
     fn a_fenced_member_loses_its_partitions_and_can_no_longer_commit_them() {
         let mut member = member(None);
         member.heartbeat();
-        member.heard(response(3, Some(&[0])));
-        let (life, target) = member.wanted();
-        assert_eq!(member.committer(life).map(|caller| caller.epoch), Some(MemberEpoch(3)));
-        assert_eq!(member.failed(refusal(ErrorCode::FencedMemberEpoch)), AfterFailure::Rejoin);
-        assert!(!member.acknowledge(life, &target), "of another life");
-        assert_eq!(member.committer(life), None);
-        let (next_life, next) = member.wanted();
-        assert!(next_life != life && next.is_empty());
+        member.on_response(response(3, Some(&[0])));
+        let (membership_id, target) = member.wanted();
+        assert_eq!(member.committer(membership_id).map(|caller| caller.epoch), Some(MemberEpoch(3)));
+        assert_eq!(member.failed(refusal(ErrorCode::FencedMemberEpoch)), FailureAction::Rejoin);
+        assert!(!member.acknowledge(membership_id, &target), "of another membership");
+        assert_eq!(member.committer(membership_id), None);
+        let (next_id, next) = member.wanted();
+        assert!(next_id != membership_id && next.is_empty());
         let join = member.heartbeat();
         assert_eq!((join.member_epoch, owned(&join)), (MemberEpoch::JOIN, Some(Vec::new())));
-        member.heard(response(9, Some(&[])));
-        assert_eq!(member.committer(life), None, "not even once it is a member again");
-        assert!(member.committer(next_life).is_some());
+        member.on_response(response(9, Some(&[])));
+        assert_eq!(member.committer(membership_id), None, "not even once it is a member again");
+        assert!(member.committer(next_id).is_some());
     }
 
     #[test]
@@ -415,11 +415,11 @@ mod tests {
         for code in [ErrorCode::FencedInstanceId, ErrorCode::InvalidRegularExpression, ErrorCode::GroupMaxSizeReached] {
             let mut member = member(Some("i"));
             member.heartbeat();
-            assert_eq!(member.failed(refusal(code)), AfterFailure::End);
+            assert_eq!(member.failed(refusal(code)), FailureAction::End);
             assert_eq!(member.failure().and_then(ClientError::code), Some(code));
         }
         let mut waiting = member(Some("i"));
-        assert_eq!(waiting.failed(refusal(ErrorCode::UnreleasedInstanceId)), AfterFailure::Retry);
+        assert_eq!(waiting.failed(refusal(ErrorCode::UnreleasedInstanceId)), FailureAction::Retry);
     }
 
     #[test]
@@ -428,7 +428,7 @@ mod tests {
         for (instance_id, epoch) in [(None, MemberEpoch::LEAVE), (Some("i"), MemberEpoch::LEAVE_FOR_A_WHILE)] {
             let mut member = member(instance_id);
             member.heartbeat();
-            member.heard(response(3, None));
+            member.on_response(response(3, None));
             assert_eq!(member.farewell().map(|request| request.member_epoch), Some(epoch));
             member.lapse();
             assert!(member.has_lapsed() && member.farewell().is_none());

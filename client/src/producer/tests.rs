@@ -92,7 +92,7 @@ async fn a_batch_whose_response_was_lost_is_in_the_log_once_with_idempotence_and
         broker.misbehave([Fault::CloseAfter]);
         let (_, producer) = producer(&broker, ProducerConfig { idempotence, ..quick() }).await;
         let metadata = producer.send(Record::to("t").value(b"a")).await.unwrap();
-        assert_eq!(metadata.offset, Offset(copies - 1), "the first place it got, or the second");
+        assert_eq!(metadata.offset, Offset(copies - 1), "the first offset it got, or the second");
         assert_eq!(broker.batch_sizes("t", 0), vec![1; copies as usize]);
     }
 }

@@ -23,7 +23,7 @@ pub(super) enum Step {
         /// Position in the memory for pieces. Never empty.
         given: Range<usize>,
     },
-    /// The end of the bytes, at a place where they may end.
+    /// The end of the bytes, at a position where they may end.
     End,
 }
 

@@ -65,22 +65,22 @@ pub(super) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Code
         };
         loop {
             let mut out = Vec::with_capacity(capacity);
-            let room = out.capacity();
+            let allocated = out.capacity();
             match decompressor.decompress_to_buffer(bytes, &mut out) {
                 Ok(_) if out.len() <= bytes_max => return Ok(out),
                 Ok(_) => return Err(Codec::Zstd.too_large(bytes_max)),
-                Err(error) if !is_out_of_room(&error) => {
+                Err(error) if !is_out_of_capacity(&error) => {
                     return Err(Codec::Zstd.malformed(error));
                 }
-                Err(_) if room >= bytes_max => return Err(Codec::Zstd.too_large(bytes_max)),
-                Err(_) => capacity = room.saturating_mul(4).min(bytes_max),
+                Err(_) if allocated >= bytes_max => return Err(Codec::Zstd.too_large(bytes_max)),
+                Err(_) => capacity = allocated.saturating_mul(4).min(bytes_max),
             }
         }
     })
 }
 
 /// Returns whether the output was too small. The `zstd` crate converts the library's error number to its text.
-fn is_out_of_room(error: &std::io::Error) -> bool {
+fn is_out_of_capacity(error: &std::io::Error) -> bool {
     error.to_string().contains("Destination buffer is too small")
 }
 

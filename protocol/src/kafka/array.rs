@@ -52,17 +52,17 @@ impl<'a, T: Field<'a>> Array<'a, T> {
     /// Iterates over the elements in order. Each is read from the frame, or cloned if there is no frame.
     pub fn iter(&self) -> Iter<'_, 'a, T> {
         Iter(match &self.0 {
-            Elements::Wire { reader, count } => Walk::Wire { reader: reader.clone(), count: *count },
-            Elements::Slice(slice) => Walk::Slice(slice.iter()),
-            Elements::List(list) => Walk::Slice(list.iter()),
+            Elements::Wire { reader, count } => IterState::Wire { reader: reader.clone(), count: *count },
+            Elements::Slice(slice) => IterState::Slice(slice.iter()),
+            Elements::List(list) => IterState::Slice(list.iter()),
         })
     }
 }
 
 /// The iterator of an [`Array`].
-pub struct Iter<'s, 'a, T>(Walk<'s, 'a, T>);
+pub struct Iter<'s, 'a, T>(IterState<'s, 'a, T>);
 
-enum Walk<'s, 'a, T> {
+enum IterState<'s, 'a, T> {
     Wire { reader: Reader<'a>, count: usize },
     Slice(std::slice::Iter<'s, T>),
 }
@@ -73,19 +73,19 @@ impl<'a, T: Field<'a>> Iterator for Iter<'_, 'a, T> {
     #[inline]
     fn next(&mut self) -> Option<T> {
         match &mut self.0 {
-            Walk::Wire { reader, count } => {
+            IterState::Wire { reader, count } => {
                 *count = count.checked_sub(1)?;
                 // The element was read once already, so the read cannot fail now.
                 T::read(reader, "element").ok()
             }
-            Walk::Slice(slice) => slice.next().cloned(),
+            IterState::Slice(slice) => slice.next().cloned(),
         }
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
         let count = match &self.0 {
-            Walk::Wire { count, .. } => *count,
-            Walk::Slice(slice) => slice.len(),
+            IterState::Wire { count, .. } => *count,
+            IterState::Slice(slice) => slice.len(),
         };
         (count, Some(count))
     }

@@ -215,13 +215,13 @@ pub enum Records<'a> {
     Null,
     /// Bytes of the message. A decoder returns a slice of the frame (see [`range_in`](super::range_in)).
     Here(&'a [u8]),
-    /// The size of batches that the caller sends from their own place, in bytes. Only for a message that is written [in
-    /// parts](super::append_response_parts).
+    /// The size of batches that the caller sends from their own buffer, in bytes. Only for a message that is written
+    /// [in parts](super::append_response_parts).
     Elsewhere(usize),
 }
 
 impl<'a> Records<'a> {
-    /// Returns the bytes; `None` for null and for batches in another place.
+    /// Returns the bytes; `None` for null and for batches in another buffer.
     #[must_use]
     pub fn bytes(self) -> Option<&'a [u8]> {
         match self {

@@ -143,7 +143,7 @@ pub fn append_response_parts<'a, M: Message<'a>>(
 }
 
 /// Writes the length of a frame before the bytes that `put` appends. `put` returns the number of further bytes that the
-/// caller sends from another place.
+/// caller sends from another buffer.
 fn frame(
     out: &mut Vec<u8>,
     put: impl FnOnce(&mut Vec<u8>) -> Result<usize, EncodeError>,
@@ -159,8 +159,8 @@ fn frame(
             what: "length",
             problem: too_long,
         })?;
-        if let Some(place) = out.get_mut(start..start + FRAME_LENGTH_BYTES) {
-            place.copy_from_slice(&length.to_be_bytes());
+        if let Some(slot) = out.get_mut(start..start + FRAME_LENGTH_BYTES) {
+            slot.copy_from_slice(&length.to_be_bytes());
         }
         Ok(bytes + FRAME_LENGTH_BYTES)
     });

@@ -1,4 +1,4 @@
-//! The writer of Kafka's messages. Owns the encoding of lengths, strings and tagged fields, and the list of places for
+//! The writer of Kafka's messages. Owns the encoding of lengths, strings and tagged fields, and the list of gaps for
 //! records that are not copied. Never reads. Any core.
 
 use super::limits::STRING_BYTES_MAX;
@@ -29,14 +29,14 @@ pub enum EncodeProblem {
     Null,
     #[error("expected at most {max}, got {got}")]
     TooLong { max: usize, got: usize },
-    /// The records are in another place, but the message must be written as a whole.
+    /// The records are in another buffer, but the message must be written as a whole.
     #[error("the records are not available")]
     Elsewhere,
     #[error("the version is not known")]
     Version,
 }
 
-/// The place in a buffer for records that were not copied into it.
+/// The position in a buffer for records that were not copied into it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Gap {
     /// Position in the buffer before which the records are sent.
@@ -147,7 +147,7 @@ impl<'o> Writer<'o> {
         Ok(())
     }
 
-    /// Records the place for records that the caller sends without a copy. The buffer itself gets no bytes.
+    /// Records the position of records that the caller sends without a copy. The buffer itself gets no bytes.
     pub(super) fn gap(&mut self, what: &'static str, bytes: usize) -> Result<(), EncodeError> {
         let at = self.out.len();
         match &mut self.gaps {

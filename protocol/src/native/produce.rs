@@ -186,7 +186,7 @@ structures! {
         received_us: u32;
         /// Time until the owner of the partition started with the request.
         queued_us: u32;
-        /// Time until the batch had its place in the log.
+        /// Time until the batch had its position in the log.
         appended_us: u32;
         /// Time until the batch reached its durability level.
         committed_us: u32;

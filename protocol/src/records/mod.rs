@@ -190,8 +190,8 @@ impl<'a> DecodedBatch<'a> {
     #[must_use]
     pub fn records(&self) -> Records<'_> {
         Records(match &self.body {
-            Body::Kafka2(bytes) => Walk::Kafka2(kafka2::Records::new(&self.header, bytes)),
-            Body::Native(columns, blob) => Walk::Native(native::Records::new(&self.header, columns, blob)),
+            Body::Kafka2(bytes) => IterState::Kafka2(kafka2::Records::new(&self.header, bytes)),
+            Body::Native(columns, blob) => IterState::Native(native::Records::new(&self.header, columns, blob)),
         })
     }
 }
@@ -205,10 +205,10 @@ fn inflate<'a>(codec: Codec, bytes: &'a [u8], limits: &DecodeLimits) -> Result<C
 
 /// The iterator of [`DecodedBatch::records`].
 #[derive(Clone, Debug)]
-pub struct Records<'a>(Walk<'a>);
+pub struct Records<'a>(IterState<'a>);
 
 #[derive(Clone, Debug)]
-enum Walk<'a> {
+enum IterState<'a> {
     Kafka2(kafka2::Records<'a>),
     Native(native::Records<'a>),
 }
@@ -219,8 +219,8 @@ impl<'a> Iterator for Records<'a> {
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         match &mut self.0 {
-            Walk::Kafka2(records) => records.next(),
-            Walk::Native(records) => records.next(),
+            IterState::Kafka2(records) => records.next(),
+            IterState::Native(records) => records.next(),
         }
     }
 }

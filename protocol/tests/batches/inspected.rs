@@ -12,7 +12,7 @@ use ouzel_protocol::{
 };
 use proptest::prelude::*;
 
-use crate::support::{DIALECTS, Owned, TIMESTAMP, build, golden, many_records, odd_records, owned, read, reseal};
+use crate::support::{DIALECTS, OwnedRecord, TIMESTAMP, build, golden, many_records, odd_records, owned, read, reseal};
 
 const COMPRESSING: [Codec; 4] = [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
 
@@ -41,7 +41,7 @@ fn with_records(batch: &[u8], codec: Codec, records: &[u8]) -> Vec<u8> {
 }
 
 /// Returns a Kafka batch that is always compressed, even if that makes it larger.
-fn compressed(codec: Codec, records: &[Owned]) -> Vec<u8> {
+fn compressed(codec: Codec, records: &[OwnedRecord]) -> Vec<u8> {
     let plain = build(Dialect::Kafka2, Codec::None, records);
     let mut bytes = Vec::new();
     codec.compress_into(&plain[61..], None, &mut bytes).unwrap();
@@ -49,7 +49,7 @@ fn compressed(codec: Codec, records: &[Owned]) -> Vec<u8> {
 }
 
 /// Returns records with sizes around that of a piece, some of them with headers.
-fn large_records() -> Vec<Owned> {
+fn large_records() -> Vec<OwnedRecord> {
     let mut state = 1_u32;
     (0..60)
         .map(|offset| {
@@ -299,7 +299,7 @@ trait Values {
     fn concat_values(&self) -> Vec<u8>;
 }
 
-impl Values for Vec<Owned> {
+impl Values for Vec<OwnedRecord> {
     fn concat_values(&self) -> Vec<u8> {
         self.iter().flat_map(|record| record.value.clone().unwrap_or_default()).collect()
     }

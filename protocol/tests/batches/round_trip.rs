@@ -10,9 +10,9 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 
-use crate::support::{self, DIALECTS, Owned, TIMESTAMP, build, many_records, odd_records, push, read};
+use crate::support::{self, DIALECTS, OwnedRecord, TIMESTAMP, build, many_records, odd_records, push, read};
 
-fn records() -> impl Strategy<Value = Vec<Owned>> {
+fn records() -> impl Strategy<Value = Vec<OwnedRecord>> {
     let bytes = || option::weighted(0.8, vec(any::<u8>(), 0..40));
     let headers = prop_oneof![
         3 => Just(Vec::new()),
@@ -24,7 +24,7 @@ fn records() -> impl Strategy<Value = Vec<Owned>> {
     ];
     let record = (timestamp, bytes(), bytes(), headers);
     vec(record, 1..40).prop_map(|records| {
-        let owned = |(offset, (timestamp, key, value, headers))| Owned {
+        let owned = |(offset, (timestamp, key, value, headers))| OwnedRecord {
             offset: offset as u64,
             timestamp,
             key,

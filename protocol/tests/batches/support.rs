@@ -12,7 +12,7 @@ pub(crate) const DIALECTS: [Dialect; 2] = [Dialect::Kafka2, Dialect::Native];
 
 /// A record that owns its bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Owned {
+pub(crate) struct OwnedRecord {
     pub(crate) offset: u64,
     pub(crate) timestamp: i64,
     pub(crate) key: Option<Vec<u8>>,
@@ -20,11 +20,11 @@ pub(crate) struct Owned {
     pub(crate) headers: Vec<(String, Option<Vec<u8>>)>,
 }
 
-impl From<&Record<'_>> for Owned {
+impl From<&Record<'_>> for OwnedRecord {
     fn from(record: &Record<'_>) -> Self {
         let headers = record.headers.clone();
         assert_eq!(headers.len(), headers.clone().count());
-        Owned {
+        OwnedRecord {
             offset: record.offset.0,
             timestamp: record.timestamp,
             key: record.key.map(<[u8]>::to_vec),
@@ -45,9 +45,9 @@ pub(crate) fn owned(
     key: Option<&[u8]>,
     value: Option<&[u8]>,
     headers: &[(&str, Option<&[u8]>)],
-) -> Owned {
+) -> OwnedRecord {
     let bytes = |field: Option<&[u8]>| field.map(<[u8]>::to_vec);
-    Owned {
+    OwnedRecord {
         offset,
         timestamp,
         key: bytes(key),
@@ -58,7 +58,7 @@ pub(crate) fn owned(
 
 /// Returns the first four records of the golden batches. They have every kind of missing and empty field, a repeated
 /// header, a timestamp below the previous one, and a timestamp delta that needs more than 32 bits.
-pub(crate) fn odd_records() -> Vec<Owned> {
+pub(crate) fn odd_records() -> Vec<OwnedRecord> {
     let headers = [("h1", Some(&b"v1"[..])), ("h1", Some(b"v2")), ("n", None)];
     vec![
         owned(0, TIMESTAMP, Some(b"k1"), Some(b"hello"), &headers),
@@ -69,7 +69,7 @@ pub(crate) fn odd_records() -> Vec<Owned> {
 }
 
 /// Returns [`odd_records`] and forty records that are compressed well.
-pub(crate) fn many_records() -> Vec<Owned> {
+pub(crate) fn many_records() -> Vec<OwnedRecord> {
     let mut records = odd_records();
     let value = "a line that compresses well, again and again; ".repeat(40);
     for i in 0..40 {
@@ -81,13 +81,13 @@ pub(crate) fn many_records() -> Vec<Owned> {
     records
 }
 
-pub(crate) fn push(builder: &mut BatchBuilder, record: &Owned) {
+pub(crate) fn push(builder: &mut BatchBuilder, record: &OwnedRecord) {
     let headers: Vec<(&str, Option<&[u8]>)> =
         record.headers.iter().map(|(key, value)| (key.as_str(), value.as_deref())).collect();
     builder.push(record.timestamp, record.key.as_deref(), record.value.as_deref(), &headers);
 }
 
-pub(crate) fn build(dialect: Dialect, codec: Codec, records: &[Owned]) -> Vec<u8> {
+pub(crate) fn build(dialect: Dialect, codec: Codec, records: &[OwnedRecord]) -> Vec<u8> {
     let mut builder = BatchBuilder::new(dialect, codec, None);
     for record in records {
         push(&mut builder, record);
@@ -95,9 +95,9 @@ pub(crate) fn build(dialect: Dialect, codec: Codec, records: &[Owned]) -> Vec<u8
     builder.build().expect("a batch of sound records builds")
 }
 
-pub(crate) fn read(batch: &[u8]) -> Result<Vec<Owned>, BatchError> {
+pub(crate) fn read(batch: &[u8]) -> Result<Vec<OwnedRecord>, BatchError> {
     let batch = DecodedBatch::decode(batch, &DecodeLimits::default())?;
-    batch.records().map(|record| record.map(|record| Owned::from(&record))).collect()
+    batch.records().map(|record| record.map(|record| OwnedRecord::from(&record))).collect()
 }
 
 /// Returns the bytes of `tests/golden/<name>.bin`. These files are kept for ever.

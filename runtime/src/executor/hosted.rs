@@ -65,7 +65,7 @@ pub(crate) fn block_on<F: Future>(core: &Rc<Core>, ring: &Rc<RingDriver>, main: 
         // Tasks that were spawned before the run began are in the core's own queue.
         let early = std::mem::take(&mut *core.ready.borrow_mut());
         early.into_iter().for_each(|waker| core.start_runner(host, waker));
-        let ending = Ending { core, host };
+        let ending = TeardownGuard { core, host };
         let output = run_main(core, host, main).await;
         drop(ending);
         pump.cancel().await;
@@ -79,12 +79,12 @@ pub(crate) fn block_on<F: Future>(core: &Rc<Core>, ring: &Rc<RingDriver>, main: 
 
 /// Ends every task when it is dropped, also if the main future panics. This must happen inside glommio's run: glommio
 /// frees a task only there, and only with the last of its wakers.
-struct Ending<'a> {
+struct TeardownGuard<'a> {
     core: &'a Core,
     host: &'a Host,
 }
 
-impl Drop for Ending<'_> {
+impl Drop for TeardownGuard<'_> {
     fn drop(&mut self) {
         drop(self.host.main.borrow_mut().take());
         self.core.drop_tasks();

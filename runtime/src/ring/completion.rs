@@ -9,7 +9,7 @@ use super::entries::Completion;
 use super::ops::Memory;
 use super::owner::Owner;
 use super::piece::Piece;
-use super::slab::{Done, OpKey, Token};
+use super::slab::{CompletedOp, OpKey, Token};
 use super::{RingDriver, fatal};
 use crate::time::Instant;
 
@@ -49,7 +49,7 @@ impl RingDriver {
                     error = -completion.result,
                     "a message between rings failed; the eventfd takes over"
                 );
-                self.told_in_vain(shard);
+                self.wake_failed(shard);
             }
             Token::Op(key) => self.dispatch_op(key, completion),
         }
@@ -74,7 +74,7 @@ impl RingDriver {
                 drop(inner);
                 let bytes = usize::try_from(result).unwrap_or(0);
                 let piece = match done {
-                    Some(Done { memory: Memory::Spare(memory), .. }) => {
+                    Some(CompletedOp { memory: Memory::Spare(memory), .. }) => {
                         (bytes > 0).then(|| Piece::from_heap(memory, bytes))
                     }
                     // SAFETY: this completion names the buffer, and only this line takes it.
@@ -130,7 +130,7 @@ impl RingDriver {
 }
 
 /// Ends an operation whose future was dropped. A failed write or sync still poisons its file.
-fn end_orphan(done: Done) {
+fn end_orphan(done: CompletedOp) {
     if let Owner::File(file) = &done.owner
         && !matches!(done.memory, Memory::Read(_))
         && done.result < 0

@@ -17,7 +17,7 @@ use io_uring::types::{Fd, FsyncFlags};
 use super::owner::{Acceptor, Connection, DiskFile, Owner};
 use super::recv_pool::{BUFFER_GROUP, SPARE_BYTES};
 use crate::buf::{ReadBuf, WriteBuf};
-use crate::outgoing::{Aim, Outgoing, Sent, VECTORS_MAX};
+use crate::outgoing::{Outgoing, SendPosition, SendRange, VECTORS_MAX};
 use crate::sys::RawAddress;
 use crate::tail::SharedSlice;
 use crate::wake::ShardShared;
@@ -36,7 +36,7 @@ pub(crate) struct Op<M> {
 }
 
 /// The `M` of an operation without a future. Its owner gets the completions.
-pub(crate) enum Detached {}
+pub(crate) enum NoFuture {}
 
 /// The memory that an operation owns while the kernel works on it.
 pub(super) enum Memory {
@@ -203,18 +203,20 @@ impl Op<BytesMut> {
 
 impl Op<Outgoing> {
     /// Sends the bytes of `outgoing` after `sent`, as many as one operation can take.
-    pub(crate) fn send<S: Connection + 'static>(socket: &Rc<S>, mut outgoing: Outgoing, sent: Sent) -> Self {
+    pub(crate) fn send<S: Connection + 'static>(socket: &Rc<S>, mut outgoing: Outgoing, sent: SendPosition) -> Self {
         let fd = fd(socket);
         let entry = match outgoing.aim(sent) {
-            Aim::Run { address, bytes } => opcode::Send::new(fd, address, length(bytes)).flags(SEND_FLAGS).build(),
-            Aim::Vectors(header) => opcode::SendMsg::new(fd, header).flags(SEND_FLAGS.cast_unsigned()).build(),
+            SendRange::Run { address, bytes } => {
+                opcode::Send::new(fd, address, length(bytes)).flags(SEND_FLAGS).build()
+            }
+            SendRange::Vectors(header) => opcode::SendMsg::new(fd, header).flags(SEND_FLAGS.cast_unsigned()).build(),
         };
         // SAFETY: `aim` points only to heap memory that `outgoing` owns, and nobody changes it before it is returned.
         unsafe { Self::new(entry, Memory::Send(outgoing), Owner::Other(Some(socket.clone()))) }
     }
 }
 
-impl Op<Detached> {
+impl Op<NoFuture> {
     /// Receives into buffers of the pool until it is cancelled or fails.
     pub(crate) fn receive_multi(socket: Rc<dyn Connection>) -> Self {
         let entry = opcode::RecvMulti::new(fd(&socket), BUFFER_GROUP).build();

@@ -5,12 +5,12 @@ use crate::counting;
 
 /// Received bytes with the memory that holds them.
 pub(crate) struct Piece {
-    home: Home,
+    backing: Backing,
     start: usize,
     end: usize,
 }
 
-enum Home {
+enum Backing {
     Ring(FilledBuffer),
     Heap(Box<[u8]>),
 }
@@ -18,18 +18,18 @@ enum Home {
 impl Piece {
     /// Takes over a buffer that the kernel has filled with `bytes` bytes.
     pub(super) fn from_ring(buffer: FilledBuffer, bytes: usize) -> Self {
-        Self { home: Home::Ring(buffer), start: 0, end: bytes }
+        Self { backing: Backing::Ring(buffer), start: 0, end: bytes }
     }
 
     /// Takes over memory outside the pool, which the kernel has filled with `bytes` bytes.
     pub(crate) fn from_heap(memory: Box<[u8]>, bytes: usize) -> Self {
-        Self { home: Home::Heap(memory), start: 0, end: bytes }
+        Self { backing: Backing::Heap(memory), start: 0, end: bytes }
     }
 
     pub(crate) fn as_bytes(&self) -> &[u8] {
-        let memory: &[u8] = match &self.home {
-            Home::Ring(buffer) => buffer,
-            Home::Heap(bytes) => bytes,
+        let memory: &[u8] = match &self.backing {
+            Backing::Ring(buffer) => buffer,
+            Backing::Heap(bytes) => bytes,
         };
         &memory[self.start..self.end]
     }
@@ -40,7 +40,7 @@ impl Piece {
     }
 
     pub(crate) fn is_on_ring(&self) -> bool {
-        matches!(self.home, Home::Ring(_))
+        matches!(self.backing, Backing::Ring(_))
     }
 
     /// Copies the bytes to the heap and returns the ring's buffer to the pool.
@@ -49,7 +49,7 @@ impl Piece {
             let bytes: Box<[u8]> = self.as_bytes().into();
             let end = bytes.len();
             counting::copied(end);
-            *self = Self { home: Home::Heap(bytes), start: 0, end };
+            *self = Self { backing: Backing::Heap(bytes), start: 0, end };
         }
     }
 }

@@ -46,7 +46,7 @@ impl Token {
 }
 
 /// An operation in the slab. Its memory and owner cannot be changed.
-pub(super) struct Active {
+pub(super) struct ActiveOp {
     memory: Memory,
     owner: Owner,
     /// The kernel's result, after the last completion.
@@ -57,14 +57,14 @@ pub(super) struct Active {
     pub(super) is_orphan: bool,
 }
 
-impl Active {
+impl ActiveOp {
     pub(super) fn owner(&self) -> &Owner {
         &self.owner
     }
 }
 
 /// An operation that the kernel is done with.
-pub(super) struct Done {
+pub(super) struct CompletedOp {
     pub(super) memory: Memory,
     pub(super) owner: Owner,
     pub(super) result: i32,
@@ -72,7 +72,7 @@ pub(super) struct Done {
 
 struct Slot {
     generation: u32,
-    op: Option<Active>,
+    op: Option<ActiveOp>,
 }
 
 /// Operations by key. `live` counts those that the kernel still works on.
@@ -90,7 +90,7 @@ impl OpSlab {
     }
 
     /// Returns the number of entries: live ones, and completed ones whose result nobody has taken yet.
-    pub(super) fn held(&self) -> usize {
+    pub(super) fn occupied(&self) -> usize {
         self.slots.len() - self.free.len()
     }
 
@@ -101,11 +101,11 @@ impl OpSlab {
             u32::try_from(self.slots.len() - 1).expect("fewer than 2^32 operations in flight")
         });
         let slot = &mut self.slots[index as usize];
-        slot.op = Some(Active { memory, owner, result: None, waker: None, is_orphan: false });
+        slot.op = Some(ActiveOp { memory, owner, result: None, waker: None, is_orphan: false });
         OpKey { index, generation: slot.generation }
     }
 
-    pub(super) fn get_mut(&mut self, key: OpKey) -> Option<&mut Active> {
+    pub(super) fn get_mut(&mut self, key: OpKey) -> Option<&mut ActiveOp> {
         let slot = self.slots.get_mut(key.index as usize)?;
         if slot.generation == key.generation { slot.op.as_mut() } else { None }
     }
@@ -123,12 +123,12 @@ impl OpSlab {
     }
 
     /// Removes an operation if the kernel is done with it.
-    pub(super) fn remove(&mut self, key: OpKey) -> Option<Done> {
+    pub(super) fn remove(&mut self, key: OpKey) -> Option<CompletedOp> {
         let slot = self.slots.get_mut(key.index as usize).filter(|slot| slot.generation == key.generation)?;
-        let Active { memory, owner, result, .. } = slot.op.take_if(|op| op.result.is_some())?;
+        let ActiveOp { memory, owner, result, .. } = slot.op.take_if(|op| op.result.is_some())?;
         slot.generation = (slot.generation + 1) & GENERATION_MASK;
         self.free.push(key.index);
-        Some(Done { memory, owner, result: result? })
+        Some(CompletedOp { memory, owner, result: result? })
     }
 }
 

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 
-use super::sparse::Sparse;
+use super::sparse::SparseBytes;
 
 /// The unit that a drive writes completely or not at all.
 pub(super) const SECTOR_BYTES: usize = 512;
@@ -16,28 +16,28 @@ pub(super) const SECTOR_BYTES: usize = 512;
 /// The probabilities with which a power cut treats unsynced writes. Each cut draws its own, so that some cuts lose
 /// everything, some nothing, and most a mixture. With fixed probabilities, the two extremes would almost never occur.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct CutTemper {
+pub(super) struct CutProbabilities {
     /// Of 256 unsynced writes, the number that are dropped.
     drop_of_256: u32,
     /// Of 256 unsynced writes that are not dropped, the number that are torn.
     tear_of_256: u32,
 }
 
-impl CutTemper {
-    pub(super) fn draw(rng: &mut SmallRng) -> CutTemper {
+impl CutProbabilities {
+    pub(super) fn draw(rng: &mut SmallRng) -> CutProbabilities {
         let level = |rng: &mut SmallRng| match rng.random_range(0..6u32) {
             0 => 0,
             1 => 256,
             2 => 16,
             _ => rng.random_range(32..224),
         };
-        CutTemper { drop_of_256: level(rng), tear_of_256: level(rng) }
+        CutProbabilities { drop_of_256: level(rng), tear_of_256: level(rng) }
     }
 }
 
 /// The effect of a power cut on one unsynced write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum WriteOutcome {
     Kept,
     Dropped,
     Torn,
@@ -46,7 +46,7 @@ pub(super) enum Fate {
 /// A completed change that no fdatasync has covered yet. A resize sets the length of the file, and new bytes are zero.
 #[derive(Clone, Debug)]
 pub(super) enum Change {
-    Write { offset: usize, bytes: Sparse },
+    Write { offset: usize, bytes: SparseBytes },
     Resize { bytes: usize },
 }
 
@@ -55,9 +55,9 @@ pub(super) enum Change {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Contents {
     /// The bytes that a read returns now.
-    live: Rc<Sparse>,
+    live: Rc<SparseBytes>,
     /// The bytes that are certain to survive a power cut.
-    durable: Rc<Sparse>,
+    durable: Rc<SparseBytes>,
     /// Completed changes in order of completion, oldest first.
     unsynced: VecDeque<Change>,
     /// Number of changes that were removed from the front of `unsynced`. Every change so has a permanent number.
@@ -86,7 +86,7 @@ impl Contents {
     }
 
     /// Returns the bytes at `offset`, fewer than requested only at the end of the file.
-    pub(super) fn read(&self, offset: usize, bytes: usize) -> Sparse {
+    pub(super) fn read(&self, offset: usize, bytes: usize) -> SparseBytes {
         self.live.slice(offset, bytes)
     }
 
@@ -144,44 +144,55 @@ impl Contents {
     }
 
     /// Cuts the power. Each unsynced write is independently kept, dropped or torn. `in_flight` contains writes that
-    /// were issued and have not completed; they are the newest. Returns the fate of each change.
-    pub(super) fn cut(&mut self, in_flight: Vec<Change>, temper: CutTemper, rng: &mut SmallRng) -> Vec<Fate> {
-        let mut fates = Vec::new();
+    /// were issued and have not completed; they are the newest. Returns the outcome of each change.
+    pub(super) fn cut(
+        &mut self,
+        in_flight: Vec<Change>,
+        probabilities: CutProbabilities,
+        rng: &mut SmallRng,
+    ) -> Vec<WriteOutcome> {
+        let mut outcomes = Vec::new();
         let mut resizes_survive = true;
         let changes: Vec<Change> = self.unsynced.drain(..).chain(in_flight).collect();
         self.retired += changes.len() as u64;
         for change in changes {
-            let fate = match &change {
+            let outcome = match &change {
                 // File sizes are metadata. The file system's own journal keeps their order, so a prefix of them
                 // survives.
                 Change::Resize { .. } => {
-                    resizes_survive &= rng.random_range(0..256) >= temper.drop_of_256;
+                    resizes_survive &= rng.random_range(0..256) >= probabilities.drop_of_256;
                     if resizes_survive {
                         apply(Rc::make_mut(&mut self.durable), &change);
-                        Fate::Kept
+                        WriteOutcome::Kept
                     } else {
-                        Fate::Dropped
+                        WriteOutcome::Dropped
                     }
                 }
-                Change::Write { offset, bytes } => self.cut_write(*offset, bytes, temper, rng),
+                Change::Write { offset, bytes } => self.cut_write(*offset, bytes, probabilities, rng),
             };
-            fates.push(fate);
+            outcomes.push(outcome);
         }
         self.live.clone_from(&self.durable);
-        fates
+        outcomes
     }
 
-    fn cut_write(&mut self, offset: usize, bytes: &Sparse, temper: CutTemper, rng: &mut SmallRng) -> Fate {
-        if rng.random_range(0..256) < temper.drop_of_256 {
+    fn cut_write(
+        &mut self,
+        offset: usize,
+        bytes: &SparseBytes,
+        probabilities: CutProbabilities,
+        rng: &mut SmallRng,
+    ) -> WriteOutcome {
+        if rng.random_range(0..256) < probabilities.drop_of_256 {
             // The new length may survive without the bytes, which then read as zeros.
             if rng.random_bool(0.25) {
                 Rc::make_mut(&mut self.durable).grow(offset + bytes.len());
             }
-            return Fate::Dropped;
+            return WriteOutcome::Dropped;
         }
-        if rng.random_range(0..256) >= temper.tear_of_256 {
+        if rng.random_range(0..256) >= probabilities.tear_of_256 {
             Rc::make_mut(&mut self.durable).write(offset, bytes);
-            return Fate::Kept;
+            return WriteOutcome::Kept;
         }
         let sectors = bytes.len().div_ceil(SECTOR_BYTES);
         let keeps = torn_sectors(sectors, rng);
@@ -191,7 +202,7 @@ impl Contents {
         for at in (0..sectors).filter(|index| keeps[*index]).map(|index| index * SECTOR_BYTES) {
             Rc::make_mut(&mut self.durable).write(offset + at, &bytes.slice(at, SECTOR_BYTES));
         }
-        Fate::Torn
+        WriteOutcome::Torn
     }
 
     /// Kills the process while the machine runs on. Completed changes stay visible and unsynced. A write in flight
@@ -235,7 +246,7 @@ fn torn_sectors(count: usize, rng: &mut SmallRng) -> Vec<bool> {
     }
 }
 
-fn apply(target: &mut Sparse, change: &Change) {
+fn apply(target: &mut SparseBytes, change: &Change) {
     match change {
         Change::Write { offset, bytes } => target.write(*offset, bytes),
         Change::Resize { bytes } if *bytes < target.len() => target.truncate(*bytes),
@@ -279,18 +290,18 @@ mod tests {
             contents.sync(contents.sync_mark());
             contents.complete(write_of(0, block(1, 4)));
             contents.complete(write_of(4 * SECTOR_BYTES, block(2, 4)));
-            let temper = CutTemper::draw(&mut rng);
-            let fates = contents.cut(Vec::new(), temper, &mut rng);
-            reordered |= fates == [Fate::Dropped, Fate::Kept];
-            for (fate, half) in fates.iter().zip(contents.live().chunks(4 * SECTOR_BYTES)) {
+            let probabilities = CutProbabilities::draw(&mut rng);
+            let outcomes = contents.cut(Vec::new(), probabilities, &mut rng);
+            reordered |= outcomes == [WriteOutcome::Dropped, WriteOutcome::Kept];
+            for (outcome, half) in outcomes.iter().zip(contents.live().chunks(4 * SECTOR_BYTES)) {
                 let old = half.iter().filter(|byte| **byte == 9).count();
                 assert_eq!(old % SECTOR_BYTES, 0, "sectors are never torn");
-                match fate {
-                    Fate::Kept => assert_eq!(old, 0),
-                    Fate::Dropped => assert_eq!(old, half.len()),
-                    Fate::Torn => {}
+                match outcome {
+                    WriteOutcome::Kept => assert_eq!(old, 0),
+                    WriteOutcome::Dropped => assert_eq!(old, half.len()),
+                    WriteOutcome::Torn => {}
                 }
-                seen.insert(format!("{fate:?}"));
+                seen.insert(format!("{outcome:?}"));
             }
             assert_eq!(contents.live(), contents.durable());
             assert_eq!(contents.unsynced_count(), 0);
@@ -307,8 +318,8 @@ mod tests {
             contents.complete(write_of(0, block(7, 3)));
             contents.sync(contents.sync_mark());
             contents.complete(write_of(3 * SECTOR_BYTES, block(8, 3)));
-            let temper = CutTemper::draw(&mut rng);
-            contents.cut(vec![write_of(6 * SECTOR_BYTES, block(3, 1))], temper, &mut rng);
+            let probabilities = CutProbabilities::draw(&mut rng);
+            contents.cut(vec![write_of(6 * SECTOR_BYTES, block(3, 1))], probabilities, &mut rng);
             assert_eq!(contents.read(0, 3 * SECTOR_BYTES).to_vec(), block(7, 3));
         }
     }
@@ -347,8 +358,8 @@ mod tests {
             let mut contents = Contents::default();
             contents.complete(Change::Resize { bytes: 4096 });
             contents.complete(Change::Resize { bytes: 1024 });
-            let temper = CutTemper::draw(&mut rng);
-            contents.cut(Vec::new(), temper, &mut rng);
+            let probabilities = CutProbabilities::draw(&mut rng);
+            contents.cut(Vec::new(), probabilities, &mut rng);
             assert!([0, 4096, 1024].contains(&contents.len()));
         }
     }

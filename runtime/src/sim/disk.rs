@@ -19,7 +19,7 @@ use std::path::Path;
 use std::rc::Rc;
 
 use super::contents::Contents;
-use super::names::Listed;
+use super::names::ListingEntry;
 use super::state::{Request, Response, State, Ticket, size};
 
 /// The way in which an operation fails after [`SimDisk::fail_op`].
@@ -211,7 +211,7 @@ impl SimDisk {
         Ok(listed
             .into_iter()
             .map(|entry| match entry {
-                Listed::File(name, _) | Listed::Dir(name) => name,
+                ListingEntry::File(name, _) | ListingEntry::Dir(name) => name,
             })
             .collect())
     }

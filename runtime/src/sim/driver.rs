@@ -14,7 +14,9 @@ use rand::{RngExt, SeedableRng};
 use super::disk::{SimDisk, Stop};
 use super::names::FileId;
 use super::state::{Request, Response, Ticket};
-use crate::driver::{Advance, Driver, FileBuf, FileDone, FileOp, FsOp, FsResponse, Halt, OpenMode, SimDriver, SimFile};
+use crate::driver::{
+    AdvanceResult, Driver, FileBuf, FileCompletion, FileOp, FsOp, FsResponse, Halt, OpenMode, SimDriver, SimFile,
+};
 use crate::shard::Shard;
 use crate::sim_net::SimNetwork;
 use crate::sync::oneshot;
@@ -43,7 +45,7 @@ where
     F: Future<Output = T>,
 {
     disk.boot();
-    let alone = Surroundings { clock: Rc::new(START.into()), path_free_at: Rc::new(START.into()), network: None };
+    let alone = SharedEnvironment { clock: Rc::new(START.into()), path_free_at: Rc::new(START.into()), network: None };
     let driver = Rc::new(SimMachine::new(seed, disk.clone(), None, alone));
     let outcome = crate::shard::run_driver(Driver::Sim(driver.clone()), main);
     match (disk.stopped(), outcome) {
@@ -84,11 +86,11 @@ impl Pace {
 /// The receiver of an operation's result. `is_writable` concerns the file that an operation on paths opens, if it opens
 /// one.
 enum Waiter {
-    File { buf: FileBuf, done: oneshot::Sender<FileDone> },
+    File { buf: FileBuf, done: oneshot::Sender<FileCompletion> },
     Path { is_writable: bool, done: oneshot::Sender<io::Result<FsResponse>> },
 }
 
-struct Pending {
+struct PendingOp {
     ticket: Ticket,
     waiter: Waiter,
 }
@@ -104,14 +106,14 @@ struct Machine {
     program_rng: SmallRng,
     pace: Pace,
     /// Ordered by time, then by a random number.
-    pending: BTreeMap<(Instant, u32, Ticket), Pending>,
+    pending: BTreeMap<(Instant, u32, Ticket), PendingOp>,
     file_ops: usize,
     handles: BTreeMap<SimFile, Handle>,
     next_handle: u64,
 }
 
 /// The state that a core of a world shares with other cores.
-pub(super) struct Surroundings {
+pub(super) struct SharedEnvironment {
     pub(super) clock: Rc<Cell<Instant>>,
     /// The time at which the helper thread is free. A process has only one, so path operations complete in order.
     pub(super) path_free_at: Rc<Cell<Instant>>,
@@ -120,14 +122,14 @@ pub(super) struct Surroundings {
 
 /// A machine as one core sees it.
 pub(super) struct SimMachine {
-    surroundings: Surroundings,
+    surroundings: SharedEnvironment,
     disk: SimDisk,
     machine: RefCell<Machine>,
 }
 
 impl SimMachine {
     /// Creates the driver of a core. Draws a pace if none is given.
-    pub(super) fn new(seed: u64, disk: SimDisk, pace: Option<Pace>, surroundings: Surroundings) -> SimMachine {
+    pub(super) fn new(seed: u64, disk: SimDisk, pace: Option<Pace>, surroundings: SharedEnvironment) -> SimMachine {
         let mut rng = SmallRng::seed_from_u64(seed);
         let machine = Machine {
             pace: pace.unwrap_or_else(|| Pace::draw(&mut rng)),
@@ -160,11 +162,11 @@ impl SimMachine {
     /// Completes everything in flight, as an orderly stop does. A planned power cut is postponed to the next run.
     fn drain(&self) {
         let plan = self.disk.take_plan();
-        while matches!(self.advance(None), Advance::Progress) {}
+        while matches!(self.advance(None), AdvanceResult::Progress) {}
         self.disk.restore_plan(plan);
     }
 
-    fn complete(&self, pending: Pending) {
+    fn complete(&self, pending: PendingOp) {
         let result = self.disk.finish(pending.ticket);
         if self.disk.stopped().is_some() {
             return;
@@ -172,7 +174,7 @@ impl SimMachine {
         match pending.waiter {
             Waiter::File { mut buf, done } => {
                 let result = file_result(result, &mut buf);
-                drop(done.send(FileDone { result, buf }));
+                drop(done.send(FileCompletion { result, buf }));
             }
             Waiter::Path { is_writable, done } => {
                 let response = result.map(|response| self.fs_response(response, is_writable));
@@ -208,7 +210,7 @@ impl Machine {
         Duration::from_nanos(nanos)
     }
 
-    fn schedule(&mut self, at: Instant, pending: Pending) {
+    fn schedule(&mut self, at: Instant, pending: PendingOp) {
         let lot = self.rng.random();
         self.pending.insert((at, lot, pending.ticket), pending);
     }
@@ -232,7 +234,7 @@ impl SimDriver for SimMachine {
         self.machine.borrow_mut().program_rng.random()
     }
 
-    fn file(&self, file: SimFile, op: FileOp, done: oneshot::Sender<FileDone>) {
+    fn file(&self, file: SimFile, op: FileOp, done: oneshot::Sender<FileCompletion>) {
         let mut machine = self.machine.borrow_mut();
         let handle = &machine.handles[&file];
         let writes = !matches!(op, FileOp::Read { .. } | FileOp::Len | FileOp::Datasync | FileOp::Sync);
@@ -240,14 +242,14 @@ impl SimDriver for SimMachine {
             drop(machine);
             let result = Err(io::Error::from_raw_os_error(libc::EBADF));
             let (_, buf, _) = file_request(FileId(0), op, Pace { read_us: 0, write_us: 0, sync_us: 0, path_us: 0 });
-            drop(done.send(FileDone { result, buf }));
+            drop(done.send(FileCompletion { result, buf }));
             return;
         }
         let (request, buf, us) = file_request(handle.file, op, machine.pace);
         let at = self.now() + machine.delay(us);
         machine.file_ops += 1;
         let ticket = self.disk.start(request);
-        machine.schedule(at, Pending { ticket, waiter: Waiter::File { buf, done } });
+        machine.schedule(at, PendingOp { ticket, waiter: Waiter::File { buf, done } });
     }
 
     fn fs(&self, op: FsOp, done: oneshot::Sender<io::Result<FsResponse>>) {
@@ -257,7 +259,7 @@ impl SimDriver for SimMachine {
         let at = self.surroundings.path_free_at.get().max(self.now()) + machine.delay(us);
         self.surroundings.path_free_at.set(at);
         let ticket = self.disk.start(Request::Path(op));
-        machine.schedule(at, Pending { ticket, waiter: Waiter::Path { is_writable, done } });
+        machine.schedule(at, PendingOp { ticket, waiter: Waiter::Path { is_writable, done } });
     }
 
     fn close(&self, file: SimFile) {
@@ -268,17 +270,19 @@ impl SimDriver for SimMachine {
         self.machine.borrow().file_ops
     }
 
-    fn advance(&self, deadline: Option<Instant>) -> Advance {
+    fn advance(&self, deadline: Option<Instant>) -> AdvanceResult {
         if self.disk.stopped().is_some() {
-            return Advance::Halt(Halt::PowerCut);
+            return AdvanceResult::Halt(Halt::PowerCut);
         }
         let completion = self.next_completion();
-        let Some(next) = completion.into_iter().chain(deadline).min() else { return Advance::Halt(Halt::Stalled) };
+        let Some(next) = completion.into_iter().chain(deadline).min() else {
+            return AdvanceResult::Halt(Halt::Stalled);
+        };
         self.surroundings.clock.set(self.now().max(next));
         if completion == Some(next) {
             self.complete_next();
         }
-        if self.disk.stopped().is_some() { Advance::Halt(Halt::PowerCut) } else { Advance::Progress }
+        if self.disk.stopped().is_some() { AdvanceResult::Halt(Halt::PowerCut) } else { AdvanceResult::Progress }
     }
 }
 

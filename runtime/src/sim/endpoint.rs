@@ -21,13 +21,13 @@ pub(super) struct Endpoint {
     is_closed: bool,
     shutdown: Option<Shutdown>,
     error: Option<i32>,
-    send: Sending,
-    receive: Receiving,
+    send: SendCounts,
+    receive: ReceiveCounts,
 }
 
 /// Counts of bytes: `peer_read <= acked <= sent <= written`.
 #[derive(Default)]
-struct Sending {
+struct SendCounts {
     unsent: VecDeque<Bytes>,
     written: u64,
     sent: u64,
@@ -39,7 +39,7 @@ struct Sending {
 
 /// Counts of bytes: `read_reported <= read <= received`.
 #[derive(Default)]
-struct Receiving {
+struct ReceiveCounts {
     unread: VecDeque<Bytes>,
     received: u64,
     read: u64,
@@ -77,14 +77,14 @@ impl Endpoint {
         Poll::Ready(Ok(bytes))
     }
 
-    pub(super) fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+    pub(super) fn poll_capacity(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         self.check()?;
         if self.shutdown.is_some() {
             return Poll::Ready(Err(io::Error::from_raw_os_error(libc::EPIPE)));
         }
-        let room = self.buffer_bytes - (self.send.written - self.send.acked);
-        if self.is_connected && room >= self.buffer_bytes / 4 {
-            return Poll::Ready(Ok(room as usize));
+        let capacity = self.buffer_bytes - (self.send.written - self.send.acked);
+        if self.is_connected && capacity >= self.buffer_bytes / 4 {
+            return Poll::Ready(Ok(capacity as usize));
         }
         self.send.waker = Some(cx.waker().clone());
         Poll::Pending

@@ -68,7 +68,7 @@ fn apply(names: &mut BTreeMap<String, Node>, change: &NameChange) {
 }
 
 /// An entry of a listing.
-pub(super) enum Listed {
+pub(super) enum ListingEntry {
     File(String, FileId),
     Dir(String),
 }
@@ -177,13 +177,13 @@ impl Names {
         Ok(())
     }
 
-    pub(super) fn list(&self, path: &Path) -> io::Result<Vec<Listed>> {
+    pub(super) fn list(&self, path: &Path) -> io::Result<Vec<ListingEntry>> {
         let dir = self.dir(path)?;
         let names = self.dirs[&dir].live.iter();
         Ok(names
             .map(|(name, node)| match node {
-                Node::File(file) => Listed::File(name.clone(), *file),
-                Node::Dir(_) => Listed::Dir(name.clone()),
+                Node::File(file) => ListingEntry::File(name.clone(), *file),
+                Node::Dir(_) => ListingEntry::Dir(name.clone()),
             })
             .collect())
     }
@@ -332,7 +332,7 @@ mod tests {
                 .unwrap()
                 .into_iter()
                 .map(|entry| match entry {
-                    Listed::File(name, _) | Listed::Dir(name) => name,
+                    ListingEntry::File(name, _) | ListingEntry::Dir(name) => name,
                 })
                 .collect();
             seen.insert(list.join(" "));

@@ -17,7 +17,7 @@ use rand::{RngExt, SeedableRng};
 use super::endpoint::Endpoint;
 use super::trace::Trace;
 use super::wires::{MachineId, Packet, Route, Wires};
-use crate::bound_listener::{Bound, BoundListener};
+use crate::bound_listener::{BoundListener, BoundSocket};
 use crate::sim_net::{Shutdown, SimNetwork, SimPort, SimStream};
 use crate::socket::PeerProgress;
 use crate::time::Instant;
@@ -63,7 +63,7 @@ impl Net {
         let port = Arc::new(self.sockets);
         let owner = Arc::downgrade(&port);
         self.ports.insert(*port, Port { address, owner, backlog: VecDeque::new(), wakers: Vec::new() });
-        BoundListener(Bound::Sim { port, address })
+        BoundListener(BoundSocket::Sim { port, address })
     }
 
     /// Delivers the packets that have arrived by now. Returns the time of the next arrival.
@@ -200,8 +200,8 @@ impl SimStream for Stream {
         self.with(|endpoint, wires| endpoint.poll_read(bytes_max, wires, cx))?
     }
 
-    fn poll_room(&self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        self.with(|endpoint, _| endpoint.poll_room(cx))?
+    fn poll_capacity(&self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        self.with(|endpoint, _| endpoint.poll_capacity(cx))?
     }
 
     fn write(&self, bytes: Bytes) {

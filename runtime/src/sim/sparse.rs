@@ -8,13 +8,13 @@ static ZEROS: [u8; PAGE_BYTES] = [0; PAGE_BYTES];
 
 /// A string of bytes.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Sparse {
+pub(super) struct SparseBytes {
     /// A page that is `None` or missing holds zeros. Bytes after `len` are zeros.
     pages: Vec<Option<Rc<[u8]>>>,
     len: usize,
 }
 
-impl Sparse {
+impl SparseBytes {
     pub(super) fn len(&self) -> usize {
         self.len
     }
@@ -34,14 +34,14 @@ impl Sparse {
     }
 
     /// Returns the bytes at `offset`, fewer than requested only at the end.
-    pub(super) fn slice(&self, offset: usize, bytes: usize) -> Sparse {
-        let mut slice = Sparse::default();
+    pub(super) fn slice(&self, offset: usize, bytes: usize) -> SparseBytes {
+        let mut slice = SparseBytes::default();
         slice.copy(0, self, offset, bytes.min(self.len.saturating_sub(offset)));
         slice
     }
 
     /// Overwrites the bytes at `offset`, and grows if needed.
-    pub(super) fn write(&mut self, offset: usize, bytes: &Sparse) {
+    pub(super) fn write(&mut self, offset: usize, bytes: &SparseBytes) {
         self.copy(offset, bytes, 0, bytes.len);
     }
 
@@ -65,7 +65,7 @@ impl Sparse {
         (offset < self.len).then(|| &mut self.page_mut(offset / PAGE_BYTES)[offset % PAGE_BYTES])
     }
 
-    fn copy(&mut self, mut to: usize, source: &Sparse, mut from: usize, bytes: usize) {
+    fn copy(&mut self, mut to: usize, source: &SparseBytes, mut from: usize, bytes: usize) {
         let end = to + bytes;
         self.grow(end);
         while to < end {
@@ -99,9 +99,9 @@ impl Sparse {
     }
 }
 
-impl From<&[u8]> for Sparse {
+impl From<&[u8]> for SparseBytes {
     fn from(bytes: &[u8]) -> Self {
-        let mut sparse = Sparse { pages: Vec::new(), len: bytes.len() };
+        let mut sparse = SparseBytes { pages: Vec::new(), len: bytes.len() };
         for (index, page) in bytes.chunks(PAGE_BYTES).enumerate() {
             match page.len() {
                 len if page == &ZEROS[..len] => {}
@@ -123,7 +123,7 @@ mod tests {
     #[test]
     fn sparse_bytes_behave_like_a_vector() {
         let mut rng = SmallRng::seed_from_u64(1);
-        let (mut sparse, mut model) = (Sparse::default(), Vec::new());
+        let (mut sparse, mut model) = (SparseBytes::default(), Vec::new());
         for _ in 0..3000 {
             let mut draw = || rng.random_range(0..6usize) * [PAGE_BYTES, 512, 1777][rng.random_range(0..3usize)];
             let (offset, count) = (draw(), draw());

@@ -7,10 +7,10 @@ use std::io;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use super::contents::{Change, Contents, CutTemper, Fate, SECTOR_BYTES};
+use super::contents::{Change, Contents, CutProbabilities, SECTOR_BYTES, WriteOutcome};
 use super::disk::{DiskStats, Fault, OpClass, Stop};
-use super::names::{DirMark, FileId, Listed, Names};
-use super::sparse::Sparse;
+use super::names::{DirMark, FileId, ListingEntry, Names};
+use super::sparse::SparseBytes;
 use super::trace::Trace;
 use crate::driver::{DirEntry, FsOp, OpenMode};
 
@@ -18,7 +18,7 @@ use crate::driver::{DirEntry, FsOp, OpenMode};
 #[derive(Debug)]
 pub(super) enum Request {
     Read { file: FileId, offset: u64, bytes: usize },
-    Write { file: FileId, offset: u64, bytes: Sparse },
+    Write { file: FileId, offset: u64, bytes: SparseBytes },
     Sync { file: FileId },
     Truncate { file: FileId, bytes: u64 },
     Allocate { file: FileId, offset: u64, bytes: u64 },
@@ -46,7 +46,7 @@ impl Request {
 #[derive(Debug)]
 pub(super) enum Response {
     Done,
-    Bytes(Sparse),
+    Bytes(SparseBytes),
     Written(usize),
     File(FileId),
     Number(u64),
@@ -261,18 +261,18 @@ impl State {
         &mut self,
         file: FileId,
         offset: u64,
-        mut bytes: Sparse,
+        mut bytes: SparseBytes,
         fault: Option<Fault>,
     ) -> io::Result<Response> {
         let offset = size(offset)?;
-        let asked = bytes.len();
+        let requested = bytes.len();
         let mut error = fault.and_then(Fault::error);
         let length = self.contents(file)?.len();
-        if self.lacks_space((offset + asked).saturating_sub(length) as u64) {
+        if self.lacks_space((offset + requested).saturating_sub(length) as u64) {
             error = error.or_else(|| Fault::Enospc.error());
         }
         if error.is_some() || fault == Some(Fault::Short) {
-            let blocks = asked / 4096;
+            let blocks = requested / 4096;
             // A short write must make progress, or its caller would never finish.
             let written = if error.is_some() {
                 self.rng.random_range(0..=blocks)
@@ -355,8 +355,10 @@ impl State {
             FsOp::ReadDir(path) => {
                 let listed = self.names.list(&path)?;
                 let entries = listed.into_iter().map(|entry| match entry {
-                    Listed::File(name, file) => DirEntry { name, is_dir: false, bytes: self.files[&file].len() as u64 },
-                    Listed::Dir(name) => DirEntry { name, is_dir: true, bytes: 0 },
+                    ListingEntry::File(name, file) => {
+                        DirEntry { name, is_dir: false, bytes: self.files[&file].len() as u64 }
+                    }
+                    ListingEntry::Dir(name) => DirEntry { name, is_dir: true, bytes: 0 },
                 });
                 Ok(Response::Entries(entries.collect()))
             }
@@ -395,7 +397,7 @@ impl State {
         self.files.get_mut(&file).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
-    /// Ends the run. Decides the fate of operations in flight and, after a power cut, of all unsynced changes.
+    /// Ends the run. Decides the outcome of operations in flight and, after a power cut, of all unsynced changes.
     pub(super) fn stop(&mut self, stop: Stop) {
         self.stop_at = None;
         self.stopped = Some(stop);
@@ -429,14 +431,14 @@ impl State {
 
     fn cut(&mut self, mut in_flight: BTreeMap<FileId, Vec<Change>>) {
         self.stats.cuts += 1;
-        let temper = CutTemper::draw(&mut self.rng);
+        let probabilities = CutProbabilities::draw(&mut self.rng);
         for (file, contents) in &mut self.files {
             let changes = in_flight.remove(file).unwrap_or_default();
-            for fate in contents.cut(changes, temper, &mut self.rng) {
-                match fate {
-                    Fate::Kept => self.stats.kept += 1,
-                    Fate::Dropped => self.stats.dropped += 1,
-                    Fate::Torn => self.stats.torn += 1,
+            for outcome in contents.cut(changes, probabilities, &mut self.rng) {
+                match outcome {
+                    WriteOutcome::Kept => self.stats.kept += 1,
+                    WriteOutcome::Dropped => self.stats.dropped += 1,
+                    WriteOutcome::Torn => self.stats.torn += 1,
                 }
             }
         }

@@ -97,8 +97,8 @@ fn the_clock_jumps_and_sleepers_wake_in_order() {
 
 #[test]
 fn a_power_cut_drops_the_main_future_and_every_task() {
-    struct Dropped(Rc<Cell<u32>>);
-    impl Drop for Dropped {
+    struct DropFlag(Rc<Cell<u32>>);
+    impl Drop for DropFlag {
         fn drop(&mut self) {
             self.0.set(self.0.get() + 1);
         }
@@ -108,9 +108,9 @@ fn a_power_cut_drops_the_main_future_and_every_task() {
     disk.cut_power_after(9);
     let guard = dropped.clone();
     let outcome = run_sim(1, disk.clone(), |shard| async move {
-        let _main = Dropped(guard.clone());
+        let _main = DropFlag(guard.clone());
         let file = new_file(&shard).await;
-        let (inner, task) = (shard.clone(), Dropped(guard));
+        let (inner, task) = (shard.clone(), DropFlag(guard));
         shard.spawn(async move {
             let _task = task;
             inner.sleep(Duration::from_secs(1_000_000)).await;

@@ -1,7 +1,7 @@
 //! A running hash of the events in a simulated run. Owns eight bytes and decides nothing. It is no checksum of stored
 //! data: it only shows whether two runs from the same seed had the same events.
 
-use super::sparse::Sparse;
+use super::sparse::SparseBytes;
 
 /// An FNV-1a hash over 64-bit words.
 #[derive(Clone, Copy, Debug)]
@@ -29,7 +29,7 @@ impl Trace {
     }
 
     /// Adds like [`add_bytes`](Self::add_bytes). With `skips_holes`, a page of zeros counts as one word.
-    pub(super) fn add_sparse(&mut self, bytes: &Sparse, skips_holes: bool) {
+    pub(super) fn add_sparse(&mut self, bytes: &SparseBytes, skips_holes: bool) {
         self.add(bytes.len() as u64);
         for (page, is_hole) in bytes.pages() {
             if is_hole && skips_holes { self.add(1) } else { self.add_words(page) }

@@ -58,10 +58,10 @@ pub(super) struct Wires {
     pub(super) damaging: Option<(MachineId, MachineId)>,
     /// The time at which each machine's interface has sent its queue.
     free_at: BTreeMap<MachineId, Instant>,
-    /// Packets with their earliest arrival. No queue is empty, and each is either in `due` or in `held`.
+    /// Packets with their earliest arrival. No queue is empty, and each is either in `due` or in `blocked`.
     queues: BTreeMap<Route, VecDeque<(Instant, Packet)>>,
     due: BTreeSet<(Instant, Route)>,
-    held: Vec<Route>,
+    blocked: Vec<Route>,
     /// Pairs of sender and receiver. Call [`Wires::retransmit`] after a removal, also from `unpowered`.
     pub(super) cuts: BTreeSet<(MachineId, MachineId)>,
     pub(super) unpowered: BTreeSet<MachineId>,
@@ -79,7 +79,7 @@ impl Wires {
             free_at: BTreeMap::new(),
             queues: BTreeMap::new(),
             due: BTreeSet::new(),
-            held: Vec::new(),
+            blocked: Vec::new(),
             cuts: BTreeSet::new(),
             unpowered: BTreeSet::new(),
         }
@@ -117,7 +117,7 @@ impl Wires {
         while self.next_arrival()? <= self.clock.get() {
             let (_, route) = self.due.pop_first()?;
             if self.cuts.contains(&(route.from, route.to)) || self.unpowered.contains(&route.to) {
-                self.held.push(route);
+                self.blocked.push(route);
                 continue;
             }
             let queue = self.queues.get_mut(&route).expect("a due route has a queue");
@@ -134,7 +134,7 @@ impl Wires {
 
     /// Tries every held route again, each after its own delay.
     pub(super) fn retransmit(&mut self) {
-        for route in self.held.drain(..) {
+        for route in self.blocked.drain(..) {
             let delay = Duration::from_micros(self.rng.random_range(0..RETRANSMIT_US_MAX));
             self.due.insert((self.clock.get() + delay, route));
         }
@@ -144,6 +144,6 @@ impl Wires {
     pub(super) fn lose(&mut self, is_lost: impl Fn(Route) -> bool) {
         self.queues.retain(|route, _| !is_lost(*route));
         self.due.retain(|(_, route)| !is_lost(*route));
-        self.held.retain(|route| !is_lost(*route));
+        self.blocked.retain(|route| !is_lost(*route));
     }
 }

@@ -10,7 +10,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use super::disk::{SimDisk, Stop};
-use super::driver::{Pace, START, SimMachine, Surroundings};
+use super::driver::{Pace, START, SharedEnvironment, SimMachine};
 use super::net::{Interface, Net};
 use super::trace::Trace;
 use super::wires::MachineId;
@@ -121,7 +121,7 @@ impl World {
         self.follow_disk(machine);
         self.restore_power(machine);
         let Machine { disk, pace, path_free_at, .. } = &self.machines[machine.0];
-        let surroundings = Surroundings {
+        let surroundings = SharedEnvironment {
             clock: Rc::clone(&self.clock),
             path_free_at: Rc::clone(path_free_at),
             network: Some(Rc::new(Interface { net: Rc::clone(&self.net), machine })),

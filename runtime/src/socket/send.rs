@@ -6,7 +6,7 @@ use std::mem;
 use std::rc::Rc;
 
 use super::{SocketState, errors};
-use crate::outgoing::{Outgoing, Sent};
+use crate::outgoing::{Outgoing, SendPosition};
 use crate::ring::ops::Op;
 
 /// A guard that marks the sending side as broken unless the send reaches its end.
@@ -29,7 +29,7 @@ impl SocketState {
             return (Err(error), outgoing);
         }
         let unfinished = BreakOnDrop(self);
-        let mut progress = Sent::default();
+        let mut progress = SendPosition::default();
         while !outgoing.is_sent(progress) {
             let result;
             (result, outgoing) = self.driver.start(Op::send(self, outgoing, progress)).await;

@@ -9,7 +9,7 @@ use std::task::Poll;
 use bytes::BytesMut;
 
 use super::errors;
-use crate::outgoing::{Outgoing, Sent};
+use crate::outgoing::{Outgoing, SendPosition};
 use crate::ring::piece::Piece;
 use crate::sim_net::SimStream;
 use crate::sync::{Permit, Semaphore};
@@ -82,10 +82,10 @@ impl SimSocket {
         if self.send_unfinished.replace(true) {
             return Err(errors::send_broken());
         }
-        let mut sent = Sent::default();
+        let mut sent = SendPosition::default();
         while !outgoing.is_sent(sent) {
-            let room = poll_fn(|cx| self.stream.poll_room(cx)).await?;
-            self.stream.write(outgoing.copy_next(&mut sent, room));
+            let capacity = poll_fn(|cx| self.stream.poll_capacity(cx)).await?;
+            self.stream.write(outgoing.copy_next(&mut sent, capacity));
             complete_later().await;
         }
         self.send_unfinished.set(false);

@@ -23,12 +23,12 @@ pub struct Notify {
 
 #[derive(Default)]
 struct Waiter {
-    told: Cell<Told>,
+    notification: Cell<Notification>,
     waker: RefCell<Option<Waker>>,
 }
 
 #[derive(Default, Clone, Copy, PartialEq, Eq)]
-enum Told {
+enum Notification {
     #[default]
     Nothing,
     /// Notified by `notify_one`. If this waiter is dropped before it returns, the next one is notified.
@@ -37,8 +37,8 @@ enum Told {
 }
 
 impl Waiter {
-    fn tell(&self, told: Told) {
-        self.told.set(told);
+    fn notify(&self, notification: Notification) {
+        self.notification.set(notification);
         let waker = self.waker.borrow_mut().take();
         waker.into_iter().for_each(Waker::wake);
     }
@@ -55,7 +55,7 @@ impl Notify {
     pub fn notify_one(&self) {
         let first = self.waiters.borrow_mut().pop_front();
         match first {
-            Some(waiter) => waiter.tell(Told::One),
+            Some(waiter) => waiter.notify(Notification::One),
             None => self.stored.set(true),
         }
     }
@@ -66,7 +66,7 @@ impl Notify {
         let count = self.waiters.borrow().len();
         for _ in 0..count {
             let Some(waiter) = self.waiters.borrow_mut().pop_front() else { return };
-            waiter.tell(Told::All);
+            waiter.notify(Notification::All);
         }
     }
 
@@ -78,7 +78,7 @@ impl Notify {
     /// Keeps a finished waiter for reuse, unless the queue still holds it.
     fn retire(&self, waiter: Rc<Waiter>) {
         if Rc::strong_count(&waiter) == 1 && self.spare.borrow().len() < SPARE_COUNT_MAX {
-            waiter.told.set(Told::Nothing);
+            waiter.notification.set(Notification::Nothing);
             *waiter.waker.borrow_mut() = None;
             self.spare.borrow_mut().push(waiter);
         }
@@ -107,7 +107,7 @@ impl Future for Notified<'_> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let notify = self.notify;
         if let Some(waiter) = &self.waiter {
-            if waiter.told.get() != Told::Nothing {
+            if waiter.notification.get() != Notification::Nothing {
                 if let Some(waiter) = self.waiter.take() {
                     notify.retire(waiter);
                 }
@@ -130,10 +130,10 @@ impl Future for Notified<'_> {
 impl Drop for Notified<'_> {
     fn drop(&mut self) {
         let Some(waiter) = self.waiter.take() else { return };
-        match waiter.told.get() {
-            Told::Nothing => self.notify.waiters.borrow_mut().retain(|other| !Rc::ptr_eq(other, &waiter)),
-            Told::One => self.notify.notify_one(),
-            Told::All => {}
+        match waiter.notification.get() {
+            Notification::Nothing => self.notify.waiters.borrow_mut().retain(|other| !Rc::ptr_eq(other, &waiter)),
+            Notification::One => self.notify.notify_one(),
+            Notification::All => {}
         }
         self.notify.retire(waiter);
     }

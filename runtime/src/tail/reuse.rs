@@ -15,7 +15,7 @@ const BYTES_LARGEST: usize = ALIGN << (CLASSES - 1);
 /// The budget of a thread for which none was set.
 const BUDGET_DEFAULT: usize = 128 * 1024 * 1024;
 
-struct Reused {
+struct BlockCache {
     /// Counts chunks that have no other ledger.
     ledger: Arc<ChunkLedger>,
     /// Kept blocks, each with the ledger that counts it.
@@ -23,7 +23,7 @@ struct Reused {
 }
 
 thread_local! {
-    static REUSED: RefCell<Reused> = RefCell::new(Reused {
+    static REUSED: RefCell<BlockCache> = RefCell::new(BlockCache {
         ledger: Arc::new(ChunkLedger::new(BUDGET_DEFAULT)),
         classes: Default::default(),
     });
@@ -59,7 +59,7 @@ fn class_of(bytes: usize) -> Option<usize> {
     fits.then(|| (bytes / ALIGN).trailing_zeros() as usize)
 }
 
-impl Reused {
+impl BlockCache {
     fn take(&mut self, bytes: usize, ledger: &ChunkLedger) -> Block {
         let kept = class_of(bytes).and_then(|class| self.classes[class].pop());
         if let Some((block, keeper)) = kept {

@@ -238,7 +238,7 @@ fn after_a_dropped_send_the_socket_sends_no_later_byte() {
             for is_vectored in [false, true] {
                 let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
                 let address = listener.local_addr().expect("an address");
-                let (told, released) = oneshot::channel::<()>();
+                let (release, released) = oneshot::channel::<()>();
                 let (go, wait) = std::sync::mpsc::channel::<()>();
                 let reader = thread::spawn(move || {
                     let (mut peer, _) = listener.accept().expect("accepted");
@@ -260,7 +260,7 @@ fn after_a_dropped_send_the_socket_sends_no_later_byte() {
                 } else {
                     drop_at(&shard, stage, socket.send(large.clone()), complete).await;
                 }
-                drop((told, released));
+                drop((release, released));
                 if stage == Stage::Unpolled {
                     socket.send("x".into()).await.expect("sent");
                 } else {
@@ -299,7 +299,7 @@ fn a_dropped_accept_loses_no_connection_and_a_dropped_connect_leaves_none() {
             assert_eq!(&*server.recv().await.expect("no error").expect("bytes"), b"hi", "{stage:?}");
         }
         // The listener still accepts, and all connections are closed.
-        until(&shard, "closed connections", || shard.operations().held == at_start.held + 1).await;
+        until(&shard, "closed connections", || shard.operations().occupied == at_start.occupied + 1).await;
         let before = shard.operations();
         for stage in STAGES {
             drop_at(&shard, stage, shard.connect(address), async {

@@ -317,13 +317,13 @@ fn a_task_that_holds_two_buffers_gets_more_after_it_releases_them() {
         let second = server.recv().await.expect("no error").expect("bytes");
         let mut got = [&first[..], &second[..]].concat();
         let released = Rc::new(Cell::new(false));
-        let told = Rc::clone(&released);
+        let release_flag = Rc::clone(&released);
         let inner = shard.clone();
         let holder = shard.spawn(async move {
             for _ in 0..20 {
                 inner.yield_now().await;
             }
-            told.set(true);
+            release_flag.set(true);
             drop((first, second));
         });
         got.extend(recv_all(&server).await);
@@ -351,13 +351,13 @@ fn an_exhausted_pool_recovers_without_losing_bytes_or_starving_a_connection() {
             let inner = shard.clone();
             tasks.push(shard.spawn(async move {
                 let mut got = Vec::new();
-                let mut held: Vec<PoolBuf> = Vec::new();
+                let mut buffers: Vec<PoolBuf> = Vec::new();
                 while let Some(buf) = server.recv().await.expect("no error") {
                     got.extend_from_slice(&buf);
-                    held.push(buf);
-                    if held.len() == 2 {
+                    buffers.push(buf);
+                    if buffers.len() == 2 {
                         inner.sleep(Duration::from_micros(100)).await;
-                        held.clear();
+                        buffers.clear();
                     }
                 }
                 assert!(got == sent, "connection {number}");
@@ -374,13 +374,13 @@ fn small_messages_arrive_although_tasks_of_other_connections_hold_every_buffer()
     // More connections than the pool has buffers, and none of them releases its buffer.
     const HOLDERS: usize = 24;
     on_shard(|shard| async move {
-        let mut held = Vec::new();
+        let mut buffers = Vec::new();
         for number in 0..HOLDERS {
             let (server, client) = pair(&shard).await;
             client.send(patterned(BUFFER, number).into()).await.expect("sent");
             let buf = server.recv().await.expect("no error").expect("bytes");
             assert_eq!(buf[..], patterned(BUFFER, number)[..buf.len()]);
-            held.push((server, client, buf));
+            buffers.push((server, client, buf));
         }
         let (server, client) = pair(&shard).await;
         for number in 0..20 {
@@ -391,7 +391,7 @@ fn small_messages_arrive_although_tasks_of_other_connections_hold_every_buffer()
             }
             assert!(got == patterned(100, number), "message {number}");
         }
-        drop(held);
+        drop(buffers);
     });
 }
 

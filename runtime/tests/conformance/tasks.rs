@@ -195,7 +195,7 @@ fn a_panic_takes_the_shard_down_in_order() {
 fn a_semaphore_serves_in_order_and_a_large_request_is_not_overtaken() {
     on_shard(|shard| async move {
         let semaphore = Semaphore::new(4);
-        let held = semaphore.acquire(3).await;
+        let permit = semaphore.acquire(3).await;
         let order = Rc::new(RefCell::new(Vec::new()));
         let tasks: Vec<_> = [4_usize, 1, 2]
             .into_iter()
@@ -210,7 +210,7 @@ fn a_semaphore_serves_in_order_and_a_large_request_is_not_overtaken() {
         shard.yield_now().await;
         // One permit is free, but the first waiter needs four.
         assert!(order.borrow().is_empty() && semaphore.try_acquire(1).is_none() && semaphore.waiting() == 3);
-        drop(held);
+        drop(permit);
         for task in &tasks {
             task.join().await;
         }

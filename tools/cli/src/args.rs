@@ -113,10 +113,10 @@ pub(crate) enum Command {
     Serve(ServeArgs),
     /// Create, list, describe, alter and delete topics
     #[command(after_help = "Examples:\n  ouzel topic create orders --partitions 6\n  ouzel topic list")]
-    Topic(Asking<TopicCommand>),
+    Topic(BrokerCommand<TopicCommand>),
     /// List, describe, reset and delete consumer groups
     #[command(after_help = "Examples:\n  ouzel group list\n  ouzel group describe billing")]
-    Group(Asking<GroupCommand>),
+    Group(BrokerCommand<GroupCommand>),
     /// Show the status of a cluster, or try one on this host
     #[command(subcommand, after_help = "Examples:\n  ouzel cluster status\n  ouzel cluster try")]
     Cluster(ClusterCommand),
@@ -149,7 +149,7 @@ pub(crate) enum Command {
 
 /// A command with subcommands that ask a broker.
 #[derive(Debug, Args)]
-pub(crate) struct Asking<C: Subcommand> {
+pub(crate) struct BrokerCommand<C: Subcommand> {
     #[command(subcommand)]
     pub(crate) command: C,
     #[command(flatten)]

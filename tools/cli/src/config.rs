@@ -43,17 +43,17 @@ pub(crate) struct Value {
 
 /// The effective value of every setting.
 #[derive(Clone, Debug)]
-pub(crate) struct Effective {
+pub(crate) struct EffectiveSettings {
     values: BTreeMap<&'static str, Value>,
 }
 
-impl Effective {
+impl EffectiveSettings {
     /// Reads flags, environment and file. Checks each key and each value alone; `broker_config` checks the combination.
     pub(crate) fn load(
         arguments: &SettingArgs,
         environment: impl IntoIterator<Item = (OsString, OsString)>,
-    ) -> Result<Effective> {
-        let mut effective = Effective { values: BTreeMap::new() };
+    ) -> Result<EffectiveSettings> {
+        let mut effective = EffectiveSettings { values: BTreeMap::new() };
         for setting in SETTINGS.iter() {
             let value = Value { text: setting.default.to_string(), source: DEFAULT.to_owned() };
             effective.values.insert(setting.key, value);
@@ -174,7 +174,7 @@ mod tests {
 
     use super::*;
 
-    fn load(file: Option<&str>, environment: &[(&str, &str)], arguments: SettingArgs) -> Result<Effective> {
+    fn load(file: Option<&str>, environment: &[(&str, &str)], arguments: SettingArgs) -> Result<EffectiveSettings> {
         let directory = tempfile::tempdir().expect("directory");
         let mut arguments = arguments;
         if let Some(text) = file {
@@ -182,7 +182,7 @@ mod tests {
             std::fs::write(&path, text).expect("file");
             arguments.config = Some(path);
         }
-        Effective::load(&arguments, environment.iter().map(|(name, text)| (name.into(), text.into())))
+        EffectiveSettings::load(&arguments, environment.iter().map(|(name, text)| (name.into(), text.into())))
     }
 
     #[test]
@@ -254,7 +254,7 @@ mod tests {
     fn a_variable_or_path_that_is_not_utf_8_is_refused() {
         let bytes = |bytes: &[u8]| OsString::from_vec(bytes.to_vec());
         let variable =
-            |name: &[u8], text: &[u8]| Effective::load(&SettingArgs::default(), [(bytes(name), bytes(text))]);
+            |name: &[u8], text: &[u8]| EffectiveSettings::load(&SettingArgs::default(), [(bytes(name), bytes(text))]);
         for (name, text) in [(&b"OUZEL_DATA_DIR"[..], &b"/d\xff"[..]), (b"OUZEL_\xff", b"1")] {
             let error = variable(name, text).expect_err("no text").to_string();
             assert!(error.contains("environment variable OUZEL_") && error.contains("not UTF-8"), "{error}");

@@ -24,14 +24,14 @@ use anyhow::{Result, bail};
 use ouzel_broker::BrokerConfig;
 use ouzel_runtime::host::{FlushPlan, FlushTimes, measure_flushes};
 
-use self::data_dir::Place;
+use self::data_dir::DataDir;
 use self::device::Device;
 use self::finding::{Finding, State};
 use self::mount::Mount;
 use self::progress::Progress;
 use self::verdict::Verdict;
 use crate::args::DoctorArgs;
-use crate::config::Effective;
+use crate::config::EffectiveSettings;
 
 const MIB: u64 = 1024 * 1024;
 /// The measurement before a first start. Takes at most a second, unless the device stalls.
@@ -45,7 +45,7 @@ const SPACE_SHARE: u64 = 4;
 
 #[derive(Debug)]
 struct Examination {
-    place: Place,
+    dir: DataDir,
     findings: Vec<Finding>,
     times: Option<FlushTimes>,
     verdict: Verdict,
@@ -53,7 +53,7 @@ struct Examination {
 
 /// Runs all checks, prints the report, and fails if a broker could not start.
 pub(crate) fn run(args: &DoctorArgs, json: bool) -> Result<()> {
-    let effective = Effective::load(&args.settings, std::env::vars_os())?;
+    let effective = EffectiveSettings::load(&args.settings, std::env::vars_os())?;
     let config = effective.broker_config()?;
     // The short measurement ends before anybody has read a line.
     let progress = if args.long && !json { Progress::shown() } else { Progress::hidden() };
@@ -74,55 +74,55 @@ pub(crate) fn run(args: &DoctorArgs, json: bool) -> Result<()> {
 /// Returns the mount point of the data directory if its file system is in memory, so that no data survive a restart of
 /// the host.
 pub(crate) fn mount_in_memory(data_dir: &Path) -> Option<PathBuf> {
-    Mount::of(&Place::find(data_dir).measured).filter(Mount::is_in_memory).map(|mount| mount.point)
+    Mount::of(&DataDir::find(data_dir).measured).filter(Mount::is_in_memory).map(|mount| mount.point)
 }
 
 /// Fails if `/etc/fstab` puts the data directory on a file system that is not mounted.
 pub(crate) fn check_mounted(data_dir: &Path) -> Result<()> {
-    match mount::look_for_missing(&Place::find(data_dir).resolved()) {
+    match mount::look_for_missing(&DataDir::find(data_dir).resolved()) {
         Some(Finding { seen, remedy, .. }) => bail!("{seen}; {}", remedy.unwrap_or_default()),
         None => Ok(()),
     }
 }
 
 fn examine(config: &BrokerConfig, plan: FlushPlan, progress: &Progress) -> Examination {
-    let place = Place::find(&config.data_dir);
-    let mount = Mount::of(&place.measured);
-    let device = Device::of(&place.measured, mount.as_ref());
-    let on_mount = mount.as_ref().map(|mount| mount::look(mount, &place.data_dir));
-    let on_mount = mount::look_for_missing(&place.resolved()).or(on_mount);
-    let mut findings: Vec<Finding> = place.look().into_iter().chain(on_mount).collect();
+    let dir = DataDir::find(&config.data_dir);
+    let mount = Mount::of(&dir.measured);
+    let device = Device::of(&dir.measured, mount.as_ref());
+    let on_mount = mount.as_ref().map(|mount| mount::look(mount, &dir.data_dir));
+    let on_mount = mount::look_for_missing(&dir.resolved()).or(on_mount);
+    let mut findings: Vec<Finding> = dir.look().into_iter().chain(on_mount).collect();
     // If a problem is known to block, the remaining checks of the disk would only report it again.
     let mut times = None;
     if is_usable(&findings) {
-        findings.push(place.look_at_direct_io());
+        findings.push(dir.look_at_direct_io());
         if is_usable(&findings) {
-            match measure(&place, plan, progress) {
+            match measure(&dir, plan, progress) {
                 Ok(measured) => times = Some(measured),
-                Err(error) => findings.push(flush::not_measured(&error, &place.measured, device.as_ref())),
+                Err(error) => findings.push(flush::not_measured(&error, &dir.measured, device.as_ref())),
             }
         }
     }
-    let honesty = flush::honesty(mount.as_ref(), device.as_ref(), times.as_ref());
+    let guarantee = flush::guarantee(mount.as_ref(), device.as_ref(), times.as_ref());
     if let Some(times) = &times {
         findings.push(flush::look(times, device.as_ref()));
-        findings.push(honesty.look(mount.as_ref(), device.as_ref()));
+        findings.push(guarantee.look(mount.as_ref(), device.as_ref()));
     }
-    findings.extend(space::look(&place, config));
+    findings.extend(space::look(&dir, config));
     findings.extend(kernel::look(config.executor));
     findings.extend(limits::look(config));
     findings.extend(cores::look(config));
     findings.push(clock::look());
-    let verdict = Verdict::of(&findings, times.as_ref(), honesty, device.as_ref());
-    Examination { place, findings, times, verdict }
+    let verdict = Verdict::of(&findings, times.as_ref(), guarantee, device.as_ref());
+    Examination { dir, findings, times, verdict }
 }
 
 fn is_usable(findings: &[Finding]) -> bool {
     findings.iter().all(|finding| finding.state != State::Blocking)
 }
 
-fn measure(place: &Place, plan: FlushPlan, progress: &Progress) -> io::Result<FlushTimes> {
-    let free = space::free_bytes(&place.measured).unwrap_or(0);
+fn measure(dir: &DataDir, plan: FlushPlan, progress: &Progress) -> io::Result<FlushTimes> {
+    let free = space::free_bytes(&dir.measured).unwrap_or(0);
     let plan = FlushPlan { file_bytes: plan.file_bytes.min(free / SPACE_SHARE), ..plan };
-    measure_flushes(&place.measured, plan, |stage| progress.begins(stage, plan))
+    measure_flushes(&dir.measured, plan, |stage| progress.begins(stage, plan))
 }

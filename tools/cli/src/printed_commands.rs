@@ -10,7 +10,7 @@ use crate::args::Cli;
 
 /// Places with commands in backticks, from the root of the repository. Decisions are excluded: they record history, and
 /// commands change.
-const PLACES: [&str; 11] = [
+const SOURCES: [&str; 11] = [
     "README.md",
     "docs",
     "tools/cli/src",
@@ -37,9 +37,9 @@ fn the_binary_accepts_every_printed_command() {
     examples(&Cli::command(), &mut commands);
     let of_help = commands.len();
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    PLACES.iter().for_each(|place| collect(&root, Path::new(place), &mut commands));
+    SOURCES.iter().for_each(|source| collect(&root, Path::new(source), &mut commands));
     assert!(of_help > 40 && commands.len() > of_help + 60, "{of_help} and {} commands", commands.len());
-    let wrong: Vec<String> = commands.iter().filter_map(|(place, line)| judge(place, line)).collect();
+    let wrong: Vec<String> = commands.iter().filter_map(|(source, line)| judge(source, line)).collect();
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
@@ -51,11 +51,11 @@ fn examples(command: &clap::Command, commands: &mut Vec<(String, String)>) {
 }
 
 /// Collects the commands in a file, or in all files below a directory.
-fn collect(root: &Path, place: &Path, commands: &mut Vec<(String, String)>) {
-    let path = root.join(place);
+fn collect(root: &Path, source: &Path, commands: &mut Vec<(String, String)>) {
+    let path = root.join(source);
     if path.is_dir() {
         let entries = std::fs::read_dir(&path).expect("a directory of the repository");
-        let entries = entries.map(|entry| place.join(entry.expect("an entry").file_name()));
+        let entries = entries.map(|entry| source.join(entry.expect("an entry").file_name()));
         entries.filter(|entry| *entry != Path::new(HISTORY)).for_each(|entry| collect(root, &entry, commands));
         return;
     }
@@ -64,7 +64,7 @@ fn collect(root: &Path, place: &Path, commands: &mut Vec<(String, String)>) {
         return;
     }
     let text = std::fs::read_to_string(&path).expect("a file of the repository");
-    let name = place.display().to_string();
+    let name = source.display().to_string();
     if is_document {
         let blocks = text.split("```").skip(1).step_by(2).filter(|block| block.starts_with("sh"));
         commands.extend(blocks.flat_map(in_shell).map(|line| (name.clone(), line)));
@@ -89,7 +89,7 @@ fn in_shell(text: &str) -> impl Iterator<Item = String> {
 
 /// Returns the fault of a command, if there is one. A command that is only named, without its required arguments, is
 /// correct.
-fn judge(place: &str, line: &str) -> Option<String> {
+fn judge(source: &str, line: &str) -> Option<String> {
     let end = ENDS.iter().filter_map(|end| line.find(end)).min().unwrap_or(line.len());
     let line = line[..end].split('\'').enumerate();
     // A text in quotes is one word.
@@ -109,7 +109,7 @@ fn judge(place: &str, line: &str) -> Option<String> {
             | ErrorKind::MissingSubcommand
             | ErrorKind::MissingRequiredArgument,
         ) => None,
-        Some(kind) => Some(format!("{place}: `{}`: {kind}", words.join(" "))),
+        Some(kind) => Some(format!("{source}: `{}`: {kind}", words.join(" "))),
     }
 }
 

@@ -43,7 +43,7 @@ type Refusal = (u64, ClientError);
 
 /// The number of records that were sent, and the bytes of their keys and values.
 #[derive(Default)]
-struct Sent {
+struct SentTotals {
     records: u64,
     bytes: u64,
 }
@@ -52,7 +52,7 @@ struct Sent {
 pub(crate) fn run(args: &ProduceArgs, json: bool) -> Result<()> {
     let (topic, started) = (args.topic(), Instant::now());
     check_topic_name(topic)?;
-    let Sent { records, bytes } = block_on(send(args, json))?;
+    let SentTotals { records, bytes } = block_on(send(args, json))?;
     if json {
         return print_json(&json!({ "topic": topic, "records": records, "bytes": bytes }));
     }
@@ -63,7 +63,7 @@ pub(crate) fn run(args: &ProduceArgs, json: bool) -> Result<()> {
     Ok(())
 }
 
-async fn send(args: &ProduceArgs, json: bool) -> Result<Sent> {
+async fn send(args: &ProduceArgs, json: bool) -> Result<SentTotals> {
     let client = connect(&args.broker).await?;
     // Refuses an unknown topic before the first line is read, so that an interactive user learns of it before typing.
     let topic = client.admin().describe_topic(args.topic()).await?;
@@ -119,11 +119,11 @@ async fn send_records(
     bar: &ProgressBar,
     refusals: mpsc::Sender<Refusal>,
     deliveries: mpsc::Sender<Delivery>,
-) -> Result<Sent> {
+) -> Result<SentTotals> {
     let headers: Vec<_> = args.headers.iter().map(|text| parse_header(text)).collect();
     let (partition, key) = (args.partition.map(PartitionIndex), args.key.as_deref().map(str::as_bytes));
     let blank = Record { partition, key, headers: &headers, ..Record::to(args.topic()) };
-    let (mut input, mut line, mut sent) = (Input::new(args), Vec::new(), Sent::default());
+    let (mut input, mut line, mut sent) = (Input::new(args), Vec::new(), SentTotals::default());
     while input.next(&mut line).await? {
         let number = sent.records + 1;
         let mut record = match &args.key_separator {
@@ -215,14 +215,14 @@ async fn stopped_at(args: &ProduceArgs, (number, reason): Refusal, limit: usize,
 /// Prints why lines have to wait, once for each interruption.
 async fn tell_of_obstacles(producer: &Producer, bar: &ProgressBar, json: bool) {
     let mut since = None;
-    let mut is_told = false;
+    let mut is_reported = false;
     loop {
         match producer.status().obstacle {
-            None => (since, is_told) = (None, false),
-            Some(obstacle) if !is_told && since.get_or_insert_with(Instant::now).elapsed() >= SILENCE => {
+            None => (since, is_reported) = (None, false),
+            Some(obstacle) if !is_reported && since.get_or_insert_with(Instant::now).elapsed() >= SILENCE => {
                 let line = format!("waiting until this error clears: {obstacle}");
                 bar.suspend(|| print_note(&if json { json!({ "warning": line }).to_string() } else { line }));
-                is_told = true;
+                is_reported = true;
             }
             Some(_) => {}
         }

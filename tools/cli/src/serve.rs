@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use self::data_dir_marker::DataDirMarker;
 use crate::args::ServeArgs;
-use crate::config::Effective;
+use crate::config::EffectiveSettings;
 use crate::doctor::{check_mounted, mount_in_memory};
 use crate::notify::notify;
 use crate::output::{print_json, print_line};
@@ -34,7 +34,7 @@ pub(crate) fn run(args: &ServeArgs, json: bool) -> Result<()> {
         set_parent_process_death_signal(Some(Signal::KILL))?;
         ensure!(std::os::unix::process::parent_id() == parent, "the parent process {parent} has ended");
     }
-    let effective = Effective::load(&args.settings, std::env::vars_os())?;
+    let effective = EffectiveSettings::load(&args.settings, std::env::vars_os())?;
     let mut config = BrokerConfig { accept_loss: args.accept_loss, ..effective.broker_config()? };
     config.cluster.is_moved = args.moved;
     let data_dir = config.data_dir.clone();
@@ -44,12 +44,12 @@ pub(crate) fn run(args: &ServeArgs, json: bool) -> Result<()> {
     warn_of_unreachable_addresses(&config);
     let stop_with_stdin = args.stop_with_stdin;
     notify("STATUS=recovering");
-    let mut bytes_told = 0;
+    let mut bytes_reported = 0;
     let served = serve(
         config,
         |progress| {
-            let word = recovering(progress, progress.bytes() > bytes_told);
-            bytes_told = progress.bytes();
+            let word = recovering(progress, progress.bytes() > bytes_reported);
+            bytes_reported = progress.bytes();
             notify(&word);
         },
         |broker| {

@@ -7,12 +7,12 @@ use serde_json::{Map, Value, json};
 
 use crate::args::ConfigArgs;
 use crate::config::setting::{heading, range, unit, variable};
-use crate::config::{Effective, SETTINGS, Scope, Setting};
+use crate::config::{EffectiveSettings, SETTINGS, Scope, Setting};
 use crate::output::{print_json, print_line, table};
 
 /// Prints every setting with its value and its source.
 pub(crate) fn run(args: &ConfigArgs, json: bool) -> Result<()> {
-    let effective = Effective::load(&args.settings, std::env::vars_os())?;
+    let effective = EffectiveSettings::load(&args.settings, std::env::vars_os())?;
     let config = effective.broker_config()?;
     if json {
         return print_json(&as_json(&effective, &config, args.explain));
@@ -36,13 +36,13 @@ pub(crate) fn run(args: &ConfigArgs, json: bool) -> Result<()> {
 }
 
 /// Formats a value as given. If the effective value is another one, it follows in brackets: `auto (2)`.
-fn shown(setting: &Setting, effective: &Effective, config: &BrokerConfig) -> String {
+fn shown(setting: &Setting, effective: &EffectiveSettings, config: &BrokerConfig) -> String {
     let (given, comes_to) = (&effective.value(setting.key).text, effective.comes_to(setting.key, config));
     if *given == comes_to { comes_to } else { format!("{given} ({comes_to})") }
 }
 
 /// Formats a setting as a paragraph. A table would have more columns than fit on a terminal.
-fn explained(setting: &Setting, effective: &Effective, config: &BrokerConfig) -> String {
+fn explained(setting: &Setting, effective: &EffectiveSettings, config: &BrokerConfig) -> String {
     let value = effective.value(setting.key);
     format!(
         "{} = {}\n    from      {}\n    meaning   {}\n    unit      {}\n    range     {}\n    default   {}: {}\n    variable  {}",
@@ -58,7 +58,7 @@ fn explained(setting: &Setting, effective: &Effective, config: &BrokerConfig) ->
     )
 }
 
-fn as_json(effective: &Effective, config: &BrokerConfig, explain: bool) -> Map<String, Value> {
+fn as_json(effective: &EffectiveSettings, config: &BrokerConfig, explain: bool) -> Map<String, Value> {
     let entries = SETTINGS.iter().map(|setting| {
         let value = effective.value(setting.key);
         let mut entry = json!({

@@ -32,21 +32,21 @@ fn once(rng: &mut SmallRng, bytes: &mut Vec<u8>, other: &[u8]) {
 }
 
 fn flip_bit(rng: &mut SmallRng, bytes: &mut [u8]) {
-    let at = place(rng, bytes.len());
+    let at = position(rng, bytes.len());
     if let Some(byte) = bytes.get_mut(at) {
         *byte ^= 1 << rng.random_range(0..8);
     }
 }
 
 fn set_byte(rng: &mut SmallRng, bytes: &mut [u8]) {
-    let at = place(rng, bytes.len());
+    let at = position(rng, bytes.len());
     if let Some(byte) = bytes.get_mut(at) {
         *byte = rng.random();
     }
 }
 
-/// Overwrites a place where a length or a count may be. The number has 1, 2, 4 or 8 bytes in either byte order. It is
-/// an extreme value, a power of two, a small number, or near the length of the input.
+/// Overwrites a position where a length or a count may be. The number has 1, 2, 4 or 8 bytes in either byte order. It
+/// is an extreme value, a power of two, a small number, or near the length of the input.
 fn set_number(rng: &mut SmallRng, bytes: &mut [u8]) {
     let width = [1, 2, 4, 4, 8][rng.random_range(0..5usize)];
     let bits = 8 * width as u32;
@@ -61,7 +61,7 @@ fn set_number(rng: &mut SmallRng, bytes: &mut [u8]) {
         6 => (bytes.len() as u64).wrapping_add(rng.random_range(0..5)).wrapping_sub(2),
         _ => rng.random_range(0..=16),
     };
-    let at = place(rng, bytes.len());
+    let at = position(rng, bytes.len());
     let Some(field) = bytes.get_mut(at..).and_then(|rest| rest.get_mut(..width)) else { return };
     match rng.random() {
         true => field.copy_from_slice(&number.to_le_bytes()[..width]),
@@ -70,7 +70,7 @@ fn set_number(rng: &mut SmallRng, bytes: &mut [u8]) {
 }
 
 fn remove(rng: &mut SmallRng, bytes: &mut Vec<u8>) {
-    let from = place(rng, bytes.len());
+    let from = position(rng, bytes.len());
     let to = bytes.len().min(from + length(rng));
     bytes.drain(from..to);
 }
@@ -85,7 +85,7 @@ fn insert(rng: &mut SmallRng, bytes: &mut Vec<u8>) {
 /// Takes a piece of another input, or of this one, and inserts it or overwrites bytes with it.
 fn splice(rng: &mut SmallRng, bytes: &mut Vec<u8>, other: &[u8]) {
     let source = if rng.random() { other.to_vec() } else { bytes.clone() };
-    let from = place(rng, source.len());
+    let from = position(rng, source.len());
     let piece = source.get(from..source.len().min(from + length(rng))).unwrap_or_default();
     let at = rng.random_range(0..=bytes.len());
     let over = if rng.random() { bytes.len().min(at + piece.len()) } else { at };
@@ -93,7 +93,7 @@ fn splice(rng: &mut SmallRng, bytes: &mut Vec<u8>, other: &[u8]) {
 }
 
 /// Returns a random position. It is more often near the start, where headers are.
-fn place(rng: &mut SmallRng, length: usize) -> usize {
+fn position(rng: &mut SmallRng, length: usize) -> usize {
     let end = if rng.random_ratio(1, 3) { length.min(64) } else { length };
     if end == 0 { 0 } else { rng.random_range(0..end) }
 }

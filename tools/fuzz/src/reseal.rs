@@ -141,7 +141,7 @@ fn slots(out: &mut Vec<u8>, segment: SegmentId, bytes: &[u8], slot_bytes: usize,
 }
 
 fn put(bytes: &mut [u8], at: usize, value: &[u8]) {
-    if let Some(place) = bytes.get_mut(at..).and_then(|rest| rest.get_mut(..value.len())) {
-        place.copy_from_slice(value);
+    if let Some(slot) = bytes.get_mut(at..).and_then(|rest| rest.get_mut(..value.len())) {
+        slot.copy_from_slice(value);
     }
 }

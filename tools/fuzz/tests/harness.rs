@@ -29,8 +29,8 @@ fn allocates(bytes: &[u8]) -> bool {
     let heap = Heap { fixed: 64, times: 2 };
     bounded(heap, bytes.len(), || {
         let (length, rest) = bytes.split_first()?;
-        let room = Vec::<u8>::with_capacity(usize::from(*length) * 1024 / 4);
-        (usize::from(*length) == rest.len()).then_some(room)
+        let buffer = Vec::<u8>::with_capacity(usize::from(*length) * 1024 / 4);
+        (usize::from(*length) == rest.len()).then_some(buffer)
     })
     .is_some()
 }

@@ -12,8 +12,8 @@ use clap::ValueEnum;
 use parking_lot::Mutex;
 
 use crate::cut::Style;
-use crate::disk::{Disk, Failing, Trigger};
-use crate::stack::{self, Places};
+use crate::disk::{Disk, PendingFailures, Trigger};
+use crate::stack::{self, DiskPaths};
 
 /// Interval between two checks whether a prepared cut has happened.
 const PREPARED_CUT_POLL: Duration = Duration::from_millis(1);
@@ -37,11 +37,11 @@ Commands:
   stop                    unmount, clean up, and exit";
 
 /// Serves commands until one of them is `stop`.
-pub(crate) fn serve(listener: &UnixListener, disk: &Arc<Mutex<Disk>>, places: &Places) -> Result<()> {
+pub(crate) fn serve(listener: &UnixListener, disk: &Arc<Mutex<Disk>>, paths: &DiskPaths) -> Result<()> {
     for connection in listener.incoming() {
         let connection = connection.context("the control socket broke")?;
         // If a client goes away in the middle of a command, the disk is still served.
-        if matches!(converse(&connection, disk, places), Ok(true)) {
+        if matches!(converse(&connection, disk, paths), Ok(true)) {
             return Ok(());
         }
     }
@@ -49,7 +49,7 @@ pub(crate) fn serve(listener: &UnixListener, disk: &Arc<Mutex<Disk>>, places: &P
 }
 
 /// Executes the commands of one connection. Returns true after `stop`.
-fn converse(connection: &UnixStream, disk: &Arc<Mutex<Disk>>, places: &Places) -> Result<bool> {
+fn converse(connection: &UnixStream, disk: &Arc<Mutex<Disk>>, paths: &DiskPaths) -> Result<bool> {
     let mut out = connection;
     for line in BufReader::new(connection).lines() {
         let line = line?;
@@ -58,7 +58,7 @@ fn converse(connection: &UnixStream, disk: &Arc<Mutex<Disk>>, places: &Places) -
             writeln!(out, "ok")?;
             return Ok(true);
         }
-        match execute(&words, disk, places) {
+        match execute(&words, disk, paths) {
             Ok(response) => writeln!(out, "{}", format!("ok {response}").trim_end())?,
             Err(error) => writeln!(out, "error {error:#}")?,
         }
@@ -66,10 +66,10 @@ fn converse(connection: &UnixStream, disk: &Arc<Mutex<Disk>>, places: &Places) -
     Ok(false)
 }
 
-fn execute(words: &[&str], disk: &Mutex<Disk>, places: &Places) -> Result<String> {
+fn execute(words: &[&str], disk: &Mutex<Disk>, paths: &DiskPaths) -> Result<String> {
     match words {
         ["cut", rest @ ..] => cut(rest, disk),
-        ["power-on"] => power_on(disk, places),
+        ["power-on"] => power_on(disk, paths),
         ["fail", rest @ ..] => fail(rest, disk),
         ["latency", kind, ms] => {
             let latency = Duration::from_millis(number(ms)?);
@@ -126,18 +126,22 @@ fn number(word: &str) -> Result<u64> {
 fn fail(words: &[&str], disk: &Mutex<Disk>) -> Result<String> {
     let faults = &mut disk.lock().faults;
     let how = |word: &str| match word {
-        "forever" => Ok(Failing::Forever),
-        "never" | "0" => Ok(Failing::None),
-        count => number(count).map(Failing::Next),
+        "forever" => Ok(PendingFailures::Forever),
+        "never" | "0" => Ok(PendingFailures::None),
+        count => number(count).map(PendingFailures::Next),
     };
     match words {
         ["reads", count] => faults.reads = how(count)?,
         ["writes", count] => faults.writes = how(count)?,
         ["flushes", count] => faults.flushes = how(count)?,
         ["all"] => {
-            (faults.reads, faults.writes, faults.flushes) = (Failing::Forever, Failing::Forever, Failing::Forever)
+            (faults.reads, faults.writes, faults.flushes) =
+                (PendingFailures::Forever, PendingFailures::Forever, PendingFailures::Forever)
         }
-        ["none"] => (faults.reads, faults.writes, faults.flushes) = (Failing::None, Failing::None, Failing::None),
+        ["none"] => {
+            (faults.reads, faults.writes, faults.flushes) =
+                (PendingFailures::None, PendingFailures::None, PendingFailures::None)
+        }
         _ => bail!(
             "invalid fault: expected reads, writes or flushes with a number, `forever` or `never`; or all; or none"
         ),
@@ -146,12 +150,12 @@ fn fail(words: &[&str], disk: &Mutex<Disk>) -> Result<String> {
 }
 
 /// Restores the power. Detaches the device first, so that no write that the kernel still holds reaches the disk.
-fn power_on(disk: &Mutex<Disk>, places: &Places) -> Result<String> {
+fn power_on(disk: &Mutex<Disk>, paths: &DiskPaths) -> Result<String> {
     let started = Instant::now();
-    stack::detach(places)?;
+    stack::detach(paths)?;
     disk.lock().power_on();
-    let device = stack::attach(places)?;
-    stack::mount(places, &device)?;
+    let device = stack::attach(paths)?;
+    stack::mount(paths, &device)?;
     Ok(format!("device={} ms={}", device.display(), started.elapsed().as_millis()))
 }
 

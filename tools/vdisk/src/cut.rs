@@ -7,9 +7,9 @@ use clap::ValueEnum;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 
-/// Fate of one unsynced write.
+/// The effect of a power cut on one unsynced write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum WriteOutcome {
     Kept,
     /// Each sector is kept or lost independently.
     Torn,
@@ -44,18 +44,18 @@ impl Style {
         }
     }
 
-    /// Returns the fate of write number `index`, counted from the oldest. `turn` is the write at which an order ends or
-    /// begins.
-    pub(crate) fn fate(self, index: usize, turn: usize, rng: &mut SmallRng) -> Fate {
+    /// Returns the outcome of write number `index`, counted from the oldest. `turn` is the write at which an order ends
+    /// or begins.
+    pub(crate) fn outcome(self, index: usize, turn: usize, rng: &mut SmallRng) -> WriteOutcome {
         match self {
-            Style::LoseAll => Fate::Lost,
-            Style::KeepAll => Fate::Kept,
-            Style::InOrder | Style::Reordered if index == turn => Fate::Torn,
-            Style::InOrder if index < turn => Fate::Kept,
-            Style::InOrder => Fate::Lost,
-            Style::Reordered if index < turn => Fate::Lost,
-            Style::Reordered => Fate::Kept,
-            Style::Scattered => [Fate::Kept, Fate::Torn, Fate::Lost][rng.random_range(0..3)],
+            Style::LoseAll => WriteOutcome::Lost,
+            Style::KeepAll => WriteOutcome::Kept,
+            Style::InOrder | Style::Reordered if index == turn => WriteOutcome::Torn,
+            Style::InOrder if index < turn => WriteOutcome::Kept,
+            Style::InOrder => WriteOutcome::Lost,
+            Style::Reordered if index < turn => WriteOutcome::Lost,
+            Style::Reordered => WriteOutcome::Kept,
+            Style::Scattered => [WriteOutcome::Kept, WriteOutcome::Torn, WriteOutcome::Lost][rng.random_range(0..3)],
         }
     }
 }

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::cut::{CutReport, Fate, Style};
+use crate::cut::{CutReport, Style, WriteOutcome};
 
 /// Size of a sector. A drive writes a sector completely or not at all.
 pub(crate) const SECTOR_BYTES: u64 = 512;
@@ -27,23 +27,23 @@ const CACHE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
 /// Number of operations of one kind that fail next.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Failing {
+pub(crate) enum PendingFailures {
     #[default]
     None,
     Next(u64),
     Forever,
 }
 
-impl Failing {
+impl PendingFailures {
     /// Returns whether the current operation fails, and counts it.
     fn strikes(&mut self) -> bool {
         match self {
-            Failing::None => false,
-            Failing::Forever => true,
-            Failing::Next(count) => {
+            PendingFailures::None => false,
+            PendingFailures::Forever => true,
+            PendingFailures::Next(count) => {
                 *count -= 1;
                 if *count == 0 {
-                    *self = Failing::None;
+                    *self = PendingFailures::None;
                 }
                 true
             }
@@ -66,9 +66,9 @@ pub(crate) type Cut = (CutReport, Instant);
 /// Faults while the power is on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Faults {
-    pub(crate) reads: Failing,
-    pub(crate) writes: Failing,
-    pub(crate) flushes: Failing,
+    pub(crate) reads: PendingFailures,
+    pub(crate) writes: PendingFailures,
+    pub(crate) flushes: PendingFailures,
     pub(crate) write_latency: Duration,
     pub(crate) flush_latency: Duration,
 }
@@ -89,7 +89,7 @@ pub(crate) struct Stats {
 
 /// A write that no flush has covered.
 #[derive(Debug)]
-struct Unsynced {
+struct UnsyncedWrite {
     offset: u64,
     before: Box<[u8]>,
     after: Box<[u8]>,
@@ -101,7 +101,7 @@ pub(crate) struct Disk {
     image: File,
     size: u64,
     is_on: bool,
-    unsynced: VecDeque<Unsynced>,
+    unsynced: VecDeque<UnsyncedWrite>,
     unsynced_bytes: u64,
     pub(crate) faults: Faults,
     prepared: Option<(Trigger, Option<Style>)>,
@@ -142,7 +142,7 @@ impl Disk {
     }
 
     /// Fails while the power is off, or if a fault is due. `failing` selects the fault of the operation.
-    fn pass(&mut self, failing: impl FnOnce(&mut Faults) -> &mut Failing) -> io::Result<()> {
+    fn pass(&mut self, failing: impl FnOnce(&mut Faults) -> &mut PendingFailures) -> io::Result<()> {
         if !self.is_on {
             self.stats.refused += 1;
             return Err(eio());
@@ -184,7 +184,7 @@ impl Disk {
         self.stats.writes += 1;
         self.stats.written_bytes += data.len() as u64;
         self.unsynced_bytes += data.len() as u64;
-        self.unsynced.push_back(Unsynced { offset, before: before.into(), after: data.into() });
+        self.unsynced.push_back(UnsyncedWrite { offset, before: before.into(), after: data.into() });
         while self.unsynced_bytes > CACHE_BYTES_MAX {
             let Some(oldest) = self.unsynced.pop_front() else { break };
             self.unsynced_bytes -= oldest.after.len() as u64;
@@ -239,14 +239,14 @@ impl Disk {
         }
         let turn = self.rng.random_range(0..self.unsynced.len().max(1));
         for (index, write) in self.unsynced.drain(..).enumerate() {
-            let fate = style.fate(index, turn, &mut self.rng);
+            let outcome = style.outcome(index, turn, &mut self.rng);
             let mut kept_bytes = 0;
             for (offset, sector) in sectors(write.offset, &write.after) {
-                let is_kept = match fate {
-                    Fate::Kept => true,
-                    Fate::Lost => false,
-                    Fate::Torn if offset < FRONT_BYTES => false,
-                    Fate::Torn => self.rng.random(),
+                let is_kept = match outcome {
+                    WriteOutcome::Kept => true,
+                    WriteOutcome::Lost => false,
+                    WriteOutcome::Torn if offset < FRONT_BYTES => false,
+                    WriteOutcome::Torn => self.rng.random(),
                 };
                 if is_kept {
                     self.image.write_all_at(sector, offset)?;
@@ -380,7 +380,7 @@ mod tests {
     #[test]
     fn a_flush_that_fails_makes_nothing_safe_and_the_next_one_does() {
         let mut disk = disk(1);
-        disk.faults.flushes = Failing::Next(1);
+        disk.faults.flushes = PendingFailures::Next(1);
         disk.write(8192, &[7; 512]).expect("written");
         assert!(disk.flush().is_err());
         assert_eq!(disk.unsynced(), (1, 512));
@@ -410,7 +410,7 @@ mod tests {
     #[test]
     fn a_failed_write_leaves_the_disk_as_it_was() {
         let mut disk = disk(1);
-        disk.faults.writes = Failing::Forever;
+        disk.faults.writes = PendingFailures::Forever;
         assert!(disk.write(8192, &[7; 512]).is_err());
         assert!(disk.write(8192, &[7; 512]).is_err());
         assert!(whole(&mut disk).iter().all(|byte| *byte == 0));

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result};
 
-use crate::stack::{self, Places};
+use crate::stack::{self, DiskPaths};
 
 /// Name of the hidden subcommand.
 pub(crate) const SUBCOMMAND: &str = "guard";
@@ -23,9 +23,9 @@ pub(crate) fn start(root: &std::path::Path) -> Result<Child> {
 }
 
 /// Runs the guard: waits for the end of the first process, and then cleans up.
-pub(crate) fn run(places: &Places) {
+pub(crate) fn run(paths: &DiskPaths) {
     let mut input = Vec::new();
     // Nothing is ever sent. An error means the same as the end.
     let _ = std::io::stdin().read_to_end(&mut input);
-    stack::tear_down(places);
+    stack::tear_down(paths);
 }

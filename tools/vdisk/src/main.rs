@@ -25,7 +25,7 @@ use rustix::fs::MemfdFlags;
 
 use crate::disk::Disk;
 use crate::file_system::DiskFile;
-use crate::stack::Places;
+use crate::stack::DiskPaths;
 
 /// Number of threads that handle the kernel's requests. There are several, so that a slow flush does not delay reads.
 const FUSE_THREADS: usize = 4;
@@ -133,7 +133,7 @@ fn main() -> ExitCode {
         Command::Send { dir, command } => {
             control::send(&dir.join("control"), &command.join(" ")).map(|response| println!("{response}"))
         }
-        Command::Guard { dir } => Places::new(&dir).map(|places| guard::run(&places)),
+        Command::Guard { dir } => DiskPaths::new(&dir).map(|paths| guard::run(&paths)),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -149,43 +149,43 @@ fn run(options: &Run) -> Result<()> {
     ensure!(Path::new("/dev/fuse").exists(), "there is no /dev/fuse on this machine");
     ensure!(options.size >= DISK_BYTES_MIN, "a disk has at least {DISK_BYTES_MIN} bytes");
     std::fs::create_dir_all(&options.dir).with_context(|| format!("cannot make {}", options.dir.display()))?;
-    let places = Places::new(&options.dir)?;
-    let listener = UnixListener::bind(places.control()).with_context(|| {
+    let paths = DiskPaths::new(&options.dir)?;
+    let listener = UnixListener::bind(paths.control()).with_context(|| {
         format!(
             "cannot listen on {}; another disk is there, or was killed together with its guard",
-            places.control().display()
+            paths.control().display()
         )
     })?;
     let seed = options.seed.unwrap_or_else(|| u64::from(rand::random::<u32>()));
     // The guard starts before anything is mounted. It acts when its stdin closes, so the handle is kept to the end.
     let mut guard = guard::start(&options.dir)?;
-    let result = serve(options, &places, &listener, seed);
-    stack::tear_down(&places);
+    let result = serve(options, &paths, &listener, seed);
+    stack::tear_down(&paths);
     drop(guard.stdin.take());
     // The guard finds nothing to do. After this wait, nothing of this program is left when it ends.
     let _ = guard.wait();
     result
 }
 
-fn serve(options: &Run, places: &Places, listener: &UnixListener, seed: u64) -> Result<()> {
-    let (image, size) = open_image(options, places)?;
+fn serve(options: &Run, paths: &DiskPaths, listener: &UnixListener, seed: u64) -> Result<()> {
+    let (image, size) = open_image(options, paths)?;
     let disk = Arc::new(Mutex::new(Disk::new(image, size, seed)));
-    std::fs::create_dir_all(places.fuse())?;
-    std::fs::create_dir_all(places.mount())?;
+    std::fs::create_dir_all(paths.fuse())?;
+    std::fs::create_dir_all(paths.mount())?;
     let mut config = Config::default();
     config.mount_options = vec![MountOption::FSName("ouzel-vdisk".into()), MountOption::NoExec, MountOption::NoSuid];
     config.n_threads = Some(FUSE_THREADS);
-    let session = Session::new(DiskFile { disk: disk.clone() }, places.fuse(), &config)
+    let session = Session::new(DiskFile { disk: disk.clone() }, paths.fuse(), &config)
         .context("cannot mount the FUSE file system")?
         .spawn()
         .context("cannot serve the FUSE file system")?;
-    let device = stack::attach(places)?;
+    let device = stack::attach(paths)?;
     if !options.existing {
         stack::make_file_system(&device)?;
     }
-    stack::mount(places, &device)?;
+    stack::mount(paths, &device)?;
     if options.stop_with_stdin {
-        let socket = places.control();
+        let socket = paths.control();
         std::thread::Builder::new().name("stdin".into()).spawn(move || {
             let mut input = Vec::new();
             // No input is expected. An error means the same as the end.
@@ -196,29 +196,29 @@ fn serve(options: &Run, places: &Places, listener: &UnixListener, seed: u64) -> 
     }
     println!(
         "ouzel-vdisk ready mount={} control={} device={} bytes={size} seed={seed}",
-        places.mount().display(),
-        places.control().display(),
+        paths.mount().display(),
+        paths.control().display(),
         device.display()
     );
-    let result = control::serve(listener, &disk, places);
+    let result = control::serve(listener, &disk, paths);
     // FUSE must be served until the mount and the loop device are removed.
-    stack::detach(places)?;
+    stack::detach(paths)?;
     session.umount_and_join().context("cannot unmount the FUSE file system")?;
     result
 }
 
 /// Opens the image, and returns it with its size.
-fn open_image(options: &Run, places: &Places) -> Result<(File, u64)> {
+fn open_image(options: &Run, paths: &DiskPaths) -> Result<(File, u64)> {
     if options.existing {
         let image =
-            File::options().read(true).write(true).open(places.image()).context("cannot open the existing image")?;
+            File::options().read(true).write(true).open(paths.image()).context("cannot open the existing image")?;
         let size = image.metadata()?.len() / 4096 * 4096;
         return Ok((image, size));
     }
     let image = if options.memory {
         File::from(rustix::fs::memfd_create("ouzel-vdisk", MemfdFlags::CLOEXEC)?)
     } else {
-        File::options().read(true).write(true).create(true).truncate(true).open(places.image())?
+        File::options().read(true).write(true).create(true).truncate(true).open(paths.image())?
     };
     image.set_len(options.size).context("no room for the image")?;
     Ok((image, options.size))

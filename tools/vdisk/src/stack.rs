@@ -21,16 +21,16 @@ const BUSY_POLL: Duration = Duration::from_millis(5);
 
 /// The paths of one disk.
 #[derive(Clone, Debug)]
-pub(crate) struct Places {
+pub(crate) struct DiskPaths {
     root: PathBuf,
 }
 
-impl Places {
+impl DiskPaths {
     /// Returns the paths below `root`. Makes `root` absolute, because the kernel names it so in `/sys` and
     /// `/proc/mounts`.
-    pub(crate) fn new(root: &Path) -> Result<Places> {
+    pub(crate) fn new(root: &Path) -> Result<DiskPaths> {
         let root = root.canonicalize().with_context(|| format!("no directory {}", root.display()))?;
-        Ok(Places { root })
+        Ok(DiskPaths { root })
     }
 
     /// Returns the mount point of the FUSE file system.
@@ -70,19 +70,19 @@ fn run(program: &str, arguments: &[&str]) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_string())
 }
 
-/// Returns the loop devices (`/dev/loopN`) whose backing file is the disk of `places`.
-fn loop_devices(places: &Places) -> Vec<PathBuf> {
+/// Returns the loop devices (`/dev/loopN`) whose backing file is the disk of `paths`.
+fn loop_devices(paths: &DiskPaths) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir("/sys/block") else { return Vec::new() };
     let ours = entries.flatten().filter(|entry| {
         let backing = fs::read_to_string(entry.path().join("loop/backing_file")).unwrap_or_default();
-        Path::new(backing.trim_end_matches('\n')) == places.disk()
+        Path::new(backing.trim_end_matches('\n')) == paths.disk()
     });
     ours.map(|entry| Path::new("/dev").join(entry.file_name())).collect()
 }
 
 /// Sets up a loop device on the disk, and returns its path.
-pub(crate) fn attach(places: &Places) -> Result<PathBuf> {
-    let disk = places.disk();
+pub(crate) fn attach(paths: &DiskPaths) -> Result<PathBuf> {
+    let disk = paths.disk();
     let disk = disk.to_str().context("the directory has a name that is not UTF-8")?;
     let device = PathBuf::from(run("losetup", &["--find", "--show", "--direct-io=on", disk])?);
     let name = device.file_name().context("losetup printed no device")?;
@@ -100,15 +100,15 @@ pub(crate) fn make_file_system(device: &Path) -> Result<()> {
 }
 
 /// Mounts the ext4 of `device`. The kernel replays its journal if the power was cut.
-pub(crate) fn mount(places: &Places, device: &Path) -> Result<()> {
-    rustix::mount::mount(device, places.mount(), "ext4", MountFlags::NOATIME | MountFlags::NODEV, None)
-        .with_context(|| format!("cannot mount {} on {}", device.display(), places.mount().display()))
+pub(crate) fn mount(paths: &DiskPaths, device: &Path) -> Result<()> {
+    rustix::mount::mount(device, paths.mount(), "ext4", MountFlags::NOATIME | MountFlags::NODEV, None)
+        .with_context(|| format!("cannot mount {} on {}", device.display(), paths.mount().display()))
 }
 
 /// Removes the ext4 mount and the loop device, if they exist.
-pub(crate) fn detach(places: &Places) -> Result<()> {
+pub(crate) fn detach(paths: &DiskPaths) -> Result<()> {
     let deadline = Instant::now() + BUSY_WAIT_MAX;
-    let mount = places.mount();
+    let mount = paths.mount();
     loop {
         match rustix::mount::unmount(&mount, UnmountFlags::empty()) {
             // The path is no mount point, or does not exist.
@@ -119,12 +119,12 @@ pub(crate) fn detach(places: &Places) -> Result<()> {
             }
         }
     }
-    for device in loop_devices(places) {
+    for device in loop_devices(paths) {
         run("losetup", &["--detach", device.to_str().context("a device has a plain name")?])?;
     }
     // The kernel releases the device when its last user has closed it.
-    while !loop_devices(places).is_empty() {
-        ensure!(Instant::now() < deadline, "the loop device on {} cannot be detached", places.disk().display());
+    while !loop_devices(paths).is_empty() {
+        ensure!(Instant::now() < deadline, "the loop device on {} cannot be detached", paths.disk().display());
         std::thread::sleep(BUSY_POLL);
     }
     Ok(())
@@ -132,17 +132,17 @@ pub(crate) fn detach(places: &Places) -> Result<()> {
 
 /// Removes everything, whichever state it is in. A mount that is still in use is detached from the tree, and disappears
 /// with its last user.
-pub(crate) fn tear_down(places: &Places) {
-    if let Err(error) = detach(places) {
+pub(crate) fn tear_down(paths: &DiskPaths) {
+    if let Err(error) = detach(paths) {
         eprintln!("ouzel-vdisk: {error:#}");
         // Each of these fails if there is nothing left to remove.
-        let _ = rustix::mount::unmount(places.mount(), UnmountFlags::DETACH);
-        for device in loop_devices(places) {
+        let _ = rustix::mount::unmount(paths.mount(), UnmountFlags::DETACH);
+        for device in loop_devices(paths) {
             let _ = run("losetup", &["--detach", &device.to_string_lossy()]);
         }
     }
-    let _ = rustix::mount::unmount(places.fuse(), UnmountFlags::DETACH);
-    let _ = fs::remove_file(places.control());
-    let _ = fs::remove_dir(places.mount());
-    let _ = fs::remove_dir(places.fuse());
+    let _ = rustix::mount::unmount(paths.fuse(), UnmountFlags::DETACH);
+    let _ = fs::remove_file(paths.control());
+    let _ = fs::remove_dir(paths.mount());
+    let _ = fs::remove_dir(paths.fuse());
 }

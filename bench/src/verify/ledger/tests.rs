@@ -33,7 +33,7 @@ fn stored(first: Identity, record_count: u32, base: u64, epoch: LeaderEpoch) -> 
 }
 
 /// Reads `batches` from partition 0 in a pass up to `end`.
-fn pass(ledger: &mut Ledger, batches: &[Vec<u8>], end: u64) -> Result<(), Fault> {
+fn pass(ledger: &mut Ledger, batches: &[Vec<u8>], end: u64) -> Result<(), Violation> {
     ledger.begin_pass();
     for bytes in batches {
         let decoded = DecodedBatch::decode(bytes, &DecodeLimits::default()).expect("a sound batch");
@@ -44,8 +44,8 @@ fn pass(ledger: &mut Ledger, batches: &[Vec<u8>], end: u64) -> Result<(), Fault>
     ledger.end_pass(&[Offset(end), Offset::ZERO], Loss::None).map(drop)
 }
 
-fn sentence(result: Result<(), Fault>) -> String {
-    result.expect_err("a fault").to_string()
+fn sentence(result: Result<(), Violation>) -> String {
+    result.expect_err("a violation").to_string()
 }
 
 #[test]
@@ -209,7 +209,7 @@ fn after_a_partition_has_failed_only_earlier_batches_may_be_acknowledged() {
 
 /// Loses a batch that was acknowledged `age` before the power cut, in the partition with level `written`. The pass ends
 /// at `end`.
-fn written_loss(durability: Durability, age: Duration, end: u64) -> Result<Lost, Fault> {
+fn written_loss(durability: Durability, age: Duration, end: u64) -> Result<LostRecords, Violation> {
     let mut ledger = ledger();
     let (key, _) = ledger.sending(0, 1, Size::Small, 2);
     let at = Instant::now();
@@ -229,8 +229,8 @@ fn a_power_cut_may_lose_only_recent_records_of_level_written_at_the_end() {
     let lost = written_loss(Durability::Written, young, 3).expect("it may be lost");
     assert_eq!((lost.records(), u128::from(lost.age_ms_max())), (2, young.as_millis()));
     assert_eq!((lost.records_older_than(0), lost.records_older_than(lost.age_ms_max())), (2, 0));
-    let fault = |result: Result<Lost, Fault>| result.expect_err("a fault").to_string();
-    assert!(fault(written_loss(Durability::Disk, young, 3)).contains("level disk"));
-    assert!(fault(written_loss(Durability::Written, Duration::from_millis(21), 3)).contains("20 ms are allowed"));
-    assert!(fault(written_loss(Durability::Written, young, 4)).contains("the log continues after it"));
+    let violation = |result: Result<LostRecords, Violation>| result.expect_err("a violation").to_string();
+    assert!(violation(written_loss(Durability::Disk, young, 3)).contains("level disk"));
+    assert!(violation(written_loss(Durability::Written, Duration::from_millis(21), 3)).contains("20 ms are allowed"));
+    assert!(violation(written_loss(Durability::Written, young, 4)).contains("the log continues after it"));
 }

@@ -112,8 +112,8 @@ fn a_member_is_written_as_kafka_writes_it() {
     let record = StoredGroupRecord::MemberMetadata(key.clone(), Some(value.clone()));
     let body = "0000 0269 00 0263 032f68 03 0261 0262 00 00000001 00";
     golden(&record, "0005 000167 00016d", &format!("{body} 00"));
-    let told = ClassicMemberProtocol { name: "r", metadata: &[9] };
-    let classic = ClassicMemberMetadata { session_timeout_ms: 2, supported_protocols: [told].into() };
+    let protocol = ClassicMemberProtocol { name: "r", metadata: &[9] };
+    let classic = ClassicMemberMetadata { session_timeout_ms: 2, supported_protocols: [protocol].into() };
     let value = MemberMetadataValue { classic_member_metadata: Some(classic), ..value };
     let record = StoredGroupRecord::MemberMetadata(key.clone(), Some(value));
     // One tagged field of twelve bytes: not null, the timeout, one protocol, no tagged fields of the structure.

@@ -14,7 +14,7 @@ const CUT: &str = "it is truncated";
 
 /// The field to read next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Next {
+enum NextField {
     /// All fields up to the key.
     Record,
     Value,
@@ -34,7 +34,7 @@ pub(crate) struct RecordsCheck {
     count: u32,
     index: u32,
     offset_delta_min: i64,
-    next: Next,
+    next: NextField,
     /// Bytes of the record that were neither read nor skipped yet.
     left: usize,
     /// Bytes of a key or value to skip before `next`.
@@ -43,8 +43,8 @@ pub(crate) struct RecordsCheck {
     query: Option<RecordQuery>,
     inspected: Inspection,
     /// The end of the last piece, if it may have cut a field.
-    held: [u8; STEP_BYTES_MAX],
-    held_bytes: usize,
+    partial: [u8; STEP_BYTES_MAX],
+    partial_bytes: usize,
 }
 
 impl RecordsCheck {
@@ -57,14 +57,14 @@ impl RecordsCheck {
             count: header.record_count,
             index: 0,
             offset_delta_min: 0,
-            next: Next::Record,
+            next: NextField::Record,
             left: 0,
             pass: 0,
             headers: 0,
             query,
             inspected: Inspection::default(),
-            held: [0; STEP_BYTES_MAX],
-            held_bytes: 0,
+            partial: [0; STEP_BYTES_MAX],
+            partial_bytes: 0,
         }
     }
 
@@ -83,21 +83,21 @@ impl RecordsCheck {
     /// # Errors
     /// The record at [`index`](Self::index) breaks the rule that the error names.
     pub(crate) fn piece(&mut self, mut bytes: &[u8]) -> Result<(), &'static str> {
-        if self.held_bytes > 0 {
+        if self.partial_bytes > 0 {
             // Join the cut field with as many new bytes as a field may have, so that the read ends among the new bytes.
-            let held_bytes = std::mem::take(&mut self.held_bytes);
+            let partial_bytes = std::mem::take(&mut self.partial_bytes);
             let new = bytes.get(..STEP_BYTES_MAX).unwrap_or(bytes);
             let mut joined = [0; 2 * STEP_BYTES_MAX];
-            let joined = &mut joined[..held_bytes + new.len()];
-            joined[..held_bytes].copy_from_slice(&self.held[..held_bytes]);
-            joined[held_bytes..].copy_from_slice(new);
+            let joined = &mut joined[..partial_bytes + new.len()];
+            joined[..partial_bytes].copy_from_slice(&self.partial[..partial_bytes]);
+            joined[partial_bytes..].copy_from_slice(new);
             let read = self.read(joined, STEP_BYTES_MAX)?;
-            if read < held_bytes {
+            if read < partial_bytes {
                 // The piece is very short.
                 self.hold(&joined[read..]);
                 return Ok(());
             }
-            bytes = &bytes[read - held_bytes..];
+            bytes = &bytes[read - partial_bytes..];
         }
         let read = self.read(bytes, STEP_BYTES_MAX)?;
         self.hold(&bytes[read..]);
@@ -106,8 +106,8 @@ impl RecordsCheck {
 
     /// Keeps the start of a field for the next piece.
     fn hold(&mut self, bytes: &[u8]) {
-        self.held[..bytes.len()].copy_from_slice(bytes);
-        self.held_bytes = bytes.len();
+        self.partial[..bytes.len()].copy_from_slice(bytes);
+        self.partial_bytes = bytes.len();
     }
 
     /// Checks that the last record ended with the last piece.
@@ -115,8 +115,8 @@ impl RecordsCheck {
     /// # Errors
     /// As [`piece`](Self::piece).
     pub(crate) fn end(&mut self) -> Result<(), &'static str> {
-        let held = self.held;
-        self.read(&held[..self.held_bytes], 1)?;
+        let partial = self.partial;
+        self.read(&partial[..self.partial_bytes], 1)?;
         match self.index == self.count && self.pass == 0 {
             true => Ok(()),
             false => Err("it is longer than its batch"),
@@ -134,25 +134,25 @@ impl RecordsCheck {
                 return Ok(bytes.len() - cursor.rest.len());
             }
             match self.next {
-                Next::Record => {
+                NextField::Record => {
                     self.record(&mut cursor)?;
                     self.rest_of_plain_record(&mut cursor);
                 }
-                Next::Value => {
+                NextField::Value => {
                     self.field(&mut cursor)?;
-                    self.next = Next::HeaderCount;
+                    self.next = NextField::HeaderCount;
                 }
-                Next::HeaderCount => {
+                NextField::HeaderCount => {
                     let count = self.within(&mut cursor, Cursor::varint)?;
                     self.headers = u32::try_from(count).map_err(|_| "its header count is negative")?;
                     self.header_or_end()?;
                 }
-                Next::HeaderKey => {
+                NextField::HeaderKey => {
                     let length = self.within(&mut cursor, Cursor::varint)?;
                     self.pass_over(usize::try_from(length).map_err(|_| "a header has no key")?)?;
-                    self.next = Next::HeaderValue;
+                    self.next = NextField::HeaderValue;
                 }
-                Next::HeaderValue => {
+                NextField::HeaderValue => {
                     self.field(&mut cursor)?;
                     self.headers -= 1;
                     self.header_or_end()?;
@@ -187,7 +187,7 @@ impl RecordsCheck {
             self.inspected.found = self.inspected.found.or_else(|| query.meets(offset, timestamp));
         }
         self.inspected.has_null_key |= !self.field(cursor)?;
-        self.next = Next::Value;
+        self.next = NextField::Value;
         Ok(())
     }
 
@@ -199,7 +199,7 @@ impl RecordsCheck {
         if rest.bytes(self.pass).is_some() && rest.nullable_bytes().is_some() && rest.rest == [0] {
             (*cursor, self.pass, self.left) = (behind, 0, 0);
             self.index += 1;
-            self.next = Next::Record;
+            self.next = NextField::Record;
         }
     }
 
@@ -235,14 +235,14 @@ impl RecordsCheck {
     #[inline]
     fn header_or_end(&mut self) -> Result<(), &'static str> {
         if self.headers > 0 {
-            self.next = Next::HeaderKey;
+            self.next = NextField::HeaderKey;
             return Ok(());
         }
         if self.left > 0 {
             return Err("bytes follow its headers");
         }
         self.index += 1;
-        self.next = Next::Record;
+        self.next = NextField::Record;
         Ok(())
     }
 }

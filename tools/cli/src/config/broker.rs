@@ -7,10 +7,10 @@ use anyhow::{Context, Result, anyhow, bail};
 use ouzel_broker::{BrokerConfig, ListenerConfig, ListenerProtocol, ShownSetting};
 use ouzel_broker_core::TopicConfig;
 
-use super::{DEFAULT, Effective, SETTINGS, Value, addresses, setting};
+use super::{DEFAULT, EffectiveSettings, SETTINGS, Value, addresses, setting};
 use crate::units::exact_bytes;
 
-impl Effective {
+impl EffectiveSettings {
     /// Returns the configuration of the broker to start.
     pub(crate) fn broker_config(&self) -> Result<BrokerConfig> {
         let mut config = BrokerConfig::new(&self.value("data_dir").text);
@@ -177,10 +177,10 @@ mod tests {
     use super::*;
     use crate::args::SettingArgs;
 
-    fn load(pairs: &[(&str, &str)]) -> Effective {
+    fn load(pairs: &[(&str, &str)]) -> EffectiveSettings {
         let set = pairs.iter().map(|(key, text)| (key.to_string(), text.to_string())).collect();
         let arguments = SettingArgs { set, ..SettingArgs::default() };
-        Effective::load(&arguments, std::iter::empty()).expect("each is possible by itself")
+        EffectiveSettings::load(&arguments, std::iter::empty()).expect("each is possible by itself")
     }
 
     #[test]

@@ -21,34 +21,34 @@ pub(super) struct Entry {
 
 /// Reads all values of a file, in the order of their lines.
 pub(super) fn read(path: &Path) -> Result<Vec<Entry>> {
-    let place = path.display().to_string();
+    let file_name = path.display().to_string();
     let text = std::fs::read_to_string(path).with_context(|| {
-        format!("cannot read the configuration file {place}; name another with --config, or leave it out")
+        format!("cannot read the configuration file {file_name}; name another with --config, or leave it out")
     })?;
-    parse(&place, &text)
+    parse(&file_name, &text)
 }
 
-fn parse(place: &str, text: &str) -> Result<Vec<Entry>> {
+fn parse(file_name: &str, text: &str) -> Result<Vec<Entry>> {
     let table = DeTable::parse(text).map_err(|error| {
         let line = error.span().map_or(1, |span| line_of(text, span.start));
         // The line may come from Kafka's server.properties.
         let pair = text.lines().nth(line - 1).and_then(|line| line.split_once('='));
         let hint = pair.and_then(|(key, _)| of_kafka(key.trim())).unwrap_or_default();
-        anyhow!("{place}:{line} is not TOML: {}{hint}", error.message())
+        anyhow!("{file_name}:{line} is not TOML: {}{hint}", error.message())
     })?;
     let mut entries = Vec::new();
-    flatten(place, text, "", table.get_ref(), &mut entries)?;
+    flatten(file_name, text, "", table.get_ref(), &mut entries)?;
     entries.sort_by_key(|entry| entry.line);
     Ok(entries)
 }
 
 /// Appends the values of a table to `entries`, with dotted keys.
-fn flatten(place: &str, text: &str, prefix: &str, table: &DeTable<'_>, entries: &mut Vec<Entry>) -> Result<()> {
+fn flatten(file_name: &str, text: &str, prefix: &str, table: &DeTable<'_>, entries: &mut Vec<Entry>) -> Result<()> {
     for (name, value) in table {
         let line = line_of(text, name.span().start);
         let key = if prefix.is_empty() { name.get_ref().to_string() } else { format!("{prefix}.{}", name.get_ref()) };
         if let DeValue::Table(table) = value.get_ref() {
-            flatten(place, text, &key, table, entries)?;
+            flatten(file_name, text, &key, table, entries)?;
             continue;
         }
         match text_of(value) {
@@ -56,7 +56,8 @@ fn flatten(place: &str, text: &str, prefix: &str, table: &DeTable<'_>, entries: 
             None => {
                 let kind = value.get_ref().type_str();
                 bail!(
-                    "`{key}` in {place}:{line} is of type {kind}, but settings are text, numbers, switches or lists of these"
+                    "`{key}` in {file_name}:{line} is of type {kind}, but settings are text, numbers, switches or lists \
+                     of these"
                 );
             }
         }

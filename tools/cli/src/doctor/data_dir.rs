@@ -11,40 +11,40 @@ use super::finding::{Finding, shell_word};
 
 /// The data directory, and the directory that can be checked now.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct DataDir {
     /// The data directory, as an absolute path.
     pub(super) data_dir: PathBuf,
     /// The data directory, or its nearest existing ancestor. Both are on the same file system, unless another one is
     /// mounted in between.
     pub(super) measured: PathBuf,
     /// The problem that prevents the use of the data directory.
-    fault: Option<Fault>,
+    path_error: Option<PathError>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Fault {
+enum PathError {
     /// A file has this name, so there can be no directory.
     NotADirectory(PathBuf),
     /// The kernel denies access to this path, with this error.
     Unreachable(PathBuf, String),
 }
 
-impl Place {
+impl DataDir {
     /// Finds the nearest existing directory.
     pub(super) fn find(data_dir: &Path) -> Self {
         let absolute = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
-        let mut fault = None;
+        let mut path_error = None;
         for dir in absolute.ancestors() {
             match std::fs::metadata(dir) {
                 Ok(metadata) if metadata.is_dir() => {
-                    return Self { data_dir: absolute.clone(), measured: dir.to_owned(), fault };
+                    return Self { data_dir: absolute.clone(), measured: dir.to_owned(), path_error };
                 }
-                Ok(_) => fault = Some(Fault::NotADirectory(dir.to_owned())),
+                Ok(_) => path_error = Some(PathError::NotADirectory(dir.to_owned())),
                 Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {}
-                Err(error) => fault = Some(Fault::Unreachable(dir.to_owned(), error.to_string())),
+                Err(error) => path_error = Some(PathError::Unreachable(dir.to_owned(), error.to_string())),
             }
         }
-        Self { data_dir: absolute, measured: PathBuf::from("/"), fault }
+        Self { data_dir: absolute, measured: PathBuf::from("/"), path_error }
     }
 
     /// Returns the path of the data directory without symbolic links.
@@ -63,12 +63,12 @@ impl Place {
     pub(super) fn look(&self) -> Option<Finding> {
         let check = "data directory";
         let (shown, measured) = (self.data_dir.display(), self.measured.display());
-        match &self.fault {
-            Some(Fault::NotADirectory(path)) => {
+        match &self.path_error {
+            Some(PathError::NotADirectory(path)) => {
                 let seen = format!("{} is not a directory", path.display());
                 return Some(Finding::blocking(check, seen, "choose another --data-dir, or move that file away"));
             }
-            Some(Fault::Unreachable(path, error)) => {
+            Some(PathError::Unreachable(path, error)) => {
                 let seen = format!("{} cannot be accessed: {error}", path.display());
                 let above = path.parent().unwrap_or(path).display().to_string();
                 let remedy = format!("sudo chmod a+x {}", shell_word(&above));
@@ -112,14 +112,14 @@ mod tests {
     #[test]
     fn the_nearest_directory_is_found_and_a_file_in_the_path_is_blocking() {
         let root = tempfile::tempdir().expect("a temporary directory");
-        let place = Place::find(&root.path().join("a/b"));
-        assert_eq!(place.measured, root.path());
-        assert_eq!(place.look().expect("a finding").state, State::Good);
+        let dir = DataDir::find(&root.path().join("a/b"));
+        assert_eq!(dir.measured, root.path());
+        assert_eq!(dir.look().expect("a finding").state, State::Good);
         std::fs::write(root.path().join("file"), "").expect("file");
-        let below = Place::find(&root.path().join("file/data"));
+        let below = DataDir::find(&root.path().join("file/data"));
         let finding = below.look().expect("a finding");
         assert_eq!(finding.state, State::Blocking);
         assert!(finding.seen.contains("file is not a directory"), "{finding:?}");
-        assert!(Place::find(root.path()).exists());
+        assert!(DataDir::find(root.path()).exists());
     }
 }

@@ -22,7 +22,7 @@ const SLOW: Duration = Duration::from_millis(20);
 
 /// Guarantee that a completed flush gives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Honesty {
+pub(super) enum FlushGuarantee {
     /// None: the data are in memory.
     Memory,
     /// None: the kernel sends the device no flushes.
@@ -40,32 +40,32 @@ pub(super) enum Honesty {
 }
 
 /// Judges flushes by their device and their duration.
-pub(super) fn honesty(mount: Option<&Mount>, device: Option<&Device>, times: Option<&FlushTimes>) -> Honesty {
+pub(super) fn guarantee(mount: Option<&Mount>, device: Option<&Device>, times: Option<&FlushTimes>) -> FlushGuarantee {
     if mount.is_some_and(Mount::is_in_memory) || device.is_some_and(Device::is_in_memory) {
-        return Honesty::Memory;
+        return FlushGuarantee::Memory;
     }
     if mount.is_some_and(|mount| mount.flush_suppressor().is_some()) {
-        return Honesty::Suppressed;
+        return FlushGuarantee::Suppressed;
     }
-    let (Some(device), Some(times)) = (device, times) else { return Honesty::Unknown };
+    let (Some(device), Some(times)) = (device, times) else { return FlushGuarantee::Unknown };
     let flush = FlushTimes::percentile(&times.flushes, 0.5);
     let commit = FlushTimes::percentile(&times.commits, 0.5);
     // A virtual disk is often reported as rotational although nothing rotates.
     if device.is_rotational && !device.is_virtual() && commit < ROTATION_MIN {
-        return Honesty::TooFast;
+        return FlushGuarantee::TooFast;
     }
     match device.has_volatile_cache {
-        true if flush < PROGRAM_MIN => Honesty::TooFast,
-        _ if device.is_virtual() => Honesty::OfHost,
-        true => Honesty::Plausible,
-        false => Honesty::NoCache,
+        true if flush < PROGRAM_MIN => FlushGuarantee::TooFast,
+        _ if device.is_virtual() => FlushGuarantee::OfHost,
+        true => FlushGuarantee::Plausible,
+        false => FlushGuarantee::NoCache,
     }
 }
 
-impl Honesty {
+impl FlushGuarantee {
     /// Returns whether acknowledged records survive a loss of power, as far as the doctor can see.
     pub(super) fn is_durable(self) -> bool {
-        !matches!(self, Honesty::Memory | Honesty::Suppressed | Honesty::TooFast)
+        !matches!(self, FlushGuarantee::Memory | FlushGuarantee::Suppressed | FlushGuarantee::TooFast)
     }
 
     /// Describes the guarantee, with a remedy if there is a problem.
@@ -73,12 +73,12 @@ impl Honesty {
         let check = "honest flush";
         let name = device.map_or_else(|| "the device".to_owned(), Device::shown);
         match self {
-            Honesty::Memory => Finding::wanting(
+            FlushGuarantee::Memory => Finding::wanting(
                 check,
                 "a flush to memory makes nothing durable",
                 "choose a --data-dir on ext4 or XFS on a disk",
             ),
-            Honesty::Suppressed => {
+            FlushGuarantee::Suppressed => {
                 let option = mount.and_then(Mount::flush_suppressor).unwrap_or("nobarrier");
                 let point = mount.map_or_else(|| "/".into(), |mount| shell_word(&mount.point.display().to_string()));
                 // btrfs has no option `barrier=1`.
@@ -94,7 +94,7 @@ impl Honesty {
                     ),
                 )
             }
-            Honesty::TooFast => {
+            FlushGuarantee::TooFast => {
                 let remedy = match device {
                     Some(device) if !device.is_virtual() => without_cache(device),
                     _ => "set the disk's cache mode on the virtualisation host to none or directsync (qemu: `cache=none`)"
@@ -109,20 +109,20 @@ impl Honesty {
                     remedy,
                 )
             }
-            Honesty::OfHost => Finding::good(
+            FlushGuarantee::OfHost => Finding::good(
                 check,
                 format!(
                     "{name} is a virtual disk with plausible flush times; only its host knows whether data reached \
                      the medium"
                 ),
             ),
-            Honesty::NoCache => {
+            FlushGuarantee::NoCache => {
                 Finding::good(check, format!("{name} reports no volatile cache: completed writes are durable"))
             }
-            Honesty::Plausible => {
+            FlushGuarantee::Plausible => {
                 Finding::good(check, format!("{name} flushes its volatile cache, and the flush times are plausible"))
             }
-            Honesty::Unknown => Finding::wanting(
+            FlushGuarantee::Unknown => Finding::wanting(
                 check,
                 "flushes cannot be checked: the file system is not on a single block device",
                 "choose a --data-dir on ext4 or XFS on a disk of this host",
@@ -221,27 +221,31 @@ mod tests {
     #[test]
     fn a_flush_that_is_faster_than_its_medium_is_not_believed() {
         for (name, cache, rotational, flush_us, expected) in [
-            ("sda", true, true, 8_000, Honesty::Plausible),
-            ("sda", true, true, 80, Honesty::TooFast),
-            ("sda", false, true, 80, Honesty::TooFast),
-            ("nvme0n1", true, false, 800, Honesty::Plausible),
-            ("nvme0n1", true, false, 8, Honesty::TooFast),
-            ("nvme0n1", false, false, 8, Honesty::NoCache),
-            ("vda", true, true, 400, Honesty::OfHost),
-            ("vda", false, false, 8, Honesty::OfHost),
-            ("vda", true, false, 8, Honesty::TooFast),
-            ("zram0", true, false, 800, Honesty::Memory),
+            ("sda", true, true, 8_000, FlushGuarantee::Plausible),
+            ("sda", true, true, 80, FlushGuarantee::TooFast),
+            ("sda", false, true, 80, FlushGuarantee::TooFast),
+            ("nvme0n1", true, false, 800, FlushGuarantee::Plausible),
+            ("nvme0n1", true, false, 8, FlushGuarantee::TooFast),
+            ("nvme0n1", false, false, 8, FlushGuarantee::NoCache),
+            ("vda", true, true, 400, FlushGuarantee::OfHost),
+            ("vda", false, false, 8, FlushGuarantee::OfHost),
+            ("vda", true, false, 8, FlushGuarantee::TooFast),
+            ("zram0", true, false, 800, FlushGuarantee::Memory),
         ] {
             let device = device(name, cache, rotational);
-            let judged = honesty(None, Some(&device), Some(&times(flush_us)));
+            let judged = guarantee(None, Some(&device), Some(&times(flush_us)));
             assert_eq!(judged, expected, "{name} {cache} {rotational} {flush_us}");
             let finding = judged.look(None, Some(&device));
             assert_eq!(finding.state == State::Good, judged.is_durable(), "{finding:?}");
         }
         let leaf = device("vda", false, false);
         let volume = Device { below: vec![leaf], ..device("dm-0", false, false) };
-        assert_eq!(honesty(None, Some(&volume), Some(&times(800))), Honesty::OfHost, "a volume of a virtual disk");
-        assert_eq!(honesty(None, None, Some(&times(800))), Honesty::Unknown);
+        assert_eq!(
+            guarantee(None, Some(&volume), Some(&times(800))),
+            FlushGuarantee::OfHost,
+            "a volume of a virtual disk"
+        );
+        assert_eq!(guarantee(None, None, Some(&times(800))), FlushGuarantee::Unknown);
     }
 
     #[test]
@@ -263,7 +267,7 @@ mod tests {
     fn a_cache_is_switched_off_on_the_disks_themselves_now_and_at_each_boot() {
         let below = vec![device("sda", true, false), device("nvme0n1", true, false), device("sdb", false, false)];
         let array = Device { below, ..device("md0", true, false) };
-        let remedy = Honesty::TooFast.look(None, Some(&array)).remedy.expect("a remedy");
+        let remedy = FlushGuarantee::TooFast.look(None, Some(&array)).remedy.expect("a remedy");
         for words in [
             "hdparm -W0 /dev/sda && nvme set-feature /dev/nvme0n1 --feature-id=6 --value=0, unless",
             "/etc/udev/rules.d/90-ouzel.rules: ACTION==\"add\", KERNEL==\"sda\", RUN+=\"/usr/sbin/hdparm -W0 /dev/sda\"",
@@ -272,7 +276,7 @@ mod tests {
             assert!(remedy.contains(words), "{remedy}");
         }
         assert!(!remedy.contains("md0") && !remedy.contains("sdb"), "{remedy}");
-        let guest = Honesty::TooFast.look(None, Some(&device("vda", true, false))).remedy.expect("a remedy");
+        let guest = FlushGuarantee::TooFast.look(None, Some(&device("vda", true, false))).remedy.expect("a remedy");
         assert!(guest.contains("cache=none"), "{guest}");
     }
 
@@ -282,7 +286,7 @@ mod tests {
             [("ext4", "barrier=0", "remount,barrier=1 "), ("btrfs", "nobarrier", "remount,barrier ")]
         {
             let mount = Mount::with("/srv/a b", kind, &[option]);
-            let remedy = Honesty::Suppressed.look(Some(&mount), None).remedy.expect("a remedy");
+            let remedy = FlushGuarantee::Suppressed.look(Some(&mount), None).remedy.expect("a remedy");
             assert!(remedy.contains(&format!("mount -o {cure}'/srv/a b';")), "{remedy}");
             assert!(remedy.ends_with(&format!("remove {option} from its line in /etc/fstab")), "{remedy}");
         }

@@ -34,8 +34,8 @@ pub(super) fn print(examination: &Examination, json: bool) -> Result<()> {
 fn as_json(examination: &Examination) -> Value {
     let wanting = examination.findings.iter().filter(|finding| finding.state == State::Wanting).count();
     json!({
-        "data_dir": examination.place.data_dir,
-        "measured_in": examination.place.measured,
+        "data_dir": examination.dir.data_dir,
+        "measured_in": examination.dir.measured,
         "starts": examination.verdict.starts,
         "survives_power_loss": examination.verdict.survives_power_loss,
         "verdict": examination.verdict.sentence,

@@ -6,7 +6,7 @@ use std::path::Path;
 use ouzel_broker::BrokerConfig;
 use rustix::fs::statvfs;
 
-use super::data_dir::Place;
+use super::data_dir::DataDir;
 use super::finding::Finding;
 use crate::units::{exact_bytes, human_bytes};
 
@@ -21,14 +21,14 @@ pub(super) fn free_bytes(dir: &Path) -> Option<u64> {
     Some(stat.f_bavail.saturating_mul(stat.f_frsize))
 }
 
-pub(super) fn look(place: &Place, config: &BrokerConfig) -> Option<Finding> {
-    let stat = statvfs(&place.measured).ok()?;
+pub(super) fn look(dir: &DataDir, config: &BrokerConfig) -> Option<Finding> {
+    let stat = statvfs(&dir.measured).ok()?;
     let (free, all) = (stat.f_bavail.saturating_mul(stat.f_frsize), stat.f_blocks.saturating_mul(stat.f_frsize));
     // Virtual file systems, such as `/proc`, have no size.
     if all == 0 {
         return None;
     }
-    let is_first_start = !place.data_dir.join("metadata").exists();
+    let is_first_start = !dir.data_dir.join("metadata").exists();
     let least = u64::from(config.shards) * BrokerConfig::JOURNAL_BYTES_MIN;
     Some(judge(free, all, config.journal_bytes_max, least, is_first_start))
 }

@@ -5,7 +5,7 @@ use ouzel_runtime::host::FlushTimes;
 
 use super::device::Device;
 use super::finding::{Finding, State};
-use super::flush::{Honesty, milliseconds};
+use super::flush::{FlushGuarantee, milliseconds};
 use crate::units::human_bytes;
 
 /// Conclusion from all findings.
@@ -21,29 +21,33 @@ impl Verdict {
     pub(super) fn of(
         findings: &[Finding],
         times: Option<&FlushTimes>,
-        honesty: Honesty,
+        guarantee: FlushGuarantee,
         device: Option<&Device>,
     ) -> Self {
         let starts = findings.iter().all(|finding| finding.state != State::Blocking);
-        let survives_power_loss = starts && honesty.is_durable() && honesty != Honesty::Unknown;
+        let survives_power_loss = starts && guarantee.is_durable() && guarantee != FlushGuarantee::Unknown;
         let name = device.map_or("the device", |device| device.name.as_str());
-        let durability = match honesty {
-            Honesty::Plausible | Honesty::NoCache => "acknowledged records that survive a loss of power".to_owned(),
-            Honesty::OfHost => {
+        let durability = match guarantee {
+            FlushGuarantee::Plausible | FlushGuarantee::NoCache => {
+                "acknowledged records that survive a loss of power".to_owned()
+            }
+            FlushGuarantee::OfHost => {
                 format!("acknowledged records that survive a loss of power if the host of {name} honors flushes")
             }
-            Honesty::Unknown => {
+            FlushGuarantee::Unknown => {
                 "acknowledged records that survive kill -9, and a loss of power if the underlying storage keeps them"
                     .to_owned()
             }
-            Honesty::Memory => "acknowledged records that survive kill -9, but not a restart of the host".to_owned(),
-            Honesty::Suppressed => {
+            FlushGuarantee::Memory => {
+                "acknowledged records that survive kill -9, but not a restart of the host".to_owned()
+            }
+            FlushGuarantee::Suppressed => {
                 format!(
                     "acknowledged records that survive kill -9, but not a loss of power as long as {name} is sent no \
                      flush"
                 )
             }
-            Honesty::TooFast => format!(
+            FlushGuarantee::TooFast => format!(
                 "acknowledged records that survive kill -9, but not a loss of power unless the storage behind {name} \
                  is protected against it"
             ),
@@ -86,22 +90,22 @@ mod tests {
             bytes_per_second: 256 << 20,
         };
         let good = [Finding::good("kernel", "Linux")];
-        let verdict = Verdict::of(&good, Some(&times), Honesty::Plausible, None);
+        let verdict = Verdict::of(&good, Some(&times), FlushGuarantee::Plausible, None);
         assert!(verdict.starts && verdict.survives_power_loss);
         for words in ["survive a loss of power", "1.00 ms", "1000 commits", "256.0 MiB a second"] {
             assert!(verdict.sentence.contains(words), "{}", verdict.sentence);
         }
-        for (honesty, words) in [
-            (Honesty::Memory, "not a restart"),
-            (Honesty::TooFast, "not a loss of power"),
-            (Honesty::Suppressed, "not a loss of power"),
-            (Honesty::Unknown, "if the underlying storage"),
+        for (guarantee, words) in [
+            (FlushGuarantee::Memory, "not a restart"),
+            (FlushGuarantee::TooFast, "not a loss of power"),
+            (FlushGuarantee::Suppressed, "not a loss of power"),
+            (FlushGuarantee::Unknown, "if the underlying storage"),
         ] {
-            let verdict = Verdict::of(&good, Some(&times), honesty, None);
+            let verdict = Verdict::of(&good, Some(&times), guarantee, None);
             assert!(!verdict.survives_power_loss && verdict.sentence.contains(words), "{}", verdict.sentence);
         }
         let blocked = [Finding::blocking("kernel", "Linux 4", "upgrade")];
-        let verdict = Verdict::of(&blocked, None, Honesty::Unknown, None);
+        let verdict = Verdict::of(&blocked, None, FlushGuarantee::Unknown, None);
         assert!(!verdict.starts && !verdict.survives_power_loss && verdict.sentence.contains("cannot start"));
     }
 }

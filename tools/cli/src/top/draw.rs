@@ -23,18 +23,18 @@ const WARNING_LINES_MAX: usize = 3;
 
 /// Styles of the text.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Looks {
+pub(super) struct Styles {
     strong: Style,
     chosen: Style,
     quiet: Style,
     alarm: Style,
 }
 
-impl Looks {
+impl Styles {
     /// Returns the styles with or without colours. Without colours, text is only bold, dim or reversed; see
     /// <https://no-color.org>.
-    pub(super) fn new(is_coloured: bool) -> Looks {
-        let plain = Looks {
+    pub(super) fn new(is_coloured: bool) -> Styles {
+        let plain = Styles {
             strong: Style::new().add_modifier(Modifier::BOLD),
             chosen: Style::new().add_modifier(Modifier::REVERSED),
             quiet: Style::new().add_modifier(Modifier::DIM),
@@ -43,7 +43,7 @@ impl Looks {
         if !is_coloured {
             return plain;
         }
-        Looks {
+        Styles {
             strong: plain.strong.fg(Color::Cyan),
             alarm: Style::new().add_modifier(Modifier::BOLD).fg(Color::Red),
             ..plain
@@ -51,7 +51,7 @@ impl Looks {
     }
 }
 
-pub(super) fn draw(frame: &mut Frame, view: &mut View, looks: &Looks, now: Instant) {
+pub(super) fn draw(frame: &mut Frame, view: &mut View, styles: &Styles, now: Instant) {
     let alarms = wrapped(&alarms(view, now), frame.area().width);
     let alarm_lines = u16::try_from(alarms.len()).unwrap_or(0);
     let [head, alarm, tabs, body, foot] = Layout::vertical([
@@ -62,24 +62,24 @@ pub(super) fn draw(frame: &mut Frame, view: &mut View, looks: &Looks, now: Insta
         Constraint::Length(1),
     ])
     .areas(frame.area());
-    draw_head(frame, head, view, looks);
-    frame.render_widget(Text::from_iter(alarms).style(looks.alarm), alarm);
-    draw_tabs(frame, tabs, view, looks);
-    let row_count = draw_list(frame, body, view, looks);
-    draw_foot(frame, foot, view, row_count, looks);
+    draw_head(frame, head, view, styles);
+    frame.render_widget(Text::from_iter(alarms).style(styles.alarm), alarm);
+    draw_tabs(frame, tabs, view, styles);
+    let row_count = draw_list(frame, body, view, styles);
+    draw_foot(frame, foot, view, row_count, styles);
     if view.mode == Mode::Help {
-        draw_help(frame, looks);
+        draw_help(frame, styles);
     }
 }
 
 /// Returns the current problems, one text for each.
 fn alarms(view: &View, now: Instant) -> Vec<String> {
-    let away = view.trouble.as_ref().map(|trouble| {
-        let age_ms = now.saturating_duration_since(trouble.since).as_millis();
+    let away = view.outage.as_ref().map(|outage| {
+        let age_ms = now.saturating_duration_since(outage.since).as_millis();
         format!(
             "no response for {}, trying again: {}",
             human_age(u64::try_from(age_ms).unwrap_or(u64::MAX)),
-            trouble.why
+            outage.why
         )
     });
     let mut warnings = view.picture.as_ref().map(warnings).unwrap_or_default();
@@ -110,10 +110,10 @@ fn wrapped(texts: &[String], width: u16) -> Vec<String> {
     texts.iter().flat_map(wrap).collect()
 }
 
-fn draw_head(frame: &mut Frame, area: Rect, view: &View, looks: &Looks) {
+fn draw_head(frame: &mut Frame, area: Rect, view: &View, styles: &Styles) {
     let Some(picture) = &view.picture else {
         let asking = format!("ouzel top: asking {} ...", view.address);
-        return frame.render_widget(Line::styled(asking, looks.strong), area);
+        return frame.render_widget(Line::styled(asking, styles.strong), area);
     };
     let overview = &picture.overview;
     let mut first = identity(overview);
@@ -121,7 +121,7 @@ fn draw_head(frame: &mut Frame, area: Rect, view: &View, looks: &Looks) {
         first.insert(0, "PAUSED".to_string());
     }
     first.push(view.address.clone());
-    let lines = [(first, looks.strong), (traffic(overview), Style::new()), (holdings(overview), Style::new())];
+    let lines = [(first, styles.strong), (traffic(overview), Style::new()), (holdings(overview), Style::new())];
     let lines = lines.map(|(facts, style)| Line::styled(fitting(&facts, area.width), style));
     frame.render_widget(Text::from_iter(lines), area);
 }
@@ -139,44 +139,44 @@ fn fitting(facts: &[String], width: u16) -> String {
     line
 }
 
-fn draw_tabs(frame: &mut Frame, area: Rect, view: &View, looks: &Looks) {
+fn draw_tabs(frame: &mut Frame, area: Rect, view: &View, styles: &Styles) {
     let is_narrow = area.width < 70;
     let spans = Tab::ALL.into_iter().flat_map(|tab| {
         let count = view.picture.as_ref().filter(|_| !is_narrow).map(|picture| tab.row_count(picture));
         let count = count.map_or_else(String::new, |count| format!(" ({count})"));
         let title = format!(" {} {}{count} ", tab.index() + 1, tab.title());
-        let style = if tab == view.tab { looks.chosen } else { Style::new() };
+        let style = if tab == view.tab { styles.chosen } else { Style::new() };
         [Span::styled(title, style), Span::raw(if is_narrow { "" } else { " " })]
     });
     frame.render_widget(Line::from_iter(spans), area);
 }
 
 /// Draws the list and returns its number of rows.
-fn draw_list(frame: &mut Frame, area: Rect, view: &mut View, looks: &Looks) -> usize {
+fn draw_list(frame: &mut Frame, area: Rect, view: &mut View, styles: &Styles) -> usize {
     let Some(picture) = &view.picture else { return 0 };
     let tab = view.tab;
     let mut grid = tab.grid(picture);
-    let is_asked_for = tab == Tab::Connections && picture.connections.is_none();
+    let is_requested = tab == Tab::Connections && picture.connections.is_none();
     let list = view.list();
     grid.arrange(&list.filter, list.sort);
     list.settle(grid.rows.len(), usize::from(area.height.saturating_sub(1)));
     let fitted = grid.fit(area.width, list.sort);
     list.columns = fitted.iter().map(|(index, _)| *index).collect();
-    frame.render_widget(table(&grid, &fitted, list, looks), area);
+    frame.render_widget(table(&grid, &fitted, list, styles), area);
     if grid.rows.is_empty() {
-        let said = match (is_asked_for, list.filter.is_empty()) {
+        let said = match (is_requested, list.filter.is_empty()) {
             (true, _) => "asking ...",
             (false, true) => "none",
             (false, false) => "nothing matches the filter",
         };
         let [_, below] = Layout::vertical([Constraint::Length(1), Constraint::Min(0)]).areas(area);
-        frame.render_widget(Line::styled(said, looks.quiet), below);
+        frame.render_widget(Line::styled(said, styles.quiet), below);
     }
     grid.rows.len()
 }
 
 /// Returns a table of the visible rows. The other rows are not built.
-fn table(grid: &Grid, fitted: &[(usize, u16)], list: &List, looks: &Looks) -> Table<'static> {
+fn table(grid: &Grid, fitted: &[(usize, u16)], list: &List, styles: &Styles) -> Table<'static> {
     let aligned = |index: usize, text: String| match grid.columns.get(index).map(|column| column.kind) {
         Some(ColumnKind::Number) => Text::raw(text).right_aligned(),
         _ => Text::raw(text),
@@ -197,19 +197,19 @@ fn table(grid: &Grid, fitted: &[(usize, u16)], list: &List, looks: &Looks) -> Ta
         let cells = fitted.iter().map(|(index, width)| {
             aligned(*index, row.get(*index).map(|cell| shortened(&cell.text, *width)).unwrap_or_default())
         });
-        Row::new(cells).style(if at == list.selected { looks.chosen } else { Style::new() })
+        Row::new(cells).style(if at == list.selected { styles.chosen } else { Style::new() })
     });
     let widths: Vec<Constraint> = fitted.iter().map(|(_, width)| Constraint::Length(*width)).collect();
     Table::new(rows.collect::<Vec<_>>(), widths)
-        .header(Row::new(header.collect::<Vec<_>>()).style(looks.strong))
+        .header(Row::new(header.collect::<Vec<_>>()).style(styles.strong))
         .column_spacing(SPACING)
 }
 
-fn draw_foot(frame: &mut Frame, area: Rect, view: &mut View, row_count: usize, looks: &Looks) {
+fn draw_foot(frame: &mut Frame, area: Rect, view: &mut View, row_count: usize, styles: &Styles) {
     let mode = view.mode;
     let list = view.list();
     if mode == Mode::Filtering {
-        let line = Line::from(vec![Span::styled("filter: ", looks.strong), Span::raw(format!("{}_", list.filter))]);
+        let line = Line::from(vec![Span::styled("filter: ", styles.strong), Span::raw(format!("{}_", list.filter))]);
         return frame.render_widget(line, area);
     }
     let mut facts = vec![format!("{}/{row_count}", (list.selected + 1).min(row_count))];
@@ -218,12 +218,13 @@ fn draw_foot(frame: &mut Frame, area: Rect, view: &mut View, row_count: usize, l
     }
     let help = ["q quit", "? help", "1-4 list", "s sort", "/ filter", "p pause", "r reverse"];
     facts.extend(help.map(str::to_string));
-    frame.render_widget(Line::styled(fitting(&facts, area.width), looks.quiet), area);
+    frame.render_widget(Line::styled(fitting(&facts, area.width), styles.quiet), area);
 }
 
-fn draw_help(frame: &mut Frame, looks: &Looks) {
-    let lines = HELP
-        .map(|(key, meaning)| Line::from(vec![Span::styled(format!(" {key:<21} "), looks.strong), Span::raw(meaning)]));
+fn draw_help(frame: &mut Frame, styles: &Styles) {
+    let lines = HELP.map(|(key, meaning)| {
+        Line::from(vec![Span::styled(format!(" {key:<21} "), styles.strong), Span::raw(meaning)])
+    });
     let width = lines.iter().map(Line::width).max().unwrap_or(0) + 3;
     let height = u16::try_from(lines.len() + 2).unwrap_or(u16::MAX);
     let area =

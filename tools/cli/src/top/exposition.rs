@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 /// A line that is not valid in this format.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line} of the metrics cannot be read: {text}")]
-pub(super) struct Unreadable {
+pub(super) struct ParseError {
     /// Number of the line, from 1.
     line: usize,
     /// Beginning of the line.
@@ -34,14 +34,14 @@ impl Series {
 pub(super) struct Metrics(BTreeMap<String, Vec<Series>>);
 
 impl Metrics {
-    pub(super) fn parse(text: &str) -> Result<Metrics, Unreadable> {
+    pub(super) fn parse(text: &str) -> Result<Metrics, ParseError> {
         let mut metrics = Metrics::default();
         for (line, text) in (1..).zip(text.lines()) {
             if text.is_empty() || text.starts_with('#') {
                 continue;
             }
             let read = series(text);
-            let (name, series) = read.ok_or_else(|| Unreadable { line, text: text.chars().take(60).collect() })?;
+            let (name, series) = read.ok_or_else(|| ParseError { line, text: text.chars().take(60).collect() })?;
             match metrics.0.get_mut(name) {
                 Some(known) => known.push(series),
                 None => drop(metrics.0.insert(name.to_string(), vec![series])),

@@ -116,36 +116,36 @@ impl Grid {
         });
     }
 
-    /// Returns the columns that fit into `room`, and their widths. The sorted column always stays.
-    pub(super) fn fit(&self, room: u16, sort: Sort) -> Vec<(usize, u16)> {
+    /// Returns the columns that fit into `available`, and their widths. The sorted column always stays.
+    pub(super) fn fit(&self, available: u16, sort: Sort) -> Vec<(usize, u16)> {
         let mut columns: Vec<(usize, u16)> = (0..self.columns.len()).map(|index| (index, self.width(index))).collect();
         // One long name must not displace the other columns, so it is cut to half of the line first.
-        let half = (room / 2).max(WIDTH_MIN);
-        self.cut_name(&mut columns, room, half);
+        let half = (available / 2).max(WIDTH_MIN);
+        self.cut_name(&mut columns, available, half);
         let rank = |index: usize| match self.columns.get(index) {
             Some(column) if index != sort.column => column.rank,
             _ => 0,
         };
-        while total(&columns) > room {
+        while total(&columns) > available {
             let Some(last) = columns.iter().map(|(index, _)| rank(*index)).max().filter(|rank| *rank > 0) else {
                 break;
             };
             let Some(at) = columns.iter().rposition(|(index, _)| rank(*index) == last) else { break };
             columns.remove(at);
-            self.cut_name(&mut columns, room, half);
+            self.cut_name(&mut columns, available, half);
         }
-        self.cut_name(&mut columns, room, WIDTH_MIN);
+        self.cut_name(&mut columns, available, WIDTH_MIN);
         columns
     }
 
     /// Makes the first text column as narrow as the line requires, but not narrower than `width_min`.
-    fn cut_name(&self, columns: &mut [(usize, u16)], room: u16, width_min: u16) {
+    fn cut_name(&self, columns: &mut [(usize, u16)], available: u16, width_min: u16) {
         let is_text = |index: usize| self.columns.get(index).is_some_and(|column| column.kind == ColumnKind::Text);
         let Some(at) = columns.iter().position(|(index, _)| is_text(*index)) else { return };
         let (index, width) = columns[at];
         let others = total(columns) - width;
         let whole = self.width(index);
-        columns[at].1 = room.saturating_sub(others).clamp(width_min.min(whole), whole);
+        columns[at].1 = available.saturating_sub(others).clamp(width_min.min(whole), whole);
     }
 
     /// Returns the width of a column: that of its widest text, or of its name and the mark of the sorted column.
@@ -219,7 +219,7 @@ mod tests {
 
     #[test]
     fn columns_of_high_rank_are_left_out_first_and_then_the_name_is_cut() {
-        let fitted = |room| grid().fit(room, Sort::default());
+        let fitted = |available| grid().fit(available, Sort::default());
         assert_eq!(fitted(40), [(0, 9), (1, 5), (2, 5)]);
         assert_eq!(fitted(23), [(0, 9), (1, 5), (2, 5)]);
         assert_eq!(fitted(22), [(0, 9), (2, 5)]);

@@ -8,10 +8,10 @@ use ratatui::buffer::Buffer;
 use ratatui::crossterm::event::{KeyCode, KeyEvent};
 use ratatui::style::{Color, Modifier};
 
-use super::draw::{Looks, draw};
+use super::draw::{Styles, draw};
 use super::fixture;
 use super::keys::press;
-use super::view::{Trouble, View};
+use super::view::{Outage, View};
 
 fn view() -> View {
     let mut view = View::new("127.0.0.1:9191");
@@ -19,9 +19,9 @@ fn view() -> View {
     view
 }
 
-fn drawn(view: &mut View, width: u16, height: u16, looks: Looks) -> Buffer {
+fn drawn(view: &mut View, width: u16, height: u16, styles: Styles) -> Buffer {
     let mut terminal = Terminal::new(TestBackend::new(width, height)).expect("a screen");
-    terminal.draw(|frame| draw(frame, view, &looks, Instant::now())).expect("drawn");
+    terminal.draw(|frame| draw(frame, view, &styles, Instant::now())).expect("drawn");
     terminal.backend().buffer().clone()
 }
 
@@ -32,10 +32,10 @@ fn lines_of(buffer: &Buffer) -> Vec<String> {
 
 /// Returns the lines of the screen after these keys.
 fn screen(view: &mut View, width: u16, height: u16, keys: &[KeyCode]) -> Vec<String> {
-    let mut lines = lines_of(&drawn(view, width, height, Looks::new(true)));
+    let mut lines = lines_of(&drawn(view, width, height, Styles::new(true)));
     for key in keys {
         press(view, KeyEvent::from(*key));
-        lines = lines_of(&drawn(view, width, height, Looks::new(true)));
+        lines = lines_of(&drawn(view, width, height, Styles::new(true)));
     }
     lines
 }
@@ -114,7 +114,7 @@ fn a_group_shows_its_lag_and_whether_it_catches_up() {
 fn an_unreachable_broker_is_reported_above_its_last_state() {
     let mut view = view();
     let since = Instant::now().checked_sub(Duration::from_secs(65)).expect("a clock that runs");
-    view.trouble = Some(Trouble {
+    view.outage = Some(Outage {
         since,
         why: "cannot reach the admin port of a broker at 127.0.0.1:9191: Connection refused".to_string(),
     });
@@ -137,7 +137,7 @@ fn help_and_pause_are_visible() {
 fn without_colours_letters_are_bold_and_reversed_only() {
     let mut view = view();
     view.picture.as_mut().expect("a picture").notes.push("something".to_string());
-    let (plain, coloured) = (drawn(&mut view, 80, 24, Looks::new(false)), drawn(&mut view, 80, 24, Looks::new(true)));
+    let (plain, coloured) = (drawn(&mut view, 80, 24, Styles::new(false)), drawn(&mut view, 80, 24, Styles::new(true)));
     let is_coloured =
         |buffer: &Buffer| buffer.content().iter().any(|cell| cell.fg != Color::Reset || cell.bg != Color::Reset);
     assert!(!is_coloured(&plain) && is_coloured(&coloured));

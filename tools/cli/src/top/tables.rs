@@ -51,9 +51,9 @@ impl Tab {
 }
 
 /// A column, and its cell for a row.
-type Listed<Row> = (Column, fn(&Row) -> Cell);
+type ColumnSpec<Row> = (Column, fn(&Row) -> Cell);
 
-fn grid<'a, Row: 'a>(columns: &[Listed<Row>], rows: impl IntoIterator<Item = &'a Row>) -> Grid {
+fn grid<'a, Row: 'a>(columns: &[ColumnSpec<Row>], rows: impl IntoIterator<Item = &'a Row>) -> Grid {
     Grid {
         columns: columns.iter().map(|(column, _)| *column).collect(),
         rows: rows.into_iter().map(|row| columns.iter().map(|(_, cell)| cell(row)).collect()).collect(),
@@ -68,7 +68,7 @@ const fn number(name: &'static str, rank: u8) -> Column {
     Column { name, kind: ColumnKind::Number, rank }
 }
 
-static SHARDS: [Listed<ShardRow>; 14] = [
+static SHARDS: [ColumnSpec<ShardRow>; 14] = [
     // Numbers are sorted from the largest, but shards from the first, so their sort key is negative.
     (number("shard", 0), |row| Cell::number(Some(-f64::from(row.shard)), |_| row.shard.to_string())),
     (words("state", 0), |row| Cell::text(row.state.as_str())),
@@ -86,7 +86,7 @@ static SHARDS: [Listed<ShardRow>; 14] = [
     (number("connections", 5), |row| count(row.connections)),
 ];
 
-static TOPICS: [Listed<TopicRow>; 6] = [
+static TOPICS: [ColumnSpec<TopicRow>; 6] = [
     (words("topic", 0), |row| Cell::text(row.topic.as_str())),
     (number("partitions", 2), |row| count(row.partitions)),
     (number("in/s", 0), |row| bytes_rate(row.bytes_in_per_s)),
@@ -95,7 +95,7 @@ static TOPICS: [Listed<TopicRow>; 6] = [
     (number("size", 1), |row| bytes(row.stored_bytes)),
 ];
 
-static GROUPS: [Listed<GroupRow>; 6] = [
+static GROUPS: [ColumnSpec<GroupRow>; 6] = [
     (words("group", 0), |row| Cell::text(row.group.as_str())),
     (words("kind", 2), |row| Cell::text(row.kind.as_str())),
     (words("state", 1), |row| Cell::text(row.state.as_str())),
@@ -110,7 +110,7 @@ static GROUPS: [Listed<GroupRow>; 6] = [
     }),
 ];
 
-static CONNECTIONS: [Listed<Connection>; 6] = [
+static CONNECTIONS: [ColumnSpec<Connection>; 6] = [
     (words("peer", 0), |row| Cell::text(row.peer.as_str())),
     (words("client", 0), |row| Cell::text(row.client.as_deref().unwrap_or("-"))),
     (words("protocol", 2), |row| Cell::text(row.protocol.as_str())),

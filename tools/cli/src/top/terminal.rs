@@ -7,13 +7,13 @@ use std::time::Instant;
 use anyhow::{Context, Result};
 use ratatui::DefaultTerminal;
 
-use super::draw::{Looks, draw};
+use super::draw::{Styles, draw};
 use super::view::View;
 
 /// The terminal in use. Dropping it restores the terminal.
 pub(super) struct Screen {
     terminal: DefaultTerminal,
-    looks: Looks,
+    styles: Styles,
 }
 
 impl Screen {
@@ -23,12 +23,12 @@ impl Screen {
         let terminal = ratatui::try_init().inspect_err(|_| ratatui::restore());
         Ok(Screen {
             terminal: terminal.context("cannot use this terminal; try --once")?,
-            looks: Looks::new(is_coloured),
+            styles: Styles::new(is_coloured),
         })
     }
 
     pub(super) fn show(&mut self, view: &mut View) -> Result<()> {
-        let shown = self.terminal.draw(|frame| draw(frame, view, &self.looks, Instant::now()));
+        let shown = self.terminal.draw(|frame| draw(frame, view, &self.styles, Instant::now()));
         shown.map(drop).context("cannot write to the terminal")
     }
 }

@@ -49,7 +49,7 @@ impl List {
 
 /// The broker does not respond. `since` is the time of its last response or, if there was none, of the first failure.
 #[derive(Debug)]
-pub(super) struct Trouble {
+pub(super) struct Outage {
     pub(super) since: Instant,
     pub(super) why: String,
 }
@@ -64,7 +64,7 @@ pub(super) struct View {
     pub(super) mode: Mode,
     pub(super) is_paused: bool,
     pub(super) picture: Option<Picture>,
-    pub(super) trouble: Option<Trouble>,
+    pub(super) outage: Option<Outage>,
     /// The last sample, also while the screen is paused. The next sample is compared with it.
     last: Option<Sample>,
 }
@@ -78,7 +78,7 @@ impl View {
             mode: Mode::Looking,
             is_paused: false,
             picture: None,
-            trouble: None,
+            outage: None,
             last: None,
         }
     }
@@ -91,7 +91,7 @@ impl View {
     pub(super) fn sampled(&mut self, sample: Result<Sample>, now: Instant) {
         match sample {
             Ok(sample) => {
-                self.trouble = None;
+                self.outage = None;
                 if !self.is_paused {
                     let connections = self.picture.take().and_then(|picture| picture.connections);
                     self.picture = Some(Picture { connections, ..rates::picture(self.last.as_ref(), &sample) });
@@ -100,8 +100,8 @@ impl View {
             }
             Err(error) => {
                 let last_response = self.last.as_ref().map_or(now, |last| last.at);
-                let since = self.trouble.as_ref().map_or(last_response, |trouble| trouble.since);
-                self.trouble = Some(Trouble { since, why: said(&error) });
+                let since = self.outage.as_ref().map_or(last_response, |outage| outage.since);
+                self.outage = Some(Outage { since, why: said(&error) });
             }
         }
     }
@@ -155,12 +155,12 @@ mod tests {
                 start + Duration::from_secs(second),
             );
         }
-        let trouble = view.trouble.as_ref().expect("trouble");
-        assert_eq!((trouble.since, trouble.why.as_str()), (start, "cannot reach it: refused"));
+        let outage = view.outage.as_ref().expect("an outage");
+        assert_eq!((outage.since, outage.why.as_str()), (start, "cannot reach it: refused"));
         assert!(view.picture.is_some());
         let later = start + Duration::from_secs(4);
         view.sampled(Ok(fixture::sample(later)), later);
-        assert!(view.trouble.is_none());
+        assert!(view.outage.is_none());
         assert_eq!(view.picture.expect("a picture").overview.requests_per_s, Some(0.0));
     }
 

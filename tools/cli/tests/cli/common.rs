@@ -183,17 +183,17 @@ impl Drop for Broker {
 }
 
 /// A running child whose stdout is read by lines. It is killed when it is dropped.
-pub(crate) struct Following {
+pub(crate) struct RunningCommand {
     child: Child,
     pub(crate) lines: BufReader<std::process::ChildStdout>,
 }
 
-impl Following {
+impl RunningCommand {
     /// Starts a command whose output is read while it runs.
-    pub(crate) fn start(words: &[&str]) -> Following {
+    pub(crate) fn start(words: &[&str]) -> RunningCommand {
         let mut child = ouzel(words).stdout(Stdio::piped()).spawn().expect("the binary runs");
         let lines = BufReader::new(child.stdout.take().expect("stdout"));
-        Following { child, lines }
+        RunningCommand { child, lines }
     }
 
     /// Returns the next line, without its newline.
@@ -216,7 +216,7 @@ impl Following {
     }
 }
 
-impl Drop for Following {
+impl Drop for RunningCommand {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();

@@ -7,7 +7,7 @@ use std::process::Stdio;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-use crate::common::{Broker, Following, assert_refused, directory, ouzel, run, stdout_of};
+use crate::common::{Broker, RunningCommand, assert_refused, directory, ouzel, run, stdout_of};
 
 /// Starts a broker with a topic of two partitions, and six records in each of them.
 fn with_records(directory: &tempfile::TempDir) -> Broker {
@@ -101,7 +101,7 @@ fn a_group_with_members_is_shown_with_them_and_neither_reset_nor_deleted() {
     let directory = directory();
     let broker = with_records(&directory);
     let words = ["consume", "orders", "--group", "billing", "--from", "earliest", "--bootstrap", &broker.native];
-    let mut member = Following::start(&words);
+    let mut member = RunningCommand::start(&words);
     for _ in 0..12 {
         member.line();
     }
@@ -152,8 +152,16 @@ fn a_member_that_is_behind_stops_at_a_signal_and_commits_exactly_its_output() {
     let broker = with_records(&directory);
     broker.stdout(&["topic", "create", "long"]);
     stdout_of(&broker.produce(&["long"], &format!("{}\n", "x".repeat(100)).repeat(50_000)));
-    let mut member =
-        Following::start(&["consume", "long", "--group", "g", "--from", "earliest", "--bootstrap", &broker.native]);
+    let mut member = RunningCommand::start(&[
+        "consume",
+        "long",
+        "--group",
+        "g",
+        "--from",
+        "earliest",
+        "--bootstrap",
+        &broker.native,
+    ]);
     member.line();
     for _ in 0..2 {
         kill_process(Pid::from_raw(member.pid() as i32).expect("a process"), Signal::TERM).expect("it runs");

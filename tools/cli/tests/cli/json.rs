@@ -3,7 +3,7 @@
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::common::{Broker, Following, SMALL, commands, directory, run_with_input, stdout_of};
+use crate::common::{Broker, RunningCommand, SMALL, commands, directory, run_with_input, stdout_of};
 
 fn object(line: &str) -> Value {
     let value: Value = serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"));
@@ -14,9 +14,9 @@ fn object(line: &str) -> Value {
 /// Returns one run of every command that ends by itself: the words that name the command, and its arguments. In this
 /// order, each command finds the topics, records and groups that it needs. `admin.rs` tests `cluster try --json`,
 /// and `round_trip.rs` the commands that change profiles.
-fn runs(broker: &Broker, data_dir: &str, place: &str) -> Vec<(&'static str, Vec<String>)> {
+fn runs(broker: &Broker, data_dir: &str, scratch: &str) -> Vec<(&'static str, Vec<String>)> {
     let ask = ["--bootstrap", &broker.native];
-    let apart = [&["--data-dir", place, "--shards", "1"], SMALL].concat();
+    let apart = [&["--data-dir", scratch, "--shards", "1"], SMALL].concat();
     let of = |name: &'static str, words: &[&str], more: &[&str]| {
         (name, [words, more].concat().into_iter().map(str::to_string).collect())
     };
@@ -38,24 +38,24 @@ fn runs(broker: &Broker, data_dir: &str, place: &str) -> Vec<(&'static str, Vec<
         of("bench consume", &["--records", "100"], &ask),
         of("bench e2e", &["--records", "100"], &ask),
         of("bench hold", &["--kind", "idle", "--connections", "1", "--seconds", "0.1"], &ask),
-        of("bench verify", &["--rounds", "1", "--shards", "1", "--data-dir", place], &[]),
+        of("bench verify", &["--rounds", "1", "--shards", "1", "--data-dir", scratch], &[]),
         of("profile list", &[], &[]),
         of("inspect", &[data_dir], &[]),
         of("config", &[], &apart),
         of("doctor", &[], &apart),
         of("completions", &["bash"], &[]),
-        of("man", &[place], &[]),
+        of("man", &[scratch], &[]),
     ]
 }
 
 #[test]
 fn every_command_takes_json_and_prints_objects() {
-    let (directory, place) = (directory(), directory());
-    let (data_dir, place) = (directory.path().to_str().expect("text"), place.path().join("place"));
-    std::fs::create_dir(&place).expect("made");
-    let place = place.to_str().expect("text");
+    let (directory, scratch) = (directory(), directory());
+    let (data_dir, scratch) = (directory.path().to_str().expect("text"), scratch.path().join("place"));
+    std::fs::create_dir(&scratch).expect("made");
+    let scratch = scratch.to_str().expect("text");
     let broker = Broker::start(directory.path(), &["--shards", "1"]);
-    let runs = runs(&broker, data_dir, place);
+    let runs = runs(&broker, data_dir, scratch);
 
     let mut tried: Vec<&str> = runs.iter().map(|(name, _)| *name).chain(["serve", "cluster try"]).collect();
     tried.extend(["profile set", "profile use", "profile delete"]);
@@ -78,7 +78,7 @@ fn the_ready_line_of_a_broker_is_an_object_with_its_addresses() {
     let directory = directory();
     let words = ["serve", "--json", "--native", "127.0.0.1:0", "--kafka", "127.0.0.1:0", "--admin", "127.0.0.1:0"];
     let data_dir = ["--shards", "2", "--data-dir", directory.path().to_str().expect("text")];
-    let mut broker = Following::start(&[&words[..], &data_dir, SMALL].concat());
+    let mut broker = RunningCommand::start(&[&words[..], &data_dir, SMALL].concat());
     let ready = object(&broker.line());
     assert_eq!(ready["shards"], 2);
     for listener in ["kafka", "native", "admin"] {

@@ -8,7 +8,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::common::{self, Broker, Following, assert_refused, directory, stdout_of};
+use crate::common::{self, Broker, RunningCommand, assert_refused, directory, stdout_of};
 
 fn numbers(count: u32) -> String {
     (1..=count).map(|number| format!("{number}\n")).collect()
@@ -123,7 +123,7 @@ fn a_consumer_follows_and_ends_on_ctrl_c() {
     let directory = directory();
     let broker = Broker::start(directory.path(), &["--shards", "1"]);
     broker.stdout(&["topic", "create", "t", "--partitions", "1"]);
-    let mut following = Following::start(&["consume", "t", "--from", "earliest", "--bootstrap", &broker.native]);
+    let mut following = RunningCommand::start(&["consume", "t", "--from", "earliest", "--bootstrap", &broker.native]);
     for line in ["one", "two"] {
         stdout_of(&broker.produce(&["t"], &format!("{line}\n")));
         // Each line arrives before the next one is sent, so no line waits in a buffer.

@@ -14,15 +14,15 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::common::{directory, ouzel, run, stdout_of};
 
 /// A broker whose log the test reads. It is killed and reaped when it is dropped.
-struct Logged {
+struct LoggedBroker {
     child: Child,
     native: String,
     log: BufReader<ChildStderr>,
     _stdout: BufReader<ChildStdout>,
 }
 
-impl Logged {
-    fn start(data_dir: &Path) -> Logged {
+impl LoggedBroker {
+    fn start(data_dir: &Path) -> LoggedBroker {
         let mut child =
             ouzel(&["serve", "--native", "127.0.0.1:0", "--kafka", "127.0.0.1:0", "--admin", "127.0.0.1:0"])
                 .args(["--shards", "1", "--log-level", "info"])
@@ -38,7 +38,7 @@ impl Logged {
         stdout.read_line(&mut ready).expect("a ready line");
         let native = ready.split(' ').find_map(|word| word.strip_prefix("native=")).expect("an address").to_string();
         let log = BufReader::new(child.stderr.take().expect("stderr"));
-        Logged { child, native, log, _stdout: stdout }
+        LoggedBroker { child, native, log, _stdout: stdout }
     }
 
     /// Returns the next line of the log that contains `words`.
@@ -63,7 +63,7 @@ impl Logged {
     }
 }
 
-impl Drop for Logged {
+impl Drop for LoggedBroker {
     fn drop(&mut self) {
         // Both fail only if the broker was reaped before.
         let _ = self.child.kill();
@@ -77,7 +77,7 @@ fn the_log_tells_a_start_after_a_clean_stop_from_one_after_a_crash() {
     for (after, signal) in
         [("nothing", Signal::TERM), ("clean-stop", Signal::KILL), ("crash", Signal::INT), ("clean-stop", Signal::TERM)]
     {
-        let mut broker = Logged::start(directory.path());
+        let mut broker = LoggedBroker::start(directory.path());
         let line = broker.line_with("recovered");
         assert!(line.contains(&format!("after=\"{after}\"")), "{line}");
         broker.signal(signal);
@@ -120,7 +120,7 @@ fn a_signal_before_the_broker_serves_ends_the_start_in_good_order() {
         assert!(log.contains("aborting the start") && !log.contains("in use"), "{log}");
     }
     drop(other);
-    let mut broker = Logged::start(directory.path());
+    let mut broker = LoggedBroker::start(directory.path());
     assert!(broker.line_with("recovered").contains("after=\"nothing\""));
     broker.signal(Signal::TERM);
     assert!(broker.end().0.success());
@@ -129,7 +129,7 @@ fn a_signal_before_the_broker_serves_ends_the_start_in_good_order() {
 #[test]
 fn a_second_signal_ends_a_stop_that_waits_for_a_reader() {
     let directory = directory();
-    let mut broker = Logged::start(directory.path());
+    let mut broker = LoggedBroker::start(directory.path());
     let words = ["bench", "produce", "--topic", "orders", "--partitions", "1", "--records", "2000", "--bootstrap"];
     stdout_of(&run(&[&words[..], &[&broker.native]].concat()));
     let _reader = reads_nothing(&broker.native, topic_id(&broker.native));
@@ -139,7 +139,7 @@ fn a_second_signal_ends_a_stop_that_waits_for_a_reader() {
     let (status, log) = broker.end();
     assert_eq!(status.code(), Some(1), "{log}");
     assert!(log.contains("a second signal was received"), "{log}");
-    let mut broker = Logged::start(directory.path());
+    let mut broker = LoggedBroker::start(directory.path());
     assert!(broker.line_with("recovered").contains("after=\"crash\""));
     broker.signal(Signal::TERM);
     assert!(broker.end().0.success());

@@ -11,7 +11,7 @@ use ouzel_protocol::{BatchBuilder, Codec, Dialect};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::common::{Broker, Following, directory, ouzel, run, stderr_of, stdout_of};
+use crate::common::{Broker, RunningCommand, directory, ouzel, run, stderr_of, stdout_of};
 use crate::terminal::Terminal;
 
 /// Largest number of samples until one has the expected values.
@@ -43,7 +43,7 @@ fn top_once_shows_the_activity_of_a_broker_under_load() {
     broker.stdout(&["topic", "create", "clicks", "--partitions", "2", "--config", "segment.bytes=2097152"]);
     let load = ["bench", "produce", "--topic", "clicks", "--seconds", "600", "--rate", "2000"];
     let load = [&load[..], &["--bootstrap", &broker.native]].concat();
-    let load = Following::start(&load);
+    let load = RunningCommand::start(&load);
 
     let grows = |row: &Value, name: &str| row[name].as_f64().is_some_and(|rate| rate > 0.0);
     // One of a few samples has all of these rates. Another one may miss some: the process's CPU time is counted in

@@ -123,13 +123,13 @@ fn invalid_settings_are_refused_with_key_source_and_reason_before_anything_start
     let file = directory.path().join("ouzel.toml");
     std::fs::write(&file, "shards = 4\njournal.bytes.max = \"16MiB\"\n").expect("file");
     let path = file.to_str().expect("path");
-    let place = format!("`journal.bytes.max` from file {path}:2");
+    let source = format!("`journal.bytes.max` from file {path}:2");
     for command in ["config", "serve", "doctor"] {
-        assert_refused(&run(&[command, "--config", path]), &[&place, "33554432 are needed", "ouzel config --explain"]);
+        assert_refused(&run(&[command, "--config", path]), &[&source, "33554432 are needed", "ouzel config --explain"]);
     }
     std::fs::write(&file, "shards = 4\n\nspin.us = 5000\n").expect("file");
-    let place = format!("`spin.us` from file {path}:3");
-    assert_refused(&run(&["config", "--config", path]), &[&place, "expected 0 to 1000"]);
+    let source = format!("`spin.us` from file {path}:3");
+    assert_refused(&run(&["config", "--config", path]), &[&source, "expected 0 to 1000"]);
     assert_refused(
         &run(&["config", "--set", "cpus=0,1", "--shards", "3"]),
         &["`cpus` from flag --set cpus", "2 cores"],

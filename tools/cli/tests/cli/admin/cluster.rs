@@ -7,7 +7,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::get_at;
-use crate::common::{Following, directory, run, run_with_input, stdout_of};
+use crate::common::{RunningCommand, directory, run, run_with_input, stdout_of};
 
 fn parsed(text: &str) -> Value {
     serde_json::from_str(text).expect("one JSON object")
@@ -38,7 +38,7 @@ fn has_metrics(admin: &str, lines: &[&str]) -> bool {
 
 #[test]
 fn every_node_shows_its_copies_and_the_loss_of_another_node() {
-    let mut trial = Following::start(&["cluster", "try", "--json", "--restart-seconds", "1000"]);
+    let mut trial = RunningCommand::start(&["cluster", "try", "--json", "--restart-seconds", "1000"]);
     let first = parsed(&trial.line());
     let admins = [0, 1, 2].map(|node| text(&first["nodes"][node]["admin"]));
     let ask = |words: &[&str]| {
@@ -78,7 +78,7 @@ fn every_node_shows_its_copies_and_the_loss_of_another_node() {
 fn a_killed_node_returns_and_all_nodes_die_with_the_trial() {
     let directory = directory();
     let path = directory.path().to_str().expect("text");
-    let mut trial = Following::start(&["cluster", "try", "--json", "--restart-seconds", "0", "--data-dir", path]);
+    let mut trial = RunningCommand::start(&["cluster", "try", "--json", "--restart-seconds", "0", "--data-dir", path]);
     let first = parsed(&trial.line());
     let ask = |words: &[&str]| {
         stdout_of(&run_with_input(&[words, &["--bootstrap", text(&first["kafka"])]].concat(), b"a\nb\n"))

@@ -5,7 +5,7 @@ use std::time::UNIX_EPOCH;
 use ouzel_client::{Client, ClientConfig, ProducerConfig, Record};
 
 use super::numbers;
-use crate::common::{Broker, Following, assert_refused, directory, ouzel, stdout_of};
+use crate::common::{Broker, RunningCommand, assert_refused, directory, ouzel, stdout_of};
 use crate::terminal::Terminal;
 
 fn words(line: &str) -> Vec<&str> {
@@ -87,7 +87,8 @@ fn a_pattern_follows_new_topics_and_a_terminal_is_told_of_the_wait() {
     let broker = Broker::start(directory.path(), &["--shards", "1"]);
     broker.stdout(&words("topic create log.a"));
     stdout_of(&broker.produce(&["log.a"], "first\n"));
-    let mut following = Following::start(&["consume", "log.*", "-o", "-1", "--timeout-ms", "1m", "-b", &broker.native]);
+    let mut following =
+        RunningCommand::start(&["consume", "log.*", "-o", "-1", "--timeout-ms", "1m", "-b", &broker.native]);
     let mut terminal = Terminal::start(ouzel(&["consume", "log.a", "-b", &broker.native]));
     terminal.wait_for("waiting for new records; --from earliest reads those that are there");
     assert_eq!(following.line(), "first");
