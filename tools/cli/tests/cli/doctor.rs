@@ -95,9 +95,7 @@ fn a_directory_in_memory_is_detected() {
     let shm = Path::new("/dev/shm");
     let is_tmpfs = std::fs::read_to_string("/proc/self/mounts")
         .is_ok_and(|mounts| mounts.lines().any(|line| line.contains(" /dev/shm tmpfs ")));
-    if !is_tmpfs {
-        return;
-    }
+    assert!(is_tmpfs, "this test needs a tmpfs at /dev/shm");
     let root = tempfile::tempdir_in(shm).expect("a temporary directory");
     let (_, report) = doctor(root.path());
     assert_eq!(finding(&report, "file system")["state"], "wanting");
