@@ -14,17 +14,21 @@ import tempfile
 import time
 
 from suites import brokers, command, wire
-from suites.results import Results
+from suites.results import Results, until
 
 CODECS = ["none", "zstd", "lz4", "snappy", "gzip"]
 GROUPS = [f"group-{number}" for number in range(12)]
 SETTINGS = {"journal.bytes.max": "32MiB", "memory.bytes.max": "128MiB"}
+SNAPSHOTS = r"groups/.*\.snapshot"
+# A shard takes a snapshot after 64 MiB of commits. These requests have twice as many bytes.
+WIDE_PARTITIONS = 64
+WIDE_COMMITS_MAX = 512
 # Log lines about lost records or commits, and about losses that only the broker can notice.
 TOLD = re.compile(r"damaged records|damaged log of groups|torn tail cut|commit discarded|records are discarded")
 NOTED = re.compile(r"damaged|repaired|corrected|torn tail|second copy|was skipped|clean stop is invalid")
 
 
-def fill(broker, is_short):
+def fill(broker):
     """Creates topics with every codec, one with Kafka's own records, groups, and idempotent producers."""
     client = wire.Client(broker.bootstrap)
     for codec in CODECS:
@@ -39,8 +43,20 @@ def fill(broker, is_short):
     for group in GROUPS:
         while client.find_coordinator(group) or client.committed(group, "kafka")[1]:
             time.sleep(0.1)
-        for offset in range(50 if is_short else 1500):
+        for offset in range(50):
             assert client.commit(group, "kafka", offset + 1, "x" * 4000) == 0
+
+
+def commit_until_snapshot(broker):
+    """Commits offsets of one group, and so on one shard, until the broker has taken a snapshot of groups."""
+    broker.run("topic", "create", "wide", "--partitions", WIDE_PARTITIONS)
+    with wire.Client(broker.bootstrap) as client:
+        assert until(0, lambda: client.find_coordinator(GROUPS[0]) or client.committed(GROUPS[0], "kafka")[1]) == 0, "no coordinator"
+        for offset in range(WIDE_COMMITS_MAX):
+            assert client.commit(GROUPS[0], "wide", offset, "x" * 4000, WIDE_PARTITIONS) == 0
+            if files(broker.data, SNAPSHOTS):
+                break
+    assert until(True, lambda: bool(files(broker.data, SNAPSHOTS))), "the broker takes no snapshot of groups"
 
 
 def read_everything(broker, expected=None):
@@ -92,24 +108,38 @@ def blocks(data_dir, path, magic):
     return [at for at in range(0, len(content), 4096) if content[at:at + 4] == magic]
 
 
-def places(data_dir, is_killed, groups_partition):
-    """Yields (kind of structure, file, first byte, byte after the last one)."""
-    journals = r"journals/.*\.journal"
-    newest = max(files(data_dir, r"journals/.*/checkpoint\.\d"), key=lambda path: path.split("/")[1].split("-")[0])
-    start = newest.split("/")[1].split("-")[0]
-    for path in files(data_dir, journals):
+def last_start(data_dir):
+    """Returns the number of the last start, as it stands in the names of the journals."""
+    return max(path.split("/")[1].split("-")[0] for path in files(data_dir, r"journals/.*/checkpoint\.\d"))
+
+
+def journal_places(data_dir, state):
+    """Yields (kind of structure, file, first byte, byte after the last one) in a journal of the last start."""
+    start = last_start(data_dir)
+    for path in files(data_dir, r"journals/.*\.journal"):
         commits = blocks(data_dir, path, b"OZJC") if start in path else []
         if not commits:
             continue
-        state = "journal of a killed broker" if is_killed else "journal of a stopped broker"
         yield f"{state}: first commit, header", path, commits[0], commits[0] + 64
         yield f"{state}: first commit, entries", path, commits[0] + 64, commits[0] + 600
         yield f"{state}: commit in the middle", path, commits[len(commits) // 2], commits[len(commits) // 2] + 300
         yield f"{state}: last commit", path, commits[-1], commits[-1] + 300
-        break
-    if is_killed:
         return
-    of_groups = f"partitions/{groups_partition:016x}/"
+    raise AssertionError(f"{state}: there is no commit")
+
+
+def killed_places(data_dir, _):
+    return journal_places(data_dir, "journal of a killed broker")
+
+
+def snapshot_places(data_dir, of_groups):
+    yield "snapshot of groups", files(data_dir, SNAPSHOTS)[0], 0, 100000
+    yield "log of groups: records before a snapshot", files(data_dir, of_groups + r".*\.segment")[0], 0, 100000
+
+
+def stopped_places(data_dir, of_groups):
+    yield from journal_places(data_dir, "journal of a stopped broker")
+    start = last_start(data_dir)
     segments = [path for path in files(data_dir, r"partitions/.*\.segment") if not path.startswith(of_groups)]
     yield "segment: offset and length of a batch", segments[0], 0, 12
     yield "segment: leader epoch of a batch", segments[0], 12, 16
@@ -123,7 +153,7 @@ def places(data_dir, is_killed, groups_partition):
             ("index: header", r"partitions/.*\.index", 32), ("index: slot", r"partitions/.*\.index", 640),
             ("checkpoint, one slot", rf"journals/{start}-0000/checkpoint\.0", 400),
             ("checkpoint, the other slot", rf"journals/{start}-0000/checkpoint\.1", 400),
-            ("copy of the metadata log", r"metadata/.*\.copy", 8192), ("snapshot of groups", r"groups/.*\.snapshot", 100000),
+            ("copy of the metadata log", r"metadata/.*\.copy", 8192),
             ("node state", "node-state", 8192), ("mark of a clean stop", "clean-stop", 24), ("reserve", "reserve/.*", 4096)]:
         found = files(data_dir, pattern)
         first = 32 if kind == "index: slot" else 0
@@ -181,8 +211,7 @@ def flip(path, at, bit):
 
 def main():
     parser = command.parser("ci/bit-rot", __doc__)
-    parser.add_argument("--short", action="store_true", help="one bit for each kind of structure, and no snapshot of groups "
-                        "(default: four bits, and a snapshot)")
+    parser.add_argument("--short", action="store_true", help="one bit for each kind of structure (default: four bits)")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), help="the seed of an earlier run: the bits follow from it")
     parser.add_argument("--data-dir", help="where the data directories are made (default: a directory beside the build)")
     asked = parser.parse_args()
@@ -199,7 +228,7 @@ def main():
 def run(binary, asked, results, directory):
     stopped = brokers.Ouzel(binary, os.path.join(directory, "stopped"), shards=2, settings=SETTINGS)
     stopped.start()
-    fill(stopped, asked.short)
+    fill(stopped)
     assert stopped.stop(), "the broker did not stop in good order"
     killed = copy_of(binary, stopped.data, os.path.join(directory, "killed"))
     killed.start()
@@ -207,7 +236,11 @@ def run(binary, asked, results, directory):
         for number in range(40):
             client.produce("kafka", bytes([number]) * 500)
     killed.kill()
-    for source in (stopped.data, killed.data):
+    snapshotted = copy_of(binary, stopped.data, os.path.join(directory, "snapshotted"))
+    snapshotted.start()
+    commit_until_snapshot(snapshotted)
+    assert snapshotted.stop(), "the broker did not stop in good order"
+    for source, places in ((stopped.data, stopped_places), (killed.data, killed_places), (snapshotted.data, snapshot_places)):
         broker = copy_of(binary, source, tempfile.mkdtemp(dir=directory))
         broker.start()
         sound = read_everything(broker)
@@ -216,9 +249,9 @@ def run(binary, asked, results, directory):
         described = json.loads(subprocess.run([binary, "inspect", source, "--json"], check=True, capture_output=True).stdout)
         of_groups = {row["partition_id"]: row["segment_bytes"] for row in described["partitions"]
                      if (row["partition"] or "").startswith("__consumer_offsets")}
-        for kind, path, first, end in places(source, source == killed.data, max(of_groups, key=of_groups.get)):
+        for kind, path, first, end in places(source, f"partitions/{max(of_groups, key=of_groups.get):016x}/"):
             if path is None or not os.path.exists(os.path.join(source, path)):
-                results.skip(f"{kind}: not there")
+                results.fail(f"{kind}: there is no such file")
                 continue
             end = min(end, os.path.getsize(os.path.join(source, path)))
             for _ in range(1 if asked.short else 4):

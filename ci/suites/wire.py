@@ -232,10 +232,10 @@ class Client:
             raise Refused(f"group {group} has no coordinator: error {error}")
         return node
 
-    def commit(self, group, topic, offset, note):
-        """Commits an offset of partition 0. Returns the error."""
-        row = struct.pack(">iq", 0, offset) + text(note)
-        body = text(group) + struct.pack(">i", -1) + text("") + struct.pack(">q", -1) + array([text(topic) + array([row])])
+    def commit(self, group, topic, offset, note, partitions=1):
+        """Commits an offset of the first partitions. Returns the error of the first one."""
+        rows = [struct.pack(">iq", partition, offset) + text(note) for partition in range(partitions)]
+        body = text(group) + struct.pack(">i", -1) + text("") + struct.pack(">q", -1) + array([text(topic) + array(rows)])
         return self.call(OFFSET_COMMIT, 2, body).only_row().take("ih")[1]
 
     def all_committed(self, group):
