@@ -5,15 +5,23 @@ import os
 import subprocess
 import sys
 
+from suites.results import ALLOW_SKIPS
+
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 TARGET = os.environ.get("CARGO_TARGET_DIR") or os.path.join(ROOT, "target")
 
-# Environment of a build in which OUZEL_MUTATION takes a rule out. It has a target directory of its own, so that no
-# mutation gets into a binary that somebody runs.
-MUTATED = {"CARGO_TARGET_DIR": os.path.join(TARGET, "mutations"), "RUSTFLAGS": os.environ.get("RUSTFLAGS", "") + " --cfg ouzel_mutations"}
+# Environment of a build in which OUZEL_MUTATION takes a rule out. Only our own crates are compiled again. Its programs
+# have a directory of their own, so that no mutation gets into a binary that somebody runs.
+MUTATED = {"RUSTC_WORKSPACE_WRAPPER": os.path.join(ROOT, "ci", "suites", "rustc-with-mutations"), "CARGO_BUILD_BUILD_DIR": TARGET,
+           "CARGO_TARGET_DIR": os.path.join(TARGET, "mutations")}
 
 
-def parser(name, text, keep=True, profile=True):
+class AllowSkips(argparse.Action):
+    def __call__(self, *_):
+        os.environ[ALLOW_SKIPS] = "yes"
+
+
+def parser(name, text, keep=True, profile=True, skips=True):
     """Returns a parser with the options that most suites have."""
     made = argparse.ArgumentParser(prog=name, description=text, allow_abbrev=False, formatter_class=argparse.RawDescriptionHelpFormatter)
     if profile:
@@ -21,6 +29,8 @@ def parser(name, text, keep=True, profile=True):
                           help="the build to test (default: release); OUZEL_BIN names a binary instead")
     if keep:
         made.add_argument("--keep", action="store_true", help="keep the data and logs of a run that passed as well")
+    if skips:
+        made.add_argument("--allow-skips", action=AllowSkips, nargs=0, help="pass although checks are skipped")
     return made
 
 
@@ -41,22 +51,42 @@ def prepare_rust():
     return prepared("prepare_host") and prepared("prepare_toolchain")
 
 
+def prepare_python():
+    """Installs the module with which Python makes environments for packages from PyPI."""
+    if not importlib.util.find_spec("ensurepip"):
+        prepared("install_programs", "no-program:python3-venv")
+
+
 def prepare_clients():
-    """Installs the programs that Kafka's clients need. A client whose program stays missing is skipped."""
-    venv = [] if importlib.util.find_spec("ensurepip") else ["no-program:python3-venv"]
-    prepared("install_programs", "kcat:kcat", "java:default-jdk-headless", "mvn:maven", "node:nodejs", "npm:npm", "go:golang-go", *venv)
+    """Installs the programs that Kafka's clients need. A client whose program stays missing fails."""
+    prepare_python()
+    prepared("install_programs", "kcat:kcat", "java:default-jdk-headless", "mvn:maven", "node:nodejs", "npm:npm", "go:golang-go")
 
 
-def built(package, name, profile, kind="bin", **environment):
-    """Builds a program or an example. Returns its path. CI_FEATURES has cargo features of the package `ouzel`. If
-    CI_PREBUILT is set, the program exists already."""
-    environment = {**os.environ, **environment}
-    features = ["--features", environment["CI_FEATURES"]] if package == "ouzel" and environment.get("CI_FEATURES") else []
-    build = ["cargo", "build", "--quiet", "--locked", "--profile", profile, "--package", package, f"--{kind}", name, *features]
-    if not environment.get("CI_PREBUILT") and subprocess.run(build, stdout=sys.stderr, env=environment, cwd=ROOT).returncode:
+def build(name, profile, *words, **environment):
+    """Runs `cargo build`, and ends the suite if that fails."""
+    done = subprocess.run(["cargo", "build", "--quiet", "--locked", "--profile", profile, *words], stdout=sys.stderr,
+                          env={**os.environ, **environment}, cwd=ROOT)
+    if done.returncode:
         raise SystemExit(f"{name} does not build")
-    directory = os.path.join(environment.get("CARGO_TARGET_DIR") or TARGET, "debug" if profile == "dev" else profile)
-    return os.path.join(directory, "examples" if kind == "example" else "", name)
+
+
+def directory_of(profile):
+    return "debug" if profile == "dev" else profile
+
+
+def built(package, name, profile, kind="bin"):
+    """Builds a program or an example. Returns its path. If CI_PREBUILT is set, the program exists already."""
+    if not os.environ.get("CI_PREBUILT"):
+        build(name, profile, "--package", package, f"--{kind}", name)
+    return os.path.join(TARGET, directory_of(profile), "examples" if kind == "example" else "", name)
+
+
+def mutated(name, profile):
+    """Builds a program with the mutations. Returns its path."""
+    # With the workspace and an example, cargo selects the features of ci/test, and reuses its dependencies.
+    build(name, profile, "--workspace", "--bin", name, "--example", "echo", **MUTATED)
+    return os.path.join(MUTATED["CARGO_TARGET_DIR"], directory_of(profile), name)
 
 
 def ouzel(profile):

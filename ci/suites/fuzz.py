@@ -4,7 +4,7 @@ mutations of it.
 
 A failing input is kept in target/fuzz/artifacts/NAME; add it to tools/fuzz/corpus/NAME with the fix. New inputs stay in
 target/fuzz/corpus from run to run. The last line is `N passed, N failed, N skipped`, in targets; without a nightly
-toolchain every target is skipped.
+toolchain every target is skipped, which needs --allow-skips.
 """
 import os
 import re

@@ -1,7 +1,7 @@
 """Installs clients and tools at their pinned versions, each kind in its own directory below target/clients.
 
 Installed ones are used again. Missing ones are requested from their registry once, without retries. If a kind cannot be
-installed, it gives its reason, and the checks that need it are skipped.
+installed, it gives its reason, and the checks that need it fail.
 """
 import contextlib
 import functools
@@ -49,8 +49,10 @@ def once(method):
 
 
 class Installed:
-    def __init__(self, root=os.path.join(command.TARGET, "clients"), log=os.path.join(command.TARGET, "clients.log")):
-        self.root, self.log, self.refused = os.path.abspath(root), log, {}
+    def __init__(self):
+        self.root = os.path.abspath(os.path.join(command.TARGET, "clients"))
+        self.log = f"{self.root}.log"
+        self.refused = {}
         os.makedirs(self.root, exist_ok=True)
 
     def path(self, *parts):

@@ -174,7 +174,7 @@ def main():
         installed.use()
         jars = installed.jars()
     except install.Unavailable as why:
-        results.skip(why)
+        results.fail(why)
         return results.end()
     binary = command.ouzel(asked.profile)
     with results.directory("log-life", asked.keep) as directory:

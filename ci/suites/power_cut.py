@@ -3,7 +3,7 @@ Real: a whole broker under load, whose data is on ext4 on a disk of our own (too
 afterwards (ouzel bench verify). Both ways drop, tear and reorder writes that were not synced. No record that was
 acknowledged at `disk` may be missing.
 
-Real rounds need root, /dev/fuse, loop devices, mkfs.ext4 and losetup; without them they are skipped. The last line is
+Real rounds need root, /dev/fuse, loop devices and a kernel with ext4; without them they are skipped. The last line is
 `N passed, N failed, N skipped`: rounds, or mutations and the code without one.
 """
 import json
@@ -51,7 +51,7 @@ def main():
     if not asked.simulated_only:
         why = vdisk.missing()
         if why:
-            steps.skip(f"real power cuts: {why}", len(REAL_MUTATIONS) if asked.mutations else asked.real_rounds + 2 * asked.faults)
+            steps.excuse(f"real power cuts: {why}", len(REAL_MUTATIONS) if asked.mutations else asked.real_rounds + 2 * asked.faults)
         elif asked.mutations:
             # A round notices an early acknowledgement only if the power cut falls between it and the sync. That happens
             # in about one of eight rounds. The first such round ends the run.
@@ -81,10 +81,10 @@ def report(output):
 def cut(asked, steps):
     """Runs rounds with a real broker."""
     # The disk is built without mutations, because it is not under test.
-    disk, mutated = command.built("ouzel-vdisk", "ouzel-vdisk", asked.profile), command.MUTATED if asked.mutation else {}
+    disk = command.built("ouzel-vdisk", "ouzel-vdisk", asked.profile)
     if asked.mutation:
         os.environ["OUZEL_MUTATION"] = asked.mutation
-    broker = command.built("ouzel", "ouzel", asked.profile, **mutated)
+    broker = command.mutated("ouzel", asked.profile) if asked.mutation else command.ouzel(asked.profile)
     words = ["--vdisk", disk, "--data-dir", asked.data_dir, *asked.seed, *["--keep"] * asked.keep]
     steps.suite(f"{asked.real_rounds} rounds with a real broker on a disk whose power is cut", broker, "bench", "verify", "--rounds", asked.real_rounds,
                 *words)
@@ -95,7 +95,7 @@ def cut(asked, steps):
 def mutate(asked, steps):
     """Runs the simulator with each mutation."""
     steps.heading("the simulator with each rule taken out")
-    simulator = command.built("ouzel-sim", "ouzel-sim", asked.profile, **command.MUTATED)
+    simulator = command.mutated("ouzel-sim", asked.profile)
     _, output = steps.run([simulator, "power-cut", "--rounds", asked.rounds, "--mutations", *asked.seed])
     found = report(output)
     # The code without a mutation must pass. Otherwise "caught" means nothing.

@@ -1,6 +1,6 @@
 """The short loop while you work: format, clippy, and the tests of the crates that changed.
 
-Runs no doc tests, no clients and no other suite. ci/test runs everything. The last line, alone, is `N passed, N failed,
+Runs no doc tests, no clients and no other suite. ci/test runs those. The last line, alone, is `N passed, N failed,
 N skipped`; the exit code is 0 only when nothing failed.
 """
 import glob
@@ -14,7 +14,7 @@ from suites.results import Steps
 # Slow tests that the short loop leaves out, as `package/test`. Such a test runs anyway when one of its files changed.
 SLOW = {"ouzel-broker/hostile", "ouzel-groups/migration_schedules"}
 # Crates that have further tests in another crate.
-TESTED_IN = {"broker/data-plane/": "broker/server/src/", "protocol/src/kafka/": "tools/fuzz/tests/kafka_codec.rs"}
+TESTED_IN = {"protocol/src/kafka/": "tools/fuzz/tests/kafka_codec.rs"}
 # cargo runs each test through this. Tests of unchanged crates are not run: another crate can have a test of the same
 # name, and `--lib` builds the unit tests of all crates.
 RUNNER = 'target."cfg(all())".runner=["sh", "-c", \'case " $QUICK_PACKAGES " in *" $CARGO_PKG_NAME "*) exec "$@" ;; esac\', "sh"]'
@@ -83,8 +83,7 @@ def main():
         return 1
     for words in checks:
         steps.step(shlex.join(words), *words)
-    steps.add(skipped=len(left_out))
     if targets:
-        steps.cargo_test("cargo test --workspace", *tests, env={**os.environ, "QUICK_PACKAGES": packages})
+        steps.cargo_test("tests", "cargo", "test", "--workspace", *tests, env={**os.environ, "QUICK_PACKAGES": packages})
     steps.heading("done")
     return steps.end()

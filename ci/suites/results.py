@@ -1,7 +1,12 @@
-"""The results of a suite. Every suite ends with the line `N passed, N failed, N skipped`."""
+"""The results of a suite. Every suite ends with the line `N passed, N failed, N skipped`.
+
+A skipped check fails the suite, unless the machine lacks a privilege for it or the caller passes `--allow-skips`.
+"""
 import contextlib
+import os
 import re
 import shutil
+import signal
 import subprocess
 import tempfile
 import threading
@@ -10,9 +15,17 @@ import traceback
 
 # Time limit for a result that a check waits for.
 WITHIN_S = 90
-# Time limit for a run of `cargo test`.
+# Time limit for a run of `cargo test` that has no limit of its own.
 TESTS_S_MAX = 1500
+# Time limit for the output of a command that has ended. A process that it has left behind may keep the pipe open.
+OUTPUT_S_MAX = 10
+# The exit code of `timeout` at the time limit.
+OVERRUN = 124
+# `--allow-skips` sets this variable, so that the suites of a run inherit the option.
+ALLOW_SKIPS = "CI_ALLOW_SKIPS"
 LINE = re.compile(r"^(\d+) passed, (\d+) failed, (\d+) skipped$", re.MULTILINE)
+# The line that `Results.excuse` prints.
+EXCUSE_LINE = re.compile(r"^  skipped (\d+), for lack of a privilege: ", re.MULTILINE)
 # A test that runs its own binary again with a filter prints such a line as well. Those lines have tests that were
 # filtered out.
 CARGO_LINE = re.compile(r"^test result: .*\. (\d+) passed; (\d+) failed; (\d+) ignored; .* 0 filtered out;", re.MULTILINE)
@@ -21,12 +34,17 @@ CARGO_LINE = re.compile(r"^test result: .*\. (\d+) passed; (\d+) failed; (\d+) i
 class Results:
     def __init__(self):
         self.passed = self.failed = self.skipped = 0
+        # The skipped checks for which the machine lacks a privilege.
+        self.excused = 0
         # Several threads may add results.
         self.lock = threading.RLock()
 
-    def add(self, passed=0, failed=0, skipped=0):
+    def add(self, passed=0, failed=0, skipped=0, excused=0):
         with self.lock:
-            self.passed, self.failed, self.skipped = self.passed + passed, self.failed + failed, self.skipped + skipped
+            self.passed += passed
+            self.failed += failed
+            self.skipped += skipped
+            self.excused += excused
 
     def check(self, holds, fact):
         print(f"  {'ok    ' if holds else 'FAILED'} {fact}")
@@ -37,12 +55,27 @@ class Results:
         holds = found == expected
         return self.check(holds, fact if holds else f"{fact}: {found!r}, expected {expected!r}")
 
+    def fail(self, why):
+        print(f"  FAILED {why}")
+        self.add(failed=1)
+
     def skip(self, why, count=1):
         print(f"  skipped: {why}")
         self.add(skipped=count)
 
+    def excuse(self, why, count=1):
+        """Skips checks for which the machine lacks a privilege, such as root. These do not fail the suite."""
+        print(f"  skipped {count}, for lack of a privilege: {why}")
+        self.add(skipped=count, excused=count)
+
+    def refuse_skips(self):
+        """Adds a failure if there is none, and a check was skipped without an excuse."""
+        if self.skipped > self.excused and not self.failed and not os.environ.get(ALLOW_SKIPS):
+            self.fail(f"{self.skipped - self.excused} skipped, although no privilege is lacking; --allow-skips accepts this")
+
     def end(self):
         """Prints the last line of the suite. Returns its exit code."""
+        self.refuse_skips()
         print(f"{self.passed} passed, {self.failed} failed, {self.skipped} skipped")
         return int(self.failed > 0)
 
@@ -66,9 +99,9 @@ class Results:
 class Steps(Results):
     """The results of other commands, added up."""
 
-    def __init__(self):
+    def __init__(self, started=None):
         super().__init__()
-        self.started = time.monotonic()
+        self.started = time.monotonic() if started is None else started
 
     def seconds(self):
         return time.monotonic() - self.started
@@ -79,12 +112,26 @@ class Steps(Results):
     def run(self, command, within_s=None, **options):
         """Runs a command and prints its output. Returns its exit code and its output."""
         limit = ["timeout", "--kill-after=10", str(within_s)] if within_s else []
+        child = subprocess.Popen([*limit, *map(str, command)], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+                                 text=True, errors="replace", **options)
         lines = []
-        with subprocess.Popen([*limit, *map(str, command)], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace",
-                              **options) as child:
-            for line in child.stdout:
-                print(line, end="")
-                lines.append(line)
+
+        def read():
+            with child.stdout:
+                for line in child.stdout:
+                    lines.append(line)
+                    print(line, end="")
+        reader = threading.Thread(target=read, daemon=True)
+        reader.start()
+        try:
+            child.wait()
+        except KeyboardInterrupt:
+            # `timeout` has a process group of its own, which Ctrl-C does not reach.
+            child.send_signal(signal.SIGINT)
+            raise
+        reader.join(OUTPUT_S_MAX)
+        if within_s and child.returncode == OVERRUN:
+            print(f"the time limit of {within_s} s is exceeded")
         return child.returncode, "".join(lines)
 
     def step(self, title, *command, **options):
@@ -97,25 +144,24 @@ class Steps(Results):
         return status == 0
 
     def suite(self, title, *command, **options):
-        """Adds the results of a suite. A suite that crashes is one failure. Returns its output."""
+        """Adds the results of a suite. A suite that crashes is one failure."""
         self.heading(title)
         status, output = self.run(command, **options)
-        found = [tuple(map(int, counts)) for counts in LINE.findall(output)[-1:]]
-        self.ended(title, status, found)
-        return output
+        self.add(excused=sum(map(int, EXCUSE_LINE.findall(output))))
+        self.ended(title, status, LINE.findall(output)[-1:])
 
-    def cargo_test(self, command, *words, **options):
-        """Runs tests, all of them even after a failure, and adds their results."""
-        self.heading(command)
-        status, output = self.run([*command.split(), "--locked", "--no-fail-fast", *words], within_s=TESTS_S_MAX, **options)
-        self.ended(command, status, [tuple(map(int, counts)) for counts in CARGO_LINE.findall(output)])
+    def cargo_test(self, title, *command, within_s=TESTS_S_MAX, **options):
+        """Runs `cargo test`, with all of its tests even after a failure, and adds their results."""
+        self.heading(title)
+        status, output = self.run([*command, "--locked", "--no-fail-fast"], within_s=within_s, **options)
+        self.ended(title, status, CARGO_LINE.findall(output))
 
-    def ended(self, title, status, found):
+    def ended(self, title, status, lines):
+        found = [tuple(map(int, counts)) for counts in lines]
         for counts in found:
             self.add(*counts)
         if (status and not any(failed for _, failed, _ in found)) or not any(map(sum, found)):
-            print(f"{title} ended with exit code {status} and no failed test: a build error, a crash, the time limit, or no test")
-            self.add(failed=1)
+            self.fail(f"{title} ended with exit code {status} and no failed test: a build error, a crash, the time limit, or no test")
 
 
 class Cells(Results):

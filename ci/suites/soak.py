@@ -1,67 +1,63 @@
-"""Runs ci/sanitize once, then ci/crash, ci/power-cut, ci/fuzz and the simulators of replication in turn, with a new seed
-each time, until the time is used up or one of them fails.
+"""Runs the checks that take hours: the sanitizers, the long forms of the suites, the same suites against Apache Kafka,
+the files of a release, and the tests of all crates on glommio. Then crashes, power cuts, fuzzing and the simulators take
+turns, with new seeds in each turn.
 
-100,000 schedules of the replicas and the mutations of the cluster run once before the turns, however long they take.
-Fuzzing and the simulators each take a tenth of the time in each turn, five minutes at most; without a nightly toolchain
-fuzzing is skipped. The last line is `N passed, N failed, N skipped`, in tests, rounds, fuzz targets and simulators.
+The sanitizers and the fuzzer need a nightly toolchain. The last line is `N passed, N failed, N skipped`. The exit code
+is 0 only if every step ran and passed. See docs/testing.md.
 """
 import os
 import random
-import subprocess
+import shlex
 
-from suites import command
-from suites.results import Steps
+from suites import tier
+from suites.tier import Step, cargo_test, on_dev, on_release, simulator
+
+TURN_MINUTES = 15
+
+ONCE = [
+    Step("sanitize", 600, "ci/sanitize"),
+    tier.BUILD_DEV,
+    tier.BUILD_RELEASE,
+    on_release("bit-rot", 120, "ci/bit-rot"),
+    on_release("stall", 300, "ci/stall"),
+    on_release("clients-on-cluster", 400, "ci/clients --all --nodes 3"),
+    on_release("groups-all", 400, "ci/groups --all"),
+    on_release("groups-on-cluster", 200, "ci/groups --nodes 3"),
+    on_release("groups-kill-on-cluster", 200, "ci/groups --kill --nodes 3"),
+    # These runs check the expectations of the suites.
+    on_dev("kafka-clients", 200, "ci/clients --broker kafka"),
+    on_dev("kafka-groups", 200, "ci/groups --broker kafka"),
+    on_dev("kafka-ecosystem", 600, "ci/ecosystem --broker kafka"),
+    Step("release-files", 2700, "tools/release --check"),
+]
+# This build replaces the programs of the dev profile, so it is the last step.
+GLOMMIO = cargo_test("glommio", 600, "--workspace --features ouzel/glommio-default")
 
 
-def simulate(steps, replicas, cluster):
-    """Runs both simulators, each with its words. Only the dev profile has the mutations, and survives a panic."""
-    simulator = command.built("ouzel-sim", "ouzel-sim", "dev")
-    for words in (["replicas", *replicas], ["cluster", *cluster]):
-        steps.step(" ".join(map(str, ["ouzel-sim", *words])), simulator, *words)
+def turn(number, data_dir):
+    """Returns the steps of one turn, with a new seed."""
+    seed = random.randrange(1 << 30)
+    place = f" --data-dir {shlex.quote(data_dir)}" if data_dir else ""
+    return [
+        on_release(f"crash-{number}", 200, f"ci/crash --rounds 50 --seed {seed}{place}"),
+        on_release(f"compaction-{number}", 100, f"ci/crash --workload compaction --rounds 20 --seed {seed}{place}"),
+        on_release(f"power-cut-{number}", 100, f"ci/power-cut --rounds 50 --faults --seed {seed}"),
+        # The first turn builds the fuzzer.
+        Step(f"fuzz-{number}", 180 if number > 1 else 900, "ci/fuzz --seconds 180"),
+        simulator(f"sim-replicas-{number}", 150, f"replicas --seed {seed} --seconds 150"),
+        simulator(f"sim-cluster-{number}", 150, f"cluster --first {seed} --seconds 150"),
+    ]
 
 
-def simulate_meanwhile(replicas, cluster):
-    """Starts both simulators in the idle time of the cores. Returns their titles and their processes."""
-    start = ["chrt", "--idle", "0", "timeout", "900", command.built("ouzel-sim", "ouzel-sim", "dev")]
-    runs = [list(map(str, words)) for words in (["replicas", *replicas], ["cluster", *cluster])]
-    return [(" ".join(["ouzel-sim", *words]), subprocess.Popen([*start, *words], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True))
-            for words in runs]
-
-
-def explore(steps, seconds):
-    """Gives each simulator new seeds for half of the time."""
-    seed, limit = random.randrange(1 << 40), ["--seconds", seconds // 2]
-    simulate(steps, ["--seed", seed, *limit], ["--first", seed, *limit])
+def steps(minutes, data_dir=None):
+    schedules = simulator("sim-schedules", 600, f"replicas --seed {random.randrange(1 << 40)} --seeds 100000")
+    turns = [step for number in range(1, max(1, minutes // TURN_MINUTES) + 1) for step in turn(number, data_dir)]
+    return [*ONCE, schedules, *turns, GLOMMIO]
 
 
 def main():
-    parser = command.parser("ci/soak", __doc__, keep=False, profile=False)
-    parser.add_argument("--minutes", type=int, default=60, help="stop after this long (default: 60); the turn that is running then is "
-                        "finished. ci/sanitize, which takes the time of its build, is not counted")
-    parser.add_argument("--rounds", type=int, default=50, help="rounds of each suite in a turn (default: 50)")
+    parser = tier.parser("ci/soak", __doc__)
+    parser.add_argument("--minutes", type=int, default=60, help=f"usual time of the turns, each of which takes {TURN_MINUTES} (default: 60)")
     parser.add_argument("--data-dir", type=os.path.abspath, help="as in ci/crash")
-    parser.add_argument("--only", choices=["sim"], help="sim: `ouzel-sim replicas` and `ouzel-sim cluster`, each for half of the time")
-    parser.add_argument("--mutations", action="store_true", help="with --only sim: break each rule G in turn; each fault must be caught")
-    asked, steps = parser.parse_args(), Steps()
-    if asked.mutations and not asked.only:
-        parser.error("--mutations needs --only sim")
-    os.chdir(command.ROOT)
-    if asked.mutations:
-        simulate(steps, ["--mutations", "--seeds", 10_000], ["--mutations"])
-        return steps.end()
-    if asked.only:
-        explore(steps, 60 * asked.minutes)
-        return steps.end()
-    steps.suite("ci/sanitize", "ci/sanitize")
-    simulate(steps, ["--seed", random.randrange(1 << 40), "--seeds", 100_000], ["--mutations"])
-    end_s = steps.seconds() + 60 * asked.minutes
-    place = ["--data-dir", asked.data_dir] if asked.data_dir else []
-    while steps.seconds() < end_s and not steps.failed:
-        seed = random.randrange(1 << 30)
-        for words in (["crash", "--rounds", asked.rounds, "--seed", seed, *place], ["power-cut", "--rounds", asked.rounds, "--faults", "--seed", seed],
-                      ["fuzz", "--seconds", min(6 * asked.minutes, 300)]):
-            if not steps.failed:
-                steps.suite(" ".join(map(str, words)), f"ci/{words[0]}", *words[1:])
-        if not steps.failed:
-            explore(steps, min(6 * asked.minutes, 300))
-    return steps.end()
+    asked = parser.parse_args()
+    return tier.main(asked, steps(asked.minutes, asked.data_dir))

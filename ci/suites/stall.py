@@ -156,7 +156,7 @@ def main():
     results = Results()
     files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     if files < asked.count + SPARE_FILES:
-        results.skip(f"a process may have {files} open files here: too few for {asked.count} connections", len(SCENARIOS))
+        results.excuse(f"a process may have {files} open files here: too few for {asked.count} connections", len(SCENARIOS))
     else:
         binary = command.ouzel(asked.profile)
         with results.directory("stall", asked.keep) as directory:

@@ -42,7 +42,7 @@ class Disk(Child):
 
 
 def missing():
-    """Returns the reason why this machine can have no such disk, or None."""
+    """Returns the privilege that this machine lacks for such a disk, or None. Installs the programs for the disk."""
     if os.geteuid() != 0:
         return "this needs root, to mount file systems"
     if not os.path.exists("/dev/fuse") or not os.path.exists("/dev/loop-control"):
@@ -50,6 +50,6 @@ def missing():
     with open("/proc/filesystems") as known:
         if "ext4" not in known.read().split():
             return "this kernel has no ext4"
-    if not command.prepared("install_programs", "mkfs.ext4:e2fsprogs", "losetup:mount"):
-        return "mkfs.ext4 (e2fsprogs) or losetup (mount) is missing"
+    # If one of them stays missing, the disk fails to start.
+    command.prepared("install_programs", "mkfs.ext4:e2fsprogs", "losetup:mount")
     return None

@@ -3,7 +3,7 @@ has, and all others read the records back. The results of its other features are
 Apache Kafka.
 
 Without --all and --kill: 10,000 records without a codec, 500 with each, all features. Installs missing clients, at
-pinned versions, below target/clients, and kcat from Debian. A client whose registry cannot be reached is skipped. The
+pinned versions, below target/clients, and kcat from Debian. A client whose registry cannot be reached fails. The
 last line is `N passed, N failed, N skipped`.
 """
 import json
@@ -50,7 +50,7 @@ def main():
             installed.use()
         jars = installed.jars() if asked.broker == "kafka" else None
     except install.Unavailable as why:
-        results.skip(why)
+        results.fail(why)
         return results.end()
     binary = command.ouzel(asked.profile) if asked.broker == "ouzel" and not asked.bootstrap else None
     with results.directory("clients", asked.keep) as directory:
@@ -90,8 +90,7 @@ def run(asked, installed, broker, results, logs):
             client.nodes = asked.nodes
             client.start()
         except install.Unavailable as why:
-            results.skip(f"{name}: {why}")
-            results.cells[name, "version"] = "skipped"
+            results.judge(name, "version", str(why))
         except RuntimeError as error:
             results.judge(name, "starts", str(error))
         else:
@@ -99,7 +98,7 @@ def run(asked, installed, broker, results, logs):
             clients.append(client)
     print(f"{len(clients)} clients at hand after {time.monotonic() - started:.0f} s")
     if not any(client.profile == "full" for client in clients):
-        results.skip("no remaining client can create topics", len(clients))
+        results.fail("no remaining client can create topics")
         return
     # The helper creates topics for clients that cannot, and reads the results of the others.
     helper = helper_of(clients, logs, "matrix")

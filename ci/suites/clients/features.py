@@ -32,7 +32,7 @@ class Steps:
         """
         if verb == "create":
             arguments.setdefault("replicas", self.helper.nodes)
-        for attempt in range(20):
+        for _ in range(20):
             response = self.client.call(verb, **arguments)
             outcome = self.outcome(response, show)
             if until is None or outcome in (until, "no such thing"):

@@ -7,7 +7,6 @@ from concurrent.futures import ThreadPoolExecutor
 
 from suites.hosts import records
 
-
 PARTITIONS = 4
 
 

@@ -15,8 +15,7 @@ def shown(cells):
     titles = {"none": "no codec", "reads": "reads the others"}
     rows = [["client", *(titles.get(column, column) for column in columns)]]
     for client in clients:
-        absent = "skipped" if cells.get((client, "version")) == "skipped" else ""
-        rows.append([client, *(cells.get((client, column), absent) for column in columns)])
+        rows.append([client, *(cells.get((client, column), "") for column in columns)])
     return results.table(rows)
 
 
@@ -39,8 +38,7 @@ def write(text, differs):
 
 Written by `ci/clients --all`; not edited by hand. Every client runs unmodified, against one ouzel with an empty data
 directory. `yes`: each outcome was the one that the same client has with Apache Kafka {install.KAFKA}; with numbers: except for
-these differences, which are listed below and checked too. `–`: the client lacks the feature. `fails`: it differs. `skipped`: the
-client could not be installed where this was written.
+these differences, which are listed below and checked too. `–`: the client lacks the feature. `fails`: it differs.
 
 - *no codec*: 100,000 records in 4 partitions; *gzip* to *zstd*: 2,000 records each. All of them read back by every other
   client; keys, values, headers, timestamps, offsets and the partition of each key equal those of the generator. kcat and

@@ -64,13 +64,13 @@ def main():
     try:
         installed.use()
     except install.Unavailable as why:
-        results.skip(why, asked.rounds)
+        results.fail(why)
         return results.end()
     results.check(ledger.finds_planted_faults(), "the ledger finds planted faults")
     plan = [asked.faults[number % len(asked.faults)] for number in range(asked.rounds)]
     cuts = sum(fault in faults.NEED_DISKS for fault in plan)
     if cuts and (why := vdisk.missing()):
-        results.skip(f"power cuts: {why}", cuts)
+        results.excuse(f"power cuts: {why}", cuts)
         plan, cuts = [fault for fault in plan if fault not in faults.NEED_DISKS], 0
     binary, disk = command.ouzel(asked.profile), cuts and command.built("ouzel-vdisk", "ouzel-vdisk", asked.profile)
     with results.directory("cluster", asked.keep) as directory, contextlib.ExitStack() as stack:
@@ -97,7 +97,7 @@ def hosts_of(asked, installed, cluster, results, logs):
         try:
             kind, words, environment = hosts.kinds(installed)[name]()
         except install.Unavailable as why:
-            results.skip(f"{name}: {why}")
+            results.fail(f"{name}: {why}")
         else:
             yield kind(name, words, logs, cluster.bootstrap, environment)
 

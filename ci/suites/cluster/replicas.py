@@ -37,7 +37,8 @@ def digest(client, topic, partition, end):
         error, _, records = client.fetch(topic, partition, offset)
         if error or not records:
             raise RuntimeError(f"a replica of {topic}/{partition} returns no records at offset {offset} of {end}: error {error}")
-        for base, offset, batch in wire.batches(records):
+        for base, next_offset, batch in wire.batches(records):
+            offset = next_offset
             if base < end:
                 hashed.update(batch)
     return hashed.digest()

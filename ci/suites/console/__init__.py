@@ -2,7 +2,6 @@
 Takes screenshots of every page on a small and on a large screen, light and dark, in target/console.
 
 Installs Chromium, its driver and kcat (apt-get) and selenium and Confluent's serializers (PyPI) when they are missing.
-Without the browser everything is skipped, without kcat the check of headers.
 The last line is `N passed, N failed, N skipped`.
 """
 import os
@@ -19,13 +18,15 @@ def main():
     parser = command.parser("ci/console", __doc__)
     parser.add_argument("--picture", action="store_true", help="only write docs/console.png, the picture in README.md")
     asked, results = parser.parse_args(), Results()
+    command.prepare_python()
     command.prepared("install_programs", "chromium:chromium", "chromedriver:chromium-driver", "kcat:kcat")
     try:
         install.need("chromium")
+        install.need("kcat")
         driver = install.need("chromedriver")
         install.Installed().use(*SELENIUM)
     except install.Unavailable as why:
-        results.skip(why)
+        results.fail(why)
         return results.end()
     binary, pictures = command.ouzel(asked.profile), os.path.join(command.TARGET, "console")
     if not asked.picture:
@@ -41,7 +42,9 @@ def play(broker, driver, pictures, results, only_picture):
     """Runs the checks, one after the other."""
     # Only the interpreter of this environment has selenium.
     from selenium.common.exceptions import WebDriverException
-    from suites.console import browser as browsers, checks, picture, registry
+
+    from suites.console import browser as browsers
+    from suites.console import checks, picture, registry
     schemas = registry.Registry()
     broker.settings = {**broker.settings, "schema.registry.url": schemas.url}
     broker.start()
@@ -59,8 +62,6 @@ def play(broker, driver, pictures, results, only_picture):
                 try:
                     check()
                     results.check(True, f"{name}: {check.__doc__}")
-                except checks.Skipped as why:
-                    results.skip(f"{name}: {why}")
                 except (browsers.Failed, WebDriverException, RuntimeError) as why:
                     results.check(False, f"{name}: {why}")
                     browser.screenshot(os.path.join(pictures, f"failed-{name}.png"))

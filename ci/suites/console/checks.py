@@ -3,7 +3,6 @@ ones.
 """
 import json
 import os
-import shutil
 import subprocess
 import time
 
@@ -21,10 +20,6 @@ LARGE = "x" * 6000
 # were indented, and a value that browsers would show in another order.
 ODD, LONG_AGO, DEEP, TURNED = "odd", -9_000_000_000_000_000, "[" * 2048 + "]" * 2048, "pay \u202e001 OT"
 SMALL, LARGE_SCREEN = (375, 800), (1600, 1000)
-
-
-class Skipped(Exception):
-    """The reason why a check is not possible here."""
 
 
 def expect(holds, what):
@@ -141,8 +136,6 @@ class Checks:
 
     def headers(self):
         """Headers, values that are no text, and records without a value are marked as such."""
-        if not shutil.which("kcat"):
-            raise Skipped("kcat is not installed")
         def kcat(*words, lines):
             subprocess.run(["kcat", "-b", self.broker.bootstrap, "-P", "-t", TOPIC, "-p", "1", *words], input=lines, text=True, check=True,
                            timeout=60)

@@ -214,7 +214,7 @@ def binary(asked):
     if not asked.mutation:
         return command.ouzel(asked.profile)
     os.environ["OUZEL_MUTATION"] = asked.mutation
-    return command.built("ouzel", "ouzel", asked.profile, **command.MUTATED)
+    return command.mutated("ouzel", asked.profile)
 
 
 def compaction(asked, steps):
@@ -222,11 +222,12 @@ def compaction(asked, steps):
     try:
         install.Installed().use()
     except install.Unavailable as why:
-        steps.skip(f"kills: {why}", asked.rounds)
+        steps.fail(f"kills: {why}")
     else:
         kills(asked, seed, steps)
     # The simulated disk is no part of a run with a mutation: the real broker must notice it.
-    steps.add(**{"skipped" if asked.mutation else power_cuts.run(seed, 10 * asked.rounds): 1})
+    if not asked.mutation:
+        steps.check(power_cuts.run(seed, 10 * asked.rounds), "the storage survives power cuts while it compacts")
 
 
 def kills(asked, seed, steps):

@@ -1,8 +1,6 @@
 """Power cuts at every step of a compaction, on a simulated disk: storage/tests/store/compaction.rs with more seeds."""
-import glob
 import os
 import re
-import shutil
 import subprocess
 import time
 
@@ -13,17 +11,9 @@ WITHIN_S = 1500
 
 
 def run(seed, seeds):
-    """Runs the test. Returns `passed`, `failed` or `skipped`."""
+    """Runs the test. Returns whether it passes."""
     print(f"power cuts while the storage compacts, {seeds} seeds from {seed} on")
-    if os.environ.get("CI_PREBUILT") and not glob.glob(os.path.join(command.TARGET, "debug", "deps", "store-*")):
-        print("skipped: the test is not built")
-        return "skipped"
-    if not shutil.which("cargo"):
-        print("skipped: cargo is not installed")
-        return "skipped"
-    features = os.environ.get("CI_FEATURES")
-    words = ["cargo", "test", "--locked", "--workspace", *(["--features", f"ouzel/{features}"] if features else []),
-               "--test", "store", "compaction::a_power_cut"]
+    words = ["cargo", "test", "--locked", "--workspace", "--test", "store", "compaction::a_power_cut"]
     started = time.monotonic()
     environment = {**os.environ, "OUZEL_COMPACTION_SEED": str(seed), "OUZEL_COMPACTION_SEEDS": str(seeds)}
     try:
@@ -35,7 +25,7 @@ def run(seed, seeds):
     if holds:
         test_s = re.search(r"1 passed.* finished in ([\d.]+)s", output)[1]
         print(f"passed ({test_s} s, {time.monotonic() - started:.1f} s with the build)")
-        return "passed"
+        return True
     # The last seed that is printed is the one that failed.
     print(output[-3000:].strip(), "FAILED: a power cut while the storage compacts", sep="\n")
-    return "failed"
+    return False

@@ -1,6 +1,6 @@
 """Runs tools of Kafka's ecosystem, unmodified, against a real broker.
 
-Installs the tools at pinned versions below target/clients. A tool that cannot be installed is skipped, with the reason.
+Installs the tools at pinned versions below target/clients. A tool that cannot be installed fails, with the reason.
 The last line is `N passed, N failed, N skipped`, in checks.
 """
 import contextlib
@@ -50,7 +50,7 @@ def try_tool(name, asked, found, checks, directory):
         try:
             importlib.import_module(f"suites.ecosystem.{name}").run(start("broker"), found, checks, directory)
         except install.Unavailable as why:
-            checks.skip(why)
+            checks.fail(why)
         except Exception as error:
             traceback.print_exc()
             checks.equal("all steps end", str(error) or type(error).__name__, "")
@@ -59,19 +59,19 @@ def try_tool(name, asked, found, checks, directory):
 
 def main():
     parser = command.parser("ci/ecosystem", __doc__)
-    parser.add_argument("--short", action="store_true", help="Kafka Streams alone, as in ci/test")
+    parser.add_argument("--short", action="store_true", help="Kafka Streams alone")
     parser.add_argument("--only", action="append", choices=list(TOOLS), default=[], help="only this tool, may be repeated")
     parser.add_argument("--broker", choices=["ouzel", "kafka"], default="ouzel",
                         help="kafka: check the checks against Apache Kafka, which is installed from its jars")
     asked, checks, found = parser.parse_args(), Results(), install.Installed()
     command.prepare_clients()
     if not asked.short and not os.path.exists("/usr/lib/postgresql"):
-        # Without PostgreSQL, Debezium is skipped.
+        # Debezium needs PostgreSQL.
         command.prepared("install_programs", "initdb:postgresql")
     try:
         found.use()
     except install.Unavailable as why:
-        checks.skip(why)
+        checks.fail(why)
         return checks.end()
     asked.ouzel = command.ouzel(asked.profile) if asked.broker == "ouzel" else None
     with checks.directory("ecosystem", asked.keep) as directory:

@@ -67,9 +67,12 @@ class Application:
         by_value, by_minute, restored = {}, {}, {}
         for line in self.program.ask():
             match line.split():
-                case ["restored", store, count]: restored[store] = int(count)
-                case ["count", "by-value", page, count]: by_value[page] = int(count)
-                case ["count", "by-minute", user, start_ms, count]: by_minute[user, int(start_ms)] = int(count)
+                case ["restored", store, count]:
+                    restored[store] = int(count)
+                case ["count", "by-value", page, count]:
+                    by_value[page] = int(count)
+                case ["count", "by-minute", user, start_ms, count]:
+                    by_minute[user, int(start_ms)] = int(count)
         return by_value, by_minute, restored
 
     def contents(self):

@@ -2,7 +2,7 @@
 writes a ledger with its partitions, its processed records and its commits. The ledgers are judged afterwards.
 
 Without --all and --kill: every scenario, not all with every client. Clients are installed as by ci/clients. Missing
-ones are skipped. With `, consumer` a client uses Kafka's new protocol. `native` members are those of ouzel-client, and
+ones fail. With `, consumer` a client uses Kafka's new protocol. `native` members are those of ouzel-client, and
 in `native and confluent-kafka, consumer` both share one group. The last line is `N passed, N failed, N skipped`.
 """
 import os
@@ -57,7 +57,7 @@ def main():
         installed.use()
         jars = installed.jars() if asked.broker == "kafka" else None
     except install.Unavailable as why:
-        results.skip(f"all scenarios: {why}")
+        results.fail(f"all scenarios: {why}")
         return results.end()
     # Only the interpreter of the environment has confluent-kafka.
     from suites.groups import resume, scenarios
@@ -120,7 +120,7 @@ class Run:
             try:
                 self.clients[name] = self.client(name)
             except install.Unavailable as why:
-                self.results.skip(f"{name}: {why}")
+                self.results.fail(f"{name}: {why}")
 
     def play(self):
         try:
@@ -164,7 +164,7 @@ class Run:
         try:
             self.judge(client, title, self.scenarios.SCENARIOS[title](play))
         except install.Unavailable as why:
-            self.results.skip(f"{title}, {client.name}: {why}")
+            self.results.fail(f"{title}, {client.name}: {why}")
         except self.stage.Fault as fault:
             self.judge(client, title, {title: str(fault)})
         except Exception as error:

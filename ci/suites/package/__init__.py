@@ -3,8 +3,9 @@ is built, installed, started as its user, upgraded, removed and purged; the serv
 doctor` on file systems that are not suitable for data. Then all other files of tools/release, made from the same binary:
 the archive, the RPM, the SBOM, and the image with the compose files and the Kubernetes manifest.
 
-Installs systemd, rpm, buildah and Podman (apt-get) and validators (PyPI) when they are missing. Checks that need root, a
-Debian system or namespaces are skipped elsewhere; so is the package where ouzel is installed or has data already.
+Installs systemd, rpm, buildah and Podman (apt-get) and validators (PyPI) when they are missing. Checks that need root
+or namespaces are skipped without them. The package is not installed where systemd runs, or where ouzel is installed or
+has data already; such a run needs --allow-skips.
 systemd and Podman run in namespaces of their own. The last line is `N passed, N failed, N skipped`.
 """
 import glob
@@ -16,9 +17,9 @@ import shutil
 import subprocess
 
 from suites import command, install
+from suites.package import artefacts, systemd
 from suites.program import Child
 from suites.results import Results
-from suites.package import artefacts, systemd
 
 # The highest accepted exposure, in tenths.
 EXPOSURE_MAX = 14
@@ -60,7 +61,7 @@ class Unit(Results):
             found = check(*words, **options)
             return self.check(found is not False, title)
         except install.Unavailable as why:
-            return self.skip(f"{title}: {why}")
+            return self.check(False, f"{title}: {why}")
         except (AssertionError, OSError) as fault:
             return self.check(False, f"{title}: {fault}")
 
@@ -80,13 +81,13 @@ class Unit(Results):
 
 def main():
     parser = command.parser("ci/package", __doc__)
-    parser.add_argument("--short", action="store_true", help="only the service and the Debian package, as in ci/test")
+    parser.add_argument("--short", action="store_true", help="only the service and the Debian package")
     parser.add_argument("--packages", metavar="DIR", type=os.path.abspath, help="only run the files that tools/release has written to DIR")
     asked = parser.parse_args()
     os.chdir(command.ROOT)
     if not command.prepare_rust():
         return 1
-    command.prepared("install_programs", "systemd-analyze:systemd")
+    command.prepared("install_programs", "systemd-analyze:systemd", "/usr/bin/python3:python3")
     # The result of dpkg and of the package's scripts must not depend on the user's environment.
     os.environ["DEBIAN_FRONTEND"] = "noninteractive"
     built, counted = None if asked.packages else command.ouzel(asked.profile), Results()
@@ -99,7 +100,7 @@ def main():
             else:
                 check_build(unit, asked.short)
         finally:
-            counted.add(unit.passed, unit.failed, unit.skipped)
+            counted.add(unit.passed, unit.failed, unit.skipped, unit.excused)
     return counted.end()
 
 
@@ -124,7 +125,7 @@ def packages(unit):
 def analyze(unit):
     """Checks the unit with systemd-analyze, with the binary of this build in place of the package's."""
     if not shutil.which("systemd-analyze"):
-        unit.skip("systemd-analyze: it is missing, and so is apt-get")
+        unit.fail("systemd-analyze is not installed")
         return
     path = unit.path("ouzel.service")
     with open(path, "w") as file:
@@ -141,12 +142,12 @@ def analyze(unit):
 def doctor(unit):
     """Checks `ouzel doctor` on directories that are not suitable for data."""
     if os.geteuid() != 0:
-        unit.skip("doctor on memory and read-only file systems, and without rights: this needs root", 2)
+        unit.excuse("doctor on memory and read-only file systems, and without rights: this needs root", 2)
         return
     memory, closed = unit.path("memory"), unit.path("closed")
     os.mkdir(memory)
     if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=256m", "tmpfs", memory], stderr=subprocess.DEVNULL).returncode:
-        unit.skip("doctor on memory and read-only file systems: nothing can be mounted here")
+        unit.excuse("doctor on memory and read-only file systems: nothing can be mounted here")
     else:
         def finds(directory, words):
             return words in unit.says(unit.built, "doctor", "--shards", 1, "--set", "journal.bytes.max=16MiB", "--data-dir", directory, status=None)
@@ -168,7 +169,10 @@ def doctor(unit):
 
 def package(unit):
     """Installs, uses, upgrades, removes and purges the package on this machine."""
-    why = (not shutil.which("dpkg-deb") or os.geteuid() != 0) and "this needs root on Debian or Ubuntu, to install it" \
+    if os.geteuid() != 0:
+        unit.excuse("the package: this needs root, to install it")
+        return
+    why = not shutil.which("dpkg-deb") and "this needs Debian or Ubuntu" \
         or not os.path.exists(unit.path("second.deb")) and "it was not built" \
         or os.path.isdir("/run/systemd/system") and "the systemd of this machine would start the service" \
         or any(map(os.path.exists, LEFTOVERS)) and "ouzel is installed here, or has data or settings"

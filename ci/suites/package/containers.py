@@ -126,8 +126,11 @@ def check(unit, archive):
     unit.holds("the compose files follow the Compose specification",
                lambda: unit.says(tool("check-jsonschema"), "--builtin-schema", "vendor.compose-spec", *files))
     unit.holds("the manifest follows the schemas of Kubernetes", lambda: unit.says(tool("kubernetes-validate"), "--strict", MANIFEST))
-    if subprocess.run([*UNSHARE, "true"], stderr=subprocess.DEVNULL).returncode or not command.prepared("install_programs", *PROGRAMS):
-        unit.skip("the image in containers: this needs root, namespaces and Podman")
+    if subprocess.run([*UNSHARE, "true"], stderr=subprocess.DEVNULL).returncode:
+        unit.excuse("the image in containers: this needs root and namespaces")
+        return
+    if not command.prepared("install_programs", *PROGRAMS):
+        unit.fail("the image in containers: Podman cannot be installed")
         return
     host = Host(unit)
     try:

@@ -12,6 +12,7 @@ import time
 from suites import install
 
 HERE = os.path.dirname(os.path.abspath(__file__))
+PROGRAMS = ("/lib/systemd/systemd", "systemctl", "systemd-sysusers", "unshare", "nsenter", "pivot_root")
 NAMESPACES = ["--mount", "--pid", "--fork", "--ipc", "--uts", "--cgroup"]
 # Free ports, and a watchdog with a short timeout.
 DROP_IN = """[Service]
@@ -40,12 +41,9 @@ def own_cgroup():
 
 
 def missing():
-    """Returns the reason why no systemd can be started here, or None."""
+    """Returns the privilege that this machine lacks to start a systemd, or None."""
     if os.geteuid() != 0:
         return "this needs root, for namespaces and mounts"
-    for program in ("/lib/systemd/systemd", "systemctl", "systemd-sysusers", "unshare", "nsenter", "pivot_root"):
-        if not shutil.which(program):
-            return f"{program} is missing"
     if " cgroup2 " not in install.contents("/proc/mounts"):
         return "no cgroup2 is mounted here"
     try:
@@ -202,9 +200,11 @@ class Systemd:
 
 def check(unit, checks, *words):
     """Runs a function with checks under a new systemd."""
-    why = missing()
-    if why:
-        unit.skip(f"the service under systemd: {why}")
+    if absent := [program for program in PROGRAMS if not shutil.which(program)]:
+        unit.fail(f"the service under systemd: {absent[0]} is missing")
+        return
+    if why := missing():
+        unit.excuse(f"the service under systemd: {why}")
         return
     one = Systemd(unit)
     try:
@@ -232,7 +232,7 @@ def use(unit, one):
     if os.path.exists("/usr/bin/python3"):
         unit.holds("under the unit a program can do all that the broker needs, and nothing else", one.probe)
     else:
-        unit.skip("a program under the unit: there is no /usr/bin/python3")
+        unit.fail("a program under the unit: there is no /usr/bin/python3")
     unit.holds("the watchdog ends a broker that hangs, and another one starts", one.hang)
     unit.holds("with the stored records", unit.consume)
     unit.holds("without its mount the service begins no new cluster; with the mount it starts again", one.without_mount)

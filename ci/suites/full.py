@@ -1,0 +1,47 @@
+"""Runs the checks that ci/test leaves out: ci/lint, the packages, the console, all mutations, and the suites against the
+release binary, also on glommio. Run it after ci/test, whose build it reuses, and before a large change is merged.
+
+Takes about 35 minutes on 2 cores once both builds exist. Installs its tools as ci/test does. The last line is
+`N passed, N failed, N skipped`. The exit code is 0 only if every step ran and passed. See docs/testing.md.
+"""
+from suites import test, tier
+from suites.tier import Step, cargo_test, on_dev, on_release, simulator
+
+
+def on_glommio(name, usual_s, words):
+    return on_release(f"glommio-{name}", usual_s, words, OUZEL_EXECUTOR="glommio")
+
+
+# The steps that a change is most likely to break come first.
+STEPS = [
+    # The README's commands make the release build.
+    Step("lint", 900, "ci/lint"),
+    tier.BUILD_DEV,
+    tier.BUILD_RELEASE,
+    on_release("package", 200, "ci/package"),
+    on_glommio("crash", 25, "ci/crash --rounds 6"),
+    on_glommio("power-cut", 20, "ci/power-cut --real-only --rounds 2"),
+    on_glommio("cluster", 25, "ci/cluster --rounds 3 --only confluent-kafka --only native"),
+    on_glommio("clients", 30, "ci/clients --only confluent-kafka --only kafka-python"),
+    on_glommio("groups", 60, f"ci/groups {test.FAST_MEMBERS}"),
+    on_glommio("stall", 5, "ci/stall --short"),
+    simulator("mutations-replicas", 60, "replicas --mutations --seeds 10000"),
+    simulator("mutations-cluster", 100, "cluster --mutations"),
+    on_dev("mutations-storage", 450, "ci/power-cut --mutations"),
+    on_release("console", 65, "ci/console"),
+    on_release("disk-faults", 40, "ci/power-cut --real-only --rounds 2 --faults"),
+    on_release("compaction", 40, "ci/crash --workload compaction --rounds 5"),
+    on_release("cluster", 70, "ci/cluster --rounds 5 --faults kill,stop,term,power-cut,blackout"),
+    on_release("clients-kill", 30, "ci/clients --kill"),
+    on_release("groups-kill", 60, "ci/groups --kill --rounds 3"),
+    on_release("clients", 90, "ci/clients"),
+    on_release("groups", 135, "ci/groups"),
+    on_release("log-life", 25, "ci/log-life"),
+    on_release("ecosystem", 400, "ci/ecosystem"),
+    # Every other build has glommio.
+    cargo_test("without-glommio", 30, "--package ouzel-runtime --lib"),
+]
+
+
+def main():
+    return tier.main(tier.parser("ci/full", __doc__).parse_args(), STEPS)
