@@ -1,12 +1,14 @@
 """Runs the commands of README.md as a reader would, so that they stay correct.
 
-A fenced block marked `sh install` is run in this clone, and cargo installs into a temporary directory. If OUZEL_BIN names
-a binary, that one is used instead. A block marked `sh serve` is one command that is started in the background and must
-print its ready line. Blocks marked `sh run` are run in order in one shell, in an empty directory. Blocks marked only
+A fenced block marked `sh serve` is one command that is started in the background and must print its ready line. It runs
+in a directory that has only a link to tools/. A block marked `sh install` is then run in this clone, and cargo installs
+into a temporary directory. Both use the same release build. If OUZEL_BIN names a binary, nothing is built, and that
+binary is used. Blocks marked `sh run` are run in order in one shell, in the directory of the broker. Blocks marked only
 `sh` are not run. Uses the default ports if they are free, and other free ports otherwise.
 """
 import os
 import re
+import shlex
 import signal
 import socket
 import subprocess
@@ -20,21 +22,23 @@ COMMANDS_S_MAX = 600
 
 
 def main():
-    parser = command.parser("ci/readme", __doc__, keep=False, profile=False)
+    parser = command.parser("ci/readme", __doc__, keep=False, profile=False, skips=False)
     parser.add_argument("--list", action="store_true", help="print the commands instead of running them")
     parser.add_argument("file", nargs="?", default=os.path.join(command.ROOT, "README.md"), help="another document (default: README.md)")
     asked = parser.parse_args()
     installation, serve, commands = ("".join(re.findall(rf"^```sh {kind}\n(.*?)^```", install.contents(asked.file), re.MULTILINE | re.DOTALL))
                                      for kind in ("install", "serve", "run"))
     if asked.list:
-        print(installation + serve + commands, end="")
+        print(serve + installation + commands, end="")
         return 0
     if not commands:
         raise SystemExit(f"ci/readme: no command to run in {asked.file}")
-    command.prepared("prepare_toolchain")
+    if os.environ.get("OUZEL_BIN"):
+        serve = serve.replace("tools/run", f"{shlex.quote(command.ouzel('release'))} serve")
+    # The commands of the tour use curl.
+    command.prepared("install_programs", "curl:curl")
     with tempfile.TemporaryDirectory() as place:
-        put_binary(installation, place)
-        return run(asked.file, serve, commands, place)
+        return run(asked.file, serve, installation, commands, place)
 
 
 def put_binary(installation, place):
@@ -50,9 +54,10 @@ def put_binary(installation, place):
         raise SystemExit("ci/readme: the installation has failed")
 
 
-def run(document, serve, commands, place):
+def run(document, serve, installation, commands, place):
     options = {"cwd": os.path.join(place, "empty"), "env": {**os.environ, "PATH": f"{place}/bin:{os.environ['PATH']}"}}
     os.mkdir(options["cwd"])
+    os.symlink(os.path.join(command.ROOT, "tools"), os.path.join(options["cwd"], "tools"))
     # A profile of the user must not send the commands to another cluster.
     options["env"] |= {"XDG_CONFIG_HOME": place, "OUZEL_PROFILE": ""}
     broker = None
@@ -60,6 +65,7 @@ def run(document, serve, commands, place):
         if serve:
             print(f"+ {serve}", end="")
             broker, commands = start(serve, commands, options)
+        put_binary(installation, place)
         # The commands are run from a file, so that no command reads the next ones as its input.
         with open(os.path.join(place, "commands"), "w") as file:
             file.write(commands)
