@@ -15,13 +15,13 @@ CASES = list(itertools.product(["none", "lz4", "zstd", "gzip"], [16, 128, 1000])
 
 
 def main():
-    parser = command.parser("bench/codecs", __doc__, keep=False, profile=False)
+    parser = command.parser("bench/codecs", __doc__, keep=False, profile=False, skips=False)
     parser.add_argument("--rounds", metavar="N", type=int, default=3, help="runs of each case (default: 3)")
     parser.add_argument("--seconds", metavar="S", default="3", help="time of each run (default: 3)")
     parser.add_argument("--dir", default="/var/tmp", help="a directory on a real disk (default: /var/tmp)")
     parser.add_argument("--before", metavar="OUZEL", help="a binary of another version, measured in the same rounds")
     asked = parser.parse_args()
-    ouzel = command.ouzel("dist")
+    ouzel = command.ouzel("release")
     binaries = {"before": asked.before, "after": ouzel} if asked.before else {"s/GB": ouzel}
     runs = collections.defaultdict(list)
     for number in range(1, asked.rounds + 1):

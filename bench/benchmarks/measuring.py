@@ -34,12 +34,12 @@ class Missing(Exception):
 
 def parser(name, text):
     """Returns a parser with the options of both commands."""
-    made = command.parser(name, text, keep=False, profile=False)
+    made = command.parser(name, text, keep=False, profile=False, skips=False)
     made.add_argument("--rounds", type=int, choices=range(1, 100), metavar="N", default=3, help="rounds of which medians are taken (default: 3)")
     made.add_argument("--quick", action="store_true", help="short windows, a small journal, less data: to see that it runs, not to judge by")
     made.add_argument("--json", action="store_true", help="one object of JSON with every sample instead of the table")
     made.add_argument("--dir", type=os.path.abspath, default="/var/tmp", help="where data are kept while it runs; on a real disk (default: /var/tmp)")
-    made.add_argument("--ouzel", type=os.path.abspath, metavar="BIN", help="measure this binary instead of building one")
+    made.add_argument("--ouzel", type=os.path.abspath, metavar="BIN", help="measure this binary instead of the release build")
     return made
 
 
@@ -64,7 +64,7 @@ def prepared(asked):
         signal.signal(ending, signal.default_int_handler)
     try:
         with tempfile.TemporaryDirectory(prefix="ouzel-bench-", dir=asked.dir) as directory:
-            yield Machine(asked.ouzel or command.built("ouzel", "ouzel", "dist"), directory, asked.quick, {})
+            yield Machine(asked.ouzel or command.built("ouzel", "ouzel", "release"), directory, asked.quick, {})
     except KeyboardInterrupt:
         raise SystemExit("interrupted") from None
 
@@ -201,9 +201,7 @@ class Machine:
         key = (package, name, features)
         if key not in self.examples:
             flags = ["--features", ",".join(features)] if features else []
-            # The release profile does not optimize these two crates.
-            levels = [f'--config=profile.release.package.ouzel-{crate}.opt-level="s"' for crate in ("bench", "client")]
-            run(["cargo", "build", "--release", "--locked", "-p", package, "--example", name, *flags, *levels])
+            run(["cargo", "build", "--release", "--locked", "-p", package, "--example", name, *flags])
             # A build with other features replaces the file, so each build is copied.
             built = os.path.join(self.directory, "-".join([name, *features]))
             shutil.copy(os.path.join(command.TARGET, "release", "examples", name), built)

@@ -6,10 +6,10 @@ import signal
 import time
 from functools import partial
 
-from suites import keyed
 from benchmarks.bars.slices import Probe
 from benchmarks.bars.stage import on
 from benchmarks.measuring import GENERATOR_CORE, Missing, Serve, staying_on
+from suites import keyed
 
 WORK_S_MAX = 600
 # The broker deletes and compacts as soon as it can.

@@ -7,8 +7,10 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Callable
 
-from benchmarks.bars import background, cluster, samples as take, slices
-from benchmarks.compare import report as comparison, servers
+from benchmarks.bars import background, cluster, slices
+from benchmarks.bars import samples as take
+from benchmarks.compare import report as comparison
+from benchmarks.compare import servers
 from benchmarks.measuring import BOUND_SHARE, REFERENCE_SPREAD_MAX, spread
 
 # Rounds of the journal over which a throughput bar is measured (docs/rules.md M2). The last file may be half full.

@@ -10,10 +10,10 @@ import time
 from concurrent.futures import ThreadPoolExecutor, wait
 from functools import partial
 
-from suites import command, nodes, vdisk, wire
 from benchmarks.bars.slices import Probe
 from benchmarks.bars.stage import on
 from benchmarks.measuring import Missing, kernel_workers
+from suites import command, nodes, vdisk, wire
 
 TOPIC = "load"
 # 1,000 requests a second with acks=all.
@@ -35,7 +35,7 @@ def started(machine, count, partitions, on_vdisks=False, settings=vdisk.SETTINGS
     """Starts `count` nodes, with a topic that has a replica on each. Topics with one replica bypass replication."""
     if on_vdisks and (why := vdisk.missing()):
         raise Missing(why)
-    program = on_vdisks and command.built("ouzel-vdisk", "ouzel-vdisk", "dist")
+    program = on_vdisks and command.built("ouzel-vdisk", "ouzel-vdisk", "release")
     try:
         with machine.new_directory() as directory, contextlib.ExitStack() as stack:
             disks = [stack.enter_context(vdisk.Disk(program, os.path.join(directory, f"disk-{number}"), "--memory"))

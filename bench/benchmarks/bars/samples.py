@@ -6,10 +6,10 @@ import json
 import time
 from functools import partial
 
-from suites import keyed
 from benchmarks.bars.stage import on, warm_broker
 from benchmarks.compare import loads
 from benchmarks.measuring import BROKER_CORE, GENERATOR_CORE, Missing, Serve, kernel_workers, run, staying_on
+from suites import keyed
 
 # All partition comparisons use the same records in flight, batches per request and records per batch (docs/rules.md
 # M3).

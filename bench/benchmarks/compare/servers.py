@@ -5,8 +5,8 @@ import os
 import socket
 from dataclasses import dataclass
 
-from suites import brokers, command, install, keyed, wire
 from benchmarks.measuring import BROKER_CORE, Missing, Serve, run
+from suites import brokers, command, install, keyed, wire
 from suites.results import until
 
 # Debian 12 has 2.9, which cannot sync before it acknowledges.
@@ -30,6 +30,10 @@ def ouzel(machine, directory):
     yield Mode("ouzel", Ouzel(machine, directory), True, "Each record, before its acknowledgement. This is the default.")
 
 
+def glommio(machine, directory):
+    yield Mode("ouzel, glommio", Ouzel(machine, directory, executor="glommio"), True, "As ouzel. The shard runs on glommio: --executor glommio.")
+
+
 def kafka(_, directory):
     command.prepared("install_programs", "java:default-jdk-headless", "mvn:maven")
     # Deleted topics leave the disk before the next server's turn, and the idle controller syncs nothing.
@@ -50,7 +54,7 @@ def redis(_, directory):
                "The append-only file, before the acknowledgement: appendfsync=always. The file is never rewritten.", False)
 
 
-PEERS = {"kafka": kafka, "nats": nats, "redis": redis}
+PEERS = {"glommio": glommio, "kafka": kafka, "nats": nats, "redis": redis}
 
 
 def generator(protocol):
@@ -106,8 +110,8 @@ class KafkaWire(Server):
 
 
 class Ouzel(KafkaWire, Serve):
-    def __init__(self, machine, directory):
-        super().__init__(machine, directory, {**machine.journal, "memory.bytes.max": f"{MEMORY_MIB}MiB"})
+    def __init__(self, machine, directory, **settings):
+        super().__init__(machine, directory, {**machine.journal, "memory.bytes.max": f"{MEMORY_MIB}MiB", **settings})
 
     def version(self):
         return run([self.binary, "--version"]).splitlines()[0]
