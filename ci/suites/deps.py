@@ -35,7 +35,7 @@ PATH = re.compile(r"(\.ci|bench|broker|ci|client|docs|protocol|runtime|storage|t
 
 
 def main():
-    parser = command.parser("ci/deps", __doc__, keep=False, profile=False)
+    parser = command.parser("ci/deps", __doc__, keep=False, profile=False, skips=False)
     parser.add_argument("--root", metavar="DIR", type=Path, default=command.ROOT, help="check the workspace in DIR")
     parser.add_argument("--circles", action="store_true", help="list the files of each circle, and check imports only")
     parser.add_argument("--self-test", action="store_true", help="check that faults in a copy of the workspace are found")
@@ -82,8 +82,8 @@ def metadata(root, *flags):
 
 
 def path_faults(root):
-    """Yields the paths in the architecture and the recipes that match no file."""
-    for name in ("docs/architecture.md", "docs/recipes.md"):
+    """Yields the paths in the pages for contributors that match no file."""
+    for name in ("docs/architecture.md", "docs/recipes.md", "docs/testing.md"):
         if not (root / name).exists():
             yield f"{name} is missing"
             continue
