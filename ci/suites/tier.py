@@ -15,8 +15,14 @@ from suites.results import Results, Steps, table
 # The time limit of a step is its usual time multiplied by the factor, plus the margin.
 LIMIT_FACTOR = 4
 LIMIT_MARGIN_S = 180
-# Incremental compilation and several codegen units only slow down a build into an empty directory.
-BUILD_ONCE = {"CARGO_INCREMENTAL": "0", "CARGO_PROFILE_DEV_CODEGEN_UNITS": "1"}
+BUILD_ONCE = {
+    # Incremental compilation and several codegen units only slow down a build into an empty directory.
+    "CARGO_INCREMENTAL": "0",
+    "CARGO_PROFILE_DEV_CODEGEN_UNITS": "1",
+    # Otherwise the debug information of macros depends on the selected targets, and a suite that builds one target
+    # compiles every user of a macro again.
+    "CARGO_PROFILE_DEV_BUILD_OVERRIDE_DEBUG": "false",
+}
 DEV_DIRECTORY = os.path.join(command.TARGET, "debug")
 RELEASE_BINARY = os.path.join(command.TARGET, "release", "ouzel")
 
