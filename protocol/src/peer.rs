@@ -3,11 +3,11 @@
 
 mod frame;
 mod message;
-mod rows;
+mod operations;
 
 pub use frame::{PEER_HEADER_BYTES, PEER_VERSION, PeerHeader, decode_frame, decode_frame_trusting, encode_frame};
 pub use message::{
     Call, CopyRequest, Extent, Gossip, Hello, LogEntry, Manifest, Members, Message, Payload, RaftKind, RaftMessage,
     Refusal, ReplicaState, Request, Response, SetStatus, Snapshot, Write,
 };
-pub use rows::{Row, rows, write_batch, write_log_start};
+pub use operations::{Row, rows, write_batch, write_log_start};

@@ -30,7 +30,7 @@ use ouzel_runtime::{Mailbox, Shard};
 
 use crate::groups::errors::Unavailable;
 use crate::limits;
-use crate::rows::PartitionRef;
+use crate::partition_requests::PartitionRef;
 use crate::shard::calls::{Call, CallLink, Callee};
 use crate::shard::metadata_changes::{create_with_defaults, refresh};
 use crate::shard::state::ShardState;

@@ -22,7 +22,7 @@ use super::view::View;
 use crate::groups::errors::Unavailable;
 use crate::groups::partition_of;
 use crate::limits::ADMIN_ROW_COUNT_MAX;
-use crate::rows::PartitionRef;
+use crate::partition_requests::PartitionRef;
 use crate::shard::calls::Call;
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Handled {

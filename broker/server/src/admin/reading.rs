@@ -14,8 +14,8 @@ use ouzel_storage::StorageError;
 use super::lane::Observed;
 use crate::error_map;
 use crate::limits::ADMIN_READ_BYTES_MAX;
+use crate::partition_requests::PartitionRef;
 use crate::partitions::owner;
-use crate::rows::PartitionRef;
 use crate::shard::state::ShardState;
 
 /// The place where a read begins.

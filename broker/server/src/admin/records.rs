@@ -26,7 +26,7 @@ use super::responses::{Handled, Named, Refusal, json_of};
 use super::schemas::{Decoded, Registry};
 use super::view::View;
 use crate::limits;
-use crate::rows::PartitionRef;
+use crate::partition_requests::PartitionRef;
 use crate::shard::calls::Call;
 use query::{Filter, Query};
 

@@ -14,7 +14,7 @@ use super::responses::{Handled, Named, Refusal, json_of};
 use super::shards::Asking;
 use super::view::View;
 use crate::limits::ADMIN_ROW_COUNT_MAX;
-use crate::rows::{PartitionRef, PartitionStatus};
+use crate::partition_requests::{PartitionRef, PartitionStatus};
 use crate::shard::calls::Call;
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Handled {

@@ -26,8 +26,8 @@ use super::snapshot::{self, Stored};
 use super::{Unavailable, clock, records};
 use crate::groups::Groups;
 use crate::limits;
+use crate::partition_requests::{AppendRow, NO_STAMP, PartitionRef};
 use crate::partitions::owner;
-use crate::rows::{AppendRow, NO_STAMP, PartitionRef};
 use crate::shard::metadata_changes::catch_up;
 use crate::shard::state::ShardState;
 

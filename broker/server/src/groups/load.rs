@@ -12,7 +12,7 @@ use ouzel_storage::format::FormatError;
 use super::records;
 use super::snapshot::{self, SnapshotError, SnapshotReader};
 use crate::limits;
-use crate::rows::PartitionRef;
+use crate::partition_requests::PartitionRef;
 use crate::shard::state::ShardState;
 
 /// The reason why the groups of a partition could not be loaded.

@@ -11,9 +11,9 @@ use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::partition_requests::{KnownProducer, PartitionRef};
 use crate::partitions::owner;
 use crate::partitions::owners::of_owners;
-use crate::rows::{KnownProducer, PartitionRef};
 use crate::shard::state::ShardState;
 
 /// Number of producers at which a response is full. The remaining partitions are refused, and the client has to ask for

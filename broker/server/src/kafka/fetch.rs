@@ -24,9 +24,9 @@ use crate::error_map;
 use crate::fault::Fault;
 use crate::kafka::connection::KafkaConnection;
 use crate::limits;
+use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRow};
 use crate::partitions::fetch::{Wanted, collect, trim};
 use crate::partitions::gathered::{Gathered, Gathering, gather, next_of};
-use crate::rows::{PartitionRef, ReadOutcome, ReadRow};
 use crate::shard::state::ShardState;
 use crate::wire_protocol::TopicsBy;
 

@@ -24,7 +24,7 @@ use smallvec::SmallVec;
 
 use super::names;
 use crate::limits::SESSION_PARTITION_COUNT_MAX;
-use crate::rows::{PartitionRef, ReadRow};
+use crate::partition_requests::{PartitionRef, ReadRow};
 use crate::wire_protocol::TopicsBy;
 
 /// Epoch of a request without a session. If the request names a session, that session ends.

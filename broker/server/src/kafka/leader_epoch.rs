@@ -12,9 +12,9 @@ use crate::kafka::connection::KafkaConnection;
 use crate::kafka::fetch;
 use crate::kafka::names;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::partition_requests::EpochEnd;
 use crate::partitions::epoch_ends;
 use crate::partitions::owners::of_owners;
-use crate::rows::EpochEnd;
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: OffsetForLeaderEpochRequest<'_> = request.message()?;

@@ -5,7 +5,7 @@ use ouzel_protocol::kafka::{Array, CurrentLeader, KafkaError, NodeEndpoint};
 
 use crate::connection::Connection;
 use crate::connection::told_nodes::{ToldNode, told_nodes};
-use crate::rows::PartitionRef;
+use crate::partition_requests::PartitionRef;
 
 /// The leaders that one response names.
 #[derive(Default)]

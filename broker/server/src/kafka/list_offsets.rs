@@ -11,8 +11,8 @@ use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::partition_requests::OffsetOutcome;
 use crate::partitions::owners;
-use crate::rows::OffsetOutcome;
 
 const LATEST: i64 = OffsetSpec::Latest.to_kafka();
 const EARLIEST: i64 = OffsetSpec::Earliest.to_kafka();

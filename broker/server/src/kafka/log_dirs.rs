@@ -13,8 +13,8 @@ use ouzel_protocol::kafka::{
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
 use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::partition_requests::{PartitionRef, PartitionStatus};
 use crate::partitions::owners::statuses;
-use crate::rows::{PartitionRef, PartitionStatus};
 use crate::shard::metadata_changes::refresh;
 
 /// First version that describes the volume.

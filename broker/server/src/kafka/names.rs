@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ouzel_broker_core::{Partition, Topic};
 use ouzel_protocol::{PartitionIndex, TopicId, check_topic_name};
 
-use crate::rows::PartitionRef;
+use crate::partition_requests::PartitionRef;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 

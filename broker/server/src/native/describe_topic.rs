@@ -11,8 +11,8 @@ use crate::connection::request::Request;
 use crate::error_map;
 use crate::fault::Fault;
 use crate::native::connection::NativeConnection;
+use crate::partition_requests::{PartitionRef, PartitionStatus};
 use crate::partitions::owners::statuses;
-use crate::rows::{PartitionRef, PartitionStatus};
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 

@@ -11,9 +11,9 @@ use crate::connection::request::{Arrived, Request, RequestResources};
 use crate::fault::Fault;
 use crate::limits;
 use crate::native::connection::NativeConnection;
+use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRow};
 use crate::partitions::fetch::{Wanted, collect, trim};
 use crate::partitions::gathered::gather;
-use crate::rows::{PartitionRef, ReadOutcome, ReadRow};
 
 /// Handles a fetch if all of its records are in this shard's memory and they are enough for a response. Otherwise
 /// returns the request.

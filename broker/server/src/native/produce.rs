@@ -16,9 +16,9 @@ use ouzel_runtime::Instant;
 use crate::connection::request::{Arrived, Request};
 use crate::fault::Fault;
 use crate::native::connection::NativeConnection;
+use crate::partition_requests::{AppendOutcome, PartitionRef};
 use crate::partitions::produce::{self, Batch, Targets, refused};
 use crate::partitions::producing::{Asked, ProduceConnection, ProducingQueues, Row};
-use crate::rows::{AppendOutcome, PartitionRef};
 
 /// The part of a request that its response needs.
 pub(crate) struct Produced {

@@ -12,7 +12,7 @@ use ouzel_protocol::{ErrorCode, LeaderEpoch, Offset, PartitionId, PartitionIndex
 use ouzel_storage::StorageError;
 
 use crate::error_map;
-use crate::rows::{EpochEnd, PartitionRef};
+use crate::partition_requests::{EpochEnd, PartitionRef};
 use crate::shard::state::ShardState;
 
 /// Returns the ends of these epochs, in the order of the rows. Each epoch is searched for once, even if several rows

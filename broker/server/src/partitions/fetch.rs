@@ -15,9 +15,9 @@ use ouzel_runtime::sync::Permit;
 use crate::connection::Connection;
 use crate::fault::Fault;
 use crate::limits;
+use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRow};
 use crate::partitions::owner;
 use crate::partitions::owners::{by_shard, routes};
-use crate::rows::{PartitionRef, ReadOutcome, ReadRow};
 use crate::shard::state::ShardState;
 use crate::shard::topic_table::Route;
 

@@ -10,9 +10,9 @@ use ouzel_runtime::{Outgoing, SharedSlice};
 
 use crate::connection::Connection;
 use crate::limits;
+use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRow};
 use crate::partitions::fetch::{Wanted, bytes_most, trim};
 use crate::partitions::owner;
-use crate::rows::{PartitionRef, ReadOutcome, ReadRow};
 use crate::shard::state::ShardState;
 
 /// The rows and records of a fetch for its response.

@@ -19,11 +19,11 @@ use ouzel_storage::{Ack, PartitionHandle, Reservation, StorageError};
 
 use crate::error_map;
 use crate::limits;
-use crate::replication::local::Proposed;
-use crate::rows::{
+use crate::partition_requests::{
     AppendOutcome, AppendRow, AppendTimes, KnownProducer, OffsetOutcome, PartitionRef, PartitionStatus, ReadOutcome,
     ReadRow,
 };
+use crate::replication::local::Proposed;
 use crate::shard::lanes::ProduceMessage;
 use crate::shard::state::ShardState;
 use crate::shard::status;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use ouzel_protocol::{ErrorCode, OffsetSpec};
 
+use crate::partition_requests::{OffsetOutcome, PartitionRef, PartitionStatus};
 use crate::partitions::owner;
-use crate::rows::{OffsetOutcome, PartitionRef, PartitionStatus};
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 use crate::shard::topic_table::Route;

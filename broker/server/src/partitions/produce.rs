@@ -22,10 +22,10 @@ use ouzel_runtime::sync::Permit;
 use ouzel_storage::PartitionHandle;
 
 use crate::error_map;
+use crate::partition_requests::{AppendRow, NO_STAMP, PartitionRef};
 use crate::partitions::owner::{self, Destination, Dispatched, Room};
 use crate::partitions::owners::{by_shard, routes};
 use crate::partitions::producing::{Asked, ProduceConnection, Producing, Remote, Row, respond_when_produced};
-use crate::rows::{AppendRow, NO_STAMP, PartitionRef};
 use crate::shard::inspecting::Turn;
 use crate::shard::lanes::ProducePart;
 use crate::shard::state::ShardState;

@@ -19,8 +19,8 @@ use crate::connection::Connection;
 use crate::connection::request::RequestResources;
 use crate::connection::work_queue::WorkQueue;
 use crate::fault::Fault;
+use crate::partition_requests::{AppendOutcome, PartitionRef};
 use crate::partitions::owner::{self, Awaited, Dispatched};
-use crate::rows::{AppendOutcome, PartitionRef};
 
 /// Returns whether a connection that keeps `count` lists for its next requests may keep one more, with `bytes` of
 /// memory. A deep pipeline needs many small lists.

@@ -23,7 +23,7 @@ use ouzel_runtime::sync::Notify;
 use ouzel_runtime::{Inbox, Mailbox, Shard};
 
 use crate::limits;
-use crate::rows::{AppendOutcome, AppendRow};
+use crate::partition_requests::{AppendOutcome, AppendRow};
 use crate::shard::calls::{Call, CallLink, ShardGone};
 use crate::shard::metadata_messages::{PlaneMessage, Shortfall};
 use crate::shard::state::ShardState;

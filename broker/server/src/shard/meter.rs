@@ -14,7 +14,7 @@ use ouzel_protocol::{ErrorCode, TopicId, counters};
 use ouzel_runtime::{Histogram, HistogramCounts, Instant};
 use strum::{IntoStaticStr, VariantArray};
 
-use crate::rows::{AppendOutcome, AppendTimes};
+use crate::partition_requests::{AppendOutcome, AppendTimes};
 use crate::wire_protocol::{RequestKind, WireProtocol};
 
 /// The stages of an acknowledgement, in order. Together they take as long as the request.

@@ -15,7 +15,7 @@ use ouzel_runtime::sync::Notify;
 use ouzel_storage::{PartitionConfig, Store};
 
 use crate::limits;
-use crate::rows::PartitionRef;
+use crate::partition_requests::PartitionRef;
 use crate::setup::ShardSetup;
 use crate::shard::leaders::Leaders;
 use crate::shard::metadata_messages::Shortfall;

@@ -12,7 +12,7 @@ pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
     let mut body = Vec::new();
     match target {
         "peer-frame" => return Some(messages().into_iter().map(frame).collect()),
-        "peer-rows" => body = two_rows(),
+        "peer-operations" => body = two_rows(),
         "peer-commands" => super::metadata::cluster_commands().write(&mut body),
         "peer-manifest" => Manifest { version: MetadataVersion(4), partitions }.write(&mut body),
         "peer-copy-request" => CopyRequest { bytes_max: 4096, partitions }.write(&mut body),

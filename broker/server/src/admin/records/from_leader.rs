@@ -6,7 +6,7 @@ use ouzel_protocol::{ErrorCode, Offset, OffsetSpec};
 use super::super::reading::{ReadFrom, ReadPart};
 use crate::cluster_client::{ClusterClient, Failure};
 use crate::limits::ADMIN_READ_BYTES_MAX;
-use crate::rows::PartitionRef;
+use crate::partition_requests::PartitionRef;
 
 /// Reads whole batches from the native listener at `address`, up to [`ADMIN_READ_BYTES_MAX`] unless the first is
 /// larger.
