@@ -229,8 +229,8 @@ impl Probe {
         let mut builder = BatchBuilder::new(Dialect::Native, Codec::None, None);
         builder.push(0, None, Some(&Payloads::new(1).make(PROBE_BYTES)), &[]);
         let batch = Bytes::from(builder.build()?);
-        let row = ProducePartition { topic_id: topic.topic_id, partition: *partition, batch };
-        let request = ProduceRequest { acks: -1, timeout_ms: 30_000, timings: false, partitions: vec![row] };
+        let partition = ProducePartition { topic_id: topic.topic_id, partition: *partition, batch };
+        let request = ProduceRequest { acks: -1, timeout_ms: 30_000, timings: false, partitions: vec![partition] };
         Ok(Probe { wire: Wire::connect(address).await?, request })
     }
 
@@ -239,7 +239,7 @@ impl Probe {
         match ProduceResponse::decode(&body)?.partitions.first() {
             Some(result) if result.error == ErrorCode::None => Ok(()),
             Some(result) => bail!("the broker refused a produce: {}", result.error),
-            None => bail!("the broker sent a produce response without a row"),
+            None => bail!("the broker sent a produce response without a result"),
         }
     }
 

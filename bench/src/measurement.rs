@@ -191,8 +191,8 @@ mod tests {
         assert!(measurement.is_some_and(|measurement| measurement.broker.is_some()));
     }
 
-    fn node(rows: &[(&str, u64)]) -> NodeStatus {
-        let counters = rows.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect();
+    fn node(values: &[(&str, u64)]) -> NodeStatus {
+        let counters = values.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect();
         let shard = ShardStatus { counters, ..ShardStatus::default() };
         NodeStatus { shards: vec![shard.clone(), shard], ..NodeStatus::default() }
     }

@@ -39,8 +39,8 @@ def text(value):
     return struct.pack(">h", len(value)) + value.encode()
 
 
-def array(rows):
-    return struct.pack(">i", len(rows)) + b"".join(rows)
+def array(elements):
+    return struct.pack(">i", len(elements)) + b"".join(elements)
 
 
 def batch(*values, timestamp=0):
@@ -72,15 +72,15 @@ def request(api, version, body):
 
 def produce_request(topic, records, partition=0):
     """Returns a produce request with acks=all."""
-    rows = struct.pack(">ii", partition, len(records)) + records
-    return request(PRODUCE, 8, struct.pack(">hhi", -1, -1, WITHIN_MS) + array([text(topic) + array([rows])]))
+    entry = struct.pack(">ii", partition, len(records)) + records
+    return request(PRODUCE, 8, struct.pack(">hhi", -1, -1, WITHIN_MS) + array([text(topic) + array([entry])]))
 
 
 def fetch_request(topic, bytes_max, partition=0, offset=0, wait_ms=0):
     """Returns a fetch without a session. Clients with versions before 11 get no zstd."""
-    row = struct.pack(">iiqqi", partition, -1, offset, -1, bytes_max)
+    entry = struct.pack(">iiqqi", partition, -1, offset, -1, bytes_max)
     head = struct.pack(">iiiibii", -1, wait_ms, 1, bytes_max, 0, 0, -1)
-    return request(FETCH, 11, head + array([text(topic) + array([row])]) + array([]) + text(""))
+    return request(FETCH, 11, head + array([text(topic) + array([entry])]) + array([]) + text(""))
 
 
 class Refused(Exception):
@@ -105,11 +105,11 @@ class Reader:
     def text(self):
         return self.bytes(self.take("h")).decode()
 
-    def rows(self):
-        """Returns the indices of the rows of an array."""
+    def elements(self):
+        """Returns the indices of the elements of an array."""
         return range(self.take("i"))
 
-    def only_row(self):
+    def only_partition(self):
         """Reads up to the only partition of the only topic."""
         self.take("i"), self.text(), self.take("i")
         return self
@@ -155,7 +155,7 @@ class Client:
         """Returns the keys of the APIs that the broker offers."""
         found = self.call(API_VERSIONS, 0)
         found.take("h")
-        return {found.take("hhh")[0] for _ in found.rows()}
+        return {found.take("hhh")[0] for _ in found.elements()}
 
     def partitions(self):
         """Returns every (topic, partition)."""
@@ -164,13 +164,13 @@ class Client:
     def leaders(self, topic=None):
         """Returns (topic, partition) -> id of the leader, for one topic or for all."""
         reader = self.call(METADATA, 1, array([text(topic)]) if topic else struct.pack(">i", -1))
-        for _ in reader.rows():
+        for _ in reader.elements():
             reader.take("i"), reader.text(), reader.take("i"), reader.text()
         reader.take("i")
         found = {}
-        for _ in reader.rows():
+        for _ in reader.elements():
             _, name, _ = reader.take("h"), reader.text(), reader.take("b")
-            for _ in reader.rows():
+            for _ in reader.elements():
                 _, index, leader = reader.take("hii")
                 for _ in range(2):
                     reader.bytes(4 * reader.take("i"))
@@ -198,7 +198,7 @@ class Client:
 
     def produced(self):
         """Receives a produce response. Returns (error, offset)."""
-        return self.receive().only_row().take("ihq")[1:]
+        return self.receive().only_partition().take("ihq")[1:]
 
     def expect_produced(self):
         error, _ = self.produced()
@@ -214,7 +214,7 @@ class Client:
         """Receives a fetch response. Returns the same as `fetch`."""
         reader = self.receive()
         reader.take("ihi")
-        _, error, high, _, _ = reader.only_row().take("ihqqq")
+        _, error, high, _, _ = reader.only_partition().take("ihqqq")
         reader.bytes(16 * reader.take("i"))
         reader.take("i")
         return error, high, reader.bytes(reader.take("i"))
@@ -234,16 +234,16 @@ class Client:
 
     def commit(self, group, topic, offset, note, partitions=1):
         """Commits an offset of the first partitions. Returns the error of the first one."""
-        rows = [struct.pack(">iq", partition, offset) + text(note) for partition in range(partitions)]
-        body = text(group) + struct.pack(">i", -1) + text("") + struct.pack(">q", -1) + array([text(topic) + array(rows)])
-        return self.call(OFFSET_COMMIT, 2, body).only_row().take("ih")[1]
+        entry = [struct.pack(">iq", partition, offset) + text(note) for partition in range(partitions)]
+        body = text(group) + struct.pack(">i", -1) + text("") + struct.pack(">q", -1) + array([text(topic) + array(entry)])
+        return self.call(OFFSET_COMMIT, 2, body).only_partition().take("ih")[1]
 
     def all_committed(self, group):
         """Returns all committed offsets of a group (place -> [offset, metadata]), and the error."""
         reader, found, failed = self.call(OFFSET_FETCH, 2, text(group) + struct.pack(">i", -1)), {}, 0
-        for _ in reader.rows():
+        for _ in reader.elements():
             topic = reader.text()
-            for _ in reader.rows():
+            for _ in reader.elements():
                 partition, offset = reader.take("iq")
                 found[f"{topic}/{partition}"] = [offset, reader.text()]
                 failed = reader.take("h") or failed
@@ -251,7 +251,7 @@ class Client:
 
     def committed(self, group, topic):
         """Returns (offset, error) of partition 0."""
-        reader = self.call(OFFSET_FETCH, 1, text(group) + array([text(topic) + array([struct.pack(">i", 0)])])).only_row()
+        reader = self.call(OFFSET_FETCH, 1, text(group) + array([text(topic) + array([struct.pack(">i", 0)])])).only_partition()
         _, offset = reader.take("iq")
         reader.text()
         return offset, reader.take("h")

@@ -97,7 +97,7 @@ impl Admin {
     pub async fn create_topic(&self, topic: NewTopic) -> Result<TopicId, ClientError> {
         check_topic_name(&topic.name)?;
         let configs = topic.configs.iter().map(|(name, value)| CreatableConfig { name, value: Some(value) });
-        let row = CreatableTopic {
+        let creatable = CreatableTopic {
             name: &topic.name,
             // Kafka asks for the broker's default with -1.
             num_partitions: if topic.partitions == 0 { -1 } else { clamped(topic.partitions) },
@@ -108,11 +108,11 @@ impl Admin {
             configs: configs.collect(),
             ..CreatableTopic::default()
         };
-        let request = CreateTopicsRequest { topics: [row].into(), ..CreateTopicsRequest::default() };
+        let request = CreateTopicsRequest { topics: [creatable].into(), ..CreateTopicsRequest::default() };
         let response = self.cluster.ask(version::CREATE_TOPICS, &request).await?;
-        let row = response.only(&response.decode::<CreateTopicsResponse<'_>>()?.topics)?;
-        check_topic(&topic.name, row.error_code, row.error_message)?;
-        Ok(row.topic_id)
+        let result = response.only(&response.decode::<CreateTopicsResponse<'_>>()?.topics)?;
+        check_topic(&topic.name, result.error_code, result.error_message)?;
+        Ok(result.topic_id)
     }
 
     /// Deletes a topic and its records.
@@ -121,11 +121,11 @@ impl Admin {
     /// If the topic does not exist, or the broker cannot be reached.
     pub async fn delete_topic(&self, name: &str) -> Result<(), ClientError> {
         check_topic_name(name)?;
-        let row = DeletableTopic { name: Some(name), topic_id: TopicId(0) };
-        let request = DeleteTopicsRequest { topics: [row].into(), ..DeleteTopicsRequest::default() };
+        let topic = DeletableTopic { name: Some(name), topic_id: TopicId(0) };
+        let request = DeleteTopicsRequest { topics: [topic].into(), ..DeleteTopicsRequest::default() };
         let response = self.cluster.ask(version::DELETE_TOPICS, &request).await?;
-        let row = response.only(&response.decode::<DeleteTopicsResponse<'_>>()?.responses)?;
-        check_topic(name, row.error_code, row.error_message)
+        let result = response.only(&response.decode::<DeleteTopicsResponse<'_>>()?.responses)?;
+        check_topic(name, result.error_code, result.error_message)
     }
 
     /// Adds partitions to a topic and changes its configs. These are two changes: if the connection is lost between
@@ -150,11 +150,11 @@ impl Admin {
     }
 
     async fn add_partitions(&self, name: &str, count: u32, validate_only: bool) -> Result<(), ClientError> {
-        let row = CreatePartitionsTopic { name, count: clamped(count), assignments: None };
-        let request = CreatePartitionsRequest { topics: [row].into(), validate_only, ..Default::default() };
+        let topic = CreatePartitionsTopic { name, count: clamped(count), assignments: None };
+        let request = CreatePartitionsRequest { topics: [topic].into(), validate_only, ..Default::default() };
         let response = self.cluster.ask(version::CREATE_PARTITIONS, &request).await?;
-        let row = response.only(&response.decode::<CreatePartitionsResponse<'_>>()?.results)?;
-        check_topic(name, row.error_code, row.error_message)
+        let result = response.only(&response.decode::<CreatePartitionsResponse<'_>>()?.results)?;
+        check_topic(name, result.error_code, result.error_message)
     }
 
     async fn alter_configs(&self, name: &str, configs: &[(String, Option<String>)]) -> Result<(), ClientError> {
@@ -164,11 +164,11 @@ impl Admin {
             value: value.as_deref(),
         });
         let (resource_type, resource_name) = (resource_type::TOPIC, name);
-        let row = IncrementalResource { resource_type, resource_name, configs: configs.collect() };
-        let request = IncrementalAlterConfigsRequest { resources: [row].into(), ..Default::default() };
+        let resource = IncrementalResource { resource_type, resource_name, configs: configs.collect() };
+        let request = IncrementalAlterConfigsRequest { resources: [resource].into(), ..Default::default() };
         let response = self.cluster.ask(version::INCREMENTAL_ALTER_CONFIGS, &request).await?;
-        let row = response.only(&response.decode::<IncrementalAlterConfigsResponse<'_>>()?.responses)?;
-        check_topic(name, row.error_code, row.error_message)
+        let result = response.only(&response.decode::<IncrementalAlterConfigsResponse<'_>>()?.responses)?;
+        check_topic(name, result.error_code, result.error_message)
     }
 
     /// Returns the configs and partitions of a topic, with their offsets and sizes at their leaders.
@@ -183,7 +183,8 @@ impl Admin {
     async fn ask_to_describe(&self, name: &str) -> Result<DescribeTopicResponse, ClientError> {
         let connection = self.cluster.any_connection().await?;
         let mut described = self.describe_at(&connection, name).await?;
-        let mut leaders: BTreeSet<NodeId> = described.partitions.iter().filter_map(|row| row.leader).collect();
+        let mut leaders: BTreeSet<NodeId> =
+            described.partitions.iter().filter_map(|partition| partition.leader).collect();
         leaders.remove(&connection.hello().node);
         if leaders.is_empty() {
             return Ok(described);
@@ -192,9 +193,9 @@ impl Admin {
         for leader in leaders {
             let Some((_, address)) = image.live_nodes().find(|(node, _)| *node == leader) else { continue };
             let of_leader = self.describe_at(&self.cluster.connection_to_node(address).await?, name).await?;
-            for (row, of_leader) in described.partitions.iter_mut().zip(of_leader.partitions) {
-                if row.leader == Some(leader) {
-                    *row = of_leader;
+            for (partition, of_leader) in described.partitions.iter_mut().zip(of_leader.partitions) {
+                if partition.leader == Some(leader) {
+                    *partition = of_leader;
                 }
             }
         }

@@ -230,34 +230,34 @@ impl Cluster {
         Ok(found.into_iter().filter_map(|offset| offset.or_else(|| ends.next())).collect())
     }
 
-    /// Returns an offset for each row of `wanted`, or `None` if no record matches.
+    /// Returns an offset for each partition of `wanted`, or `None` if no record matches.
     async fn ask_for_offsets(
         &self,
         topic: &Topic,
         wanted: &[(PartitionIndex, OffsetSpec)],
     ) -> Result<Vec<Option<Offset>>, ClientError> {
         let mut offsets = vec![None; wanted.len()];
-        for (owner, rows) in by_owner(topic, wanted)? {
+        for (owner, indices) in by_owner(topic, wanted)? {
             let connection = self.connection_towards(owner.as_ref()).await?;
-            let partitions = rows.iter().map(|row| ListOffsetsPartition {
-                partition_index: index_of(wanted[*row].0),
-                timestamp: wanted[*row].1.to_kafka(),
+            let partitions = indices.iter().map(|index| ListOffsetsPartition {
+                partition_index: index_of(wanted[*index].0),
+                timestamp: wanted[*index].1.to_kafka(),
                 ..ListOffsetsPartition::default()
             });
             let of_topic = ListOffsetsTopic { name: &topic.name, partitions: partitions.collect() };
             let request = ListOffsetsRequest { replica_id: -1, topics: [of_topic].into(), ..Default::default() };
             let response = self.ask_at(&connection, version::LIST_OFFSETS, &request).await?;
             let found = response.only(&response.decode::<ListOffsetsResponse<'_>>()?.topics)?.partitions;
-            if found.len() != rows.len() {
-                return Err(response.bad(format!("{} rows for {}", found.len(), rows.len())));
+            if found.len() != indices.len() {
+                return Err(response.bad(format!("{} results for {}", found.len(), indices.len())));
             }
-            // The rows of the response have the order of the request.
-            for (row, found) in rows.into_iter().zip(&found) {
+            // The results of the response have the order of the request.
+            for (index, found) in indices.into_iter().zip(&found) {
                 if !found.error_code.is_none() {
                     let (topic, code) = (topic.name.to_string(), code_of(found.error_code));
-                    return Err(ClientError::Partition { topic, partition: wanted[row].0, code });
+                    return Err(ClientError::Partition { topic, partition: wanted[index].0, code });
                 }
-                offsets[row] = u64::try_from(found.offset).ok().map(Offset);
+                offsets[index] = u64::try_from(found.offset).ok().map(Offset);
             }
         }
         Ok(offsets)
@@ -290,21 +290,21 @@ impl Retries {
     }
 }
 
-type Rows = Vec<usize>;
+type Indices = Vec<usize>;
 
-/// Groups the rows of `wanted` by the owner of their partition.
+/// Groups the indices of `wanted` by the owner of their partition.
 fn by_owner(
     topic: &Topic,
     wanted: &[(PartitionIndex, OffsetSpec)],
-) -> Result<HashMap<Option<Address>, Rows>, ClientError> {
-    let mut owners: HashMap<Option<Address>, Rows> = HashMap::new();
-    for (row, (partition, _)) in wanted.iter().enumerate() {
+) -> Result<HashMap<Option<Address>, Indices>, ClientError> {
+    let mut owners: HashMap<Option<Address>, Indices> = HashMap::new();
+    for (index, (partition, _)) in wanted.iter().enumerate() {
         if !topic.has(*partition) {
             let count = topic.partition_count();
             let topic = topic.name.to_string();
             return Err(ClientError::UnknownPartition { topic, partition: *partition, count });
         }
-        owners.entry(topic.owner(*partition).cloned()).or_default().push(row);
+        owners.entry(topic.owner(*partition).cloned()).or_default().push(index);
     }
     Ok(owners)
 }

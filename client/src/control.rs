@@ -70,9 +70,9 @@ impl ControlResponse {
         decode_control_response(&self.body, self.version).map_err(|error| self.bad(error.to_string()))
     }
 
-    /// Returns the row for the only topic, group or partition of the request.
-    pub(crate) fn only<'a, T: Field<'a>>(&self, rows: &Array<'a, T>) -> Result<T, ClientError> {
-        rows.iter().next().ok_or_else(|| self.bad("a row is missing".to_owned()))
+    /// Returns the result for the only topic, group or partition of the request.
+    pub(crate) fn only<'a, T: Field<'a>>(&self, results: &Array<'a, T>) -> Result<T, ClientError> {
+        results.iter().next().ok_or_else(|| self.bad("a result is missing".to_owned()))
     }
 
     /// Returns an error if the broker refused the whole request.

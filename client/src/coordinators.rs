@@ -64,9 +64,9 @@ fn is_misdirected(api: ApiKey, response: &ControlResponse) -> Result<bool, Clien
         ApiKey::OffsetDelete => response.decode::<OffsetDeleteResponse<'_>>()?.error_code,
         ApiKey::OffsetCommit => {
             let topics = response.decode::<OffsetCommitResponse<'_>>()?.topics;
-            return Ok(topics
-                .iter()
-                .any(|topic| topic.partitions.iter().any(|row| row.error_code == KafkaError::NOT_COORDINATOR)));
+            return Ok(topics.iter().any(|topic| {
+                topic.partitions.iter().any(|partition| partition.error_code == KafkaError::NOT_COORDINATOR)
+            }));
         }
         _ => unreachable!("{api:?} is not about a group"),
     };

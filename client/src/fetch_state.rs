@@ -322,24 +322,24 @@ impl FetchState {
         }
         assigned.in_flight = false;
         let error = match result {
-            Ok(row) if row.error.is_none() => match self.store(requested.slot, row) {
+            Ok(fetched) if fetched.error.is_none() => match self.store(requested.slot, fetched) {
                 Ok(wake_reader) => {
                     self.slots[requested.slot].failures = 0;
                     return ApplyOutcome { wake_reader, ..ApplyOutcome::default() };
                 }
                 Err(error) => error,
             },
-            Ok(row) if row.error == ErrorCode::OffsetOutOfRange => {
+            Ok(fetched) if fetched.error == ErrorCode::OffsetOutOfRange => {
                 return self.out_of_range(requested.slot);
             }
-            Ok(row) if row.error == ErrorCode::CorruptMessage => {
+            Ok(fetched) if fetched.error == ErrorCode::CorruptMessage => {
                 // For a produced batch this error may pass, but a stored batch stays damaged.
                 let (topic, partition) = (assigned.topic.to_string(), assigned.partition);
                 ClientError::Damaged { topic, partition, offset: assigned.fetch_at }
             }
-            Ok(row) => {
+            Ok(fetched) => {
                 let (topic, partition) = (assigned.topic.to_string(), assigned.partition);
-                ClientError::Partition { topic, partition, code: row.error }
+                ClientError::Partition { topic, partition, code: fetched.error }
             }
             Err(error) => error,
         };
@@ -359,11 +359,11 @@ impl FetchState {
         ApplyOutcome { wake_reader: true, ..ApplyOutcome::default() }
     }
 
-    /// Buffers the batches of a row. Returns whether the partition has batches to read.
-    fn store(&mut self, slot: Slot, row: &FetchResult) -> Result<bool, ClientError> {
+    /// Buffers the batches of a result. Returns whether the partition has batches to read.
+    fn store(&mut self, slot: Slot, fetched: &FetchResult) -> Result<bool, ClientError> {
         let assigned = &mut self.slots[slot];
         let was_empty = assigned.chunks.is_empty();
-        for piece in &row.records {
+        for piece in &fetched.records {
             for batch in batches(piece) {
                 let (header, bytes) = batch.map_err(|source| ClientError::Corrupt {
                     topic: assigned.topic.to_string(),

@@ -68,11 +68,11 @@ async fn fetch(shared: Arc<Shared>, plan: FetchPlan) {
     let responded = async {
         let connection = cluster.connection_towards(plan.owner.as_ref()).await?;
         let response = connection.fetch(&plan.request, cluster.config.request_timeout + max_wait).await?;
-        check_rows(&plan, &response, &connection)?;
+        check_partitions(&plan, &response, &connection)?;
         Ok::<FetchResponse, ClientError>(response)
     };
     let has_moved = |image: &MetadataImage| {
-        plan.requested.iter().any(|row| image.owner(row.topic_id, row.partition) != plan.owner.as_ref())
+        plan.requested.iter().any(|request| image.owner(request.topic_id, request.partition) != plan.owner.as_ref())
     };
     let responded = cluster.unless_outdated(max_wait, responded, has_moved).await;
     let mut wants_metadata = false;
@@ -80,9 +80,9 @@ async fn fetch(shared: Arc<Shared>, plan: FetchPlan) {
     {
         let mut state = shared.state.lock();
         let now = Instant::now();
-        for (row, requested) in plan.requested.iter().enumerate() {
+        for (index, requested) in plan.requested.iter().enumerate() {
             let result = match &responded {
-                Ok(response) => Ok(&response.partitions[row]),
+                Ok(response) => Ok(&response.partitions[index]),
                 Err(error) => Err(error.clone()),
             };
             let outcome = state.apply(requested, result, now, rand::random());
@@ -110,25 +110,23 @@ async fn refresh(shared: Arc<Shared>, seen: u64) {
     }
 }
 
-/// Checks that the rows of a response are those of its request, in the same order.
-fn check_rows(plan: &FetchPlan, response: &FetchResponse, connection: &Connection) -> Result<(), ClientError> {
+/// Checks that the partitions of a response are those of its request, in the same order.
+fn check_partitions(plan: &FetchPlan, response: &FetchResponse, connection: &Connection) -> Result<(), ClientError> {
     let matches = plan.requested.len() == response.partitions.len()
-        && plan
-            .requested
-            .iter()
-            .zip(&response.partitions)
-            .all(|(requested, row)| requested.topic_id == row.topic_id && requested.partition == row.partition);
+        && plan.requested.iter().zip(&response.partitions).all(|(requested, result)| {
+            requested.topic_id == result.topic_id && requested.partition == result.partition
+        });
     if matches {
         return Ok(());
     }
-    let problem = "rows of a fetch response are not those of its request".to_owned();
+    let problem = "partitions of a fetch response are not those of its request".to_owned();
     Err(ClientError::Protocol { address: connection.address().clone(), problem })
 }
 
 async fn look_up(shared: Arc<Shared>, reset: Reset) {
     let wanted = [(reset.partition, reset.spec)];
     let found = shared.cluster.list_offsets(&reset.topic, &wanted).await;
-    let found = found.and_then(|rows| match rows.first() {
+    let found = found.and_then(|offsets| match offsets.first() {
         Some(offset) => Ok(*offset),
         None => Err(ClientError::NothingAssigned),
     });

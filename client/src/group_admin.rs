@@ -119,19 +119,19 @@ impl Admin {
     async fn ask_for_group(&self, group: &str) -> Result<GroupDescription, ClientError> {
         let request = ConsumerGroupDescribeRequest { group_ids: [group].into(), ..Default::default() };
         let response = self.cluster().ask_coordinator(group, version::CONSUMER_GROUP_DESCRIBE, &request).await?;
-        let row = response.only(&response.decode::<ConsumerGroupDescribeResponse<'_>>()?.groups)?;
-        if row.error_code != KafkaError::GROUP_ID_NOT_FOUND {
-            check_group(group, row.error_code, row.error_message)?;
-            return Ok(of_consumer(&row));
+        let result = response.only(&response.decode::<ConsumerGroupDescribeResponse<'_>>()?.groups)?;
+        if result.error_code != KafkaError::GROUP_ID_NOT_FOUND {
+            check_group(group, result.error_code, result.error_message)?;
+            return Ok(of_consumer(&result));
         }
         // Kafka has another request for classic groups.
         let request = DescribeGroupsRequest { groups: [group].into(), ..Default::default() };
         let response = self.cluster().ask_coordinator(group, version::DESCRIBE_GROUPS, &request).await?;
-        let row = response.only(&response.decode::<DescribeGroupsResponse<'_>>()?.groups)?;
-        let is_missing = row.error_code.is_none() && row.group_state == "Dead";
-        let error_code = if is_missing { KafkaError::GROUP_ID_NOT_FOUND } else { row.error_code };
-        check_group(group, error_code, row.error_message)?;
-        Ok(of_classic(&row))
+        let result = response.only(&response.decode::<DescribeGroupsResponse<'_>>()?.groups)?;
+        let is_missing = result.error_code.is_none() && result.group_state == "Dead";
+        let error_code = if is_missing { KafkaError::GROUP_ID_NOT_FOUND } else { result.error_code };
+        check_group(group, error_code, result.error_message)?;
+        Ok(of_classic(&result))
     }
 
     /// Deletes a group and its offsets. The request is sent only once: see [`Admin`].
@@ -142,8 +142,8 @@ impl Admin {
         check_group_id(group)?;
         let request = DeleteGroupsRequest { groups_names: [group].into() };
         let response = self.cluster().ask_coordinator(group, version::DELETE_GROUPS, &request).await?;
-        let row = response.only(&response.decode::<DeleteGroupsResponse<'_>>()?.results)?;
-        check_group(group, row.error_code, None)
+        let result = response.only(&response.decode::<DeleteGroupsResponse<'_>>()?.results)?;
+        check_group(group, result.error_code, None)
     }
 
     /// Returns the committed offsets of a group. There are none if the group does not exist. Cancel-safe.
@@ -254,19 +254,20 @@ impl Admin {
     /// does not exist, or the broker cannot be reached.
     pub async fn delete_offsets(&self, group: &str, partitions: &[TopicPartition]) -> Result<(), ClientError> {
         check_group_id(group)?;
-        let row = |at: &TopicPartition| OffsetDeletePartition { partition_index: index_of(at.partition) };
-        let topics = partitions
-            .chunk_by(|a, b| a.topic == b.topic)
-            .map(|rows| OffsetDeleteTopic { name: &rows[0].topic, partitions: rows.iter().map(row).collect() });
+        let to_partition = |at: &TopicPartition| OffsetDeletePartition { partition_index: index_of(at.partition) };
+        let topics = partitions.chunk_by(|a, b| a.topic == b.topic).map(|partitions| OffsetDeleteTopic {
+            name: &partitions[0].topic,
+            partitions: partitions.iter().map(to_partition).collect(),
+        });
         let request = OffsetDeleteRequest { group_id: group, topics: topics.collect() };
         let response = self.cluster().ask_coordinator(group, version::OFFSET_DELETE, &request).await?;
         let response: OffsetDeleteResponse<'_> = response.decode()?;
         check_group(group, response.error_code, None)?;
         let codes = response.topics.iter().flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>());
-        let refused = partitions.iter().zip(codes).find(|(_, row)| !row.error_code.is_none());
+        let refused = partitions.iter().zip(codes).find(|(_, result)| !result.error_code.is_none());
         match refused {
-            Some((at, row)) => {
-                let (topic, code) = (at.topic.to_string(), code_of(row.error_code));
+            Some((at, result)) => {
+                let (topic, code) = (at.topic.to_string(), code_of(result.error_code));
                 Err(ClientError::Partition { topic, partition: at.partition, code })
             }
             None => Ok(()),
@@ -322,7 +323,10 @@ fn classic_member(member: &DescribedMember<'_>, protocol_type: &str) -> MemberDe
     let is_consumer = protocol_type == PROTOCOL_TYPE;
     let topics = subscribed_topics(member.member_metadata).ok().filter(|_| is_consumer).unwrap_or_default();
     let assigned = assigned_partitions(member.member_assignment).ok().filter(|_| is_consumer).unwrap_or_default();
-    let assignment: Vec<_> = assigned.iter().map(|row| AssignedTopic::new(row.topic, &row.partitions)).collect();
+    let assignment: Vec<_> = assigned
+        .iter()
+        .map(|assigned_topic| AssignedTopic::new(assigned_topic.topic, &assigned_topic.partitions))
+        .collect();
     MemberDescription {
         member_id: member.member_id.to_owned(),
         instance_id: member.group_instance_id.map(str::to_owned),

@@ -117,9 +117,9 @@ impl Cluster {
         let mut offsets = BTreeMap::new();
         for topic in &response.only(&response.decode::<OffsetFetchResponse<'_>>()?.groups)?.topics {
             let name: Arc<str> = topic.name.into();
-            for row in &topic.partitions {
-                if let Ok(offset) = u64::try_from(row.committed_offset) {
-                    let at = TopicPartition::new(Arc::clone(&name), partition_at(row.partition_index));
+            for partition in &topic.partitions {
+                if let Ok(offset) = u64::try_from(partition.committed_offset) {
+                    let at = TopicPartition::new(Arc::clone(&name), partition_at(partition.partition_index));
                     offsets.insert(at, Offset(offset));
                 }
             }
@@ -142,9 +142,9 @@ impl Cluster {
         let response = self.ask_for_offsets_of(version::OFFSET_FETCH, group, Some(topics.collect())).await?;
         let mut offsets = HashMap::new();
         for topic in &response.only(&response.decode::<OffsetFetchResponse<'_>>()?.groups)?.topics {
-            for row in &topic.partitions {
-                if let Ok(offset) = u64::try_from(row.committed_offset) {
-                    offsets.insert((topic.topic_id, partition_at(row.partition_index)), Offset(offset));
+            for partition in &topic.partitions {
+                if let Ok(offset) = u64::try_from(partition.committed_offset) {
+                    offsets.insert((topic.topic_id, partition_at(partition.partition_index)), Offset(offset));
                 }
             }
         }
@@ -157,8 +157,8 @@ impl Cluster {
         group: &str,
         topics: Option<Array<'_, OffsetFetchTopic<'_>>>,
     ) -> Result<ControlResponse, ClientError> {
-        let row = OffsetFetchGroup { group_id: group, topics, ..OffsetFetchGroup::default() };
-        let request = OffsetFetchRequest { groups: [row].into(), ..OffsetFetchRequest::default() };
+        let group_request = OffsetFetchGroup { group_id: group, topics, ..OffsetFetchGroup::default() };
+        let request = OffsetFetchRequest { groups: [group_request].into(), ..OffsetFetchRequest::default() };
         let response = self.ask_coordinator(group, version, &request).await?;
         let error = response.only(&response.decode::<OffsetFetchResponse<'_>>()?.groups)?.error_code;
         check_group(group, error, None)?;
@@ -192,11 +192,11 @@ impl Cluster {
         let named = offsets.iter().map(|(at, _)| at).filter(|at| !assigned.contains_key(*at));
         let ids = self.topic_ids(named).await?;
         let topic_id = |at: &TopicPartition| assigned.get(at).copied().unwrap_or_else(|| ids[&at.topic]);
-        let mut rows: Vec<_> = offsets.iter().map(|(at, offset)| (topic_id(at), at, *offset)).collect();
-        rows.sort_unstable();
-        let topics = rows.chunk_by(|a, b| a.0 == b.0).map(|rows| OffsetCommitTopic {
-            topic_id: rows[0].0,
-            partitions: rows.iter().map(|(_, at, offset)| commit_row(at.partition, *offset)).collect(),
+        let mut commits: Vec<_> = offsets.iter().map(|(at, offset)| (topic_id(at), at, *offset)).collect();
+        commits.sort_unstable();
+        let topics = commits.chunk_by(|a, b| a.0 == b.0).map(|of_topic| OffsetCommitTopic {
+            topic_id: of_topic[0].0,
+            partitions: of_topic.iter().map(|(_, at, offset)| commit_partition(at.partition, *offset)).collect(),
             ..OffsetCommitTopic::default()
         });
         let request = OffsetCommitRequest {
@@ -210,12 +210,12 @@ impl Cluster {
         let response = self.ask_coordinator(group, version::OFFSET_COMMIT, &request).await?;
         let response: OffsetCommitResponse<'_> = response.decode()?;
         let codes = response.topics.iter().flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>());
-        let mut codes = codes.map(|row| code_of(row.error_code));
-        // The rows of the response have the order of the request.
-        let refused = rows.iter().find_map(|(_, at, _)| Some((*at, codes.next().filter(|code| !code.is_none())?)));
+        let mut codes = codes.map(|result| code_of(result.error_code));
+        // The results of the response have the order of the request.
+        let refused = commits.iter().find_map(|(_, at, _)| Some((*at, codes.next().filter(|code| !code.is_none())?)));
         let Some((at, code)) = refused else { return Ok(()) };
         if !matches!(code, ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition) {
-            // The error applies to the group, so every row has it.
+            // The error applies to the group, so every result has it.
             return Err(ClientError::Group { group: group.to_owned(), code, message: String::new() });
         }
         if code == ErrorCode::UnknownTopicId {
@@ -229,7 +229,7 @@ impl Cluster {
     }
 }
 
-fn commit_row(partition: PartitionIndex, offset: Offset) -> OffsetCommitPartition<'static> {
+fn commit_partition(partition: PartitionIndex, offset: Offset) -> OffsetCommitPartition<'static> {
     OffsetCommitPartition {
         partition_index: index_of(partition),
         committed_offset: i64::try_from(offset.0).unwrap_or(i64::MAX),

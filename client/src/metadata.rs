@@ -67,8 +67,8 @@ impl Topic {
     /// Keeps each owner of `known` whose epoch is higher. An epoch has one leader, so its owner is also kept if the
     /// node that responded has merely lost sight of that leader.
     fn keep_newer(&mut self, known: &Topic) {
-        let rows = self.owners.iter_mut().zip(&mut self.epochs);
-        for ((owner, epoch), (known_owner, known_epoch)) in rows.zip(known.owners.iter().zip(&known.epochs)) {
+        let partitions = self.owners.iter_mut().zip(&mut self.epochs);
+        for ((owner, epoch), (known_owner, known_epoch)) in partitions.zip(known.owners.iter().zip(&known.epochs)) {
             if (*known_epoch, known_owner.is_some()) > (*epoch, owner.is_some()) {
                 (*owner, *epoch) = (known_owner.clone(), *known_epoch);
             }
@@ -177,7 +177,8 @@ impl NodeAddresses {
 }
 
 fn route(name: &Arc<str>, topic: &TopicInfo, nodes: &BTreeMap<NodeId, NodeAddresses>) -> Topic {
-    // Partitions are numbered from 0 without gaps. If a row is missing or has a wrong index, the owner is unknown.
+    // Partitions are numbered from 0 without gaps. If a partition is missing or has a wrong index, the owner is
+    // unknown.
     let mut owners = vec![None; topic.partitions.len()];
     let mut epochs = vec![LeaderEpoch(0); topic.partitions.len()];
     for partition in &topic.partitions {
@@ -232,8 +233,8 @@ mod tests {
     #[test]
     fn a_partition_is_routed_to_the_port_of_its_shard() {
         let source = Address::new("10.0.0.1", 1);
-        let rows = [(Some(1), 1), (None, 0), (Some(1), 7), (Some(2), 0)];
-        let image = MetadataImage::default().merged(response("b", &rows), &source);
+        let partitions = [(Some(1), 1), (None, 0), (Some(1), 7), (Some(2), 0)];
+        let image = MetadataImage::default().merged(response("b", &partitions), &source);
         let topic = known(&image);
         assert_eq!(topic.owner(PartitionIndex(0)), Some(&Address::new("b", 9194)));
         assert_eq!(topic.owner(PartitionIndex(1)), None, "no leader");

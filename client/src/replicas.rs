@@ -30,10 +30,10 @@ impl Admin {
         let response = self.cluster().retried(|| self.cluster().ask(version::METADATA, &request)).await?;
         let topic = response.only(&response.decode::<MetadataResponse<'_>>()?.topics)?;
         let ids = |nodes: &Array<'_, i32>| nodes.iter().map(|node| NodeId(node.cast_unsigned())).collect();
-        let rows = topic.partitions.iter().map(|partition| {
+        let partitions = topic.partitions.iter().map(|partition| {
             let replicas = Replicas { nodes: ids(&partition.replica_nodes), in_sync: ids(&partition.isr_nodes) };
             (PartitionIndex(partition.partition_index.cast_unsigned()), replicas)
         });
-        Ok(rows.collect())
+        Ok(partitions.collect())
     }
 }

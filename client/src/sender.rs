@@ -138,7 +138,9 @@ async fn send(shared: Arc<Shared>, dispatch: Dispatch) {
             connection.produce(&request, timeout).await
         };
         let has_moved = |image: &MetadataImage| {
-            request.partitions.iter().any(|row| image.owner(row.topic_id, row.partition) != owner.as_ref())
+            request.partitions.iter().any(|partition_request| {
+                image.owner(partition_request.topic_id, partition_request.partition) != owner.as_ref()
+            })
         };
         match shared.cluster.unless_outdated(Duration::ZERO, responded, has_moved).await {
             Ok(response) => results(&batches, &failed, &request, response),
@@ -215,30 +217,32 @@ fn results(
     response: Option<ProduceResponse>,
 ) -> Vec<Result<BatchAck, ClientError>> {
     let sent = batches.iter().zip(failed).filter(|(_, failed)| failed.is_none());
-    let rows = response.as_ref().map(|response| &response.partitions);
+    let results = response.as_ref().map(|response| &response.partitions);
     sent.enumerate()
         .map(|(index, (sending, _))| {
-            let Some(rows) = rows else {
+            let Some(results) = results else {
                 let (base_offset, leader_epoch) = (Offset::MAX, LeaderEpoch::NONE);
                 return Ok(BatchAck { base_offset, leader_epoch, durability: None });
             };
-            let is_ours = |row: &&ProduceResult| row.topic_id == sending.topic_id && row.partition == sending.partition;
-            // Rows normally have the order of the request. If a broker orders them differently, search for the row.
-            let row = rows.get(index).filter(is_ours).or_else(|| rows.iter().find(is_ours));
+            let is_ours =
+                |result: &&ProduceResult| result.topic_id == sending.topic_id && result.partition == sending.partition;
+            // Results normally have the order of the request. If a broker orders them differently, search for the
+            // result.
+            let result = results.get(index).filter(is_ours).or_else(|| results.iter().find(is_ours));
             let refused =
                 |code| ClientError::Partition { topic: sending.topic.to_string(), partition: sending.partition, code };
-            match row {
-                Some(row) if row.error.is_none() => Ok(BatchAck {
-                    base_offset: row.base_offset,
-                    leader_epoch: row.leader_epoch,
-                    durability: Some(row.durability),
+            match result {
+                Some(result) if result.error.is_none() => Ok(BatchAck {
+                    base_offset: result.base_offset,
+                    leader_epoch: result.leader_epoch,
+                    durability: Some(result.durability),
                 }),
-                Some(row) if row.error == ErrorCode::MessageTooLarge => Err(ClientError::BatchTooLarge {
+                Some(result) if result.error == ErrorCode::MessageTooLarge => Err(ClientError::BatchTooLarge {
                     topic: sending.topic.to_string(),
                     partition: sending.partition,
                     bytes: request.partitions[index].batch.len(),
                 }),
-                Some(row) => Err(refused(row.error)),
+                Some(result) => Err(refused(result.error)),
                 None => Err(refused(ErrorCode::Unknown)),
             }
         })

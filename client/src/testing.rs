@@ -463,24 +463,24 @@ fn refusal(topic_id: TopicId, partition: PartitionIndex, shard: u16, state: &Sta
 
 fn produce(request: &ProduceRequest, shard: u16, state: &mut State, fault: Option<Fault>) -> ProduceResponse {
     let mut partitions = Vec::new();
-    for row in &request.partitions {
-        let header = check_produced(&row.batch).unwrap();
+    for partition_request in &request.partitions {
+        let header = check_produced(&partition_request.batch).unwrap();
         let mut error = match fault {
             Some(Fault::Refuse(code)) => code,
-            _ => refusal(row.topic_id, row.partition, shard, state),
+            _ => refusal(partition_request.topic_id, partition_request.partition, shard, state),
         };
         let mut base_offset = Offset::ZERO;
         if error.is_none() {
-            let log = state.logs.get_mut(&(row.topic_id, row.partition)).unwrap();
+            let log = state.logs.get_mut(&(partition_request.topic_id, partition_request.partition)).unwrap();
             match log.judge(&header, matches!(fault, Some(Fault::ForgetProducers))) {
                 Ok(Some(first)) => base_offset = first,
-                Ok(None) => base_offset = append(log, &header, &row.batch),
+                Ok(None) => base_offset = append(log, &header, &partition_request.batch),
                 Err(code) => error = code,
             }
         }
         partitions.push(ProduceResult {
-            topic_id: row.topic_id,
-            partition: row.partition,
+            topic_id: partition_request.topic_id,
+            partition: partition_request.partition,
             error,
             base_offset,
             leader_epoch: LeaderEpoch(1),
@@ -506,13 +506,13 @@ fn append(log: &mut Log, header: &BatchHeader, batch: &[u8]) -> Offset {
 fn list_offsets<'a>(request: &ListOffsetsRequest<'a>, shard: u16, state: &State) -> ListOffsetsResponse<'a> {
     let topics = request.topics.iter().map(|topic| {
         let topic_id = state.topics.get(topic.name).copied().unwrap_or_default();
-        let partitions = topic.partitions.iter().map(|row| {
-            let partition = PartitionIndex(row.partition_index as u32);
-            let is_earliest = row.timestamp == OffsetSpec::Earliest.to_kafka();
+        let partitions = topic.partitions.iter().map(|partition_request| {
+            let partition = PartitionIndex(partition_request.partition_index as u32);
+            let is_earliest = partition_request.timestamp == OffsetSpec::Earliest.to_kafka();
             let log = state.logs.get(&(topic_id, partition));
             let offset = log.map_or(Offset::ZERO, |log| if is_earliest { log.start } else { log.end() });
             ListOffsetsPartitionResponse {
-                partition_index: row.partition_index,
+                partition_index: partition_request.partition_index,
                 error_code: KafkaError(refusal(topic_id, partition, shard, state).to_wire() as i16),
                 offset: offset.0 as i64,
                 ..ListOffsetsPartitionResponse::default()
@@ -531,8 +531,8 @@ async fn fetch(request: &FetchRequest, shard: u16, state: &Mutex<State>, appende
         tokio::pin!(more);
         more.as_mut().enable();
         let response = read(request, shard, &state.lock().unwrap());
-        let rows = response.partitions.iter();
-        if rows.into_iter().any(|row| !row.error.is_none() || !row.records.is_empty()) {
+        let partitions = response.partitions.iter();
+        if partitions.into_iter().any(|partition| !partition.error.is_none() || !partition.records.is_empty()) {
             return response;
         }
         tokio::select! {
@@ -545,30 +545,30 @@ async fn fetch(request: &FetchRequest, shard: u16, state: &Mutex<State>, appende
 fn read(request: &FetchRequest, shard: u16, state: &State) -> FetchResponse {
     let mut left = request.max_bytes as usize;
     let mut partitions = Vec::new();
-    for row in &request.partitions {
+    for partition_request in &request.partitions {
         let mut result = FetchResult {
-            topic_id: row.topic_id,
-            partition: row.partition,
-            error: refusal(row.topic_id, row.partition, shard, state),
+            topic_id: partition_request.topic_id,
+            partition: partition_request.partition,
+            error: refusal(partition_request.topic_id, partition_request.partition, shard, state),
             high_watermark: Offset::ZERO,
             log_start: Offset::ZERO,
             records: Vec::new(),
         };
         if result.error.is_none() {
-            let log = &state.logs[&(row.topic_id, row.partition)];
+            let log = &state.logs[&(partition_request.topic_id, partition_request.partition)];
             result.high_watermark = log.end();
             result.log_start = log.start;
-            if row.offset < log.start || row.offset > log.end() {
+            if partition_request.offset < log.start || partition_request.offset > log.end() {
                 result.error = ErrorCode::OffsetOutOfRange;
             } else {
-                let mut row_left = row.max_bytes as usize;
-                for (_, _, batch) in log.batches.iter().filter(|(_, end, _)| *end > row.offset) {
+                let mut partition_left = partition_request.max_bytes as usize;
+                for (_, _, batch) in log.batches.iter().filter(|(_, end, _)| *end > partition_request.offset) {
                     let is_first = left == request.max_bytes as usize;
-                    if !is_first && (batch.len() > left || batch.len() > row_left) {
+                    if !is_first && (batch.len() > left || batch.len() > partition_left) {
                         break;
                     }
                     left = left.saturating_sub(batch.len());
-                    row_left = row_left.saturating_sub(batch.len());
+                    partition_left = partition_left.saturating_sub(batch.len());
                     result.records.push(batch.clone());
                 }
             }

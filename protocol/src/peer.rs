@@ -10,4 +10,4 @@ pub use message::{
     Call, CopyRequest, Extent, Gossip, Hello, LogEntry, Manifest, Members, Message, Payload, RaftKind, RaftMessage,
     Refusal, ReplicaState, Request, Response, SetStatus, Snapshot, Write,
 };
-pub use operations::{Row, rows, write_batch, write_log_start};
+pub use operations::{Operation, operations, write_batch, write_log_start};

@@ -12,7 +12,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use ouzel_protocol::SetId;
-use ouzel_protocol::peer::{Row, rows};
+use ouzel_protocol::peer::{Operation, operations};
 use ouzel_runtime::TailChunk;
 
 use crate::block_checksums;
@@ -64,7 +64,9 @@ fn plan_set_run(core: &Core, entry: &LargeEntry) -> Option<(SetRun, Bytes)> {
     if set == SetId::METADATA || entry.header.position != 0 {
         return None;
     }
-    let (id, Row::Batch { header: batch, bytes, position }) = rows(&entry.body).next()?.ok()? else { return None };
+    let (id, Operation::Batch { header: batch, bytes, position }) = operations(&entry.body).next()?.ok()? else {
+        return None;
+    };
     let (origin, handle) = (Origin { set, index, position, bytes: bytes.len() }, core.partitions.find(id).ok()?);
     let partition = handle.borrow();
     if position + bytes.len() != entry.body.len() || partition.phase != Phase::Open {

@@ -6,7 +6,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 
-use ouzel_protocol::peer::{Row, Write, rows};
+use ouzel_protocol::peer::{Operation, Write, operations};
 use ouzel_protocol::{Offset, PartitionId, SetId};
 
 use crate::format::sets::{Origin, StoredSets};
@@ -67,11 +67,13 @@ impl SetLogs {
         let queued = self.queued.borrow();
         let entries = queued.get(&set).into_iter().flat_map(|log| log.entries.range(..index));
         let bodies = entries.filter(|(_, (_, entry))| !entry.is_membership).map(|(_, (_, entry))| entry.body.bytes());
-        bodies.flat_map(|body| rows(body).map_while(Result::ok)).fold((0, end), |(grown, end), row| match row {
-            (id, Row::Batch { header, bytes, .. }) if id == partition && header.base_offset == end => {
-                (grown + bytes.len() as u64, header.end_offset())
+        bodies.flat_map(|body| operations(body).map_while(Result::ok)).fold((0, end), |(grown, end), operation| {
+            match operation {
+                (id, Operation::Batch { header, bytes, .. }) if id == partition && header.base_offset == end => {
+                    (grown + bytes.len() as u64, header.end_offset())
+                }
+                _ => (grown, end),
             }
-            _ => (grown, end),
         })
     }
 

@@ -26,20 +26,21 @@ pub(super) fn group_name(number: usize) -> String {
 
 /// Commits `offset` for `partitions` of a group, and waits for the acknowledgement.
 fn commit(connection: &mut Connection, group_id: &str, partitions: std::ops::Range<i32>, offset: i64) -> Result<()> {
-    let row = |partition_index| OffsetCommitPartition {
+    let to_partition = |partition_index| OffsetCommitPartition {
         partition_index,
         committed_offset: offset,
         committed_leader_epoch: -1,
         committed_metadata: None,
     };
-    let topic = OffsetCommitTopic { name: TOPIC, partitions: partitions.map(row).collect(), ..Default::default() };
+    let topic =
+        OffsetCommitTopic { name: TOPIC, partitions: partitions.map(to_partition).collect(), ..Default::default() };
     let topics = [topic].into_iter().collect();
     let request = OffsetCommitRequest { group_id, generation_id_or_member_epoch: -1, topics, ..Default::default() };
     connection.send(8, &request)?;
     connection.receive()?;
     let response: OffsetCommitResponse<'_> = connection.response(ApiKey::OffsetCommit, 8)?;
     let error = response.topics.iter().flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>());
-    let error = error.map(|row| row.error_code).find(|code| *code != KafkaError::NONE);
+    let error = error.map(|result| result.error_code).find(|code| *code != KafkaError::NONE);
     ensure!(error.is_none(), "a commit was refused: {error:?}");
     Ok(())
 }
@@ -56,7 +57,7 @@ pub(super) fn committed(connection: &mut Connection, group_id: &str) -> Result<O
         return Ok(None);
     }
     let topic = group.topics.iter().next().context("one topic")?;
-    Ok(topic.partitions.iter().next().map(|row| row.committed_offset))
+    Ok(topic.partitions.iter().next().map(|partition| partition.committed_offset))
 }
 
 /// Commits offsets for every partition of every group, `rounds` times. Returns the seconds that this took.

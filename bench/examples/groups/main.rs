@@ -58,7 +58,7 @@ fn prepare(address: &str) -> Result<()> {
         connection.send(4, &request)?;
         connection.receive()?;
         let response: FindCoordinatorResponse<'_> = connection.response(ApiKey::FindCoordinator, 4)?;
-        if response.coordinators.iter().all(|row| row.error_code == KafkaError::NONE) {
+        if response.coordinators.iter().all(|coordinator| coordinator.error_code == KafkaError::NONE) {
             return Ok(());
         }
         ensure!(Instant::now() < limit, "no coordinator");

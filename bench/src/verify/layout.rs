@@ -78,17 +78,18 @@ pub(super) async fn discover(bootstrap: &str) -> Result<Layout> {
         let info = info.ok_or_else(|| Violation(format!("topic {topic} is gone")))?;
         for index in (0..PARTITIONS).map(PartitionIndex) {
             let name = format!("{topic}/{index}");
-            let row = info.partitions.iter().find(|row| row.index == index);
-            let row = row.ok_or_else(|| Violation(format!("partition {name} is gone")))?;
-            let leader = row.leader.ok_or_else(|| Violation(format!("partition {name} has no leader")))?;
+            let metadata = info.partitions.iter().find(|metadata| metadata.index == index);
+            let metadata = metadata.ok_or_else(|| Violation(format!("partition {name} is gone")))?;
+            let leader = metadata.leader.ok_or_else(|| Violation(format!("partition {name} has no leader")))?;
             let node =
                 response.nodes.iter().find(|node| node.node == leader).context("metadata names an unknown leader")?;
-            let port = node.shard_ports.get(usize::from(row.shard.0)).context("metadata names an unknown shard")?;
+            let port =
+                node.shard_ports.get(usize::from(metadata.shard.0)).context("metadata names an unknown shard")?;
             partitions.push(Target {
                 name,
                 topic_id: info.topic_id,
                 partition: index,
-                leader_epoch: row.leader_epoch,
+                leader_epoch: metadata.leader_epoch,
                 address: format!("{}:{port}", node.host),
             });
         }
@@ -183,11 +184,15 @@ async fn list_offset(admin: &Admin, target: &Target, at: OffsetSpec) -> Result<O
 }
 
 async fn fetch(wire: &mut Wire, target: &Target, offset: Offset) -> Result<(Vec<bytes::Bytes>, Offset)> {
-    let row =
+    let partition_request =
         FetchPartition { topic_id: target.topic_id, partition: target.partition, offset, max_bytes: PASS_FETCH_BYTES };
-    let request = FetchRequest { max_wait_ms: 0, min_bytes: 1, max_bytes: PASS_FETCH_BYTES, partitions: vec![row] };
+    let request =
+        FetchRequest { max_wait_ms: 0, min_bytes: 1, max_bytes: PASS_FETCH_BYTES, partitions: vec![partition_request] };
     let mut response = FetchResponse::decode(wire.call(Api::Fetch, |out| request.encode(out)).await?)?;
-    let row = response.partitions.pop().ok_or_else(|| anyhow!("an empty response to a fetch"))?;
-    ensure!(row.error.is_none(), Violation(format!("{}: cannot read at offset {offset}: {}", target.name, row.error)));
-    Ok((row.records, row.high_watermark))
+    let result = response.partitions.pop().ok_or_else(|| anyhow!("an empty response to a fetch"))?;
+    ensure!(
+        result.error.is_none(),
+        Violation(format!("{}: cannot read at offset {offset}: {}", target.name, result.error))
+    );
+    Ok((result.records, result.high_watermark))
 }

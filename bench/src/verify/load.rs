@@ -30,8 +30,8 @@ use crate::wire::{FrameReader, FrameWriter, Wire};
 pub(super) const PRODUCERS: u32 = 4;
 /// Requests in flight on one connection.
 const IN_FLIGHT_MAX: usize = 24;
-/// Largest number of rows in one produce request.
-const ROWS_MAX: usize = 3;
+/// Largest number of partitions in one produce request.
+const REQUEST_PARTITIONS_MAX: usize = 3;
 /// One request in `ACKS_NONE_EVERY` has acks 0, and one in `ACKS_LEADER_EVERY` has acks 1.
 const ACKS_NONE_EVERY: u32 = 40;
 const ACKS_LEADER_EVERY: u32 = 8;
@@ -143,7 +143,7 @@ impl Shared {
     }
 }
 
-/// The rows of one produce request: the index of the partition, and the key of the batch in the ledger.
+/// The partitions of one produce request: the index of the partition, and the key of the batch in the ledger.
 type Keys = Vec<(usize, BatchKey)>;
 /// The requests in flight on one connection, by correlation id.
 type PendingRequests = Arc<Mutex<HashMap<u64, Keys>>>;
@@ -201,8 +201,8 @@ impl Producer {
         let permits = self.lines[&address].permits.clone();
         // The reader returns the permit with the response. Without a response, it is returned here.
         let permit = permits.acquire_owned().await?;
-        let (rows, keys) = self.build(&partition_indexes)?;
-        let request = ProduceRequest { acks, timeout_ms: PRODUCE_TIMEOUT_MS, timings: false, partitions: rows };
+        let (partitions, keys) = self.build(&partition_indexes)?;
+        let request = ProduceRequest { acks, timeout_ms: PRODUCE_TIMEOUT_MS, timings: false, partitions: partitions };
         let line = self.lines.get_mut(&address).context("the line was opened above")?;
         let correlation = CorrelationId(line.correlation_next);
         line.correlation_next += 1;
@@ -220,7 +220,7 @@ impl Producer {
     fn pick_partitions(&mut self) -> Vec<usize> {
         let count = self.shared.layout.partitions.len();
         let mut picked = vec![self.rng.random_range(0..count)];
-        for _ in 1..self.rng.random_range(1..=ROWS_MAX) {
+        for _ in 1..self.rng.random_range(1..=REQUEST_PARTITIONS_MAX) {
             let other = self.rng.random_range(0..count);
             if !picked.contains(&other) && self.address(other) == self.address(picked[0]) {
                 picked.push(other);
@@ -260,7 +260,7 @@ impl Producer {
 
     /// Builds one batch for each partition and enters it into the ledger.
     fn build(&mut self, partition_indexes: &[usize]) -> Result<(Vec<ProducePartition>, Keys)> {
-        let mut rows = Vec::new();
+        let mut partitions = Vec::new();
         let mut keys = Vec::new();
         for &partition_index in partition_indexes {
             let (size, record_count) = batch_shape(&mut self.rng);
@@ -282,10 +282,10 @@ impl Producer {
             }
             let batch = Bytes::from(builder.build()?);
             let target = &self.shared.layout.partitions[partition_index];
-            rows.push(ProducePartition { topic_id: target.topic_id, partition: target.partition, batch });
+            partitions.push(ProducePartition { topic_id: target.topic_id, partition: target.partition, batch });
             keys.push((partition_index, key));
         }
-        Ok((rows, keys))
+        Ok((partitions, keys))
     }
 }
 
@@ -318,16 +318,17 @@ fn enter_response(shared: &Shared, header: &FrameHeader, body: &[u8], keys: Keys
     let mut ledger = shared.ledger.lock();
     for (partition_index, key) in keys {
         let target = &shared.layout.partitions[partition_index];
-        let mut rows = response
+        let mut results = response
             .partitions
             .iter()
-            .filter(|row| (row.topic_id, row.partition) == (target.topic_id, target.partition));
-        let row = rows.next().ok_or_else(|| anyhow!("a produce response leaves out partition {}", target.partition))?;
-        if row.error.is_none() {
-            ledger.acked(key, row.base_offset, row.leader_epoch, row.durability, arrived_at)?;
+            .filter(|result| (result.topic_id, result.partition) == (target.topic_id, target.partition));
+        let result =
+            results.next().ok_or_else(|| anyhow!("a produce response leaves out partition {}", target.partition))?;
+        if result.error.is_none() {
+            ledger.acked(key, result.base_offset, result.leader_epoch, result.durability, arrived_at)?;
         } else {
             drop(ledger);
-            refuse(shared, key, row.error)?;
+            refuse(shared, key, result.error)?;
             ledger = shared.ledger.lock();
         }
     }
@@ -358,7 +359,7 @@ async fn watch(shared: &Shared, mut positions: Vec<Offset>) -> Result<()> {
     // Continues until the connection breaks, even after the disk has died: records that are read then must not change
     // either.
     loop {
-        let rows = shared.layout.partitions.iter().zip(&positions).map(|(target, &offset)| FetchPartition {
+        let partitions = shared.layout.partitions.iter().zip(&positions).map(|(target, &offset)| FetchPartition {
             topic_id: target.topic_id,
             partition: target.partition,
             offset,
@@ -368,15 +369,15 @@ async fn watch(shared: &Shared, mut positions: Vec<Offset>) -> Result<()> {
             max_wait_ms: FETCH_WAIT_MS,
             min_bytes: 1,
             max_bytes: FETCH_BYTES,
-            partitions: rows.collect(),
+            partitions: partitions.collect(),
         };
         let response = FetchResponse::decode(wire.call(Api::Fetch, |out| request.encode(out)).await?)?;
-        for (partition_index, row) in response.partitions.iter().enumerate() {
-            if !row.error.is_none() {
-                bail!("fetch from {} refused: {}", shared.layout.partitions[partition_index].name, row.error);
+        for (partition_index, result) in response.partitions.iter().enumerate() {
+            if !result.error.is_none() {
+                bail!("fetch from {} refused: {}", shared.layout.partitions[partition_index].name, result.error);
             }
             let position = &mut positions[partition_index];
-            for_each_record(&row.records, |epoch, record| {
+            for_each_record(&result.records, |epoch, record| {
                 if record.offset < *position {
                     return Ok(());
                 }

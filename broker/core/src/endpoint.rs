@@ -1,4 +1,4 @@
-//! The addresses at which clients reach a node: plain data, one row for each listener. A client is told the addresses
+//! The addresses at which clients reach a node: plain data, one entry for each listener. A client is told the addresses
 //! of the listener that it connected to, on every node.
 
 /// The protocol that the clients of a listener speak.

@@ -282,8 +282,8 @@ impl GroupCoordinator {
             None => effects.respond(waiter, Response::Leave(nobody_left(group_id, leaving))),
             Some(GroupKind::Classic(group)) => group.leave(ctx, waiter, leaving, &mut effects),
             Some(GroupKind::Consumer(group)) => {
-                let rows = group.leave_classic(now, leaving, &mut effects);
-                effects.respond(waiter, Response::Leave(Ok(rows)));
+                let results = group.leave_classic(now, leaving, &mut effects);
+                effects.respond(waiter, Response::Leave(Ok(results)));
             }
         }
         self.downgrade(now, group_id, &mut effects);
@@ -392,12 +392,12 @@ fn unknown_to(group_id: &str) -> GroupError {
 /// Returns the outcome of a leave from a group that does not exist: the group knows none of the members.
 fn nobody_left(group_id: &str, leaving: &[Leaving<'_>]) -> Result<Vec<LeftMember>, GroupError> {
     check_group_id(group_id, 1)?;
-    let row = |one: &Leaving<'_>| LeftMember {
+    let to_member = |one: &Leaving<'_>| LeftMember {
         member_id: one.member_id.into(),
         instance_id: one.instance_id.map(InstanceId::from),
         outcome: Err(GroupError::UnknownMember),
     };
-    Ok(leaving.iter().map(row).collect())
+    Ok(leaving.iter().map(to_member).collect())
 }
 
 fn find_or_create<'a>(

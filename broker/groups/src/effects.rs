@@ -58,11 +58,11 @@ pub enum Response {
     Join(Result<JoinOutcome, JoinRefusal>),
     /// Response to a sync.
     Sync(Result<SyncOutcome, GroupError>),
-    /// Response to a leave: one row for each member in the request, in the same order.
+    /// Response to a leave: one result for each member in the request, in the same order.
     Leave(Result<Vec<LeftMember>, GroupError>),
-    /// Response to a commit of offsets: one row for each topic and partition in the request, in the same order.
+    /// Response to a commit of offsets: one result for each topic and partition in the request, in the same order.
     OffsetCommit(Result<Vec<TopicOutcomes>, GroupError>),
-    /// Response to a deletion of offsets: one row for each topic and partition in the request, in the same order.
+    /// Response to a deletion of offsets: one result for each topic and partition in the request, in the same order.
     OffsetDelete(Result<Vec<TopicOutcomes>, GroupError>),
     /// Response to a heartbeat in a KIP-848 group.
     ConsumerHeartbeat(Result<HeartbeatOutcome, GroupError>),

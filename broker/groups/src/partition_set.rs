@@ -91,8 +91,8 @@ impl FromIterator<TopicPartition> for PartitionSet {
 
 impl fmt::Debug for PartitionSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let row = |partition: TopicPartition| format!("{:x}-{}", partition.topic_id.0, partition.partition);
-        f.debug_set().entries(self.iter().map(row)).finish()
+        let to_text = |partition: TopicPartition| format!("{:x}-{}", partition.topic_id.0, partition.partition);
+        f.debug_set().entries(self.iter().map(to_text)).finish()
     }
 }
 
@@ -101,9 +101,9 @@ mod tests {
     use super::*;
 
     fn set(partitions: &[(u128, u32)]) -> PartitionSet {
-        let row =
+        let to_partition =
             |&(topic, partition)| TopicPartition { topic_id: TopicId(topic), partition: PartitionIndex(partition) };
-        partitions.iter().map(row).collect()
+        partitions.iter().map(to_partition).collect()
     }
 
     #[test]
@@ -124,7 +124,8 @@ mod tests {
 
     #[test]
     fn partitions_are_grouped_by_topic() {
-        let rows: Vec<_> = set(&[(2, 7), (1, 0), (1, 1)]).topics().map(|(topic, rows)| (topic.0, rows.len())).collect();
-        assert_eq!(rows, [(1, 2), (2, 1)]);
+        let topics: Vec<_> =
+            set(&[(2, 7), (1, 0), (1, 1)]).topics().map(|(topic, partitions)| (topic.0, partitions.len())).collect();
+        assert_eq!(topics, [(1, 2), (2, 1)]);
     }
 }

@@ -27,15 +27,15 @@ const PARTITIONS: i32 = 7;
 type Owned = BTreeSet<i32>;
 
 fn assignment(partitions: &Owned) -> Vec<u8> {
-    let row = ConsumerProtocolTopic { topic: "orders", partitions: partitions.iter().copied().collect() };
+    let topic = ConsumerProtocolTopic { topic: "orders", partitions: partitions.iter().copied().collect() };
     let mut bytes = Vec::new();
-    ConsumerProtocolAssignment { assigned_partitions: [row].into(), user_data: None }.encode(1, &mut bytes).unwrap();
+    ConsumerProtocolAssignment { assigned_partitions: [topic].into(), user_data: None }.encode(1, &mut bytes).unwrap();
     bytes
 }
 
 fn read(bytes: &[u8]) -> Owned {
     let (_, assignment) = ConsumerProtocolAssignment::decode(bytes).unwrap();
-    assignment.assigned_partitions.iter().flat_map(|row| row.partitions.iter().collect::<Vec<_>>()).collect()
+    assignment.assigned_partitions.iter().flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>()).collect()
 }
 
 /// The next request of a classic member, or the one that it waits for.
@@ -164,8 +164,8 @@ impl World {
 
     fn act(&mut self, client: &mut Client) {
         let waiter = self.scene.waiter();
-        let row = MemberTopic { topic_id: ORDERS, partitions: client.owned.iter().copied().collect() };
-        let owned = if client.owned.is_empty() { Array::EMPTY } else { [row].into() };
+        let topic = MemberTopic { topic_id: ORDERS, partitions: client.owned.iter().copied().collect() };
+        let owned = if client.owned.is_empty() { Array::EMPTY } else { [topic].into() };
         let request = ConsumerGroupHeartbeatRequest {
             group_id: GROUP,
             member_id: &client.member_id,
@@ -229,8 +229,8 @@ impl World {
                     client.owned.clear();
                 }
                 let mut told = subscription(&["orders"]);
-                let rows = assignment(&client.owned);
-                told.extend_from_slice(&rows[2..rows.len() - 4]);
+                let encoded = assignment(&client.owned);
+                told.extend_from_slice(&encoded[2..encoded.len() - 4]);
                 let protocols = vec![("any", told)];
                 // A member with an id may leave out its instance id.
                 let is_named = client.member_id.is_empty() || self.rng.random_ratio(3, 4);
@@ -422,7 +422,7 @@ fn share(members: &[JoinedMember]) -> Vec<(String, Vec<u8>)> {
         .iter()
         .map(|member| {
             let (_, told) = ConsumerProtocolSubscription::decode(&member.metadata).unwrap();
-            told.owned_partitions.iter().flat_map(|row| row.partitions.iter().collect::<Vec<_>>()).collect()
+            told.owned_partitions.iter().flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>()).collect()
         })
         .collect();
     let mut parts = vec![Owned::new(); members.len()];

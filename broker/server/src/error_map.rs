@@ -172,8 +172,8 @@ mod tests {
         ($type:ty { $($kind:pat => $value:expr, $waiting_helps:literal;)* }) => {{
             #[allow(unreachable_patterns, reason = "a kind may have several values")]
             let _ = |refusal: $type| match refusal { $($kind => {})* };
-            let rows: Vec<($type, bool)> = vec![$(($value, $waiting_helps)),*];
-            rows
+            let cases: Vec<($type, bool)> = vec![$(($value, $waiting_helps)),*];
+            cases
         }};
     }
 

@@ -22,7 +22,7 @@ pub(crate) const NO_STAMP: i64 = -1;
 
 /// A checked batch on its way to the owner of its partition.
 #[derive(Debug)]
-pub(crate) struct AppendRow {
+pub(crate) struct AppendRequest {
     /// The partition.
     pub at: PartitionRef,
     /// The parsed header of `batch`.
@@ -81,14 +81,14 @@ impl AppendOutcome {
 
 /// A read request for one partition.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ReadRow {
+pub(crate) struct ReadRequest {
     pub(crate) at: PartitionRef,
     pub(crate) offset: Offset,
     pub(crate) bytes_max: usize,
 }
 
-impl AsRef<ReadRow> for ReadRow {
-    fn as_ref(&self) -> &ReadRow {
+impl AsRef<ReadRequest> for ReadRequest {
+    fn as_ref(&self) -> &ReadRequest {
         self
     }
 }
@@ -115,7 +115,7 @@ impl ReadOutcome {
     }
 }
 
-/// The result of one ListOffsets row.
+/// The result of ListOffsets for one partition.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OffsetOutcome {
     /// Reason for a refusal, or `None`.
@@ -147,7 +147,7 @@ pub(crate) struct EpochEnd {
 }
 
 impl EpochEnd {
-    /// Returns the result of a refused row.
+    /// Returns the result of a refused partition.
     pub(crate) fn refused(error: ErrorCode) -> Self {
         Self { error, current: LeaderEpoch::NONE, end: None }
     }

@@ -18,11 +18,11 @@ use ouzel_protocol::kafka::*;
 use ouzel_protocol::{
     BatchBuilder, Codec, Dialect, ErrorCode, Offset, OffsetSpec, PartitionIndex, ShardIndex, TopicId, peer,
 };
-use support::kafka::{fetch_request, produce_request, row_of_produce};
+use support::kafka::{fetch_request, produce_request, produce_result};
 use support::{batch, numbered};
 
-fn first<'a, T: Field<'a>>(rows: &Array<'a, T>) -> T {
-    rows.iter().next().expect("a row")
+fn first<'a, T: Field<'a>>(elements: &Array<'a, T>) -> T {
+    elements.iter().next().expect("an element")
 }
 
 fn sorted(ids: impl IntoIterator<Item = i32>) -> Vec<i32> {
@@ -47,16 +47,16 @@ async fn in_time<T>(step: impl Future<Output = Result<T, ouzel_client::ClientErr
 #[test]
 fn every_node_describes_the_whole_cluster() {
     let nodes = Nodes::new([1, 2, 1]);
-    let create = |row, validate_only| {
-        let request = CreateTopicsRequest { topics: [row].into(), validate_only, ..Default::default() };
+    let create = |creatable, validate_only| {
+        let request = CreateTopicsRequest { topics: [creatable].into(), validate_only, ..Default::default() };
         let response = nodes.kafka(2).ask(7, &request);
-        let row = first(&response.decode::<CreateTopicsResponse<'_>>().topics);
-        (row.error_code, row.replication_factor)
+        let result = first(&response.decode::<CreateTopicsResponse<'_>>().topics);
+        (result.error_code, result.replication_factor)
     };
-    let row = CreatableTopic { name: "t", num_partitions: -1, replication_factor: -1, ..Default::default() };
-    assert_eq!(create(row.clone(), true), (KafkaError::NONE, 3));
+    let creatable = CreatableTopic { name: "t", num_partitions: -1, replication_factor: -1, ..Default::default() };
+    assert_eq!(create(creatable.clone(), true), (KafkaError::NONE, 3));
     let assignments = [CreatableAssignment { partition_index: 0, broker_ids: [2].into() }].into();
-    assert_eq!(create(CreatableTopic { assignments, ..row }, false).0, KafkaError::INVALID_REPLICA_ASSIGNMENT);
+    assert_eq!(create(CreatableTopic { assignments, ..creatable }, false).0, KafkaError::INVALID_REPLICA_ASSIGNMENT);
     let topic = nodes.create("t", 6, &[]);
     let expected = [0, 1, 2].map(|node| format!("{node} {} rack-{node}", support::kafka::address(nodes.broker(node))));
     for mut kafka in (0..3).map(|node| nodes.kafka(node)) {
@@ -64,9 +64,9 @@ fn every_node_describes_the_whole_cluster() {
         let metadata: MetadataResponse<'_> = response.decode();
         let shown = |b: MetadataBroker<'_>| format!("{} {}:{} {}", b.node_id, b.host, b.port, b.rack.unwrap_or("-"));
         assert_eq!(metadata.brokers.iter().map(shown).collect::<Vec<_>>(), expected);
-        for row in &first(&metadata.topics).partitions {
-            assert_eq!(row.leader_id as usize, nodes.leader(topic, row.partition_index as u32));
-            assert_eq!([sorted(&row.replica_nodes), sorted(&row.isr_nodes)], [[0, 1, 2]; 2]);
+        for partition in &first(&metadata.topics).partitions {
+            assert_eq!(partition.leader_id as usize, nodes.leader(topic, partition.partition_index as u32));
+            assert_eq!([sorted(&partition.replica_nodes), sorted(&partition.isr_nodes)], [[0, 1, 2]; 2]);
         }
         let response = kafka.ask(1, &DescribeClusterRequest::default());
         let cluster: DescribeClusterResponse<'_> = response.decode();
@@ -115,13 +115,17 @@ fn a_leader_hands_over_at_a_clean_stop_and_followers_name_its_successor() {
         let topics = [FetchTopic { topic: "", topic_id: topic, partitions }].into();
         let response = follower.ask(16, &FetchRequest { topics, session_epoch, ..fetch_request("t", 0, 0, 0) });
         let fetched: FetchResponse<'_> = response.decode();
-        let row = first(&first(&fetched.responses).partitions);
-        assert_eq!((row.error_code, &row.current_leader, first(&fetched.node_endpoints).port), (error, &hint, port));
+        let result = first(&first(&fetched.responses).partitions);
+        assert_eq!(
+            (result.error_code, &result.current_leader, first(&fetched.node_endpoints).port),
+            (error, &hint, port)
+        );
     }
 
     assert_eq!(leader.produce("t", 0, &batch(&["c"])).base_offset, 2);
-    let row = LeaderEpochPartition { partition: 0, current_leader_epoch: hint.leader_epoch, leader_epoch: old_epoch };
-    let topics = [LeaderEpochTopic { topic: "t", partitions: [row].into() }].into();
+    let partition =
+        LeaderEpochPartition { partition: 0, current_leader_epoch: hint.leader_epoch, leader_epoch: old_epoch };
+    let topics = [LeaderEpochTopic { topic: "t", partitions: [partition].into() }].into();
     let response = leader.ask(4, &OffsetForLeaderEpochRequest { topics, ..Default::default() });
     let end = first(&first(&response.decode::<OffsetForLeaderEpochResponse<'_>>().topics).partitions);
     assert_eq!((end.leader_epoch, end.end_offset), (old_epoch, 2));
@@ -132,8 +136,11 @@ fn a_leader_hands_over_at_a_clean_stop_and_followers_name_its_successor() {
         (broker_count < 3).then_some(response)
     });
     let metadata: MetadataResponse<'_> = response.decode();
-    let row = first(&first(&metadata.topics).partitions);
-    assert_eq!((metadata.brokers.len(), row.isr_nodes.len(), sorted(&row.offline_replicas)), (2, 2, vec![old as i32]));
+    let partition = first(&first(&metadata.topics).partitions);
+    assert_eq!(
+        (metadata.brokers.len(), partition.isr_nodes.len(), sorted(&partition.offline_replicas)),
+        (2, 2, vec![old as i32])
+    );
     assert_ne!(metadata.controller_id, old as i32);
 }
 
@@ -145,7 +152,7 @@ fn a_new_leader_counts_only_the_entries_that_an_absent_replica_has_missed() {
     let mut leader = nodes.kafka(old);
     for _ in 0..20 {
         let response = leader.ask(8, &produce_request("t", 0, &batch(&["a"]), -1));
-        assert_eq!(row_of_produce(&response).error_code, KafkaError::NONE);
+        assert_eq!(produce_result(&response).error_code, KafkaError::NONE);
     }
     nodes.kill(old);
     nodes.settle();
@@ -163,7 +170,7 @@ fn requests_that_need_more_nodes_get_codes_that_clients_retry() {
     let leader = nodes.leader(topic, 0);
     let (mut kafka, mut producer) = (nodes.kafka(leader), nodes.kafka(leader));
     let mut produce =
-        |acks| row_of_produce(&producer.ask(8, &produce_request("t", 0, &batch(&["a"]), acks))).error_code;
+        |acks| produce_result(&producer.ask(8, &produce_request("t", 0, &batch(&["a"]), acks))).error_code;
     let find = FindCoordinatorRequest { key: "g", ..Default::default() };
     assert_eq!(kafka.ask(3, &find).decode::<FindCoordinatorResponse<'_>>().error_code, KafkaError::NONE);
     assert_eq!(produce(-1), KafkaError::NONE);
@@ -187,8 +194,8 @@ fn requests_that_need_more_nodes_get_codes_that_clients_retry() {
 
     // Each change waits three seconds for a leader. There are more of them than a shard handles at once.
     let mut admins: Vec<_> = (0..40).map(|_| nodes.kafka(leader)).collect();
-    let row = CreatableTopic { name: "new", num_partitions: -1, replication_factor: -1, ..Default::default() };
-    let create = CreateTopicsRequest { topics: [row].into(), timeout_ms: 30_000, ..Default::default() };
+    let topic = CreatableTopic { name: "new", num_partitions: -1, replication_factor: -1, ..Default::default() };
+    let create = CreateTopicsRequest { topics: [topic].into(), timeout_ms: 30_000, ..Default::default() };
     for admin in &mut admins {
         admin.ask(0, &ApiVersionsRequest::default());
         admin.send(7, &create);
@@ -213,7 +220,7 @@ async fn the_native_client_follows_leaders_and_coordinators_when_its_bootstrap_n
         in_time(producer.send(Record::to("single").value(b"v").partition(partition))).await;
     }
     let described = in_time(admin.describe_topic("single")).await.partitions;
-    assert_eq!(described.iter().map(|row| row.end_offset.0).collect::<Vec<_>>(), [1; 3]);
+    assert_eq!(described.iter().map(|partition| partition.end_offset.0).collect::<Vec<_>>(), [1; 3]);
     let reset = [OffsetReset { at: TopicPartition::new("t", PartitionIndex(0)), from: None, to: Offset(0) }];
     for group in ["a", "b", "c"] {
         in_time(admin.reset_offsets(group, &reset)).await;

@@ -53,8 +53,8 @@ fn batch(record_count: usize, record_bytes: usize) -> Vec<u8> {
 /// Sends one produce request after the other. Each one has a commit of its own, which is the most expensive case.
 fn produce(client: &mut Client, topic: TopicId, record_count: usize, record_bytes: usize) -> Cost {
     let batch = Bytes::from(batch(record_count, record_bytes));
-    let row = ProducePartition { topic_id: topic, partition: PartitionIndex(0), batch: batch.clone() };
-    let request = ProduceRequest { acks: -1, timeout_ms: 1000, timings: false, partitions: vec![row] };
+    let partition = ProducePartition { topic_id: topic, partition: PartitionIndex(0), batch: batch.clone() };
+    let request = ProduceRequest { acks: -1, timeout_ms: 1000, timings: false, partitions: vec![partition] };
     let frame = request_frame(Api::Produce, CorrelationId(7), |out| request.encode(out));
     exchange(client, &frame, batch.len() as u64, |body| {
         assert_eq!(body.get(5 + 16 + 4..5 + 16 + 4 + 2), Some(&[0, 0][..]), "the batch was appended");
@@ -63,13 +63,14 @@ fn produce(client: &mut Client, topic: TopicId, record_count: usize, record_byte
 
 /// Fetches the same offset again and again, from the tail in memory.
 fn fetch(client: &mut Client, topic: TopicId, partition: u32, bytes: usize) -> Cost {
-    let row = FetchPartition {
+    let partition = FetchPartition {
         topic_id: topic,
         partition: PartitionIndex(partition),
         offset: Offset(0),
         max_bytes: bytes as u32,
     };
-    let request = FetchRequest { max_wait_ms: 1000, min_bytes: 1, max_bytes: bytes as u32, partitions: vec![row] };
+    let request =
+        FetchRequest { max_wait_ms: 1000, min_bytes: 1, max_bytes: bytes as u32, partitions: vec![partition] };
     let frame = request_frame(Api::Fetch, CorrelationId(7), |out| request.encode(out));
     exchange(client, &frame, bytes as u64, |body| assert!(body.len() >= bytes / 2, "records came"))
 }
@@ -121,8 +122,8 @@ fn the_steady_paths_neither_allocate_for_records_nor_copy_more_than_they_must() 
     let tiny = produce(&mut owner, topic, 2_001, 18);
     let read = owner.created("read", 1, &[]);
     let whole = batch(60, 1024);
-    let row = [(read, 0, whole.as_slice())];
-    owner.produce(-1, &row);
+    let partitions = [(read, 0, whole.as_slice())];
+    owner.produce(-1, &partitions);
     let fetch_bytes = whole.len();
     let fetched = fetch(&mut owner, read, 0, fetch_bytes);
     let across = fetch(&mut other, read, 0, fetch_bytes);
@@ -141,12 +142,12 @@ fn the_steady_paths_neither_allocate_for_records_nor_copy_more_than_they_must() 
         let mut session = (0, 0);
         let fetched = by_kafka(wire.len(), || {
             let response = kafka::fetched(&client.ask(11, &session_request(session, &[("once", partition, 0)], &[])));
-            assert_eq!(response.rows[0].records.len(), wire.len());
+            assert_eq!(response.partitions[0].records.len(), wire.len());
             session = (response.session_id, session.1 + 1);
         });
         let without_session = by_kafka(wire.len(), || {
             let response = kafka::fetched(&client.ask(11, &session_request((0, -1), &[("once", partition, 0)], &[])));
-            assert_eq!(response.rows[0].records.len(), wire.len());
+            assert_eq!(response.partitions[0].records.len(), wire.len());
         });
         of_partitions.push((produced, fetched, without_session));
     }

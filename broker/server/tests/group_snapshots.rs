@@ -49,21 +49,24 @@ fn find(client: &mut KafkaClient, group: &str) {
     until("a coordinator", || {
         let asked = FindCoordinatorRequest { coordinator_keys: [group].into_iter().collect(), ..Default::default() };
         let response = client.ask(4, &asked);
-        let row = response.decode::<FindCoordinatorResponse<'_>>().coordinators.iter().next().expect("one row");
-        (row.error_code == KafkaError::NONE).then_some(())
+        let result = response.decode::<FindCoordinatorResponse<'_>>().coordinators.iter().next().expect("one result");
+        (result.error_code == KafkaError::NONE).then_some(())
     });
 }
 
 /// Commits `offset` to every partition.
 fn commit(client: &mut KafkaClient, group_id: &str, offset: i64, note: &str) {
-    let row = |partition_index| OffsetCommitPartition {
+    let to_partition = |partition_index| OffsetCommitPartition {
         partition_index,
         committed_offset: offset,
         committed_leader_epoch: -1,
         committed_metadata: Some(note),
     };
-    let topic =
-        OffsetCommitTopic { name: "orders", partitions: (0..PARTITIONS).map(row).collect(), ..Default::default() };
+    let topic = OffsetCommitTopic {
+        name: "orders",
+        partitions: (0..PARTITIONS).map(to_partition).collect(),
+        ..Default::default()
+    };
     let asked = OffsetCommitRequest {
         group_id,
         generation_id_or_member_epoch: -1,
@@ -72,27 +75,27 @@ fn commit(client: &mut KafkaClient, group_id: &str, offset: i64, note: &str) {
     };
     let response = client.ask(8, &asked);
     let topic = response.decode::<OffsetCommitResponse<'_>>().topics.iter().next().expect("one topic");
-    assert!(topic.partitions.iter().all(|row| row.error_code == KafkaError::NONE));
+    assert!(topic.partitions.iter().all(|partition| partition.error_code == KafkaError::NONE));
 }
 
 /// Returns the committed offset, which must be the same for all partitions. `None` if there is none.
 fn committed(client: &mut KafkaClient, group_id: &str) -> Option<i64> {
     let group = OffsetFetchGroup { group_id, topics: None, ..Default::default() };
     let asked = OffsetFetchRequest { groups: [group].into_iter().collect(), ..Default::default() };
-    let rows: Vec<i64> = until("offsets", || {
+    let offsets: Vec<i64> = until("offsets", || {
         let response = client.ask(8, &asked);
         let group = response.decode::<OffsetFetchResponse<'_>>().groups.iter().next().expect("one group");
         let is_loading = group.error_code == KafkaError::COORDINATOR_LOAD_IN_PROGRESS;
         assert!(is_loading || group.error_code == KafkaError::NONE, "{:?}", group.error_code);
-        let rows = group
+        let offsets = group
             .topics
             .iter()
-            .flat_map(|topic| topic.partitions.iter().map(|row| row.committed_offset).collect::<Vec<_>>());
-        (!is_loading).then(|| rows.collect())
+            .flat_map(|topic| topic.partitions.iter().map(|partition| partition.committed_offset).collect::<Vec<_>>());
+        (!is_loading).then(|| offsets.collect())
     });
-    assert!(rows.is_empty() || rows.len() == PARTITIONS as usize);
-    assert!(rows.iter().all(|offset| *offset == rows[0]), "{rows:?}");
-    rows.first().copied()
+    assert!(offsets.is_empty() || offsets.len() == PARTITIONS as usize);
+    assert!(offsets.iter().all(|offset| *offset == offsets[0]), "{offsets:?}");
+    offsets.first().copied()
 }
 
 fn snapshots(data_dir: &Path) -> Vec<PathBuf> {

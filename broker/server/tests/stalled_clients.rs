@@ -62,8 +62,8 @@ fn other_clients_are_served_beside_stalled_requests_although_none_of_those_is_cl
                 scene.serves();
             }
             let large = "x".repeat(900_000);
-            let row = scene.honest.produce(TOPIC, 0, &batch(Codec::None, &[&large]));
-            assert_eq!(row.error_code, KafkaError::NONE, "a record of 900 kB beside {body_bytes} bytes on {port:?}");
+            let result = scene.honest.produce(TOPIC, 0, &batch(Codec::None, &[&large]));
+            assert_eq!(result.error_code, KafkaError::NONE, "a record of 900 kB beside {body_bytes} bytes on {port:?}");
             scene.records += 1;
             let response = scene.honest.ask(0, &ApiVersionsRequest::default());
             assert_eq!(response.decode::<ApiVersionsResponse<'_>>().error_code, KafkaError::NONE);

@@ -46,7 +46,7 @@ fn batch(base: u64, count: u32) -> Bytes {
     bytes.into()
 }
 
-fn row(requested: &PartitionRequest, error: ErrorCode, records: Vec<Bytes>) -> FetchResult {
+fn fetch_result(requested: &PartitionRequest, error: ErrorCode, records: Vec<Bytes>) -> FetchResult {
     FetchResult {
         topic_id: requested.topic_id,
         partition: requested.partition,
@@ -80,7 +80,7 @@ fn the_position_follows_fetched_batches_and_older_records_are_skipped() {
     let plan = only(state.plan(&image(1), now));
     assert_eq!(plan.request.partitions[0].offset, Offset(5));
     let whole = [batch(0, 10), batch(10, 3)].concat();
-    let result = row(&plan.requested[0], ErrorCode::None, vec![whole.into()]);
+    let result = fetch_result(&plan.requested[0], ErrorCode::None, vec![whole.into()]);
     assert!(state.apply(&plan.requested[0], Ok(&result), now, 0.5).wake_reader);
     let (chunk, _) = state.take_chunk().unwrap();
     assert_eq!((chunk.slot, chunk.from, chunk.end), (slot, Offset(5), Offset(10)));
@@ -97,7 +97,7 @@ fn a_result_from_before_a_seek_is_dropped() {
     state.assign(&"t".into(), None, PartitionIndex(0), Offset(100));
     let old = only(state.plan(&image(1), now));
     state.assign(&"t".into(), None, PartitionIndex(0), Offset(5));
-    let result = row(&old.requested[0], ErrorCode::None, vec![batch(100, 10)]);
+    let result = fetch_result(&old.requested[0], ErrorCode::None, vec![batch(100, 10)]);
     state.apply(&old.requested[0], Ok(&result), now, 0.5);
     assert!(state.take_chunk().is_none());
     assert_eq!(only(state.plan(&image(1), now)).request.partitions[0].offset, Offset(5));
@@ -108,7 +108,7 @@ fn after_a_retriable_error_the_fetch_is_repeated_at_the_same_offset() {
     let now = Instant::now();
     let mut state = state(ConsumerConfig::default(), 1);
     let plan = only(state.plan(&image(1), now));
-    let result = row(&plan.requested[0], ErrorCode::NotLeader, vec![]);
+    let result = fetch_result(&plan.requested[0], ErrorCode::NotLeader, vec![]);
     let outcome = state.apply(&plan.requested[0], Ok(&result), now, 1.0);
     assert!(outcome.wants_metadata && !outcome.wake_reader);
     state.fetch_done(&plan.owner);
@@ -126,7 +126,7 @@ fn a_permanent_error_stops_only_its_partition() {
         for requested in &plan.requested {
             let code = if requested.partition.0 == 0 { ErrorCode::InvalidRequest } else { ErrorCode::None };
             let records = if code.is_none() { vec![batch(0, 1)] } else { vec![] };
-            state.apply(requested, Ok(&row(requested, code, records)), now, 0.5);
+            state.apply(requested, Ok(&fetch_result(requested, code, records)), now, 0.5);
         }
     }
     assert!(matches!(state.take_error(), Some(ClientError::Partition { .. })));
@@ -140,7 +140,7 @@ fn damaged_records_stop_their_partition_and_the_error_names_the_offset_to_seek_f
     let mut state = state(ConsumerConfig::default(), 1);
     let slot = state.assign(&"t".into(), None, PartitionIndex(0), Offset(5));
     let plan = only(state.plan(&image(1), now));
-    state.apply(&plan.requested[0], Ok(&row(&plan.requested[0], ErrorCode::CorruptMessage, vec![])), now, 0.5);
+    state.apply(&plan.requested[0], Ok(&fetch_result(&plan.requested[0], ErrorCode::CorruptMessage, vec![])), now, 0.5);
     assert!(matches!(state.take_error(), Some(ClientError::Damaged { offset: Offset(5), .. })));
     assert!(state.plan(&image(1), now + SECOND).is_empty(), "asking again would find the same");
     assert_eq!(state.assign(&"t".into(), None, PartitionIndex(0), Offset(6)), slot);
@@ -157,7 +157,7 @@ fn out_of_range_follows_the_policy() {
     ] {
         let mut state = state(ConsumerConfig { out_of_range: policy, ..ConsumerConfig::default() }, 1);
         let plan = only(state.plan(&image(1), now));
-        let result = row(&plan.requested[0], ErrorCode::OffsetOutOfRange, vec![]);
+        let result = fetch_result(&plan.requested[0], ErrorCode::OffsetOutOfRange, vec![]);
         let outcome = state.apply(&plan.requested[0], Ok(&result), now, 0.5);
         assert_eq!(outcome.reset.as_ref().map(|reset| reset.spec), spec);
         assert!(state.plan(&image(1), now).is_empty());
@@ -180,7 +180,7 @@ fn no_fetch_starts_while_the_prefetch_budget_is_used_up() {
     for plan in state.plan(&image(2), now) {
         let requested = plan.requested[0];
         let records = vec![batch(0, 10), batch(10, 10)];
-        state.apply(&requested, Ok(&row(&requested, ErrorCode::None, records)), now, 0.5);
+        state.apply(&requested, Ok(&fetch_result(&requested, ErrorCode::None, records)), now, 0.5);
         state.fetch_done(&plan.owner);
     }
     assert!(state.plan(&image(2), now).is_empty(), "four batches are more than three");
@@ -197,7 +197,7 @@ fn partitions_take_turns() {
     for plan in state.plan(&image(2), now) {
         let requested = plan.requested[0];
         let records = vec![batch(0, 1), batch(1, 1), batch(2, 1)];
-        state.apply(&requested, Ok(&row(&requested, ErrorCode::None, records)), now, 0.5);
+        state.apply(&requested, Ok(&fetch_result(&requested, ErrorCode::None, records)), now, 0.5);
     }
     let order: Vec<u32> = std::iter::from_fn(|| state.take_chunk()).map(|(chunk, _)| chunk.partition.0).collect();
     for pair in order.windows(2) {
@@ -216,7 +216,7 @@ fn a_partition_without_capacity_shortens_the_long_poll_of_its_owner() {
     assert_eq!(plan.request.max_wait_ms, 500);
     for requested in &plan.requested {
         let records = if requested.partition.0 == 0 { vec![batch(0, 1)] } else { vec![] };
-        state.apply(requested, Ok(&row(requested, ErrorCode::None, records)), now, 0.5);
+        state.apply(requested, Ok(&fetch_result(requested, ErrorCode::None, records)), now, 0.5);
     }
     state.fetch_done(&plan.owner);
     let next = only(state.plan(&image(3), now));

@@ -71,7 +71,7 @@ structures! {
     /// The result for each rule.
     CreateAclsResponse<'a> {
         throttle_time_ms: i32 => 0..;
-        /// One row for each rule, in the order of the request.
+        /// One result for each rule, in the order of the request.
         results: Array<'a, CreatedAcl<'a>> => 0..;
     }
 
@@ -103,7 +103,7 @@ structures! {
     /// The deleted rules.
     DeleteAclsResponse<'a> {
         throttle_time_ms: i32 => 0..;
-        /// One row for each filter, in the order of the request.
+        /// One result for each filter, in the order of the request.
         filter_results: Array<'a, AclFilterResult<'a>> => 0..;
     }
 

@@ -52,7 +52,7 @@ structures! {
 }
 
 impl ApiVersion {
-    /// Returns the row of an API; `None` if a broker does not offer it.
+    /// Returns the entry of an API; `None` if a broker does not offer it.
     #[must_use]
     pub fn of(api: ApiKey) -> Option<ApiVersion> {
         let offered = api.api().offered.as_ref()?;
@@ -64,8 +64,8 @@ impl ApiVersionsResponse<'_> {
     /// Returns a response with every offered API and no feature.
     #[must_use]
     pub fn offered() -> ApiVersionsResponse<'static> {
-        let rows = ApiKey::ALL.iter().copied().filter_map(ApiVersion::of);
-        ApiVersionsResponse { api_keys: rows.collect(), ..ApiVersionsResponse::default() }
+        let apis = ApiKey::ALL.iter().copied().filter_map(ApiVersion::of);
+        ApiVersionsResponse { api_keys: apis.collect(), ..ApiVersionsResponse::default() }
     }
 
     /// Returns the response to an ApiVersions request of an unknown version, to be encoded in version 0. It carries
@@ -105,12 +105,12 @@ mod tests {
     #[test]
     fn offered_apis_are_listed_by_key_with_their_ranges() {
         let response = ApiVersionsResponse::offered();
-        let rows: Vec<_> = response.api_keys.iter().collect();
-        assert!(rows.is_sorted_by_key(|row| row.api_key));
-        let row =
-            |key: ApiKey| rows.iter().find(|row| row.api_key == key.to_wire()).map(|r| (r.min_version, r.max_version));
-        assert_eq!(row(ApiKey::Produce), Some((0, 11)));
-        assert_eq!(row(ApiKey::Fetch), Some((4, 17)));
+        let apis: Vec<_> = response.api_keys.iter().collect();
+        assert!(apis.is_sorted_by_key(|api| api.api_key));
+        let versions =
+            |key: ApiKey| apis.iter().find(|api| api.api_key == key.to_wire()).map(|r| (r.min_version, r.max_version));
+        assert_eq!(versions(ApiKey::Produce), Some((0, 11)));
+        assert_eq!(versions(ApiKey::Fetch), Some((4, 17)));
         let mut out = Vec::new();
         response.encode(3, &mut out).unwrap();
         assert_eq!(ApiVersionsResponse::decode(&out, 3), Ok(response));

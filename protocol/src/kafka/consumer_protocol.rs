@@ -173,7 +173,7 @@ mod tests {
     fn owned_partitions_are_read_in_every_version_that_has_them() {
         let (version, read) = ConsumerProtocolSubscription::decode(COOPERATIVE).unwrap();
         assert_eq!((version, read.topics.iter().collect::<Vec<_>>()), (1, vec!["a", "b"]));
-        let has: Vec<_> = read.owned_partitions.iter().map(|row| (row.topic, row.partitions.len())).collect();
+        let has: Vec<_> = read.owned_partitions.iter().map(|owned| (owned.topic, owned.partitions.len())).collect();
         assert_eq!(has, [("a", 1)]);
         for (version, tail) in
             [(2, &[0, 0, 0, 4][..]), (3, &[0, 0, 0, 4, 0, 1, b'r']), (9, &[0, 0, 0, 4, 0, 1, b'r', 1])]
@@ -190,8 +190,8 @@ mod tests {
 
     #[test]
     fn an_assignment_is_written_as_consumers_read_it() {
-        let row = ConsumerProtocolTopic { topic: "a", partitions: [1, 2].into() };
-        let assignment = ConsumerProtocolAssignment { assigned_partitions: [row].into(), user_data: None };
+        let topic = ConsumerProtocolTopic { topic: "a", partitions: [1, 2].into() };
+        let assignment = ConsumerProtocolAssignment { assigned_partitions: [topic].into(), user_data: None };
         let mut out = Vec::new();
         assignment.encode(1, &mut out).unwrap();
         let expected =

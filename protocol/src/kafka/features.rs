@@ -1,7 +1,7 @@
 //! UpdateFeatures (key 57): the versions of Kafka's features that the cluster uses. Owns its layout. Any core.
 //!
 //! Changes by version: 1 requests that are only checked, and types of upgrades instead of a permission to downgrade; 2
-//! no more rows in the response.
+//! no more entries in the response.
 
 use super::array::Array;
 use super::error::KafkaError;

@@ -87,7 +87,7 @@ structures! {
         /// Id of the fetch session; 0 for none.
         session_id: i32 => 7..;
         responses: Array<'a, FetchTopicResponse<'a>> => 0..;
-        /// Addresses of the leaders that the rows name.
+        /// Addresses of the leaders that the results name.
         node_endpoints: Array<'a, NodeEndpoint<'a>> => 16.., tag 0, ignorable true;
     }
 

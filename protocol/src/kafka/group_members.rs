@@ -125,7 +125,7 @@ structures! {
         protocol_type: Option<&'a str> => 5.., default None, ignorable true;
         /// Assignment protocol that the member expects.
         protocol_name: Option<&'a str> => 5.., default None, ignorable true;
-        /// One row for each member, from the leader; empty from other members.
+        /// One assignment for each member, from the leader; empty from other members.
         assignments: Array<'a, SyncAssignment<'a>> => 0..;
     }
 

@@ -178,16 +178,17 @@ mod tests {
     /// Returns the bytes were accepted and sent by Apache Kafka 4.4.0.
     #[test]
     fn a_topic_id_replaces_the_name_from_version_10_on() {
-        let row = OffsetCommitPartition { committed_offset: 5, committed_metadata: Some("m"), ..Default::default() };
-        let topic = OffsetCommitTopic { topic_id: TOPIC, partitions: [row].into(), ..Default::default() };
+        let partition =
+            OffsetCommitPartition { committed_offset: 5, committed_metadata: Some("m"), ..Default::default() };
+        let topic = OffsetCommitTopic { topic_id: TOPIC, partitions: [partition].into(), ..Default::default() };
         let request = OffsetCommitRequest { group_id: "g", topics: [topic].into(), ..Default::default() };
         let (id, tags) = ([7; 16], [0; 3]);
         let head = [&[2, b'g', 255, 255, 255, 255, 1, 0, 2][..], &id, &[2]].concat();
-        let row = [&[0; 4][..], &5_i64.to_be_bytes(), &[255; 4], &[2, b'm']].concat();
-        check(&request, &[head, row, tags.to_vec()].concat());
+        let partition = [&[0; 4][..], &5_i64.to_be_bytes(), &[255; 4], &[2, b'm']].concat();
+        check(&request, &[head, partition, tags.to_vec()].concat());
 
-        let row = OffsetCommitPartitionResponse { partition_index: 0, error_code: KafkaError::UNKNOWN_TOPIC_ID };
-        let topic = OffsetCommitTopicResponse { topic_id: TOPIC, partitions: [row].into(), ..Default::default() };
+        let result = OffsetCommitPartitionResponse { partition_index: 0, error_code: KafkaError::UNKNOWN_TOPIC_ID };
+        let topic = OffsetCommitTopicResponse { topic_id: TOPIC, partitions: [result].into(), ..Default::default() };
         let response = OffsetCommitResponse { topics: [topic].into(), ..Default::default() };
         check(&response, &[&[0, 0, 0, 0, 2][..], &id, &[2, 0, 0, 0, 0, 0, 100], &tags].concat());
 

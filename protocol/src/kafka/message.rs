@@ -195,7 +195,7 @@ mod tests {
     }
 
     fn fetched(records: [Records<'_>; 3]) -> FetchResponse<'_> {
-        let row = |(index, records)| FetchPartitionResponse {
+        let to_result = |(index, records)| FetchPartitionResponse {
             partition_index: index,
             high_watermark: 100,
             records,
@@ -204,7 +204,7 @@ mod tests {
         let topic = FetchTopicResponse {
             topic: "orders",
             topic_id: TopicId(7),
-            partitions: (0..).zip(records).map(row).collect(),
+            partitions: (0..).zip(records).map(to_result).collect(),
         };
         FetchResponse { responses: [topic].into_iter().collect(), ..FetchResponse::default() }
     }

@@ -42,10 +42,10 @@ structures! {
 structures! {
     /// The result for each batch.
     ProduceResponse<'a> {
-        /// One row for each topic of the request, in its order.
+        /// One result for each topic of the request, in its order.
         responses: Array<'a, ProduceTopicResponse<'a>> => 0..;
         throttle_time_ms: i32 => 1.., ignorable true;
-        /// Addresses of the leaders in rows with NOT_LEADER_OR_FOLLOWER.
+        /// Addresses of the leaders in results with NOT_LEADER_OR_FOLLOWER.
         node_endpoints: Array<'a, NodeEndpoint<'a>> => 10.., tag 0, ignorable true;
     }
 
@@ -53,7 +53,7 @@ structures! {
     ProduceTopicResponse<'a> {
         name: &'a str => 0..=12, ignorable true;
         topic_id: TopicId => 13.., ignorable true;
-        /// One row for each partition of the request, in its order.
+        /// One result for each partition of the request, in its order.
         partition_responses: Array<'a, ProducePartitionResponse<'a>> => 0..;
     }
 

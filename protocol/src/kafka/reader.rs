@@ -266,13 +266,13 @@ mod tests {
 
     #[test]
     fn a_count_is_bounded_by_its_cap_and_by_the_remaining_bytes() {
-        let problem = |bytes: &[u8], shape| reader(bytes, shape).count("rows", 8).unwrap_err().problem;
+        let problem = |bytes: &[u8], shape| reader(bytes, shape).count("list", 8).unwrap_err().problem;
         assert_eq!(problem(&[0, 0, 0, 11], FIXED), DecodeProblem::TooMany { max: 10, got: 11 });
         assert_eq!(problem(&[12], FLEXIBLE), DecodeProblem::TooMany { max: 10, got: 11 });
         assert_eq!(problem(&[0, 0, 0, 2, 9], FIXED), DecodeProblem::Truncated { expected: 16, got: 1 });
         assert_eq!(problem(&[0xff, 0xff, 0xff, 0xfe], FIXED), DecodeProblem::Negative { got: -2 });
-        assert_eq!(reader(&[0xff; 4], FIXED).count("rows", 8), Ok(None));
-        assert_eq!(reader(&[0], FLEXIBLE).count("rows", 8), Ok(None));
+        assert_eq!(reader(&[0xff; 4], FIXED).count("list", 8), Ok(None));
+        assert_eq!(reader(&[0], FLEXIBLE).count("list", 8), Ok(None));
     }
 
     #[test]

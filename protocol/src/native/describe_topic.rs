@@ -57,7 +57,7 @@ structures! {
     }
 }
 
-/// A row of [`DescribeTopicResponse::configs`].
+/// An element of [`DescribeTopicResponse::configs`].
 impl Field for (String, String, bool) {
     const BYTES_MIN: usize = 2 * String::BYTES_MIN + bool::BYTES_MIN;
     const LIST_MAX: usize = CONFIGS_MAX;
@@ -120,7 +120,7 @@ mod tests {
         fn messages_survive_a_round_trip(
             name in "[a-z]{0,12}",
             configs in vec(("[a-z.]{0,9}", ".{0,9}", any::<bool>()), 0..5),
-            rows in vec((any::<u32>(), any::<Option<u32>>(), 0..=Offset::MAX.0), 0..5),
+            entries in vec((any::<u32>(), any::<Option<u32>>(), 0..=Offset::MAX.0), 0..5),
         ) {
             let describe = DescribeTopicResponse {
                 error: ErrorCode::None,
@@ -128,7 +128,7 @@ mod tests {
                 name,
                 topic_id: TopicId(7),
                 configs,
-                partitions: rows
+                partitions: entries
                     .into_iter()
                     .map(|(number, leader, offset)| DescribedPartition {
                         index: PartitionIndex(number),

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::field::{Field, write_rows};
+use super::field::{Field, write_list};
 use super::frame::{Api, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, append_response};
 use super::limits::{FETCH_BYTES_MAX, PARTITIONS_MAX};
 use super::reader::Reader;
@@ -37,9 +37,9 @@ structures! {
         max_bytes: u32;
     }
 
-    /// One row of a response: a [`FetchResult`] whose records are sent separately.
+    /// The fixed part of a partition result: a [`FetchResult`] whose records are sent separately.
     #[derive(Copy)]
-    FetchRow {
+    FetchResultHeader {
         topic_id: TopicId;
         partition: PartitionIndex;
         /// `None`, or the reason why nothing was read.
@@ -52,9 +52,9 @@ structures! {
     }
 }
 
-// A response fits one frame even with all rows, a full byte budget and one oversized batch.
+// A response fits one frame even with all partitions, a full byte budget and one oversized batch.
 const _: () = assert!(
-    FRAME_HEADER_BYTES + 4 + PARTITIONS_MAX * FetchRow::BYTES_MIN + FETCH_BYTES_MAX + BATCH_BYTES_MAX
+    FRAME_HEADER_BYTES + 4 + PARTITIONS_MAX * FetchResultHeader::BYTES_MIN + FETCH_BYTES_MAX + BATCH_BYTES_MAX
         <= FRAME_BYTES_MAX
 );
 
@@ -67,9 +67,9 @@ pub struct FetchView<'a> {
     pub min_bytes: u32,
     /// As [`FetchRequest::max_bytes`].
     pub max_bytes: u32,
-    row_count: usize,
-    /// At the first row. All rows were read once.
-    rows: Reader<'a>,
+    partition_count: usize,
+    /// At the first partition of the table. All partitions were read once.
+    table: Reader<'a>,
 }
 
 impl<'a> FetchView<'a> {
@@ -81,34 +81,34 @@ impl<'a> FetchView<'a> {
         let mut reader = Reader::new("fetch request", body);
         let (max_wait_ms, min_bytes) = (reader.read("max_wait_ms")?, reader.read("min_bytes")?);
         let max_bytes = reader.read("max_bytes")?;
-        let row_count = reader.count("partitions", FetchPartition::BYTES_MIN, PARTITIONS_MAX)?;
-        let rows = reader;
-        for _ in 0..row_count {
+        let partition_count = reader.count("partitions", FetchPartition::BYTES_MIN, PARTITIONS_MAX)?;
+        let table = reader;
+        for _ in 0..partition_count {
             reader.read::<FetchPartition>("partitions")?;
         }
         reader.finish()?;
-        Ok(FetchView { max_wait_ms, min_bytes, max_bytes, row_count, rows })
+        Ok(FetchView { max_wait_ms, min_bytes, max_bytes, partition_count, table })
     }
 
-    /// Iterates over the rows in order.
-    pub fn rows(&self) -> impl Iterator<Item = FetchPartition> + Clone + use<'a> {
-        let mut rows = self.rows;
-        (0..self.row_count).map_while(move |_| rows.read("partitions").ok())
+    /// Iterates over the partitions in order.
+    pub fn partitions(&self) -> impl Iterator<Item = FetchPartition> + Clone + use<'a> {
+        let mut table = self.table;
+        (0..self.partition_count).map_while(move |_| table.read("partitions").ok())
     }
 }
 
-/// The batches that were read. All fixed rows come first, and all records after them, in the order of the rows. The
-/// broker can therefore send one buffer of its own and then log memory without a copy, and the client reads all rows at
-/// once.
+/// The batches that were read. The headers of all results come first, and all records after them, in the same order.
+/// The broker can therefore send one buffer of its own and then log memory without a copy, and the client reads all
+/// headers at once.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchResponse {
-    /// One row for each row of the request, in the same order.
+    /// One result for each partition of the request, in the same order.
     pub partitions: Vec<FetchResult>,
 }
 
-/// The batches of one partition: a [`FetchRow`] with its records.
+/// The batches of one partition: a [`FetchResultHeader`] with its records.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the fields are those of the row")]
+#[expect(missing_docs, reason = "the fields are those of the header")]
 pub struct FetchResult {
     pub topic_id: TopicId,
     pub partition: PartitionIndex,
@@ -121,8 +121,8 @@ pub struct FetchResult {
 }
 
 impl FetchResult {
-    fn row(&self) -> FetchRow {
-        FetchRow {
+    fn header(&self) -> FetchResultHeader {
+        FetchResultHeader {
             topic_id: self.topic_id,
             partition: self.partition,
             error: self.error,
@@ -133,16 +133,16 @@ impl FetchResult {
     }
 }
 
-/// Appends a whole response without its records to `out`. The caller must send the records after it, row by row. Panics
-/// as [`FetchResponse::encode_parts`] does.
+/// Appends a whole response without its records to `out`. The caller must send the records after it, partition by
+/// partition. Panics as [`FetchResponse::encode_parts`] does.
 pub fn append_fetch_response(
     out: &mut Vec<u8>,
     correlation: CorrelationId,
-    rows: impl ExactSizeIterator<Item = FetchRow> + Clone,
+    headers: impl ExactSizeIterator<Item = FetchResultHeader> + Clone,
 ) {
-    let records_bytes = rows.clone().map(|row| row.records_bytes).sum();
+    let records_bytes = headers.clone().map(|header| header.records_bytes).sum();
     append_response(out, Api::Fetch, correlation, |out| {
-        write_rows(rows, out);
+        write_list(headers, out);
         records_bytes
     });
 }
@@ -150,20 +150,20 @@ pub fn append_fetch_response(
 impl FetchResponse {
     /// Appends the body to `out`, with a copy of the records. Panics when a list exceeds its limit.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        write_rows(self.partitions.iter().map(FetchResult::row), out);
-        for piece in self.partitions.iter().flat_map(|row| &row.records) {
+        write_list(self.partitions.iter().map(FetchResult::header), out);
+        for piece in self.partitions.iter().flat_map(|result| &result.records) {
             out.extend_from_slice(piece);
         }
     }
 
-    /// Returns the whole frame as parts to be sent one after the other: header and rows, then all pieces of records in
+    /// Returns the whole frame as parts to be sent one after the other: all headers, then all pieces of records in
     /// order, without a copy. Panics when the frame exceeds its maximum. The broker limits the content by
     /// [`FETCH_BYTES_MAX`].
     #[must_use]
     pub fn encode_parts(&self, correlation: CorrelationId) -> Vec<Bytes> {
-        let mut out = Vec::with_capacity(FRAME_HEADER_BYTES + 4 + self.partitions.len() * FetchRow::BYTES_MIN);
-        append_fetch_response(&mut out, correlation, self.partitions.iter().map(FetchResult::row));
-        let pieces = self.partitions.iter().flat_map(|row| &row.records).filter(|piece| !piece.is_empty());
+        let mut out = Vec::with_capacity(FRAME_HEADER_BYTES + 4 + self.partitions.len() * FetchResultHeader::BYTES_MIN);
+        append_fetch_response(&mut out, correlation, self.partitions.iter().map(FetchResult::header));
+        let pieces = self.partitions.iter().flat_map(|result| &result.records).filter(|piece| !piece.is_empty());
         std::iter::once(Bytes::from(out)).chain(pieces.cloned()).collect()
     }
 
@@ -173,16 +173,16 @@ impl FetchResponse {
     /// The broker sent a malformed body.
     pub fn decode(body: Bytes) -> Result<FetchResponse, DecodeError> {
         let mut reader = Reader::new("fetch response", &body);
-        let rows: Vec<FetchRow> = reader.read("partitions")?;
-        let mut partitions = Vec::with_capacity(rows.len());
-        for row in rows {
-            let records = reader.take("records", row.records_bytes)?;
+        let headers: Vec<FetchResultHeader> = reader.read("partitions")?;
+        let mut partitions = Vec::with_capacity(headers.len());
+        for header in headers {
+            let records = reader.take("records", header.records_bytes)?;
             partitions.push(FetchResult {
-                topic_id: row.topic_id,
-                partition: row.partition,
-                error: row.error,
-                high_watermark: row.high_watermark,
-                log_start: row.log_start,
+                topic_id: header.topic_id,
+                partition: header.partition,
+                error: header.error,
+                high_watermark: header.high_watermark,
+                log_start: header.log_start,
                 records: if records.is_empty() { Vec::new() } else { vec![body.slice_ref(records)] },
             });
         }
@@ -222,7 +222,7 @@ mod tests {
     }
 
     fn response(first: Vec<Bytes>) -> FetchResponse {
-        let row = |partition, error, records| FetchResult {
+        let to_result = |partition, error, records| FetchResult {
             topic_id: TopicId(1),
             partition: PartitionIndex(partition),
             error,
@@ -232,9 +232,9 @@ mod tests {
         };
         FetchResponse {
             partitions: vec![
-                row(0, ErrorCode::None, first),
-                row(1, ErrorCode::OffsetOutOfRange, vec![]),
-                row(2, ErrorCode::None, vec![Bytes::from_static(b"\xdd")]),
+                to_result(0, ErrorCode::None, first),
+                to_result(1, ErrorCode::OffsetOutOfRange, vec![]),
+                to_result(2, ErrorCode::None, vec![Bytes::from_static(b"\xdd")]),
             ],
         }
     }
@@ -286,21 +286,21 @@ mod tests {
         #[test]
         fn messages_survive_a_round_trip(
             numbers: (u32, u32, u32),
-            rows in vec((any::<u128>(), any::<u32>(), 0..=Offset::MAX.0, vec(any::<u8>(), 1..50)), 0..5),
+            entries in vec((any::<u128>(), any::<u32>(), 0..=Offset::MAX.0, vec(any::<u8>(), 1..50)), 0..5),
         ) {
             let (max_wait_ms, min_bytes, max_bytes) = numbers;
-            let partitions = rows
+            let partitions = entries
                 .iter()
-                .map(|row| FetchPartition {
-                    topic_id: TopicId(row.0),
-                    partition: PartitionIndex(row.1),
-                    offset: Offset(row.2),
+                .map(|entry| FetchPartition {
+                    topic_id: TopicId(entry.0),
+                    partition: PartitionIndex(entry.1),
+                    offset: Offset(entry.2),
                     max_bytes,
                 })
                 .collect();
             let request = FetchRequest { max_wait_ms, min_bytes, max_bytes, partitions };
             check_round_trip(&request, FetchRequest::encode, FetchRequest::decode);
-            let partitions = rows
+            let partitions = entries
                 .into_iter()
                 .map(|(topic_id, partition, offset, records)| FetchResult {
                     topic_id: TopicId(topic_id),

@@ -153,7 +153,7 @@ impl Field for ErrorCode {
     }
 }
 
-/// A length or count in a `u32`. The bytes or rows that it counts may follow later.
+/// A length or count in a `u32`. The bytes or elements that it counts may follow later.
 impl Field for usize {
     const BYTES_MIN: usize = 4;
 
@@ -216,33 +216,33 @@ impl<A: Field, B: Field> Field for (A, B) {
     }
 }
 
-/// A `u32` count and the rows.
+/// A `u32` count and the elements.
 impl<T: Field> Field for Vec<T> {
     const BYTES_MIN: usize = 4;
 
     fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
         let count = reader.count(what, T::BYTES_MIN, T::LIST_MAX)?;
-        let mut rows = Vec::with_capacity(count);
+        let mut elements = Vec::with_capacity(count);
         for _ in 0..count {
-            rows.push(reader.read(what)?);
+            elements.push(reader.read(what)?);
         }
-        Ok(rows)
+        Ok(elements)
     }
 
     fn write(&self, out: &mut Vec<u8>) {
         write_count(self.len(), T::LIST_MAX, out);
-        self.iter().for_each(|row| row.write(out));
+        self.iter().for_each(|element| element.write(out));
     }
 }
 
 /// Appends a list from an iterator, as `Vec` does.
-pub(super) fn write_rows<T: Field>(rows: impl ExactSizeIterator<Item = T>, out: &mut Vec<u8>) {
-    write_count(rows.len(), T::LIST_MAX, out);
-    rows.for_each(|row| row.write(out));
+pub(super) fn write_list<T: Field>(elements: impl ExactSizeIterator<Item = T>, out: &mut Vec<u8>) {
+    write_count(elements.len(), T::LIST_MAX, out);
+    elements.for_each(|element| element.write(out));
 }
 
-/// Appends the number of rows in a list. `max` is the limit that the reader applies.
+/// Appends the number of elements in a list. `max` is the limit that the reader applies.
 pub(super) fn write_count(count: usize, max: usize, out: &mut Vec<u8>) {
-    assert!(count <= max, "a list of {count} rows exceeds its limit of {max}");
+    assert!(count <= max, "a list of {count} elements exceeds its limit of {max}");
     count.write(out);
 }

@@ -1,7 +1,7 @@
-//! Limits of the native protocol: the number of rows in a list, and the length of a string. Owns the numbers and the
-//! relations between them. Never enforces them: the reader does. Any core.
+//! Limits of the native protocol: the number of elements in a list, and the length of a string. Owns the numbers and
+//! the relations between them. Never enforces them: the reader does. Any core.
 //!
-//! A count is refused if it exceeds its limit, or if the rows cannot fit in the remaining bytes. Both happen before
+//! A count is refused if it exceeds its limit, or if the elements cannot fit in the remaining bytes. Both happen before
 //! memory is allocated. The limits are therefore generous: they bound the work that a peer can request, not the memory.
 
 /// Longest string on the wire, in bytes. Its length is a `u16`.

@@ -7,10 +7,11 @@
 //!
 //! A connection starts with a Hello request. Every frame is one [`FrameHeader`] of [`FRAME_HEADER_BYTES`] and a body.
 //! Rules for all bodies: integers are little-endian; a string is a `u16` length and UTF-8; a list is a `u32` count and
-//! its rows; an option is one byte (0 or 1) and, if it is 1, the value; bytes after the last known field are an error.
+//! its elements; an option is one byte (0 or 1) and, if it is 1, the value; bytes after the last known field are an
+//! error.
 //!
 //! A response with an error in its header refuses the whole request: its body is an [`ErrorResponse`], for every API.
-//! Errors of single partitions or topics are in their rows, and the header then has no error.
+//! Errors of single partitions or topics are in their results, and the header then has no error.
 
 mod control;
 mod describe_topic;
@@ -31,7 +32,9 @@ pub use crate::kafka::{DecodeError, DecodeProblem};
 pub use control::{decode_control_response, encode_control};
 pub use describe_topic::{DescribeTopicRequest, DescribeTopicResponse, DescribedPartition};
 pub use error_response::ErrorResponse;
-pub use fetch::{FetchPartition, FetchRequest, FetchResponse, FetchResult, FetchRow, FetchView, append_fetch_response};
+pub use fetch::{
+    FetchPartition, FetchRequest, FetchResponse, FetchResult, FetchResultHeader, FetchView, append_fetch_response,
+};
 pub use field::{Field, write_text};
 pub use frame::{
     Api, FLAG_RESPONSE, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, FrameError, FrameHeader, PROTOCOL_VERSION,
@@ -40,6 +43,6 @@ pub use frame::{
 pub use hello::{HELLO_MAGIC, HelloRequest, HelloResponse};
 pub use metadata::{MetadataRequest, MetadataResponse, NodeInfo, PartitionInfo, TopicInfo};
 pub use produce::{
-    ProducePartition, ProduceRequest, ProduceResponse, ProduceResult, ProduceRow, ProduceView, StageTimings,
+    ProducePartition, ProducePartitionView, ProduceRequest, ProduceResponse, ProduceResult, ProduceView, StageTimings,
 };
 pub use reader::Reader;

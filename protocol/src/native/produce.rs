@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::field::{Field, write_count, write_rows};
+use super::field::{Field, write_count, write_list};
 use super::frame::{Api, FRAME_HEADER_BYTES, PROTOCOL_VERSION, append_frame};
 use super::limits::PARTITIONS_MAX;
 use super::reader::Reader;
@@ -14,17 +14,17 @@ use crate::ids::{CorrelationId, LeaderEpoch, Offset, PartitionIndex, TopicId};
 use crate::kafka::DecodeError;
 use crate::limits::BATCH_BYTES_MAX;
 
-/// Batches to append, one for each partition. All fixed rows come first, and all batches after them. Both sides can
-/// therefore read the rows at once and pass on batches as slices.
+/// Batches to append, one for each partition. A table of the partitions comes first, and all batches after it. Both
+/// sides can therefore read the table at once and pass on batches as slices.
 ///
 /// | At | Bytes | Field |
 /// |---|---|---|
 /// | 0 | 1 | `acks`: 0, 1, or -1 = all |
 /// | 1 | 4 | `timeout_ms` |
 /// | 5 | 1 | `timings`: 1 asks for [`StageTimings`] |
-/// | 6 | 4 | row count |
+/// | 6 | 4 | partition count |
 /// | 10 | 24 each | `topic_id` 16, `partition` 4, `batch_bytes` 4 |
-/// | | | the batches, in the order of the rows |
+/// | | | the batches, in the order of the partitions |
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProduceRequest {
     /// Condition for a response: 0 for no response, 1 when the leader has reached its durability level, -1 when all
@@ -48,30 +48,30 @@ pub struct ProducePartition {
     pub batch: Bytes,
 }
 
-const ROW_BYTES: usize = 16 + 4 + 4;
+const TABLE_ENTRY_BYTES: usize = 16 + 4 + 4;
 const FIXED_BYTES: usize = 1 + 4 + 1 + 4;
 
 impl ProduceRequest {
     /// Appends the body to `out`, with a copy of the batches. Panics when a list exceeds its limit.
     pub fn encode(&self, out: &mut Vec<u8>) {
         self.encode_table(out);
-        for row in &self.partitions {
-            out.extend_from_slice(&row.batch);
+        for partition in &self.partitions {
+            out.extend_from_slice(&partition.batch);
         }
     }
 
-    /// Returns the whole frame as parts to be sent one after the other: header and rows, then each batch without a
+    /// Returns the whole frame as parts to be sent one after the other: header and table, then each batch without a
     /// copy. Panics when the frame exceeds its maximum.
     #[must_use]
     pub fn encode_parts(&self, correlation: CorrelationId) -> Vec<Bytes> {
-        let mut out = Vec::with_capacity(FRAME_HEADER_BYTES + FIXED_BYTES + self.partitions.len() * ROW_BYTES);
+        let mut out = Vec::with_capacity(FRAME_HEADER_BYTES + FIXED_BYTES + self.partitions.len() * TABLE_ENTRY_BYTES);
         append_frame(&mut out, Api::Produce, PROTOCOL_VERSION, 0, ErrorCode::None, correlation, |out| {
             self.encode_table(out);
-            self.partitions.iter().map(|row| row.batch.len()).sum()
+            self.partitions.iter().map(|partition| partition.batch.len()).sum()
         });
         let mut parts = Vec::with_capacity(1 + self.partitions.len());
         parts.push(Bytes::from(out));
-        parts.extend(self.partitions.iter().map(|row| row.batch.clone()).filter(|batch| !batch.is_empty()));
+        parts.extend(self.partitions.iter().map(|partition| partition.batch.clone()).filter(|batch| !batch.is_empty()));
         parts
     }
 
@@ -80,10 +80,10 @@ impl ProduceRequest {
         self.timeout_ms.write(out);
         self.timings.write(out);
         write_count(self.partitions.len(), PARTITIONS_MAX, out);
-        for row in &self.partitions {
-            row.topic_id.write(out);
-            row.partition.write(out);
-            row.batch.len().write(out);
+        for partition_request in &self.partitions {
+            partition_request.topic_id.write(out);
+            partition_request.partition.write(out);
+            partition_request.batch.len().write(out);
         }
     }
 
@@ -93,10 +93,10 @@ impl ProduceRequest {
     /// The client sent a malformed body.
     pub fn decode(body: Bytes) -> Result<ProduceRequest, DecodeError> {
         let view = ProduceView::parse(&body)?;
-        let partitions = view.rows().map(|row| ProducePartition {
-            topic_id: row.topic_id,
-            partition: row.partition,
-            batch: body.slice_ref(row.batch),
+        let partitions = view.partitions().map(|partition_request| ProducePartition {
+            topic_id: partition_request.topic_id,
+            partition: partition_request.partition,
+            batch: body.slice_ref(partition_request.batch),
         });
         let (acks, timeout_ms, timings) = (view.acks, view.timeout_ms, view.timings);
         Ok(ProduceRequest { acks, timeout_ms, timings, partitions: partitions.collect() })
@@ -112,17 +112,17 @@ pub struct ProduceView<'a> {
     pub timeout_ms: u32,
     /// As [`ProduceRequest::timings`].
     pub timings: bool,
-    row_count: usize,
-    /// At the first row. All rows were read once.
-    rows: Reader<'a>,
-    /// All batches, as long as the rows say.
+    partition_count: usize,
+    /// At the first partition of the table. All partitions were read once.
+    table: Reader<'a>,
+    /// All batches, as long as the table says.
     batches: &'a [u8],
 }
 
-/// One row of a [`ProduceView`], as [`ProducePartition`].
+/// One partition of a [`ProduceView`], as [`ProducePartition`].
 #[derive(Debug, Clone, Copy)]
 #[expect(missing_docs, reason = "the fields are those of the partition")]
-pub struct ProduceRow<'a> {
+pub struct ProducePartitionView<'a> {
     pub topic_id: TopicId,
     pub partition: PartitionIndex,
     pub batch: &'a [u8],
@@ -141,31 +141,31 @@ impl<'a> ProduceView<'a> {
             return Err(start.unknown("acks", "0, 1 or -1 (255)", acks.cast_unsigned()));
         }
         let (timeout_ms, timings) = (reader.read("timeout_ms")?, reader.read("timings")?);
-        let row_count = reader.count("partitions", ROW_BYTES, PARTITIONS_MAX)?;
-        let rows = reader;
+        let partition_count = reader.count("partitions", TABLE_ENTRY_BYTES, PARTITIONS_MAX)?;
+        let table = reader;
         let mut batches_bytes = 0;
-        for _ in 0..row_count {
-            let (_, _, batch_bytes) = table_row(&mut reader)?;
+        for _ in 0..partition_count {
+            let (_, _, batch_bytes) = read_table_entry(&mut reader)?;
             batches_bytes += batch_bytes;
         }
         let batches = reader.take("batches", batches_bytes)?;
         reader.finish()?;
-        Ok(ProduceView { acks, timeout_ms, timings, row_count, rows, batches })
+        Ok(ProduceView { acks, timeout_ms, timings, partition_count, table, batches })
     }
 
-    /// Iterates over the rows in order.
-    pub fn rows(&self) -> impl Iterator<Item = ProduceRow<'a>> + use<'a> {
-        let (mut rows, mut batches) = (self.rows, self.batches);
-        (0..self.row_count).map_while(move |_| {
-            let (topic_id, partition, batch_bytes) = table_row(&mut rows).ok()?;
+    /// Iterates over the partitions in order.
+    pub fn partitions(&self) -> impl Iterator<Item = ProducePartitionView<'a>> + use<'a> {
+        let (mut table, mut batches) = (self.table, self.batches);
+        (0..self.partition_count).map_while(move |_| {
+            let (topic_id, partition, batch_bytes) = read_table_entry(&mut table).ok()?;
             let (batch, rest) = batches.split_at_checked(batch_bytes)?;
             batches = rest;
-            Some(ProduceRow { topic_id, partition, batch })
+            Some(ProducePartitionView { topic_id, partition, batch })
         })
     }
 }
 
-fn table_row(reader: &mut Reader<'_>) -> Result<(TopicId, PartitionIndex, usize), DecodeError> {
+fn read_table_entry(reader: &mut Reader<'_>) -> Result<(TopicId, PartitionIndex, usize), DecodeError> {
     Ok((reader.read("topic_id")?, reader.read("partition")?, reader.length("batch_bytes", BATCH_BYTES_MAX)?))
 }
 
@@ -174,7 +174,7 @@ structures! {
     ProduceResponse = "produce response" {
         /// Time spent in each stage, if the request asked for it.
         timings: Option<StageTimings>;
-        /// One row for each row of the request, in the same order.
+        /// One result for each partition of the request, in the same order.
         partitions: Vec<ProduceResult>;
     }
 
@@ -210,15 +210,15 @@ structures! {
 }
 
 impl ProduceResponse {
-    /// Appends the body of a response from single rows, without a [`ProduceResponse`]. Panics when there are too many
-    /// rows.
-    pub fn encode_rows(
+    /// Appends the body of a response from single results, without a [`ProduceResponse`]. Panics when there are too
+    /// many results.
+    pub fn encode_results(
         out: &mut Vec<u8>,
         timings: Option<StageTimings>,
-        rows: impl ExactSizeIterator<Item = ProduceResult>,
+        results: impl ExactSizeIterator<Item = ProduceResult>,
     ) {
         timings.write(out);
-        write_rows(rows, out);
+        write_list(results, out);
     }
 }
 
@@ -236,7 +236,7 @@ mod tests {
     }
 
     fn request() -> ProduceRequest {
-        let row = |partition, batch| ProducePartition {
+        let to_partition = |partition, batch| ProducePartition {
             topic_id: TopicId(1),
             partition: PartitionIndex(partition),
             batch: Bytes::from_static(batch),
@@ -245,7 +245,7 @@ mod tests {
             acks: -1,
             timeout_ms: 30_000,
             timings: true,
-            partitions: vec![row(0, b"\xaa\xab\xac"), row(7, b"\xbb\xbc")],
+            partitions: vec![to_partition(0, b"\xaa\xab\xac"), to_partition(7, b"\xbb\xbc")],
         }
     }
 
@@ -323,14 +323,14 @@ mod tests {
             acks in -1_i8..=1,
             timeout_ms: u32,
             timings: bool,
-            rows in vec((any::<u128>(), any::<u32>(), vec(any::<u8>(), 0..50)), 0..5),
+            entries in vec((any::<u128>(), any::<u32>(), vec(any::<u8>(), 0..50)), 0..5),
         ) {
             let response = ProduceResponse {
-                partitions: rows.iter().map(|row| result(row.1)).collect(),
+                partitions: entries.iter().map(|entry| result(entry.1)).collect(),
                 timings: timings.then(StageTimings::default),
             };
             check_round_trip(&response, ProduceResponse::encode, ProduceResponse::decode);
-            let partitions = rows
+            let partitions = entries
                 .into_iter()
                 .map(|(topic_id, partition, batch)| ProducePartition {
                     topic_id: TopicId(topic_id),

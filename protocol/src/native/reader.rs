@@ -92,15 +92,15 @@ impl<'a> Reader<'a> {
         if got > max { Err(start.error(what, DecodeProblem::TooMany { max, got })) } else { Ok(got) }
     }
 
-    /// Reads the number of rows in a list, each of at least `row_bytes_min`. If the rows cannot fit in the remaining
-    /// bytes, the number is refused before memory is allocated.
+    /// Reads the number of elements in a list, each of at least `element_bytes_min`. If the elements cannot fit in the
+    /// remaining bytes, the number is refused before memory is allocated.
     ///
     /// # Errors
-    /// There are more than `max` rows, or more than fit.
-    pub fn count(&mut self, what: &'static str, row_bytes_min: usize, max: usize) -> Result<usize, DecodeError> {
+    /// There are more than `max` elements, or more than fit.
+    pub fn count(&mut self, what: &'static str, element_bytes_min: usize, max: usize) -> Result<usize, DecodeError> {
         let start = *self;
         let count = self.length(what, max)?;
-        let expected = count.saturating_mul(row_bytes_min);
+        let expected = count.saturating_mul(element_bytes_min);
         if expected > self.remaining() {
             return Err(start.error(what, DecodeProblem::Truncated { expected, got: self.remaining() }));
         }
@@ -128,16 +128,16 @@ mod tests {
         let mut bytes = 1000_u32.to_le_bytes().to_vec();
         bytes.extend_from_slice(&[0; 64]);
         let mut reader = Reader::new("test", &bytes);
-        let error = reader.count("rows", 8, 10_000).unwrap_err();
+        let error = reader.count("list", 8, 10_000).unwrap_err();
         assert_eq!(error.problem, DecodeProblem::Truncated { expected: 8000, got: 64 });
-        assert_eq!(error.to_string(), "malformed test: rows at byte 0: expected 8000 bytes, got 64");
+        assert_eq!(error.to_string(), "malformed test: list at byte 0: expected 8000 bytes, got 64");
     }
 
     #[test]
     fn a_count_above_its_cap_is_refused() {
         let bytes = u32::MAX.to_le_bytes();
         let mut reader = Reader::new("test", &bytes);
-        let error = reader.count("rows", 0, 10).unwrap_err();
+        let error = reader.count("list", 0, 10).unwrap_err();
         assert_eq!(error.problem, DecodeProblem::TooMany { max: 10, got: u32::MAX as usize });
     }
 

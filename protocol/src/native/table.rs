@@ -4,7 +4,7 @@
 //! The fields have the order of the wire. The keywords are optional:
 //!
 //! - `Name = "name in errors"`: the structure is a whole message, with `encode` and `decode`.
-//! - `Name, list LIMIT`: the largest number of such rows in one list. Without it: `PARTITIONS_MAX`.
+//! - `Name, list LIMIT`: the largest number of such elements in one list. Without it: `PARTITIONS_MAX`.
 //! - `field: String, cut LIMIT`: the writer cuts a longer text at a character boundary.
 
 /// Defines structures from tables. The module's documentation explains the syntax.

@@ -75,7 +75,7 @@ choices! {
         /// Has the id and the registration of a new member, and whether records may be lost. The response is a
         /// snapshot of the metadata.
         2: Join;
-        /// Has a [`CopyRequest`]. The response has [`rows`](super::rows()).
+        /// Has a [`CopyRequest`]. The response has [`operations`](super::operations()).
         3: Copy;
     }
 }

@@ -17,7 +17,7 @@ const LOG_START: u8 = 2;
 /// One change of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names say it")]
-pub enum Row<'a> {
+pub enum Operation<'a> {
     /// A batch with its final offset and epoch. `position` is its place in the body.
     Batch {
         header: BatchHeader,
@@ -44,13 +44,13 @@ pub fn write_log_start(partition: PartitionId, offset: Offset, out: &mut Vec<u8>
     offset.write(out);
 }
 
-/// Returns the rows of a body. The caller must stop at the first error.
-pub fn rows(body: &[u8]) -> impl Iterator<Item = Result<(PartitionId, Row<'_>), DecodeError>> {
-    let mut reader = Reader::new("rows of a replica set", body);
-    std::iter::from_fn(move || (reader.location().1 < body.len()).then(|| read_row(&mut reader)))
+/// Returns the operations of a body. The caller must stop at the first error.
+pub fn operations(body: &[u8]) -> impl Iterator<Item = Result<(PartitionId, Operation<'_>), DecodeError>> {
+    let mut reader = Reader::new("operations of a replica set", body);
+    std::iter::from_fn(move || (reader.location().1 < body.len()).then(|| read_operation(&mut reader)))
 }
 
-fn read_row<'a>(reader: &mut Reader<'a>) -> Result<(PartitionId, Row<'a>), DecodeError> {
+fn read_operation<'a>(reader: &mut Reader<'a>) -> Result<(PartitionId, Operation<'a>), DecodeError> {
     let (kind, partition): (u8, _) = (reader.read("kind")?, reader.read("partition")?);
     match kind {
         BATCH => {
@@ -58,9 +58,9 @@ fn read_row<'a>(reader: &mut Reader<'a>) -> Result<(PartitionId, Row<'a>), Decod
             let (position, bytes) = (reader.location().1, reader.take("batch", length)?);
             let header = parse_header(bytes).ok().filter(|header| header.total_bytes() == length);
             let header = header.ok_or_else(|| reader.unknown("length", "the length of one batch", length as u64))?;
-            Ok((partition, Row::Batch { header, bytes, position }))
+            Ok((partition, Operation::Batch { header, bytes, position }))
         }
-        LOG_START => Ok((partition, Row::LogStart(reader.read("log start")?))),
+        LOG_START => Ok((partition, Operation::LogStart(reader.read("log start")?))),
         _ => Err(reader.unknown("kind", "1 or 2", kind)),
     }
 }

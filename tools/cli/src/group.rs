@@ -197,7 +197,10 @@ fn as_text(group: &str, described: &GroupDescription, progress: &[Progress]) -> 
     });
     let offsets = table(&["topic", "partition", "committed", "end", "lag", "member"], &[1, 2, 3, 4], rows);
     let tables = [(!described.members.is_empty(), members), (!progress.is_empty(), offsets)];
-    tables.into_iter().filter(|(has_rows, _)| *has_rows).fold(head, |text, (_, table)| format!("{text}\n\n{table}"))
+    tables
+        .into_iter()
+        .filter(|(has_operations, _)| *has_operations)
+        .fold(head, |text, (_, table)| format!("{text}\n\n{table}"))
 }
 
 /// Formats a topic and its partitions as one word: `orders:0,1,2`.

@@ -19,12 +19,12 @@ impl Heap {
     /// No memory at all, not even for an error.
     pub const NONE: Heap = Heap { fixed: 0, times: 0 };
 
-    /// A message. Rows of strings are the worst case: 48 bytes of two headers for 3 bytes on the wire.
+    /// A message. Lists of strings are the worst case: 48 bytes of two headers for 3 bytes on the wire.
     pub const MESSAGE: Heap = Heap { fixed: 0, times: 18 };
 
-    /// Rows of the store's files. They have about the same size in memory as on disk, in a list that doubles as it
+    /// Slots of the store's files. They have about the same size in memory as on disk, in a list that doubles as it
     /// grows.
-    pub const ROWS: Heap = Heap { fixed: 256, times: 4 };
+    pub const SLOTS: Heap = Heap { fixed: 256, times: 4 };
 }
 
 /// Runs `parse` for an input of `input_bytes`. Panics if `parse` held more memory than `heap` allows.

@@ -67,7 +67,7 @@ const OTHERS: &[Target] = &[
     target("describe-topic-response", messages::describe_topic_response, PARSE),
     target("error-response", messages::error_response, PARSE),
     target("peer-frame", |bytes| both(peers::frame, bytes, &reseal::peer_frame(bytes)), PARSE),
-    target("peer-operations", peers::rows, PARSE),
+    target("peer-operations", peers::operations, PARSE),
     target("peer-commands", peers::body::<Vec<Command>>, PARSE),
     target("peer-manifest", peers::body::<Manifest>, PARSE),
     target("peer-copy-request", peers::body::<CopyRequest>, PARSE),

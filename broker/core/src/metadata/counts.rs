@@ -2,7 +2,7 @@
 
 use rpds::RedBlackTreeMapSync;
 
-/// Counters by key. A counter at zero has no row, so equal counts are equal values.
+/// Counters by key. A counter at zero has no entry, so equal counts are equal values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Counts<K: Ord>(RedBlackTreeMapSync<K, usize>);
 

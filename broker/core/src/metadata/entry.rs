@@ -17,7 +17,7 @@ use crate::error::{MetadataError, malformed};
 use crate::limits;
 
 /// Bytes of a length, and of the version and the kind with which each record begins.
-const ROW_BYTES_MIN: usize = 4 + 3;
+const RECORD_BYTES_MIN: usize = 4 + 3;
 
 /// Encodes an entry with these records.
 ///
@@ -50,7 +50,7 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Vec<Record>, MetadataError> {
     if (version, kind) != (VERSION, SEVERAL) {
         return Ok(vec![Record::decode(bytes)?]);
     }
-    let count = reader.count("records", ROW_BYTES_MIN, limits::ENTRY_RECORD_COUNT_MAX)?;
+    let count = reader.count("records", RECORD_BYTES_MIN, limits::ENTRY_RECORD_COUNT_MAX)?;
     if count < 2 {
         return Err(malformed(&reader, format!("an entry of several records has {count}")));
     }

@@ -82,7 +82,9 @@ pub(super) fn rebalance(image: &MetadataImage, node: NodeId, shards: u16) -> Vec
         .into_iter()
         .zip(targets)
         // A member of a cluster has opened its partitions already, where `MetadataImage::shard_on` says.
-        .map(|(row, target)| (row, if image.members().is_empty() { target } else { ShardIndex(row.2.0 % shards) }))
+        .map(|(partition, target)| {
+            (partition, if image.members().is_empty() { target } else { ShardIndex(partition.2.0 % shards) })
+        })
         .filter(|((_, _, shard), target)| shard != target)
         .map(|((_, partition_id, _), shard)| ShardMove { partition_id, shard })
         .collect()

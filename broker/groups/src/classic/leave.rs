@@ -14,13 +14,13 @@ impl ClassicGroup {
     /// Removes members, each on its own: an unknown member does not keep the others from leaving.
     pub(crate) fn leave(&mut self, ctx: Context<'_>, waiter: Waiter, leaving: &[Leaving<'_>], effects: &mut Effects) {
         let member_count = self.members.len();
-        let mut rows = Vec::with_capacity(leaving.len());
+        let mut results = Vec::with_capacity(leaving.len());
         for one in leaving {
             let outcome = self.leave_one(*one, effects);
             let (member_id, instance_id) = (MemberId::from(one.member_id), one.instance_id.map(InstanceId::from));
-            rows.push(LeftMember { member_id, instance_id, outcome });
+            results.push(LeftMember { member_id, instance_id, outcome });
         }
-        effects.respond(waiter, Response::Leave(Ok(rows)));
+        effects.respond(waiter, Response::Leave(Ok(results)));
         if self.members.len() < member_count {
             self.rebalance_or_complete(ctx, effects);
             self.store_leave(effects);

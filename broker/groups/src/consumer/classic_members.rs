@@ -179,19 +179,19 @@ impl ConsumerGroup {
         effects: &mut Effects,
     ) -> Vec<LeftMember> {
         let mut gone = Vec::new();
-        let mut rows = Vec::with_capacity(leaving.len());
+        let mut results = Vec::with_capacity(leaving.len());
         for one in leaving {
             let found = self.leaving(*one);
             let (member_id, instance_id) = (MemberId::from(one.member_id), one.instance_id.map(InstanceId::from));
             let outcome = found.map(|member_id| gone.push(member_id));
-            rows.push(LeftMember { member_id, instance_id, outcome });
+            results.push(LeftMember { member_id, instance_id, outcome });
         }
         gone.sort_unstable();
         gone.dedup();
         if !gone.is_empty() {
             self.fence(now, gone, effects);
         }
-        rows
+        results
     }
 
     /// Returns the member that a leave names. An operator may name a member of either protocol by its instance id
@@ -271,15 +271,15 @@ fn classic_subscription(
     }
 }
 
-/// Returns the partitions of rows that name their topics. Skips topics that do not exist.
+/// Returns the partitions of topics that are given by name. Skips topics that do not exist.
 pub(super) fn partitions<'a>(
-    rows: impl Iterator<Item = ConsumerProtocolTopic<'a>>,
+    assigned: impl Iterator<Item = ConsumerProtocolTopic<'a>>,
     topics: &dyn Topics,
 ) -> PartitionSet {
     let mut all = Vec::new();
-    for row in rows {
-        let Some(view) = topics.find(row.topic) else { continue };
-        let numbers = row.partitions.iter().filter_map(|number| u32::try_from(number).ok());
+    for topic in assigned {
+        let Some(view) = topics.find(topic.topic) else { continue };
+        let numbers = topic.partitions.iter().filter_map(|number| u32::try_from(number).ok());
         all.extend(numbers.map(|n| TopicPartition { topic_id: view.topic_id, partition: PartitionIndex(n) }));
     }
     all.into_iter().collect()
@@ -288,10 +288,11 @@ pub(super) fn partitions<'a>(
 /// Encodes an assignment for a classic member, in the version of the member's own metadata.
 pub(super) fn assignment_bytes(assigned: &PartitionSet, metadata: &[u8], topics: &dyn Topics) -> Arc<[u8]> {
     let version = ConsumerProtocolSubscription::decode(metadata).map_or(0, |(version, _)| version);
-    let numbers = |rows: &[TopicPartition]| rows.iter().map(|row| row.partition.0 as i32).collect();
-    let row =
-        |(topic_id, rows)| Some(ConsumerProtocolTopic { topic: topics.name(topic_id)?, partitions: numbers(rows) });
-    let assigned_partitions = assigned.topics().filter_map(row).collect();
+    let numbers = |partitions: &[TopicPartition]| partitions.iter().map(|at| at.partition.0 as i32).collect();
+    let to_topic = |(topic_id, partitions)| {
+        Some(ConsumerProtocolTopic { topic: topics.name(topic_id)?, partitions: numbers(partitions) })
+    };
+    let assigned_partitions = assigned.topics().filter_map(to_topic).collect();
     let mut bytes = Vec::new();
     let written = ConsumerProtocolAssignment { assigned_partitions, user_data: None }.encode(version, &mut bytes);
     written.expect("names of topics are short");

@@ -304,11 +304,11 @@ pub(super) fn reads_other(before: Option<&Subscription>, after: &Subscription) -
     })
 }
 
-/// Returns the partitions of a row in a request. Skips negative indexes.
+/// Returns the partitions of a topic in a request. Skips negative indexes.
 fn partitions_of<'a>(topic: MemberTopic<'a>) -> impl Iterator<Item = TopicPartition> + use<'a> {
     let numbers: Vec<u32> = topic.partitions.iter().filter_map(|number| u32::try_from(number).ok()).collect();
-    let row = move |number| TopicPartition { topic_id: topic.topic_id, partition: PartitionIndex(number) };
-    numbers.into_iter().map(row)
+    let to_partition = move |number| TopicPartition { topic_id: topic.topic_id, partition: PartitionIndex(number) };
+    numbers.into_iter().map(to_partition)
 }
 
 /// Checks that a request has the fields that its epoch requires, as in Kafka.

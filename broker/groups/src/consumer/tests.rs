@@ -192,7 +192,7 @@ fn a_static_member_that_does_not_come_back_expires_with_its_session() {
 fn impossible_requests_are_refused() {
     use ouzel_protocol::kafka::ConsumerGroupHeartbeatRequest as Request;
     let mut scene = pair();
-    let owned = rows(&scene.topics.partitions("orders", 0..1));
+    let owned = member_topics(&scene.topics.partitions("orders", 0..1));
     let first = || join("three", &["orders"]);
     let invalid = [
         Request { rebalance_timeout_ms: -1, ..first() },

@@ -29,7 +29,7 @@ impl GroupCoordinator {
         }
         let key = self.groups.get_key_value(group_id).expect("a commit that may be finds its group").0.clone();
         let expires_at = request.retention_ms.map(|ms| WallMs(now.wall.0.saturating_add_unsigned(ms)));
-        let mut rows = Vec::with_capacity(request.topics.len());
+        let mut results = Vec::with_capacity(request.topics.len());
         for topic in &request.topics {
             let name = self.shared_name(topic.topic);
             let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -51,9 +51,9 @@ impl GroupCoordinator {
                 };
                 partitions.push(PartitionOutcome { partition: asked.partition, outcome });
             }
-            rows.push(TopicOutcomes { topic: name, partitions });
+            results.push(TopicOutcomes { topic: name, partitions });
         }
-        effects.respond(waiter, Response::OffsetCommit(Ok(rows)));
+        effects.respond(waiter, Response::OffsetCommit(Ok(results)));
         self.settle(group_id);
         effects
     }
@@ -130,7 +130,7 @@ impl GroupCoordinator {
                 return effects;
             }
         };
-        let mut rows = Vec::with_capacity(topics.len());
+        let mut results = Vec::with_capacity(topics.len());
         for asked in topics {
             let group = self.groups.get_mut(&key).expect("it was found");
             let topic = group.offsets.known_name(asked.topic).cloned().unwrap_or_else(|| asked.topic.into());
@@ -143,9 +143,9 @@ impl GroupCoordinator {
                 }
                 partitions.push(PartitionOutcome { partition, outcome });
             }
-            rows.push(TopicOutcomes { topic, partitions });
+            results.push(TopicOutcomes { topic, partitions });
         }
-        effects.respond(waiter, Response::OffsetDelete(Ok(rows)));
+        effects.respond(waiter, Response::OffsetDelete(Ok(results)));
         self.settle(group_id);
         effects
     }
@@ -205,16 +205,19 @@ mod tests {
         let mut commit = |offset_count: usize, partition: u32, offset: Option<u64>| {
             groups.offset_count = offset_count;
             let partition = PartitionIndex(partition);
-            let row = CommitPartition { partition, offset: offset.map(Offset), leader_epoch: None, metadata: "" };
-            let topics = vec![CommitTopic { topic: "orders", topic_id: None, partitions: vec![row] }];
+            let commit_partition =
+                CommitPartition { partition, offset: offset.map(Offset), leader_epoch: None, metadata: "" };
+            let topics = vec![CommitTopic { topic: "orders", topic_id: None, partitions: vec![commit_partition] }];
             let caller = Caller { member_id: "", instance_id: None, generation: Generation::NONE };
             let request = OffsetCommitRequest { caller, retention_ms: None, topics };
             let mut effects = groups.commit_offsets(Now::default(), Waiter(0), "g", request);
             let found = groups.group("g").and_then(|group| group.offsets().get("orders", partition));
             match effects.responses.pop() {
-                Some((_, Response::OffsetCommit(Ok(rows)))) => {
-                    (rows[0].partitions[0].outcome.clone(), found.map(|commit| commit.offset.0), effects.records.len())
-                }
+                Some((_, Response::OffsetCommit(Ok(results)))) => (
+                    results[0].partitions[0].outcome.clone(),
+                    found.map(|commit| commit.offset.0),
+                    effects.records.len(),
+                ),
                 other => panic!("{other:?}"),
             }
         };

@@ -344,15 +344,17 @@ fn each_member_of_a_leave_request_has_its_own_outcome() {
         (ids[3].as_str(), Some("d")),
         (ids[3].as_str(), Some("d")),
     ];
-    let rows = scene.leave(&leaving);
+    let results = scene.leave(&leaving);
     let unknown = Err(GroupError::UnknownMember);
-    let outcomes: Vec<_> = rows.iter().map(|row| row.outcome.clone()).collect();
+    let outcomes: Vec<_> = results.iter().map(|result| result.outcome.clone()).collect();
     let fenced = Err(GroupError::FencedInstance);
     let expected = [Ok(()), unknown.clone(), Ok(()), unknown.clone(), unknown.clone(), fenced, Ok(()), unknown];
     assert_eq!(outcomes, expected);
-    let named: Vec<_> =
-        rows.iter().map(|row| (row.member_id.as_str(), row.instance_id.as_ref().map(|id| id.as_str()))).collect();
-    assert_eq!(named, leaving, "rows say what was asked");
+    let named: Vec<_> = results
+        .iter()
+        .map(|result| (result.member_id.as_str(), result.instance_id.as_ref().map(|id| id.as_str())))
+        .collect();
+    assert_eq!(named, leaving, "results say what was asked");
     assert_eq!(scene.state(), "PreparingRebalance");
     let waiter = scene.ask_join(&again(&ids[2], &fixed("c")));
     let outcome = scene.joined(waiter).expect("it is alone");

@@ -52,14 +52,18 @@ fn each_partition_of_a_commit_has_its_own_outcome_and_keeps_all_fields() {
     let mut scene = Scene::new(hasty());
     let long = "x".repeat(4_097);
     let fits = "y".repeat(4_096);
-    let rows: &[(u32, u64, &str)] = &[(0, 1, ""), (1, 2, &long), (2, 3, &fits)];
-    let waiter =
-        scene.ask_commit_for(caller("", NOBODY), Some(500), &[("orders", Some(9), rows), ("bills", None, rows)]);
+    let partitions: &[(u32, u64, &str)] = &[(0, 1, ""), (1, 2, &long), (2, 3, &fits)];
+    let waiter = scene.ask_commit_for(
+        caller("", NOBODY),
+        Some(500),
+        &[("orders", Some(9), partitions), ("bills", None, partitions)],
+    );
     let outcomes = scene.committed(waiter).expect("it may commit");
-    assert_eq!(outcomes.iter().map(|row| row.topic.as_str()).collect::<Vec<_>>(), ["orders", "bills"]);
+    assert_eq!(outcomes.iter().map(|result| result.topic.as_str()).collect::<Vec<_>>(), ["orders", "bills"]);
     let too_large = Err(GroupError::OffsetMetadataTooLarge { got: 4_097, max: 4_096 });
-    for row in &outcomes {
-        let outcomes: Vec<_> = row.partitions.iter().map(|row| (row.partition.0, row.outcome.clone())).collect();
+    for result in &outcomes {
+        let outcomes: Vec<_> =
+            result.partitions.iter().map(|result| (result.partition.0, result.outcome.clone())).collect();
         assert_eq!(outcomes, [(0, Ok(())), (1, too_large.clone()), (2, Ok(()))]);
     }
     assert_eq!(scene.log.len(), 4, "what is refused is not written");
@@ -99,21 +103,24 @@ fn offsets_in_use_are_not_deleted() {
         scene.commit(caller("", NOBODY), topic, 0, 7).expect("anybody may");
     }
     let ids = scene.stable(&[Joining::default()]);
-    let rows = scene.delete_offsets("orders", &[0, 1]).expect("a group of consumers says what it uses");
-    assert!(rows[0].partitions.iter().all(|row| row.outcome == Err(GroupError::SubscribedToTopic)));
+    let results = scene.delete_offsets("orders", &[0, 1]).expect("a group of consumers says what it uses");
+    assert!(results[0].partitions.iter().all(|partition| partition.outcome == Err(GroupError::SubscribedToTopic)));
     let written = scene.log.len();
-    let rows = scene.delete_offsets("bills", &[0, 1]).expect("a group of consumers says what it uses");
-    assert!(rows[0].partitions.iter().all(|row| row.outcome == Ok(())), "what is not there is forgotten already");
+    let results = scene.delete_offsets("bills", &[0, 1]).expect("a group of consumers says what it uses");
+    assert!(
+        results[0].partitions.iter().all(|partition| partition.outcome == Ok(())),
+        "what is not there is forgotten already"
+    );
     assert!(matches!(&scene.log[written..], [GroupRecord::OffsetTombstone { .. }]));
     assert_eq!((scene.offset("orders", 0), scene.offset("bills", 0)), (Some(7), None));
     scene.restart();
     assert_eq!((scene.offset("orders", 0), scene.offset("bills", 0)), (Some(7), None));
     assert!(
-        scene.delete_offsets("orders", &[0]).is_ok_and(|rows| rows[0].partitions[0].outcome.is_err()),
+        scene.delete_offsets("orders", &[0]).is_ok_and(|results| results[0].partitions[0].outcome.is_err()),
         "loaded too"
     );
     scene.leave(&[(&ids[0], None)]);
-    assert!(scene.delete_offsets("orders", &[0]).is_ok_and(|rows| rows[0].partitions[0].outcome.is_ok()));
+    assert!(scene.delete_offsets("orders", &[0]).is_ok_and(|results| results[0].partitions[0].outcome.is_ok()));
 
     let of_type = |protocol_type, metadata: &[u8]| Joining {
         protocol_type,
@@ -125,8 +132,8 @@ fn offsets_in_use_are_not_deleted() {
     assert_eq!(scene.delete_offsets("orders", &[0]), Err(GroupError::NonEmptyGroup), "nobody can tell what it uses");
     let mut scene = Scene::new(hasty());
     scene.stable(&[of_type("consumer", b"gibberish")]);
-    let rows = scene.delete_offsets("orders", &[0]).expect("it is a group of consumers");
-    assert_eq!(rows[0].partitions[0].outcome, Err(GroupError::SubscribedToTopic), "it might use anything");
+    let results = scene.delete_offsets("orders", &[0]).expect("it is a group of consumers");
+    assert_eq!(results[0].partitions[0].outcome, Err(GroupError::SubscribedToTopic), "it might use anything");
 }
 
 /// Returns settings with an offset retention of one hour, checked every minute.
@@ -225,9 +232,9 @@ fn deleting_a_topic_deletes_its_offsets() {
 #[test]
 fn many_offsets_are_forgotten_in_slices() {
     let mut scene = Scene::new(brief());
-    let rows: Vec<(u32, u64, &str)> = (0..20_000).map(|partition| (partition, 1, "")).collect();
+    let partitions: Vec<(u32, u64, &str)> = (0..20_000).map(|partition| (partition, 1, "")).collect();
     for topic in ["orders", "bills"] {
-        let waiter = scene.ask_commit(caller("", NOBODY), &[(topic, None, &rows)]);
+        let waiter = scene.ask_commit(caller("", NOBODY), &[(topic, None, &partitions)]);
         assert!(scene.committed(waiter).is_ok());
     }
     let written = scene.log.len();

@@ -56,8 +56,8 @@ fn hear(
 
 fn beat<'a>(member_id: &'a str, epoch: i32, owned: Option<&PartitionSet>) -> ConsumerGroupHeartbeatRequest<'a> {
     let numbers = |set: &PartitionSet| set.iter().map(|partition| partition.partition.0 as i32).collect();
-    let row = |set| [MemberTopic { topic_id: TopicId(1), partitions: numbers(set) }].into();
-    let topic_partitions = owned.map(row);
+    let to_topic = |set| [MemberTopic { topic_id: TopicId(1), partitions: numbers(set) }].into();
+    let topic_partitions = owned.map(to_topic);
     ConsumerGroupHeartbeatRequest {
         group_id: "g",
         member_id,

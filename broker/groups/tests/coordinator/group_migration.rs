@@ -30,8 +30,8 @@ fn numbers(outcome: &HeartbeatOutcome) -> Vec<u32> {
 }
 
 fn bytes(partitions: &[i32]) -> Vec<u8> {
-    let row = ConsumerProtocolTopic { topic: "orders", partitions: partitions.into() };
-    let assigned_partitions = if partitions.is_empty() { Array::EMPTY } else { [row].into() };
+    let topic = ConsumerProtocolTopic { topic: "orders", partitions: partitions.into() };
+    let assigned_partitions = if partitions.is_empty() { Array::EMPTY } else { [topic].into() };
     let mut bytes = Vec::new();
     ConsumerProtocolAssignment { assigned_partitions, user_data: None }.encode(1, &mut bytes).unwrap();
     bytes
@@ -39,15 +39,15 @@ fn bytes(partitions: &[i32]) -> Vec<u8> {
 
 fn read(assignment: &[u8]) -> Vec<i32> {
     let (_, assignment) = ConsumerProtocolAssignment::decode(assignment).unwrap();
-    assignment.assigned_partitions.iter().flat_map(|row| row.partitions.iter().collect::<Vec<_>>()).collect()
+    assignment.assigned_partitions.iter().flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>()).collect()
 }
 
 /// Returns the subscription of a cooperative consumer that owns `partitions`.
 fn having(partitions: &[i32]) -> Vec<(&'static str, Vec<u8>)> {
     let mut told = subscription(&["orders"]);
     // A list of owned partitions has the same format as the list in an assignment.
-    let rows = bytes(partitions);
-    told.extend_from_slice(&rows[2..rows.len() - 4]);
+    let encoded = bytes(partitions);
+    told.extend_from_slice(&encoded[2..encoded.len() - 4]);
     vec![("range", told)]
 }
 
@@ -256,7 +256,7 @@ fn members_of_the_classic_protocol_follow_its_rules() {
     let joined = rejoin(&mut scene, &member_id, &[]);
     assert_eq!(sync(&mut scene, &member_id, joined.generation).unwrap().len(), 3);
     let left = scene.leave(&[(&member_id, None), ("new", None), ("nobody", None)]);
-    let outcomes: Vec<_> = left.into_iter().map(|row| row.outcome).collect();
+    let outcomes: Vec<_> = left.into_iter().map(|member| member.outcome).collect();
     assert_eq!(outcomes, [Ok(()), Err(GroupError::UnknownMember), Err(GroupError::UnknownMember)]);
 }
 
@@ -307,7 +307,7 @@ fn a_static_member_of_the_classic_protocol_that_joins_again_without_its_instance
     hear(&mut scene, &first("other")).unwrap();
     let members = scene.coordinator.describe_consumer(GROUP).unwrap().members;
     assert_eq!(members.iter().map(|member| member.target.len()).sum::<usize>(), 6);
-    assert!(scene.leave(&[(&old, None)]).iter().all(|row| row.outcome.is_ok()));
+    assert!(scene.leave(&[(&old, None)]).iter().all(|member| member.outcome.is_ok()));
     let told = hear(&mut scene, &first("other")).unwrap();
     assert!(told.epoch > Generation(3), "without it");
     // The instance id is free again, so another member can join with it.

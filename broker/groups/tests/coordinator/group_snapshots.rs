@@ -177,12 +177,16 @@ impl Schedule {
         self.scene.take(effects);
         match self.scene.responses.remove(&waiter) {
             Some(Response::ConsumerHeartbeat(Ok(outcome))) => {
-                let rows: Option<Vec<MemberTopic<'static>>> = outcome.assignment.map(|set| {
-                    let row = |of: TopicId| MemberTopic {
+                let topics: Option<Vec<MemberTopic<'static>>> = outcome.assignment.map(|set| {
+                    let to_topic = |of: TopicId| MemberTopic {
                         topic_id: of,
                         partitions: set.iter().filter(|p| p.topic_id == of).map(|p| p.partition.0 as i32).collect(),
                     };
-                    [1, 2, 3].map(|id| row(TopicId(id))).into_iter().filter(|row| !row.partitions.is_empty()).collect()
+                    [1, 2, 3]
+                        .map(|id| to_topic(TopicId(id)))
+                        .into_iter()
+                        .filter(|topic| !topic.partitions.is_empty())
+                        .collect()
                 });
                 let at = known.unwrap_or_else(|| {
                     let member_id = member_id.to_owned();
@@ -190,7 +194,7 @@ impl Schedule {
                     self.members.len() - 1
                 });
                 self.members[at].epoch = outcome.epoch.0;
-                self.members[at].owned = rows.unwrap_or_else(|| self.members[at].owned.clone());
+                self.members[at].owned = topics.unwrap_or_else(|| self.members[at].owned.clone());
             }
             Some(Response::ConsumerHeartbeat(Err(_))) => {
                 if let Some(at) = known {

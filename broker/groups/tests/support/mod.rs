@@ -245,8 +245,8 @@ impl Scene {
         let effects = self.coordinator.leave(self.now, waiter, GROUP, &leaving);
         self.take(effects);
         match self.responses.remove(&waiter) {
-            Some(Response::Leave(Ok(rows))) => rows,
-            other => panic!("expected rows, got {other:?}"),
+            Some(Response::Leave(Ok(results))) => results,
+            other => panic!("expected results, got {other:?}"),
         }
     }
 
@@ -283,7 +283,7 @@ impl Scene {
     /// Commits one offset.
     pub fn commit(&mut self, caller: Caller<'_>, topic: &str, partition: u32, offset: u64) -> Result<(), GroupError> {
         let waiter = self.ask_commit(caller, &[(topic, None, &[(partition, offset, "")])]);
-        self.committed(waiter).map(|rows| rows[0].partitions[0].outcome.clone()).and_then(|outcome| outcome)
+        self.committed(waiter).map(|results| results[0].partitions[0].outcome.clone()).and_then(|outcome| outcome)
     }
 
     pub fn committed(&mut self, waiter: Waiter) -> Result<Vec<TopicOutcomes>, GroupError> {

@@ -406,8 +406,8 @@ impl Shard {
                 }
             }
             (Asked::Commit { partition, offset }, Response::OffsetCommit(outcome)) => match outcome {
-                Ok(rows) => {
-                    assert_eq!(rows[0].partitions[0].outcome, Ok(()));
+                Ok(results) => {
+                    assert_eq!(results[0].partitions[0].outcome, Ok(()));
                     let acknowledged = self.acknowledged.entry(partition).or_default();
                     assert!(*acknowledged < offset, "acknowledgements come in the order of commits");
                     *acknowledged = offset;

@@ -1,5 +1,5 @@
-//! The partitions of a replica set as its state: applies committed rows, and copies records to a replica that is too
-//! far behind for entries. Lives on every shard.
+//! The partitions of a replica set as its state: applies committed operations, and copies records to a replica that is
+//! too far behind for entries. Lives on every shard.
 //!
 //! A snapshot lists the ends of the partitions. The follower copies the records that it lacks, and keeps its own log
 //! meanwhile. If the leader's window has moved past the snapshot by then, a smaller round follows.
@@ -16,7 +16,9 @@ use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, try_join_all};
 use ouzel_broker_core::replica::mutation::{Rule, is_broken};
 use ouzel_protocol::native::DecodeError;
-use ouzel_protocol::peer::{Call, CopyRequest, Extent, Manifest, Row, SetStatus, rows, write_batch, write_log_start};
+use ouzel_protocol::peer::{
+    Call, CopyRequest, Extent, Manifest, Operation, SetStatus, operations, write_batch, write_log_start,
+};
 use ouzel_protocol::{Offset, PartitionId, SetId, batches};
 use ouzel_runtime::timeout_at;
 use ouzel_storage::{Origin, StorageError, Store};
@@ -98,19 +100,19 @@ impl Machine for Records {
 impl Records {
     async fn apply_entry(&self, index: u64, body: &[u8]) -> Result<(), ApplyError> {
         let (state, mut log_starts) = (&self.state, Vec::new());
-        for row in rows(body) {
-            let (id, row) = row?;
+        for operation in operations(body) {
+            let (id, operation) = operation?;
             // Only metadata that has seen a partition can say that it was deleted (rule G13).
             state.topics.until(|| id < state.topics.image().next_partition_id() || is_broken(Rule::G13)).await;
-            match row {
-                Row::Batch { mut header, bytes, position } => {
+            match operation {
+                Operation::Batch { mut header, bytes, position } => {
                     if is_broken(Rule::G9) {
                         header.base_offset = state.store.end_offset(id).unwrap_or(header.base_offset);
                     }
                     let origin = Origin { set: self.set, index, position, bytes: bytes.len() };
                     unless_deleted(state.store.apply(id, &header, bytes, Some(origin)).await)?;
                 }
-                Row::LogStart(offset) => log_starts.push((id, offset)),
+                Operation::LogStart(offset) => log_starts.push((id, offset)),
             }
         }
         raise_log_starts(&state.store, &log_starts).await
@@ -137,10 +139,10 @@ impl Records {
             let took = shard.now() - begun;
             shortest = shortest.min(took);
             bytes_max = fitting_bytes(response.len(), took, shortest).clamp(COPY_BYTES_MIN, self.copy_bytes_max);
-            for row in rows(&response) {
-                unless_deleted(match row? {
-                    (id, Row::LogStart(end)) => store.fill(id, end).await,
-                    (id, Row::Batch { header, bytes, .. }) => store.import(id, &header, bytes).await,
+            for operation in operations(&response) {
+                unless_deleted(match operation? {
+                    (id, Operation::LogStart(end)) => store.fill(id, end).await,
+                    (id, Operation::Batch { header, bytes, .. }) => store.import(id, &header, bytes).await,
                 })?;
             }
         }

@@ -26,7 +26,7 @@ use super::snapshot::{self, Stored};
 use super::{Unavailable, clock, records};
 use crate::groups::Groups;
 use crate::limits;
-use crate::partition_requests::{AppendRow, NO_STAMP, PartitionRef};
+use crate::partition_requests::{AppendRequest, NO_STAMP, PartitionRef};
 use crate::partitions::owner;
 use crate::shard::metadata_changes::catch_up;
 use crate::shard::state::ShardState;
@@ -362,14 +362,14 @@ impl CoordinatorRef {
         let all = batch.iter().flat_map(|pending| &pending.effects.records);
         let batches = records::batches(all, clock::now(state).wall).map_err(|_| ErrorCode::MessageTooLarge)?;
         let batch_bytes: usize = batches.iter().map(Vec::len).sum();
-        let row = |bytes: Vec<u8>| AppendRow {
+        let to_append = |bytes: Vec<u8>| AppendRequest {
             at: self.coordinator.at,
             header: check_batch(&bytes).expect("what was built is a batch"),
             batch: Bytes::from(bytes),
             copies_min: 1,
             log_append_ms: NO_STAMP,
         };
-        let mut batches = owner::append(state, batches.into_iter().map(row).collect()).await;
+        let mut batches = owner::append(state, batches.into_iter().map(to_append).collect()).await;
         owner::produced(state, &mut batches).await;
         match batches.iter().map(|batch| batch.outcome.error).find(|error| !error.is_none()) {
             Some(error) => return Err(error),

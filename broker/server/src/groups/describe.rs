@@ -13,29 +13,29 @@ use ouzel_protocol::{AssignedTopic, GroupDescription, MemberDescription, MemberE
 
 /// Looks up one group; `None` if it does not exist. The returned function describes the group, and can run on any
 /// thread. Its limit applies to the members' subscribed topics, to their assigned partitions and to their target
-/// partitions, each by itself. It also returns the number of rows that were left out.
+/// partitions, each by itself. It also returns the number of entries that were left out.
 pub(crate) fn described(
     groups: &GroupCoordinator,
     group_id: &str,
 ) -> Option<impl FnOnce(&MetadataImage, usize) -> (GroupDescription, usize) + Send + use<>> {
     let consumer = groups.describe_consumer(group_id);
     let classic = if consumer.is_none() { Some(groups.describe_classic(group_id)?) } else { None };
-    Some(move |image: &MetadataImage, row_count_max: usize| {
-        let mut rows = Rows::at_most(row_count_max);
-        let consumer = consumer.map(|group| of_consumer(image, &group, &mut rows));
-        let response = consumer.or_else(|| classic.map(|group| of_classic(&group, &mut rows)));
-        (response.expect("it is of one of the two kinds"), rows.left_out())
+    Some(move |image: &MetadataImage, entry_count_max: usize| {
+        let mut budget = DescriptionBudget::at_most(entry_count_max);
+        let consumer = consumer.map(|group| of_consumer(image, &group, &mut budget));
+        let response = consumer.or_else(|| classic.map(|group| of_classic(&group, &mut budget)));
+        (response.expect("it is of one of the two kinds"), budget.left_out())
     })
 }
 
-/// The rows of one kind that a description can still hold.
+/// The entries of one kind that a description can still hold.
 struct Room {
     left: usize,
     left_out: usize,
 }
 
 impl Room {
-    /// Takes room for up to `wanted` rows. Returns for how many there was room.
+    /// Takes room for up to `wanted` entries. Returns for how many there was room.
     fn take(&mut self, wanted: usize) -> usize {
         let taken = wanted.min(self.left);
         self.left -= taken;
@@ -59,13 +59,13 @@ impl Room {
 }
 
 /// The room in the description of one group.
-struct Rows {
+struct DescriptionBudget {
     topics: Room,
     assigned: Room,
     target: Room,
 }
 
-impl Rows {
+impl DescriptionBudget {
     fn at_most(count: usize) -> Self {
         let room = || Room { left: count, left_out: 0 };
         Self { topics: room(), assigned: room(), target: room() }
@@ -76,7 +76,11 @@ impl Rows {
     }
 }
 
-fn of_consumer(image: &MetadataImage, group: &ConsumerGroupDescription, rows: &mut Rows) -> GroupDescription {
+fn of_consumer(
+    image: &MetadataImage,
+    group: &ConsumerGroupDescription,
+    budget: &mut DescriptionBudget,
+) -> GroupDescription {
     GroupDescription {
         kind: "Consumer".to_owned(),
         state: <&str>::from(group.phase).to_owned(),
@@ -84,11 +88,15 @@ fn of_consumer(image: &MetadataImage, group: &ConsumerGroupDescription, rows: &m
         assignor: group.assignor.name().to_owned(),
         epoch: Some(MemberEpoch(group.epoch.0)),
         assignment_epoch: Some(MemberEpoch(group.assignment_epoch.0)),
-        members: group.members.iter().map(|member| consumer_member(image, member, rows)).collect(),
+        members: group.members.iter().map(|member| consumer_member(image, member, budget)).collect(),
     }
 }
 
-fn consumer_member(image: &MetadataImage, member: &ConsumerMemberDescription, rows: &mut Rows) -> MemberDescription {
+fn consumer_member(
+    image: &MetadataImage,
+    member: &ConsumerMemberDescription,
+    budget: &mut DescriptionBudget,
+) -> MemberDescription {
     let asks = &*member.subscription;
     MemberDescription {
         member_id: member.member_id.to_string(),
@@ -96,14 +104,14 @@ fn consumer_member(image: &MetadataImage, member: &ConsumerMemberDescription, ro
         client_id: asks.client_id.to_string(),
         host: asks.client_host.to_string(),
         epoch: Some(MemberEpoch(member.current.epoch.0)),
-        topics: rows.topics.topics(asks.topics.iter().map(TopicName::as_str)),
+        topics: budget.topics.topics(asks.topics.iter().map(TopicName::as_str)),
         pattern: asks.pattern.as_deref().map(str::to_owned),
-        assignment: fitting(&mut rows.assigned, named(image, &member.current.assigned)),
-        target: fitting(&mut rows.target, named(image, &member.target)),
+        assignment: fitting(&mut budget.assigned, named(image, &member.current.assigned)),
+        target: fitting(&mut budget.target, named(image, &member.target)),
     }
 }
 
-fn of_classic(group: &ClassicGroupDescription, rows: &mut Rows) -> GroupDescription {
+fn of_classic(group: &ClassicGroupDescription, budget: &mut DescriptionBudget) -> GroupDescription {
     let epoch = Some(MemberEpoch(group.generation.0));
     let is_of_consumers = &*group.protocol_type == PROTOCOL_TYPE;
     GroupDescription {
@@ -113,7 +121,7 @@ fn of_classic(group: &ClassicGroupDescription, rows: &mut Rows) -> GroupDescript
         assignor: group.protocol.to_string(),
         epoch,
         assignment_epoch: epoch,
-        members: group.members.iter().map(|member| classic_member(member, epoch, is_of_consumers, rows)).collect(),
+        members: group.members.iter().map(|member| classic_member(member, epoch, is_of_consumers, budget)).collect(),
     }
 }
 
@@ -121,15 +129,15 @@ fn classic_member(
     member: &ClassicMemberState,
     epoch: Option<MemberEpoch>,
     is_of_consumers: bool,
-    rows: &mut Rows,
+    budget: &mut DescriptionBudget,
 ) -> MemberDescription {
     let (mut topics, mut assignment) = (Vec::new(), Vec::new());
     // If the bytes cannot be decoded, the group calls itself one of consumers but uses another protocol.
     if is_of_consumers {
-        topics = rows.topics.topics(subscribed_topics(&member.subscription).unwrap_or_default().iter());
+        topics = budget.topics.topics(subscribed_topics(&member.subscription).unwrap_or_default().iter());
         let topics = assigned_partitions(&member.assignment).unwrap_or_default();
-        let topics = topics.iter().map(|row| AssignedTopic::new(row.topic, &row.partitions));
-        assignment = fitting(&mut rows.assigned, topics);
+        let topics = topics.iter().map(|topic| AssignedTopic::new(topic.topic, &topic.partitions));
+        assignment = fitting(&mut budget.assigned, topics);
     }
     MemberDescription {
         member_id: member.member_id.to_string(),
@@ -150,9 +158,9 @@ fn fitting(room: &mut Room, topics: impl IntoIterator<Item = AssignedTopic>) -> 
 
 /// Returns the partitions with the names of their topics. Leaves out deleted topics.
 fn named(image: &MetadataImage, set: &PartitionSet) -> impl Iterator<Item = AssignedTopic> {
-    let number = |row: &TopicPartition| row.partition;
-    set.topics().filter_map(move |(topic_id, rows)| {
+    let number = |at: &TopicPartition| at.partition;
+    set.topics().filter_map(move |(topic_id, partitions)| {
         let name = image.topic(topic_id)?.name.clone();
-        Some(AssignedTopic { name, partitions: rows.iter().map(number).collect() })
+        Some(AssignedTopic { name, partitions: partitions.iter().map(number).collect() })
     })
 }

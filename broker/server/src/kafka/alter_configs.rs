@@ -30,42 +30,47 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     let asked: AlterConfigsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
-    let repeated = repeated(asked.resources.iter().map(|row| (row.resource_type, row.resource_name)));
-    let commands = asked.resources.iter().map(|row| {
-        let named = (row.resource_type, row.resource_name);
-        to_alter(state, named, &repeated, |subject| whole(subject, &row)).map(|command| ((), command))
+    let repeated = repeated(asked.resources.iter().map(|resource| (resource.resource_type, resource.resource_name)));
+    let commands = asked.resources.iter().map(|resource| {
+        let named = (resource.resource_type, resource.resource_name);
+        to_alter(state, named, &repeated, |subject| whole(subject, &resource)).map(|command| ((), command))
     });
     let outcomes = change_all(state, commands.collect(), asked.validate_only).await;
-    let named = asked.resources.iter().map(|row| (row.resource_type, row.resource_name));
+    let named = asked.resources.iter().map(|resource| (resource.resource_type, resource.resource_name));
     let outcomes: Vec<_> = named.zip(outcomes).collect();
-    ticket.respond(connection, &AlterConfigsResponse { responses: rows(&outcomes), ..AlterConfigsResponse::default() })
+    ticket.respond(
+        connection,
+        &AlterConfigsResponse { responses: responses(&outcomes), ..AlterConfigsResponse::default() },
+    )
 }
 
 pub(super) async fn incremental(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: IncrementalAlterConfigsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
-    let repeated = repeated(asked.resources.iter().map(|row| (row.resource_type, row.resource_name)));
-    let commands = asked.resources.iter().map(|row| {
-        let named = (row.resource_type, row.resource_name);
-        to_alter(state, named, &repeated, |subject| one_by_one(subject, &row.configs)).map(|command| ((), command))
+    let repeated = repeated(asked.resources.iter().map(|resource| (resource.resource_type, resource.resource_name)));
+    let commands = asked.resources.iter().map(|resource| {
+        let named = (resource.resource_type, resource.resource_name);
+        to_alter(state, named, &repeated, |subject| one_by_one(subject, &resource.configs)).map(|command| ((), command))
     });
     let outcomes = change_all(state, commands.collect(), asked.validate_only).await;
-    let named = asked.resources.iter().map(|row| (row.resource_type, row.resource_name));
+    let named = asked.resources.iter().map(|resource| (resource.resource_type, resource.resource_name));
     let outcomes: Vec<_> = named.zip(outcomes).collect();
-    let response =
-        IncrementalAlterConfigsResponse { responses: rows(&outcomes), ..IncrementalAlterConfigsResponse::default() };
+    let response = IncrementalAlterConfigsResponse {
+        responses: responses(&outcomes),
+        ..IncrementalAlterConfigsResponse::default()
+    };
     ticket.respond(connection, &response)
 }
 
-fn rows<'a>(outcomes: &'a [Altered<'a>]) -> Array<'a, AlteredResource<'a>> {
-    let rows = outcomes.iter().map(|((resource_type, resource_name), outcome)| AlteredResource {
+fn responses<'a>(outcomes: &'a [Altered<'a>]) -> Array<'a, AlteredResource<'a>> {
+    let results = outcomes.iter().map(|((resource_type, resource_name), outcome)| AlteredResource {
         error_code: error_code(outcome),
         error_message: error_message(outcome),
         resource_type: *resource_type,
         resource_name,
     });
-    rows.collect()
+    results.collect()
 }
 
 /// The settings that a request changes: those of a topic, or the cluster-wide defaults.

@@ -19,7 +19,7 @@ use crate::shard::state::ShardState;
 
 /// A setting with its value, as DescribeConfigs returns it.
 #[derive(Debug)]
-pub(super) struct Row {
+pub(super) struct ConfigEntry {
     pub(super) name: &'static str,
     pub(super) value: String,
     pub(super) read_only: bool,
@@ -51,13 +51,18 @@ fn kind(kind: ConfigKind) -> i8 {
     }
 }
 
-pub(super) fn topic_rows(topic: &Topic) -> Vec<Row> {
-    let rows = TopicConfig::settings().iter();
-    rows.map(|setting| topic_row(setting.name, setting, &topic.config, ConfigOrigin::Topic)).collect()
+pub(super) fn topic_entries(topic: &Topic) -> Vec<ConfigEntry> {
+    let entries = TopicConfig::settings().iter();
+    entries.map(|setting| topic_entry(setting.name, setting, &topic.config, ConfigOrigin::Topic)).collect()
 }
 
 /// Returns a topic setting, or its cluster-wide default. `own` is the origin of the overrides in `config`.
-fn topic_row(name: &'static str, setting: &'static TopicSetting, config: &TopicConfig, own: ConfigOrigin) -> Row {
+fn topic_entry(
+    name: &'static str,
+    setting: &'static TopicSetting,
+    config: &TopicConfig,
+    own: ConfigOrigin,
+) -> ConfigEntry {
     let synonyms = config.values(setting, own).map(|(value, origin)| {
         let name =
             if origin == ConfigOrigin::Topic { setting.name } else { setting.broker_name.unwrap_or(setting.name) };
@@ -65,17 +70,25 @@ fn topic_row(name: &'static str, setting: &'static TopicSetting, config: &TopicC
     });
     let synonyms: Vec<_> = synonyms.collect();
     let (_, value, source) = synonyms.first().expect("there is a built-in default").clone();
-    Row { name, value, read_only: false, source, kind: kind(setting.kind()), about: setting.about.into(), synonyms }
+    ConfigEntry {
+        name,
+        value,
+        read_only: false,
+        source,
+        kind: kind(setting.kind()),
+        about: setting.about.into(),
+        synonyms,
+    }
 }
 
 /// Returns the settings that can be changed while the cluster runs: `num.partitions` and the defaults of topic
 /// settings.
-pub(super) fn cluster_rows(state: &ShardState) -> Vec<Row> {
+pub(super) fn cluster_entries(state: &ShardState) -> Vec<ConfigEntry> {
     let image = state.topics.image();
     let of_topics = TopicConfig::settings().iter().filter_map(|setting| {
-        Some(topic_row(setting.broker_name?, setting, image.topic_defaults(), ConfigOrigin::Cluster))
+        Some(topic_entry(setting.broker_name?, setting, image.topic_defaults(), ConfigOrigin::Cluster))
     });
-    let mut rows: Vec<Row> = of_topics.collect();
+    let mut entries: Vec<ConfigEntry> = of_topics.collect();
     let mut count =
         setting("num.partitions", INT, state.topic_defaults.partitions, TopicDefaults::default().partitions);
     count.read_only = false;
@@ -83,8 +96,8 @@ pub(super) fn cluster_rows(state: &ShardState) -> Vec<Row> {
         (count.value, count.source) = (of_cluster.to_string(), config_source::BROKER_DEFAULT);
         count.synonyms.insert(0, (count.name, count.value.clone(), count.source));
     }
-    rows.push(count);
-    rows
+    entries.push(count);
+    entries
 }
 
 /// Returns a setting of this node that cannot be changed while it runs.
@@ -94,22 +107,22 @@ fn fixed(
     value: impl ToString,
     is_default: bool,
     about: impl Into<Cow<'static, str>>,
-) -> Row {
+) -> ConfigEntry {
     let (value, source) =
         (value.to_string(), if is_default { config_source::DEFAULT } else { config_source::STATIC_BROKER });
     let synonyms = vec![(name, value.clone(), source)];
-    Row { name, value, read_only: true, source, kind, about: about.into(), synonyms }
+    ConfigEntry { name, value, read_only: true, source, kind, about: about.into(), synonyms }
 }
 
 /// Returns such a setting with the explanation from the table of settings.
-fn setting<T: ToString + PartialEq>(name: &'static str, kind: i8, value: T, default: T) -> Row {
+fn setting<T: ToString + PartialEq>(name: &'static str, kind: i8, value: T, default: T) -> ConfigEntry {
     let explain = Setting::find(name).expect("the table has it").explain;
     let is_default = value == default;
     fixed(name, kind, value, is_default, format!("{explain}."))
 }
 
 /// Returns every setting of this broker, for a client at `peer`.
-pub(super) fn broker_rows(state: &ShardState, groups: GroupConfig, peer: SocketAddr) -> Vec<Row> {
+pub(super) fn broker_entries(state: &ShardState, groups: GroupConfig, peer: SocketAddr) -> Vec<ConfigEntry> {
     let (topics, topic_defaults) = (state.topic_defaults, TopicDefaults::default());
     let of_groups =
         |name, value: fn(GroupConfig) -> String| setting(name, INT, value(groups), value(GroupConfig::default()));
@@ -117,7 +130,7 @@ pub(super) fn broker_rows(state: &ShardState, groups: GroupConfig, peer: SocketA
     let advertised = listeners(state, |listener| address_of(listener, peer));
     let bound = listeners(state, |listener| listener.bound.to_string());
     let request_bytes = state.budget.frame_bytes_max;
-    let mut rows = vec![
+    let mut entries = vec![
         setting("auto.create.topics.enable", BOOLEAN, topics.auto_create, topic_defaults.auto_create),
         setting("connections.max.idle.ms", LONG, state.limits.idle_ms, ClientLimits::default().idle_ms),
         of_groups("group.consumer.heartbeat.interval.ms", |groups| groups.consumer.heartbeat_interval_ms.to_string()),
@@ -157,10 +170,10 @@ pub(super) fn broker_rows(state: &ShardState, groups: GroupConfig, peer: SocketA
         ),
     ];
     let rack = state.topics.image().members().get(&state.node).and_then(|member| member.registration.rack.clone());
-    rows.extend(rack.map(|rack| fixed("broker.rack", STRING, rack, false, "The rack of this node.")));
-    rows.extend(cluster_rows(state));
-    rows.sort_by_key(|row| row.name);
-    rows
+    entries.extend(rack.map(|rack| fixed("broker.rack", STRING, rack, false, "The rack of this node.")));
+    entries.extend(cluster_entries(state));
+    entries.sort_by_key(|entry| entry.name);
+    entries
 }
 
 /// Kafka's name for a listener that neither encrypts nor authenticates, and for the first listener.

@@ -19,13 +19,13 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     let state = &connection.state;
     refresh(state).await;
     let repeated = repeated(asked.topics.iter().map(|topic| topic.name));
-    let row = |topic: CreatePartitionsTopic<'_>| {
+    let to_change = |topic: CreatePartitionsTopic<'_>| {
         if repeated.contains(topic.name) {
             return Err(Refusal::new(KafkaError::INVALID_REQUEST, "Duplicate topic name."));
         }
         Ok(((), to_add(state, &topic)?))
     };
-    let outcomes = change_all(state, asked.topics.iter().map(row).collect(), asked.validate_only).await;
+    let outcomes = change_all(state, asked.topics.iter().map(to_change).collect(), asked.validate_only).await;
     let results = asked.topics.iter().zip(&outcomes).map(|(topic, outcome)| CreatePartitionsResult {
         name: topic.name,
         error_code: error_code(outcome),

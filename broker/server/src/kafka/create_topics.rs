@@ -31,9 +31,9 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     let state = &connection.state;
     refresh(state).await;
     let repeated = repeated(asked.topics.iter().map(|topic| topic.name));
-    let rows = asked.topics.iter().map(|topic| to_create(state, &topic, &repeated, asked.validate_only)).collect();
-    let outcomes = change_all(state, rows, asked.validate_only).await;
-    let topics = asked.topics.iter().zip(&outcomes).map(|(topic, outcome)| row(topic.name, outcome));
+    let changes = asked.topics.iter().map(|topic| to_create(state, &topic, &repeated, asked.validate_only)).collect();
+    let outcomes = change_all(state, changes, asked.validate_only).await;
+    let topics = asked.topics.iter().zip(&outcomes).map(|(topic, outcome)| topic_response(topic.name, outcome));
     ticket.respond(connection, &CreateTopicsResponse { topics: topics.collect(), ..CreateTopicsResponse::default() })
 }
 
@@ -134,14 +134,14 @@ fn configs(asked: &CreatableTopic<'_>) -> Result<Vec<(String, String)>, Refusal>
     Ok(configs)
 }
 
-fn row<'a>(name: &'a str, outcome: &'a Result<Created, Refusal>) -> CreatedTopic<'a> {
-    let row = CreatedTopic {
+fn topic_response<'a>(name: &'a str, outcome: &'a Result<Created, Refusal>) -> CreatedTopic<'a> {
+    let response = CreatedTopic {
         name,
         error_code: error_code(outcome),
         error_message: error_message(outcome),
         ..CreatedTopic::default()
     };
-    let Ok(created) = outcome else { return row };
+    let Ok(created) = outcome else { return response };
     let configs = created.configs.iter().map(|entry| CreatedConfig {
         name: entry.key,
         value: Some(&entry.value),
@@ -154,6 +154,6 @@ fn row<'a>(name: &'a str, outcome: &'a Result<Created, Refusal>) -> CreatedTopic
         num_partitions: i32::try_from(created.partitions).unwrap_or(i32::MAX),
         replication_factor: i16::try_from(created.replication_factor).unwrap_or(i16::MAX),
         configs: Some(configs.collect()),
-        ..row
+        ..response
     }
 }

@@ -20,19 +20,19 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     let asked: DeleteRecordsRequest<'_> = request.message()?;
     let state = &connection.state;
     names::look_up(state, asked.topics.iter().map(|topic| topic.name)).await;
-    let mut rows = Vec::new();
+    let mut requests = Vec::new();
     for topic in &asked.topics {
         let topic_id = names::topic_id(state, topic.name);
-        rows.extend(topic.partitions.iter().map(|row| {
-            let to = match row.offset {
+        requests.extend(topic.partitions.iter().map(|partition| {
+            let to = match partition.offset {
                 HIGH_WATERMARK => None,
                 // Any other negative offset is as invalid as one after the end of the log.
                 offset => Some(Offset(u64::try_from(offset).unwrap_or(u64::MAX))),
             };
-            (names::partition_ref(topic_id, row.partition_index), to)
+            (names::partition_ref(topic_id, partition.partition_index), to)
         }));
     }
-    let outcomes = of_owners(state, &rows, Err, owner::delete_records);
+    let outcomes = of_owners(state, &requests, Err, owner::delete_records);
     let mut outcomes = outcomes.await.into_iter();
     let topics = asked.topics.iter().map(|topic| DeleteRecordsTopicResponse {
         name: topic.name,
@@ -40,8 +40,8 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
             .partitions
             .iter()
             .zip(&mut outcomes)
-            .map(|(row, outcome)| DeleteRecordsPartitionResponse {
-                partition_index: row.partition_index,
+            .map(|(partition, outcome)| DeleteRecordsPartitionResponse {
+                partition_index: partition.partition_index,
                 low_watermark: outcome.map_or(-1, |start| i64::try_from(start.0).unwrap_or(i64::MAX)),
                 error_code: outcome.err().map_or(KafkaError::NONE, error_map::of_partition),
             })

@@ -12,7 +12,7 @@ use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 
 /// First version with the field `topics` instead of `topic_names`.
-const IN_ROWS: i16 = 6;
+const TOPIC_IDS_FROM: i16 = 6;
 
 /// The outcome for one topic, with the name and id for the response.
 struct Deleted<'a> {
@@ -24,7 +24,7 @@ struct Deleted<'a> {
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
     let asked: DeleteTopicsRequest<'_> = request.message()?;
     let state = &connection.state;
-    let topics: Vec<DeletableTopic<'_>> = if request.version >= IN_ROWS {
+    let topics: Vec<DeletableTopic<'_>> = if request.version >= TOPIC_IDS_FROM {
         asked.topics.iter().collect()
     } else {
         let by_name = |name| DeletableTopic { name: Some(name), topic_id: TopicId(0) };
@@ -33,14 +33,14 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     refresh(state).await;
     let named: Vec<_> = topics.iter().map(|topic| named(state, topic)).collect();
     let repeated = repeated(named.iter().flatten().map(|(_, topic_id)| *topic_id));
-    let row = |(topic, named): (&DeletableTopic<'_>, &Named)| match named {
+    let to_change = |(topic, named): (&DeletableTopic<'_>, &Named)| match named {
         Ok((_, topic_id)) if repeated.contains(topic_id) => Err(duplicate(topic)),
         Ok((name, topic_id)) => Ok(((), to_delete(topic, name, *topic_id))),
         Err(refusal) => Err(refusal.clone()),
     };
-    let outcomes = change_all(state, topics.iter().zip(&named).map(row).collect(), false).await;
-    let rows: Vec<Deleted<'_>> = topics.iter().zip(&named).zip(outcomes).map(deleted).collect();
-    let responses = rows.iter().map(|Deleted { name, topic_id, outcome }| DeletedTopic {
+    let outcomes = change_all(state, topics.iter().zip(&named).map(to_change).collect(), false).await;
+    let results: Vec<Deleted<'_>> = topics.iter().zip(&named).zip(outcomes).map(deleted).collect();
+    let responses = results.iter().map(|Deleted { name, topic_id, outcome }| DeletedTopic {
         name: *name,
         topic_id: *topic_id,
         error_code: error_code(outcome),
@@ -86,7 +86,7 @@ fn to_delete(asked: &DeletableTopic<'_>, name: &str, topic_id: TopicId) -> Comma
 
 type Named = Result<(String, TopicId), Refusal>;
 
-/// Returns the response row of one topic. If the topic was refused before the proposal, the row has the name or id that
+/// Returns the result of one topic. If the topic was refused before the proposal, the result has the name or id that
 /// the client sent.
 fn deleted<'a>(((asked, named), outcome): ((&DeletableTopic<'a>, &'a Named), Result<(), Refusal>)) -> Deleted<'a> {
     let is_duplicate = outcome.as_ref().is_err_and(|refusal| refusal.error == KafkaError::INVALID_REQUEST);

@@ -7,7 +7,7 @@ use ouzel_protocol::kafka::{
     DescribedResource, KafkaError, config_source, resource_type,
 };
 
-use super::config_keys::{Row, broker_rows, cluster_rows, topic_rows};
+use super::config_keys::{ConfigEntry, broker_entries, cluster_entries, topic_entries};
 use super::metadata;
 use super::refusal::{Refusal, error_code, error_message, known_topic, repeated};
 use crate::kafka::connection::KafkaConnection;
@@ -26,7 +26,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         error_message: error_message(outcome),
         resource_type: resource.resource_type,
         resource_name: resource.resource_name,
-        configs: outcome.iter().flatten().map(|row| config(&asked, row)).collect(),
+        configs: outcome.iter().flatten().map(|entry| config(&asked, entry)).collect(),
     });
     let response = DescribeConfigsResponse { results: results.collect(), ..DescribeConfigsResponse::default() };
     ticket.respond(connection, &response)
@@ -36,17 +36,17 @@ fn describe(
     connection: &KafkaConnection,
     asked: &DescribeConfigsResource<'_>,
     repeated: &BTreeSet<(i8, &str)>,
-) -> Result<Vec<Row>, Refusal> {
+) -> Result<Vec<ConfigEntry>, Refusal> {
     let refused = |error, message: String| Err(Refusal::new(error, message));
     let (state, name) = (&connection.state, asked.resource_name);
     if repeated.contains(&(asked.resource_type, name)) {
         return refused(KafkaError::INVALID_REQUEST, "Each resource must appear at most once.".to_owned());
     }
-    let mut rows = match asked.resource_type {
-        resource_type::TOPIC => topic_rows(&*known_topic(state, name)?),
+    let mut entries = match asked.resource_type {
+        resource_type::TOPIC => topic_entries(&*known_topic(state, name)?),
         // Only the cluster-wide defaults that somebody has set.
         resource_type::BROKER if name.is_empty() => {
-            cluster_rows(state).into_iter().filter(|row| row.source == config_source::BROKER_DEFAULT).collect()
+            cluster_entries(state).into_iter().filter(|entry| entry.source == config_source::BROKER_DEFAULT).collect()
         }
         resource_type::BROKER => {
             let this_node = metadata::node(state.node);
@@ -55,29 +55,29 @@ fn describe(
                     format!("Unexpected broker id, expected {this_node} or empty string, but received {name}");
                 return refused(KafkaError::INVALID_REQUEST, message);
             }
-            broker_rows(state, connection.groups.config, connection.peer)
+            broker_entries(state, connection.groups.config, connection.peer)
         }
         other => return refused(KafkaError::INVALID_REQUEST, format!("Unsupported resource type: {other}")),
     };
     if let Some(keys) = asked.configuration_keys.as_ref().filter(|keys| !keys.is_empty()) {
         let wanted: BTreeSet<&str> = keys.iter().collect();
-        rows.retain(|row| wanted.contains(row.name));
+        entries.retain(|entry| wanted.contains(entry.name));
     }
-    Ok(rows)
+    Ok(entries)
 }
 
-fn config<'a>(asked: &DescribeConfigsRequest<'_>, row: &'a Row) -> DescribedConfig<'a> {
-    let synonyms = row.synonyms.iter().filter(|_| asked.include_synonyms);
+fn config<'a>(asked: &DescribeConfigsRequest<'_>, entry: &'a ConfigEntry) -> DescribedConfig<'a> {
+    let synonyms = entry.synonyms.iter().filter(|_| asked.include_synonyms);
     DescribedConfig {
-        name: row.name,
-        value: Some(&row.value),
-        read_only: row.read_only,
-        config_source: row.source,
+        name: entry.name,
+        value: Some(&entry.value),
+        read_only: entry.read_only,
+        config_source: entry.source,
         is_sensitive: false,
         synonyms: synonyms
             .map(|(name, value, source)| ConfigSynonym { name, value: Some(value), source: *source })
             .collect(),
-        config_type: row.kind,
-        documentation: asked.include_documentation.then_some(&*row.about),
+        config_type: entry.kind,
+        documentation: asked.include_documentation.then_some(&*entry.about),
     }
 }

@@ -26,12 +26,12 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     let asked: DescribeProducersRequest<'_> = request.message()?;
     let state = &connection.state;
     names::look_up(state, asked.topics.iter().map(|topic| topic.name)).await;
-    let mut rows = Vec::new();
+    let mut requests = Vec::new();
     for topic in &asked.topics {
         let topic_id = names::topic_id(state, topic.name);
-        rows.extend(topic.partition_indexes.iter().map(|index| (names::partition_ref(topic_id, index), ())));
+        requests.extend(topic.partition_indexes.iter().map(|index| (names::partition_ref(topic_id, index), ())));
     }
-    let outcomes = find(state, &rows).await;
+    let outcomes = find(state, &requests).await;
     let mut outcomes = outcomes.iter();
     let topics = asked.topics.iter().map(|topic| ProducersTopicResponse {
         name: topic.name,
@@ -39,7 +39,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
             .partition_indexes
             .iter()
             .zip(&mut outcomes)
-            .map(|(index, row)| partition(index, row))
+            .map(|(index, outcome)| partition(index, outcome))
             .collect(),
     });
     let response = DescribeProducersResponse { topics: topics.collect(), ..DescribeProducersResponse::default() };
@@ -47,14 +47,14 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
 }
 
 /// Asks the owners for the producers of a few partitions at a time, until the response is full.
-async fn find(state: &ShardState, rows: &[(PartitionRef, ())]) -> Vec<Result<Vec<KnownProducer>, ErrorCode>> {
-    let (mut outcomes, mut found) = (Vec::with_capacity(rows.len()), 0);
-    for some in rows.chunks(AT_ONCE_COUNT) {
+async fn find(state: &ShardState, requests: &[(PartitionRef, ())]) -> Vec<Result<Vec<KnownProducer>, ErrorCode>> {
+    let (mut outcomes, mut found) = (Vec::with_capacity(requests.len()), 0);
+    for some in requests.chunks(AT_ONCE_COUNT) {
         if found >= PRODUCER_COUNT_MAX {
             outcomes.extend(some.iter().map(|_| Err(ErrorCode::PolicyViolation)));
             continue;
         }
-        let of_some = of_owners(state, some, Err, async |state, rows| owner::producers(state, rows));
+        let of_some = of_owners(state, some, Err, async |state, requests| owner::producers(state, requests));
         let of_some = of_some.await;
         found += of_some.iter().flatten().map(Vec::len).sum::<usize>();
         outcomes.extend(of_some);
@@ -63,7 +63,7 @@ async fn find(state: &ShardState, rows: &[(PartitionRef, ())]) -> Vec<Result<Vec
 }
 
 fn partition(partition_index: i32, outcome: &Result<Vec<KnownProducer>, ErrorCode>) -> ProducersPartition<'_> {
-    let row = |producer: &KnownProducer| ActiveProducer {
+    let to_active = |producer: &KnownProducer| ActiveProducer {
         producer_id: i64::try_from(producer.id.0).unwrap_or(i64::MAX),
         producer_epoch: producer.epoch.0.into(),
         last_sequence: i32::try_from(producer.last_sequence.0).unwrap_or(i32::MAX),
@@ -76,6 +76,6 @@ fn partition(partition_index: i32, outcome: &Result<Vec<KnownProducer>, ErrorCod
         partition_index,
         error_code: outcome.as_ref().err().map_or(KafkaError::NONE, |error| error_map::of_partition(*error)),
         error_message: outcome.as_ref().err().map(|error| error_map::of_partition(*error).sentence()),
-        active_producers: outcome.iter().flatten().map(row).collect(),
+        active_producers: outcome.iter().flatten().map(to_active).collect(),
     }
 }

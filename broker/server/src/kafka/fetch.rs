@@ -9,13 +9,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::kafka::{FetchRequest, FetchResponse, FetchTopicResponse, KafkaError};
-use ouzel_protocol::native::FetchRow;
+use ouzel_protocol::native::FetchResultHeader;
 use ouzel_runtime::sync::Permit;
 use ouzel_runtime::{Instant, Outgoing};
 use smallvec::SmallVec;
 
 use super::convert;
-use super::fetch_session::{FetchSession, Finding, News, read_row};
+use super::fetch_session::{FetchSession, Finding, News, read_request};
 use super::leader_hint::LeaderHints;
 use super::names;
 use super::request::{Header, KafkaRequest, Ticket};
@@ -24,7 +24,7 @@ use crate::error_map;
 use crate::fault::Fault;
 use crate::kafka::connection::KafkaConnection;
 use crate::limits;
-use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRow};
+use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::partitions::fetch::{Wanted, collect, trim};
 use crate::partitions::gathered::{Gathered, Gathering, gather, next_of};
 use crate::shard::state::ShardState;
@@ -74,8 +74,8 @@ impl SessionSlot {
 
     /// Returns whether a request continues the session and only adds partitions or changes them.
     fn is_steady(&self, fetch: &FetchRequest<'_>) -> bool {
-        let has_rows = self.kept.borrow().as_ref().is_some_and(|session| !session.rows().is_empty());
-        has_rows && fetch.session_epoch > 0 && fetch.forgotten_topics_data.is_empty()
+        let has_partitions = self.kept.borrow().as_ref().is_some_and(|session| !session.partitions().is_empty());
+        has_partitions && fetch.session_epoch > 0 && fetch.forgotten_topics_data.is_empty()
     }
 
     fn put_back(&self, session: FetchSession) {
@@ -186,9 +186,9 @@ async fn handle_outside(
     if topics_by == TopicsBy::Name {
         names::look_up(state, fetch.topics.iter().map(|topic| topic.topic)).await;
     }
-    let (rows, epochs) = rows_of(state, &fetch, topics_by);
-    let refused = epoch_errors(state, rows.iter().map(|row| row.at).zip(epochs));
-    let (outcomes, permits) = read(connection, &rows, &refused, wanted).await?;
+    let (reads, epochs) = read_requests(state, &fetch, topics_by);
+    let refused = epoch_errors(state, reads.iter().map(|read| read.at).zip(epochs));
+    let (outcomes, permits) = read(connection, &reads, &refused, wanted).await?;
     let mut records = Vec::new();
     let mut findings = Vec::with_capacity(outcomes.len());
     for (outcome, refused) in outcomes.into_iter().zip(refused) {
@@ -207,29 +207,29 @@ fn gather_outside(
     arrived: Arrived<Option<Header>>,
 ) -> Result<Option<Arrived<Option<Header>>>, Fault> {
     let topics_by = TopicsBy::of(header.version, IDS_FROM);
-    let (rows, epochs) = rows_of(&connection.state, fetch, topics_by);
+    let (reads, epochs) = read_requests(&connection.state, fetch, topics_by);
     let wanted = wanted(fetch, arrived.received);
-    let Some((mut gathered, permits)) = gather_for_kafka(connection, rows.iter().copied(), epochs, &wanted) else {
+    let Some((mut gathered, permits)) = gather_for_kafka(connection, reads.iter().copied(), epochs, &wanted) else {
         return Ok(Some(arrived));
     };
     let mut ticket = Ticket::new(header, arrived.held);
     ticket.held.records = Some(permits);
-    let Gathered { rows, pieces } = &mut *gathered;
-    let findings = rows.iter().map(|row| finding_of(row, topics_by));
+    let Gathered { results, pieces } = &mut *gathered;
+    let findings = results.iter().map(|result| finding_of(result, topics_by));
     respond_outside(connection, fetch, findings, ticket, next_of(pieces.drain(..), Outgoing::share)).map(|()| None)
 }
 
 /// Returns the partitions that a request names, and the leader epochs that the client knows of them.
-fn rows_of(state: &ShardState, fetch: &FetchRequest<'_>, topics_by: TopicsBy) -> (Few<ReadRow>, Few<i32>) {
-    let rows = fetch.topics.iter().flat_map(|topic| {
+fn read_requests(state: &ShardState, fetch: &FetchRequest<'_>, topics_by: TopicsBy) -> (Few<ReadRequest>, Few<i32>) {
+    let reads = fetch.topics.iter().flat_map(|topic| {
         let topic_id = if topics_by == TopicsBy::Id { topic.topic_id } else { names::topic_id(state, topic.topic) };
         topic
             .partitions
             .iter()
-            .map(|asked| (read_row(topic_id, &asked), asked.current_leader_epoch))
+            .map(|asked| (read_request(topic_id, &asked), asked.current_leader_epoch))
             .collect::<Few<_>>()
     });
-    rows.unzip()
+    reads.unzip()
 }
 
 /// Sends one finding for each partition of the request.
@@ -240,18 +240,18 @@ fn respond_outside(
     ticket: Ticket,
     records: impl FnMut(&mut Outgoing, usize),
 ) -> Result<(), Fault> {
-    let (mut rows, mut hints) = (Few::new(), LeaderHints::default());
+    let (mut responses, mut hints) = (Few::new(), LeaderHints::default());
     for topic in &fetch.topics {
-        rows.extend(topic.partitions.iter().zip(&mut findings).map(|(asked, found)| {
-            let mut row = found.response(asked.partition);
+        responses.extend(topic.partitions.iter().zip(&mut findings).map(|(asked, found)| {
+            let mut response = found.response(asked.partition);
             if ticket.version() >= HINTS_FROM {
-                row.current_leader =
+                response.current_leader =
                     hints.of(connection, found.error, || names::partition_ref(topic.topic_id, asked.partition));
             }
-            row
+            response
         }));
     }
-    let mut rest = rows.as_slice();
+    let mut rest = responses.as_slice();
     let topics = fetch.topics.iter().map(|topic| {
         let partitions = rest.split_off(..topic.partitions.len()).unwrap_or_default().into();
         FetchTopicResponse { topic: topic.topic, topic_id: topic.topic_id, partitions }
@@ -268,19 +268,25 @@ fn respond_outside(
 /// Reads as [`gather`] does, unless the client has a wrong leader epoch or a batch must be converted.
 fn gather_for_kafka<'c>(
     connection: &'c KafkaConnection,
-    rows: impl Iterator<Item = ReadRow> + Clone,
+    reads: impl Iterator<Item = ReadRequest> + Clone,
     epochs: impl IntoIterator<Item = i32>,
     wanted: &Wanted,
 ) -> Option<(Gathering<'c>, (Permit, Permit))> {
     let image = connection.state.topics.image();
-    if rows.clone().zip(epochs).any(|(row, epoch)| epoch_error(&connection.state, &image, (row.at, epoch)).is_some()) {
+    if reads.clone().zip(epochs).any(|(read, epoch)| epoch_error(&connection.state, &image, (read.at, epoch)).is_some())
+    {
         return None;
     }
-    gather(connection, &connection.scratch.gathered, rows, wanted, |pieces| !convert::has_native(pieces))
+    gather(connection, &connection.scratch.gathered, reads, wanted, |pieces| !convert::has_native(pieces))
 }
 
-fn finding_of(row: &FetchRow, topics_by: TopicsBy) -> Finding {
-    Finding::new(error_map::of_fetch(row.error, topics_by), row.high_watermark, row.log_start, row.records_bytes)
+fn finding_of(result: &FetchResultHeader, topics_by: TopicsBy) -> Finding {
+    Finding::new(
+        error_map::of_fetch(result.error, topics_by),
+        result.high_watermark,
+        result.log_start,
+        result.records_bytes,
+    )
 }
 
 /// Handles a request in a session, and puts the session back. The response has only partitions with news for the
@@ -296,8 +302,8 @@ async fn handle_within(
         names::look_up(state, session.names()).await;
         session.find(state.topics.version(), |name| names::topic_id(state, name));
     }
-    let refused = epoch_errors(state, session.rows().iter().map(|row| (row.at(), row.leader_epoch())));
-    let (outcomes, permits) = read(connection, session.rows(), &refused, wanted).await?;
+    let refused = epoch_errors(state, session.partitions().iter().map(|cached| (cached.at(), cached.leader_epoch())));
+    let (outcomes, permits) = read(connection, session.partitions(), &refused, wanted).await?;
     let (mut records, mut news) = (Vec::new(), News::new());
     for (position, (outcome, refused)) in outcomes.into_iter().zip(refused).enumerate() {
         let finding = found(state, outcome, refused, session.topics_by(), &mut records).await;
@@ -320,14 +326,14 @@ fn respond_gathered(
     if !session.is_found_at(connection.state.topics.version()) {
         return Ok(Some((session, ticket)));
     }
-    let rows = session.rows().iter().map(|row| *row.as_ref());
-    let epochs = session.rows().iter().map(|row| row.leader_epoch());
-    let Some((mut gathered, permits)) = gather_for_kafka(connection, rows, epochs, wanted) else {
+    let reads = session.partitions().iter().map(|cached| *cached.as_ref());
+    let epochs = session.partitions().iter().map(|cached| cached.leader_epoch());
+    let Some((mut gathered, permits)) = gather_for_kafka(connection, reads, epochs, wanted) else {
         return Ok(Some((session, ticket)));
     };
     let mut news = News::new();
-    for (position, row) in gathered.rows.iter().enumerate() {
-        let finding = finding_of(row, session.topics_by());
+    for (position, result) in gathered.results.iter().enumerate() {
+        let finding = finding_of(result, session.topics_by());
         if session.note(position, &finding) {
             news.push((position, finding));
         }
@@ -347,13 +353,13 @@ fn respond_news(
     records: impl FnMut(&mut Outgoing, usize),
 ) -> Result<(), Fault> {
     let responded = {
-        let (mut rows, mut hints) = (session.response_rows(news), LeaderHints::default());
+        let (mut partitions, mut hints) = (session.partition_responses(news), LeaderHints::default());
         if ticket.version() >= HINTS_FROM {
-            for (row, (position, found)) in rows.iter_mut().zip(news) {
-                row.current_leader = hints.of(connection, found.error, || session.rows()[*position].at());
+            for (response, (position, found)) in partitions.iter_mut().zip(news) {
+                response.current_leader = hints.of(connection, found.error, || session.partitions()[*position].at());
             }
         }
-        let responses = session.responses(news, &rows);
+        let responses = session.responses(news, &partitions);
         let response = FetchResponse {
             session_id: session.id(),
             responses: responses.as_slice().into(),
@@ -367,17 +373,17 @@ fn respond_news(
     responded
 }
 
-/// Reads rows as the native protocol does. If a row is already refused, does not wait for more records.
-async fn read<Row: AsRef<ReadRow>>(
+/// Reads partitions as the native protocol does. If a partition is already refused, does not wait for more records.
+async fn read<Read: AsRef<ReadRequest>>(
     connection: &Rc<KafkaConnection>,
-    rows: &[Row],
+    reads: &[Read],
     refused: &[Option<KafkaError>],
     mut wanted: Wanted,
 ) -> Result<(Vec<ReadOutcome>, (Permit, Permit)), Fault> {
     if refused.iter().any(Option::is_some) {
         wanted.deadline = connection.state.shard.now();
     }
-    collect(connection, rows, wanted).await
+    collect(connection, reads, wanted).await
 }
 
 /// Returns the finding for a partition. Appends its records in Kafka's dialect to `records`.

@@ -24,7 +24,7 @@ use smallvec::SmallVec;
 
 use super::names;
 use crate::limits::SESSION_PARTITION_COUNT_MAX;
-use crate::partition_requests::{PartitionRef, ReadRow};
+use crate::partition_requests::{PartitionRef, ReadRequest};
 use crate::wire_protocol::TopicsBy;
 
 /// Epoch of a request without a session. If the request names a session, that session ends.
@@ -38,8 +38,8 @@ const UNTOLD: i64 = -1;
 const SESSION_BYTES: usize = 1024;
 /// Bytes of a topic without its name: its node in the tree, and the first node in the tree of its partitions.
 const TOPIC_BYTES: usize = 256;
-/// Bytes of a partition: its row, its share of the spare rows, and its entry in the tree.
-const ROW_BYTES: usize = size_of::<SessionRow>() * 9 / 8 + 24;
+/// Bytes of a partition: its entry in the list, its share of the spare capacity, and its entry in the tree.
+const PARTITION_BYTES: usize = size_of::<CachedPartition>() * 9 / 8 + 24;
 /// Bytes of a key, even while no partition uses it.
 const KEY_BYTES: usize = 16;
 
@@ -49,12 +49,13 @@ pub(crate) struct FetchSession {
     id: i32,
     /// The epoch that the next request has to name.
     epoch: i32,
-    /// The partitions in the order in which they are read. The rows have the form that owners expect, so a fetch builds
+    /// The partitions in the order in which they are read. They have the form that owners expect, so a fetch builds
     /// no new ones.
-    rows: Vec<SessionRow>,
+    partitions: Vec<CachedPartition>,
     /// The keys of all partitions, by topic.
     topics: Topics,
-    /// The position of each key's row. Rows move with every fetch, and this list is cheaper to update than the tree.
+    /// The position of each key's partition. Partitions move with every fetch, and this list is cheaper to update than
+    /// the tree.
     positions: Vec<u32>,
     keys_free: Vec<u32>,
     name_bytes: usize,
@@ -82,8 +83,8 @@ struct NamedTopic<'a> {
 
 /// A partition of a session.
 #[derive(Clone, Debug)]
-pub(crate) struct SessionRow {
-    read: ReadRow,
+pub(crate) struct CachedPartition {
+    read: ReadRequest,
     /// The topic's name, if the session has names.
     name: Option<Rc<str>>,
     /// The partition index as the client sent it.
@@ -107,7 +108,7 @@ pub(crate) struct Finding {
     pub(crate) records_bytes: usize,
 }
 
-/// The findings that are news for the client, with the positions of their rows.
+/// The findings that are news for the client, with the positions of their partitions.
 pub(crate) type News = SmallVec<[(usize, Finding); 4]>;
 
 /// The error of a session that has no room for another partition.
@@ -171,13 +172,13 @@ impl Topics {
     }
 }
 
-impl AsRef<ReadRow> for SessionRow {
-    fn as_ref(&self) -> &ReadRow {
+impl AsRef<ReadRequest> for CachedPartition {
+    fn as_ref(&self) -> &ReadRequest {
         &self.read
     }
 }
 
-impl SessionRow {
+impl CachedPartition {
     pub(crate) fn at(&self) -> PartitionRef {
         self.read.at
     }
@@ -225,8 +226,8 @@ impl Finding {
     }
 }
 
-pub(crate) fn read_row(topic_id: TopicId, asked: &FetchPartition) -> ReadRow {
-    ReadRow {
+pub(crate) fn read_request(topic_id: TopicId, asked: &FetchPartition) -> ReadRequest {
+    ReadRequest {
         at: names::partition_ref(topic_id, asked.partition),
         // A negative offset is invalid. It becomes the largest number, which is after the end of every log.
         offset: Offset(u64::try_from(asked.fetch_offset).unwrap_or(u64::MAX)),
@@ -269,14 +270,14 @@ impl FetchSession {
         session.epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
         session.add(fetch, bytes_max).map_err(|Full| KafkaError::FETCH_SESSION_ID_NOT_FOUND)?;
         session.forget(fetch.forgotten_topics_data.iter());
-        Ok(if session.rows.is_empty() { None } else { Some(session) })
+        Ok(if session.partitions.is_empty() { None } else { Some(session) })
     }
 
     fn new(id: i32, topics_by: TopicsBy) -> Self {
         Self {
             id,
             epoch: 1,
-            rows: Vec::new(),
+            partitions: Vec::new(),
             topics: Topics::new(topics_by),
             positions: Vec::new(),
             keys_free: Vec::new(),
@@ -296,15 +297,15 @@ impl FetchSession {
         }
     }
 
-    /// Returns the rows to read, in order.
-    pub(crate) fn rows(&self) -> &[SessionRow] {
-        &self.rows
+    /// Returns the partitions to read, in order.
+    pub(crate) fn partitions(&self) -> &[CachedPartition] {
+        &self.partitions
     }
 
     /// Returns the memory that the session takes, in bytes. The estimate may be a little too high.
     pub(crate) fn bytes(&self) -> usize {
         SESSION_BYTES
-            + self.rows.len() * ROW_BYTES
+            + self.partitions.len() * PARTITION_BYTES
             + self.positions.len() * KEY_BYTES
             + self.topics.len() * TOPIC_BYTES
             + self.name_bytes
@@ -325,19 +326,19 @@ impl FetchSession {
     }
 
     fn update(&mut self, key: u32, asked: &FetchPartition) {
-        let row = self.positions.get(key as usize).and_then(|position| self.rows.get_mut(*position as usize));
-        let row = row.expect("every key leads to a row");
-        row.read = read_row(row.read.at.topic_id, asked);
-        row.leader_epoch = asked.current_leader_epoch;
+        let cached = self.positions.get(key as usize).and_then(|position| self.partitions.get_mut(*position as usize));
+        let cached = cached.expect("every key leads to a partition");
+        cached.read = read_request(cached.read.at.topic_id, asked);
+        cached.leader_epoch = asked.current_leader_epoch;
     }
 
     fn insert(&mut self, topic: NamedTopic<'_>, asked: &FetchPartition, bytes_max: usize) -> Result<(), Full> {
         let is_new = self.topics.get(topic).is_none();
-        let needed = ROW_BYTES + KEY_BYTES + if is_new { TOPIC_BYTES + topic.name.len() } else { 0 };
-        if self.rows.len() >= SESSION_PARTITION_COUNT_MAX || self.bytes() + needed > bytes_max {
+        let needed = PARTITION_BYTES + KEY_BYTES + if is_new { TOPIC_BYTES + topic.name.len() } else { 0 };
+        if self.partitions.len() >= SESSION_PARTITION_COUNT_MAX || self.bytes() + needed > bytes_max {
             return Err(Full);
         }
-        let position = small(self.rows.len());
+        let position = small(self.partitions.len());
         let key = self.keys_free.pop().unwrap_or_else(|| {
             self.positions.push(position);
             small(self.positions.len() - 1)
@@ -347,12 +348,12 @@ impl FetchSession {
         self.name_bytes += if is_new { topic.name.len() } else { 0 };
         self.found_at = None;
         // By default the list would double its capacity, and so the memory of every session.
-        if self.rows.len() == self.rows.capacity() {
-            self.rows.reserve_exact(spare(self.rows.len()));
+        if self.partitions.len() == self.partitions.capacity() {
+            self.partitions.reserve_exact(spare(self.partitions.len()));
         }
-        self.rows.push(SessionRow {
-            // If the session has names, `find` sets the topic id before the row is read.
-            read: read_row(topic.topic_id, asked),
+        self.partitions.push(CachedPartition {
+            // If the session has names, `find` sets the topic id before the partition is read.
+            read: read_request(topic.topic_id, asked),
             name,
             partition: asked.partition,
             leader_epoch: asked.current_leader_epoch,
@@ -378,8 +379,9 @@ impl FetchSession {
         }
         if has_gone {
             let topics = &self.topics;
-            self.rows.retain(|row| topics.get(row.topic()).is_some_and(|keys| keys.contains_key(&row.partition)));
-            self.rows.shrink_to(self.rows.len() + spare(self.rows.len()));
+            self.partitions
+                .retain(|cached| topics.get(cached.topic()).is_some_and(|keys| keys.contains_key(&cached.partition)));
+            self.partitions.shrink_to(self.partitions.len() + spare(self.partitions.len()));
             self.number();
         }
     }
@@ -403,73 +405,76 @@ impl FetchSession {
     pub(crate) fn find(&mut self, version: MetadataVersion, topic_id: impl Fn(&str) -> TopicId) {
         let mut last: Option<(Rc<str>, TopicId)> = None;
         let mut has_all = true;
-        for row in &mut self.rows {
-            let Some(theirs) = &row.name else { continue };
+        for cached in &mut self.partitions {
+            let Some(theirs) = &cached.name else { continue };
             let id = match &last {
                 Some((name, id)) if Rc::ptr_eq(name, theirs) => *id,
                 _ => last.insert((Rc::clone(theirs), topic_id(theirs))).1,
             };
-            row.read.at.topic_id = id;
+            cached.read.at.topic_id = id;
             has_all &= id != TopicId(0);
         }
         self.found_at = has_all.then_some(version);
     }
 
-    /// Notes the finding for the row at `position`. Returns whether the finding is news for the client: records, an
-    /// error, or an offset that the client does not know. The first finding after an error is always news.
+    /// Notes the finding for the partition at `position`. Returns whether the finding is news for the client: records,
+    /// an error, or an offset that the client does not know. The first finding after an error is always news.
     pub(crate) fn note(&mut self, position: usize, finding: &Finding) -> bool {
-        let row = self.rows.get_mut(position).expect("a finding is of a row that was read");
+        let cached = self.partitions.get_mut(position).expect("a finding is of a partition that was read");
         let Finding { error, high_watermark, log_start, records_bytes } = *finding;
-        row.had_records = records_bytes > 0;
-        let is_known = (row.high_watermark, row.log_start) == (high_watermark, log_start);
-        row.high_watermark = if error.is_none() { high_watermark } else { UNTOLD };
-        row.log_start = log_start;
-        row.had_records || !error.is_none() || !is_known
+        cached.had_records = records_bytes > 0;
+        let is_known = (cached.high_watermark, cached.log_start) == (high_watermark, log_start);
+        cached.high_watermark = if error.is_none() { high_watermark } else { UNTOLD };
+        cached.log_start = log_start;
+        cached.had_records || !error.is_none() || !is_known
     }
 
-    pub(crate) fn response_rows(&self, news: &[(usize, Finding)]) -> SmallVec<[FetchPartitionResponse<'static>; 4]> {
-        news.iter().map(|(position, finding)| finding.response(self.row(*position).partition)).collect()
+    pub(crate) fn partition_responses(
+        &self,
+        news: &[(usize, Finding)],
+    ) -> SmallVec<[FetchPartitionResponse<'static>; 4]> {
+        news.iter().map(|(position, finding)| finding.response(self.cached(*position).partition)).collect()
     }
 
-    /// Returns the response rows for these findings by topic. `rows` is the result of
-    /// [`response_rows`](Self::response_rows).
+    /// Returns the partition responses for these findings by topic. `responses` is the result of
+    /// [`partition_responses`](Self::partition_responses).
     pub(crate) fn responses<'s>(
         &'s self,
         news: &[(usize, Finding)],
-        mut rows: &'s [FetchPartitionResponse<'static>],
+        mut responses: &'s [FetchPartitionResponse<'static>],
     ) -> SmallVec<[FetchTopicResponse<'s>; 2]> {
         let is_same = |(one, _): &(usize, Finding), (next, _): &(usize, Finding)| {
-            self.row(*one).is_of_same_topic(self.row(*next))
+            self.cached(*one).is_of_same_topic(self.cached(*next))
         };
         let of_topic = |findings: &[(usize, Finding)]| {
             let (first, _) = findings.first().expect("a chunk has findings");
-            let NamedTopic { name, topic_id } = self.row(*first).topic();
-            let partitions = rows.split_off(..findings.len()).expect("each finding has a row");
+            let NamedTopic { name, topic_id } = self.cached(*first).topic();
+            let partitions = responses.split_off(..findings.len()).expect("each finding has a response");
             FetchTopicResponse { topic: name, topic_id, partitions: partitions.into() }
         };
         news.chunk_by(is_same).map(of_topic).collect()
     }
 
-    fn row(&self, position: usize) -> &SessionRow {
-        self.rows.get(position).expect("a finding is of a row that was read")
+    fn cached(&self, position: usize) -> &CachedPartition {
+        self.partitions.get(position).expect("a finding is of a partition that was read")
     }
 
-    /// Moves the rows that had records to the end. If a limit of bytes cuts the next response, the other rows are then
-    /// served first.
+    /// Moves the partitions that had records to the end. If a limit of bytes cuts the next response, the other
+    /// partitions are then served first.
     pub(crate) fn take_turns(&mut self) {
-        if self.rows.iter().all(|row| row.had_records) {
+        if self.partitions.iter().all(|cached| cached.had_records) {
             return;
         }
-        let moved: Vec<SessionRow> = self.rows.extract_if(.., |row| row.had_records).collect();
+        let moved: Vec<CachedPartition> = self.partitions.extract_if(.., |cached| cached.had_records).collect();
         if !moved.is_empty() {
-            self.rows.extend(moved);
+            self.partitions.extend(moved);
             self.number();
         }
     }
 
     fn number(&mut self) {
-        for (position, row) in (0..).zip(&self.rows) {
-            *self.positions.get_mut(row.key as usize).expect("every row has a key") = position;
+        for (position, cached) in (0..).zip(&self.partitions) {
+            *self.positions.get_mut(cached.key as usize).expect("every partition has a key") = position;
         }
     }
 
@@ -478,7 +483,7 @@ impl FetchSession {
     }
 }
 
-/// Returns the number of spare rows for a session of `count` rows.
+/// Returns the number of spare slots for a session of `count` partitions.
 fn spare(count: usize) -> usize {
     count / 8 + 4
 }

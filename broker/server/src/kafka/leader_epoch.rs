@@ -20,36 +20,41 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     let asked: OffsetForLeaderEpochRequest<'_> = request.message()?;
     let state = &connection.state;
     names::look_up(state, asked.topics.iter().map(|topic| topic.topic)).await;
-    let mut rows = Vec::new();
+    let mut requests = Vec::new();
     for topic in &asked.topics {
         let topic_id = names::topic_id(state, topic.topic);
-        rows.extend(topic.partitions.iter().map(|row| {
+        requests.extend(topic.partitions.iter().map(|partition_request| {
             // A negative epoch is invalid. It becomes the largest number, an epoch that does not exist yet.
-            let epoch = LeaderEpoch(u32::try_from(row.leader_epoch).unwrap_or(u32::MAX));
-            (names::partition_ref(topic_id, row.partition), epoch)
+            let epoch = LeaderEpoch(u32::try_from(partition_request.leader_epoch).unwrap_or(u32::MAX));
+            (names::partition_ref(topic_id, partition_request.partition), epoch)
         }));
     }
-    let ends = of_owners(state, &rows, EpochEnd::refused, epoch_ends::ends);
+    let ends = of_owners(state, &requests, EpochEnd::refused, epoch_ends::ends);
     let mut ends = ends.await.into_iter();
     let topics = asked.topics.iter().map(|topic| LeaderEpochTopicResponse {
         topic: topic.topic,
-        partitions: topic.partitions.iter().zip(&mut ends).map(|(row, end)| response_row(&row, &end)).collect(),
+        partitions: topic
+            .partitions
+            .iter()
+            .zip(&mut ends)
+            .map(|(partition_request, end)| partition_response(&partition_request, &end))
+            .collect(),
     });
     let response = OffsetForLeaderEpochResponse { topics: topics.collect(), ..OffsetForLeaderEpochResponse::default() };
     ticket.respond(connection, &response)
 }
 
-fn response_row(row: &LeaderEpochPartition, found: &EpochEnd) -> LeaderEpochPartitionResponse {
+fn partition_response(partition_request: &LeaderEpochPartition, found: &EpochEnd) -> LeaderEpochPartitionResponse {
     let EpochEnd { error, current, end } = *found;
     let signed = |epoch: LeaderEpoch| i32::try_from(epoch.0).unwrap_or(i32::MAX);
     let error_code = match error {
-        ErrorCode::None => fetch::check_epoch(row.current_leader_epoch, signed(current)).err(),
+        ErrorCode::None => fetch::check_epoch(partition_request.current_leader_epoch, signed(current)).err(),
         error => Some(error_map::of_partition(error)),
     };
     let known = end.filter(|_| error_code.is_none());
     LeaderEpochPartitionResponse {
         error_code: error_code.unwrap_or(KafkaError::NONE),
-        partition: row.partition,
+        partition: partition_request.partition,
         leader_epoch: known.map_or(-1, |(epoch, _)| signed(epoch)),
         end_offset: known.map_or(-1, |(_, end)| i64::try_from(end.0).unwrap_or(i64::MAX)),
     }

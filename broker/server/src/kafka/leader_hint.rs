@@ -1,5 +1,5 @@
 //! The present leader of a partition in responses to Produce and Fetch (KIP-951). With it, a client retries at once and
-//! without a Metadata request. Owns the addresses for one response. Allocates only if a row gets a hint.
+//! without a Metadata request. Owns the addresses for one response. Allocates only if a partition result gets a hint.
 
 use ouzel_protocol::kafka::{Array, CurrentLeader, KafkaError, NodeEndpoint};
 
@@ -10,12 +10,12 @@ use crate::partition_requests::PartitionRef;
 /// The leaders that one response names.
 #[derive(Default)]
 pub(super) struct LeaderHints {
-    /// Each node, and whether a row names it. Empty until the first hint.
+    /// Each node, and whether a partition result names it. Empty until the first hint.
     nodes: Vec<(ToldNode, bool)>,
 }
 
 impl LeaderHints {
-    /// Returns the hint for a row with this error. `at` is called only if the error is about the leader.
+    /// Returns the hint for a partition result with this error. `at` is called only if the error is about the leader.
     #[inline]
     pub(super) fn of(
         &mut self,
@@ -27,7 +27,7 @@ impl LeaderHints {
         is_about_leader.then(|| self.find(connection, error, at())).flatten().unwrap_or_default()
     }
 
-    /// Returns the addresses of the leaders that rows name.
+    /// Returns the addresses of the leaders that partition results name.
     #[inline]
     pub(super) fn endpoints(&self) -> Array<'_, NodeEndpoint<'_>> {
         if self.nodes.is_empty() {

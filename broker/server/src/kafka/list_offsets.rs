@@ -36,22 +36,22 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     let asked: ListOffsetsRequest<'_> = request.message()?;
     let state = &connection.state;
     names::look_up(state, asked.topics.iter().map(|topic| topic.name)).await;
-    let mut rows = Vec::new();
+    let mut requests = Vec::new();
     for topic in &asked.topics {
         let topic_id = names::topic_id(state, topic.name);
-        rows.extend(topic.partitions.iter().map(|row| {
-            let point = Point::of(row.timestamp, request.version);
-            (names::partition_ref(topic_id, row.partition_index), point.map_or(OffsetSpec::Latest, Point::spec))
+        requests.extend(topic.partitions.iter().map(|partition| {
+            let point = Point::of(partition.timestamp, request.version);
+            (names::partition_ref(topic_id, partition.partition_index), point.map_or(OffsetSpec::Latest, Point::spec))
         }));
     }
-    let mut outcomes = owners::offsets(state, &rows).await.into_iter();
+    let mut outcomes = owners::offsets(state, &requests).await.into_iter();
     let topics = asked.topics.iter().map(|topic| ListOffsetsTopicResponse {
         name: topic.name,
         partitions: topic
             .partitions
             .iter()
             .zip(&mut outcomes)
-            .map(|(row, outcome)| response_row(&row, &outcome, request.version))
+            .map(|(partition, outcome)| partition_response(&partition, &outcome, request.version))
             .collect(),
     });
     let response = ListOffsetsResponse { topics: topics.collect(), ..ListOffsetsResponse::default() };
@@ -92,18 +92,22 @@ impl Point {
     }
 }
 
-fn response_row(row: &ListOffsetsPartition, outcome: &OffsetOutcome, version: i16) -> ListOffsetsPartitionResponse {
+fn partition_response(
+    partition: &ListOffsetsPartition,
+    outcome: &OffsetOutcome,
+    version: i16,
+) -> ListOffsetsPartitionResponse {
     let refused = |error_code| ListOffsetsPartitionResponse {
-        partition_index: row.partition_index,
+        partition_index: partition.partition_index,
         error_code,
         ..ListOffsetsPartitionResponse::default()
     };
-    let Some(point) = Point::of(row.timestamp, version) else { return refused(KafkaError::UNSUPPORTED_VERSION) };
+    let Some(point) = Point::of(partition.timestamp, version) else { return refused(KafkaError::UNSUPPORTED_VERSION) };
     if outcome.error != ErrorCode::None {
         return refused(error_map::of_partition(outcome.error));
     }
     let epoch = i32::try_from(outcome.leader_epoch.0).unwrap_or(i32::MAX);
-    if let Err(error) = crate::kafka::fetch::check_epoch(row.current_leader_epoch, epoch) {
+    if let Err(error) = crate::kafka::fetch::check_epoch(partition.current_leader_epoch, epoch) {
         return refused(error);
     }
     // No record matches, so there is no offset. The owner returns the end of the log in this case.
@@ -113,7 +117,7 @@ fn response_row(row: &ListOffsetsPartition, outcome: &OffsetOutcome, version: i1
         Point::Remote => true,
     };
     ListOffsetsPartitionResponse {
-        partition_index: row.partition_index,
+        partition_index: partition.partition_index,
         error_code: KafkaError::NONE,
         timestamp: outcome.timestamp,
         offset: if is_none { -1 } else { i64::try_from(outcome.offset.0).unwrap_or(i64::MAX) },

@@ -44,17 +44,21 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
             }
         }
     }
-    let rows: Vec<PartitionRef> = wanted
+    let partition_refs: Vec<PartitionRef> = wanted
         .iter()
         .flat_map(|(topic, indices)| indices.iter().map(|index| (topic.topic_id, PartitionIndex(*index))))
         .map(|(topic_id, partition)| PartitionRef { topic_id, partition })
         .collect();
-    let mut found = rows.iter().zip(statuses(state, &rows).await);
+    let mut found = partition_refs.iter().zip(statuses(state, &partition_refs).await);
     let topics: Vec<LogDirTopic<'_>> = wanted
         .iter()
         .map(|(topic, indices)| LogDirTopic {
             name: &topic.name,
-            partitions: found.by_ref().take(indices.len()).filter_map(|(at, status)| row(*at, status)).collect(),
+            partitions: found
+                .by_ref()
+                .take(indices.len())
+                .filter_map(|(at, status)| partition_response(*at, status))
+                .collect(),
         })
         .filter(|topic| !topic.partitions.is_empty())
         .collect();
@@ -80,7 +84,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     ticket.respond(connection, &response)
 }
 
-fn row(at: PartitionRef, status: PartitionStatus) -> Option<LogDirPartition> {
+fn partition_response(at: PartitionRef, status: PartitionStatus) -> Option<LogDirPartition> {
     status.is_known().then(|| LogDirPartition {
         partition_index: i32::try_from(at.partition.0).unwrap_or(i32::MAX),
         partition_size: i64::try_from(status.bytes).unwrap_or(i64::MAX),

@@ -56,7 +56,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         brokers: nodes.iter().map(broker).collect(),
         cluster_id: Some(&cluster_id),
         controller_id: controller(state, &nodes),
-        topics: found.iter().map(|found| row(state, &nodes, found, topic_operations)).collect(),
+        topics: found.iter().map(|found| topic_metadata(state, &nodes, found, topic_operations)).collect(),
         cluster_authorized_operations: cluster_operations.unwrap_or(AUTHORIZED_OPERATIONS_NONE),
         ..MetadataResponse::default()
     };
@@ -140,7 +140,12 @@ async fn find(state: &ShardState, asked: &MetadataRequestTopic<'_>, may_create: 
     }
 }
 
-fn row<'a>(state: &ShardState, nodes: &[ToldNode], found: &'a Found, operations: Option<i32>) -> MetadataTopic<'a> {
+fn topic_metadata<'a>(
+    state: &ShardState,
+    nodes: &[ToldNode],
+    found: &'a Found,
+    operations: Option<i32>,
+) -> MetadataTopic<'a> {
     match found {
         Found::Known(topic) => MetadataTopic {
             error_code: KafkaError::NONE,
@@ -149,7 +154,7 @@ fn row<'a>(state: &ShardState, nodes: &[ToldNode], found: &'a Found, operations:
             is_internal: topic.is_internal(),
             partitions: topic
                 .indexed()
-                .map(|(index, partition)| partition_row(state, nodes, index, partition))
+                .map(|(index, partition)| partition_metadata(state, nodes, index, partition))
                 .collect(),
             topic_authorized_operations: operations.unwrap_or(AUTHORIZED_OPERATIONS_NONE),
         },
@@ -163,7 +168,7 @@ fn row<'a>(state: &ShardState, nodes: &[ToldNode], found: &'a Found, operations:
 }
 
 /// Describes a partition of the metadata. A leader that is not among `nodes` counts as none.
-pub(super) fn partition_row<'a>(
+pub(super) fn partition_metadata<'a>(
     state: &ShardState,
     nodes: &[ToldNode],
     index: PartitionIndex,

@@ -19,7 +19,7 @@ use crate::error_map;
 use crate::fault::Fault;
 use crate::kafka::connection::KafkaConnection;
 use crate::partitions::produce::{self, Batch, Targets};
-use crate::partitions::producing::{Asked, ProduceConnection, ProducingQueues, Row, may_keep_spare};
+use crate::partitions::producing::{Asked, PartitionAppend, ProduceConnection, ProducingQueues, may_keep_spare};
 
 const ACKS: [i16; 3] = [-1, 0, 1];
 
@@ -31,15 +31,15 @@ const EXPLAINED_COUNT_MAX: usize = 16;
 pub(crate) struct Topics {
     /// The names of all topics, one after the other.
     names: String,
-    /// The end of each topic's name, and the end of its rows.
+    /// The end of each topic's name, and the end of its partitions.
     ends: SmallVec<[(usize, usize); 2]>,
 }
 
 impl Topics {
-    fn push(&mut self, name: &str, row_count: usize) {
-        let rows_before = self.ends.last().map_or(0, |(_, rows)| *rows);
+    fn push(&mut self, name: &str, partition_count: usize) {
+        let partitions_before = self.ends.last().map_or(0, |(_, end)| *end);
         self.names.push_str(name);
-        self.ends.push((self.names.len(), rows_before + row_count));
+        self.ends.push((self.names.len(), partitions_before + partition_count));
     }
 }
 
@@ -56,23 +56,23 @@ impl ProduceConnection for KafkaConnection {
         &self.producing
     }
 
-    fn respond(&self, asked: Asked<Produced>, rows: &[Row]) {
+    fn respond(&self, asked: Asked<Produced>, appends: &[PartitionAppend]) {
         let Asked { acks, held, request: Produced { header, topics }, .. } = asked;
         let ticket = Ticket::new(header, held);
         if acks == 0 {
             ticket.respond_nothing(self);
         } else {
             let mut hints = LeaderHints::default();
-            let refused = rows.iter().filter(|row| !row.outcome().error.is_none()).take(EXPLAINED_COUNT_MAX);
-            let refusals: Vec<String> = refused.map(|row| row.refusal(&self.state.topics.image())).collect();
+            let refused = appends.iter().filter(|append| !append.outcome().error.is_none()).take(EXPLAINED_COUNT_MAX);
+            let refusals: Vec<String> = refused.map(|append| append.refusal(&self.state.topics.image())).collect();
             let mut refusals = refusals.iter().map(String::as_str);
-            let rows: SmallVec<[ProducePartitionResponse<'_>; 4]> =
-                rows.iter().map(|row| response_row(self, row, &mut refusals, &mut hints)).collect();
-            let (mut name_from, mut rows_from) = (0, 0);
-            let of_topic = |&(name_to, rows_to): &(usize, usize)| {
+            let partitions: SmallVec<[ProducePartitionResponse<'_>; 4]> =
+                appends.iter().map(|append| partition_response(self, append, &mut refusals, &mut hints)).collect();
+            let (mut name_from, mut partitions_from) = (0, 0);
+            let of_topic = |&(name_to, partitions_to): &(usize, usize)| {
                 let name = &topics.names[std::mem::replace(&mut name_from, name_to)..name_to];
-                let rows = &rows[std::mem::replace(&mut rows_from, rows_to)..rows_to];
-                ProduceTopicResponse { name, partition_responses: rows.into(), ..ProduceTopicResponse::default() }
+                let partitions = &partitions[std::mem::replace(&mut partitions_from, partitions_to)..partitions_to];
+                ProduceTopicResponse { name, partition_responses: partitions.into(), ..ProduceTopicResponse::default() }
             };
             let responses: SmallVec<[ProduceTopicResponse<'_>; 2]> = topics.ends.iter().map(of_topic).collect();
             let response = ProduceResponse {
@@ -122,9 +122,9 @@ pub(crate) fn dispatch_at_once(
     for topic in &produce.topic_data {
         let topic_id = names::topic_id(state, topic.name);
         topics.push(topic.name, topic.partition_data.len());
-        for row in &topic.partition_data {
-            let at = names::partition_ref(topic_id, row.index);
-            if !targets.add(state, at, frame, row.records.bytes().unwrap_or_default()) {
+        for partition in &topic.partition_data {
+            let at = names::partition_ref(topic_id, partition.index);
+            if !targets.add(state, at, frame, partition.records.bytes().unwrap_or_default()) {
                 connection.give_back(topics);
                 return Ok(Some(arrived));
             }
@@ -149,10 +149,10 @@ pub(crate) async fn dispatch(
     for topic in &produce.topic_data {
         let topic_id = names::topic_id(state, topic.name);
         topics.push(topic.name, topic.partition_data.len());
-        for row in &topic.partition_data {
-            let records = row.records.bytes().and_then(|records| range_in(&request.frame, records));
+        for partition in &topic.partition_data {
+            let records = partition.records.bytes().and_then(|records| range_in(&request.frame, records));
             let bytes = records.map_or_else(Bytes::new, |range| request.frame.slice(range));
-            batches.push(Batch { at: names::partition_ref(topic_id, row.index), bytes, refused });
+            batches.push(Batch { at: names::partition_ref(topic_id, partition.index), bytes, refused });
         }
     }
     let header = request.header;
@@ -190,13 +190,13 @@ fn parse(version: i16) -> impl Fn(&[u8]) -> Result<BatchHeader, ErrorCode> {
 }
 
 /// Returns the response for one batch. A refused batch takes the next of `refusals` as its message, if one is left.
-fn response_row<'a>(
+fn partition_response<'a>(
     connection: &KafkaConnection,
-    row: &Row,
+    append: &PartitionAppend,
     refusals: &mut impl Iterator<Item = &'a str>,
     hints: &mut LeaderHints,
 ) -> ProducePartitionResponse<'a> {
-    let (index, outcome) = (row.at.partition.0.cast_signed(), row.outcome());
+    let (index, outcome) = (append.at.partition.0.cast_signed(), append.outcome());
     if outcome.error.is_none() {
         ProducePartitionResponse {
             index,
@@ -210,7 +210,7 @@ fn response_row<'a>(
         ProducePartitionResponse {
             index,
             error_code,
-            current_leader: hints.of(connection, error_code, || row.at),
+            current_leader: hints.of(connection, error_code, || append.at),
             base_offset: -1,
             error_message: refusals.next().or(Some(outcome.error.sentence())),
             ..ProducePartitionResponse::default()

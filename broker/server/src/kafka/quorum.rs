@@ -28,11 +28,11 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     // The quorum is described once, however often the request names it.
     let mut quorum = Some(describe(state, &voters));
     let topics = asked.topics.iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|row| {
-            let is_metadata = (topic.topic_name, row.partition_index) == (METADATA_TOPIC, 0);
+        let partitions = topic.partitions.iter().map(|partition| {
+            let is_metadata = (topic.topic_name, partition.partition_index) == (METADATA_TOPIC, 0);
             quorum
                 .take_if(|_| is_metadata)
-                .unwrap_or_else(|| refused(row.partition_index, KafkaError::UNKNOWN_TOPIC_OR_PARTITION))
+                .unwrap_or_else(|| refused(partition.partition_index, KafkaError::UNKNOWN_TOPIC_OR_PARTITION))
         });
         QuorumTopicResponse { topic_name: topic.topic_name, partitions: partitions.collect() }
     });

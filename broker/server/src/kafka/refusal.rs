@@ -55,19 +55,19 @@ pub(super) fn error_message<T>(outcome: &Result<T, Refusal>) -> Option<&str> {
     outcome.as_ref().err().map(|refusal| refusal.message.as_str())
 }
 
-/// Makes all changes of one request together. With `validate_only`, only checks whether each change is possible. A row
-/// is already refused, or has a command and a value. The value is returned if the change succeeds. Returns after every
-/// shard has applied the changes (rule Q1: metadata between shards). If a change is committed but could not be carried
-/// out in full, the failure was logged where it happened.
+/// Makes all changes of one request together. With `validate_only`, only checks whether each change is possible. A
+/// change is already refused, or has a command and a value. The value is returned if the change succeeds. Returns after
+/// every shard has applied the changes (rule Q1: metadata between shards). If a change is committed but could not be
+/// carried out in full, the failure was logged where it happened.
 pub(super) async fn change_all<T>(
     state: &ShardState,
-    rows: Vec<Result<(T, Command), Refusal>>,
+    changes: Vec<Result<(T, Command), Refusal>>,
     validate_only: bool,
 ) -> Vec<Result<T, Refusal>> {
-    let mut commands = Vec::with_capacity(rows.len());
-    let mut values = Vec::with_capacity(rows.len());
-    for row in rows {
-        values.push(row.map(|(value, command)| {
+    let mut commands = Vec::with_capacity(changes.len());
+    let mut values = Vec::with_capacity(changes.len());
+    for change in changes {
+        values.push(change.map(|(value, command)| {
             commands.push(command);
             value
         }));
@@ -98,7 +98,7 @@ fn validate(image: &MetadataImage, command: Command) -> Result<(), MetadataError
     image.propose(command).map(drop)
 }
 
-/// Returns the items that a request names more than once. A client could not tell their rows in the response apart.
+/// Returns the items that a request names more than once. A client could not tell their results in the response apart.
 pub(super) fn repeated<T: Ord + Copy>(named: impl Iterator<Item = T>) -> BTreeSet<T> {
     let mut seen = BTreeSet::new();
     named.filter(|name| !seen.insert(*name)).collect()

@@ -49,7 +49,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     let sizes = topics.iter().map(|(name, topic)| (*name, topic.map_or(0, |topic| topic.partitions.len())));
     let (page, next) = cut(sizes, first, limit);
     let nodes = told_nodes(connection);
-    let rows = page.into_iter().filter_map(|(position, partitions)| {
+    let topics = page.into_iter().filter_map(|(position, partitions)| {
         let (name, topic) = topics.get(position)?;
         Some(topic.map_or_else(|| unknown(name), |topic| known(state, &nodes, topic, &partitions)))
     });
@@ -58,7 +58,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         partition_index: i32::try_from(partition).unwrap_or(i32::MAX),
     });
     let response = DescribeTopicPartitionsResponse {
-        topics: rows.collect(),
+        topics: topics.collect(),
         next_cursor,
         ..DescribeTopicPartitionsResponse::default()
     };
@@ -97,25 +97,25 @@ fn known<'a>(
     topic: &'a Topic,
     partitions: &Range<usize>,
 ) -> DescribedTopic<'a> {
-    let rows = topic.indexed().skip(partitions.start).take(partitions.len());
-    let row = |row: MetadataPartition<'a>| DescribedPartition {
-        error_code: row.error_code,
-        partition_index: row.partition_index,
-        leader_id: row.leader_id,
-        leader_epoch: row.leader_epoch,
-        replica_nodes: row.replica_nodes,
-        isr_nodes: row.isr_nodes,
+    let partitions = topic.indexed().skip(partitions.start).take(partitions.len());
+    let to_partition = |partition: MetadataPartition<'a>| DescribedPartition {
+        error_code: partition.error_code,
+        partition_index: partition.partition_index,
+        leader_id: partition.leader_id,
+        leader_epoch: partition.leader_epoch,
+        replica_nodes: partition.replica_nodes,
+        isr_nodes: partition.isr_nodes,
         eligible_leader_replicas: Some(Array::EMPTY),
         last_known_elr: Some(Array::EMPTY),
-        offline_replicas: row.offline_replicas,
+        offline_replicas: partition.offline_replicas,
     };
     DescribedTopic {
         error_code: KafkaError::NONE,
         name: Some(&topic.name),
         topic_id: topic.topic_id,
         is_internal: topic.is_internal(),
-        partitions: rows
-            .map(|(index, partition)| row(metadata::partition_row(state, nodes, index, partition)))
+        partitions: partitions
+            .map(|(index, partition)| to_partition(metadata::partition_metadata(state, nodes, index, partition)))
             .collect(),
         topic_authorized_operations: TOPIC_OPERATIONS,
     }
@@ -135,16 +135,16 @@ fn unknown(name: &str) -> DescribedTopic<'_> {
 }
 
 /// Refuses a cursor with a negative partition index, or with a topic that the request does not name. As in Kafka, the
-/// row of each topic has the error.
+/// result of each topic has the error.
 fn refused<'a>(asked: &DescribeTopicPartitionsRequest<'a>) -> DescribeTopicPartitionsResponse<'a> {
     let names: BTreeSet<&str> = asked.topics.iter().map(|topic| topic.name).collect();
-    let row = |name| DescribedTopic {
+    let to_topic = |name| DescribedTopic {
         error_code: KafkaError::INVALID_REQUEST,
         name: Some(name),
         ..DescribedTopic::default()
     };
     DescribeTopicPartitionsResponse {
-        topics: names.into_iter().map(row).collect(),
+        topics: names.into_iter().map(to_topic).collect(),
         ..DescribeTopicPartitionsResponse::default()
     }
 }

@@ -45,9 +45,9 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
 }
 
 async fn described(state: &ShardState, topic: &Topic) -> DescribeTopicResponse {
-    let rows: Vec<PartitionRef> =
+    let partition_refs: Vec<PartitionRef> =
         topic.indexed().map(|(partition, _)| PartitionRef { topic_id: topic.topic_id, partition }).collect();
-    let statuses = statuses(state, &rows).await;
+    let statuses = statuses(state, &partition_refs).await;
     let present = topic.indexed().map(|(index, partition)| (index, state.topics.resolve(partition)));
     let partitions = present.zip(statuses).map(|((index, partition), status)| DescribedPartition {
         index,

@@ -4,14 +4,14 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use ouzel_protocol::native::{FetchRequest, FetchRow, FetchView, FrameHeader, append_fetch_response};
+use ouzel_protocol::native::{FetchRequest, FetchResultHeader, FetchView, FrameHeader, append_fetch_response};
 use ouzel_runtime::{Instant, Outgoing};
 
 use crate::connection::request::{Arrived, Request, RequestResources};
 use crate::fault::Fault;
 use crate::limits;
 use crate::native::connection::NativeConnection;
-use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRow};
+use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::partitions::fetch::{Wanted, collect, trim};
 use crate::partitions::gathered::gather;
 
@@ -23,13 +23,13 @@ pub(crate) fn handle_at_once(
     body: &[u8],
 ) -> Result<Option<Arrived<FrameHeader>>, Fault> {
     let fetch = FetchView::parse(body)?;
-    let rows = fetch.rows().map(|row| ReadRow {
-        at: PartitionRef { topic_id: row.topic_id, partition: row.partition },
-        offset: row.offset,
-        bytes_max: row.max_bytes as usize,
+    let reads = fetch.partitions().map(|partition_request| ReadRequest {
+        at: PartitionRef { topic_id: partition_request.topic_id, partition: partition_request.partition },
+        offset: partition_request.offset,
+        bytes_max: partition_request.max_bytes as usize,
     });
     let wanted = wanted((fetch.min_bytes, fetch.max_bytes), fetch.max_wait_ms, arrived.received);
-    let Some((mut gathered, permits)) = gather(connection, &connection.scratch.gathered, rows, &wanted, |_| true)
+    let Some((mut gathered, permits)) = gather(connection, &connection.scratch.gathered, reads, &wanted, |_| true)
     else {
         return Ok(Some(arrived));
     };
@@ -37,7 +37,7 @@ pub(crate) fn handle_at_once(
     held.body = None;
     held.records = Some(permits);
     let gathered = &mut *gathered;
-    respond(connection, header, held, gathered.rows.iter().copied(), |out| {
+    respond(connection, header, held, gathered.results.iter().copied(), |out| {
         gathered.pieces.drain(..).for_each(|piece| out.share(piece));
     });
     Ok(None)
@@ -49,27 +49,27 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
     drop(body);
     // A long poll must not keep the memory of its request.
     held.body = None;
-    let rows: Vec<ReadRow> = fetch
+    let reads: Vec<ReadRequest> = fetch
         .partitions
         .iter()
-        .map(|row| ReadRow {
-            at: PartitionRef { topic_id: row.topic_id, partition: row.partition },
-            offset: row.offset,
-            bytes_max: row.max_bytes as usize,
+        .map(|partition_request| ReadRequest {
+            at: PartitionRef { topic_id: partition_request.topic_id, partition: partition_request.partition },
+            offset: partition_request.offset,
+            bytes_max: partition_request.max_bytes as usize,
         })
         .collect();
     let wanted = wanted((fetch.min_bytes, fetch.max_bytes), fetch.max_wait_ms, received);
-    let (outcomes, permits) = collect(connection, &rows, wanted).await?;
+    let (outcomes, permits) = collect(connection, &reads, wanted).await?;
     held.records = Some(trim(permits, outcomes.iter().map(ReadOutcome::bytes).sum()));
-    let of_row = |(row, outcome): (&ReadRow, &ReadOutcome)| FetchRow {
-        topic_id: row.at.topic_id,
-        partition: row.at.partition,
+    let to_header = |(read, outcome): (&ReadRequest, &ReadOutcome)| FetchResultHeader {
+        topic_id: read.at.topic_id,
+        partition: read.at.partition,
         error: outcome.error,
         high_watermark: outcome.high_watermark,
         log_start: outcome.log_start,
         records_bytes: outcome.bytes(),
     };
-    respond(connection, header, held, rows.iter().zip(&outcomes).map(of_row), |out| {
+    respond(connection, header, held, reads.iter().zip(&outcomes).map(to_header), |out| {
         outcomes.iter().flat_map(|outcome| &outcome.records).for_each(|piece| out.push(piece.clone()));
     });
     Ok(())
@@ -80,16 +80,16 @@ fn wanted((bytes_min, bytes_max): (u32, u32), wait_ms: u32, received: Instant) -
     Wanted { bytes_min: bytes_min as usize, bytes_max, deadline }
 }
 
-/// Sends a response. `records` appends the records of all rows.
+/// Sends a response. `records` appends the records of all partitions.
 fn respond(
     connection: &NativeConnection,
     header: FrameHeader,
     held: RequestResources,
-    rows: impl ExactSizeIterator<Item = FetchRow> + Clone,
+    results: impl ExactSizeIterator<Item = FetchResultHeader> + Clone,
     records: impl FnOnce(&mut Outgoing),
 ) {
     connection.responses.push(|out| {
-        out.write(|out| append_fetch_response(out, header.correlation, rows));
+        out.write(|out| append_fetch_response(out, header.correlation, results));
         records(out);
         held
     });

@@ -18,7 +18,7 @@ use crate::fault::Fault;
 use crate::native::connection::NativeConnection;
 use crate::partition_requests::{AppendOutcome, PartitionRef};
 use crate::partitions::produce::{self, Batch, Targets, refused};
-use crate::partitions::producing::{Asked, ProduceConnection, ProducingQueues, Row};
+use crate::partitions::producing::{Asked, PartitionAppend, ProduceConnection, ProducingQueues};
 
 /// The part of a request that its response needs.
 pub(crate) struct Produced {
@@ -33,16 +33,21 @@ impl ProduceConnection for NativeConnection {
         &self.producing
     }
 
-    fn respond(&self, asked: Asked<Produced>, rows: &[Row]) {
+    fn respond(&self, asked: Asked<Produced>, appends: &[PartitionAppend]) {
         let Asked { acks, received, held, request: Produced { header, wants_timings } } = asked;
         if acks == 0 {
             return;
         }
         let started = held.started;
-        let timings = wants_timings.then(|| stage_timings(started, received, rows.iter().map(Row::outcome)));
+        let timings =
+            wants_timings.then(|| stage_timings(started, received, appends.iter().map(PartitionAppend::outcome)));
         self.respond_with(held, |out| {
             append_response(out, Api::Produce, header.correlation, |out| {
-                ProduceResponse::encode_rows(out, timings, rows.iter().map(|row| result(row.at, row.outcome())));
+                ProduceResponse::encode_results(
+                    out,
+                    timings,
+                    appends.iter().map(|append| result(append.at, append.outcome())),
+                );
                 0
             });
         });
@@ -57,9 +62,9 @@ pub(crate) fn dispatch_at_once(
 ) -> Result<Option<Arrived<FrameHeader>>, Fault> {
     let view = ProduceView::parse(body)?;
     let mut targets = Targets::new(&connection.scratch.targets);
-    for row in view.rows() {
-        let at = PartitionRef { topic_id: row.topic_id, partition: row.partition };
-        if !targets.add(&connection.state, at, body, row.batch) {
+    for partition_request in view.partitions() {
+        let at = PartitionRef { topic_id: partition_request.topic_id, partition: partition_request.partition };
+        if !targets.add(&connection.state, at, body, partition_request.batch) {
             return Ok(Some(arrived));
         }
     }
@@ -73,9 +78,9 @@ pub(crate) async fn dispatch(connection: &Rc<NativeConnection>, request: Request
     let Request { header, body, received, held } = request;
     let decoded = ProduceRequest::decode(body)?;
     let asked = asked(Arrived { header, received, held }, decoded.acks, decoded.timings);
-    let batches = decoded.partitions.into_iter().map(|row| Batch {
-        at: PartitionRef { topic_id: row.topic_id, partition: row.partition },
-        bytes: row.batch,
+    let batches = decoded.partitions.into_iter().map(|partition_request| Batch {
+        at: PartitionRef { topic_id: partition_request.topic_id, partition: partition_request.partition },
+        bytes: partition_request.batch,
         refused: None,
     });
     produce::dispatch(connection, asked, batches.collect(), parse).await;
@@ -104,8 +109,8 @@ fn result(at: PartitionRef, outcome: &AppendOutcome) -> ProduceResult {
     }
 }
 
-/// Returns the stages of the slowest row. They follow one another, so their sum is the time that the request took on
-/// this node.
+/// Returns the stages of the slowest partition. They follow one another, so their sum is the time that the request took
+/// on this node.
 fn stage_timings<'a>(
     started: Instant,
     received: Instant,

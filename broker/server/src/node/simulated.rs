@@ -164,8 +164,8 @@ impl SimulatedShard {
         partition: PartitionIndex,
         to: Offset,
     ) -> oneshot::Receiver<Option<Offset>> {
-        let (state, rows) = (Rc::clone(&self.0), [(PartitionRef { topic_id, partition }, Some(to))]);
-        self.spawn(async move { owner::delete_records(&state, &rows).await.pop()?.ok() })
+        let (state, requests) = (Rc::clone(&self.0), [(PartitionRef { topic_id, partition }, Some(to))]);
+        self.spawn(async move { owner::delete_records(&state, &requests).await.pop()?.ok() })
     }
 
     /// Runs a task on the shard.

@@ -15,12 +15,12 @@ use crate::error_map;
 use crate::partition_requests::{EpochEnd, PartitionRef};
 use crate::shard::state::ShardState;
 
-/// Returns the ends of these epochs, in the order of the rows. Each epoch is searched for once, even if several rows
-/// ask for it: a search may read from disk, and a client can send many rows at little cost.
-pub(crate) async fn ends(state: &ShardState, rows: &[(PartitionRef, LeaderEpoch)]) -> Vec<EpochEnd> {
+/// Returns the ends of these epochs, in the order of the requests. Each epoch is searched for once, even if several
+/// requests ask for it: a search may read from disk, and a client can send many of them at little cost.
+pub(crate) async fn ends(state: &ShardState, requests: &[(PartitionRef, LeaderEpoch)]) -> Vec<EpochEnd> {
     let mut found: BTreeMap<(TopicId, PartitionIndex, LeaderEpoch), EpochEnd> = BTreeMap::new();
-    let mut ends = Vec::with_capacity(rows.len());
-    for (at, epoch) in rows {
+    let mut ends = Vec::with_capacity(requests.len());
+    for (at, epoch) in requests {
         let end = match found.entry((at.topic_id, at.partition, *epoch)) {
             Entry::Occupied(known) => *known.get(),
             Entry::Vacant(free) => *free.insert(end(state, *at, *epoch).await.unwrap_or_else(EpochEnd::refused)),

@@ -15,7 +15,7 @@ use ouzel_runtime::sync::Permit;
 use crate::connection::Connection;
 use crate::fault::Fault;
 use crate::limits;
-use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRow};
+use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::partitions::owner;
 use crate::partitions::owners::{by_shard, routes};
 use crate::shard::state::ShardState;
@@ -30,11 +30,11 @@ pub(crate) struct Wanted {
 }
 
 /// Reads until there are enough records for a response, or until the deadline. Also ends if the connection or the
-/// broker does. Returns the outcomes in the order of the rows, and the permits for the memory of their records. The
-/// caller trims the permits to the bytes that are used.
-pub(crate) async fn collect<Row: AsRef<ReadRow>>(
+/// broker does. Returns the outcomes in the order of the partitions, and the permits for the memory of their records.
+/// The caller trims the permits to the bytes that are used.
+pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
     connection: &Connection,
-    rows: &[Row],
+    requests: &[Read],
     wanted: Wanted,
 ) -> Result<(Vec<ReadOutcome>, (Permit, Permit)), Fault> {
     let (state, deadline) = (&connection.state, wanted.deadline);
@@ -42,7 +42,7 @@ pub(crate) async fn collect<Row: AsRef<ReadRow>>(
     let bytes_min = wanted.bytes_min.min(bytes_most);
     let mut seen = Vec::new();
     loop {
-        let routes = routes(state, rows.iter().map(|row| row.as_ref().at)).await;
+        let routes = routes(state, requests.iter().map(|request| request.as_ref().at)).await;
         let bytes_max = bytes_most.min(state.memory.record_bytes_fair().max(bytes_min));
         // Fetches that read from disk wait for each other before they take memory. Consumers at the tail can use that
         // memory meanwhile.
@@ -51,7 +51,7 @@ pub(crate) async fn collect<Row: AsRef<ReadRow>>(
         } else {
             None
         };
-        let (outcomes, permits, is_small) = read_within_memory(connection, &routes, rows, bytes_max).await?;
+        let (outcomes, permits, is_small) = read_within_memory(connection, &routes, requests, bytes_max).await?;
         drop(among_few);
         connection.reads_disk.set(outcomes.iter().any(|outcome| outcome.is_from_disk));
         let marks: Vec<Offset> = outcomes.iter().map(|outcome| outcome.high_watermark).collect();
@@ -61,13 +61,13 @@ pub(crate) async fn collect<Row: AsRef<ReadRow>>(
         let is_futile = marks == seen;
         // There is only memory for a small response. Waiting would not make it larger.
         let bytes_min = if is_small { bytes_min.min(1) } else { bytes_min };
-        if is_over || is_futile || is_enough(rows, &outcomes, bytes_min) {
-            let read = rows.iter().map(|row| row.as_ref().at.topic_id).zip(&outcomes);
+        if is_over || is_futile || is_enough(requests, &outcomes, bytes_min) {
+            let read = requests.iter().map(|request| request.as_ref().at.topic_id).zip(&outcomes);
             read.for_each(|(topic_id, outcome)| state.meter.read(topic_id, outcome.bytes()));
             return Ok((outcomes, permits));
         }
         drop((outcomes, permits));
-        park(connection, &routes, rows, &marks, deadline).await;
+        park(connection, &routes, requests, &marks, deadline).await;
         seen = marks;
     }
 }
@@ -89,10 +89,10 @@ fn first_batch_bytes(state: &ShardState, routes: &[Result<Route, ErrorCode>]) ->
 /// Reads as [`read`] does, with memory from the budgets of the connection and of the shard. If the shard's budget is
 /// used up, small responses can still use a reserve. The flag says whether this was one. So consumers at the tail do
 /// not wait for clients that take no responses.
-async fn read_within_memory<Row: AsRef<ReadRow>>(
+async fn read_within_memory<Read: AsRef<ReadRequest>>(
     connection: &Connection,
     routes: &[Result<Route, ErrorCode>],
-    rows: &[Row],
+    requests: &[Read],
     bytes_max: usize,
 ) -> Result<(Vec<ReadOutcome>, (Permit, Permit), bool), Fault> {
     let (state, memory) = (&connection.state, &connection.state.memory);
@@ -103,8 +103,8 @@ async fn read_within_memory<Row: AsRef<ReadRow>>(
     if of_shard.is_none()
         && let Some(small) = memory.small_records_at_once()
     {
-        let outcomes = read(state, routes, rows, bytes_max.min(small.count()), false).await;
-        if !is_left_out(rows, &outcomes) {
+        let outcomes = read(state, routes, requests, bytes_max.min(small.count()), false).await;
+        if !is_left_out(requests, &outcomes) {
             return Ok((outcomes, (of_connection, small), true));
         }
         of_shard = memory.records_at_once(bytes);
@@ -121,14 +121,15 @@ async fn read_within_memory<Row: AsRef<ReadRow>>(
             connection.unless_closed(in_line).await?
         }
     };
-    Ok((read(state, routes, rows, bytes_max, true).await, (of_connection, of_shard), false))
+    Ok((read(state, routes, requests, bytes_max, true).await, (of_connection, of_shard), false))
 }
 
 /// Returns whether nothing was read although there are records, because no first batch was small enough.
-fn is_left_out<Row: AsRef<ReadRow>>(rows: &[Row], outcomes: &[ReadOutcome]) -> bool {
-    let is_behind =
-        |(row, outcome): (&Row, &ReadOutcome)| outcome.error.is_none() && row.as_ref().offset < outcome.high_watermark;
-    outcomes.iter().all(|outcome| outcome.bytes() == 0) && rows.iter().zip(outcomes).any(is_behind)
+fn is_left_out<Read: AsRef<ReadRequest>>(requests: &[Read], outcomes: &[ReadOutcome]) -> bool {
+    let is_behind = |(request, outcome): (&Read, &ReadOutcome)| {
+        outcome.error.is_none() && request.as_ref().offset < outcome.high_watermark
+    };
+    outcomes.iter().all(|outcome| outcome.bytes() == 0) && requests.iter().zip(outcomes).any(is_behind)
 }
 
 /// Releases the memory that was not needed. A first batch may be larger than all memory for records. It is sent all the
@@ -139,23 +140,23 @@ pub(crate) fn trim((mut of_connection, mut of_shard): (Permit, Permit), used: us
     (of_connection, of_shard)
 }
 
-fn is_enough<Row: AsRef<ReadRow>>(rows: &[Row], outcomes: &[ReadOutcome], bytes_min: usize) -> bool {
+fn is_enough<Read: AsRef<ReadRequest>>(requests: &[Read], outcomes: &[ReadOutcome], bytes_min: usize) -> bool {
     let has_error = outcomes.iter().any(|outcome| !outcome.error.is_none());
     // If a partition has returned most of its limit, waiting would not add more. Whole batches seldom fill the limit
     // exactly.
-    let is_full = |(row, outcome): (&Row, &ReadOutcome)| outcome.bytes() > row.as_ref().bytes_max / 2;
+    let is_full = |(request, outcome): (&Read, &ReadOutcome)| outcome.bytes() > request.as_ref().bytes_max / 2;
     has_error
-        || rows.iter().zip(outcomes).any(is_full)
+        || requests.iter().zip(outcomes).any(is_full)
         || outcomes.is_empty()
         || outcomes.iter().map(ReadOutcome::bytes).sum::<usize>() >= bytes_min
 }
 
-/// Reads from one owner after the other until `bytes_max` is used up, and begins with the owner of the first row. With
-/// `at_least_one`, the first batch may be larger.
-async fn read<Row: AsRef<ReadRow>>(
+/// Reads from one owner after the other until `bytes_max` is used up, and begins with the owner of the first partition.
+/// With `at_least_one`, the first batch may be larger.
+async fn read<Read: AsRef<ReadRequest>>(
     state: &ShardState,
     routes: &[Result<Route, ErrorCode>],
-    rows: &[Row],
+    requests: &[Read],
     bytes_max: usize,
     at_least_one: bool,
 ) -> Vec<ReadOutcome> {
@@ -165,9 +166,10 @@ async fn read<Row: AsRef<ReadRow>>(
     let mut outcomes: Vec<ReadOutcome> = routes.iter().map(refused).collect();
     let mut used = 0;
     for (shard, indices) in by_shard(routes) {
-        let rows: Vec<ReadRow> = indices.iter().filter_map(|index| rows.get(*index).map(|row| *row.as_ref())).collect();
+        let requests: Vec<ReadRequest> =
+            indices.iter().filter_map(|index| requests.get(*index).map(|request| *request.as_ref())).collect();
         let (left, at_least_one) = (bytes_max.saturating_sub(used), at_least_one && used == 0);
-        for (index, outcome) in indices.iter().zip(read_from(state, shard, rows, left, at_least_one).await) {
+        for (index, outcome) in indices.iter().zip(read_from(state, shard, requests, left, at_least_one).await) {
             used += outcome.bytes();
             if let Some(place) = outcomes.get_mut(*index) {
                 *place = outcome;
@@ -180,26 +182,26 @@ async fn read<Row: AsRef<ReadRow>>(
 async fn read_from(
     state: &ShardState,
     shard: ShardIndex,
-    rows: Vec<ReadRow>,
+    requests: Vec<ReadRequest>,
     bytes_max: usize,
     at_least_one: bool,
 ) -> Vec<ReadOutcome> {
     if shard == state.index {
-        return owner::read(state, &rows, bytes_max, at_least_one).await;
+        return owner::read(state, &requests, bytes_max, at_least_one).await;
     }
     state.meter.hopped();
-    let count = rows.len();
-    let read = async move |owner: Rc<ShardState>| owner::read(&owner, &rows, bytes_max, at_least_one).await;
+    let count = requests.len();
+    let read = async move |owner: Rc<ShardState>| owner::read(&owner, &requests, bytes_max, at_least_one).await;
     let response = state.link(shard).requests.call(state.topics.version(), read).await;
     response.unwrap_or_else(|_| vec![ReadOutcome::refused(ErrorCode::ShardUnavailable); count])
 }
 
 /// Waits until any partition has visible records beyond its mark, or until the deadline. Also ends if the connection or
 /// the broker does.
-async fn park<Row: AsRef<ReadRow>>(
+async fn park<Read: AsRef<ReadRequest>>(
     connection: &Connection,
     routes: &[Result<Route, ErrorCode>],
-    rows: &[Row],
+    requests: &[Read],
     marks: &[Offset],
     deadline: Instant,
 ) {
@@ -211,7 +213,7 @@ async fn park<Row: AsRef<ReadRow>>(
     ];
     for (shard, indices) in by_shard(routes) {
         let beyond: Vec<(PartitionRef, Offset)> =
-            indices.iter().filter_map(|index| Some((rows.get(*index)?.as_ref().at, *marks.get(*index)?))).collect();
+            indices.iter().filter_map(|index| Some((requests.get(*index)?.as_ref().at, *marks.get(*index)?))).collect();
         if shard == state.index {
             waiting.push(Box::pin(async move { owner::park(state, &beyond, deadline).await }));
         } else {

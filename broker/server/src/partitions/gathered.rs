@@ -4,21 +4,21 @@
 use std::cell::{RefCell, RefMut};
 use std::ops::{Deref, DerefMut};
 
-use ouzel_protocol::native::FetchRow;
+use ouzel_protocol::native::FetchResultHeader;
 use ouzel_runtime::sync::Permit;
 use ouzel_runtime::{Outgoing, SharedSlice};
 
 use crate::connection::Connection;
 use crate::limits;
-use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRow};
+use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::partitions::fetch::{Wanted, bytes_most, trim};
 use crate::partitions::owner;
 use crate::shard::state::ShardState;
 
-/// The rows and records of a fetch for its response.
+/// The results and records of a fetch for its response.
 #[derive(Default)]
 pub(crate) struct Gathered {
-    pub(crate) rows: Vec<FetchRow>,
+    pub(crate) results: Vec<FetchResultHeader>,
     pub(crate) pieces: Vec<SharedSlice>,
 }
 
@@ -41,26 +41,38 @@ impl DerefMut for Gathering<'_> {
 
 impl Drop for Gathering<'_> {
     fn drop(&mut self) {
-        self.rows.clear();
+        self.results.clear();
         self.pieces.clear();
     }
 }
 
 impl Gathered {
-    /// Reads rows in order until `bytes_max` is used up. Returns the bytes of the records; `None` if the disk is
+    /// Reads partitions in order until `bytes_max` is used up. Returns the bytes of the records; `None` if the disk is
     /// needed.
-    fn read(&mut self, state: &ShardState, rows: impl Iterator<Item = ReadRow>, bytes_max: usize) -> Option<usize> {
+    fn read(
+        &mut self,
+        state: &ShardState,
+        requests: impl Iterator<Item = ReadRequest>,
+        bytes_max: usize,
+    ) -> Option<usize> {
         let mut used = 0;
-        for row in rows {
-            let left = bytes_max.saturating_sub(used).min(row.bytes_max);
+        for request in requests {
+            let left = bytes_max.saturating_sub(used).min(request.bytes_max);
             let first = self.pieces.len();
-            let row = ReadRow { bytes_max: left, ..row };
-            let read = owner::read_at_once(state, &row, used == 0, &mut self.pieces)?;
+            let request = ReadRequest { bytes_max: left, ..request };
+            let read = owner::read_at_once(state, &request, used == 0, &mut self.pieces)?;
             let ReadOutcome { error, high_watermark, log_start, .. } = read;
             let records_bytes = self.pieces.iter().skip(first).map(|piece| piece.len()).sum();
             used += records_bytes;
-            let PartitionRef { topic_id, partition } = row.at;
-            self.rows.push(FetchRow { topic_id, partition, error, high_watermark, log_start, records_bytes });
+            let PartitionRef { topic_id, partition } = request.at;
+            self.results.push(FetchResultHeader {
+                topic_id,
+                partition,
+                error,
+                high_watermark,
+                log_start,
+                records_bytes,
+            });
         }
         Some(used)
     }
@@ -72,14 +84,14 @@ impl Gathered {
 pub(crate) fn gather<'s>(
     connection: &Connection,
     scratch: &'s RefCell<Gathered>,
-    rows: impl Iterator<Item = ReadRow> + Clone,
+    requests: impl Iterator<Item = ReadRequest> + Clone,
     wanted: &Wanted,
     suits: impl FnOnce(&[SharedSlice]) -> bool,
 ) -> Option<(Gathering<'s>, (Permit, Permit))> {
     let state = &connection.state;
     let mut largest = 0;
-    for row in rows.clone() {
-        let route = state.topics.route(row.at).ok().filter(|route| route.shard == state.index)?;
+    for request in requests.clone() {
+        let route = state.topics.route(request.at).ok().filter(|route| route.shard == state.index)?;
         largest = largest.max(route.topic.config.rules().message_bytes_max as usize);
     }
     let bytes_most = bytes_most(state, wanted.bytes_max);
@@ -89,13 +101,13 @@ pub(crate) fn gather<'s>(
     let of_connection = connection.response_bytes.try_acquire(memory.min(limits::CONNECTION_RESPONSE_BYTES_MAX))?;
     let of_shard = state.memory.records_at_once(memory)?;
     let mut gathered = Gathering(scratch.borrow_mut());
-    let used = gathered.read(state, rows, bytes_max)?;
-    let has_error = || gathered.rows.iter().any(|row| !row.error.is_none());
+    let used = gathered.read(state, requests, bytes_max)?;
+    let has_error = || gathered.results.iter().any(|result| !result.error.is_none());
     if !suits(&gathered.pieces) || (used < bytes_min && !has_error() && state.shard.now() < wanted.deadline) {
         return None;
     }
     connection.reads_disk.set(false);
-    gathered.rows.iter().for_each(|row| state.meter.read(row.topic_id, row.records_bytes));
+    gathered.results.iter().for_each(|result| state.meter.read(result.topic_id, result.records_bytes));
     Some((gathered, trim((of_connection, of_shard), used)))
 }
 

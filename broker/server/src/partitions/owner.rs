@@ -2,9 +2,9 @@
 //! store. Local connections call these functions, and other shards reach them through the lanes.
 //!
 //! Owns only the order of the appends of each lane. Never parses a client's bytes. Lives on every shard, for the
-//! partitions it owns. A row names the topic and the partition index, and the owner looks them up in its own metadata.
-//! So a row for a partition that was just deleted is refused. A row from newer metadata waits until this shard has
-//! applied that metadata.
+//! partitions it owns. A partition request names the topic and the partition index, and the owner looks them up in its
+//! own metadata. So a request for a partition that was just deleted is refused. A request from newer metadata waits
+//! until this shard has applied that metadata.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -20,8 +20,8 @@ use ouzel_storage::{Ack, PartitionHandle, Reservation, StorageError};
 use crate::error_map;
 use crate::limits;
 use crate::partition_requests::{
-    AppendOutcome, AppendRow, AppendTimes, KnownProducer, OffsetOutcome, PartitionRef, PartitionStatus, ReadOutcome,
-    ReadRow,
+    AppendOutcome, AppendRequest, AppendTimes, KnownProducer, OffsetOutcome, PartitionRef, PartitionStatus,
+    ReadOutcome, ReadRequest,
 };
 use crate::replication::local::Proposed;
 use crate::shard::lanes::ProduceMessage;
@@ -53,7 +53,7 @@ pub(crate) enum Room {
 pub(crate) struct Destination<'a> {
     pub(crate) partition: Partition,
     pub(crate) handle: &'a PartitionHandle,
-    /// As [`AppendRow::copies_min`].
+    /// As [`AppendRequest::copies_min`].
     pub(crate) copies_min: usize,
 }
 
@@ -71,14 +71,15 @@ impl AsMut<Dispatched> for Dispatched {
 
 /// Appends batches in order. When this returns, their places in the log are fixed (dispatched). Waits only for room in
 /// the journal and in memory.
-pub(crate) async fn append(state: &ShardState, rows: Vec<AppendRow>) -> Vec<Dispatched> {
-    let mut dispatched = Vec::with_capacity(rows.len());
+pub(crate) async fn append(state: &ShardState, requests: Vec<AppendRequest>) -> Vec<Dispatched> {
+    let mut dispatched = Vec::with_capacity(requests.len());
     let mut refused = Vec::new();
-    for row in rows {
+    for request in requests {
         let taken = state.shard.now();
-        let reservation = reserve(state, &row).await;
-        let appended =
-            append_in_order(&mut refused, row.at, &row.header, || append_reserved(state, reservation?, &row, taken));
+        let reservation = reserve(state, &request).await;
+        let appended = append_in_order(&mut refused, request.at, &request.header, || {
+            append_reserved(state, reservation?, &request, taken)
+        });
         dispatched.push(match appended {
             Ok(batch) => Dispatched { outcome: batch.outcome.appended_at(state.shard.now()), ..batch },
             Err(error) => Dispatched::refused(error, taken),
@@ -102,21 +103,26 @@ pub(crate) fn append_in_order<T>(
     append().inspect_err(|_| refused.push(producer))
 }
 
-async fn reserve(state: &ShardState, row: &AppendRow) -> Result<Room, ErrorCode> {
-    if let Some(set) = state.topics.owned(row.at)?.set {
+async fn reserve(state: &ShardState, request: &AppendRequest) -> Result<Room, ErrorCode> {
+    if let Some(set) = state.topics.owned(request.at)?.set {
         state.replica(set).ok_or(ErrorCode::NotLeader)?.room().await?;
         return Ok(Room::Set(set));
     }
-    state.store.reserve(row.batch.len()).await.map(Room::Journal).map_err(|error| refused(state, &error))
+    state.store.reserve(request.batch.len()).await.map(Room::Journal).map_err(|error| refused(state, &error))
 }
 
 /// Appends a batch for which there is room. The wait for room may have taken long, so the owner of the partition is
 /// checked here again.
-fn append_reserved(state: &ShardState, room: Room, row: &AppendRow, taken: Instant) -> Result<Dispatched, ErrorCode> {
-    let partition = state.topics.owned(row.at)?;
+fn append_reserved(
+    state: &ShardState,
+    room: Room,
+    request: &AppendRequest,
+    taken: Instant,
+) -> Result<Dispatched, ErrorCode> {
+    let partition = state.topics.owned(request.at)?;
     let handle = state.store.find(partition.partition_id).map_err(|error| refused(state, &error))?;
-    let to = Destination { partition, handle: &handle, copies_min: row.copies_min };
-    append_to(state, room, to, (&row.header, &row.batch), row.log_append_ms, taken)
+    let to = Destination { partition, handle: &handle, copies_min: request.copies_min };
+    append_to(state, room, to, (&request.header, &request.batch), request.log_append_ms, taken)
 }
 
 /// Appends a batch for which there is room to a partition of this shard, in its current leader epoch. When this
@@ -240,16 +246,16 @@ pub(crate) async fn produced(state: &ShardState, batches: &mut [impl AsMut<Dispa
 /// so that a batch above every limit can still be read.
 pub(crate) async fn read(
     state: &ShardState,
-    rows: &[ReadRow],
+    requests: &[ReadRequest],
     mut bytes_max: usize,
     at_least_one: bool,
 ) -> Vec<ReadOutcome> {
-    let mut outcomes = Vec::with_capacity(rows.len());
+    let mut outcomes = Vec::with_capacity(requests.len());
     let (mut used, mut deadline) = (0, None);
     let mut prefetched = 0;
-    for row in rows {
-        let left = bytes_max.saturating_sub(used).min(row.bytes_max);
-        let outcome = match read_one(state, row, left, at_least_one && used == 0).await {
+    for request in requests {
+        let left = bytes_max.saturating_sub(used).min(request.bytes_max);
+        let outcome = match read_one(state, request, left, at_least_one && used == 0).await {
             Ok(outcome) => outcome,
             Err(error) => ReadOutcome::refused(error),
         };
@@ -261,40 +267,40 @@ pub(crate) async fn read(
         }
         if outcome.is_from_disk && outcomes.len() >= prefetched {
             let later = outcomes.len() + 1;
-            prefetched = later + prefetch(state, &rows[later..], bytes_max.saturating_sub(used));
+            prefetched = later + prefetch(state, &requests[later..], bytes_max.saturating_sub(used));
         }
         outcomes.push(outcome);
     }
     outcomes
 }
 
-/// Begins the disk reads of the first rows at once, as far as `bytes_max` is sure to reach. Returns their number.
-fn prefetch(state: &ShardState, rows: &[ReadRow], mut bytes_max: usize) -> usize {
+/// Begins the disk reads of the first partitions at once, as far as `bytes_max` is sure to reach. Returns their number.
+fn prefetch(state: &ShardState, requests: &[ReadRequest], mut bytes_max: usize) -> usize {
     let mut count = 0;
-    for row in rows.iter().take(limits::PREFETCH_COUNT_MAX) {
-        let Some(left) = bytes_max.checked_sub(row.bytes_max) else { break };
-        if let Ok(partition) = state.readable(row.at) {
-            state.store.prefetch(partition.partition_id, row.offset, row.bytes_max);
+    for request in requests.iter().take(limits::PREFETCH_COUNT_MAX) {
+        let Some(left) = bytes_max.checked_sub(request.bytes_max) else { break };
+        if let Ok(partition) = state.readable(request.at) {
+            state.store.prefetch(partition.partition_id, request.offset, request.bytes_max);
         }
         (bytes_max, count) = (left, count + 1);
     }
     count
 }
 
-/// Appends the records of a row to `pieces` if they are in memory. The returned outcome has no records. If the disk is
-/// needed, returns `None` and appends nothing.
+/// Appends the records of a partition to `pieces` if they are in memory. The returned outcome has no records. If the
+/// disk is needed, returns `None` and appends nothing.
 pub(crate) fn read_at_once(
     state: &ShardState,
-    row: &ReadRow,
+    request: &ReadRequest,
     at_least_one: bool,
     pieces: &mut Vec<SharedSlice>,
 ) -> Option<ReadOutcome> {
-    let (id, outcome) = match outcome_without_records(state, row, row.bytes_max, at_least_one) {
+    let (id, outcome) = match outcome_without_records(state, request, request.bytes_max, at_least_one) {
         Ok((Some(id), outcome)) => (id, outcome),
         Ok((None, outcome)) => return Some(outcome),
         Err(error) => return Some(ReadOutcome::refused(error)),
     };
-    match state.store.read_cached(id, row.offset, row.bytes_max, at_least_one, pieces) {
+    match state.store.read_cached(id, request.offset, request.bytes_max, at_least_one, pieces) {
         Ok(true) => Some(outcome),
         Ok(false) => None,
         Err(error) => Some(ReadOutcome { error: error_map::of_storage(&error), ..outcome }),
@@ -304,19 +310,19 @@ pub(crate) fn read_at_once(
 /// Returns the outcome without the records. The partition id is `None` if there is nothing to read.
 fn outcome_without_records(
     state: &ShardState,
-    row: &ReadRow,
+    request: &ReadRequest,
     bytes_max: usize,
     at_least_one: bool,
 ) -> Result<(Option<PartitionId>, ReadOutcome), ErrorCode> {
-    let id = state.readable(row.at)?.partition_id;
+    let id = state.readable(request.at)?.partition_id;
     let store = &state.store;
     let code = |error: StorageError| error_map::of_storage(&error);
     let high_watermark = store.durable_end(id).map_err(code)?;
     let log_start = store.log_start(id).map_err(code)?;
     let mut outcome =
         ReadOutcome { error: ErrorCode::None, high_watermark, log_start, records: Vec::new(), is_from_disk: false };
-    if row.offset == high_watermark || (bytes_max == 0 && !at_least_one) {
-        let is_out_of_range = row.offset < log_start || row.offset > high_watermark;
+    if request.offset == high_watermark || (bytes_max == 0 && !at_least_one) {
+        let is_out_of_range = request.offset < log_start || request.offset > high_watermark;
         outcome.error = if is_out_of_range { ErrorCode::OffsetOutOfRange } else { ErrorCode::None };
         return Ok((None, outcome));
     }
@@ -325,24 +331,24 @@ fn outcome_without_records(
 
 async fn read_one(
     state: &ShardState,
-    row: &ReadRow,
+    request: &ReadRequest,
     bytes_max: usize,
     at_least_one: bool,
 ) -> Result<ReadOutcome, ErrorCode> {
-    let (id, mut outcome) = match outcome_without_records(state, row, bytes_max, at_least_one)? {
+    let (id, mut outcome) = match outcome_without_records(state, request, bytes_max, at_least_one)? {
         (Some(id), outcome) => (id, outcome),
         (None, outcome) => return Ok(outcome),
     };
     let store = &state.store;
     let code = |error: StorageError| error_map::of_storage(&error);
     // The plan keeps alive the memory and the files that it names. Appends and drops during the read do not change it.
-    let plan = match store.plan_read(id, row.offset, bytes_max, at_least_one) {
+    let plan = match store.plan_read(id, request.offset, bytes_max, at_least_one) {
         Ok(plan) => plan,
         Err(error) => return Ok(ReadOutcome { error: code(error), ..outcome }),
     };
     outcome.is_from_disk = plan.needs_disk();
     let read = if outcome.is_from_disk {
-        store.fetch(id, row.offset, bytes_max, at_least_one).await
+        store.fetch(id, request.offset, bytes_max, at_least_one).await
     } else {
         store.read(plan).await
     };
@@ -356,7 +362,7 @@ async fn read_one(
                     | StorageError::OffsetOutOfRange { .. }
                     | StorageError::UnknownPartition { .. }
             ) {
-                tracing::error!(shard = state.index.0, partition = id.0, offset = row.offset.0, %error, "a read failed");
+                tracing::error!(shard = state.index.0, partition = id.0, offset = request.offset.0, %error, "a read failed");
             }
             outcome.error = code(error);
         }
@@ -365,9 +371,9 @@ async fn read_one(
 }
 
 /// Looks up offsets: the earliest, the latest, that of the newest timestamp, or the first at or after a time.
-pub(crate) async fn offsets(state: &ShardState, rows: &[(PartitionRef, OffsetSpec)]) -> Vec<OffsetOutcome> {
-    let mut outcomes = Vec::with_capacity(rows.len());
-    for (at, spec) in rows {
+pub(crate) async fn offsets(state: &ShardState, requests: &[(PartitionRef, OffsetSpec)]) -> Vec<OffsetOutcome> {
+    let mut outcomes = Vec::with_capacity(requests.len());
+    for (at, spec) in requests {
         outcomes.push(match offset_one(state, *at, *spec).await {
             Ok(outcome) => outcome,
             Err(error) => OffsetOutcome::refused(error),
@@ -406,12 +412,12 @@ pub(crate) async fn offset_in(
 /// Raises the log start of partitions durably, to an offset or to the high watermark. Returns the new log starts.
 pub(crate) async fn delete_records(
     state: &ShardState,
-    rows: &[(PartitionRef, Option<Offset>)],
+    requests: &[(PartitionRef, Option<Offset>)],
 ) -> Vec<Result<Offset, ErrorCode>> {
-    let mut outcomes = Vec::with_capacity(rows.len());
+    let mut outcomes = Vec::with_capacity(requests.len());
     // The partitions are changed at the same time, so that many share one sync.
-    for rows in rows.chunks(limits::DELETING_COUNT_MAX) {
-        outcomes.extend(join_all(rows.iter().map(|(at, to)| delete_records_of(state, *at, *to))).await);
+    for chunk in requests.chunks(limits::DELETING_COUNT_MAX) {
+        outcomes.extend(join_all(chunk.iter().map(|(at, to)| delete_records_of(state, *at, *to))).await);
     }
     outcomes
 }
@@ -436,9 +442,9 @@ async fn delete_records_of(state: &ShardState, at: PartitionRef, to: Option<Offs
 }
 
 /// Returns the status of partitions, for descriptions.
-pub(crate) fn status(state: &ShardState, rows: &[PartitionRef]) -> Vec<PartitionStatus> {
+pub(crate) fn status(state: &ShardState, partitions: &[PartitionRef]) -> Vec<PartitionStatus> {
     let (state_word, _) = status::log_state(&state.store.stats());
-    let of_row = |at: &PartitionRef| {
+    let of_partition = |at: &PartitionRef| {
         let id = state.topics.image().partition(at.topic_id, at.partition)?.partition_id;
         Some(PartitionStatus {
             log_start: state.store.log_start(id).ok()?,
@@ -448,12 +454,15 @@ pub(crate) fn status(state: &ShardState, rows: &[PartitionRef]) -> Vec<Partition
             state: state_word,
         })
     };
-    rows.iter().map(|at| of_row(at).unwrap_or(PartitionStatus::OFFLINE)).collect()
+    partitions.iter().map(|at| of_partition(at).unwrap_or(PartitionStatus::OFFLINE)).collect()
 }
 
 /// Returns the idempotent producers that partitions remember. Only durable records count.
-pub(crate) fn producers(state: &ShardState, rows: &[(PartitionRef, ())]) -> Vec<Result<Vec<KnownProducer>, ErrorCode>> {
-    let of_row = |(at, ()): &(PartitionRef, ())| {
+pub(crate) fn producers(
+    state: &ShardState,
+    partitions: &[(PartitionRef, ())],
+) -> Vec<Result<Vec<KnownProducer>, ErrorCode>> {
+    let of_partition = |(at, ()): &(PartitionRef, ())| {
         let partition = state.topics.owned(*at)?;
         let known = state.store.producers(partition.partition_id).map_err(|error| error_map::of_storage(&error))?;
         let known = known.producers.iter().map(|(id, producer)| KnownProducer {
@@ -464,20 +473,20 @@ pub(crate) fn producers(state: &ShardState, rows: &[(PartitionRef, ())]) -> Vec<
         });
         Ok(known.collect())
     };
-    rows.iter().map(of_row).collect()
+    partitions.iter().map(of_partition).collect()
 }
 
 /// Waits until one of the partitions has visible records beyond its offset, is dropped or changes its owner, until the
 /// deadline, or until the broker stops.
-pub(crate) async fn park(state: &ShardState, rows: &[(PartitionRef, Offset)], deadline: Instant) {
+pub(crate) async fn park(state: &ShardState, partitions: &[(PartitionRef, Offset)], deadline: Instant) {
     type Waiting<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
-    let mut waiting: Vec<Waiting<'_>> = Vec::with_capacity(rows.len() + 3);
+    let mut waiting: Vec<Waiting<'_>> = Vec::with_capacity(partitions.len() + 3);
     if !state.replicas.borrow().is_empty() {
         waiting.push(Box::pin(state.topics.resigned.notified()));
     }
     waiting.push(Box::pin(state.stopping.wait()));
     waiting.push(Box::pin(state.shard.sleep_until(deadline)));
-    for (at, beyond) in rows {
+    for (at, beyond) in partitions {
         match state.topics.owned(*at) {
             Ok(partition) => waiting.push(Box::pin(state.store.wait_durable(partition.partition_id, *beyond))),
             Err(_) => return,
@@ -496,7 +505,7 @@ pub(crate) async fn produce_lane(state: Rc<ShardState>, mut inbox: Inbox<Produce
         for message in messages.drain(..) {
             state.topics.reached(message.version).await;
             for part in message.parts {
-                let mut batches = append(&state, part.rows).await;
+                let mut batches = append(&state, part.appends).await;
                 let (task_state, response) = (Rc::clone(&state), part.response);
                 state.shard.spawn(async move {
                     produced(&task_state, &mut batches).await;

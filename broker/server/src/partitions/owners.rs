@@ -15,56 +15,56 @@ use crate::shard::topic_table::Route;
 /// metadata (rule Q1).
 pub(crate) async fn routes(
     state: &ShardState,
-    rows: impl Iterator<Item = PartitionRef> + Clone,
+    partitions: impl Iterator<Item = PartitionRef> + Clone,
 ) -> Vec<Result<Route, ErrorCode>> {
-    let routes: Vec<_> = rows.clone().map(|at| state.topics.route(at)).collect();
+    let routes: Vec<_> = partitions.clone().map(|at| state.topics.route(at)).collect();
     let is_unknown =
         |error: &ErrorCode| matches!(error, ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition);
     if !routes.iter().any(|route| route.as_ref().err().is_some_and(is_unknown)) {
         return routes;
     }
     refresh(state).await;
-    rows.map(|at| state.topics.route(at)).collect()
+    partitions.map(|at| state.topics.route(at)).collect()
 }
 
-/// Runs `work` on the owner of each row. Returns the results in the order of the rows.
-pub(crate) async fn of_owners<Row, Outcome, Work>(
+/// Runs `work` on the owner of each partition. Returns the results in the order of the partition requests.
+pub(crate) async fn of_owners<Argument, Outcome, Work>(
     state: &ShardState,
-    asked: &[(PartitionRef, Row)],
+    asked: &[(PartitionRef, Argument)],
     refused: impl Fn(ErrorCode) -> Outcome,
     work: Work,
 ) -> Vec<Outcome>
 where
-    Row: Copy + Send + 'static,
+    Argument: Copy + Send + 'static,
     Outcome: Clone + Send + 'static,
-    Work: AsyncFn(&ShardState, &[(PartitionRef, Row)]) -> Vec<Outcome> + Copy + Send + 'static,
+    Work: AsyncFn(&ShardState, &[(PartitionRef, Argument)]) -> Vec<Outcome> + Copy + Send + 'static,
 {
     let routes = routes(state, asked.iter().map(|(at, _)| *at)).await;
     along(state, &routes, asked, refused, work).await
 }
 
-/// Runs `work` for each row on the shard that its route names.
-async fn along<Row, Outcome, Work>(
+/// Runs `work` for each partition request on the shard that its route names.
+async fn along<Argument, Outcome, Work>(
     state: &ShardState,
     routes: &[Result<Route, ErrorCode>],
-    asked: &[(PartitionRef, Row)],
+    asked: &[(PartitionRef, Argument)],
     refused: impl Fn(ErrorCode) -> Outcome,
     work: Work,
 ) -> Vec<Outcome>
 where
-    Row: Copy + Send + 'static,
+    Argument: Copy + Send + 'static,
     Outcome: Clone + Send + 'static,
-    Work: AsyncFn(&ShardState, &[(PartitionRef, Row)]) -> Vec<Outcome> + Copy + Send + 'static,
+    Work: AsyncFn(&ShardState, &[(PartitionRef, Argument)]) -> Vec<Outcome> + Copy + Send + 'static,
 {
     let mut responses: Vec<Outcome> =
         routes.iter().map(|route| refused(route.as_ref().err().copied().unwrap_or(ErrorCode::Unknown))).collect();
     for (shard, indices) in by_shard(routes) {
-        let rows: Vec<_> = indices.iter().filter_map(|index| asked.get(*index)).copied().collect();
+        let requests: Vec<_> = indices.iter().filter_map(|index| asked.get(*index)).copied().collect();
         let of_shard = if shard == state.index {
-            work(state, &rows).await
+            work(state, &requests).await
         } else {
-            let count = rows.len();
-            let call = async move |there: Rc<ShardState>| work(&there, &rows).await;
+            let count = requests.len();
+            let call = async move |there: Rc<ShardState>| work(&there, &requests).await;
             let response = state.link(shard).requests.call(state.topics.version(), call).await;
             response.unwrap_or_else(|_| vec![refused(ErrorCode::ShardUnavailable); count])
         };
@@ -90,24 +90,24 @@ pub(crate) fn by_shard(routes: &[Result<Route, ErrorCode>]) -> Vec<(ouzel_protoc
     groups
 }
 
-/// Returns the status of this node's replicas, leaders or followers, in the order of the rows.
-pub(crate) async fn statuses(state: &ShardState, rows: &[PartitionRef]) -> Vec<PartitionStatus> {
+/// Returns the status of this node's replicas, leaders or followers, in the order of the partitions.
+pub(crate) async fn statuses(state: &ShardState, partitions: &[PartitionRef]) -> Vec<PartitionStatus> {
     let (image, shards) = (state.topics.image(), u16::try_from(state.links.len()).unwrap_or(u16::MAX));
     let route = |at: &PartitionRef| {
         let topic = image.topic(at.topic_id)?;
         let shard = image.shard_on(topic.partition(at.partition)?, state.node, shards)?;
         Some(Route { shard, topic: Arc::clone(topic) })
     };
-    let routes: Vec<_> = rows.iter().map(|at| route(at).ok_or(ErrorCode::UnknownTopicOrPartition)).collect();
-    let rows: Vec<(PartitionRef, ())> = rows.iter().map(|at| (*at, ())).collect();
-    let status = async |state: &ShardState, rows: &[(PartitionRef, ())]| {
-        let places: Vec<PartitionRef> = rows.iter().map(|(at, ())| *at).collect();
+    let routes: Vec<_> = partitions.iter().map(|at| route(at).ok_or(ErrorCode::UnknownTopicOrPartition)).collect();
+    let requests: Vec<(PartitionRef, ())> = partitions.iter().map(|at| (*at, ())).collect();
+    let status = async |state: &ShardState, requests: &[(PartitionRef, ())]| {
+        let places: Vec<PartitionRef> = requests.iter().map(|(at, ())| *at).collect();
         owner::status(state, &places)
     };
-    along(state, &routes, &rows, |_| PartitionStatus::OFFLINE, status).await
+    along(state, &routes, &requests, |_| PartitionStatus::OFFLINE, status).await
 }
 
-/// Looks up offsets at the owners, in the order of the rows.
+/// Looks up offsets at the owners, in the order of the partition requests.
 pub(crate) async fn offsets(state: &ShardState, asked: &[(PartitionRef, OffsetSpec)]) -> Vec<OffsetOutcome> {
     of_owners(state, asked, OffsetOutcome::refused, owner::offsets).await
 }

@@ -22,10 +22,12 @@ use ouzel_runtime::sync::Permit;
 use ouzel_storage::PartitionHandle;
 
 use crate::error_map;
-use crate::partition_requests::{AppendRow, NO_STAMP, PartitionRef};
+use crate::partition_requests::{AppendRequest, NO_STAMP, PartitionRef};
 use crate::partitions::owner::{self, Destination, Dispatched, Room};
 use crate::partitions::owners::{by_shard, routes};
-use crate::partitions::producing::{Asked, ProduceConnection, Producing, Remote, Row, respond_when_produced};
+use crate::partitions::producing::{
+    Asked, PartitionAppend, ProduceConnection, Producing, Remote, respond_when_produced,
+};
 use crate::shard::inspecting::Turn;
 use crate::shard::lanes::ProducePart;
 use crate::shard::state::ShardState;
@@ -115,9 +117,9 @@ pub(crate) fn dispatch_at_once<C: ProduceConnection>(
     if !targets.inspect(state, body) {
         return Some(asked);
     }
-    let mut rows = connection.producing().rows();
+    let mut appends = connection.producing().appends();
     let mut refused: Vec<(PartitionRef, ProducerId)> = Vec::new();
-    // The clocks are read once for all rows, because reading them costs as much as a small append.
+    // The clocks are read once for all batches, because reading them costs as much as a small append.
     let (taken, now_ms) = (state.shard.now(), state.shard.wall_ms());
     let mut coming = targets.list.iter();
     coming.by_ref().take(LOOK_AHEAD).for_each(|target| target.partition.expect_append(target.batch.len()));
@@ -136,14 +138,14 @@ pub(crate) fn dispatch_at_once<C: ProduceConnection>(
                 })
             });
         let dispatched = admitted.unwrap_or_else(|error| Dispatched::refused(error, taken));
-        rows.push(Row { at: *at, bytes: batch.len(), batch: dispatched });
+        appends.push(PartitionAppend { at: *at, bytes: batch.len(), batch: dispatched });
     }
     drop(targets);
     let appended = state.shard.now();
-    rows.iter_mut().for_each(|row| row.batch.outcome = row.batch.outcome.appended_at(appended));
+    appends.iter_mut().for_each(|append| append.batch.outcome = append.batch.outcome.appended_at(appended));
     // The batches were copied, so the body's memory can be released.
     asked.held.body = None;
-    respond_when_produced(connection, Producing { asked, rows, remote: Vec::new(), _compressed: Vec::new() });
+    respond_when_produced(connection, Producing { asked, appends, remote: Vec::new(), _compressed: Vec::new() });
     None
 }
 
@@ -166,20 +168,20 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
 ) {
     let state = &connection.state;
     let routes = routes(state, batches.iter().map(|batch| batch.at)).await;
-    let mut rows = connection.producing().rows();
+    let mut appends = connection.producing().appends();
     let mut checked = Vec::with_capacity(batches.len());
     let (mut turn, mut compressed) = (Turn::default(), Vec::new());
     for (Batch { at, bytes, refused }, route) in batches.into_iter().zip(&routes) {
         let length = bytes.len();
-        let row = match refused.map_or(route.as_ref().map_err(|error| *error), Err) {
+        let request = match refused.map_or(route.as_ref().map_err(|error| *error), Err) {
             Ok(route) => {
                 check_whole(state, (&route.topic, asked.acks), at, bytes, &mut turn, &mut compressed, &parse).await
             }
             Err(error) => Err(error),
         };
-        let error = row.as_ref().err().copied().unwrap_or(ErrorCode::Unknown);
-        rows.push(Row { at, bytes: length, batch: Dispatched::refused(error, state.shard.now()) });
-        checked.push(row.ok());
+        let error = request.as_ref().err().copied().unwrap_or(ErrorCode::Unknown);
+        appends.push(PartitionAppend { at, bytes: length, batch: Dispatched::refused(error, state.shard.now()) });
+        checked.push(request.ok());
     }
     let (mut local, mut remote) = ((Vec::new(), Vec::new()), Vec::new());
     for (shard, indices) in by_shard(&routes) {
@@ -193,14 +195,14 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
         } else {
             let (response, outcomes) = remote_oneshot::channel();
             state.meter.hopped();
-            state.link(shard).dispatch(ProducePart { rows: batches, response });
-            remote.push(Remote { rows: indices, outcomes });
+            state.link(shard).dispatch(ProducePart { appends: batches, response });
+            remote.push(Remote { indices, outcomes });
         }
     }
     // This is the last step, because waiting for room on this shard must not hold up batches for other shards.
     for (index, batch) in local.0.into_iter().zip(owner::append(state, local.1).await) {
-        if let Some(row) = rows.get_mut(index) {
-            row.batch = batch;
+        if let Some(append) = appends.get_mut(index) {
+            append.batch = batch;
         }
     }
     if remote.is_empty() {
@@ -208,7 +210,7 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
         asked.held.body = None;
         compressed.clear();
     }
-    respond_when_produced(connection, Producing { asked, rows, remote, _compressed: compressed });
+    respond_when_produced(connection, Producing { asked, appends, remote, _compressed: compressed });
 }
 
 /// Checks a batch and its records. Returns the batch in the form in which it is appended. The check of a long batch
@@ -221,7 +223,7 @@ async fn check_whole(
     turn: &mut Turn,
     compressed: &mut Vec<Permit>,
     parse: &impl Fn(&[u8]) -> Result<BatchHeader, ErrorCode>,
-) -> Result<AppendRow, ErrorCode> {
+) -> Result<AppendRequest, ErrorCode> {
     let mut header = check(state, topic, &batch, parse)?;
     let inspected = state.inspecting.inspect(&header, &batch, turn).await.map_err(|error| refused(&error))?;
     // Only now are the records known to be valid, and their decompressed size to be within the limits.
@@ -235,7 +237,7 @@ async fn check_whole(
         batch = made.into();
     }
     let (header, log_append_ms) = admit(topic, header, &batch, &inspected, state.shard.wall_ms())?;
-    Ok(AppendRow { at, header, batch, copies_min: copies_min(topic, acks), log_append_ms })
+    Ok(AppendRequest { at, header, batch, copies_min: copies_min(topic, acks), log_append_ms })
 }
 
 /// Returns the replicas that must have a batch. As in Kafka, that is at most the replication factor.

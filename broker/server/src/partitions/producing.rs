@@ -3,7 +3,7 @@
 //!
 //! The batches of one shard reach their durability level in the order of the journal. So each level has one queue,
 //! first in, first out, and one task that waits for its front. Requests with batches of other shards have a queue of
-//! their own. The lists of rows are reused. Lives on the connection's shard.
+//! their own. The lists of appends are reused. Lives on the connection's shard.
 
 use std::cell::RefCell;
 use std::ops::Deref;
@@ -25,7 +25,7 @@ use crate::partitions::owner::{self, Awaited, Dispatched};
 /// Returns whether a connection that keeps `count` lists for its next requests may keep one more, with `bytes` of
 /// memory. A deep pipeline needs many small lists.
 pub(crate) fn may_keep_spare(count: usize, bytes: usize) -> bool {
-    count < 8 || (count < 64 && bytes <= 4 * size_of::<Row>())
+    count < 8 || (count < 64 && bytes <= 4 * size_of::<PartitionAppend>())
 }
 
 /// A connection as its produce requests see it.
@@ -36,7 +36,7 @@ pub(crate) trait ProduceConnection: Deref<Target = Connection> + 'static {
     fn producing(&self) -> &ProducingQueues<Self::Request>;
 
     /// Sends the response to a request whose outcomes are all final. There is no response if `acks` is 0.
-    fn respond(&self, request: Asked<Self::Request>, rows: &[Row]);
+    fn respond(&self, request: Asked<Self::Request>, appends: &[PartitionAppend]);
 }
 
 /// A produce request without its batches.
@@ -51,14 +51,14 @@ pub(crate) struct Asked<R> {
 
 /// One batch of a request with its outcome.
 #[derive(Debug)]
-pub(crate) struct Row {
+pub(crate) struct PartitionAppend {
     pub(crate) at: PartitionRef,
     /// Size of the batch as the client sent it.
     pub(crate) bytes: usize,
     pub(crate) batch: Dispatched,
 }
 
-impl Row {
+impl PartitionAppend {
     pub(crate) fn outcome(&self) -> &AppendOutcome {
         &self.batch.outcome
     }
@@ -83,7 +83,7 @@ impl Row {
     }
 }
 
-impl AsMut<Dispatched> for Row {
+impl AsMut<Dispatched> for PartitionAppend {
     fn as_mut(&mut self) -> &mut Dispatched {
         &mut self.batch
     }
@@ -91,15 +91,15 @@ impl AsMut<Dispatched> for Row {
 
 /// The batches of a request that one other shard appends.
 pub(crate) struct Remote {
-    /// Indices of their rows.
-    pub(crate) rows: Vec<usize>,
+    /// Their indices in the request.
+    pub(crate) indices: Vec<usize>,
     pub(crate) outcomes: Receiver<Vec<AppendOutcome>>,
 }
 
 /// A dispatched request.
 pub(crate) struct Producing<R> {
     pub(crate) asked: Asked<R>,
-    pub(crate) rows: Vec<Row>,
+    pub(crate) appends: Vec<PartitionAppend>,
     pub(crate) remote: Vec<Remote>,
     /// Memory of batches that were compressed again, until the other shards have them.
     pub(crate) _compressed: Vec<Permit>,
@@ -113,7 +113,7 @@ const REMOTE: usize = 2;
 /// The queues of one connection.
 pub(crate) struct ProducingQueues<R> {
     queues: [WorkQueue<Producing<R>>; 3],
-    spare: RefCell<Vec<Vec<Row>>>,
+    spare: RefCell<Vec<Vec<PartitionAppend>>>,
 }
 
 impl<R> Default for ProducingQueues<R> {
@@ -123,34 +123,35 @@ impl<R> Default for ProducingQueues<R> {
 }
 
 impl<R> ProducingQueues<R> {
-    /// Returns an empty list of rows, a used one if possible.
-    pub(crate) fn rows(&self) -> Vec<Row> {
+    /// Returns an empty list of appends, a used one if possible.
+    pub(crate) fn appends(&self) -> Vec<PartitionAppend> {
         self.spare.borrow_mut().pop().unwrap_or_default()
     }
 
     /// Queues a request behind the connection's earlier ones. Returns the index of its queue if no task serves that
     /// queue yet.
     fn push(&self, request: Producing<R>) -> Option<usize> {
-        let is_disk = |row: &Row| {
-            row.batch
+        let is_disk = |append: &PartitionAppend| {
+            append
+                .batch
                 .ack
                 .as_ref()
                 .is_some_and(|ack| !matches!(ack, Awaited::Journal(ack) if ack.durability() == Durability::Written))
         };
         let index = match () {
             () if !request.remote.is_empty() => REMOTE,
-            () if request.rows.iter().any(is_disk) => DISK,
+            () if request.appends.iter().any(is_disk) => DISK,
             () => WRITTEN,
         };
         self.queues[index].push(request).then_some(index)
     }
 
-    /// Keeps a list of rows for a later request.
-    fn give_back(&self, mut rows: Vec<Row>) {
+    /// Keeps a list of appends for a later request.
+    fn give_back(&self, mut appends: Vec<PartitionAppend>) {
         let mut spare = self.spare.borrow_mut();
-        if may_keep_spare(spare.len(), rows.capacity() * size_of::<Row>()) {
-            rows.clear();
-            spare.push(rows);
+        if may_keep_spare(spare.len(), appends.capacity() * size_of::<PartitionAppend>()) {
+            appends.clear();
+            spare.push(appends);
         }
     }
 
@@ -163,9 +164,10 @@ impl<R> ProducingQueues<R> {
 /// Queues a dispatched request. Its response is sent when its batches have reached their durability level.
 pub(crate) fn respond_when_produced<C: ProduceConnection>(connection: &Rc<C>, mut request: Producing<C::Request>) {
     // The outcomes of other shards are not known yet.
-    let remote = request.remote.iter().flat_map(|remote| &remote.rows).filter_map(|index| request.rows.get(*index));
-    let accepted = request.rows.iter().filter(|row| row.outcome().error.is_none()).chain(remote);
-    connection.move_to_bulk(&mut request.asked.held, accepted.map(|row| row.bytes).sum());
+    let remote =
+        request.remote.iter().flat_map(|remote| &remote.indices).filter_map(|index| request.appends.get(*index));
+    let accepted = request.appends.iter().filter(|append| append.outcome().error.is_none()).chain(remote);
+    connection.move_to_bulk(&mut request.asked.held, accepted.map(|append| append.bytes).sum());
     if let Some(queue) = connection.producing().push(request) {
         let connection = Rc::clone(connection);
         connection.state.shard.clone().spawn(async move { serve(&*connection, queue).await });
@@ -176,27 +178,27 @@ pub(crate) fn respond_when_produced<C: ProduceConnection>(connection: &Rc<C>, mu
 async fn serve<C: ProduceConnection>(connection: &C, queue: usize) {
     let queues = connection.producing();
     while let Some(request) = queues.queues[queue].next().await {
-        let Producing { mut asked, mut rows, remote, _compressed } = request;
+        let Producing { mut asked, mut appends, remote, _compressed } = request;
         connection.rank_task();
         let state = &connection.state;
-        owner::produced(state, &mut rows).await;
+        owner::produced(state, &mut appends).await;
         let has_hopped = !remote.is_empty();
-        for Remote { rows: indices, outcomes } in remote {
+        for Remote { indices, outcomes } in remote {
             let gone = || vec![AppendOutcome::refused(ErrorCode::ShardUnavailable, state.shard.now()); indices.len()];
             let outcomes = outcomes.await.unwrap_or_else(|_| gone());
             for (index, outcome) in indices.iter().zip(outcomes) {
-                if let Some(row) = rows.get_mut(*index) {
-                    row.batch.outcome = outcome;
+                if let Some(append) = appends.get_mut(*index) {
+                    append.batch.outcome = outcome;
                 }
             }
         }
         let times = (asked.held.started, asked.received);
-        asked.held.committed = state.meter.produced(times, has_hopped, rows.iter().map(Row::outcome));
-        let refused = rows.iter().map(|row| row.outcome().error).find(|error| !error.is_none());
+        asked.held.committed = state.meter.produced(times, has_hopped, appends.iter().map(PartitionAppend::outcome));
+        let refused = appends.iter().map(|append| append.outcome().error).find(|error| !error.is_none());
         match refused {
             Some(error) if asked.acks == 0 => connection.fail(&Fault::Unacknowledged(error)),
-            _ => connection.respond(asked, &rows),
+            _ => connection.respond(asked, &appends),
         }
-        queues.give_back(rows);
+        queues.give_back(appends);
     }
 }

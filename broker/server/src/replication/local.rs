@@ -40,16 +40,16 @@ pub(crate) struct LocalReplica {
     outbox: Cell<Vec<RaftMessage>>,
     pub(super) has_writes: Notify,
     pub(super) has_committed: Notify,
-    pub(super) has_rows: Notify,
+    pub(super) has_operations: Notify,
     /// Signals every event.
     pub(crate) moved: Notify,
 }
 
-/// Rows that a leader has accepted.
+/// Operations that a leader has accepted.
 pub(crate) struct Proposed {
     replica: Rc<LocalReplica>,
     fate: Rc<Fate>,
-    /// Replicas that must have the rows, if that is more than a majority.
+    /// Replicas that must have the operations, if that is more than a majority.
     pub(crate) copies_min: usize,
 }
 
@@ -75,7 +75,7 @@ impl LocalReplica {
             outbox: Cell::default(),
             has_writes: Notify::new(),
             has_committed: Notify::new(),
-            has_rows: Notify::new(),
+            has_operations: Notify::new(),
             moved: Notify::new(),
         }
     }
@@ -150,7 +150,7 @@ impl LocalReplica {
             self.change_role(role, term);
         }
         if self.proposals.borrow().open_bytes() > 0 {
-            self.has_rows.notify_all();
+            self.has_operations.notify_all();
         }
         self.moved.notify_all();
         result
@@ -231,7 +231,7 @@ impl LocalReplica {
         self.now_ms() < self.refused_ms.get() + PIPELINE_MS
     }
 
-    /// Returns whether the leader takes more rows now (rule G12).
+    /// Returns whether the leader takes more operations now (rule G12).
     pub(crate) fn has_room(&self) -> bool {
         self.state().has_room(self.proposals.borrow().open_bytes())
     }
@@ -250,7 +250,7 @@ impl LocalReplica {
         Ok(())
     }
 
-    /// Waits until all rows so far are applied, or their term is over. Has no deadline. Cancel-safe.
+    /// Waits until all operations so far are applied, or their term is over. Has no deadline. Cancel-safe.
     pub(crate) async fn drained(&self) {
         self.close_entry();
         let last = self.state().last();
@@ -259,7 +259,8 @@ impl LocalReplica {
         }
     }
 
-    /// Lets `write` add about `bytes` bytes to the open entry. If it adds none, the result stands for all earlier rows.
+    /// Lets `write` add about `bytes` bytes to the open entry. If it adds none, the result stands for all earlier
+    /// operations.
     pub(crate) fn propose<T>(
         self: &Rc<Self>,
         bytes: usize,
@@ -278,7 +279,7 @@ impl LocalReplica {
         if is_large {
             self.close_entry();
         }
-        self.has_rows.notify_all();
+        self.has_operations.notify_all();
         Ok((written, Proposed { replica: Rc::clone(self), fate, copies_min: 0 }))
     }
 
@@ -288,14 +289,14 @@ impl LocalReplica {
         }
         self.event(|replica| {
             let propose =
-                |body| (replica.term(), replica.propose(self.now_ms(), body).expect("only a leader has rows"));
+                |body| (replica.term(), replica.propose(self.now_ms(), body).expect("only a leader has operations"));
             self.proposals.borrow_mut().close(self.shard.now(), propose);
         });
     }
 }
 
 impl Proposed {
-    /// Waits until the rows are on the disks of a majority, and applied here. After an error, they may still be
+    /// Waits until the operations are on the disks of a majority, and applied here. After an error, they may still be
     /// committed: by the next leader, or after a timeout by this one. Cancel-safe.
     pub(crate) async fn committed(self) -> Result<(), ErrorCode> {
         self.fate.decided.wait().await;

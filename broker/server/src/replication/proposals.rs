@@ -1,4 +1,4 @@
-//! The entries of a leader that are not applied yet, and the open one that still takes rows.
+//! The entries of a leader that are not applied yet, and the open one that still takes operations.
 //!
 //! An entry closes on its own clock, and never waits for this node's flush. Otherwise one slow disk would stop the set.
 
@@ -63,7 +63,7 @@ impl Proposals {
         &mut self.open
     }
 
-    /// Returns the fate of the newest row, which is decided after all earlier ones.
+    /// Returns the fate of the newest operation, which is decided after all earlier ones.
     pub(super) fn newest(&self, applied: u64) -> Rc<Fate> {
         match self.closed.back() {
             _ if !self.open.is_empty() => Rc::clone(&self.open_fate),

@@ -125,9 +125,9 @@ async fn close_entries(local: Rc<LocalReplica>) {
     loop {
         let closes_at = local.proposals.borrow().closes_at();
         match closes_at {
-            None => local.has_rows.notified().await,
+            None => local.has_operations.notified().await,
             Some(at) if at <= local.shard.now() => local.close_entry(),
-            Some(at) => drop(timeout_at(&local.shard, at, local.has_rows.notified()).await),
+            Some(at) => drop(timeout_at(&local.shard, at, local.has_operations.notified()).await),
         }
     }
 }

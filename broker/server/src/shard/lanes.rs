@@ -23,7 +23,7 @@ use ouzel_runtime::sync::Notify;
 use ouzel_runtime::{Inbox, Mailbox, Shard};
 
 use crate::limits;
-use crate::partition_requests::{AppendOutcome, AppendRow};
+use crate::partition_requests::{AppendOutcome, AppendRequest};
 use crate::shard::calls::{Call, CallLink, ShardGone};
 use crate::shard::metadata_messages::{PlaneMessage, Shortfall};
 use crate::shard::state::ShardState;
@@ -31,7 +31,7 @@ use crate::shard::state::ShardState;
 /// The batches of one produce request that belong to one shard.
 #[derive(Debug)]
 pub(crate) struct ProducePart {
-    pub(crate) rows: Vec<AppendRow>,
+    pub(crate) appends: Vec<AppendRequest>,
     pub(crate) response: Sender<Vec<AppendOutcome>>,
 }
 

@@ -171,7 +171,7 @@ fn join_with(client: &mut KafkaClient, group_id: &str, assignment: &[u8]) {
     };
     let response = client.ask(4, &request);
     let found = response.decode::<FindCoordinatorResponse<'_>>().coordinators;
-    assert!(found.iter().all(|row| row.error_code == KafkaError::NONE));
+    assert!(found.iter().all(|result| result.error_code == KafkaError::NONE));
     let mut member_id = String::new();
     let mut generation_id = -1;
     // The response to the first join is an error with the member id for the second join.

@@ -83,9 +83,9 @@ fn repeated_batches_in_flight_are_appended_once_and_wait_for_the_first() {
         let second = stamped(id, 0, 1, &["b"]);
         // The test uses both partitions, so that requests reach one of them through another shard.
         for partition in 0..2 {
-            let row = |batch| [(topic, partition, batch)];
+            let to_partition = |batch| [(topic, partition, batch)];
             for batch in [&first, &second, &first, &second, &first] {
-                client.send_produce(-1, &row(batch.as_slice()));
+                client.send_produce(-1, &to_partition(batch.as_slice()));
             }
             let mut offsets = Vec::new();
             for _ in 0..5 {
@@ -117,9 +117,9 @@ fn after_a_refused_batch_the_next_ones_of_its_producer_are_refused_too() {
     let topic = client.created("orders", 1, &[]);
     let (first, other) = (producer_id(&mut client), producer_id(&mut client));
     assert_eq!(sent(&mut client, topic, &stamped(first, 0, 0, &["a"])).0, ErrorCode::None);
-    let rows = [stamped(first, 0, 5, &["gap"]), stamped(first, 0, 1, &["next"]), stamped(other, 0, 0, &["b"])];
-    let rows: Vec<_> = rows.iter().map(|batch| (topic, 0, batch.as_slice())).collect();
-    let codes: Vec<ErrorCode> = client.produce(-1, &rows).iter().map(|row| row.error).collect();
+    let partitions = [stamped(first, 0, 5, &["gap"]), stamped(first, 0, 1, &["next"]), stamped(other, 0, 0, &["b"])];
+    let partitions: Vec<_> = partitions.iter().map(|batch| (topic, 0, batch.as_slice())).collect();
+    let codes: Vec<ErrorCode> = client.produce(-1, &partitions).iter().map(|result| result.error).collect();
     assert_eq!(codes, [ErrorCode::OutOfOrderSequence, ErrorCode::OutOfOrderSequence, ErrorCode::None]);
     assert_eq!(client.read_all(topic, 0, 0), numbered(0, &["a", "b"]));
     broker.stop().expect("a clean stop");

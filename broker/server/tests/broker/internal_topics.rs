@@ -19,8 +19,8 @@ const OFFSETS: &str = "__consumer_offsets";
 fn find(client: &mut KafkaClient) {
     let asked = FindCoordinatorRequest { coordinator_keys: ["any"].into_iter().collect(), ..Default::default() };
     let response = client.ask(4, &asked);
-    let row = response.decode::<FindCoordinatorResponse<'_>>().coordinators.iter().next().expect("one coordinator");
-    assert_eq!(row.error_code, KafkaError::NONE);
+    let result = response.decode::<FindCoordinatorResponse<'_>>().coordinators.iter().next().expect("one coordinator");
+    assert_eq!(result.error_code, KafkaError::NONE);
 }
 
 fn create(client: &mut KafkaClient, name: &str, partitions: i32, config: Option<(&str, &str)>) -> KafkaError {
@@ -62,12 +62,12 @@ fn clients_cannot_change_partitions_or_settings_of_the_offsets_topic() {
     let broker = start(dir.path(), 2);
     let mut client = KafkaClient::connect(&broker);
     find(&mut client);
-    let row = CreatePartitionsTopic { name: OFFSETS, count: 60, assignments: None };
+    let topic = CreatePartitionsTopic { name: OFFSETS, count: 60, assignments: None };
     let response =
-        client.ask(3, &CreatePartitionsRequest { topics: [row].into_iter().collect(), ..Default::default() });
-    let row = response.decode::<CreatePartitionsResponse<'_>>().results.iter().next().expect("one topic");
-    assert_eq!(row.error_code, KafkaError::INVALID_TOPIC_EXCEPTION);
-    assert!(row.error_message.expect("a reason").contains("cannot be changed"), "{:?}", row.error_message);
+        client.ask(3, &CreatePartitionsRequest { topics: [topic].into_iter().collect(), ..Default::default() });
+    let result = response.decode::<CreatePartitionsResponse<'_>>().results.iter().next().expect("one topic");
+    assert_eq!(result.error_code, KafkaError::INVALID_TOPIC_EXCEPTION);
+    assert!(result.error_message.expect("a reason").contains("cannot be changed"), "{:?}", result.error_message);
 
     let mut native = Client::connect(broker.addresses().native);
     for config in
@@ -86,29 +86,29 @@ fn clients_cannot_write_to_the_offsets_topic_or_delete_its_records() {
     let broker = start(dir.path(), 2);
     let mut client = KafkaClient::connect(&broker);
     find(&mut client);
-    let row = client.produce(OFFSETS, 0, &batch(Codec::None, &["not yours"]));
-    assert_eq!(row.error_code, KafkaError::INVALID_TOPIC_EXCEPTION);
+    let result = client.produce(OFFSETS, 0, &batch(Codec::None, &["not yours"]));
+    assert_eq!(result.error_code, KafkaError::INVALID_TOPIC_EXCEPTION);
 
     let mut native = Client::connect(broker.addresses().native);
     let topic_id = native.topic(OFFSETS).topic_id;
     let forged = support::batch(&["not yours"]);
     // One request for the partitions of each shard, and one for both: the first two take the fast path of a produce,
     // and the third one takes the slow path.
-    for rows in [vec![0], vec![1], vec![0, 1]] {
-        let rows: Vec<_> = rows.into_iter().map(|partition| (topic_id, partition, &*forged)).collect();
-        for row in native.produce(1, &rows) {
-            assert_eq!(row.error, ErrorCode::InvalidTopic);
+    for partitions in [vec![0], vec![1], vec![0, 1]] {
+        let partitions: Vec<_> = partitions.into_iter().map(|partition| (topic_id, partition, &*forged)).collect();
+        for result in native.produce(1, &partitions) {
+            assert_eq!(result.error, ErrorCode::InvalidTopic);
         }
     }
 
     for partition_index in [0, 1] {
-        let row = DeleteRecordsPartition { partition_index, offset: -1 };
-        let topic = DeleteRecordsTopic { name: OFFSETS, partitions: [row].into_iter().collect() };
+        let partition = DeleteRecordsPartition { partition_index, offset: -1 };
+        let topic = DeleteRecordsTopic { name: OFFSETS, partitions: [partition].into_iter().collect() };
         let asked = DeleteRecordsRequest { topics: [topic].into_iter().collect(), timeout_ms: 1000 };
         let response = client.ask(2, &asked);
         let topic = response.decode::<DeleteRecordsResponse<'_>>().topics.iter().next().expect("one topic");
-        let row = topic.partitions.iter().next().expect("one partition");
-        assert_eq!(row.error_code, KafkaError::INVALID_TOPIC_EXCEPTION);
+        let result = topic.partitions.iter().next().expect("one partition");
+        assert_eq!(result.error_code, KafkaError::INVALID_TOPIC_EXCEPTION);
     }
 }
 

@@ -10,18 +10,18 @@ use ouzel_protocol::kafka::{
 use ouzel_protocol::{BatchBuilder, Codec, DecodeLimits, DecodedBatch, Dialect, ErrorCode, batches};
 
 use crate::support::kafka::{
-    KafkaClient, as_sent, batch, fetch_request, produce_request, read_frame, row_of_fetch, row_of_produce, start,
+    KafkaClient, as_sent, batch, fetch_request, fetch_result, produce_request, produce_result, read_frame, start,
 };
 use crate::support::{self, Client, directory, ends};
 
 fn list_offset(client: &mut KafkaClient, version: i16, topic: &str, timestamp: i64) -> (KafkaError, i64, i64) {
-    let row = ListOffsetsPartition { partition_index: 0, timestamp, ..ListOffsetsPartition::default() };
-    let topic = ListOffsetsTopic { name: topic, partitions: [row].into_iter().collect() };
+    let partition = ListOffsetsPartition { partition_index: 0, timestamp, ..ListOffsetsPartition::default() };
+    let topic = ListOffsetsTopic { name: topic, partitions: [partition].into_iter().collect() };
     let asked = ListOffsetsRequest { replica_id: -1, topics: [topic].into_iter().collect(), ..Default::default() };
     let response = client.ask(version, &asked);
     let topic = response.decode::<ListOffsetsResponse<'_>>().topics.iter().next().expect("one topic");
-    let row = topic.partitions.iter().next().expect("one partition");
-    (row.error_code, row.offset, row.timestamp)
+    let result = topic.partitions.iter().next().expect("one partition");
+    (result.error_code, result.offset, result.timestamp)
 }
 
 #[test]
@@ -34,12 +34,12 @@ fn every_version_of_api_versions_gets_a_response() {
         let response = client.ask(version, &asked);
         let versions: ApiVersionsResponse<'_> = response.decode();
         assert_eq!(versions.error_code, KafkaError::NONE);
-        let produce = versions.api_keys.iter().find(|row| row.api_key == 0).expect("produce");
+        let produce = versions.api_keys.iter().find(|api| api.api_key == 0).expect("produce");
         assert_eq!(produce.min_version, 0, "librdkafka before 2.11.1 asks for no less");
         // The broker does not report `transaction.version`. If it were 2, Java's producers would use another kind of
         // transactions.
         let features: Vec<_> =
-            versions.finalized_features.iter().map(|row| (row.name, row.max_version_level)).collect();
+            versions.finalized_features.iter().map(|feature| (feature.name, feature.max_version_level)).collect();
         assert_eq!(features, if version >= 3 { vec![("group.version", 1)] } else { vec![] });
     }
     let nameless = client.ask(3, &ApiVersionsRequest { client_software_name: "-", client_software_version: "1" });
@@ -70,13 +70,16 @@ fn a_batch_comes_back_byte_for_byte_in_every_codec_and_after_a_restart() {
     let mut client = KafkaClient::connect(&broker);
     client.create("orders");
     for (count, bytes) in (0..).zip(&sent) {
-        let row = client.produce("orders", 0, bytes);
-        assert_eq!((row.error_code, row.base_offset, row.log_append_time_ms), (KafkaError::NONE, count * 3, -1));
+        let result = client.produce("orders", 0, bytes);
+        assert_eq!(
+            (result.error_code, result.base_offset, result.log_append_time_ms),
+            (KafkaError::NONE, count * 3, -1)
+        );
     }
     for _ in 0..2 {
         let mut client = KafkaClient::connect(&broker);
-        let (row, records) = client.fetch("orders", 0, 0);
-        assert_eq!((row.error_code, row.high_watermark, row.log_start_offset), (KafkaError::NONE, 15, 0));
+        let (result, records) = client.fetch("orders", 0, 0);
+        assert_eq!((result.error_code, result.high_watermark, result.log_start_offset), (KafkaError::NONE, 15, 0));
         let stored: Vec<_> = batches(&records).map(|batch| as_sent(batch.expect("a batch").1)).collect();
         let expected: Vec<_> = sent.iter().map(|bytes| as_sent(bytes)).collect();
         assert_eq!(stored, expected);
@@ -127,7 +130,7 @@ fn responses_leave_in_the_order_of_the_requests_even_behind_a_long_poll() {
     let metadata = client.send(9, &MetadataRequest { topics: None, ..MetadataRequest::default() });
     let polled = client.receive(ApiKey::Fetch, 11);
     assert_eq!(polled.correlation_id(), poll);
-    assert!(!row_of_fetch(&polled).1.is_empty(), "the batch behind it woke it");
+    assert!(!fetch_result(&polled).1.is_empty(), "the batch behind it woke it");
     assert_eq!(client.receive(ApiKey::Produce, 8).correlation_id(), produce);
     assert_eq!(client.receive(ApiKey::Fetch, 11).correlation_id(), again);
     assert_eq!(client.receive(ApiKey::Metadata, 9).correlation_id(), metadata);
@@ -152,13 +155,13 @@ fn a_connection_has_64_requests_in_flight_and_192_more_with_large_batches() {
         let mut end = 0;
         for _ in 0..in_flight {
             let wait_ms = if end < in_flight - 1 { 100 } else { 1 };
-            end = row_of_fetch(&other.ask(11, &fetch_request(topic, 0, end, wait_ms))).0.high_watermark;
+            end = fetch_result(&other.ask(11, &fetch_request(topic, 0, end, wait_ms))).0.high_watermark;
         }
         assert_eq!(end, in_flight - 1, "{topic}");
         other.produce(&quiet, 0, &batch);
         client.receive(ApiKey::Fetch, 11);
         for offset in 0..in_flight {
-            assert_eq!(row_of_produce(&client.receive(ApiKey::Produce, 8)).base_offset, offset);
+            assert_eq!(produce_result(&client.receive(ApiKey::Produce, 8)).base_offset, offset);
         }
     }
 }
@@ -174,7 +177,7 @@ fn a_produce_with_acks_0_gets_no_response_and_an_error_ends_its_connection() {
     client.send(8, &produce_request("orders", 0, b"no batch", 0));
     assert!(ends(&mut client.stream), "an error without a response ends the connection");
     let mut client = KafkaClient::connect(&broker);
-    let refused = row_of_produce(&client.ask(8, &produce_request("orders", 0, &batch(Codec::None, &["x"]), 7)));
+    let refused = produce_result(&client.ask(8, &produce_request("orders", 0, &batch(Codec::None, &["x"]), 7)));
     assert_eq!(refused.error_code, KafkaError::INVALID_REQUIRED_ACKS);
 }
 
@@ -201,8 +204,8 @@ fn errors_of_a_client_have_kafkas_codes() {
         (-1, good.clone(), KafkaError::UNKNOWN_TOPIC_OR_PARTITION),
     ];
     for (partition, bytes, expected) in refused {
-        let row = client.produce("orders", partition, &bytes);
-        assert_eq!((row.error_code, row.base_offset), (expected, -1));
+        let result = client.produce("orders", partition, &bytes);
+        assert_eq!((result.error_code, result.base_offset), (expected, -1));
     }
     assert_eq!(client.produce("nowhere", 0, &good).error_code, KafkaError::UNKNOWN_TOPIC_OR_PARTITION);
     assert_eq!(client.produce("orders", 0, &good).base_offset, 0, "nothing of that was stored");
@@ -217,7 +220,7 @@ fn errors_of_a_client_have_kafkas_codes() {
     Client::connect(broker.addresses().native).created("recent", 1, &configs);
     assert_eq!(client.produce("recent", 0, &good).error_code, KafkaError::INVALID_TIMESTAMP, "a record of 1970");
     let zstd = batch(Codec::Zstd, &[&"z".repeat(500)]);
-    let old = row_of_produce(&client.ask(6, &produce_request("orders", 0, &zstd, -1)));
+    let old = produce_result(&client.ask(6, &produce_request("orders", 0, &zstd, -1)));
     assert_eq!(old.error_code, KafkaError::UNSUPPORTED_COMPRESSION_TYPE);
 }
 
@@ -251,9 +254,9 @@ fn topics_are_created_only_if_the_request_allows_it() {
     let broker = start(dir.path(), 3);
     let mut client = KafkaClient::connect(&broker);
     let ask = |client: &mut KafkaClient, name: &str, may_create| {
-        let row = MetadataRequestTopic { name: Some(name), ..MetadataRequestTopic::default() };
+        let topic_request = MetadataRequestTopic { name: Some(name), ..MetadataRequestTopic::default() };
         let asked = MetadataRequest {
-            topics: Some([row].into_iter().collect()),
+            topics: Some([topic_request].into_iter().collect()),
             allow_auto_topic_creation: may_create,
             ..MetadataRequest::default()
         };
@@ -344,8 +347,8 @@ fn a_topic_can_store_the_time_of_the_append() {
     let mut native = Client::connect(broker.addresses().native);
     let topic = native.created("events", 1, &[("message.timestamp.type", "LogAppendTime")]);
     let mut client = KafkaClient::connect(&broker);
-    let row = client.produce("events", 0, &batch(Codec::None, &["a", "b"]));
-    assert!(row.error_code == KafkaError::NONE && row.log_append_time_ms > 1_700_000_000_000, "{row:?}");
+    let result = client.produce("events", 0, &batch(Codec::None, &["a", "b"]));
+    assert!(result.error_code == KafkaError::NONE && result.log_append_time_ms > 1_700_000_000_000, "{result:?}");
     native.produced(topic, 0, &["c"]);
     let (_, records) = client.fetch("events", 0, 0);
     for batch in batches(&records) {
@@ -355,8 +358,8 @@ fn a_topic_can_store_the_time_of_the_append() {
         assert!(decoded.records().all(|record| record.expect("a record").timestamp == header.max_timestamp));
     }
     assert_eq!(
-        list_offset(&mut client, 7, "events", row.log_append_time_ms),
-        (KafkaError::NONE, 0, row.log_append_time_ms)
+        list_offset(&mut client, 7, "events", result.log_append_time_ms),
+        (KafkaError::NONE, 0, result.log_append_time_ms)
     );
 }
 

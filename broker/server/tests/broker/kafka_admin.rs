@@ -26,7 +26,7 @@ pub(crate) fn topic(name: &str, partitions: i32) -> CreatableTopic<'_> {
     CreatableTopic { name, num_partitions: partitions, replication_factor: -1, ..CreatableTopic::default() }
 }
 
-/// Returns the error and the number of partitions of each row.
+/// Returns the error and the number of partitions of each result.
 pub(crate) fn create(
     client: &mut KafkaClient,
     topics: Vec<CreatableTopic<'_>>,
@@ -35,7 +35,7 @@ pub(crate) fn create(
     let asked = CreateTopicsRequest { topics: topics.into(), validate_only, ..CreateTopicsRequest::default() };
     let response = client.ask(7, &asked);
     let response: CreateTopicsResponse<'_> = response.decode();
-    response.topics.iter().map(|row| (row.error_code, row.num_partitions)).collect()
+    response.topics.iter().map(|topic| (topic.error_code, topic.num_partitions)).collect()
 }
 
 #[test]
@@ -50,8 +50,10 @@ fn topics_are_created_as_asked_and_refused_as_kafka_does() {
     );
     let placed =
         |partition_index, node: i32| CreatableAssignment { partition_index, broker_ids: [node].into_iter().collect() };
-    let by_hand =
-        |rows: Vec<CreatableAssignment<'static>>| CreatableTopic { assignments: rows.into(), ..topic("by-hand", -1) };
+    let by_hand = |assignments: Vec<CreatableAssignment<'static>>| CreatableTopic {
+        assignments: assignments.into(),
+        ..topic("by-hand", -1)
+    };
     let with = |name, key, value| CreatableTopic {
         configs: [CreatableConfig { name: key, value: Some(value) }].into_iter().collect(),
         ..topic(name, 1)
@@ -78,8 +80,8 @@ fn topics_are_created_as_asked_and_refused_as_kafka_does() {
     );
     assert_eq!(create(&mut client, vec![by_hand(vec![placed(1, 0), placed(0, 0)])], false), [(KafkaError::NONE, 2)]);
     for partition in 0..6 {
-        let row = client.produce("orders", partition, &batch(Codec::None, &["at once"]));
-        assert_eq!(row.error_code, KafkaError::NONE, "every shard has opened its partitions");
+        let result = client.produce("orders", partition, &batch(Codec::None, &["at once"]));
+        assert_eq!(result.error_code, KafkaError::NONE, "every shard has opened its partitions");
     }
     assert_eq!(
         client.produce("only-asked", 0, &batch(Codec::None, &["x"])).error_code,
@@ -95,19 +97,20 @@ fn topics_are_deleted_by_name_and_by_id() {
     create(&mut client, vec![topic("one", 1), topic("two", 1)], false);
     let asked = DeleteTopicsRequest { topic_names: ["one", "none"].into_iter().collect(), ..Default::default() };
     let response = client.ask(5, &asked);
-    let errors =
-        |response: &DeleteTopicsResponse<'_>| response.responses.iter().map(|row| row.error_code).collect::<Vec<_>>();
+    let errors = |response: &DeleteTopicsResponse<'_>| {
+        response.responses.iter().map(|result| result.error_code).collect::<Vec<_>>()
+    };
     assert_eq!(errors(&response.decode()), [KafkaError::NONE, KafkaError::UNKNOWN_TOPIC_OR_PARTITION]);
     let metadata = client.ask(12, &ouzel_protocol::kafka::MetadataRequest { topics: None, ..Default::default() });
     let metadata: ouzel_protocol::kafka::MetadataResponse<'_> = metadata.decode();
     let two = metadata.topics.iter().next().expect("the other topic");
     assert_eq!(two.name, Some("two"));
     let by_id = |topic_id| DeletableTopic { name: None, topic_id };
-    let rows = [by_id(two.topic_id), by_id(TopicId(7))];
-    let response = client.ask(6, &DeleteTopicsRequest { topics: rows.into_iter().collect(), ..Default::default() });
+    let topics = [by_id(two.topic_id), by_id(TopicId(7))];
+    let response = client.ask(6, &DeleteTopicsRequest { topics: topics.into_iter().collect(), ..Default::default() });
     let response: DeleteTopicsResponse<'_> = response.decode();
     assert_eq!(errors(&response), [KafkaError::NONE, KafkaError::UNKNOWN_TOPIC_ID]);
-    assert_eq!(response.responses.iter().next().and_then(|row| row.name), Some("two"));
+    assert_eq!(response.responses.iter().next().and_then(|result| result.name), Some("two"));
     assert_eq!(client.fetch("two", 0, 0).0.error_code, KafkaError::UNKNOWN_TOPIC_OR_PARTITION);
 }
 
@@ -119,9 +122,9 @@ fn partitions_are_added_and_never_taken_away() {
     create(&mut client, vec![topic("orders", 2)], false);
     client.produce("orders", 1, &batch(Codec::None, &["stays"]));
     let grow = |client: &mut KafkaClient, count, validate_only| {
-        let row = CreatePartitionsTopic { name: "orders", count, assignments: None };
+        let topic = CreatePartitionsTopic { name: "orders", count, assignments: None };
         let asked =
-            CreatePartitionsRequest { topics: [row].into_iter().collect(), validate_only, ..Default::default() };
+            CreatePartitionsRequest { topics: [topic].into_iter().collect(), validate_only, ..Default::default() };
         let response = client.ask(3, &asked);
         response.decode::<CreatePartitionsResponse<'_>>().results.iter().next().expect("one topic").error_code
     };
@@ -139,13 +142,13 @@ fn partitions_are_added_and_never_taken_away() {
 }
 
 pub(crate) fn delete_records(client: &mut KafkaClient, partition_index: i32, offset: i64) -> (KafkaError, i64) {
-    let row = DeleteRecordsPartition { partition_index, offset };
-    let topic = DeleteRecordsTopic { name: "orders", partitions: [row].into_iter().collect() };
+    let partition = DeleteRecordsPartition { partition_index, offset };
+    let topic = DeleteRecordsTopic { name: "orders", partitions: [partition].into_iter().collect() };
     let asked = DeleteRecordsRequest { topics: [topic].into_iter().collect(), timeout_ms: 1000 };
     let response = client.ask(2, &asked);
     let topic = response.decode::<DeleteRecordsResponse<'_>>().topics.iter().next().expect("one topic");
-    let row = topic.partitions.iter().next().expect("one partition");
-    (row.error_code, row.low_watermark)
+    let result = topic.partitions.iter().next().expect("one partition");
+    (result.error_code, result.low_watermark)
 }
 
 #[test]
@@ -169,8 +172,8 @@ fn deleted_records_stay_deleted() {
         broker = restart(broker, shards);
         let mut client = KafkaClient::connect(&broker);
         assert_eq!(client.fetch("orders", 1, 4).0.error_code, KafkaError::OFFSET_OUT_OF_RANGE);
-        let (row, records) = client.fetch("orders", 1, 5);
-        assert_eq!((row.error_code, row.log_start_offset, row.high_watermark), (KafkaError::NONE, 5, 10));
+        let (result, records) = client.fetch("orders", 1, 5);
+        assert_eq!((result.error_code, result.log_start_offset, result.high_watermark), (KafkaError::NONE, 5, 10));
         assert!(!records.is_empty());
     }
     let mut client = KafkaClient::connect(&broker);
@@ -236,12 +239,12 @@ fn every_offered_version_gets_a_response_in_that_version() {
         let name = format!("v{version}");
         let asked = CreateTopicsRequest { topics: [topic(&name, 2)].into_iter().collect(), ..Default::default() };
         let response = client.ask(version, &asked);
-        let row = response.decode::<CreateTopicsResponse<'_>>().topics.iter().next().expect("one topic");
-        assert_eq!((row.name, row.error_code), (name.as_str(), KafkaError::NONE), "{:?}", row.error_message);
+        let result = response.decode::<CreateTopicsResponse<'_>>().topics.iter().next().expect("one topic");
+        assert_eq!((result.name, result.error_code), (name.as_str(), KafkaError::NONE), "{:?}", result.error_message);
         let counts = if version >= 5 { (2, 1) } else { (-1, -1) };
-        assert_eq!((row.num_partitions, row.replication_factor), counts);
-        assert_eq!(row.topic_id != TopicId(0), version >= 7);
-        let configs = row.configs.expect("nothing is hidden");
+        assert_eq!((result.num_partitions, result.replication_factor), counts);
+        assert_eq!(result.topic_id != TopicId(0), version >= 7);
+        let configs = result.configs.expect("nothing is hidden");
         assert_eq!(configs.is_empty(), version < 5);
         assert!(configs.iter().all(|config| config.config_source == config_source::DEFAULT && !config.read_only));
     }
@@ -284,9 +287,9 @@ fn a_refusal_has_a_short_message() {
         for version in [4, 7] {
             let asked = CreateTopicsRequest { topics: [asked.clone()].into_iter().collect(), ..Default::default() };
             let response = client.ask(version, &asked);
-            let row = response.decode::<CreateTopicsResponse<'_>>().topics.iter().next().expect("one topic");
-            let message = row.error_message.expect("a sentence");
-            assert_eq!(row.error_code, error, "{message}");
+            let result = response.decode::<CreateTopicsResponse<'_>>().topics.iter().next().expect("one topic");
+            let message = result.error_message.expect("a sentence");
+            assert_eq!(result.error_code, error, "{message}");
             assert!(message.contains(words) && (1..=512).contains(&message.len()), "{message}");
         }
     }
@@ -300,10 +303,10 @@ fn topics_that_are_listed_twice_are_not_deleted() {
     create(&mut client, vec![topic("a", 1), topic("b", 1), topic("c", 1)], false);
     let metadata = client.ask(12, &MetadataRequest { topics: None, ..Default::default() });
     let metadata: MetadataResponse<'_> = metadata.decode();
-    let ids: Vec<_> = metadata.topics.iter().map(|row| row.topic_id).collect();
+    let ids: Vec<_> = metadata.topics.iter().map(|topic| topic.topic_id).collect();
     let named = |name| DeletableTopic { name: Some(name), topic_id: TopicId(0) };
     let by_id = |topic_id| DeletableTopic { name: None, topic_id };
-    let rows = [
+    let topics = [
         named("a"),
         by_id(ids[0]),
         by_id(ids[1]),
@@ -311,12 +314,13 @@ fn topics_that_are_listed_twice_are_not_deleted() {
         by_id(TopicId(0)),
         named("nowhere"),
     ];
-    let response = client.ask(6, &DeleteTopicsRequest { topics: rows.into_iter().collect(), ..Default::default() });
+    let response = client.ask(6, &DeleteTopicsRequest { topics: topics.into_iter().collect(), ..Default::default() });
     let response: DeleteTopicsResponse<'_> = response.decode();
-    let rows: Vec<_> = response.responses.iter().map(|row| (row.name, row.error_code, row.error_message)).collect();
+    let results: Vec<_> =
+        response.responses.iter().map(|result| (result.name, result.error_code, result.error_message)).collect();
     let invalid = KafkaError::INVALID_REQUEST;
     assert_eq!(
-        rows,
+        results,
         [
             (Some("a"), invalid, Some("Duplicate topic name.")),
             (None, invalid, Some("Duplicate topic id.")),
@@ -328,7 +332,7 @@ fn topics_that_are_listed_twice_are_not_deleted() {
     );
     let metadata = client.ask(12, &MetadataRequest { topics: None, ..Default::default() });
     let metadata: MetadataResponse<'_> = metadata.decode();
-    assert_eq!(metadata.topics.iter().filter_map(|row| row.name).collect::<Vec<_>>(), ["a", "c"]);
+    assert_eq!(metadata.topics.iter().filter_map(|topic| topic.name).collect::<Vec<_>>(), ["a", "c"]);
 }
 
 #[test]
@@ -337,13 +341,14 @@ fn new_partitions_may_be_placed_on_this_node_only() {
     let broker = start(dir.path(), 1);
     let mut client = KafkaClient::connect(&broker);
     create(&mut client, vec![topic("orders", 1), topic("bills", 1)], false);
-    let mut grow = |rows: Vec<(&str, Option<&[&[i32]]>)>| {
-        let row = |(name, nodes): (&'static str, Option<&[&[i32]]>)| CreatePartitionsTopic {
+    let mut grow = |changes: Vec<(&str, Option<&[&[i32]]>)>| {
+        let to_topic = |(name, nodes): (&'static str, Option<&[&[i32]]>)| CreatePartitionsTopic {
             name,
             count: 3,
             assignments: nodes.map(|nodes| {
-                let row = |nodes: &&[i32]| CreatePartitionsAssignment { broker_ids: nodes.iter().copied().collect() };
-                nodes.iter().map(row).collect()
+                let to_assignment =
+                    |nodes: &&[i32]| CreatePartitionsAssignment { broker_ids: nodes.iter().copied().collect() };
+                nodes.iter().map(to_assignment).collect()
             }),
         };
         let named = |name: &str| {
@@ -355,10 +360,10 @@ fn new_partitions_may_be_placed_on_this_node_only() {
                 "nowhere"
             }
         };
-        let topics = rows.into_iter().map(|(name, nodes)| row((named(name), nodes))).collect();
+        let topics = changes.into_iter().map(|(name, nodes)| to_topic((named(name), nodes))).collect();
         let response = client.ask(3, &CreatePartitionsRequest { topics, ..Default::default() });
         let response: CreatePartitionsResponse<'_> = response.decode();
-        response.results.iter().map(|row| row.error_code).collect::<Vec<_>>()
+        response.results.iter().map(|result| result.error_code).collect::<Vec<_>>()
     };
     assert_eq!(grow(vec![("orders", Some(&[&[0]]))]), [KafkaError::INVALID_REPLICA_ASSIGNMENT], "one of two");
     assert_eq!(grow(vec![("orders", Some(&[&[0], &[7]]))]), [KafkaError::INVALID_REPLICA_ASSIGNMENT]);
@@ -383,23 +388,23 @@ fn of_several_deletions_in_one_partition_the_highest_offset_counts() {
     for partition in [0, 1] {
         client.produce("orders", partition, &batch(Codec::None, &["a", "b", "c", "d", "e", "f"]));
     }
-    let rows = [(0, 2), (1, 5), (1, 3), (1, 4), (0, -2), (9, 0)];
-    let rows = rows.map(|(partition_index, offset)| DeleteRecordsPartition { partition_index, offset });
-    let topic = DeleteRecordsTopic { name: "orders", partitions: rows.into_iter().collect() };
+    let partitions = [(0, 2), (1, 5), (1, 3), (1, 4), (0, -2), (9, 0)];
+    let partitions = partitions.map(|(partition_index, offset)| DeleteRecordsPartition { partition_index, offset });
+    let topic = DeleteRecordsTopic { name: "orders", partitions: partitions.into_iter().collect() };
     let nowhere = DeleteRecordsPartition { partition_index: 0, offset: 0 };
     let nowhere = DeleteRecordsTopic { name: "nowhere", partitions: [nowhere].into_iter().collect() };
     let response =
         client.ask(2, &DeleteRecordsRequest { topics: [topic, nowhere].into_iter().collect(), timeout_ms: 1000 });
     let response: DeleteRecordsResponse<'_> = response.decode();
-    let rows: Vec<_> = response
+    let results: Vec<_> = response
         .topics
         .iter()
         .flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>())
-        .map(|row| (row.error_code, row.low_watermark))
+        .map(|partition| (partition.error_code, partition.low_watermark))
         .collect();
     let unknown = (KafkaError::UNKNOWN_TOPIC_OR_PARTITION, -1);
     assert_eq!(
-        rows,
+        results,
         [
             (KafkaError::NONE, 2),
             (KafkaError::NONE, 5),
@@ -411,12 +416,12 @@ fn of_several_deletions_in_one_partition_the_highest_offset_counts() {
         ]
     );
     for (partition, timestamp, expected) in [(0, -2, 2), (1, -2, 5), (1, 1000, 5), (1, -1, 6)] {
-        let row = ListOffsetsPartition { partition_index: partition, timestamp, ..Default::default() };
-        let topic = ListOffsetsTopic { name: "orders", partitions: [row].into_iter().collect() };
+        let partition_request = ListOffsetsPartition { partition_index: partition, timestamp, ..Default::default() };
+        let topic = ListOffsetsTopic { name: "orders", partitions: [partition_request].into_iter().collect() };
         let response =
             client.ask(7, &ListOffsetsRequest { topics: [topic].into_iter().collect(), ..Default::default() });
         let topic = response.decode::<ListOffsetsResponse<'_>>().topics.iter().next().expect("one topic");
-        let row = topic.partitions.iter().next().expect("one partition");
-        assert_eq!((row.error_code, row.offset), (KafkaError::NONE, expected), "{partition} {timestamp}");
+        let result = topic.partitions.iter().next().expect("one partition");
+        assert_eq!((result.error_code, result.offset), (KafkaError::NONE, expected), "{partition} {timestamp}");
     }
 }

@@ -30,7 +30,8 @@ struct Setting {
 impl Setting {
     fn of(config: &DescribedConfig<'_>) -> (String, Self) {
         let owned = |text: Option<&str>| text.expect("nothing is secret").to_owned();
-        let synonyms = config.synonyms.iter().map(|row| (row.name.to_owned(), owned(row.value), row.source));
+        let synonyms =
+            config.synonyms.iter().map(|synonym| (synonym.name.to_owned(), owned(synonym.value), synonym.source));
         let setting = Self {
             value: owned(config.value),
             source: config.config_source,
@@ -57,7 +58,7 @@ fn describe_all(
     keys: Option<&[&str]>,
     details: bool,
 ) -> Vec<Described> {
-    let rows: Vec<_> = resources
+    let requests: Vec<_> = resources
         .iter()
         .map(|(resource_type, resource_name)| DescribeConfigsResource {
             resource_type: *resource_type,
@@ -65,18 +66,21 @@ fn describe_all(
             configuration_keys: keys.map(|keys| keys.iter().copied().collect()),
         })
         .collect();
-    let asked =
-        DescribeConfigsRequest { resources: rows.into(), include_synonyms: details, include_documentation: details };
+    let asked = DescribeConfigsRequest {
+        resources: requests.into(),
+        include_synonyms: details,
+        include_documentation: details,
+    };
     let response = client.ask(4, &asked);
     let response: DescribeConfigsResponse<'_> = response.decode();
-    let row = |row: ouzel_protocol::kafka::DescribedResource<'_>| match row.error_code {
-        KafkaError::NONE => Ok(row.configs.iter().map(|config| Setting::of(&config)).collect()),
+    let to_outcome = |result: ouzel_protocol::kafka::DescribedResource<'_>| match result.error_code {
+        KafkaError::NONE => Ok(result.configs.iter().map(|config| Setting::of(&config)).collect()),
         error => {
-            assert!(row.error_message.is_some_and(|message| !message.is_empty()) && row.configs.is_empty());
+            assert!(result.error_message.is_some_and(|message| !message.is_empty()) && result.configs.is_empty());
             Err(error)
         }
     };
-    response.results.iter().map(row).collect()
+    response.results.iter().map(to_outcome).collect()
 }
 
 fn describe(client: &mut KafkaClient, kind: i8, name: &str) -> Described {
@@ -115,10 +119,11 @@ fn change_of(
     let resource = IncrementalResource { resource_type, resource_name, configs: configs.into() };
     let asked = IncrementalAlterConfigsRequest { resources: [resource].into_iter().collect(), validate_only };
     let response = client.ask(1, &asked);
-    let row = response.decode::<IncrementalAlterConfigsResponse<'_>>().responses.iter().next().expect("one resource");
-    assert_eq!((row.resource_type, row.resource_name), (resource_type, resource_name));
-    assert_eq!(row.error_message.is_some(), row.error_code != KafkaError::NONE);
-    row.error_code
+    let result =
+        response.decode::<IncrementalAlterConfigsResponse<'_>>().responses.iter().next().expect("one resource");
+    assert_eq!((result.resource_type, result.resource_name), (resource_type, resource_name));
+    assert_eq!(result.error_message.is_some(), result.error_code != KafkaError::NONE);
+    result.error_code
 }
 
 fn change(client: &mut KafkaClient, topic: &str, changes: Changes<'_>) -> KafkaError {
@@ -126,8 +131,8 @@ fn change(client: &mut KafkaClient, topic: &str, changes: Changes<'_>) -> KafkaE
 }
 
 /// Replaces all settings of resources.
-fn replace(client: &mut KafkaClient, rows: &[Whole<'_>], validate_only: bool) -> Vec<KafkaError> {
-    let rows: Vec<_> = rows
+fn replace(client: &mut KafkaClient, resources: &[Whole<'_>], validate_only: bool) -> Vec<KafkaError> {
+    let resources: Vec<_> = resources
         .iter()
         .map(|(resource_type, resource_name, configs)| AlterConfigsResource {
             resource_type: *resource_type,
@@ -135,8 +140,8 @@ fn replace(client: &mut KafkaClient, rows: &[Whole<'_>], validate_only: bool) ->
             configs: configs.iter().map(|&(name, value)| AlterableConfig { name, value }).collect(),
         })
         .collect();
-    let response = client.ask(1, &AlterConfigsRequest { resources: rows.into(), validate_only });
-    response.decode::<AlterConfigsResponse<'_>>().responses.iter().map(|row| row.error_code).collect()
+    let response = client.ask(1, &AlterConfigsRequest { resources: resources.into(), validate_only });
+    response.decode::<AlterConfigsResponse<'_>>().responses.iter().map(|result| result.error_code).collect()
 }
 
 #[test]
@@ -164,10 +169,10 @@ fn settings_are_described_and_changed_in_both_ways() {
     let response = client.ask(8, &support::kafka::produce_request("orders", 0, &large, -1));
     let topic =
         response.decode::<ouzel_protocol::kafka::ProduceResponse<'_>>().responses.iter().next().expect("a topic");
-    let row = topic.partition_responses.iter().next().expect("a partition");
-    assert_eq!(row.error_code, KafkaError::MESSAGE_TOO_LARGE, "it holds at once");
+    let result = topic.partition_responses.iter().next().expect("a partition");
+    assert_eq!(result.error_code, KafkaError::MESSAGE_TOO_LARGE, "it holds at once");
     let told = format!("the batch has {} bytes, and max.message.bytes of topic orders is 2000", large.len());
-    assert!(row.error_message.is_some_and(|message| message.starts_with(&told)), "{:?}", row.error_message);
+    assert!(result.error_message.is_some_and(|message| message.starts_with(&told)), "{:?}", result.error_message);
     broker.stop().expect("a clean stop");
     broker = start(dir.path(), 1);
     let mut client = KafkaClient::connect(&broker);
@@ -199,9 +204,9 @@ fn settings_of_a_topic_are_distinguished_from_defaults() {
     let mut client = KafkaClient::connect(&broker);
     let all = describe(&mut client, resource_type::TOPIC, "orders").expect("a topic");
     let set: Vec<_> =
-        all.iter().filter(|(_, row)| row.source == config_source::TOPIC).map(|(key, _)| key.as_str()).collect();
+        all.iter().filter(|(_, setting)| setting.source == config_source::TOPIC).map(|(key, _)| key.as_str()).collect();
     assert_eq!(set, ["cleanup.policy", "retention.ms", "segment.bytes"]);
-    assert!(all.values().all(|row| !row.read_only && row.has_documentation));
+    assert!(all.values().all(|setting| !setting.read_only && setting.has_documentation));
     let synonym = |name: &str, value: &str, source| (name.to_owned(), value.to_owned(), source);
     assert_eq!(
         all["segment.bytes"].synonyms,
@@ -235,7 +240,7 @@ fn only_the_requested_settings_are_described() {
     let keys = ["segment.bytes", "no.such.key", "retention.ms"];
     let some = describe_all(&mut client, &[topic], Some(&keys), false).remove(0).expect("a topic");
     assert_eq!(some.keys().collect::<Vec<_>>(), ["retention.ms", "segment.bytes"]);
-    assert!(some.values().all(|row| row.synonyms.is_empty() && !row.has_documentation));
+    assert!(some.values().all(|setting| setting.synonyms.is_empty() && !setting.has_documentation));
     let all = describe_all(&mut client, &[topic], None, false).remove(0).expect("a topic");
     let none_named = describe_all(&mut client, &[topic], Some(&[]), false).remove(0).expect("a topic");
     assert_eq!((all.len(), none_named.len()), (40, 40), "37 of Kafka 4.4, one of Kafka 3, and two of ouzel's own");
@@ -249,8 +254,10 @@ fn only_the_requested_settings_are_described() {
         (resource_type::BROKER, ""),
         topic,
     ];
-    let errors: Vec<_> =
-        describe_all(&mut client, &resources, None, true).into_iter().map(|row| row.map(|all| all.len())).collect();
+    let errors: Vec<_> = describe_all(&mut client, &resources, None, true)
+        .into_iter()
+        .map(|result| result.map(|all| all.len()))
+        .collect();
     let invalid = Err(KafkaError::INVALID_REQUEST);
     assert_eq!(
         errors,
@@ -278,14 +285,14 @@ fn the_broker_describes_its_own_settings() {
     let broker = support::try_start(config).expect("the broker starts");
     let mut client = KafkaClient::connect(&broker);
     let all = describe(&mut client, resource_type::BROKER, "0").expect("this node");
-    assert!(all.values().all(|row| row.has_documentation && row.synonyms.len() == 1));
-    let row = |key: &str| (all[key].value.as_str(), all[key].source, all[key].kind);
-    assert_eq!(row("num.partitions"), ("3", config_source::STATIC_BROKER, config_type::INT));
-    assert_eq!(row("auto.create.topics.enable"), ("true", config_source::DEFAULT, config_type::BOOLEAN));
-    assert_eq!(row("log.retention.ms"), ("604800000", config_source::DEFAULT, config_type::LONG));
+    assert!(all.values().all(|setting| setting.has_documentation && setting.synonyms.len() == 1));
+    let setting_of = |key: &str| (all[key].value.as_str(), all[key].source, all[key].kind);
+    assert_eq!(setting_of("num.partitions"), ("3", config_source::STATIC_BROKER, config_type::INT));
+    assert_eq!(setting_of("auto.create.topics.enable"), ("true", config_source::DEFAULT, config_type::BOOLEAN));
+    assert_eq!(setting_of("log.retention.ms"), ("604800000", config_source::DEFAULT, config_type::LONG));
     let changeable = |key: &str| !all[key].read_only;
     assert!(changeable("log.retention.ms") && changeable("num.partitions") && !changeable("node.id"));
-    assert_eq!(row("node.id"), ("0", config_source::STATIC_BROKER, config_type::INT));
+    assert_eq!(setting_of("node.id"), ("0", config_source::STATIC_BROKER, config_type::INT));
     assert_eq!(create_default(&mut client), 3, "as it says");
     let set = [("num.partitions", config_operation::SET, Some("5"))];
     assert_eq!(change_of(&mut client, (resource_type::BROKER_LOGGER, "0"), &set, false), KafkaError::INVALID_REQUEST);
@@ -373,7 +380,7 @@ fn a_resource_gets_all_changes_or_none() {
     assert_eq!(change_of(&mut client, topic, &legal, false), KafkaError::NONE);
     assert_eq!(setting(&mut client, "orders", "max.message.bytes"), ("2000".to_owned(), config_source::TOPIC));
     assert_eq!(setting(&mut client, "orders", "segment.bytes").1, config_source::DEFAULT);
-    let rows: &[Whole<'_>] = &[
+    let resources: &[Whole<'_>] = &[
         (resource_type::TOPIC, "orders", &[("segment.bytes", None)]),
         (resource_type::TOPIC, "nowhere", &[]),
         (resource_type::BROKER, "0", &[]),
@@ -382,7 +389,7 @@ fn a_resource_gets_all_changes_or_none() {
     ];
     let invalid = KafkaError::INVALID_REQUEST;
     assert_eq!(
-        replace(&mut client, rows, false),
+        replace(&mut client, resources, false),
         [invalid, KafkaError::UNKNOWN_TOPIC_OR_PARTITION, KafkaError::NONE, invalid, invalid]
     );
 }

@@ -31,7 +31,7 @@ fn the_cluster_its_disk_and_its_epochs_are_described() {
     let response = client.ask(4, &DescribeLogDirsRequest { topics: None });
     let directory = response.decode::<DescribeLogDirsResponse<'_>>().results.iter().next().expect("a directory");
     let orders = directory.topics.iter().next().expect("a topic");
-    let sizes: Vec<_> = orders.partitions.iter().map(|row| row.partition_size).collect();
+    let sizes: Vec<_> = orders.partitions.iter().map(|partition| partition.partition_size).collect();
     assert!(sizes[0] > 0 && sizes[1] == 0, "{sizes:?}");
     let response = client.ask(0, &ListPartitionReassignmentsRequest::default());
     let moving: ListPartitionReassignmentsResponse<'_> = response.decode();
@@ -52,12 +52,12 @@ fn describe_log_dirs_reports_the_requested_partitions_that_exist() {
     for partition in [1, 2] {
         client.produce("orders", partition, &batch(Codec::None, &["a"]));
     }
-    let rows = [
+    let topic_requests = [
         LogDirsTopic { topic: "orders", partitions: [2, 1, 2, 9, -1].into_iter().collect() },
         LogDirsTopic { topic: "nowhere", partitions: [0].into_iter().collect() },
     ];
     for version in 1..=4 {
-        let asked = DescribeLogDirsRequest { topics: Some(rows.clone().into_iter().collect()) };
+        let asked = DescribeLogDirsRequest { topics: Some(topic_requests.clone().into_iter().collect()) };
         let response = client.ask(version, &asked);
         let response: DescribeLogDirsResponse<'_> = response.decode();
         let found = response.results.iter().next().expect("a directory");
@@ -68,7 +68,9 @@ fn describe_log_dirs_reports_the_requested_partitions_that_exist() {
         assert_eq!(std::path::Path::new(found.log_dir), dir.path(), "from the root");
         let topics: Vec<_> = found.topics.iter().map(|topic| topic.name).collect();
         assert_eq!(topics, ["orders"]);
-        let sizes = |row: ouzel_protocol::kafka::LogDirPartition| (row.partition_index, row.partition_size > 0);
+        let sizes = |partition: ouzel_protocol::kafka::LogDirPartition| {
+            (partition.partition_index, partition.partition_size > 0)
+        };
         let partitions: Vec<_> =
             found.topics.iter().flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>()).collect();
         assert_eq!(partitions.into_iter().map(sizes).collect::<Vec<_>>(), [(1, true), (2, true)]);
@@ -87,13 +89,13 @@ fn describe_log_dirs_reports_the_requested_partitions_that_exist() {
 
 /// Returns the error, the epoch and its end offset.
 fn epoch_end(client: &mut KafkaClient, partition: i32, current: i32, epoch: i32) -> (KafkaError, i32, i64) {
-    let row = LeaderEpochPartition { partition, current_leader_epoch: current, leader_epoch: epoch };
-    let topic = LeaderEpochTopic { topic: "orders", partitions: [row].into_iter().collect() };
+    let partition = LeaderEpochPartition { partition, current_leader_epoch: current, leader_epoch: epoch };
+    let topic = LeaderEpochTopic { topic: "orders", partitions: [partition].into_iter().collect() };
     let asked = OffsetForLeaderEpochRequest { topics: [topic].into_iter().collect(), ..Default::default() };
     let response = client.ask(4, &asked);
     let topic = response.decode::<OffsetForLeaderEpochResponse<'_>>().topics.iter().next().expect("one topic");
-    let row = topic.partitions.iter().next().expect("one partition");
-    (row.error_code, row.leader_epoch, row.end_offset)
+    let result = topic.partitions.iter().next().expect("one partition");
+    (result.error_code, result.leader_epoch, result.end_offset)
 }
 
 #[test]
@@ -161,7 +163,7 @@ fn topics_are_described_page_by_page() {
         for found in &page.topics {
             assert_eq!((found.error_code, found.topic_id != TopicId(0)), (KafkaError::NONE, true));
             let name = found.name.expect("a name");
-            seen.extend(found.partitions.iter().map(|row| (name.to_owned(), row.partition_index)));
+            seen.extend(found.partitions.iter().map(|partition| (name.to_owned(), partition.partition_index)));
         }
         next = page.next_cursor.map(|cursor| (cursor.topic_name.to_owned(), cursor.partition_index));
         if next.is_none() {
@@ -175,15 +177,15 @@ fn topics_are_described_page_by_page() {
     let asked = DescribeTopicPartitionsRequest { topics: names.into(), ..Default::default() };
     let response = client.ask(0, &asked);
     let found: DescribeTopicPartitionsResponse<'_> = response.decode();
-    let errors: Vec<_> = found.topics.iter().map(|row| row.error_code).collect();
+    let errors: Vec<_> = found.topics.iter().map(|topic| topic.error_code).collect();
     let (unknown, illegal) = (KafkaError::UNKNOWN_TOPIC_OR_PARTITION, KafkaError::INVALID_TOPIC_EXCEPTION);
     assert_eq!(errors, [KafkaError::NONE, illegal, unknown], "by name");
     for (topic_name, partition_index) in [("a", -1), ("b", 0)] {
         let cursor = Some(TopicPartitionsCursor { topic_name, partition_index });
         let topics = [TopicPartitionsTopic { name: "a" }].into();
         let response = client.ask(0, &DescribeTopicPartitionsRequest { topics, cursor, ..Default::default() });
-        let row = response.decode::<DescribeTopicPartitionsResponse<'_>>().topics.iter().next().expect("one topic");
-        assert_eq!(row.error_code, KafkaError::INVALID_REQUEST);
+        let result = response.decode::<DescribeTopicPartitionsResponse<'_>>().topics.iter().next().expect("one topic");
+        assert_eq!(result.error_code, KafkaError::INVALID_REQUEST);
     }
 }
 
@@ -197,8 +199,11 @@ fn the_configurable_resources_are_listed() {
         let asked = ListConfigResourcesRequest { resource_types: types.iter().copied().collect() };
         let response = client.ask(version, &asked);
         let response: ListConfigResourcesResponse<'_> = response.decode();
-        let rows = response.config_resources.iter().map(|row| (row.resource_type, row.resource_name.to_owned()));
-        (response.error_code, rows.collect::<Vec<_>>())
+        let resources = response
+            .config_resources
+            .iter()
+            .map(|resource| (resource.resource_type, resource.resource_name.to_owned()));
+        (response.error_code, resources.collect::<Vec<_>>())
     };
     let (orders, node) = ((resource_type::TOPIC, "orders".to_owned()), (resource_type::BROKER, "0".to_owned()));
     assert_eq!(list(0, &[]), (KafkaError::NONE, vec![]), "only telemetry, and there is none");
@@ -222,7 +227,8 @@ fn idempotent_producers_are_described() {
     let orders = ProducersTopic { name: "orders", partition_indexes: [0, 1, 2].into() };
     let response = client.ask(0, &DescribeProducersRequest { topics: [orders].into() });
     let found = response.decode::<DescribeProducersResponse<'_>>().topics.iter().next().expect("one topic");
-    let rows: Vec<_> = found.partitions.iter().map(|row| (row.error_code, row.active_producers)).collect();
+    let partitions: Vec<_> =
+        found.partitions.iter().map(|partition| (partition.error_code, partition.active_producers)).collect();
     let producer = ActiveProducer {
         producer_id: 7,
         producer_epoch: 3,
@@ -231,9 +237,9 @@ fn idempotent_producers_are_described() {
         coordinator_epoch: -1,
         current_txn_start_offset: -1,
     };
-    assert_eq!(rows[0], (KafkaError::NONE, Array::EMPTY));
-    assert_eq!(rows[1], (KafkaError::NONE, [producer].into()));
-    assert_eq!(rows[2], (KafkaError::UNKNOWN_TOPIC_OR_PARTITION, Array::EMPTY));
+    assert_eq!(partitions[0], (KafkaError::NONE, Array::EMPTY));
+    assert_eq!(partitions[1], (KafkaError::NONE, [producer].into()));
+    assert_eq!(partitions[2], (KafkaError::UNKNOWN_TOPIC_OR_PARTITION, Array::EMPTY));
 }
 
 #[test]
@@ -253,7 +259,10 @@ fn authorized_operations_are_reported_on_request() {
         };
         let response = client.ask(8, &asked);
         let response: MetadataResponse<'_> = response.decode();
-        let row = response.topics.iter().next().expect("a topic");
-        assert_eq!((row.topic_authorized_operations, response.cluster_authorized_operations), (of_topic, of_cluster));
+        let result = response.topics.iter().next().expect("a topic");
+        assert_eq!(
+            (result.topic_authorized_operations, response.cluster_authorized_operations),
+            (of_topic, of_cluster)
+        );
     }
 }

@@ -36,8 +36,8 @@ fn find(client: &mut KafkaClient, groups: &[&str]) -> Vec<KafkaError> {
         ..FindCoordinatorRequest::default()
     };
     let response = client.ask(4, &asked);
-    let rows = response.decode::<FindCoordinatorResponse<'_>>().coordinators;
-    rows.iter().map(|row| row.error_code).collect()
+    let coordinators = response.decode::<FindCoordinatorResponse<'_>>().coordinators;
+    coordinators.iter().map(|coordinator| coordinator.error_code).collect()
 }
 
 fn join_request<'a>(group_id: &'a str, member_id: &'a str) -> JoinGroupRequest<'a> {
@@ -113,9 +113,9 @@ fn commit(
     group_id: &str,
     member: Option<&Joined>,
     topic: &str,
-    rows: &[(i32, i64, &str)],
+    partitions: &[(i32, i64, &str)],
 ) -> Vec<KafkaError> {
-    commit_in(8, client, group_id, member, topic, rows)
+    commit_in(8, client, group_id, member, topic, partitions)
 }
 
 /// Commits as [`commit`] does, with a given version of the request.
@@ -125,16 +125,19 @@ fn commit_in<'a>(
     group_id: &str,
     member: Option<&Joined>,
     topic: &str,
-    rows: &[(i32, i64, &'a str)],
+    partitions: &[(i32, i64, &'a str)],
 ) -> Vec<KafkaError> {
-    let row = |(partition_index, committed_offset, note): &(i32, i64, &'a str)| OffsetCommitPartition {
+    let to_partition = |(partition_index, committed_offset, note): &(i32, i64, &'a str)| OffsetCommitPartition {
         partition_index: *partition_index,
         committed_offset: *committed_offset,
         committed_leader_epoch: 3,
         committed_metadata: Some(*note),
     };
-    let topics =
-        OffsetCommitTopic { name: topic, partitions: rows.iter().map(row).collect(), ..OffsetCommitTopic::default() };
+    let topics = OffsetCommitTopic {
+        name: topic,
+        partitions: partitions.iter().map(to_partition).collect(),
+        ..OffsetCommitTopic::default()
+    };
     let asked = OffsetCommitRequest {
         group_id,
         generation_id_or_member_epoch: member.map_or(-1, |member| member.generation),
@@ -144,7 +147,7 @@ fn commit_in<'a>(
     };
     let response = client.ask(version, &asked);
     let topic = response.decode::<OffsetCommitResponse<'_>>().topics.iter().next().expect("one topic");
-    topic.partitions.iter().map(|row| row.error_code).collect()
+    topic.partitions.iter().map(|partition| partition.error_code).collect()
 }
 
 /// Returns the partition, offset, leader epoch and metadata of each requested partition, or of all partitions if
@@ -163,11 +166,11 @@ fn fetch(client: &mut KafkaClient, group_id: &str, asked: Option<(&str, &[i32])>
     let topics = group.topics.iter();
     topics
         .flat_map(|topic| {
-            let row = |row: ouzel_protocol::kafka::OffsetFetchPartitionResponse<'_>| {
-                let note = row.metadata.unwrap_or("null").to_owned();
-                (row.partition_index, row.committed_offset, row.committed_leader_epoch, note)
+            let to_partition = |result: ouzel_protocol::kafka::OffsetFetchPartitionResponse<'_>| {
+                let note = result.metadata.unwrap_or("null").to_owned();
+                (result.partition_index, result.committed_offset, result.committed_leader_epoch, note)
             };
-            topic.partitions.iter().map(row).collect::<Vec<_>>()
+            topic.partitions.iter().map(to_partition).collect::<Vec<_>>()
         })
         .collect()
 }
@@ -175,8 +178,8 @@ fn fetch(client: &mut KafkaClient, group_id: &str, asked: Option<(&str, &[i32])>
 fn describe(client: &mut KafkaClient, group_id: &str) -> (KafkaError, String, usize) {
     let asked = DescribeGroupsRequest { groups: [group_id].into_iter().collect(), ..DescribeGroupsRequest::default() };
     let response = client.ask(5, &asked);
-    let row = response.decode::<DescribeGroupsResponse<'_>>().groups.iter().next().expect("one group");
-    (row.error_code, row.group_state.to_owned(), row.members.len())
+    let result = response.decode::<DescribeGroupsResponse<'_>>().groups.iter().next().expect("one group");
+    (result.error_code, result.group_state.to_owned(), result.members.len())
 }
 
 fn list(client: &mut KafkaClient, states: &[&str]) -> Vec<(String, String)> {
@@ -206,11 +209,11 @@ fn groups_with_members_and_offsets_survive_a_restart() {
         let members: Vec<Joined> = names.iter().map(|name| join_alone(&mut client, name)).collect();
         for (number, (name, member)) in names.iter().zip(&members).enumerate() {
             assert_eq!(heartbeat(&mut client, name, member), KafkaError::NONE);
-            let rows = [(0, 40 + number as i64, "mine"), (7, 1, ""), (-1, 1, "")];
-            let outcome = commit(&mut client, name, Some(member), "orders", &rows);
+            let partitions = [(0, 40 + number as i64, "mine"), (7, 1, ""), (-1, 1, "")];
+            let outcome = commit(&mut client, name, Some(member), "orders", &partitions);
             let unknown = KafkaError::UNKNOWN_TOPIC_OR_PARTITION;
             let expected = [KafkaError::NONE, unknown, unknown];
-            assert_eq!(outcome, expected, "each row has its own response");
+            assert_eq!(outcome, expected, "each partition has its own result");
             assert_eq!(commit(&mut client, name, None, "orders", &[(0, 1, "")]), [KafkaError::UNKNOWN_MEMBER_ID]);
             let stale = Joined { generation: member.generation + 1, ..member.clone() };
             assert_eq!(
@@ -246,7 +249,7 @@ fn a_commit_below_zero_removes_the_committed_offset() {
             for (offset, expected) in [(5, 5), (below_zero, -1), (6, 6), (below_zero, -1)] {
                 assert_eq!(commit(&mut client, group, None, "orders", &[(0, offset, "")]), [KafkaError::NONE]);
                 let found = fetch(&mut client, group, Some(("orders", &[0])));
-                assert_eq!(found.iter().map(|row| row.1).collect::<Vec<_>>(), [expected]);
+                assert_eq!(found.iter().map(|partition| partition.1).collect::<Vec<_>>(), [expected]);
             }
             assert_eq!(fetch(&mut client, group, None), []);
         }
@@ -266,8 +269,8 @@ fn offsets_are_committed_and_fetched_by_topic_id() {
     find(&mut client, &["by-id"]);
     let old = topic_id(&mut client, "orders");
     let commit = |client: &mut KafkaClient, topic_id, committed_offset| {
-        let row = OffsetCommitPartition { committed_offset, ..OffsetCommitPartition::default() };
-        let topic = OffsetCommitTopic { topic_id, partitions: [row].into(), ..OffsetCommitTopic::default() };
+        let partition = OffsetCommitPartition { committed_offset, ..OffsetCommitPartition::default() };
+        let topic = OffsetCommitTopic { topic_id, partitions: [partition].into(), ..OffsetCommitTopic::default() };
         let asked = OffsetCommitRequest { group_id: "by-id", topics: [topic].into(), ..Default::default() };
         let response = client.ask(10, &asked);
         let topic = response.decode::<OffsetCommitResponse<'_>>().topics.iter().next().expect("one topic");
@@ -280,11 +283,11 @@ fn offsets_are_committed_and_fetched_by_topic_id() {
         let group = OffsetFetchGroup { group_id: "by-id", topics, ..OffsetFetchGroup::default() };
         let response = client.ask(10, &OffsetFetchRequest { groups: [group].into(), ..OffsetFetchRequest::default() });
         let group = response.decode::<OffsetFetchResponse<'_>>().groups.iter().next().expect("one group");
-        let rows = group.topics.iter().map(|topic| {
-            let row = topic.partitions.iter().next().expect("one partition");
-            (topic.topic_id, row.committed_offset, row.error_code)
+        let topics = group.topics.iter().map(|topic| {
+            let result = topic.partitions.iter().next().expect("one partition");
+            (topic.topic_id, result.committed_offset, result.error_code)
         });
-        rows.collect::<Vec<_>>()
+        topics.collect::<Vec<_>>()
     };
     assert_eq!(commit(&mut client, old, 7), KafkaError::NONE);
     assert_eq!(commit(&mut client, TopicId(1), 7), KafkaError::UNKNOWN_TOPIC_ID);
@@ -315,8 +318,12 @@ fn coordinators_for_transactions_and_share_groups_are_refused_with_a_final_error
             };
             let response = client.ask(version, &asked);
             let response: FindCoordinatorResponse<'_> = response.decode();
-            let row = response.coordinators.iter().next().map(|row| (row.error_code, row.error_message));
-            let (error, message) = row.unwrap_or((response.error_code, response.error_message));
+            let result = response
+                .coordinators
+                .iter()
+                .next()
+                .map(|coordinator| (coordinator.error_code, coordinator.error_message));
+            let (error, message) = result.unwrap_or((response.error_code, response.error_message));
             assert!(!error.is_none() && !error.is_retriable(), "kind {kind}, version {version}: {error:?}");
             assert!(message.is_some_and(|message| message.starts_with("This broker has no")), "{message:?}");
         }
@@ -393,7 +400,7 @@ fn two_members_share_the_partitions_and_the_last_one_takes_over() {
     let response = one.ask(5, &asked);
     let response: LeaveGroupResponse<'_> = response.decode();
     assert_eq!(
-        (response.error_code, response.members.iter().next().map(|row| row.error_code)),
+        (response.error_code, response.members.iter().next().map(|member| member.error_code)),
         (KafkaError::NONE, Some(KafkaError::NONE))
     );
     assert_eq!(heartbeat(&mut two, "shared", &follower), KafkaError::REBALANCE_IN_PROGRESS);
@@ -422,20 +429,20 @@ fn offsets_without_members_are_kept_deleted_and_do_not_outlive_their_topic() {
     client.ask(5, &asked);
     client.create("orders");
     assert_eq!(fetch(&mut client, "reader", Some(("orders", &[0]))), [(0, -1, -1, String::new())]);
-    let row = OffsetDeletePartition { partition_index: 0 };
-    let topics = OffsetDeleteTopic { name: "bills", partitions: [row].into_iter().collect() };
+    let partition = OffsetDeletePartition { partition_index: 0 };
+    let topics = OffsetDeleteTopic { name: "bills", partitions: [partition].into_iter().collect() };
     let asked = OffsetDeleteRequest { group_id: "reader", topics: [topics].into_iter().collect() };
     let response = client.ask(0, &asked);
     let response: OffsetDeleteResponse<'_> = response.decode();
-    let row = response.topics.iter().next().and_then(|topic| topic.partitions.iter().next()).expect("one row");
-    assert_eq!((response.error_code, row.error_code), (KafkaError::NONE, KafkaError::NONE));
+    let result = response.topics.iter().next().and_then(|topic| topic.partitions.iter().next()).expect("one result");
+    assert_eq!((response.error_code, result.error_code), (KafkaError::NONE, KafkaError::NONE));
     assert_eq!(fetch(&mut client, "reader", None), []);
     assert_eq!(commit(&mut client, "reader", None, "bills", &[(0, 9, "")]), [KafkaError::NONE]);
     let delete = |client: &mut KafkaClient| {
         let asked = DeleteGroupsRequest { groups_names: ["reader", "nobody"].into_iter().collect() };
         let response = client.ask(2, &asked);
-        let rows = response.decode::<DeleteGroupsResponse<'_>>().results;
-        rows.iter().map(|row| row.error_code).collect::<Vec<_>>()
+        let results = response.decode::<DeleteGroupsResponse<'_>>().results;
+        results.iter().map(|result| result.error_code).collect::<Vec<_>>()
     };
     assert_eq!(delete(&mut client), [KafkaError::NONE, KafkaError::GROUP_ID_NOT_FOUND]);
     assert_eq!(delete(&mut client), [KafkaError::GROUP_ID_NOT_FOUND, KafkaError::GROUP_ID_NOT_FOUND]);
@@ -452,8 +459,8 @@ fn the_offsets_topic_is_internal_and_refuses_writes_from_clients() {
     let topic = response.decode::<MetadataResponse<'_>>().topics.iter().next().expect("one topic");
     assert_eq!((topic.name, topic.is_internal, topic.partitions.len()), (Some("__consumer_offsets"), true, 50));
     assert_ne!(topic.topic_id, TopicId(0));
-    let row = client.produce("__consumer_offsets", 0, &batch(Codec::None, &["not yours"]));
-    assert_eq!(row.error_code, KafkaError::INVALID_TOPIC_EXCEPTION);
+    let result = client.produce("__consumer_offsets", 0, &batch(Codec::None, &["not yours"]));
+    assert_eq!(result.error_code, KafkaError::INVALID_TOPIC_EXCEPTION);
 }
 
 /// The state of a KIP-848 member in its client.
@@ -466,7 +473,7 @@ struct Assigned {
 
 /// Sends a heartbeat. A member that joins sends all fields, and later only its partitions.
 fn beat(client: &mut KafkaClient, member_id: &str, epoch: i32, topic_id: TopicId, owned: Option<&[i32]>) -> Assigned {
-    let rows = owned
+    let topics = owned
         .filter(|owned| !owned.is_empty())
         .map(|owned| MemberTopic { topic_id, partitions: owned.iter().copied().collect() });
     let asked = ConsumerGroupHeartbeatRequest {
@@ -475,13 +482,13 @@ fn beat(client: &mut KafkaClient, member_id: &str, epoch: i32, topic_id: TopicId
         member_epoch: epoch,
         rebalance_timeout_ms: if epoch == 0 { 30_000 } else { -1 },
         subscribed_topic_names: (epoch == 0).then(|| ["orders"].into_iter().collect()),
-        topic_partitions: owned.map(|_| rows.into_iter().collect()),
+        topic_partitions: owned.map(|_| topics.into_iter().collect()),
         ..ConsumerGroupHeartbeatRequest::default()
     };
     let response = client.ask(1, &asked);
     let response: ConsumerGroupHeartbeatResponse<'_> = response.decode();
     let partitions = response.assignment.as_ref().map(|assignment| {
-        assignment.topic_partitions.iter().flat_map(|row| row.partitions.iter().collect::<Vec<_>>()).collect()
+        assignment.topic_partitions.iter().flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>()).collect()
     });
     Assigned { error: response.error_code, epoch: response.member_epoch, partitions }
 }
@@ -499,9 +506,9 @@ fn the_broker_assigns_and_moves_partitions_and_a_restart_causes_no_rebalance() {
         let broker = start(dir.path(), 2);
         let mut client = KafkaClient::connect(&broker);
         find(&mut client, &["assigned"]);
-        let row =
+        let topic =
             CreatableTopic { name: "orders", num_partitions: 4, replication_factor: -1, ..CreatableTopic::default() };
-        client.ask(7, &CreateTopicsRequest { topics: [row].into_iter().collect(), ..CreateTopicsRequest::default() });
+        client.ask(7, &CreateTopicsRequest { topics: [topic].into_iter().collect(), ..CreateTopicsRequest::default() });
         let orders = topic_id(&mut client, "orders");
         let alone = beat(&mut client, "one", 0, orders, Some(&[]));
         assert_eq!((alone.error, alone.partitions.as_deref()), (KafkaError::NONE, Some(&[0, 1, 2, 3][..])));
@@ -536,9 +543,9 @@ fn the_broker_assigns_and_moves_partitions_and_a_restart_causes_no_rebalance() {
         };
         let response = client.ask(1, &asked);
         let groups = response.decode::<ConsumerGroupDescribeResponse<'_>>().groups;
-        let rows: Vec<_> =
+        let groups: Vec<_> =
             groups.iter().map(|group| (group.error_code, group.group_state, group.members.len())).collect();
-        assert_eq!(rows, [(KafkaError::NONE, "Stable", 2), (KafkaError::GROUP_ID_NOT_FOUND, "", 0)]);
+        assert_eq!(groups, [(KafkaError::NONE, "Stable", 2), (KafkaError::GROUP_ID_NOT_FOUND, "", 0)]);
         (given_back.epoch, kept)
     };
     let broker = start(dir.path(), 3);

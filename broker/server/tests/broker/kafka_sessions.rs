@@ -14,7 +14,7 @@ use ouzel_protocol::{Codec, TopicId};
 
 use crate::support::http::Node;
 use crate::support::kafka::{
-    Fetched, KafkaClient, as_sent, batch, fetch_request, fetched, produce_request, row_of_fetch, row_of_produce,
+    Fetched, KafkaClient, as_sent, batch, fetch_request, fetch_result, fetched, produce_request, produce_result,
     session_request, start,
 };
 use crate::support::{Client, directory};
@@ -45,15 +45,15 @@ fn ask(client: &mut KafkaClient, request: &FetchRequest<'_>) -> Fetched {
 }
 
 /// Opens a session with these partitions. Returns its id.
-fn opened(client: &mut KafkaClient, rows: &[(&str, i32, i64)]) -> i32 {
-    let response = ask(client, &session_request((0, NEW), rows, &[]));
-    assert_eq!((response.error, response.rows.len()), (KafkaError::NONE, rows.len()));
+fn opened(client: &mut KafkaClient, partitions: &[(&str, i32, i64)]) -> i32 {
+    let response = ask(client, &session_request((0, NEW), partitions, &[]));
+    assert_eq!((response.error, response.partitions.len()), (KafkaError::NONE, partitions.len()));
     assert!(response.session_id > 0);
     response.session_id
 }
 
 fn refusal(error: KafkaError) -> Fetched {
-    Fetched { error, session_id: 0, rows: Vec::new() }
+    Fetched { error, session_id: 0, partitions: Vec::new() }
 }
 
 #[test]
@@ -65,19 +65,19 @@ fn a_session_returns_only_the_changes_of_its_partitions() {
     for version in 7..=VERSION {
         let start = i64::from(version - 7) * 2;
         let ask = |client: &mut KafkaClient, request: FetchRequest<'_>| fetched(&client.ask(version, &request));
-        let rows = [("orders", 0, 0), ("orders", 1, start), ("orders", 2, 0), ("lines", 0, 0)];
-        let first = ask(&mut client, session_request((0, NEW), &rows, &[]));
+        let partitions = [("orders", 0, 0), ("orders", 1, start), ("orders", 2, 0), ("lines", 0, 0)];
+        let first = ask(&mut client, session_request((0, NEW), &partitions, &[]));
         assert!(first.error.is_none() && first.session_id > 0, "{first:?}");
-        assert_eq!(first.rows.len(), 4, "all of it the first time");
+        assert_eq!(first.partitions.len(), 4, "all of it the first time");
         let id = first.session_id;
-        let nothing = Fetched { error: KafkaError::NONE, session_id: id, rows: Vec::new() };
+        let nothing = Fetched { error: KafkaError::NONE, session_id: id, partitions: Vec::new() };
         assert_eq!(ask(&mut client, session_request((id, 1), &[], &[])), nothing);
         client.produce("orders", 1, &sent);
         let news = ask(&mut client, session_request((id, 2), &[], &[]));
-        assert_eq!((news.session_id, news.rows.len()), (id, 1));
-        let row = &news.rows[0];
-        assert_eq!((row.topic.as_str(), row.partition, row.high_watermark), ("orders", 1, start + 2));
-        assert_eq!(as_sent(&row.records), as_sent(&sent));
+        assert_eq!((news.session_id, news.partitions.len()), (id, 1));
+        let result = &news.partitions[0];
+        assert_eq!((result.topic.as_str(), result.partition, result.high_watermark), ("orders", 1, start + 2));
+        assert_eq!(as_sent(&result.records), as_sent(&sent));
         // The session's fetch offset has not changed, so the same records come again.
         assert_eq!(ask(&mut client, session_request((id, 3), &[], &[])).with_records(), [("orders", 1)]);
         assert_eq!(ask(&mut client, session_request((id, 4), &[("orders", 1, start + 2)], &[])), nothing);
@@ -93,7 +93,7 @@ fn before_version_7_there_are_no_sessions() {
     let id = opened(&mut client, &[("orders", 0, 0)]);
     for version in 4..7 {
         let response = fetched(&client.ask(version, &fetch_request("orders", 0, 0, 0)));
-        assert_eq!((response.error, response.session_id, response.rows.len()), (KafkaError::NONE, 0, 1));
+        assert_eq!((response.error, response.session_id, response.partitions.len()), (KafkaError::NONE, 0, 1));
     }
     assert_eq!(ask(&mut client, &session_request((id, 1), &[], &[])).session_id, id, "it is not touched by them");
 }
@@ -106,14 +106,18 @@ fn partitions_are_added_to_a_session_and_removed() {
     let id = opened(&mut client, &[("orders", 0, 0), ("orders", 1, 0)]);
     let added = ask(&mut client, &session_request((id, 1), &[("lines", 0, 0)], &[("orders", 0)]));
     assert_eq!(added.errors(), [(0, KafkaError::NONE)]);
-    assert_eq!(added.rows[0].topic, "lines", "what is added is told");
+    assert_eq!(added.partitions[0].topic, "lines", "what is added is told");
     for (topic, partition) in [("orders", 0), ("orders", 1), ("lines", 0)] {
         client.produce(topic, partition, &batch(Codec::None, &["news"]));
     }
     let news = ask(&mut client, &session_request((id, 2), &[], &[]));
     assert_eq!(news.with_records(), [("orders", 1), ("lines", 0)], "not what was forgotten");
     let nothing = ask(&mut client, &session_request((id, 3), &[], &[("orders", 1), ("lines", 0)]));
-    assert_eq!(nothing, Fetched { error: KafkaError::NONE, session_id: 0, rows: Vec::new() }, "nothing is left of it");
+    assert_eq!(
+        nothing,
+        Fetched { error: KafkaError::NONE, session_id: 0, partitions: Vec::new() },
+        "nothing is left of it"
+    );
     let gone = ask(&mut client, &session_request((id, 4), &[], &[]));
     assert_eq!(gone, refusal(KafkaError::FETCH_SESSION_ID_NOT_FOUND));
 }
@@ -124,9 +128,9 @@ fn a_request_that_does_not_fit_the_session_is_refused_as_a_whole() {
     let broker = broker_with(&dir, 1, &[("orders", 1)]);
     let (mut client, mut other) = (KafkaClient::connect(&broker), KafkaClient::connect(&broker));
     client.produce("orders", 0, &batch(Codec::None, &["one"]));
-    let row = [("orders", 0, 0)];
-    let id = opened(&mut client, &row);
-    let told = |session, client: &mut KafkaClient| ask(client, &session_request(session, &row, &[]));
+    let partitions = [("orders", 0, 0)];
+    let id = opened(&mut client, &partitions);
+    let told = |session, client: &mut KafkaClient| ask(client, &session_request(session, &partitions, &[]));
     let invalid = refusal(KafkaError::INVALID_FETCH_SESSION_EPOCH);
     let not_found = refusal(KafkaError::FETCH_SESSION_ID_NOT_FOUND);
     for (session, expected) in [((id, 2), &invalid), ((id, -2), &invalid), ((id ^ 1, 1), &not_found)] {
@@ -168,9 +172,9 @@ fn pipelined_requests_of_a_session_are_handled_in_their_order() {
     client.send(VERSION, &session_request((id, 2), &[], &[]));
     client.send(VERSION, &session_request((id, 3), &[], &[]));
     assert_eq!(fetched(&client.receive(ApiKey::Fetch, VERSION)).with_records(), [("orders", 1)]);
-    assert!(row_of_produce(&client.receive(ApiKey::Produce, 8)).error_code.is_none());
+    assert!(produce_result(&client.receive(ApiKey::Produce, 8)).error_code.is_none());
     let [second, again, third] = [(); 3].map(|()| fetched(&client.receive(ApiKey::Fetch, VERSION)));
-    let nothing = Fetched { error: KafkaError::NONE, session_id: id, rows: Vec::new() };
+    let nothing = Fetched { error: KafkaError::NONE, session_id: id, partitions: Vec::new() };
     assert_eq!(second, nothing, "it had passed over what the first one read");
     assert_eq!(again, refusal(KafkaError::INVALID_FETCH_SESSION_EPOCH));
     assert_eq!(third, nothing);
@@ -182,14 +186,14 @@ fn one_record_wakes_a_long_poll_over_thousands_of_partitions() {
     let broker = broker_with(&dir, 2, &[("many", 2000)]);
     let mut client = KafkaClient::connect(&broker);
     client.stream.set_read_timeout(Some(PATIENCE)).expect("a timeout can be set");
-    let rows: Vec<_> = (0..2000).map(|partition| ("many", partition, 0)).collect();
-    let id = opened(&mut client, &rows);
+    let partitions: Vec<_> = (0..2000).map(|partition| ("many", partition, 0)).collect();
+    let id = opened(&mut client, &partitions);
     let mut passed = Vec::new();
     for (epoch, partition) in (1..).zip([1234, 7, 1999]) {
         client.send(VERSION, &FetchRequest { max_wait_ms: LONG_MS, ..session_request((id, epoch), &passed, &[]) });
         KafkaClient::connect(&broker).produce("many", partition, &batch(Codec::None, &["wakes it"]));
         let woken = fetched(&client.receive(ApiKey::Fetch, VERSION));
-        assert_eq!((woken.with_records(), woken.rows.len()), (vec![("many", partition)], 1));
+        assert_eq!((woken.with_records(), woken.partitions.len()), (vec![("many", partition)], 1));
         passed = vec![("many", partition, 1)];
     }
     broker.stop().expect("a clean stop");
@@ -203,13 +207,13 @@ fn partitions_take_turns_if_the_response_has_a_small_limit() {
     for partition in 0..4 {
         client.produce("orders", partition, &batch(Codec::None, &["one", "two"]));
     }
-    let rows: Vec<_> = (0..4).map(|partition| ("orders", partition, 0)).collect();
+    let partitions: Vec<_> = (0..4).map(|partition| ("orders", partition, 0)).collect();
     let narrow = |request| FetchRequest { max_bytes: 1, ..request };
-    let first = ask(&mut client, &narrow(session_request((0, NEW), &rows, &[])));
-    let mut served = Vec::from_iter(first.with_records().iter().map(|row| row.1));
+    let first = ask(&mut client, &narrow(session_request((0, NEW), &partitions, &[])));
+    let mut served = Vec::from_iter(first.with_records().iter().map(|partition| partition.1));
     for epoch in 1..8 {
         let next = ask(&mut client, &narrow(session_request((first.session_id, epoch), &[], &[])));
-        served.extend(next.with_records().iter().map(|row| row.1));
+        served.extend(next.with_records().iter().map(|partition| partition.1));
     }
     assert_eq!(served, [0, 1, 2, 3, 0, 1, 2, 3]);
 }
@@ -226,9 +230,10 @@ fn a_new_log_start_is_reported_without_records() {
     let response = client.ask(2, &DeleteRecordsRequest { topics, timeout_ms: 1000 });
     assert_eq!(response.decode::<DeleteRecordsResponse<'_>>().topics.len(), 1);
     let news = ask(&mut client, &session_request((id, 1), &[], &[]));
-    let rows: Vec<_> = news.rows.iter().map(|row| (row.partition, row.log_start, row.records.len())).collect();
-    assert_eq!(rows, [(1, 1, 0)]);
-    assert_eq!(ask(&mut client, &session_request((id, 2), &[], &[])).rows, []);
+    let partitions: Vec<_> =
+        news.partitions.iter().map(|result| (result.partition, result.log_start, result.records.len())).collect();
+    assert_eq!(partitions, [(1, 1, 0)]);
+    assert_eq!(ask(&mut client, &session_request((id, 2), &[], &[])).partitions, []);
 }
 
 #[test]
@@ -238,13 +243,16 @@ fn an_error_is_part_of_every_response_until_it_is_resolved() {
     let mut native = Client::connect(broker.addresses().native);
     let mut client = KafkaClient::connect(&broker);
     let unknown = KafkaError::UNKNOWN_TOPIC_OR_PARTITION;
-    let rows = [("orders", 0, 0), ("orders", 2, 0), ("later", 0, 0), ("orders", 1, 7)];
-    let first = ask(&mut client, &session_request((0, NEW), &rows, &[]));
+    let partitions = [("orders", 0, 0), ("orders", 2, 0), ("later", 0, 0), ("orders", 1, 7)];
+    let first = ask(&mut client, &session_request((0, NEW), &partitions, &[]));
     let out_of_range = (1, KafkaError::OFFSET_OUT_OF_RANGE);
     assert_eq!(first.errors(), [(0, KafkaError::NONE), (2, unknown), (0, unknown), out_of_range]);
-    let next = |client: &mut KafkaClient, epoch, rows: &[(&'static str, i32, i64)]| {
+    let next = |client: &mut KafkaClient, epoch, partitions: &[(&'static str, i32, i64)]| {
         // The fetch responds at once if it has an error to report.
-        ask(client, &FetchRequest { max_wait_ms: LONG_MS, ..session_request((first.session_id, epoch), rows, &[]) })
+        ask(
+            client,
+            &FetchRequest { max_wait_ms: LONG_MS, ..session_request((first.session_id, epoch), partitions, &[]) },
+        )
     };
     client.stream.set_read_timeout(Some(PATIENCE)).expect("a timeout can be set");
     assert_eq!(next(&mut client, 1, &[]).errors(), [(2, unknown), (0, unknown), out_of_range]);
@@ -290,7 +298,7 @@ fn a_fetch_by_id_never_reads_another_topic_of_the_same_name() {
     for version in versions.clone() {
         let (found, ids) = ask(&mut client, version, &by_id((0, FINAL), old));
         assert_eq!((found.errors(), ids), (vec![(0, KafkaError::NONE)], vec![old]), "version {version}");
-        assert_eq!(as_sent(&found.rows[0].records), as_sent(&batch(Codec::None, &["of the first"])));
+        assert_eq!(as_sent(&found.partitions[0].records), as_sent(&batch(Codec::None, &["of the first"])));
     }
     let (opened, _) = ask(&mut client, FIRST_WITH_IDS, &by_id((0, NEW), old));
     assert!(native.delete("orders").error.is_none());
@@ -299,7 +307,7 @@ fn a_fetch_by_id_never_reads_another_topic_of_the_same_name() {
     for version in versions {
         let (found, _) = ask(&mut client, version, &by_id((0, FINAL), old));
         assert_eq!(found.errors(), [(0, KafkaError::UNKNOWN_TOPIC_ID)], "version {version}");
-        assert!(found.rows[0].records.is_empty());
+        assert!(found.partitions[0].records.is_empty());
     }
     let rest = FetchRequest { topics: Array::EMPTY, ..by_id((opened.session_id, 1), old) };
     let (found, ids) = ask(&mut client, FIRST_WITH_IDS, &rest);
@@ -308,7 +316,7 @@ fn a_fetch_by_id_never_reads_another_topic_of_the_same_name() {
     assert_eq!(ask(&mut client, VERSION, &by_name).0, refusal(KafkaError::FETCH_SESSION_TOPIC_ID_ERROR));
     let (found, _) = ask(&mut client, FIRST_WITH_IDS, &by_id((opened.session_id, 2), new));
     assert_eq!(found.errors().len(), 2, "the session goes on, with both topics");
-    assert_eq!(as_sent(&found.rows[1].records), as_sent(&batch(Codec::None, &["of the second"])));
+    assert_eq!(as_sent(&found.partitions[1].records), as_sent(&batch(Codec::None, &["of the second"])));
 }
 
 #[test]
@@ -323,7 +331,7 @@ fn a_topic_that_is_deleted_ends_a_long_poll_for_it() {
     assert!(native.delete("lines").error.is_none());
     let woken = fetched(&client.receive(ApiKey::Fetch, VERSION));
     assert_eq!(woken.errors(), [(0, KafkaError::UNKNOWN_TOPIC_OR_PARTITION)]);
-    assert_eq!(woken.rows[0].topic, "lines");
+    assert_eq!(woken.partitions[0].topic, "lines");
 }
 
 #[test]
@@ -333,8 +341,8 @@ fn a_session_that_needs_too_much_memory_is_not_opened_or_is_closed() {
     let mut client = KafkaClient::connect(&broker);
     // Names of unknown topics take memory as well.
     let names: Vec<String> = (0..10_000).map(|number| format!("{number:0>200}")).collect();
-    let row = || [FetchPartition::default()].into();
-    let topic = |name| FetchTopic { topic: name, partitions: row(), ..FetchTopic::default() };
+    let to_partition = || [FetchPartition::default()].into();
+    let topic = |name| FetchTopic { topic: name, partitions: to_partition(), ..FetchTopic::default() };
     let all = |session_id, session_epoch| FetchRequest {
         session_id,
         session_epoch,
@@ -342,7 +350,7 @@ fn a_session_that_needs_too_much_memory_is_not_opened_or_is_closed() {
         ..fetch_request("", 0, 0, 0)
     };
     let response = ask(&mut client, &all(0, NEW));
-    assert_eq!((response.error, response.session_id, response.rows.len()), (KafkaError::NONE, 0, 10_000));
+    assert_eq!((response.error, response.session_id, response.partitions.len()), (KafkaError::NONE, 0, 10_000));
     let id = opened(&mut client, &[("orders", 0, 0)]);
     assert_eq!(ask(&mut client, &all(id, 1)), refusal(KafkaError::FETCH_SESSION_ID_NOT_FOUND));
     assert_eq!(ask(&mut client, &session_request((id, 2), &[], &[])).error, KafkaError::FETCH_SESSION_ID_NOT_FOUND);
@@ -403,12 +411,12 @@ fn a_long_poll_holds_the_memory_of_its_frame_outside_of_a_session_only() {
     assert_eq!(early.kind(), std::io::ErrorKind::WouldBlock);
     producer.stream.set_nonblocking(false).expect("it can be set");
     other.produce("orders", 0, &batch(Codec::None, &["wakes it"]));
-    assert!(!row_of_fetch(&poller.receive(ApiKey::Fetch, VERSION)).1.is_empty());
-    assert!(row_of_produce(&producer.receive(ApiKey::Produce, 8)).error_code.is_none());
+    assert!(!fetch_result(&poller.receive(ApiKey::Fetch, VERSION)).1.is_empty());
+    assert!(produce_result(&producer.receive(ApiKey::Produce, 8)).error_code.is_none());
 
     let within = session_request((0, NEW), &[("orders", 0, 1)], &[]);
     let mut producer = beside_a_large_frame(&broker, &mut poller, within);
-    assert!(row_of_produce(&producer.receive(ApiKey::Produce, 8)).error_code.is_none(), "it waits for nobody");
+    assert!(produce_result(&producer.receive(ApiKey::Produce, 8)).error_code.is_none(), "it waits for nobody");
     other.produce("orders", 0, &batch(Codec::None, &["wakes it"]));
     let woken = fetched(&poller.receive(ApiKey::Fetch, VERSION));
     assert!(woken.session_id > 0 && woken.with_records() == [("orders", 0)]);

@@ -16,13 +16,13 @@ const NEWEST: i64 = -3;
 
 /// Returns the error, offset and timestamp of the first record at or after a time.
 fn find(client: &mut KafkaClient, topic: &str, timestamp: i64) -> (KafkaError, i64, i64) {
-    let row = ListOffsetsPartition { partition_index: 0, timestamp, ..ListOffsetsPartition::default() };
-    let topic = ListOffsetsTopic { name: topic, partitions: [row].into_iter().collect() };
+    let partition = ListOffsetsPartition { partition_index: 0, timestamp, ..ListOffsetsPartition::default() };
+    let topic = ListOffsetsTopic { name: topic, partitions: [partition].into_iter().collect() };
     let asked = ListOffsetsRequest { replica_id: -1, topics: [topic].into_iter().collect(), ..Default::default() };
     let response = client.ask(7, &asked);
     let topic = response.decode::<ListOffsetsResponse<'_>>().topics.iter().next().expect("one topic");
-    let row = topic.partitions.iter().next().expect("one partition");
-    (row.error_code, row.offset, row.timestamp)
+    let result = topic.partitions.iter().next().expect("one partition");
+    (result.error_code, result.offset, result.timestamp)
 }
 
 fn found(offset: i64, timestamp: i64) -> (KafkaError, i64, i64) {
@@ -100,8 +100,8 @@ fn a_search_for_the_newest_record_skips_deleted_records() {
     client.produce("cut", 0, &batch(Codec::None, &["old", "older"]));
     assert_eq!(find(&mut client, "cut", NEWEST), found(500, 105_000));
     let mut delete = |offset| {
-        let row = DeleteRecordsPartition { partition_index: 0, offset };
-        let topic = DeleteRecordsTopic { name: "cut", partitions: [row].into_iter().collect() };
+        let partition = DeleteRecordsPartition { partition_index: 0, offset };
+        let topic = DeleteRecordsTopic { name: "cut", partitions: [partition].into_iter().collect() };
         client.ask(1, &DeleteRecordsRequest { topics: [topic].into_iter().collect(), timeout_ms: 1000 });
         find(&mut client, "cut", NEWEST)
     };

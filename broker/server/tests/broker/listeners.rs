@@ -83,9 +83,10 @@ fn a_client_gets_the_addresses_of_its_listener() {
     let shards = addresses.shards.iter().map(SocketAddr::port).collect();
     assert_eq!(native_told(addresses.native), ("127.0.0.1".to_owned(), addresses.native.port(), shards));
 
-    let row =
+    let resource =
         DescribeConfigsResource { resource_type: resource_type::BROKER, resource_name: "0", configuration_keys: None };
-    let asked = DescribeConfigsRequest { resources: [row].into_iter().collect(), ..DescribeConfigsRequest::default() };
+    let asked =
+        DescribeConfigsRequest { resources: [resource].into_iter().collect(), ..DescribeConfigsRequest::default() };
     let response = KafkaClient::connect_to(external).ask(4, &asked);
     let result = response.decode::<DescribeConfigsResponse<'_>>().results.iter().next().expect("one resource");
     let value = |name: &str| {

@@ -27,8 +27,9 @@ fn entries(data_dir: &Path) -> usize {
 }
 
 fn create(client: &mut KafkaClient, names: &[String]) -> Vec<KafkaError> {
-    let row = |name| CreatableTopic { name, num_partitions: 2, replication_factor: 1, ..CreatableTopic::default() };
-    let topics = names.iter().map(|name| row(name.as_str())).collect();
+    let to_topic =
+        |name| CreatableTopic { name, num_partitions: 2, replication_factor: 1, ..CreatableTopic::default() };
+    let topics = names.iter().map(|name| to_topic(name.as_str())).collect();
     let response = client.ask(CREATE_VERSION, &CreateTopicsRequest { topics, ..CreateTopicsRequest::default() });
     response.decode::<CreateTopicsResponse<'_>>().topics.iter().map(|topic| topic.error_code).collect()
 }

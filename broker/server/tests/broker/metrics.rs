@@ -120,8 +120,8 @@ fn requests_over_the_kafka_protocol_have_kafkas_names() {
     let mut client = KafkaClient::connect(&broker);
     client.create("orders");
     let before = Metrics::scrape(admin);
-    let row = client.produce("orders", 0, &kafka::batch(Codec::None, &["one", "two", "three"]));
-    assert_eq!(row.error_code, KafkaError::NONE);
+    let result = client.produce("orders", 0, &kafka::batch(Codec::None, &["one", "two", "three"]));
+    assert_eq!(result.error_code, KafkaError::NONE);
     let after = Metrics::scrape(admin);
     let produce = [("protocol", "kafka"), ("api", "Produce")];
     assert_eq!(
@@ -158,9 +158,9 @@ async fn the_lag_of_a_group_counts_its_uncommitted_records() {
     consumer.commit().await.expect("committed");
     let of_group = [("consumergroup", "billing")];
     let metrics = Metrics::scrape(admin);
-    let row = [of_group[0], ("topic", "orders"), ("partition", "0")];
-    assert_eq!(metrics.sum("ouzel_consumergroup_current_offset", &row), Some(4.0));
-    assert_eq!(metrics.sum("ouzel_consumergroup_lag", &row), Some(6.0));
+    let labels = [of_group[0], ("topic", "orders"), ("partition", "0")];
+    assert_eq!(metrics.sum("ouzel_consumergroup_current_offset", &labels), Some(4.0));
+    assert_eq!(metrics.sum("ouzel_consumergroup_lag", &labels), Some(6.0));
     assert_eq!(metrics.sum("ouzel_consumergroup_lag_sum", &of_group), Some(6.0));
     assert_eq!(metrics.sum("ouzel_consumergroup_members", &of_group), Some(1.0));
     assert_eq!(metrics.sum("ouzel_consumergroups", &[]), Some(1.0));

@@ -82,7 +82,7 @@ fn commit(
     client: &mut Client,
     group: &str,
     (member_id, epoch): (&str, i32),
-    rows: &[(TopicId, i32, i64)],
+    partitions: &[(TopicId, i32, i64)],
 ) -> Vec<KafkaError> {
     let topic = |(topic_id, partition, offset): &(TopicId, i32, i64)| OffsetCommitTopic {
         topic_id: *topic_id,
@@ -98,7 +98,7 @@ fn commit(
         group_id: group,
         member_id,
         generation_id_or_member_epoch: epoch,
-        topics: rows.iter().map(topic).collect(),
+        topics: partitions.iter().map(topic).collect(),
         ..OffsetCommitRequest::default()
     };
     let response = client.control(10, &request);
@@ -114,12 +114,16 @@ fn committed(client: &mut Client, group: &str, asked: Option<&[i32]>) -> Vec<(i3
     let topics = asked.map(|indexes| {
         [OffsetFetchTopic { name: "orders", partition_indexes: indexes.into(), ..OffsetFetchTopic::default() }].into()
     });
-    let row = OffsetFetchGroup { group_id: group, topics, ..OffsetFetchGroup::default() };
-    let response = client.control(9, &OffsetFetchRequest { groups: [row].into(), ..OffsetFetchRequest::default() });
-    let row = response.decode::<OffsetFetchResponse<'_>>().groups.iter().next().expect("one group");
-    assert_eq!(row.error_code, KafkaError::NONE);
-    let rows = row.topics.iter().flat_map(|topic| Vec::from_iter(&topic.partitions));
-    rows.filter(|row| row.committed_offset >= 0).map(|row| (row.partition_index, row.committed_offset)).collect()
+    let group_request = OffsetFetchGroup { group_id: group, topics, ..OffsetFetchGroup::default() };
+    let response =
+        client.control(9, &OffsetFetchRequest { groups: [group_request].into(), ..OffsetFetchRequest::default() });
+    let result = response.decode::<OffsetFetchResponse<'_>>().groups.iter().next().expect("one group");
+    assert_eq!(result.error_code, KafkaError::NONE);
+    let partitions = result.topics.iter().flat_map(|topic| Vec::from_iter(&topic.partitions));
+    partitions
+        .filter(|partition| partition.committed_offset >= 0)
+        .map(|partition| (partition.partition_index, partition.committed_offset))
+        .collect()
 }
 
 /// Describes a group with the client library.
@@ -145,9 +149,9 @@ fn delete(client: &mut Client, group: &str) -> KafkaError {
     response.decode::<DeleteGroupsResponse<'_>>().results.iter().next().expect("one group").error_code
 }
 
-/// Deletes committed offsets of `(topic, partition)`. Returns the error of the group, or the errors of the rows.
-fn delete_offsets(client: &mut Client, group: &str, rows: &[(&str, i32)]) -> Result<Vec<KafkaError>, KafkaError> {
-    let topics = rows.iter().map(|(name, partition)| OffsetDeleteTopic {
+/// Deletes committed offsets of `(topic, partition)`. Returns the error of the group, or the errors of the partitions.
+fn delete_offsets(client: &mut Client, group: &str, partitions: &[(&str, i32)]) -> Result<Vec<KafkaError>, KafkaError> {
+    let topics = partitions.iter().map(|(name, partition)| OffsetDeleteTopic {
         name,
         partitions: [OffsetDeletePartition { partition_index: *partition }].into(),
     });
@@ -174,13 +178,14 @@ fn offsets_of_a_group_without_members_are_kept_changed_and_deleted() {
         assert_eq!(delete(&mut client, "g"), KafkaError::GROUP_ID_NOT_FOUND);
         assert_eq!(delete_offsets(&mut client, "g", &[("orders", 0)]), Err(KafkaError::GROUP_ID_NOT_FOUND));
         assert_eq!(client.metadata(None).topics.len(), 1, "a question creates nothing");
-        // The client may connect to any shard, and so may the group belong to any. Each row has an outcome of its own.
+        // The client may connect to any shard, and so may the group belong to any. Each partition has an outcome of its
+        // own.
         for (number, address) in (0..12).zip(broker.addresses().shards.iter().cycle()) {
             let mut client = Client::connect(*address);
-            let rows = [(topic, 2, 7), (TopicId(9), 0, 1), (topic, 3, 1), (topic, 0, number)];
+            let partitions = [(topic, 2, 7), (TopicId(9), 0, 1), (topic, 3, 1), (topic, 0, number)];
             let (unknown_id, unknown) = (KafkaError::UNKNOWN_TOPIC_ID, KafkaError::UNKNOWN_TOPIC_OR_PARTITION);
             let expected = [KafkaError::NONE, unknown_id, unknown, KafkaError::NONE];
-            assert_eq!(commit(&mut client, &format!("group-{number}"), NOBODY, &rows), expected);
+            assert_eq!(commit(&mut client, &format!("group-{number}"), NOBODY, &partitions), expected);
         }
         broker.stop().expect("a clean stop");
         topic
@@ -356,7 +361,7 @@ fn members_of_both_protocols_are_in_one_group() {
     assert_eq!(first.partitions, Some(vec![0, 1]));
     let mut epoch = 0;
     let mut kafka_heartbeat = |owned: Option<&[i32]>| {
-        let rows = owned.map(|numbers| {
+        let owned_topics = owned.map(|numbers| {
             let topics = if epoch == 0 {
                 None
             } else {
@@ -370,7 +375,7 @@ fn members_of_both_protocols_are_in_one_group() {
             member_epoch: epoch,
             rebalance_timeout_ms: 60_000,
             subscribed_topic_names: Some(["orders"].into_iter().collect()),
-            topic_partitions: rows,
+            topic_partitions: owned_topics,
             ..ConsumerGroupHeartbeatRequest::default()
         };
         let response = kafka.ask(1, &request);

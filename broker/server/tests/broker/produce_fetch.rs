@@ -96,12 +96,12 @@ fn pipelined_produces_keep_their_order_on_the_owner_and_across_shards() {
     let sender = std::thread::spawn(move || {
         for number in 0..REQUESTS {
             let value = number.to_string();
-            let rows = (0..2).map(|partition| ProducePartition {
+            let partitions = (0..2).map(|partition| ProducePartition {
                 topic_id: topic,
                 partition: PartitionIndex(partition),
                 batch: Bytes::from(batch(&[&value])),
             });
-            let request = ProduceRequest { acks: 1, timeout_ms: 0, timings: false, partitions: rows.collect() };
+            let request = ProduceRequest { acks: 1, timeout_ms: 0, timings: false, partitions: partitions.collect() };
             let correlation = ouzel_protocol::CorrelationId(1000 + number);
             let frame = ouzel_protocol::native::request_frame(Api::Produce, correlation, |out| request.encode(out));
             std::io::Write::write_all(&mut writer, &frame).expect("the broker reads on while responses are due");
@@ -111,8 +111,8 @@ fn pipelined_produces_keep_their_order_on_the_owner_and_across_shards() {
         let (header, body) = client.receive();
         let number = header.correlation.0 - 1000;
         let response = ProduceResponse::decode(&body).expect("a produce response");
-        for row in response.partitions {
-            assert_eq!((row.error, row.base_offset.0), (ErrorCode::None, number));
+        for result in response.partitions {
+            assert_eq!((result.error, result.base_offset.0), (ErrorCode::None, number));
         }
     }
     sender.join().expect("the sender ends");
@@ -186,14 +186,19 @@ fn a_fetch_stops_at_max_bytes_but_returns_at_least_one_batch() {
             client.produced(topic, partition, &[&large]);
         }
     }
-    let row = |partition| FetchPartition {
+    let to_partition = |partition| FetchPartition {
         topic_id: topic,
         partition: PartitionIndex(partition),
         offset: Offset(0),
         max_bytes: 1_000_000,
     };
     for (max_bytes, batches_expected) in [(1, 1), (250_000, 2), (10_000_000, 6)] {
-        let request = FetchRequest { max_wait_ms: 0, min_bytes: 1, max_bytes, partitions: vec![row(0), row(1)] };
+        let request = FetchRequest {
+            max_wait_ms: 0,
+            min_bytes: 1,
+            max_bytes,
+            partitions: vec![to_partition(0), to_partition(1)],
+        };
         let response = client.fetch(&request);
         let counts: Vec<usize> = response.partitions.iter().map(|result| values(&result.records, 0).len()).collect();
         assert_eq!(counts.iter().sum::<usize>(), batches_expected, "max_bytes {max_bytes} gave {counts:?}");
@@ -317,7 +322,8 @@ fn a_fetch_of_many_partitions_ends_early_if_the_background_budget_is_small() {
     broker.stop().expect("a clean stop");
     let broker = support::try_start(slow()).expect("the broker starts");
     let response = Client::connect(broker.addresses().native).fetch(&request);
-    let read = response.partitions.iter().filter(|row| row.records.iter().any(|piece| !piece.is_empty())).count();
+    let read =
+        response.partitions.iter().filter(|partition| partition.records.iter().any(|piece| !piece.is_empty())).count();
     assert!((1..16).contains(&read), "{read} partitions of 100 kB were read within a second");
     broker.stop().expect("a clean stop");
 }

@@ -18,7 +18,9 @@ fn a_restart_keeps_every_record_and_raises_every_epoch() {
             assert_eq!(client.produced(topic, partition, &["a", "b"]), round * 2);
             assert_eq!(client.read_all(topic, partition, 0).len() as u64, (round + 1) * 2);
         }
-        epochs.push(client.topic("orders").partitions.iter().map(|row| row.leader_epoch.0).collect::<Vec<_>>());
+        epochs.push(
+            client.topic("orders").partitions.iter().map(|partition| partition.leader_epoch.0).collect::<Vec<_>>(),
+        );
         broker.stop().expect("a clean stop");
     }
     assert_eq!(epochs, [[0; 3], [1; 3], [2; 3]]);
@@ -33,7 +35,7 @@ fn another_number_of_shards_loses_no_partition() {
         let mut client = Client::connect(broker.addresses().native);
         let topic = *topic.get_or_insert_with(|| client.created("orders", 7, &[]));
         let owners: std::collections::BTreeSet<u16> =
-            client.topic("orders").partitions.iter().map(|row| row.shard.0).collect();
+            client.topic("orders").partitions.iter().map(|partition| partition.shard.0).collect();
         assert_eq!(owners, (0..shards).collect(), "every shard owns something");
         for partition in 0..7 {
             let values: Vec<&str> = vec!["v"; round];

@@ -17,7 +17,7 @@ use ouzel_protocol::kafka::{
 use ouzel_protocol::native::{Api, FRAME_HEADER_BYTES, FrameHeader, HelloRequest, PROTOCOL_VERSION, request_frame};
 
 use crate::support::kafka::{
-    KafkaClient, batch, fetch_request, produce_request, read_frame, row_of_fetch, row_of_produce,
+    KafkaClient, batch, fetch_request, fetch_result, produce_request, produce_result, read_frame,
 };
 use crate::support::scene::{Scene, TOPIC, patient};
 use crate::support::{ends, log};
@@ -117,7 +117,7 @@ fn an_unknown_version_of_api_versions_gets_the_list_of_versions() {
         let (correlation_id, body) = decode_response_header(ApiKey::ApiVersions, 0, &frame).expect("a header");
         let response = ApiVersionsResponse::decode(body, 0).expect("a response of version 0");
         assert_eq!((correlation_id, response.error_code), (9, KafkaError::UNSUPPORTED_VERSION));
-        assert!(response.api_keys.iter().any(|row| row.api_key == 18 && row.max_version == 4));
+        assert!(response.api_keys.iter().any(|api| api.api_key == 18 && api.max_version == 4));
     }
     drop(stream);
     scene.ends();
@@ -275,7 +275,7 @@ fn a_frame_that_arrives_byte_by_byte_is_handled_and_delays_no_other_client() {
         scene.serves();
     }
     let mut offsets: Vec<i64> =
-        slow.iter_mut().map(|client| row_of_produce(&client.receive(ApiKey::Produce, 8)).base_offset).collect();
+        slow.iter_mut().map(|client| produce_result(&client.receive(ApiKey::Produce, 8)).base_offset).collect();
     offsets.sort_unstable();
     assert_eq!(offsets, (0..50).collect::<Vec<_>>());
     drop(slow);
@@ -314,8 +314,8 @@ fn frames_that_stop_within_their_body_are_closed_when_others_need_the_memory() {
         })
         .collect();
     let large = "x".repeat(500 * 1024);
-    let row = scene.honest.produce(TOPIC, 0, &batch(Codec::None, &[&large]));
-    assert_eq!(row.error_code, KafkaError::NONE);
+    let result = scene.honest.produce(TOPIC, 0, &batch(Codec::None, &[&large]));
+    assert_eq!(result.error_code, KafkaError::NONE);
     scene.records += 1;
     drop(stalled);
     scene.ends();
@@ -348,7 +348,7 @@ fn a_client_that_reads_no_responses_is_closed_after_the_timeout_and_a_long_poll_
     }
     assert!(ends(&mut greedy.stream));
     assert_eq!(scene.honest.produce("large", 0, &batch(Codec::None, &["late"])).base_offset, 20);
-    assert!(!row_of_fetch(&poller.receive(ApiKey::Fetch, 11)).1.is_empty());
+    assert!(!fetch_result(&poller.receive(ApiKey::Fetch, 11)).1.is_empty());
     drop((poller, greedy));
     scene.ends();
 }
@@ -383,8 +383,8 @@ fn clients_that_send_ten_thousand_requests_and_read_nothing_delay_no_other_clien
             }
             for _ in 0..20 {
                 scene.serves();
-                let (row, records) = scene.honest.fetch("large", 0, 50);
-                assert_eq!(row.error_code, KafkaError::NONE);
+                let (result, records) = scene.honest.fetch("large", 0, 50);
+                assert_eq!(result.error_code, KafkaError::NONE);
                 assert!(records.len() > value.len());
             }
             greedy.iter().for_each(|stream| drop(stream.shutdown(Shutdown::Both)));

@@ -12,7 +12,7 @@ use ouzel_protocol::{Codec, DecodeLimits, DecodedBatch, ErrorCode};
 use crate::support;
 use crate::support::Client;
 use crate::support::directory;
-use crate::support::kafka::{KafkaClient, batch, produce_request, row_of_produce, start};
+use crate::support::kafka::{KafkaClient, batch, produce_request, produce_result, start};
 
 const CORRUPT: KafkaError = KafkaError::CORRUPT_MESSAGE;
 const INVALID: KafkaError = KafkaError::INVALID_RECORD;
@@ -131,8 +131,8 @@ fn cases() -> Vec<(&'static str, Vec<u8>, KafkaError)> {
 fn refusal(client: &mut KafkaClient, batch: &[u8]) -> (KafkaError, i64, String) {
     let response = client.ask(8, &produce_request("orders", 0, batch, -1));
     let topic = response.decode::<ProduceResponse<'_>>().responses.iter().next().expect("one topic");
-    let row = topic.partition_responses.iter().next().expect("one partition");
-    (row.error_code, row.base_offset, row.error_message.unwrap_or_default().to_owned())
+    let result = topic.partition_responses.iter().next().expect("one partition");
+    (result.error_code, result.base_offset, result.error_message.unwrap_or_default().to_owned())
 }
 
 #[test]
@@ -291,12 +291,12 @@ fn a_small_request_cannot_grow_beyond_the_memory_for_requests() {
     // Together they have 180 MB without compression.
     let numbers: String = (0..1000_u64).map(|number| (number * number * 7919).to_string()).collect();
     let batch = batch(Codec::Zstd, &[&(numbers + &"v".repeat(900_000))]);
-    let rows: Vec<_> = (0..PARTITIONS).map(|partition| (topic, partition, batch.as_slice())).collect();
-    let errors: Vec<_> = native.produce(-1, &rows).iter().map(|row| row.error).collect();
+    let partitions: Vec<_> = (0..PARTITIONS).map(|partition| (topic, partition, batch.as_slice())).collect();
+    let errors: Vec<_> = native.produce(-1, &partitions).iter().map(|result| result.error).collect();
     let count = |error: ErrorCode| errors.iter().filter(|got| **got == error).count();
     let (stored, refused) = (count(ErrorCode::None), count(ErrorCode::Overloaded));
     assert!(stored > 0 && refused > PARTITIONS as usize / 2 && stored + refused == errors.len(), "{errors:?}");
-    assert_eq!(native.produce(-1, &rows[199..])[0].error, ErrorCode::None, "the memory is free again");
+    assert_eq!(native.produce(-1, &partitions[199..])[0].error, ErrorCode::None, "the memory is free again");
     broker.stop().expect("a clean stop");
 }
 
@@ -312,7 +312,7 @@ fn a_slow_decompression_delays_no_other_connection_and_keeps_the_order_of_its_ow
     client.send(8, &produce_request("orders", 0, &large, -1));
     client.send(8, &produce_request("orders", 0, &batch(Codec::None, &["behind it"]), -1));
     assert_eq!(other.produce("orders", 0, &batch(Codec::None, &["beside it"])).base_offset, 0, "it did not wait");
-    let offsets = [(); 2].map(|()| row_of_produce(&client.receive(ApiKey::Produce, 8)).base_offset);
+    let offsets = [(); 2].map(|()| produce_result(&client.receive(ApiKey::Produce, 8)).base_offset);
     assert_eq!(offsets, [1, 2]);
     broker.stop().expect("a clean stop");
 }

@@ -1,5 +1,5 @@
-//! Tests with requests of Kafka's protocol that have nearly as many rows as allowed. Each row gets an outcome, the
-//! memory is released, and other clients are served at the same time.
+//! Tests with requests of Kafka's protocol that have nearly as many elements as allowed. Each element gets an outcome,
+//! the memory is released, and other clients are served at the same time.
 
 use ouzel_protocol::Codec;
 use ouzel_protocol::kafka::{
@@ -12,9 +12,10 @@ use ouzel_protocol::kafka::{
 use crate::support::kafka::{KafkaClient, Raw, batch};
 use crate::support::scene::{Scene, patient};
 
-/// Number of rows in requests for data and in administrative requests. The limits of the broker are somewhat higher.
-const DATA_ROWS: usize = 200_000;
-const ADMIN_ROWS: usize = 60_000;
+/// Number of elements in requests for data and in administrative requests. The limits of the broker are somewhat
+/// higher.
+const DATA_ELEMENTS: usize = 200_000;
+const ADMIN_ELEMENTS: usize = 60_000;
 
 /// Sends a request and returns its response. Checks that another client is served in the meantime.
 fn asked<'a, M: Message<'a>>(scene: &mut Scene, version: i16, request: &M) -> Raw {
@@ -27,8 +28,8 @@ fn asked<'a, M: Message<'a>>(scene: &mut Scene, version: i16, request: &M) -> Ra
     response
 }
 
-fn rows<'a, T: Clone>(row: &T, count: usize) -> Array<'a, T> {
-    (0..count).map(|_| row.clone()).collect()
+fn copies<'a, T: Clone>(element: &T, count: usize) -> Array<'a, T> {
+    (0..count).map(|_| element.clone()).collect()
 }
 
 #[test]
@@ -38,8 +39,8 @@ fn a_fetch_that_lists_one_partition_many_times_stays_within_its_limit() {
     for _ in 0..20 {
         scene.honest.produce("orders", 0, &batch(Codec::None, &[&"x".repeat(100_000)]));
     }
-    let row = FetchPartition { partition: 0, partition_max_bytes: i32::MAX, ..FetchPartition::default() };
-    let topic = FetchTopic { topic: "orders", partitions: rows(&row, DATA_ROWS), ..FetchTopic::default() };
+    let partition = FetchPartition { partition: 0, partition_max_bytes: i32::MAX, ..FetchPartition::default() };
+    let topic = FetchTopic { topic: "orders", partitions: copies(&partition, DATA_ELEMENTS), ..FetchTopic::default() };
     let request = FetchRequest {
         max_bytes: i32::MAX,
         min_bytes: i32::MAX,
@@ -48,21 +49,23 @@ fn a_fetch_that_lists_one_partition_many_times_stays_within_its_limit() {
     };
     let response = asked(&mut scene, 11, &request);
     let topic = response.decode::<FetchResponse<'_>>().responses.iter().next().expect("one topic");
-    let bytes: usize = topic.partitions.iter().map(|row| row.records.bytes().unwrap_or_default().len()).sum();
-    assert!(topic.partitions.len() == DATA_ROWS && bytes > 100_000 && bytes < 64 << 20, "{bytes} bytes of records");
+    let bytes: usize =
+        topic.partitions.iter().map(|partition| partition.records.bytes().unwrap_or_default().len()).sum();
+    assert!(topic.partitions.len() == DATA_ELEMENTS && bytes > 100_000 && bytes < 64 << 20, "{bytes} bytes of records");
     scene.ends();
 }
 
 #[test]
-fn a_produce_with_empty_rows_has_an_outcome_for_each_row() {
+fn a_produce_with_empty_partitions_has_an_outcome_for_each_partition() {
     let mut scene = Scene::start(patient());
     scene.honest.create("orders");
-    let row = ProducePartition { index: 0, records: Records::Here(b"") };
-    let topic = ProduceTopic { name: "orders", partition_data: rows(&row, DATA_ROWS), ..ProduceTopic::default() };
+    let partition = ProducePartition { index: 0, records: Records::Here(b"") };
+    let topic =
+        ProduceTopic { name: "orders", partition_data: copies(&partition, DATA_ELEMENTS), ..ProduceTopic::default() };
     let request = ProduceRequest { acks: -1, topic_data: [topic].into_iter().collect(), ..ProduceRequest::default() };
     let response = asked(&mut scene, 8, &request);
     let topic = response.decode::<ProduceResponse<'_>>().responses.iter().next().expect("one topic");
-    assert_eq!(topic.partition_responses.len(), DATA_ROWS);
+    assert_eq!(topic.partition_responses.len(), DATA_ELEMENTS);
     scene.ends();
 }
 
@@ -71,44 +74,45 @@ fn many_searches_by_time_do_not_delay_other_clients() {
     let mut scene = Scene::start(patient());
     scene.honest.create("orders");
     scene.honest.produce("orders", 0, &batch(Codec::Zstd, &[&"x".repeat(1000), "two"]));
-    let row = ListOffsetsPartition { partition_index: 0, timestamp: 1001, ..ListOffsetsPartition::default() };
-    let topic = ListOffsetsTopic { name: "orders", partitions: rows(&row, DATA_ROWS / 10) };
+    let partition = ListOffsetsPartition { partition_index: 0, timestamp: 1001, ..ListOffsetsPartition::default() };
+    let topic = ListOffsetsTopic { name: "orders", partitions: copies(&partition, DATA_ELEMENTS / 10) };
     let request =
         ListOffsetsRequest { replica_id: -1, topics: [topic].into_iter().collect(), ..ListOffsetsRequest::default() };
     let response = asked(&mut scene, 5, &request);
     let topic = response.decode::<ListOffsetsResponse<'_>>().topics.iter().next().expect("one topic");
-    assert_eq!(topic.partitions.len(), DATA_ROWS / 10);
+    assert_eq!(topic.partitions.len(), DATA_ELEMENTS / 10);
     scene.ends();
 }
 
 #[test]
-fn wide_administrative_requests_have_an_outcome_for_each_row() {
+fn wide_administrative_requests_have_an_outcome_for_each_element() {
     let mut scene = Scene::start(patient());
     let bad = CreatableTopic { name: "a/b", num_partitions: 1, replication_factor: 1, ..CreatableTopic::default() };
-    let request = CreateTopicsRequest { topics: rows(&bad, ADMIN_ROWS), ..CreateTopicsRequest::default() };
+    let request = CreateTopicsRequest { topics: copies(&bad, ADMIN_ELEMENTS), ..CreateTopicsRequest::default() };
     let response = asked(&mut scene, 5, &request);
-    assert!(response.decode::<CreateTopicsResponse<'_>>().topics.len() <= ADMIN_ROWS);
+    assert!(response.decode::<CreateTopicsResponse<'_>>().topics.len() <= ADMIN_ELEMENTS);
 
-    let row = DescribeConfigsResource {
+    let resource = DescribeConfigsResource {
         resource_type: resource_type::TOPIC,
         resource_name: "honest",
         ..DescribeConfigsResource::default()
     };
     let request = DescribeConfigsRequest {
-        resources: rows(&row, ADMIN_ROWS),
+        resources: copies(&resource, ADMIN_ELEMENTS),
         include_documentation: true,
         include_synonyms: true,
     };
     let response = asked(&mut scene, 4, &request);
-    assert_eq!(response.decode::<DescribeConfigsResponse<'_>>().results.len(), ADMIN_ROWS);
+    assert_eq!(response.decode::<DescribeConfigsResponse<'_>>().results.len(), ADMIN_ELEMENTS);
 
-    let row = AlterConfigsResource {
+    let resource = AlterConfigsResource {
         resource_type: resource_type::TOPIC,
         resource_name: "honest",
         ..AlterConfigsResource::default()
     };
-    let request = AlterConfigsRequest { resources: rows(&row, ADMIN_ROWS), ..AlterConfigsRequest::default() };
+    let request =
+        AlterConfigsRequest { resources: copies(&resource, ADMIN_ELEMENTS), ..AlterConfigsRequest::default() };
     let response = asked(&mut scene, 2, &request);
-    assert_eq!(response.decode::<AlterConfigsResponse<'_>>().responses.len(), ADMIN_ROWS);
+    assert_eq!(response.decode::<AlterConfigsResponse<'_>>().responses.len(), ADMIN_ELEMENTS);
     scene.ends();
 }

@@ -86,23 +86,24 @@ impl KafkaClient {
 
     /// Requests the metadata of a topic, which creates the topic.
     pub fn create(&mut self, topic: &str) {
-        let row = MetadataRequestTopic { name: Some(topic), ..MetadataRequestTopic::default() };
-        let asked = MetadataRequest { topics: Some([row].into_iter().collect()), ..MetadataRequest::default() };
+        let topic_request = MetadataRequestTopic { name: Some(topic), ..MetadataRequestTopic::default() };
+        let asked =
+            MetadataRequest { topics: Some([topic_request].into_iter().collect()), ..MetadataRequest::default() };
         let response = self.ask(9, &asked);
         let found = response.decode::<MetadataResponse<'_>>().topics.iter().next().expect("one topic");
         assert_eq!(found.error_code, KafkaError::NONE);
     }
 
-    /// Appends one batch and returns the row of the response.
+    /// Appends one batch and returns the partition's result.
     pub fn produce(&mut self, topic: &str, partition: i32, batch: &[u8]) -> ProducePartitionResponse<'static> {
         let response = self.ask(8, &produce_request(topic, partition, batch, -1));
-        row_of_produce(&response)
+        produce_result(&response)
     }
 
-    /// Fetches one partition from an offset on. Returns the row without its records, and the records.
+    /// Fetches one partition from an offset on. Returns the result without its records, and the records.
     pub fn fetch(&mut self, topic: &str, partition: i32, offset: i64) -> (FetchPartitionResponse<'static>, Vec<u8>) {
         let response = self.ask(11, &fetch_request(topic, partition, offset, 0));
-        row_of_fetch(&response)
+        fetch_result(&response)
     }
 }
 
@@ -115,28 +116,29 @@ pub fn read_frame(stream: &mut TcpStream) -> Vec<u8> {
 }
 
 pub fn produce_request<'a>(topic: &'a str, partition: i32, batch: &'a [u8], acks: i16) -> ProduceRequest<'a> {
-    let row = ProducePartition { index: partition, records: Records::Here(batch) };
-    let topic = ProduceTopic { name: topic, partition_data: [row].into_iter().collect(), ..ProduceTopic::default() };
+    let partition = ProducePartition { index: partition, records: Records::Here(batch) };
+    let topic =
+        ProduceTopic { name: topic, partition_data: [partition].into_iter().collect(), ..ProduceTopic::default() };
     ProduceRequest { acks, timeout_ms: 1000, topic_data: [topic].into_iter().collect(), ..ProduceRequest::default() }
 }
 
-pub fn row_of_produce(response: &Raw) -> ProducePartitionResponse<'static> {
+pub fn produce_result(response: &Raw) -> ProducePartitionResponse<'static> {
     let topic = response.decode::<ProduceResponse<'_>>().responses.iter().next().expect("one topic");
-    let row = topic.partition_responses.iter().next().expect("one partition");
+    let result = topic.partition_responses.iter().next().expect("one partition");
     ProducePartitionResponse {
-        index: row.index,
-        error_code: row.error_code,
-        base_offset: row.base_offset,
-        log_append_time_ms: row.log_append_time_ms,
-        log_start_offset: row.log_start_offset,
+        index: result.index,
+        error_code: result.error_code,
+        base_offset: result.base_offset,
+        log_append_time_ms: result.log_append_time_ms,
+        log_start_offset: result.log_start_offset,
         ..ProducePartitionResponse::default()
     }
 }
 
 pub fn fetch_request(topic: &str, partition: i32, offset: i64, max_wait_ms: i32) -> FetchRequest<'_> {
-    let row =
+    let partition =
         FetchPartition { partition, fetch_offset: offset, partition_max_bytes: 1 << 20, ..FetchPartition::default() };
-    let topic = FetchTopic { topic, partitions: [row].into_iter().collect(), ..FetchTopic::default() };
+    let topic = FetchTopic { topic, partitions: [partition].into_iter().collect(), ..FetchTopic::default() };
     FetchRequest {
         max_wait_ms,
         min_bytes: 1,
@@ -146,31 +148,31 @@ pub fn fetch_request(topic: &str, partition: i32, offset: i64, max_wait_ms: i32)
     }
 }
 
-pub fn row_of_fetch(response: &Raw) -> (FetchPartitionResponse<'static>, Vec<u8>) {
+pub fn fetch_result(response: &Raw) -> (FetchPartitionResponse<'static>, Vec<u8>) {
     let topic = response.decode::<FetchResponse<'_>>().responses.iter().next().expect("one topic");
-    let row = topic.partitions.iter().next().expect("one partition");
-    let records = row.records.bytes().unwrap_or_default().to_vec();
-    let row = FetchPartitionResponse {
-        partition_index: row.partition_index,
-        error_code: row.error_code,
-        high_watermark: row.high_watermark,
-        last_stable_offset: row.last_stable_offset,
-        log_start_offset: row.log_start_offset,
+    let result = topic.partitions.iter().next().expect("one partition");
+    let records = result.records.bytes().unwrap_or_default().to_vec();
+    let result = FetchPartitionResponse {
+        partition_index: result.partition_index,
+        error_code: result.error_code,
+        high_watermark: result.high_watermark,
+        last_stable_offset: result.last_stable_offset,
+        log_start_offset: result.log_start_offset,
         ..FetchPartitionResponse::default()
     };
-    (row, records)
+    (result, records)
 }
 
-/// Returns a fetch in a session that does not wait. `rows` are the partitions that it adds or changes, with their fetch
+/// Returns a fetch in a session that does not wait. `partitions` are those that it adds or changes, with their fetch
 /// offsets. `forgotten` are the partitions that it removes.
 pub fn session_request<'a>(
     session: (i32, i32),
-    rows: &[(&'a str, i32, i64)],
+    partitions: &[(&'a str, i32, i64)],
     forgotten: &[(&'a str, i32)],
 ) -> FetchRequest<'a> {
-    let asked = |rows: &[(&'a str, i32, i64)]| FetchTopic {
-        topic: rows[0].0,
-        partitions: rows
+    let asked = |partitions: &[(&'a str, i32, i64)]| FetchTopic {
+        topic: partitions[0].0,
+        partitions: partitions
             .iter()
             .map(|&(_, partition, fetch_offset)| FetchPartition {
                 partition,
@@ -190,7 +192,7 @@ pub fn session_request<'a>(
     FetchRequest {
         session_id,
         session_epoch,
-        topics: rows.chunk_by(|one, next| one.0 == next.0).map(asked).collect(),
+        topics: partitions.chunk_by(|one, next| one.0 == next.0).map(asked).collect(),
         forgotten_topics_data: forgotten.iter().map(gone).collect(),
         ..fetch_request("", 0, 0, 0)
     }
@@ -201,12 +203,12 @@ pub fn session_request<'a>(
 pub struct Fetched {
     pub error: KafkaError,
     pub session_id: i32,
-    pub rows: Vec<FetchedRow>,
+    pub partitions: Vec<FetchedPartition>,
 }
 
-/// The row of a partition in the response.
+/// The result of a partition in the response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FetchedRow {
+pub struct FetchedPartition {
     pub topic: String,
     pub partition: i32,
     pub error: KafkaError,
@@ -218,30 +220,30 @@ pub struct FetchedRow {
 impl Fetched {
     /// Returns the partitions with records.
     pub fn with_records(&self) -> Vec<(&str, i32)> {
-        let has_records = |row: &&FetchedRow| !row.records.is_empty();
-        self.rows.iter().filter(has_records).map(|row| (row.topic.as_str(), row.partition)).collect()
+        let has_records = |partition: &&FetchedPartition| !partition.records.is_empty();
+        self.partitions.iter().filter(has_records).map(|fetched| (fetched.topic.as_str(), fetched.partition)).collect()
     }
 
     /// Returns all partitions of the response with their errors.
     pub fn errors(&self) -> Vec<(i32, KafkaError)> {
-        self.rows.iter().map(|row| (row.partition, row.error)).collect()
+        self.partitions.iter().map(|result| (result.partition, result.error)).collect()
     }
 }
 
 pub fn fetched(response: &Raw) -> Fetched {
     let fetched: FetchResponse<'_> = response.decode();
-    let mut rows = Vec::new();
+    let mut partitions = Vec::new();
     for topic in &fetched.responses {
-        rows.extend(topic.partitions.iter().map(|row| FetchedRow {
+        partitions.extend(topic.partitions.iter().map(|partition| FetchedPartition {
             topic: topic.topic.to_owned(),
-            partition: row.partition_index,
-            error: row.error_code,
-            high_watermark: row.high_watermark,
-            log_start: row.log_start_offset,
-            records: row.records.bytes().unwrap_or_default().to_vec(),
+            partition: partition.partition_index,
+            error: partition.error_code,
+            high_watermark: partition.high_watermark,
+            log_start: partition.log_start_offset,
+            records: partition.records.bytes().unwrap_or_default().to_vec(),
         }));
     }
-    Fetched { error: fetched.error_code, session_id: fetched.session_id, rows }
+    Fetched { error: fetched.error_code, session_id: fetched.session_id, partitions }
 }
 
 /// Returns a Kafka batch with these values and the timestamps 1000, 1001, ...

@@ -158,16 +158,17 @@ impl Client {
 
     pub fn create(&mut self, name: &str, partitions: u32, configs: &[(&str, &str)]) -> Outcome {
         let configs = configs.iter().map(|(name, value)| CreatableConfig { name, value: Some(value) }).collect();
-        let row = CreatableTopic {
+        let topic = CreatableTopic {
             name,
             num_partitions: partitions.cast_signed(),
             replication_factor: -1,
             configs,
             ..CreatableTopic::default()
         };
-        let response = self.control(7, &CreateTopicsRequest { topics: [row].into(), ..CreateTopicsRequest::default() });
-        let row = response.decode::<CreateTopicsResponse<'_>>().topics.iter().next().expect("one topic");
-        Outcome { topic_id: row.topic_id, ..Outcome::of(row.error_code, row.error_message) }
+        let response =
+            self.control(7, &CreateTopicsRequest { topics: [topic].into(), ..CreateTopicsRequest::default() });
+        let result = response.decode::<CreateTopicsResponse<'_>>().topics.iter().next().expect("one topic");
+        Outcome { topic_id: result.topic_id, ..Outcome::of(result.error_code, result.error_message) }
     }
 
     /// Creates a topic. The request must succeed.
@@ -178,10 +179,11 @@ impl Client {
     }
 
     pub fn delete(&mut self, name: &str) -> Outcome {
-        let row = DeletableTopic { name: Some(name), topic_id: TopicId(0) };
-        let response = self.control(6, &DeleteTopicsRequest { topics: [row].into(), ..DeleteTopicsRequest::default() });
-        let row = response.decode::<DeleteTopicsResponse<'_>>().responses.iter().next().expect("one topic");
-        Outcome::of(row.error_code, row.error_message)
+        let topic = DeletableTopic { name: Some(name), topic_id: TopicId(0) };
+        let response =
+            self.control(6, &DeleteTopicsRequest { topics: [topic].into(), ..DeleteTopicsRequest::default() });
+        let result = response.decode::<DeleteTopicsResponse<'_>>().responses.iter().next().expect("one topic");
+        Outcome::of(result.error_code, result.error_message)
     }
 
     /// Changes the settings of a topic. A value of `None` restores the default.
@@ -191,24 +193,25 @@ impl Client {
             config_operation: if value.is_some() { config_operation::SET } else { config_operation::DELETE },
             value: *value,
         });
-        let row = IncrementalResource {
+        let resource = IncrementalResource {
             resource_type: resource_type::TOPIC,
             resource_name: name,
             configs: configs.collect(),
         };
         let response =
-            self.control(1, &IncrementalAlterConfigsRequest { resources: [row].into(), validate_only: false });
-        let row = response.decode::<IncrementalAlterConfigsResponse<'_>>().responses.iter().next().expect("one topic");
-        Outcome::of(row.error_code, row.error_message)
+            self.control(1, &IncrementalAlterConfigsRequest { resources: [resource].into(), validate_only: false });
+        let result =
+            response.decode::<IncrementalAlterConfigsResponse<'_>>().responses.iter().next().expect("one topic");
+        Outcome::of(result.error_code, result.error_message)
     }
 
     /// Adds partitions to a topic, up to this number.
     pub fn grow(&mut self, name: &str, count: u32) -> Outcome {
-        let row = CreatePartitionsTopic { name, count: count.cast_signed(), assignments: None };
-        let request = CreatePartitionsRequest { topics: [row].into(), ..CreatePartitionsRequest::default() };
+        let topic = CreatePartitionsTopic { name, count: count.cast_signed(), assignments: None };
+        let request = CreatePartitionsRequest { topics: [topic].into(), ..CreatePartitionsRequest::default() };
         let response = self.control(3, &request);
-        let row = response.decode::<CreatePartitionsResponse<'_>>().results.iter().next().expect("one topic");
-        Outcome::of(row.error_code, row.error_message)
+        let result = response.decode::<CreatePartitionsResponse<'_>>().results.iter().next().expect("one topic");
+        Outcome::of(result.error_code, result.error_message)
     }
 
     pub fn describe(&mut self, name: &str) -> DescribeTopicResponse {
@@ -226,8 +229,8 @@ impl Client {
         self.metadata(Some(&[name])).topics.remove(0)
     }
 
-    pub fn send_produce(&mut self, acks: i8, rows: &[(TopicId, u32, &[u8])]) -> CorrelationId {
-        let partitions = rows.iter().map(|(topic_id, partition, batch)| ProducePartition {
+    pub fn send_produce(&mut self, acks: i8, batches: &[(TopicId, u32, &[u8])]) -> CorrelationId {
+        let partitions = batches.iter().map(|(topic_id, partition, batch)| ProducePartition {
             topic_id: *topic_id,
             partition: PartitionIndex(*partition),
             batch: Bytes::copy_from_slice(batch),
@@ -236,8 +239,8 @@ impl Client {
         self.send(Api::Produce, |out| request.encode(out))
     }
 
-    pub fn produce(&mut self, acks: i8, rows: &[(TopicId, u32, &[u8])]) -> Vec<ProduceResult> {
-        let correlation = self.send_produce(acks, rows);
+    pub fn produce(&mut self, acks: i8, batches: &[(TopicId, u32, &[u8])]) -> Vec<ProduceResult> {
+        let correlation = self.send_produce(acks, batches);
         let (header, body) = self.receive();
         assert_eq!((header.correlation, header.error), (correlation, ErrorCode::None));
         let response = ProduceResponse::decode(&body).expect("a produce response");
@@ -254,16 +257,16 @@ impl Client {
 
     /// Sends one batch. Returns `false` if the broker has ended the connection.
     pub fn try_send_produce(&mut self, topic_id: TopicId, partition: u32, batch: &[u8]) -> bool {
-        let row =
+        let partition =
             ProducePartition { topic_id, partition: PartitionIndex(partition), batch: Bytes::copy_from_slice(batch) };
-        let request = ProduceRequest { acks: -1, timeout_ms: 1000, timings: false, partitions: vec![row] };
+        let request = ProduceRequest { acks: -1, timeout_ms: 1000, timings: false, partitions: vec![partition] };
         let correlation = CorrelationId(self.next);
         self.next += 1;
         self.stream.write_all(&request_frame(Api::Produce, correlation, |out| request.encode(out))).is_ok()
     }
 
-    /// Receives the next produce response and returns the error code of its only row, or `None` if the broker has ended
-    /// the connection.
+    /// Receives the next produce response and returns the error code of its only result, or `None` if the broker has
+    /// ended the connection.
     pub fn try_receive_produced(&mut self) -> Option<ErrorCode> {
         let mut header = [0; FRAME_HEADER_BYTES];
         self.stream.read_exact(&mut header).ok()?;
@@ -307,8 +310,8 @@ impl Client {
     pub fn offset(&mut self, topic: &str, partition: u32, at: OffsetSpec) -> ListOffsetsPartitionResponse {
         let timestamp = at.to_kafka();
         let partition_index = partition.cast_signed();
-        let row = ListOffsetsPartition { partition_index, timestamp, ..ListOffsetsPartition::default() };
-        let topic = ListOffsetsTopic { name: topic, partitions: [row].into() };
+        let partition = ListOffsetsPartition { partition_index, timestamp, ..ListOffsetsPartition::default() };
+        let topic = ListOffsetsTopic { name: topic, partitions: [partition].into() };
         let response = self.control(7, &ListOffsetsRequest { topics: [topic].into(), ..ListOffsetsRequest::default() });
         let topic = response.decode::<ListOffsetsResponse<'_>>().topics.iter().next().expect("one topic");
         topic.partitions.iter().next().expect("one partition")
@@ -326,8 +329,9 @@ pub fn batch(values: &[&str]) -> Vec<u8> {
 
 pub fn fetch_one(topic_id: TopicId, partition: u32, offset: u64, max_wait_ms: u32, min_bytes: u32) -> FetchRequest {
     let max_bytes = 16 * 1024 * 1024;
-    let row = FetchPartition { topic_id, partition: PartitionIndex(partition), offset: Offset(offset), max_bytes };
-    FetchRequest { max_wait_ms, min_bytes, max_bytes, partitions: vec![row] }
+    let partition =
+        FetchPartition { topic_id, partition: PartitionIndex(partition), offset: Offset(offset), max_bytes };
+    FetchRequest { max_wait_ms, min_bytes, max_bytes, partitions: vec![partition] }
 }
 
 /// Returns the offsets and values of fetched records, from an offset on.

@@ -57,11 +57,11 @@ impl Scene {
 
     /// Checks that the broker serves the well-behaved client.
     pub fn serves(&mut self) {
-        let row = self.honest.produce(TOPIC, 0, &batch(Codec::None, &["one"]));
-        assert_eq!((row.error_code, row.base_offset), (KafkaError::NONE, self.records));
-        let (row, records) = self.honest.fetch(TOPIC, 0, self.records);
+        let result = self.honest.produce(TOPIC, 0, &batch(Codec::None, &["one"]));
+        assert_eq!((result.error_code, result.base_offset), (KafkaError::NONE, self.records));
+        let (result, records) = self.honest.fetch(TOPIC, 0, self.records);
         self.records += 1;
-        assert_eq!((row.error_code, row.high_watermark), (KafkaError::NONE, self.records));
+        assert_eq!((result.error_code, result.high_watermark), (KafkaError::NONE, self.records));
         assert!(!records.is_empty());
     }
 

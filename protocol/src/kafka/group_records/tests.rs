@@ -74,8 +74,8 @@ fn a_classic_group_is_written_as_kafka_writes_it() {
     };
     let record = StoredGroupRecord::GroupMetadata(GroupMetadataKey { group: "g" }, Some(value));
     let head = "0003 0008636f6e73756d6572 00000005 000572616e6765 00016d 0000000000000010";
-    let row = "00016d 000169 000163 00022f68 0000ea60 0000afc8 000000020102 0000000103";
-    golden(&record, "0002 000167", &format!("{head} 00000001 {row}"));
+    let member = "00016d 000169 000163 00022f68 0000ea60 0000afc8 000000020102 0000000103";
+    golden(&record, "0002 000167", &format!("{head} 00000001 {member}"));
     let empty = GroupMetadataValue { current_state_timestamp: 16, ..GroupMetadataValue::default() };
     let record = StoredGroupRecord::GroupMetadata(GroupMetadataKey { group: "g" }, Some(empty));
     golden(&record, "0002 000167", "0003 0000 00000000 ffff ffff 0000000000000010 00000000");
@@ -125,19 +125,19 @@ fn a_member_is_written_as_kafka_writes_it() {
     let topic_bytes = "00000000000000000000000000000001 03 00000000 00000005";
     golden(&record, "0007 000167 00016d", &format!("0000 02 {topic_bytes} 00 00"));
 
-    let row = CurrentTopicPartitions { topic_id: TopicId(1), partitions: [0, 5].into(), assignment_epochs: None };
-    let dated = CurrentTopicPartitions { assignment_epochs: Some([7, 8].into()), ..row.clone() };
+    let topic = CurrentTopicPartitions { topic_id: TopicId(1), partitions: [0, 5].into(), assignment_epochs: None };
+    let dated = CurrentTopicPartitions { assignment_epochs: Some([7, 8].into()), ..topic.clone() };
     let value = CurrentMemberAssignmentValue {
         member_epoch: 9,
         previous_member_epoch: 8,
         state: 1,
         assigned_partitions: [dated].into(),
-        partitions_pending_revocation: [row].into(),
+        partitions_pending_revocation: [topic].into(),
     };
     let record = StoredGroupRecord::CurrentMemberAssignment(key, Some(value));
     let dates = "01 00 09 03 00000007 00000008";
-    let rows = format!("02 {topic_bytes} {dates} 02 {topic_bytes} 00");
-    golden(&record, "0008 000167 00016d", &format!("0000 00000009 00000008 01 {rows} 00"));
+    let partitions = format!("02 {topic_bytes} {dates} 02 {topic_bytes} 00");
+    golden(&record, "0008 000167 00016d", &format!("0000 00000009 00000008 01 {partitions} 00"));
 }
 
 #[test]

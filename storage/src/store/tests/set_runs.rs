@@ -1,7 +1,7 @@
 //! A replica writes a large batch once, and has its entry after a power cut, even if the segment has changed.
 
 use ouzel_protocol::SetId;
-use ouzel_protocol::peer::{LogEntry, Members, Payload, ReplicaState, Row, Write, rows, write_batch};
+use ouzel_protocol::peer::{LogEntry, Members, Operation, Payload, ReplicaState, Write, operations, write_batch};
 
 use super::*;
 use crate::format::sets::{Origin, StoredSet};
@@ -36,7 +36,9 @@ async fn write_entry(store: &Store, offset: u64, term: u64) -> Ack {
 
 async fn apply(store: &Store, offset: u64, term: u64) {
     let entry = entry(offset, term);
-    let Some(Ok((_, Row::Batch { header, bytes, position }))) = rows(entry.body.bytes()).next() else { panic!() };
+    let Some(Ok((_, Operation::Batch { header, bytes, position }))) = operations(entry.body.bytes()).next() else {
+        panic!()
+    };
     let origin = Origin { set: SET, index: offset + 1, position, bytes: bytes.len() };
     store.apply(ID, &header, bytes, Some(origin)).await.expect("applied");
 }
@@ -177,7 +179,9 @@ fn an_entry_is_not_written_to_the_place_of_another_partition_that_has_taken_its_
         write_state(store, 3).await.await.expect("durable");
         // The stale entry 4 has an offset that its partition has already. The new entry 4 has the same size and epoch.
         let (stale, first, mut body) = (entry(2, 1), entry(0, 1), Vec::new());
-        let Some(Ok((_, Row::Batch { header, bytes, position }))) = rows(first.body.bytes()).next() else { panic!() };
+        let Some(Ok((_, Operation::Batch { header, bytes, position }))) = operations(first.body.bytes()).next() else {
+            panic!()
+        };
         write_batch(other, &header, bytes, &mut body);
         let before = store.stats().run_bytes;
         drop(write(store, Write::Entry { index: 4, entry: stale }).await);

@@ -179,9 +179,10 @@ fn is_ahead(position: Position) -> bool {
 
 /// Refuses a start offset that no selected partition has.
 fn check_offset(offset: u64, all: &[Logs]) -> Result<()> {
-    let rows = all.iter().flat_map(|logs| logs.partitions.iter().zip(&logs.bounds).map(|row| (&logs.topic, row)));
+    let partitions =
+        all.iter().flat_map(|logs| logs.partitions.iter().zip(&logs.bounds).map(|partition| (&logs.topic, partition)));
     let distance = |(start, end): &(u64, u64)| start.saturating_sub(offset).max(offset.saturating_sub(*end));
-    match rows.min_by_key(|(_, (_, bounds))| distance(bounds)) {
+    match partitions.min_by_key(|(_, (_, bounds))| distance(bounds)) {
         Some((topic, (partition, bounds @ (start, end)))) if distance(bounds) > 0 => bail!(
             "offset {offset} is outside topic {topic} partition {partition}, which starts at {start} and ends at \
              {end}; choose an offset between them, --from earliest or --last 10"

@@ -41,7 +41,7 @@ fn requests(target: &str) -> Option<Vec<Vec<u8>>> {
             MetadataRequest { topics: Some(vec!["orders".into(), String::new(), "é".into()]) },
         ],
         "produce-request" => {
-            let row = |batch: &'static [u8]| ProducePartition {
+            let to_partition = |batch: &'static [u8]| ProducePartition {
                 topic_id: TOPIC,
                 partition: PARTITION,
                 batch: Bytes::from_static(batch),
@@ -52,19 +52,20 @@ fn requests(target: &str) -> Option<Vec<Vec<u8>>> {
                     acks: -1,
                     timeout_ms: 30_000,
                     timings: true,
-                    partitions: vec![row(b"one batch"), row(b""), row(b"another")],
+                    partitions: vec![to_partition(b"one batch"), to_partition(b""), to_partition(b"another")],
                 },
             ]
         }
         "fetch-request" => {
-            let row = |offset| FetchPartition { topic_id: TOPIC, partition: PARTITION, offset, max_bytes: 1 << 20 };
+            let to_partition =
+                |offset| FetchPartition { topic_id: TOPIC, partition: PARTITION, offset, max_bytes: 1 << 20 };
             encoded![
                 FetchRequest { max_wait_ms: 0, min_bytes: 0, max_bytes: 0, partitions: vec![] },
                 FetchRequest {
                     max_wait_ms: 500,
                     min_bytes: 1,
                     max_bytes: 1 << 24,
-                    partitions: vec![row(Offset::ZERO), row(Offset::MAX)],
+                    partitions: vec![to_partition(Offset::ZERO), to_partition(Offset::MAX)],
                 },
             ]
         }
@@ -76,7 +77,7 @@ fn requests(target: &str) -> Option<Vec<Vec<u8>>> {
 fn responses_of_records(target: &str) -> Option<Vec<Vec<u8>>> {
     Some(match target {
         "produce-response" => {
-            let row = ProduceResult {
+            let result = ProduceResult {
                 topic_id: TOPIC,
                 partition: PARTITION,
                 error: ErrorCode::None,
@@ -85,15 +86,15 @@ fn responses_of_records(target: &str) -> Option<Vec<Vec<u8>>> {
                 durability: Durability::Written,
                 log_start: Offset(10),
             };
-            let refused = ProduceResult { error: ErrorCode::DiskFull, durability: Durability::Disk, ..row };
+            let refused = ProduceResult { error: ErrorCode::DiskFull, durability: Durability::Disk, ..result };
             let timings = StageTimings { received_us: 1, queued_us: 2, appended_us: 3, committed_us: 4 };
             encoded![
                 ProduceResponse { partitions: vec![], timings: None },
-                ProduceResponse { partitions: vec![row, refused], timings: Some(timings) },
+                ProduceResponse { partitions: vec![result, refused], timings: Some(timings) },
             ]
         }
         "fetch-response" => {
-            let row = |records: &[&'static [u8]]| FetchResult {
+            let to_result = |records: &[&'static [u8]]| FetchResult {
                 topic_id: TOPIC,
                 partition: PARTITION,
                 error: ErrorCode::None,
@@ -103,7 +104,13 @@ fn responses_of_records(target: &str) -> Option<Vec<Vec<u8>>> {
             };
             encoded![
                 FetchResponse { partitions: vec![] },
-                FetchResponse { partitions: vec![row(&[b"records in", b" two pieces"]), row(&[]), row(&[b"more"])] },
+                FetchResponse {
+                    partitions: vec![
+                        to_result(&[b"records in", b" two pieces"]),
+                        to_result(&[]),
+                        to_result(&[b"more"])
+                    ]
+                },
             ]
         }
         "error-response" => encoded![

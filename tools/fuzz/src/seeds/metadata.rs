@@ -16,9 +16,9 @@ pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
             let next = Command::NodeStarted { node: NodeId(0), incarnation: Incarnation(3), shards: 1 };
             let next = image.propose(next).expect("a later start");
             vec![
-                rows(std::iter::once(Vec::new()).chain(records.iter().map(Record::encode))),
-                rows([image.encode_snapshot(), next.encode()]),
-                rows(std::iter::once(Vec::new()).chain(joined.iter().map(Record::encode))),
+                length_prefixed(std::iter::once(Vec::new()).chain(records.iter().map(Record::encode))),
+                length_prefixed([image.encode_snapshot(), next.encode()]),
+                length_prefixed(std::iter::once(Vec::new()).chain(joined.iter().map(Record::encode))),
             ]
         }
         "metadata-command" => vec![requests()],
@@ -78,8 +78,8 @@ fn carry_out(commands: impl IntoIterator<Item = Command>) -> (MetadataImage, Vec
     (image, records)
 }
 
-fn rows(rows: impl IntoIterator<Item = Vec<u8>>) -> Vec<u8> {
-    rows.into_iter().flat_map(|row| [&(row.len() as u16).to_le_bytes()[..], &row].concat()).collect()
+fn length_prefixed(chunks: impl IntoIterator<Item = Vec<u8>>) -> Vec<u8> {
+    chunks.into_iter().flat_map(|chunk| [&(chunk.len() as u16).to_le_bytes()[..], &chunk].concat()).collect()
 }
 
 /// Creates a topic, alters it, deletes it and creates it again.
@@ -88,5 +88,5 @@ fn requests() -> Vec<u8> {
     let alter = b"\x06\0orders\x01\x05\0\0\0\x01\0\0\0\x17\0ouzel.flush.interval.ms\x01\x01\x005".to_vec();
     let delete = b"\x06\0orders".to_vec();
     let commands = [(0, create.clone()), (1, alter), (2, delete), (0, create)];
-    commands.into_iter().flat_map(|(kind, body)| [vec![kind], rows([body])].concat()).collect()
+    commands.into_iter().flat_map(|(kind, body)| [vec![kind], length_prefixed([body])].concat()).collect()
 }

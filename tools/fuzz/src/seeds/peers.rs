@@ -12,7 +12,7 @@ pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
     let mut body = Vec::new();
     match target {
         "peer-frame" => return Some(messages().into_iter().map(frame).collect()),
-        "peer-operations" => body = two_rows(),
+        "peer-operations" => body = two_operations(),
         "peer-commands" => super::metadata::cluster_commands().write(&mut body),
         "peer-manifest" => Manifest { version: MetadataVersion(4), partitions }.write(&mut body),
         "peer-copy-request" => CopyRequest { bytes_max: 4096, partitions }.write(&mut body),
@@ -27,10 +27,10 @@ pub(super) fn state() -> ReplicaState {
 }
 
 pub(super) fn entry() -> LogEntry {
-    LogEntry { term: 3, is_membership: false, body: Payload::new(two_rows()) }
+    LogEntry { term: 3, is_membership: false, body: Payload::new(two_operations()) }
 }
 
-fn two_rows() -> Vec<u8> {
+fn two_operations() -> Vec<u8> {
     let (batch, mut body) = (super::store::stored(20), Vec::new());
     write_batch(PartitionId(2), &parse_header(&batch).expect("it was built"), &batch, &mut body);
     write_log_start(PartitionId(2), Offset(10), &mut body);

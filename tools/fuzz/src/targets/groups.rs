@@ -26,7 +26,7 @@ pub(super) fn record(bytes: &[u8]) -> bool {
 /// Checks an assignment. It is never written, so the check is that its content is not larger than the input.
 pub(super) fn assignment(bytes: &[u8]) -> bool {
     let Ok(topics) = bounded(Heap::NONE, bytes.len(), || assigned_partitions(bytes)) else { return false };
-    let least: usize = topics.iter().map(|row| row.topic.len() + 4 * row.partitions.len()).sum();
+    let least: usize = topics.iter().map(|named| named.topic.len() + 4 * named.partitions.len()).sum();
     assert!(least <= bytes.len(), "{topics:?}");
     true
 }

@@ -33,14 +33,14 @@ pub(super) fn snapshot(bytes: &[u8]) -> bool {
 /// the empty image.
 pub(super) fn history(bytes: &[u8]) -> bool {
     let mut rest = bytes;
-    let image = match row(&mut rest) {
+    let image = match take_chunk(&mut rest) {
         None => return false,
         Some([]) => Ok(MetadataImage::new()),
         Some(snapshot) => MetadataImage::decode_snapshot(snapshot),
     };
     let Ok(mut image) = image else { return false };
     let mut applied = 0;
-    while let Some(record) = row(&mut rest) {
+    while let Some(record) = take_chunk(&mut rest) {
         let Ok(record) = Record::decode(record) else { break };
         let before = image.clone();
         match image.apply(&record) {
@@ -63,7 +63,7 @@ pub(super) fn command(bytes: &[u8]) -> bool {
     let mut applied = 0;
     while let Some((kind, body)) = rest.split_first() {
         rest = body;
-        let Some(body) = row(&mut rest) else { break };
+        let Some(body) = take_chunk(&mut rest) else { break };
         let topic_id = TopicId(u128::from(image.version().0));
         if let Some(command) = request(*kind, body, topic_id) {
             applied += usize::from(advance(&mut image, command));
@@ -93,7 +93,7 @@ fn request(kind: u8, mut body: &[u8], topic_id: TopicId) -> Option<Command> {
 }
 
 fn text(rest: &mut &[u8]) -> Option<String> {
-    String::from_utf8(row(rest)?.to_vec()).ok()
+    String::from_utf8(take_chunk(rest)?.to_vec()).ok()
 }
 
 fn optional<T>(rest: &mut &[u8], value: impl Fn(&mut &[u8]) -> Option<T>) -> Option<Option<T>> {
@@ -120,10 +120,10 @@ fn check(image: &MetadataImage) {
     assert_eq!(MetadataImage::decode_snapshot(&bytes).as_ref(), Ok(image), "an image comes back from its snapshot");
 }
 
-/// Removes a row from the front: a `u16` length and that many bytes, or fewer at the end.
-fn row<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+/// Removes a chunk from the front: a `u16` length and that many bytes, or fewer at the end.
+fn take_chunk<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = usize::from(rest.try_get_u16_le().ok()?);
-    let (row, behind) = rest.split_at_checked(length).unwrap_or((rest, &[]));
+    let (chunk, behind) = rest.split_at_checked(length).unwrap_or((rest, &[]));
     *rest = behind;
-    Some(row)
+    Some(chunk)
 }

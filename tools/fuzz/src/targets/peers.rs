@@ -4,7 +4,7 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 use ouzel_protocol::native::{Field, Reader};
-use ouzel_protocol::peer::{self, PEER_HEADER_BYTES, PeerHeader, Row, decode_frame, encode_frame};
+use ouzel_protocol::peer::{self, Operation, PEER_HEADER_BYTES, PeerHeader, decode_frame, encode_frame};
 
 use crate::oracle::{Heap, bounded, settles};
 
@@ -28,15 +28,15 @@ pub(super) fn body<T: Field + Debug + PartialEq>(bytes: &[u8]) -> bool {
     settles(NESTED, bytes, |bytes| Reader::new("payload", bytes).read::<T>("body"), T::write)
 }
 
-pub(super) fn rows(bytes: &[u8]) -> bool {
-    if !bounded(Heap::NONE, bytes.len(), || peer::rows(bytes).all(|row| row.is_ok())) {
+pub(super) fn operations(bytes: &[u8]) -> bool {
+    if !bounded(Heap::NONE, bytes.len(), || peer::operations(bytes).all(|operation| operation.is_ok())) {
         return false;
     }
     let mut written = Vec::new();
-    for (partition, row) in peer::rows(bytes).flatten() {
-        match row {
-            Row::LogStart(offset) => peer::write_log_start(partition, offset, &mut written),
-            Row::Batch { header, bytes: batch, position } => {
+    for (partition, operation) in peer::operations(bytes).flatten() {
+        match operation {
+            Operation::LogStart(offset) => peer::write_log_start(partition, offset, &mut written),
+            Operation::Batch { header, bytes: batch, position } => {
                 assert!(bytes[position..].starts_with(batch), "a batch is not at its position");
                 peer::write_batch(partition, &header, batch, &mut written);
             }

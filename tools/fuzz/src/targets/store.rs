@@ -53,7 +53,7 @@ pub(super) fn commit(bytes: &[u8]) -> bool {
 pub(super) fn checkpoint(bytes: &[u8]) -> bool {
     let needed = bounded(Heap::NONE, bytes.len(), || Checkpoint::padded_bytes(bytes));
     // In version 3, a replica set with one entry takes a whole node of a tree for 30 bytes of input.
-    let heap = if bytes.get(4) == Some(&3) { Heap { times: 48, ..Heap::ROWS } } else { Heap::ROWS };
+    let heap = if bytes.get(4) == Some(&3) { Heap { times: 48, ..Heap::SLOTS } } else { Heap::SLOTS };
     let Ok(checkpoint) = bounded(heap, bytes.len(), || Checkpoint::decode(bytes)) else { return false };
     let written = checkpoint.encode().expect("what was read is not too large");
     if bytes[4..6] != CHECKPOINT_VERSION.to_le_bytes() {
@@ -74,7 +74,7 @@ pub(super) fn check_file(bytes: &[u8]) -> bool {
 }
 
 fn one_check_file(bytes: &[u8], valid_bytes: u64) -> bool {
-    let Ok(map) = bounded(Heap::ROWS, bytes.len(), || CheckMap::from_bytes(SEGMENT, bytes, valid_bytes)) else {
+    let Ok(map) = bounded(Heap::SLOTS, bytes.len(), || CheckMap::from_bytes(SEGMENT, bytes, valid_bytes)) else {
         return false;
     };
     assert!(bytes.starts_with(&map.to_bytes()), "{map:?} came back as other bytes");
@@ -99,7 +99,7 @@ pub(super) fn index_file(bytes: &[u8]) -> bool {
 }
 
 fn one_index_file(bytes: &[u8], valid_bytes: u64) -> bool {
-    let (map, end) = bounded(Heap::ROWS, bytes.len(), || IndexMap::from_bytes(SEGMENT, bytes, valid_bytes));
+    let (map, end) = bounded(Heap::SLOTS, bytes.len(), || IndexMap::from_bytes(SEGMENT, bytes, valid_bytes));
     for slot in map.slots() {
         assert!(slot.position < valid_bytes && slot.offset >= SEGMENT.base, "{slot:?}");
         assert_eq!(map.floor_by_offset(slot.offset), Some(*slot));

@@ -115,8 +115,9 @@ impl Clients {
         };
         let records = 1 + self.draw(3) as u32;
         let (sequence, batch) = ledger.next_batch(producer, records, bytes, self.shard.wall_ms());
-        let row = ProducePartition { topic_id: ledger.topic_id, partition: ledger.partition, batch: batch.into() };
-        let request = ProduceRequest { acks: -1, timeout_ms: 30_000, timings: false, partitions: vec![row] };
+        let partition =
+            ProducePartition { topic_id: ledger.topic_id, partition: ledger.partition, batch: batch.into() };
+        let request = ProduceRequest { acks: -1, timeout_ms: 30_000, timings: false, partitions: vec![partition] };
         Pending { sequence, records, request: encoded(|out| request.encode(out)) }
     }
 
@@ -130,16 +131,16 @@ impl Clients {
             let response = connection.call(Api::Fetch, &[encoded(|out| request.encode(out))]).await.pop();
             match response.map(|body| FetchResponse::decode(body).expect("a fetch response").partitions.remove(0)) {
                 _ if ledger.borrow().is_void => return,
-                Some(row) if matches!(row.error, ErrorCode::None | ErrorCode::OffsetOutOfRange) => {
+                Some(result) if matches!(result.error, ErrorCode::None | ErrorCode::OffsetOutOfRange) => {
                     events::count("fetch checked", 1);
-                    ledger.borrow_mut().note_range(floor, row.log_start.0, row.high_watermark.0);
-                    offset = ledger.borrow_mut().note_read(offset, &row.records.concat()).max(row.log_start.0);
+                    ledger.borrow_mut().note_range(floor, result.log_start.0, result.high_watermark.0);
+                    offset = ledger.borrow_mut().note_read(offset, &result.records.concat()).max(result.log_start.0);
                     offset = if self.draw(8) == 0 { self.draw(offset + 1) } else { offset };
                     connection.misses = 0;
                     self.pause(300).await;
                 }
                 refused => {
-                    refused.inspect(|row| check_refusal(row.error));
+                    refused.inspect(|result| check_refusal(result.error));
                     connection.move_on().await;
                 }
             }
@@ -158,16 +159,16 @@ async fn deliver(connection: &mut Connection, ledger: &SharedLedger, producer: u
             return;
         }
         for response in responses {
-            let row = ProduceResponse::decode(&response).expect("a produce response").partitions[0];
-            if !row.error.is_none() {
-                check_refusal(row.error);
+            let result = ProduceResponse::decode(&response).expect("a produce response").partitions[0];
+            if !result.error.is_none() {
+                check_refusal(result.error);
                 break;
             }
             let Pending { sequence, records, .. } = pending.pop_front().expect("each response has a request");
-            let (mut ledger, offset, node) = (ledger.borrow_mut(), row.base_offset.0, connection.node);
+            let (mut ledger, offset, node) = (ledger.borrow_mut(), result.base_offset.0, connection.node);
             tracing::debug!(kind = ?ledger.kind, producer, sequence, offset, node, "batch acknowledged");
             (0..records).for_each(|at| ledger.note(offset + u64::from(at), (producer, sequence + at)));
-            ledger.note_leader(floor, node, row.leader_epoch.0);
+            ledger.note_leader(floor, node, result.leader_epoch.0);
         }
         if pending.is_empty() {
             return;

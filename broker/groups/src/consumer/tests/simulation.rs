@@ -129,7 +129,7 @@ impl World {
             rebalance_timeout_ms: if sent.subscription.is_some() { REBALANCE_MS as i32 } else { -1 },
             subscribed_topic_names: names.map(Into::into),
             subscribed_topic_regex: sent.subscription.as_ref().map(|(_, pattern)| pattern.unwrap_or_default()),
-            topic_partitions: sent.owned.as_ref().map(rows),
+            topic_partitions: sent.owned.as_ref().map(member_topics),
             ..beat(&sent.member_id, sent.epoch)
         };
         let outcome = self.scene.hear(&request);

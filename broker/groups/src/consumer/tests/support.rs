@@ -65,10 +65,13 @@ pub(super) fn at(ms: u64) -> Now {
     Now { monotonic: MonotonicMs(ms), wall: WallMs(1_700_000_000_000 + ms as i64) }
 }
 
-/// Returns partitions as rows of a request.
-pub(super) fn rows(partitions: &PartitionSet) -> Array<'static, MemberTopic<'static>> {
-    let numbers = |rows: &[TopicPartition]| rows.iter().map(|row| row.partition.0 as i32).collect();
-    partitions.topics().map(|(topic_id, rows)| MemberTopic { topic_id, partitions: numbers(rows) }).collect()
+/// Returns partitions as the topics of a request.
+pub(super) fn member_topics(partitions: &PartitionSet) -> Array<'static, MemberTopic<'static>> {
+    let numbers = |partitions: &[TopicPartition]| partitions.iter().map(|at| at.partition.0 as i32).collect();
+    partitions
+        .topics()
+        .map(|(topic_id, partitions)| MemberTopic { topic_id, partitions: numbers(partitions) })
+        .collect()
 }
 
 pub(super) fn caller(drawn: u128) -> HeartbeatCaller<'static> {
@@ -94,7 +97,7 @@ pub(super) fn beat(member_id: &str, epoch: i32) -> ConsumerGroupHeartbeatRequest
 
 /// Returns a later heartbeat in which the member reports its partitions.
 pub(super) fn owning<'a>(member_id: &'a str, epoch: i32, owned: &PartitionSet) -> ConsumerGroupHeartbeatRequest<'a> {
-    ConsumerGroupHeartbeatRequest { topic_partitions: Some(rows(owned)), ..beat(member_id, epoch) }
+    ConsumerGroupHeartbeatRequest { topic_partitions: Some(member_topics(owned)), ..beat(member_id, epoch) }
 }
 
 /// A group with its topics, settings and log.

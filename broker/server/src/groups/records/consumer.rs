@@ -33,7 +33,7 @@ pub(super) fn stored<'a>(group_id: &'a GroupId, record: &'a ConsumerRecord) -> S
             StoredGroupRecord::TargetAssignmentMetadata(key, epoch.map(value))
         }
         ConsumerRecord::Target(member_id, target) => {
-            let value = |target: &PartitionSet| TargetAssignmentMemberValue { topic_partitions: target_rows(target) };
+            let value = |target: &PartitionSet| TargetAssignmentMemberValue { topic_partitions: target_topics(target) };
             StoredGroupRecord::TargetAssignmentMember(of(member_id), target.as_ref().map(value))
         }
         ConsumerRecord::Current(member_id, current) => {
@@ -60,7 +60,7 @@ pub(super) fn meaning(stored: StoredGroupRecord<'_>) -> Option<GroupRecord> {
         }
         StoredGroupRecord::TargetAssignmentMember(key, value) => {
             let target = value.map(|value| {
-                value.topic_partitions.iter().flat_map(|row| partitions(row.topic_id, &row.partitions)).collect()
+                value.topic_partitions.iter().flat_map(|topic| partitions(topic.topic_id, &topic.partitions)).collect()
             });
             (key.group_id, ConsumerRecord::Target(key.member_id.into(), target))
         }
@@ -107,12 +107,12 @@ fn member_value(subscription: &Subscription) -> MemberMetadataValue<'_> {
         server_assignor: subscription.server_assignor.as_deref(),
         classic_member_metadata: subscription.classic.as_ref().map(|classic| ClassicMemberMetadata {
             session_timeout_ms: i32::try_from(classic.session_timeout_ms).unwrap_or(i32::MAX),
-            supported_protocols: protocol_rows(classic),
+            supported_protocols: stored_protocols(classic),
         }),
     }
 }
 
-fn protocol_rows(classic: &ClassicSubscription) -> Array<'_, ClassicMemberProtocol<'_>> {
+fn stored_protocols(classic: &ClassicSubscription) -> Array<'_, ClassicMemberProtocol<'_>> {
     classic.protocols.iter().map(|(name, metadata)| ClassicMemberProtocol { name, metadata }).collect()
 }
 
@@ -129,7 +129,11 @@ fn subscription(value: &MemberMetadataValue<'_>) -> Subscription {
         server_assignor: value.server_assignor.map(Arc::from),
         classic: value.classic_member_metadata.as_ref().map(|classic| ClassicSubscription {
             session_timeout_ms: ms(classic.session_timeout_ms),
-            protocols: classic.supported_protocols.iter().map(|row| (row.name.into(), row.metadata.into())).collect(),
+            protocols: classic
+                .supported_protocols
+                .iter()
+                .map(|protocol| (protocol.name.into(), protocol.metadata.into()))
+                .collect(),
         }),
     }
 }
@@ -139,14 +143,14 @@ fn current_value(current: &CurrentAssignment) -> CurrentMemberAssignmentValue<'s
         member_epoch: current.epoch.0,
         previous_member_epoch: current.previous_epoch.0,
         state: current.state as i8,
-        assigned_partitions: current_rows(&current.assigned),
-        partitions_pending_revocation: current_rows(&current.revoking),
+        assigned_partitions: current_topics(&current.assigned),
+        partitions_pending_revocation: current_topics(&current.revoking),
     }
 }
 
 fn current(value: &CurrentMemberAssignmentValue<'_>) -> Option<CurrentAssignment> {
-    let set = |rows: &Array<'_, CurrentTopicPartitions<'_>>| {
-        rows.iter().flat_map(|row| partitions(row.topic_id, &row.partitions)).collect()
+    let set = |topics: &Array<'_, CurrentTopicPartitions<'_>>| {
+        topics.iter().flat_map(|topic| partitions(topic.topic_id, &topic.partitions)).collect()
     };
     Some(CurrentAssignment {
         epoch: Generation(value.member_epoch),
@@ -173,22 +177,24 @@ fn resolved(value: &RegularExpressionValue<'_>) -> ResolvedPattern {
     }
 }
 
-fn target_rows(set: &PartitionSet) -> Array<'static, TargetTopicPartitions<'static>> {
-    set.topics().map(|(topic_id, rows)| TargetTopicPartitions { topic_id, partitions: numbers(rows) }).collect()
+fn target_topics(set: &PartitionSet) -> Array<'static, TargetTopicPartitions<'static>> {
+    set.topics()
+        .map(|(topic_id, partitions)| TargetTopicPartitions { topic_id, partitions: numbers(partitions) })
+        .collect()
 }
 
-fn current_rows(set: &PartitionSet) -> Array<'static, CurrentTopicPartitions<'static>> {
-    let row = |(topic_id, rows): (TopicId, &[TopicPartition])| CurrentTopicPartitions {
+fn current_topics(set: &PartitionSet) -> Array<'static, CurrentTopicPartitions<'static>> {
+    let to_topic = |(topic_id, partitions): (TopicId, &[TopicPartition])| CurrentTopicPartitions {
         topic_id,
-        partitions: numbers(rows),
+        partitions: numbers(partitions),
         assignment_epochs: None,
     };
-    set.topics().map(row).collect()
+    set.topics().map(to_topic).collect()
 }
 
 /// Returns partition indexes in the type that Kafka's messages use.
-pub(crate) fn numbers(rows: &[TopicPartition]) -> Array<'static, i32> {
-    rows.iter().map(|row| i32::try_from(row.partition.0).unwrap_or(i32::MAX)).collect()
+pub(crate) fn numbers(partitions: &[TopicPartition]) -> Array<'static, i32> {
+    partitions.iter().map(|at| i32::try_from(at.partition.0).unwrap_or(i32::MAX)).collect()
 }
 
 fn partitions(topic_id: TopicId, numbers: &Array<'_, i32>) -> Vec<TopicPartition> {

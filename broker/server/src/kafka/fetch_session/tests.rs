@@ -13,22 +13,27 @@ const PLENTY: usize = usize::MAX;
 /// A finding without records and errors. It is news only once.
 const IDLE: Finding = Finding { error: KafkaError::NONE, high_watermark: 5, log_start: 0, records_bytes: 0 };
 
-fn asks<'a>(session_id: i32, session_epoch: i32, rows: &[(&'a str, i32, i64)]) -> FetchRequest<'a> {
+fn asks<'a>(session_id: i32, session_epoch: i32, partitions: &[(&'a str, i32, i64)]) -> FetchRequest<'a> {
     let topic = |&(topic, partition, fetch_offset): &(&'a str, i32, i64)| FetchTopic {
         topic,
         partitions: [FetchPartition { partition, fetch_offset, partition_max_bytes: 100, ..Default::default() }].into(),
         ..FetchTopic::default()
     };
-    FetchRequest { session_id, session_epoch, topics: rows.iter().map(topic).collect(), ..FetchRequest::default() }
+    FetchRequest {
+        session_id,
+        session_epoch,
+        topics: partitions.iter().map(topic).collect(),
+        ..FetchRequest::default()
+    }
 }
 
-fn forgets<'a>(request: FetchRequest<'a>, rows: &[(&'a str, i32)]) -> FetchRequest<'a> {
+fn forgets<'a>(request: FetchRequest<'a>, partitions: &[(&'a str, i32)]) -> FetchRequest<'a> {
     let topic = |&(topic, partition): &(&'a str, i32)| ForgottenTopic {
         topic,
         partitions: [partition].into(),
         ..ForgottenTopic::default()
     };
-    FetchRequest { forgotten_topics_data: rows.iter().map(topic).collect(), ..request }
+    FetchRequest { forgotten_topics_data: partitions.iter().map(topic).collect(), ..request }
 }
 
 /// Calls [`FetchSession::take_up`] for a request that names topics by name.
@@ -41,15 +46,15 @@ fn take_up(
     FetchSession::take_up(kept, fetch, TopicsBy::Name, new_id, bytes_max)
 }
 
-/// Returns a session of these rows, as its connection keeps it after the first response.
-fn kept(rows: &[(&str, i32, i64)]) -> Option<FetchSession> {
-    let session = take_up(&mut None, &asks(0, 0, rows), ID, PLENTY);
+/// Returns a session of these partitions, as its connection keeps it after the first response.
+fn kept(partitions: &[(&str, i32, i64)]) -> Option<FetchSession> {
+    let session = take_up(&mut None, &asks(0, 0, partitions), ID, PLENTY);
     Some(session.expect("a full fetch is never refused").expect("there is room"))
 }
 
-/// Returns the rows to read, in order: topic, partition index and offset.
+/// Returns the partitions to read, in order: topic, partition index and offset.
 fn reads(session: &FetchSession) -> Vec<(&str, i32, u64)> {
-    session.rows().iter().map(|row| (row.topic().name, row.partition, row.read.offset.0)).collect()
+    session.partitions().iter().map(|cached| (cached.topic().name, cached.partition, cached.read.offset.0)).collect()
 }
 
 fn code(result: Result<Option<FetchSession>, KafkaError>) -> Option<KafkaError> {
@@ -110,7 +115,7 @@ fn partitions_are_added_changed_and_forgotten() {
     let session = take_up(&mut kept, &request, 0, PLENTY).expect("legal").expect("a session");
     assert_eq!(reads(&session), [("orders", 1, 8), ("lines", 0, 3), ("parts", -2, u64::MAX)]);
     assert_eq!(session.names().collect::<Vec<_>>(), ["lines", "orders", "parts"]);
-    let ids: Vec<u32> = session.rows().iter().map(|row| row.at().partition.0).collect();
+    let ids: Vec<u32> = session.partitions().iter().map(|cached| cached.at().partition.0).collect();
     assert_eq!(ids, [1, 0, (-2_i32).cast_unsigned()], "a negative number is no partition's");
     // A partition that a request both adds and forgets is forgotten. A session without partitions ends, and the request
     // reads the partitions that it names.
@@ -150,7 +155,7 @@ fn partitions_that_had_records_are_read_last_in_the_next_fetch() {
     let mut session = kept(&[("a", 0, 0), ("a", 1, 1), ("b", 0, 2), ("b", 1, 3)]).expect("a session");
     let mut served = Vec::new();
     for _ in 0..8 {
-        // As with a limit of bytes: only the first row has records. The others have a new high watermark at most.
+        // As with a limit of bytes: only the first partition has records. The others have a new high watermark at most.
         for position in 0..4 {
             let records_bytes = usize::from(position == 0);
             session.note(position, &Finding { records_bytes, high_watermark: 9, ..IDLE });
@@ -159,12 +164,12 @@ fn partitions_that_had_records_are_read_last_in_the_next_fetch() {
         session.take_turns();
     }
     assert_eq!(served, [0, 1, 2, 3, 0, 1, 2, 3]);
-    // Rows that move together keep their order.
+    // Partitions that move together keep their order.
     for position in 0..4 {
         session.note(position, &Finding { records_bytes: usize::from(position % 2 == 0), ..IDLE });
     }
     session.take_turns();
-    assert_eq!(reads(&session).iter().map(|row| row.2).collect::<Vec<_>>(), [1, 3, 0, 2]);
+    assert_eq!(reads(&session).iter().map(|entry| entry.2).collect::<Vec<_>>(), [1, 3, 0, 2]);
 }
 
 #[test]
@@ -172,9 +177,11 @@ fn a_response_lists_partitions_with_news_by_topic() {
     let session = kept(&[("a", 0, 0), ("a", 1, 0), ("b", 4, 0), ("a", 2, 0)]).expect("a session");
     let findings: Vec<_> = [0, 1, 2, 3].map(|position| (position, IDLE)).into();
     let told = |findings: &[(usize, Finding)]| -> Vec<(String, Vec<i32>)> {
-        let numbers = |topic: &FetchTopicResponse<'_>| topic.partitions.iter().map(|row| row.partition_index).collect();
-        let rows = session.response_rows(findings);
-        session.responses(findings, &rows).iter().map(|topic| (topic.topic.to_owned(), numbers(topic))).collect()
+        let numbers = |topic: &FetchTopicResponse<'_>| {
+            topic.partitions.iter().map(|partition| partition.partition_index).collect()
+        };
+        let responses = session.partition_responses(findings);
+        session.responses(findings, &responses).iter().map(|topic| (topic.topic.to_owned(), numbers(topic))).collect()
     };
     let topic = |name: &str, numbers: &[i32]| (name.to_owned(), numbers.to_vec());
     assert_eq!(told(&findings), [topic("a", &[0, 1]), topic("b", &[4]), topic("a", &[2])]);
@@ -191,13 +198,13 @@ fn topics_are_looked_up_again_after_new_metadata_an_unknown_name_or_a_new_partit
     assert!(!session.is_found_at(first), "one is unknown");
     session.find(first, |name| TopicId(if name == "a" { 1 } else { 2 }));
     assert!(session.is_found_at(first) && !session.is_found_at(second));
-    let ids: Vec<u128> = session.rows().iter().map(|row| row.at().topic_id.0).collect();
+    let ids: Vec<u128> = session.partitions().iter().map(|cached| cached.at().topic_id.0).collect();
     assert_eq!(ids, [1, 1, 2]);
     let mut kept = Some(session);
     let moved = asks(ID, 1, &[("b", 0, 5)]);
     let session = take_up(&mut kept, &moved, 0, PLENTY).expect("legal").expect("a session");
     assert!(session.is_found_at(first), "another offset asks for nothing");
-    assert_eq!(session.rows()[2].at().topic_id, TopicId(2));
+    assert_eq!(session.partitions()[2].at().topic_id, TopicId(2));
     kept = Some(session);
     let added = asks(ID, 2, &[("b", 1, 0)]);
     let session = take_up(&mut kept, &added, 0, PLENTY).expect("legal").expect("a session");
@@ -206,16 +213,16 @@ fn topics_are_looked_up_again_after_new_metadata_an_unknown_name_or_a_new_partit
 
 #[test]
 fn a_session_that_outgrows_its_memory_ends() {
-    let rows: Vec<(&str, i32, i64)> = (0..100).map(|partition| ("orders", partition, 0)).collect();
-    let whole = kept(&rows).expect("a session").bytes();
-    let fitting = take_up(&mut None, &asks(0, 0, &rows), ID, whole).expect("never refused");
+    let partitions: Vec<(&str, i32, i64)> = (0..100).map(|partition| ("orders", partition, 0)).collect();
+    let whole = kept(&partitions).expect("a session").bytes();
+    let fitting = take_up(&mut None, &asks(0, 0, &partitions), ID, whole).expect("never refused");
     assert_eq!(fitting.as_ref().map(FetchSession::bytes), Some(whole));
-    let mut none = take_up(&mut None, &asks(0, 0, &rows), ID, whole - 1).expect("never refused");
+    let mut none = take_up(&mut None, &asks(0, 0, &partitions), ID, whole - 1).expect("never refused");
     assert!(none.is_none(), "a client without a session is served all the same");
-    assert!(take_up(&mut none, &asks(0, 0, &rows), ID, 0).expect("never refused").is_none());
+    assert!(take_up(&mut none, &asks(0, 0, &partitions), ID, 0).expect("never refused").is_none());
     // A session that outgrows its memory ends, as after an eviction. A session whose partitions only change does not.
     let mut kept = fitting;
-    kept = take_up(&mut kept, &asks(ID, 1, &rows), 0, whole).expect("nothing was added");
+    kept = take_up(&mut kept, &asks(ID, 1, &partitions), 0, whole).expect("nothing was added");
     let grown = take_up(&mut kept, &asks(ID, 2, &[("orders", 100, 0)]), 0, whole);
     assert_eq!(code(grown), Some(KafkaError::FETCH_SESSION_ID_NOT_FOUND));
     assert!(kept.is_none());
@@ -224,13 +231,13 @@ fn a_session_that_outgrows_its_memory_ends() {
 #[test]
 fn a_session_that_exceeds_the_limit_of_partitions_ends() {
     let most = i32::try_from(SESSION_PARTITION_COUNT_MAX).expect("a small limit");
-    let rows: Vec<(&str, i32, i64)> = (0..=most).map(|partition| ("orders", partition, 0)).collect();
-    let (last, rest) = rows.split_last().expect("rows");
+    let partitions: Vec<(&str, i32, i64)> = (0..=most).map(|partition| ("orders", partition, 0)).collect();
+    let (last, rest) = partitions.split_last().expect("partitions");
     let mut kept = take_up(&mut None, &asks(0, 0, rest), ID, PLENTY).expect("never refused");
     assert!(kept.is_some());
     let grown = take_up(&mut kept, &asks(ID, 1, &[*last]), 0, PLENTY);
     assert_eq!(code(grown), Some(KafkaError::FETCH_SESSION_ID_NOT_FOUND));
-    assert!(take_up(&mut None, &asks(0, 0, &rows), ID, PLENTY).expect("never refused").is_none());
+    assert!(take_up(&mut None, &asks(0, 0, &partitions), ID, PLENTY).expect("never refused").is_none());
 }
 
 #[test]
@@ -246,8 +253,8 @@ fn forgotten_partitions_free_their_memory() {
     }
     assert_eq!(bytes[2], bytes[198]);
     let session = kept.expect("a session");
-    assert_eq!((session.rows.len(), session.topics.len()), (2, 2));
-    assert!(session.rows.capacity() <= 2 + spare(2));
+    assert_eq!((session.partitions.len(), session.topics.len()), (2, 2));
+    assert!(session.partitions.capacity() <= 2 + spare(2));
 }
 
 #[test]
@@ -272,12 +279,13 @@ fn a_session_with_topic_ids_refuses_names_and_the_reverse() {
     let gone = ForgottenTopic { topic_id: TopicId(1), partitions: [0].into(), ..ForgottenTopic::default() };
     let changed = FetchRequest { forgotten_topics_data: [gone].into(), ..request(1, &[(2, 7), (3, 5)]) };
     let session = take(&mut kept, &changed, TopicsBy::Id).expect("it goes on").expect("a session");
-    let reads: Vec<_> = session.rows().iter().map(|row| (row.at().topic_id.0, row.read.offset.0)).collect();
+    let reads: Vec<_> =
+        session.partitions().iter().map(|cached| (cached.at().topic_id.0, cached.read.offset.0)).collect();
     assert_eq!(reads, [(2, 7), (3, 5)]);
     assert!(session.is_found_at(MetadataVersion(1)) && session.names().next().is_none());
     let findings = [(0, IDLE), (1, IDLE)];
-    let rows = session.response_rows(&findings);
-    let told: Vec<u128> = session.responses(&findings, &rows).iter().map(|topic| topic.topic_id.0).collect();
+    let responses = session.partition_responses(&findings);
+    let told: Vec<u128> = session.responses(&findings, &responses).iter().map(|topic| topic.topic_id.0).collect();
     assert_eq!(told, [2, 3]);
     let mut kept = self::kept(&[("orders", 0, 0)]);
     let refused = take(&mut kept, &request(1, &[]), TopicsBy::Id);
@@ -285,7 +293,7 @@ fn a_session_with_topic_ids_refuses_names_and_the_reverse() {
     assert!(kept.is_some());
 }
 
-/// The rows of a session as a plain list.
+/// The partitions of a session as a plain list.
 type Model = Vec<(String, i32, i64)>;
 
 fn step(rng: &mut SmallRng, model: &mut Model, kept: &mut Option<FetchSession>, epoch: i32) {
@@ -296,12 +304,12 @@ fn step(rng: &mut SmallRng, model: &mut Model, kept: &mut Option<FetchSession>, 
         changed.into_iter().map(|(topic, partition)| (topic, partition, rng.random_range(0..99))).collect();
     let forgotten: Vec<_> = (0..rng.random_range(0..4)).map(|_| pick(rng)).collect();
     for &(topic, partition, offset) in &changed {
-        match model.iter_mut().find(|row| (row.0.as_str(), row.1) == (topic, partition)) {
-            Some(row) => row.2 = offset,
+        match model.iter_mut().find(|entry| (entry.0.as_str(), entry.1) == (topic, partition)) {
+            Some(entry) => entry.2 = offset,
             None => model.push((topic.to_owned(), partition, offset)),
         }
     }
-    model.retain(|row| !forgotten.contains(&(row.0.as_str(), row.1)));
+    model.retain(|entry| !forgotten.contains(&(entry.0.as_str(), entry.1)));
     let request = forgets(asks(ID, epoch, &changed), &forgotten);
     let Some(mut session) = take_up(kept, &request, 0, PLENTY).expect("the next epoch") else { return };
     let with_records: Vec<bool> = model.iter().map(|_| rng.random_bool(0.3)).collect();
@@ -310,13 +318,13 @@ fn step(rng: &mut SmallRng, model: &mut Model, kept: &mut Option<FetchSession>, 
     }
     session.take_turns();
     let mut flags = with_records.iter();
-    let moved: Model = model.extract_if(.., |_| *flags.next().expect("a flag a row")).collect();
+    let moved: Model = model.extract_if(.., |_| *flags.next().expect("a flag a partition")).collect();
     model.extend(moved);
     *kept = Some(session);
 }
 
 #[test]
-fn random_requests_leave_the_same_rows_as_in_a_plain_list() {
+fn random_requests_leave_the_same_partitions_as_in_a_plain_list() {
     for seed in 0..200 {
         let mut rng = SmallRng::seed_from_u64(seed);
         let mut kept = kept(&[("a", 0, 0)]);
@@ -325,7 +333,7 @@ fn random_requests_leave_the_same_rows_as_in_a_plain_list() {
         while let Some(session) = &kept
             && epoch < 60
         {
-            let expected: Vec<_> = model.iter().map(|row| (row.0.as_str(), row.1, row.2 as u64)).collect();
+            let expected: Vec<_> = model.iter().map(|entry| (entry.0.as_str(), entry.1, entry.2 as u64)).collect();
             assert_eq!(reads(session), expected, "seed {seed}, epoch {epoch}");
             step(&mut rng, &mut model, &mut kept, epoch);
             epoch += 1;

@@ -57,16 +57,16 @@ async fn commit_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded 
     let asked: OffsetCommitRequest<'_> = frame.message()?;
     let image = coordinator.state().topics.image();
     let topics_by = TopicsBy::of(frame.version, IDS_FROM);
-    let fault = |topic: &OffsetCommitTopic<'_>, row: &OffsetCommitPartition<'_>| {
-        commit_fault(topic_of(&image, topics_by, topic.name, topic.topic_id), topics_by, row)
+    let fault = |topic: &OffsetCommitTopic<'_>, partition: &OffsetCommitPartition<'_>| {
+        commit_fault(topic_of(&image, topics_by, topic.name, topic.topic_id), topics_by, partition)
     };
     let topics = asked.topics.iter().map(|topic| {
         let known = topic_of(&image, topics_by, topic.name, topic.topic_id);
-        let rows = topic.partitions.iter().filter(|row| fault(&topic, row).is_none());
+        let partitions = topic.partitions.iter().filter(|partition| fault(&topic, partition).is_none());
         CommitTopic {
             topic: known.map_or(topic.name, |known| &known.name),
             topic_id: known.map(|topic| topic.topic_id),
-            partitions: rows.filter_map(|row| commit_row(&row)).collect(),
+            partitions: partitions.filter_map(|partition| commit_partition(&partition)).collect(),
         }
     });
     let wish = CommitRequest {
@@ -99,25 +99,30 @@ async fn commit_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded 
     commit_response(&frame, |_, _| Some(error), &[])
 }
 
-/// Returns the error of a row that is refused before the group sees it.
-fn commit_fault(topic: Option<&Topic>, topics_by: TopicsBy, row: &OffsetCommitPartition<'_>) -> Option<KafkaError> {
+/// Returns the error of a partition that is refused before the group sees it.
+fn commit_fault(
+    topic: Option<&Topic>,
+    topics_by: TopicsBy,
+    partition_request: &OffsetCommitPartition<'_>,
+) -> Option<KafkaError> {
     let Some(topic) = topic else { return Some(unknown_topic(topics_by)) };
-    let partition = u32::try_from(row.partition_index).ok().and_then(|index| topic.partition(PartitionIndex(index)));
+    let partition =
+        u32::try_from(partition_request.partition_index).ok().and_then(|index| topic.partition(PartitionIndex(index)));
     partition.is_none().then_some(KafkaError::UNKNOWN_TOPIC_OR_PARTITION)
 }
 
-fn commit_row<'a>(row: &OffsetCommitPartition<'a>) -> Option<CommitPartition<'a>> {
+fn commit_partition<'a>(partition: &OffsetCommitPartition<'a>) -> Option<CommitPartition<'a>> {
     Some(CommitPartition {
-        partition: PartitionIndex(u32::try_from(row.partition_index).ok()?),
+        partition: PartitionIndex(u32::try_from(partition.partition_index).ok()?),
         // Clients reset a group by committing -1 (latest) or -2 (earliest). The group then has no offset.
-        offset: u64::try_from(row.committed_offset).ok().map(Offset),
-        leader_epoch: u32::try_from(row.committed_leader_epoch).ok().map(LeaderEpoch),
-        metadata: row.committed_metadata.unwrap_or_default(),
+        offset: u64::try_from(partition.committed_offset).ok().map(Offset),
+        leader_epoch: u32::try_from(partition.committed_leader_epoch).ok().map(LeaderEpoch),
+        metadata: partition.committed_metadata.unwrap_or_default(),
     })
 }
 
-/// Encodes a response with one row for each row of the request: the error of the row itself, or the group's outcome for
-/// it.
+/// Encodes a response with one result for each partition of the request: the error of the partition itself, or the
+/// group's outcome for it.
 fn commit_response(
     frame: &Frame,
     fault: impl Fn(&OffsetCommitTopic<'_>, &OffsetCommitPartition<'_>) -> Option<KafkaError>,
@@ -126,11 +131,11 @@ fn commit_response(
     let asked: OffsetCommitRequest<'_> = frame.message()?;
     let mut outcomes = outcomes.iter();
     let topics = asked.topics.iter().map(|topic| {
-        let mut rows = outcomes.next().map(|topic| topic.partitions.iter()).unwrap_or_default();
-        let partitions = topic.partitions.iter().map(|row| OffsetCommitPartitionResponse {
-            partition_index: row.partition_index,
-            error_code: fault(&topic, &row).unwrap_or_else(|| {
-                rows.next().map_or(KafkaError::UNKNOWN_SERVER_ERROR, |row| code(row.outcome.as_ref().err()))
+        let mut results = outcomes.next().map(|topic| topic.partitions.iter()).unwrap_or_default();
+        let partitions = topic.partitions.iter().map(|partition| OffsetCommitPartitionResponse {
+            partition_index: partition.partition_index,
+            error_code: fault(&topic, &partition).unwrap_or_else(|| {
+                results.next().map_or(KafkaError::UNKNOWN_SERVER_ERROR, |result| code(result.outcome.as_ref().err()))
             }),
         });
         OffsetCommitTopicResponse { name: topic.name, topic_id: topic.topic_id, partitions: partitions.collect() }
@@ -142,7 +147,7 @@ fn code(error: Option<&GroupError>) -> KafkaError {
     error.map_or(KafkaError::NONE, errors::of_commit)
 }
 
-/// The rows of one topic in a response to OffsetFetch.
+/// The partitions of one topic in a response to OffsetFetch.
 struct FetchedTopic {
     name: String,
     /// The id from the request, which is 0 if the request names topics by name. If the request asks for all topics, the
@@ -150,7 +155,7 @@ struct FetchedTopic {
     topic_id: TopicId,
     /// The error of the topic as a whole.
     error: KafkaError,
-    rows: Vec<(i32, Option<CommittedOffset>)>,
+    partitions: Vec<(i32, Option<CommittedOffset>)>,
 }
 
 /// The topics and partitions that a request wants from one group, or `None` for all.
@@ -175,10 +180,10 @@ pub(super) async fn fetch(connection: &KafkaConnection, request: &KafkaRequest, 
         let nobody = (None, Generation::NONE);
         let found = fetch_group(connection, asked.group_id, nobody, topics_by, wanted.clone()).await;
         let (topics, error) = outcome(found, &wanted);
-        // Clients of these versions look for the error in each row.
-        let row_error = if request.version < WHOLE_ERROR_FROM { error } else { KafkaError::NONE };
+        // Clients of these versions look for the error in each partition.
+        let partition_error = if request.version < WHOLE_ERROR_FROM { error } else { KafkaError::NONE };
         let response = OffsetFetchResponse {
-            topics: topic_rows(&topics, row_error),
+            topics: topic_responses(&topics, partition_error),
             error_code: error,
             ..OffsetFetchResponse::default()
         };
@@ -192,7 +197,7 @@ pub(super) async fn fetch(connection: &KafkaConnection, request: &KafkaRequest, 
     }
     let groups = asked.groups.iter().zip(&found).map(|(group, (topics, error))| OffsetFetchGroupResponse {
         group_id: group.group_id,
-        topics: topic_rows(topics, KafkaError::NONE),
+        topics: topic_responses(topics, KafkaError::NONE),
         error_code: *error,
     });
     ticket.respond(connection, &OffsetFetchResponse { groups: groups.collect(), ..OffsetFetchResponse::default() })
@@ -249,15 +254,15 @@ fn fetched(
             let known = topic_of(image, topics_by, &name, topic_id);
             let is_unknown = topics_by == TopicsBy::Id && known.is_none();
             let name = known.map_or(name, |known| known.name.clone());
-            let rows = indexes.into_iter().map(|index| (index, one(&name, index))).collect();
+            let partitions = indexes.into_iter().map(|index| (index, one(&name, index))).collect();
             let error = if is_unknown { KafkaError::UNKNOWN_TOPIC_ID } else { KafkaError::NONE };
-            FetchedTopic { name, topic_id, error, rows }
+            FetchedTopic { name, topic_id, error, partitions }
         };
         return wanted.into_iter().map(topic).collect();
     }
     let Some(offsets) = offsets else { return Vec::new() };
     let all = offsets.topics().map(|name| {
-        let rows = offsets.of_topic(name.as_str()).filter_map(|(partition, _)| {
+        let partitions = offsets.of_topic(name.as_str()).filter_map(|(partition, _)| {
             let index = i32::try_from(partition.0).ok()?;
             Some((index, Some(one(name.as_str(), index)?)))
         });
@@ -265,12 +270,12 @@ fn fetched(
             name: name.as_str().to_owned(),
             topic_id: present_id(name.as_str()).unwrap_or(TopicId(0)),
             error: KafkaError::NONE,
-            rows: rows.collect(),
+            partitions: partitions.collect(),
         }
     });
     // A deleted topic has no id by which the response could name it.
     let can_be_named = |topic: &FetchedTopic| topics_by == TopicsBy::Name || topic.topic_id != TopicId(0);
-    all.filter(|topic| !topic.rows.is_empty() && can_be_named(topic)).collect()
+    all.filter(|topic| !topic.partitions.is_empty() && can_be_named(topic)).collect()
 }
 
 /// Returns the topics, and the error for all of them. After an error, the topics are those of the request, without
@@ -283,28 +288,32 @@ fn outcome(found: Result<Vec<FetchedTopic>, KafkaError>, wanted: &Wanted) -> (Ve
                 name: topic.name.clone(),
                 topic_id: topic.topic_id,
                 error: KafkaError::NONE,
-                rows: topic.indexes.iter().map(|index| (*index, None)).collect(),
+                partitions: topic.indexes.iter().map(|index| (*index, None)).collect(),
             });
             (blank.collect(), error)
         }
     }
 }
 
-fn topic_rows(topics: &[FetchedTopic], error_code: KafkaError) -> Array<'_, OffsetFetchTopicResponse<'_>> {
-    topics.iter().map(|topic| topic_row(topic, error_code)).collect()
+fn topic_responses(topics: &[FetchedTopic], error_code: KafkaError) -> Array<'_, OffsetFetchTopicResponse<'_>> {
+    topics.iter().map(|topic| topic_response(topic, error_code)).collect()
 }
 
-fn topic_row(topic: &FetchedTopic, error_code: KafkaError) -> OffsetFetchTopicResponse<'_> {
-    let rows = topic.rows.iter();
+fn topic_response(topic: &FetchedTopic, error_code: KafkaError) -> OffsetFetchTopicResponse<'_> {
+    let partitions = topic.partitions.iter();
     let error_code = if topic.error.is_none() { error_code } else { topic.error };
     OffsetFetchTopicResponse {
         name: &topic.name,
         topic_id: topic.topic_id,
-        partitions: rows.map(|(index, commit)| fetch_row(*index, commit.as_ref(), error_code)).collect(),
+        partitions: partitions.map(|(index, commit)| partition_response(*index, commit.as_ref(), error_code)).collect(),
     }
 }
 
-fn fetch_row(index: i32, commit: Option<&CommittedOffset>, error_code: KafkaError) -> OffsetFetchPartitionResponse<'_> {
+fn partition_response(
+    index: i32,
+    commit: Option<&CommittedOffset>,
+    error_code: KafkaError,
+) -> OffsetFetchPartitionResponse<'_> {
     let epoch = commit.and_then(|commit| commit.leader_epoch).and_then(|epoch| i32::try_from(epoch.0).ok());
     OffsetFetchPartitionResponse {
         partition_index: index,
@@ -333,7 +342,7 @@ async fn delete_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded 
         .iter()
         .map(|topic| DeleteTopicOffsets {
             topic: topic.name,
-            partitions: topic.partitions.iter().map(|row| number(row.partition_index)).collect(),
+            partitions: topic.partitions.iter().map(|partition| number(partition.partition_index)).collect(),
         })
         .collect();
     let response = coordinator.ask(|groups, _, waiter| groups.delete_offsets(waiter, asked.group_id, &topics)).await;
@@ -346,12 +355,12 @@ async fn delete_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded 
     let image = coordinator.state().topics.image();
     let topics = asked.topics.iter().zip(&outcomes).map(|(topic, outcomes)| {
         let is_known = image.topic_named(topic.name).is_some();
-        let rows = topic.partitions.iter().zip(&outcomes.partitions);
+        let partitions = topic.partitions.iter().zip(&outcomes.partitions);
         OffsetDeleteTopicResponse {
             name: topic.name,
-            partitions: rows
-                .map(|(row, outcome)| OffsetDeletePartitionResponse {
-                    partition_index: row.partition_index,
+            partitions: partitions
+                .map(|(partition, outcome)| OffsetDeletePartitionResponse {
+                    partition_index: partition.partition_index,
                     error_code: match &outcome.outcome {
                         Ok(()) if !is_known => KafkaError::UNKNOWN_TOPIC_OR_PARTITION,
                         outcome => outcome.as_ref().err().map_or(KafkaError::NONE, errors::of_group),

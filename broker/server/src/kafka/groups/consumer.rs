@@ -61,7 +61,7 @@ fn heard(frame: &Frame, outcome: &HeartbeatOutcome, interval_ms: u32) -> Encoded
     let assignment = outcome.assignment.as_ref().map(|set| MemberAssignment {
         topic_partitions: set
             .topics()
-            .map(|(topic_id, rows)| MemberTopic { topic_id, partitions: numbers(rows) })
+            .map(|(topic_id, partitions)| MemberTopic { topic_id, partitions: numbers(partitions) })
             .collect(),
     });
     frame.response(&ConsumerGroupHeartbeatResponse {
@@ -120,12 +120,12 @@ fn described<'a>(
         group_epoch: group.epoch.0,
         assignment_epoch: group.assignment_epoch.0,
         assignor_name: group.assignor.name(),
-        members: group.members.iter().map(|member| member_row(image, member)).collect(),
+        members: group.members.iter().map(|member| member_response(image, member)).collect(),
         ..blank
     }
 }
 
-fn member_row<'a>(image: &'a MetadataImage, member: &'a ConsumerMemberDescription) -> ConsumerGroupMember<'a> {
+fn member_response<'a>(image: &'a MetadataImage, member: &'a ConsumerMemberDescription) -> ConsumerGroupMember<'a> {
     let asks = &*member.subscription;
     ConsumerGroupMember {
         member_id: member.member_id.as_str(),
@@ -144,9 +144,9 @@ fn member_row<'a>(image: &'a MetadataImage, member: &'a ConsumerMemberDescriptio
 
 /// Returns a set of partitions with the names of their topics. Leaves out the partitions of deleted topics.
 fn named<'a>(image: &'a MetadataImage, set: &PartitionSet) -> NamedAssignment<'a> {
-    let rows = set.topics().filter_map(|(topic_id, rows)| {
+    let topics = set.topics().filter_map(|(topic_id, partitions)| {
         let topic = image.topic(topic_id)?;
-        Some(NamedMemberTopic { topic_id, topic_name: &topic.name, partitions: numbers(rows) })
+        Some(NamedMemberTopic { topic_id, topic_name: &topic.name, partitions: numbers(partitions) })
     });
-    NamedAssignment { topic_partitions: rows.collect() }
+    NamedAssignment { topic_partitions: topics.collect() }
 }

@@ -29,16 +29,22 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     let found = find(state, asked.key_type).await;
     let nodes = told_nodes(connection);
     let response = if request.version >= SEVERAL_FROM {
-        let coordinators = asked.coordinator_keys.iter().map(|key| row(state, &nodes, &found, key));
+        let coordinators = asked.coordinator_keys.iter().map(|key| coordinator_response(state, &nodes, &found, key));
         FindCoordinatorResponse { coordinators: coordinators.collect(), ..FindCoordinatorResponse::default() }
     } else {
-        let Coordinator { error_code, error_message, node_id, host, port, .. } = row(state, &nodes, &found, asked.key);
+        let Coordinator { error_code, error_message, node_id, host, port, .. } =
+            coordinator_response(state, &nodes, &found, asked.key);
         FindCoordinatorResponse { error_code, error_message, node_id, host, port, ..FindCoordinatorResponse::default() }
     };
     ticket.respond(connection, &response)
 }
 
-fn row<'a>(state: &ShardState, nodes: &'a [ToldNode], found: &'a Found, key: &'a str) -> Coordinator<'a> {
+fn coordinator_response<'a>(
+    state: &ShardState,
+    nodes: &'a [ToldNode],
+    found: &'a Found,
+    key: &'a str,
+) -> Coordinator<'a> {
     let (error_code, error_message) = (found.error, found.message.as_deref());
     let nobody = Coordinator { key, node_id: -1, host: "", port: -1, error_code, error_message };
     if !error_code.is_none() {

@@ -110,7 +110,7 @@ async fn sync_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded {
         },
         protocol_type: asked.protocol_type,
         protocol: asked.protocol_name,
-        assignments: asked.assignments.iter().map(|row| (row.member_id, row.assignment.into())).collect(),
+        assignments: asked.assignments.iter().map(|member| (member.member_id, member.assignment.into())).collect(),
     };
     match coordinator.ask(|groups, now, waiter| groups.sync(now, waiter, asked.group_id, wish)).await {
         Ok(Response::Sync(Ok(SyncOutcome { protocol_type, protocol, assignment }))) => {
@@ -168,7 +168,7 @@ async fn leave_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded {
         vec![Leaving { member_id: asked.member_id, instance_id: None }]
     } else {
         let members = asked.members.iter();
-        members.map(|row| Leaving { member_id: row.member_id, instance_id: row.group_instance_id }).collect()
+        members.map(|member| Leaving { member_id: member.member_id, instance_id: member.group_instance_id }).collect()
     };
     let left = match coordinator.ask(|groups, now, waiter| groups.leave(now, waiter, asked.group_id, &leaving)).await {
         Ok(Response::Leave(Ok(left))) => left,
@@ -178,13 +178,13 @@ async fn leave_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded {
     };
     let code = |outcome: &Result<(), GroupError>| outcome.as_ref().err().map_or(KafkaError::NONE, errors::of_group);
     if is_single {
-        // The response has no rows, only the error of the one member.
-        return leave_refused(&frame, left.first().map_or(KafkaError::NONE, |row| code(&row.outcome)));
+        // The response has no list of members, only the error of the one member.
+        return leave_refused(&frame, left.first().map_or(KafkaError::NONE, |member| code(&member.outcome)));
     }
-    let members = left.iter().map(|row| LeftMember {
-        member_id: row.member_id.as_str(),
-        group_instance_id: row.instance_id.as_ref().map(InstanceId::as_str),
-        error_code: code(&row.outcome),
+    let members = left.iter().map(|member| LeftMember {
+        member_id: member.member_id.as_str(),
+        group_instance_id: member.instance_id.as_ref().map(InstanceId::as_str),
+        error_code: code(&member.outcome),
     });
     frame.response(&LeaveGroupResponse { members: members.collect(), ..LeaveGroupResponse::default() })
 }
