@@ -48,7 +48,7 @@ class Client(wire.Client):
         """Sends a request and checks every row of the response, which has these fields."""
         reader = self.call(api, version, body)
         reader.take("i")
-        for _ in reader.rows():
+        for _ in reader.elements():
             row = {field: reader.take("h") if field == "error" else reader.take("b") if field == "type" else reader.text() for field in fields.split()}
             if row["error"]:
                 raise wire.Refused(f"error {row['error']} for topic {row['name']}: {row.get('message') or 'no message'}")

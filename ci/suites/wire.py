@@ -234,8 +234,8 @@ class Client:
 
     def commit(self, group, topic, offset, note, partitions=1):
         """Commits an offset of the first partitions. Returns the error of the first one."""
-        entry = [struct.pack(">iq", partition, offset) + text(note) for partition in range(partitions)]
-        body = text(group) + struct.pack(">i", -1) + text("") + struct.pack(">q", -1) + array([text(topic) + array(entry)])
+        entries = [struct.pack(">iq", partition, offset) + text(note) for partition in range(partitions)]
+        body = text(group) + struct.pack(">i", -1) + text("") + struct.pack(">q", -1) + array([text(topic) + array(entries)])
         return self.call(OFFSET_COMMIT, 2, body).only_partition().take("ih")[1]
 
     def all_committed(self, group):

@@ -218,7 +218,7 @@ def acknowledged(node, partitions):
     with wire.Client(node.bootstrap) as client:
         reader = client.call(wire.PRODUCE, 3, struct.pack(">hhi", -1, -1, wire.WITHIN_MS) + wire.array([wire.text(TOPIC) + rows]))
     reader.take("i"), reader.text()
-    return [partition for partition, error, *_ in (reader.take("ihqq") for _ in reader.rows()) if not error]
+    return [partition for partition, error, *_ in (reader.take("ihqq") for _ in reader.elements()) if not error]
 
 
 SAMPLES = {

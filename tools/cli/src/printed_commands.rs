@@ -8,7 +8,7 @@ use clap::{CommandFactory, Parser};
 
 use crate::args::Cli;
 
-/// Places with commands in backticks, from the root of the repository. Decisions are excluded: they record history, and
+/// Paths with commands in backticks, from the root of the repository. Decisions are excluded: they record history, and
 /// commands change.
 const SOURCES: [&str; 11] = [
     "README.md",
