@@ -7,9 +7,9 @@ use std::num::NonZeroU64;
 
 use ouzel_protocol::Durability;
 
+use crate::format::SEGMENT_BYTES_LIMIT;
 use crate::format::checkpoint::CHECKPOINT_BYTES_MAX;
 use crate::format::producers::PRODUCER_BYTES_MAX;
-use crate::producers::ProducerLimits;
 
 /// Block size of every file, in bytes: the alignment of O_DIRECT offsets, lengths and buffers.
 pub const BLOCK: usize = ouzel_runtime::ALIGN;
@@ -42,9 +42,6 @@ const FREE_BYTES_MIN: u64 = 32 * 1024 * 1024;
 /// Blocks that each partition with records in memory may need beyond its dirty bytes: the last block of its segment,
 /// and one each of its side file, its index and its directory.
 pub(crate) const PARTITION_BLOCKS: u64 = 4;
-
-/// Largest segment, in bytes. Side files store positions in a segment as `u32`.
-pub const SEGMENT_BYTES_LIMIT: u64 = 2 * 1024 * 1024 * 1024;
 
 /// Memory for the keys of a compaction: enough for more than a million.
 const COMPACTION_BYTES_MAX: usize = 128 * 1024 * 1024;
@@ -112,6 +109,22 @@ pub struct StoreConfig {
 impl Default for StoreConfig {
     fn default() -> Self {
         Self::for_shard(256 * 1024 * 1024, 256 * 1024 * 1024)
+    }
+}
+
+/// Limits for the number of remembered producers and for their age.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProducerLimits {
+    /// Producers of one partition. Beyond it, the producer whose last batch is oldest is forgotten.
+    pub partition_producers_max: usize,
+    /// A producer that appended nothing for this long is treated as unknown, in milliseconds.
+    pub expiration_ms: u64,
+}
+
+impl Default for ProducerLimits {
+    /// Returns Kafka's day, and more producers than any partition is likely to have.
+    fn default() -> Self {
+        Self { partition_producers_max: 32 * 1024, expiration_ms: 24 * 60 * 60 * 1000 }
     }
 }
 

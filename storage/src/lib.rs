@@ -103,12 +103,11 @@ pub use admission::Reservation;
 pub use append::PartitionHandle;
 pub use background::BackgroundTurn;
 pub use compaction::{Compacted, Compaction};
-pub use config::{PartitionConfig, SEGMENT_DESCRIPTORS, StoreConfig};
+pub use config::{PartitionConfig, ProducerLimits, SEGMENT_DESCRIPTORS, StoreConfig};
 pub use error::StorageError;
 pub use format::sets::{Origin, StoredSet, StoredSets};
 pub use meter::{PartitionSegments, PartitionTraffic, StoreMeasures, StoreStats};
 pub use node_state::NodeStateFile;
-pub use producers::ProducerLimits;
 pub use read::ReadPlan;
 pub use recover::{recover, recover_watched, retire_old};
 pub use recovered::{

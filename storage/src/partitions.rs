@@ -7,9 +7,9 @@ use std::rc::Rc;
 
 use ouzel_protocol::PartitionId;
 
+use crate::config::ProducerLimits;
 use crate::error::StorageError;
 use crate::partition::{Partition, SharedPartition};
-use crate::producers::ProducerLimits;
 
 /// See [`Partitions::forget_expired_producers`].
 const PRODUCERS_EXPIRE_INTERVAL_MS: i64 = 60_000;

@@ -18,23 +18,8 @@ use std::collections::{BTreeMap, BinaryHeap, HashMap, VecDeque};
 use ouzel_protocol::batch::BatchHeader;
 use ouzel_protocol::{Offset, ProducerEpoch, ProducerId, ProducerStamp, Sequence};
 
+use crate::config::ProducerLimits;
 use crate::format::producers::{Producer, ProducerSnapshot, RememberedBatch};
-
-/// Limits for the number of remembered producers and for their age.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ProducerLimits {
-    /// Producers of one partition. Beyond it, the producer whose last batch is oldest is forgotten.
-    pub partition_producers_max: usize,
-    /// A producer that appended nothing for this long is treated as unknown, in milliseconds.
-    pub expiration_ms: u64,
-}
-
-impl Default for ProducerLimits {
-    /// Returns Kafka's day, and more producers than any partition is likely to have.
-    fn default() -> Self {
-        Self { partition_producers_max: 32 * 1024, expiration_ms: 24 * 60 * 60 * 1000 }
-    }
-}
 
 /// Time and place of a batch that is about to be appended.
 #[derive(Clone, Copy, Debug)]

@@ -13,7 +13,7 @@ use ouzel_protocol::batch::{batches, parse_header};
 use ouzel_protocol::{Offset, PartitionId};
 use ouzel_runtime::{Fs, Shard};
 
-use crate::config::{BLOCK, CARRY_BYTES_MAX, PartitionConfig, StoreConfig};
+use crate::config::{BLOCK, CARRY_BYTES_MAX, PartitionConfig, ProducerLimits, StoreConfig};
 use crate::error::StorageError;
 use crate::format::FormatError;
 use crate::format::checkpoint::Checkpoint;
@@ -22,7 +22,6 @@ use crate::format::run::Reference;
 use crate::format::set_run::SetRunReference;
 use crate::format::sets::StoredSets;
 use crate::partition::{BatchRef, align_down, align_up};
-use crate::producers::ProducerLimits;
 use crate::recovered::{AssignedIds, LostRecords, RecoveredPartition, RecoveredSegment};
 use crate::scan::{CommitRef, Losses};
 use crate::segment::SegmentFiles;

@@ -21,6 +21,9 @@ pub mod sets;
 /// Every structure that must be atomic or addressable on disk starts at a multiple of this many bytes.
 pub const BLOCK: usize = 4096;
 
+/// Largest segment, in bytes. Side files store positions in a segment as `u32`.
+pub const SEGMENT_BYTES_LIMIT: u64 = 2 * 1024 * 1024 * 1024;
+
 /// Bytes that break a rule of their format. Either the disk damaged them, or somebody changed the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{what}: expected {expected:#x}, got {got:#x}")]

@@ -12,8 +12,7 @@
 
 use ouzel_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, parse_header};
 
-use super::FormatError;
-use crate::config::{BLOCK, SEGMENT_BYTES_LIMIT};
+use super::{BLOCK, FormatError, SEGMENT_BYTES_LIMIT};
 
 /// A reference to a run.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use ouzel_protocol::batch::{BatchHeader, parse_header};
 use ouzel_protocol::{Offset, PartitionId};
 
+use crate::config::ProducerLimits;
 use crate::error::StorageError;
 use crate::format::FormatError;
 use crate::format::checkpoint::PartitionCheckpoint;
@@ -14,7 +15,7 @@ use crate::format::producers::ProducerSnapshot;
 use crate::format::run::Reference;
 use crate::format::set_run::SetRunReference;
 use crate::partition::BatchRef;
-use crate::producers::{ProducerLimits, ProducerState};
+use crate::producers::ProducerState;
 use crate::recovered::{RecoveredPartition, RecoveredSegment};
 
 /// A partition during replay.

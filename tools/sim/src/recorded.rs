@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
 use ouzel_runtime::{Shard, timeout_at};
-use ouzel_storage::StoreConfig;
-use ouzel_storage::producers::ProducerLimits;
+use ouzel_storage::{ProducerLimits, StoreConfig};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
