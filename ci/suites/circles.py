@@ -14,7 +14,8 @@ LAYERS = {
     "broker/server": ["*", "peers", "replication", "shard", "cluster", "connection", "partitions", "groups", "kafka", "native", "admin", "node"],
     "protocol": ["codec", "records", "kafka", "native", "peer"],
     "runtime": ["sync", "tail", "ring", "executor", "socket", "host", "sim"],
-    "storage": ["format", "metadata_log", "partition", "segment", "journal", "replay", "compaction"],
+    "storage": ["format", "*", "metadata_log", "state", "space", "segment", "journal", "core", "read", "write", "cleanup",
+                "recovery", "store", "replicated"],
 }
 
 COMMENTS_AND_STRINGS = re.compile(r'//[^\n]*|/\*.*?\*/|"(?:[^"\\]|\\.)*"|r#".*?"#', re.DOTALL)

@@ -1,6 +1,10 @@
 //! The parts of one shard's storage that its tasks share, and the decisions that need several of them. Each part owns
 //! its cells. Lives on the owner shard. No borrow is held across an `.await`.
 
+pub(crate) mod full_disk;
+pub(crate) mod journal_files;
+pub(crate) mod permits;
+
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
@@ -8,24 +12,24 @@ use std::time::Duration;
 use ouzel_runtime::Shard;
 use ouzel_runtime::sync::oneshot;
 
-use crate::admission::Permits;
 use crate::background::Background;
-use crate::cache::Cache;
 use crate::config::{FLUSH_BYTES_TARGET, StoreConfig};
 use crate::error::StorageError;
-use crate::flushing::Flushing;
 use crate::format::check::SegmentId;
-use crate::freeing::Freeing;
 use crate::journal::Journal;
+use crate::journal::set_logs::SetLogs;
 use crate::life::{Life, Stage};
 use crate::meter::{Meter, StoreStats};
-use crate::partition::{Partition, align_up};
-use crate::partitions::{Partitions, Sizes};
-use crate::read_cache::ReadCache;
-use crate::reserve::Reserve;
+use crate::segment::freeing::Freeing;
 use crate::segment::{OpenSegment, SegmentFiles};
-use crate::set_logs::SetLogs;
 use crate::space::Space;
+use crate::space::admission::Permits;
+use crate::space::reserve::Reserve;
+use crate::state::cache::Cache;
+use crate::state::flushing::Flushing;
+use crate::state::partition::{Partition, align_up};
+use crate::state::partitions::{Partitions, Sizes};
+use crate::state::read_cache::ReadCache;
 
 /// Below this share of the dirty budget only full pieces are flushed.
 const DIRTY_SHARE_RELAXED: f64 = 0.5;

@@ -1,12 +1,16 @@
 //! The shard's journal: its files, its queue of entries, and the two indexes that decide about acknowledgements. Lives
-//! on the owner shard. The commit loop (`commit.rs`) writes it, and recycling (`recycle.rs`) releases its files.
+//! on the owner shard. The commit loop (`write/commit.rs`) writes it, and recycling (`write/recycle.rs`) releases its
+//! files.
 //!
 //! A journal belongs to one start of the node: its directory is named by the incarnation, its id is new, and its first
 //! commit is number 1. Files are used in order. A file is free again once a checkpoint says that replay starts after it
 //! (rule J5).
 
 mod build;
+pub(crate) mod overlap;
 mod runs;
+pub(crate) mod set_logs;
+pub(crate) mod set_runs;
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -18,13 +22,13 @@ use ouzel_protocol::{Incarnation, Offset};
 use ouzel_runtime::sync::{Notify, Permit, Semaphore, oneshot};
 use ouzel_runtime::{File, Instant};
 
-use crate::admission::Reservation;
 use crate::config::StoreConfig;
-use crate::entry::QueuedEntry;
 use crate::format::commit::EntryKind;
 use crate::mutation::{self, Mutation};
-use crate::partition::SharedPartition;
-use crate::room::ENTRY_OVERHEAD;
+use crate::space::admission::Reservation;
+use crate::space::room::ENTRY_OVERHEAD;
+use crate::state::entry::QueuedEntry;
+use crate::state::partition::SharedPartition;
 
 pub(crate) use build::LOOK_AHEAD;
 pub(crate) use runs::{LargeEntry, Run};
@@ -268,7 +272,7 @@ impl Journal {
     }
 
     /// Returns the bytes that commits can still take in the existing files, without the most that queued entries will
-    /// take. See `room.rs`.
+    /// take. See `space/room.rs`.
     pub(crate) fn room_bytes(&self, config: &StoreConfig) -> u64 {
         let state = self.state.borrow();
         let current = state.used.back().map_or(0, |used| used.journal_file.bytes - used.position);

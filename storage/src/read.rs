@@ -3,6 +3,10 @@
 //! The tail is served from memory without a copy. Older records are read with O_DIRECT, without the page cache, and
 //! checked against the side file. If the last batch extends beyond the synced bytes, memory completes it.
 
+pub(crate) mod fetch;
+pub(crate) mod timestamps;
+pub(crate) mod view;
+
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -15,8 +19,8 @@ use crate::core::Core;
 use crate::error::StorageError;
 use crate::format::check::SegmentId;
 use crate::format::index::IndexMap;
-use crate::partition::{Partition, Phase, Slices, align_up};
 use crate::segment::{OpenSegment, Wanted};
+use crate::state::partition::{Partition, Phase, Slices, align_up};
 
 /// How often a read makes a new plan because the log lost a segment meanwhile.
 const REPLANS_MAX: usize = 4;

@@ -7,27 +7,27 @@
 //!    them. The journal only gets a reference to the entry, with the next commit that is written anyway.
 //!
 //! So a partition has only committed bytes, and nothing is ever cut from it (rule G4). In step 2, most of a large batch
-//! goes straight into the segment, behind its valid bytes (`set_runs.rs`).
+//! goes straight into the segment, behind its valid bytes (`journal/set_runs.rs`).
 
 use bytes::Bytes;
 use ouzel_protocol::peer::Write;
 use ouzel_protocol::producer::restamp;
 use ouzel_protocol::{BatchHeader, Durability, LeaderEpoch, Offset, PartitionId, ProducerStamp, SetId, parse_header};
 
-use crate::ack::Ack;
-use crate::admission::Reservation;
-use crate::append::{PartitionHandle, admit_producer, check_batch, place};
+use crate::cleanup::delete::raise_log_start;
+use crate::cleanup::retention::{self, Retention};
 use crate::core::Core;
-use crate::delete::raise_log_start;
-use crate::entry::QueuedEntry;
 use crate::error::StorageError;
 use crate::format::commit::EntryKind;
 use crate::format::sets::{Origin, StoredSets, encode_write};
-use crate::partition::{Partition, Phase, Slices};
-use crate::retention::{self, Retention};
-use crate::set_runs::SetRun;
-use crate::settle::{is_needed, settle};
+use crate::journal::set_runs::SetRun;
+use crate::space::admission::Reservation;
+use crate::state::entry::QueuedEntry;
+use crate::state::partition::{Partition, Phase, Slices};
 use crate::store::Store;
+use crate::write::ack::Ack;
+use crate::write::append::{PartitionHandle, admit_producer, check_batch, place};
+use crate::write::settle::{is_needed, settle};
 
 /// A batch that a leader has accepted.
 #[derive(Clone, Copy, Debug)]

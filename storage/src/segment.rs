@@ -7,6 +7,7 @@
 
 mod damage;
 mod files;
+pub(crate) mod freeing;
 mod side;
 mod spares;
 mod survey;
@@ -27,7 +28,7 @@ use crate::error::{During, StorageError};
 use crate::format::check::{CHECK_RANGE_BYTES_MAX, CheckMap, CheckSlot, RangeCrc, SegmentId};
 use crate::format::index::{IndexMap, IndexSlot};
 use crate::mutation::{self, Mutation};
-use crate::partition::{BatchRef, Slices};
+use crate::state::partition::{BatchRef, Slices};
 
 pub(crate) use damage::Wanted;
 pub(crate) use files::SegmentFiles;

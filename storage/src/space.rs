@@ -1,13 +1,18 @@
 //! The disk space of a shard: whether the disk is full, and how large the reserve must be (rule J13). Owns no file: the
-//! reserve itself is in `reserve.rs`, and the work at a full disk in `full_disk.rs`. Lives on the owner shard.
+//! reserve itself is in `space/reserve.rs`, and the work at a full disk in `core/full_disk.rs`. Lives on the owner
+//! shard.
+
+pub(crate) mod admission;
+pub(crate) mod reserve;
+pub(crate) mod room;
 
 use std::cell::Cell;
 
 use ouzel_runtime::sync::Notify;
 
 use crate::config::{BLOCK, PARTITION_BLOCKS, StoreConfig};
-use crate::reserve::Reserve;
-use crate::room::Entries;
+use crate::space::reserve::Reserve;
+use crate::space::room::Entries;
 
 /// Checkpoints that the reserve covers: two slots, each of which may be rewritten and larger.
 const CHECKPOINTS: u64 = 4;

@@ -11,30 +11,30 @@ use ouzel_protocol::batch::BatchHeader;
 use ouzel_protocol::{Incarnation, LeaderEpoch, Offset, PartitionId, ShardIndex};
 use ouzel_runtime::{Shard, SharedSlice, prefetch};
 
-use crate::ack::Appended;
-use crate::admission::{Rank, Reservation};
-use crate::append::{PartitionHandle, append};
 use crate::background::BackgroundTurn;
-use crate::checkpoint::write_checkpoint;
-use crate::compaction::{self, Compacted, Compaction};
+use crate::cleanup::compaction::{self, Compacted, Compaction};
+use crate::cleanup::delete;
+use crate::cleanup::retention::{self, Retention};
+use crate::cleanup::strays::remove_strays;
 use crate::config::{CARRY_BYTES_MAX, PartitionConfig, StoreConfig};
 use crate::core::Core;
-use crate::create::create;
-use crate::delete;
 use crate::error::StorageError;
-use crate::fetch;
-use crate::flush::flush_partition;
 use crate::format::producers::ProducerSnapshot;
 use crate::life::Stage;
 use crate::meter::{PartitionSegments, PartitionTraffic, StoreMeasures, StoreStats};
-use crate::partition::Partition;
+use crate::read::fetch;
+use crate::read::timestamps;
 use crate::read::{self, ReadPlan};
-use crate::recovered::RecoveredShard;
-use crate::removal::remove_spares;
-use crate::retention::{self, Retention};
-use crate::strays::remove_strays;
-use crate::sync::sync_segments;
-use crate::timestamps;
+use crate::recovery::create::create;
+use crate::space::admission::{Rank, Reservation};
+use crate::state::partition::Partition;
+use crate::state::recovered::RecoveredShard;
+use crate::write::ack::Appended;
+use crate::write::append::{PartitionHandle, append};
+use crate::write::checkpoint::write_checkpoint;
+use crate::write::flush::flush_partition;
+use crate::write::removal::remove_spares;
+use crate::write::sync::sync_segments;
 
 /// One shard's storage.
 #[derive(Clone)]

@@ -1,8 +1,8 @@
 //! The content of a checkpoint slot: where replay starts, and which bytes of the segments are synced (rule J5).
 //!
-//! Owns the bytes. `storage/src/checkpoint.rs` writes a slot, and `scan.rs` decides which one is used. Any thread may
-//! call these functions. A slot is written whole and padded to 4 KiB with zeros that the checksum covers. A second copy
-//! follows directly, because no partition can be opened without it. Older, longer content may follow in the file.
+//! Owns the bytes. `storage/src/write/checkpoint.rs` writes a slot, and `scan.rs` decides which one is used. Any thread
+//! may call these functions. A slot is written whole and padded to 4 KiB with zeros that the checksum covers. A second
+//! copy follows directly, because no partition can be opened without it. Older, longer content may follow in the file.
 //!
 //! | Bytes | Header field | Why here |
 //! |---|---|---|

@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use super::{Effect, Journal, JournalFile, PlacedEntry};
 use crate::config::{BLOCK, StoreConfig};
 use crate::format::commit::{CommitHeaderFields, CommitWriter, EntryHeader, EntryKind};
-use crate::room::ENTRY_OVERHEAD;
+use crate::space::room::ENTRY_OVERHEAD;
 
 /// The commit loop prefetches the partition of an entry this many entries ahead. With thousands of partitions, none is
 /// in the core's cache any more when its commit is built.

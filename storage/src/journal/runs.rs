@@ -1,4 +1,4 @@
-//! Finds runs in the queue of the journal, and replaces their entries by references. `direct.rs` writes the runs
+//! Finds runs in the queue of the journal, and replaces their entries by references. `write/direct.rs` writes the runs
 //! between these two steps. Lives on the owner shard.
 
 use std::collections::BTreeMap;
@@ -8,13 +8,13 @@ use ouzel_protocol::{Offset, PartitionId};
 
 use super::{Journal, PlacedEntry};
 use crate::config::{BLOCK, StoreConfig};
-use crate::entry::QueuedEntry;
 use crate::format::commit::{EntryHeader, EntryKind};
 use crate::format::run::Reference;
 use crate::format::set_run::SetRunReference;
 use crate::format::sets::Origin;
-use crate::partition::{SharedPartition, Slices};
-use crate::room::ENTRY_OVERHEAD;
+use crate::space::room::ENTRY_OVERHEAD;
+use crate::state::entry::QueuedEntry;
+use crate::state::partition::{SharedPartition, Slices};
 
 /// Bytes of the queue that are searched at once. All commits wait while their runs are written.
 const SEARCH_BYTES_MAX: usize = 8 * 1024 * 1024;

@@ -20,7 +20,7 @@ use super::survey::{Piece, settle_offsets, survey, survey_compacted};
 use crate::error::StorageError;
 use crate::format::check::CheckSlot;
 use crate::format::is_blank;
-use crate::partition::Slices;
+use crate::state::partition::Slices;
 
 /// Size of damaged ranges in a row that are checked together.
 const RUN_BYTES_MAX: u64 = 1024 * 1024;

@@ -20,7 +20,7 @@ use crate::error::{During, StorageError, if_there};
 use crate::format::check::{CheckMap, SegmentId};
 use crate::format::index::IndexMap;
 use crate::mutation::{self, Mutation};
-use crate::reserve::with_reserves_of_before;
+use crate::space::reserve::with_reserves_of_before;
 
 /// The open segments of a shard. The least recently used ones are closed first.
 pub(crate) struct SegmentFiles {

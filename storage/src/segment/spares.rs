@@ -1,6 +1,6 @@
 //! Data files of expired segments that wait to become new segments of their partition. A sync into blocks that were
-//! written before is much cheaper than one into fresh space. `removal.rs` decides which files are kept, and how long.
-//! Lives on the owner shard.
+//! written before is much cheaper than one into fresh space. `write/removal.rs` decides which files are kept, and how
+//! long. Lives on the owner shard.
 
 use std::cell::RefCell;
 use std::path::PathBuf;

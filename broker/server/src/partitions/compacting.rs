@@ -1,6 +1,6 @@
 //! Runs compaction: searches the partitions of this shard periodically for those that are worth it, and compacts one at
-//! a time, the one with the largest share of new bytes first. `storage/src/compaction.rs` does the work. Lives on every
-//! shard, for the partitions it owns.
+//! a time, the one with the largest share of new bytes first. `storage/src/cleanup/compaction.rs` does the work. Lives
+//! on every shard, for the partitions it owns.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

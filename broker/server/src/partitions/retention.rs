@@ -1,6 +1,6 @@
 //! Runs retention: checks the partitions of this shard periodically and deletes old segments.
-//! `storage/src/retention.rs` decides which segments are old by the topic's rules. Lives on every shard, for the
-//! partitions it owns.
+//! `storage/src/cleanup/retention.rs` decides which segments are old by the topic's rules. Lives on every shard, for
+//! the partitions it owns.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -4,8 +4,8 @@ use ouzel_protocol::SetId;
 use ouzel_protocol::peer::{LogEntry, Members, Operation, Payload, ReplicaState, Write, operations, write_batch};
 
 use super::*;
+use crate::cleanup::retention::Retention;
 use crate::format::sets::{Origin, StoredSet};
-use crate::retention::Retention;
 
 const SET: SetId = SetId(7);
 
@@ -95,7 +95,7 @@ fn assert_two_runs_survive(disturb: impl AsyncFnOnce(&Store)) {
         disturb(store).await;
         store.0.shard.sleep(Duration::from_secs(1)).await;
         store.0.shard.fs().sync_dir(Path::new("/data/partitions")).await.expect("synced");
-        crate::sync::sync_segments(&store.0).await.expect("synced");
+        crate::write::sync::sync_segments(&store.0).await.expect("synced");
     });
     assert_entries(&disk, &[entry(1, 1), entry(2, 1)]);
 }
@@ -200,7 +200,7 @@ fn runs_survive_the_expiry_of_their_segment() {
     assert_two_runs_survive(async |store| {
         store.0.end_segment(&mut store.0.partitions.find(ID).expect("open").borrow_mut());
         apply(store, 1, 1).await;
-        crate::flush::flush_partition(&store.0, ID).await.expect("flushed");
+        crate::write::flush::flush_partition(&store.0, ID).await.expect("flushed");
         store.raise_log_start(ID, Offset(1)).await.expect("raised");
         store
             .tidy(ID, Retention { bytes_max: None, age_ms_max: None, segment_ms_max: u64::MAX })
@@ -220,7 +220,7 @@ fn the_entry_of_a_new_leader_replaces_runs_at_any_power_cut() {
             let ack = write_entry(store, 1, 2).await;
             apply(store, 1, 2).await;
             ack.await.expect("durable");
-            crate::flush::flush_partition(&store.0, ID).await.expect("flushed");
+            crate::write::flush::flush_partition(&store.0, ID).await.expect("flushed");
         });
         let (_, entries) = recovered_set(&disk).into_log().expect("the log is whole");
         let is_old = entries == [entry(1, 1), entry(2, 1)] && !matches!(outcome, SimOutcome::Done(()));

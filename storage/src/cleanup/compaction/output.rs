@@ -1,0 +1,111 @@
+//! The segment that compaction writes. It is not in the table of open segments, so nobody else reads or syncs it before
+//! it is part of the log. Owner shard.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use ouzel_protocol::{BatchHeader, Offset};
+use ouzel_runtime::TailChunk;
+
+use crate::config::{BLOCK, SEGMENT_WRITE_BYTES_MAX};
+use crate::core::Core;
+use crate::error::{During, StorageError};
+use crate::segment::{Growth, OpenSegment};
+use crate::state::block_checksums;
+use crate::state::partition::{BatchRef, Slices, align_up};
+
+/// Size of a write while somebody appends. The fsync of the next commit makes the disk flush these bytes too.
+const BESIDE_TAIL_BYTES: usize = 64 * 1024;
+
+/// A segment that is being written.
+pub(super) struct Output {
+    core: Rc<Core>,
+    open: OpenSegment,
+    /// Bytes that the whole run has to compact.
+    backlog_bytes: u64,
+    /// Bytes in the file.
+    written: u64,
+    /// Bytes that are not in the file yet.
+    chunk: TailChunk,
+    /// Batches that start in the chunk.
+    batches: Vec<BatchRef>,
+    end_offset: Offset,
+    max_timestamp: i64,
+}
+
+/// The size of a segment that was written, and of its records.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Written {
+    pub(super) bytes: u64,
+    pub(super) end_offset: Offset,
+    pub(super) max_timestamp: i64,
+}
+
+impl Output {
+    pub(super) fn new(core: Rc<Core>, open: OpenSegment, backlog_bytes: u64) -> Self {
+        let end_offset = open.id.base;
+        Self {
+            core,
+            open,
+            backlog_bytes,
+            written: 0,
+            chunk: TailChunk::with_capacity(SEGMENT_WRITE_BYTES_MAX),
+            batches: Vec::new(),
+            end_offset,
+            max_timestamp: i64::MIN,
+        }
+    }
+
+    /// Adds a batch.
+    pub(super) async fn push(&mut self, header: &BatchHeader, mut bytes: &[u8]) -> Result<(), StorageError> {
+        self.batches.push(BatchRef::of(header, self.bytes()));
+        self.end_offset = header.end_offset();
+        self.max_timestamp = self.max_timestamp.max(header.max_timestamp);
+        while !bytes.is_empty() {
+            let (now, later) = bytes.split_at(self.chunk.remaining().min(bytes.len()));
+            self.chunk.append(now);
+            bytes = later;
+            if self.chunk.remaining() == 0 {
+                self.write().await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn bytes(&self) -> u64 {
+        self.written + self.chunk.len() as u64
+    }
+
+    async fn write(&mut self) -> Result<(), StorageError> {
+        if self.core.background.is_tail_busy() {
+            // A read and a write do not fit into one gap between commits.
+            self.core.background.pause(Duration::ZERO, self.backlog_bytes).await;
+        }
+        let turn = self.core.background.turn().await;
+        let next =
+            TailChunk::with_capacity(if turn.is_beside_tail() { BESIDE_TAIL_BYTES } else { SEGMENT_WRITE_BYTES_MAX });
+        let chunk = std::mem::replace(&mut self.chunk, next);
+        let piece = chunk.slice(0..chunk.len());
+        let checksums = block_checksums::of_bytes(&piece);
+        let parts: Slices = [piece].into_iter().collect();
+        self.open.write_blocks(self.written, parts, Growth::Steps).await?;
+        self.open.note_blocks(self.written, &checksums, 0, &self.batches);
+        self.core.background.spend(chunk.len() as u64);
+        self.written += chunk.len() as u64;
+        self.batches.clear();
+        Ok(())
+    }
+
+    /// Writes the remaining bytes and syncs the segment, but not its directory.
+    pub(super) async fn finish(mut self) -> Result<Written, StorageError> {
+        let bytes = self.bytes();
+        if !self.chunk.is_empty() {
+            self.chunk.append(&[0; BLOCK][..(align_up(bytes) - bytes) as usize]);
+            self.write().await?;
+        }
+        // The file has grown in steps.
+        self.open.data.truncate(self.written).await.during("trim segment", &self.open.path)?;
+        self.open.sync().await?;
+        Ok(Written { bytes, end_offset: self.end_offset, max_timestamp: self.max_timestamp })
+    }
+}

@@ -1,0 +1,110 @@
+//! Removes records from a log: a new log start, and the drop of a partition. Each is a journal entry that is durable
+//! before the partition takes a later append (rule J6). Owner shard.
+//!
+//! Each operation takes the permit for its entry before it holds anything that recycling waits for (rule J8).
+
+use std::rc::Rc;
+
+use ouzel_protocol::{Offset, PartitionId};
+
+use crate::core::Core;
+use crate::error::StorageError;
+use crate::format::check::SegmentId;
+use crate::format::commit::EntryKind;
+use crate::mutation::{self, Mutation};
+use crate::space::admission::Reservation;
+use crate::state::entry::QueuedEntry;
+use crate::state::partition::{Phase, SharedPartition, Slices};
+use crate::state::partitions::Sizes;
+use crate::write::checkpoint::write_checkpoint;
+use crate::write::removal::{remove_leaving, remove_partition_files};
+
+/// Journals one entry and waits until it is durable.
+async fn journal_entry(core: &Rc<Core>, entry: QueuedEntry, permit: Reservation) -> Result<(), StorageError> {
+    // No commit would take the entry otherwise.
+    core.life.check_running()?;
+    core.all_durable(vec![core.journal.enqueue_signalled(entry, permit)]).await
+}
+
+/// See [`crate::Store::advance_log_start`].
+pub(crate) async fn advance_log_start(core: &Rc<Core>, id: PartitionId, to: Offset) -> Result<Offset, StorageError> {
+    let handle = raise_log_start(core, id, to).await?;
+    remove_below_log_start(core, &handle).await?;
+    // Another call may have moved the log start further meanwhile.
+    Ok(handle.borrow().log_start)
+}
+
+/// See [`crate::Store::raise_log_start`].
+pub(crate) async fn raise_log_start(
+    core: &Rc<Core>,
+    id: PartitionId,
+    to: Offset,
+) -> Result<SharedPartition, StorageError> {
+    let permit = core.permit(0).await?;
+    let handle = core.partitions.find(id)?;
+    let entry = {
+        let partition = handle.borrow();
+        if to > partition.high_watermark() {
+            return Err(partition.out_of_range(to, partition.high_watermark()));
+        }
+        if to <= partition.log_start {
+            return Ok(handle.clone());
+        }
+        let mut entry = QueuedEntry::new(EntryKind::LogStart, &handle, &partition, Slices::new());
+        entry.header.base_offset = to;
+        entry.header.end_offset = to;
+        entry
+    };
+    // The commit loop moves the log start.
+    journal_entry(core, entry, permit).await?;
+    if mutation::is(Mutation::LateLogStart) {
+        core.shard.sleep(std::time::Duration::from_millis(5)).await;
+        let mut partition = handle.borrow_mut();
+        partition.log_start = partition.log_start.max(to);
+    }
+    Ok(handle)
+}
+
+/// Removes the segments that are wholly below the log start and whose bytes replay does not need.
+pub(crate) async fn remove_below_log_start(core: &Rc<Core>, handle: &SharedPartition) -> Result<(), StorageError> {
+    let id = handle.borrow().id;
+    let removed: Vec<SegmentId> = {
+        let mut partition = handle.borrow_mut();
+        let mut removed = Vec::new();
+        // A segment can be removed if all of its records are below the log start and all of its bytes are synced.
+        while partition.segments.len() > 1
+            && partition.segments[1].base <= partition.log_start
+            && partition.segments[1].start <= partition.synced
+        {
+            removed.extend(partition.segments.pop_front().map(|segment| segment.id(id)));
+        }
+        partition.leaving.extend(&removed);
+        removed
+    };
+    if !removed.is_empty() {
+        // Replay may still write into a segment that the last checkpoint names. So a checkpoint without the segment
+        // precedes the removal of its files.
+        write_checkpoint(core, core.journal.before_oldest()).await?;
+    }
+    remove_leaving(core, handle, &removed).await
+}
+
+/// See [`crate::Store::drop_partition`].
+pub(crate) async fn drop_partition(core: &Rc<Core>, id: PartitionId) -> Result<(), StorageError> {
+    let permit = core.permit(0).await?;
+    let handle = core.partitions.find(id)?;
+    let entry = {
+        let mut partition = handle.borrow_mut();
+        partition.phase = Phase::Dropped;
+        partition.moved.notify_all();
+        QueuedEntry::new(EntryKind::Drop, &handle, &partition, Slices::new())
+    };
+    journal_entry(core, entry, permit).await?;
+    while handle.borrow().flushing || handle.borrow().compacting {
+        core.flushing.ended.notified().await;
+    }
+    core.partitions.remove(id);
+    core.reads.forget(id);
+    core.resize(Sizes::of(&handle.borrow()), Sizes::default());
+    remove_partition_files(core, &handle).await
+}

@@ -1,0 +1,221 @@
+//! Retention: decides which segments of a partition are too old or too many, and deletes them. It deletes whole
+//! segments, oldest first: the log start moves durably, then the files are removed. The caller derives the rules
+//! ([`Retention`]) from the topic. Lives on the owner shard.
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use ouzel_protocol::{Offset, PartitionId};
+
+use crate::cleanup::delete::{advance_log_start, remove_below_log_start};
+use crate::core::Core;
+use crate::error::StorageError;
+use crate::state::partition::{Partition, Phase, Segment};
+use crate::write::flush::flush_partition;
+use crate::write::sync::sync_partition;
+
+/// The rules for one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Retention {
+    /// Size limit in bytes. The oldest segment is deleted while the others have at least this size; `None` for no
+    /// limit.
+    pub bytes_max: Option<u64>,
+    /// Age limit of a segment's newest record, in milliseconds. Older segments are deleted; `None` for no limit.
+    pub age_ms_max: Option<u64>,
+    /// Age at which the active segment is ended even if it is not full, in milliseconds.
+    pub segment_ms_max: u64,
+}
+
+/// The steps that retention takes for one partition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Plan {
+    ends_segment: bool,
+    /// The new log start.
+    log_start: Option<Offset>,
+    /// Set if segments below the log start still exist.
+    has_leftovers: bool,
+}
+
+impl Plan {
+    fn is_empty(self) -> bool {
+        self == Self::default()
+    }
+}
+
+/// Notes when retention first saw each segment. All records of a segment were appended before the next segment began.
+/// So this limits the age of records whose own timestamp is missing or in the future.
+pub(crate) fn see(partition: &mut Partition, now_ms: i64) {
+    for segment in &mut partition.segments {
+        segment.seen_ms.get_or_insert(now_ms);
+    }
+}
+
+/// Returns the time of the newest record of a segment, in milliseconds since 1970. It is never later than the beginning
+/// of the next segment.
+pub(crate) fn newest_ms(segments: &VecDeque<Segment>, index: usize, now_ms: i64) -> i64 {
+    let ended_ms = segments.get(index + 1).and_then(|next| next.seen_ms).unwrap_or(now_ms);
+    let newest_ms = segments[index].max_timestamp;
+    if newest_ms < 0 { ended_ms } else { newest_ms.min(ended_ms) }
+}
+
+fn plan(partition: &Partition, keep: Retention, now_ms: i64) -> Plan {
+    let mut plan = Plan::default();
+    if partition.phase != Phase::Open {
+        return plan;
+    }
+    let segments = &partition.segments;
+    let is_old =
+        |index: usize| keep.age_ms_max.is_some_and(|most| is_past(newest_ms(segments, index, now_ms), most, now_ms));
+    if let Some(active) = segments.back()
+        && active.end > active.start
+    {
+        let began_ms = active.seen_ms.unwrap_or(now_ms);
+        plan.ends_segment = is_past(began_ms, keep.segment_ms_max, now_ms) || is_old(segments.len() - 1);
+    }
+    let mut bytes_left = partition.stored_bytes();
+    let ended_count = segments.len() - usize::from(!plan.ends_segment && !segments.is_empty());
+    for (index, segment) in segments.iter().enumerate().take(ended_count) {
+        let bytes = segment.end - segment.start;
+        let is_beyond = keep.bytes_max.is_some_and(|most| bytes_left.saturating_sub(bytes) >= most);
+        if !(is_beyond || is_old(index)) || segment.end_offset > partition.high_watermark() {
+            break;
+        }
+        bytes_left = bytes_left.saturating_sub(bytes);
+        // Compaction may have removed the last records of the segment.
+        let end_offset = segments.get(index + 1).map_or(segment.end_offset, |next| next.base);
+        plan.log_start = Some(end_offset).filter(|end| *end > partition.log_start);
+    }
+    plan.has_leftovers = segments.get(1).is_some_and(|second| second.base <= partition.log_start);
+    plan
+}
+
+/// Returns whether more than `most` milliseconds have passed since `since_ms`.
+pub(crate) fn is_past(since_ms: i64, most: u64, now_ms: i64) -> bool {
+    now_ms.checked_sub(since_ms).and_then(|age| u64::try_from(age).ok()).is_some_and(|age| age > most)
+}
+
+/// See [`crate::Store::has_expired`].
+pub(crate) fn has_expired(core: &Core, id: PartitionId, keep: Retention) -> Result<bool, StorageError> {
+    let handle = core.partitions.find(id)?;
+    let now_ms = core.shard.wall_ms();
+    see(&mut handle.borrow_mut(), now_ms);
+    let is_due = !plan(&handle.borrow(), keep, now_ms).is_empty();
+    Ok(is_due)
+}
+
+/// See [`crate::Store::expire`].
+pub(crate) async fn expire(core: &Rc<Core>, id: PartitionId, keep: Retention) -> Result<Offset, StorageError> {
+    if let Some(to) = roll(core, id, keep)? {
+        advance_log_start(core, id, to).await?;
+    }
+    remove_expired(core, id).await
+}
+
+/// Ends the active segment if it is old enough. Returns the new log start that the rules want.
+pub(crate) fn roll(core: &Core, id: PartitionId, keep: Retention) -> Result<Option<Offset>, StorageError> {
+    let handle = core.partitions.find(id)?;
+    let now_ms = core.shard.wall_ms();
+    let plan = plan(&handle.borrow(), keep, now_ms);
+    if plan.ends_segment {
+        core.end_segment(&mut handle.borrow_mut());
+        see(&mut handle.borrow_mut(), now_ms);
+    }
+    Ok(plan.log_start)
+}
+
+/// Removes the segments below the log start, and returns it.
+pub(crate) async fn remove_expired(core: &Rc<Core>, id: PartitionId) -> Result<Offset, StorageError> {
+    let handle = core.partitions.find(id)?;
+    let is_unsettled = {
+        let partition = handle.borrow();
+        let next = partition.segments.get(1).filter(|next| next.base <= partition.log_start);
+        next.is_some_and(|next| next.start > partition.synced)
+    };
+    if is_unsettled {
+        // Only the journal holds the end of the segment. Replay needs the segment until the journal file is released.
+        flush_partition(core, id).await?;
+        sync_partition(core, id).await?;
+    }
+    remove_below_log_start(core, &handle).await?;
+    let log_start = handle.borrow().log_start;
+    Ok(log_start)
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use std::sync::Arc;
+
+    use ouzel_runtime::ChunkLedger;
+
+    use super::*;
+    use crate::config::PartitionConfig;
+
+    const MIB: u64 = 1 << 20;
+    const DAY: i64 = 86_400_000;
+    const KEEP_ALL: Retention = Retention { bytes_max: None, age_ms_max: None, segment_ms_max: u64::MAX };
+
+    /// Returns a partition with one segment of 1 MiB and 10 records for each newest timestamp. The last segment is
+    /// active.
+    pub(crate) fn partition(newest_ms: &[i64]) -> Partition {
+        let mut partition = Partition::new(PartitionId(1), PartitionConfig::default(), Arc::new(ChunkLedger::new(0)));
+        let count = newest_ms.len() as u64;
+        let segments = (0..).zip(newest_ms).map(|(index, newest)| Segment {
+            base: Offset(10 * index),
+            start: index * MIB,
+            end: (index + 1) * MIB,
+            end_offset: Offset(10 * (index + 1)),
+            max_timestamp: *newest,
+            seen_ms: None,
+            generation: 0,
+        });
+        partition.restore_segments(segments.collect(), count * MIB, Offset(10 * count));
+        partition
+    }
+
+    fn log_start(partition: &Partition, keep: Retention, now_ms: i64) -> Option<u64> {
+        plan(partition, keep, now_ms).log_start.map(|offset| offset.0)
+    }
+
+    #[test]
+    fn segments_are_deleted_in_order_by_the_age_of_their_newest_record() {
+        let keep = Retention { age_ms_max: Some(7 * DAY as u64), ..KEEP_ALL };
+        let partition = partition(&[DAY, 2 * DAY, 9 * DAY, 3 * DAY, 10 * DAY]);
+        assert_eq!(log_start(&partition, keep, 8 * DAY), None, "seven days are not more than seven days");
+        assert_eq!(log_start(&partition, keep, 8 * DAY + 1), Some(10));
+        assert_eq!(log_start(&partition, keep, 11 * DAY), Some(20), "an old segment behind a young one stays");
+        assert_eq!(log_start(&partition, KEEP_ALL, 1000 * DAY), None);
+        let all = plan(&partition, keep, 30 * DAY);
+        assert_eq!((all.log_start, all.ends_segment), (Some(Offset(50)), true), "a quiet topic is cleaned whole");
+    }
+
+    #[test]
+    fn a_time_in_the_future_or_none_at_all_does_not_keep_a_segment_for_ever() {
+        let keep = Retention { age_ms_max: Some(DAY as u64), ..KEEP_ALL };
+        let mut partition = partition(&[1000 * DAY, -1, 1000 * DAY]);
+        see(&mut partition, 10 * DAY);
+        assert_eq!(log_start(&partition, keep, 11 * DAY), None);
+        assert_eq!(log_start(&partition, keep, 11 * DAY + 1), Some(20), "what follows them was there a day ago");
+    }
+
+    #[test]
+    fn segments_are_deleted_while_the_others_are_large_enough() {
+        let partition = partition(&[1, 1, 1, 1]);
+        for (bytes_max, start) in [(4 * MIB, None), (3 * MIB + 1, None), (3 * MIB, Some(10)), (MIB, Some(30))] {
+            assert_eq!(log_start(&partition, Retention { bytes_max: Some(bytes_max), ..KEEP_ALL }, 2), start);
+        }
+        let none = plan(&partition, Retention { bytes_max: Some(0), ..KEEP_ALL }, 2);
+        assert_eq!((none.log_start, none.ends_segment), (Some(Offset(30)), false), "the active segment stays");
+    }
+
+    #[test]
+    fn a_segment_ends_after_its_time_limit_unless_it_is_empty() {
+        let keep = Retention { segment_ms_max: DAY as u64, ..KEEP_ALL };
+        let mut partition = partition(&[5]);
+        see(&mut partition, DAY);
+        assert!(plan(&partition, keep, 2 * DAY).is_empty());
+        assert_eq!(plan(&partition, keep, 2 * DAY + 1), Plan { ends_segment: true, ..Plan::default() });
+        partition.end_segment();
+        see(&mut partition, 3 * DAY);
+        assert!(plan(&partition, keep, 100 * DAY).is_empty());
+    }
+}

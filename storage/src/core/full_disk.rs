@@ -1,0 +1,208 @@
+//! The work at a full disk, and the end of that state. Lives on the owner shard.
+//!
+//! Appends are accepted while the reserve covers the space that they may still need (`space.rs`). When the disk is
+//! full, the reserve is spent on moving accepted records into segments. The state ends when the reserve has its full
+//! size again and there is free space beside it.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use crate::config::BLOCK;
+use crate::core::Core;
+use crate::error::StorageError;
+use crate::space::Duty;
+
+/// Interval between checks whether a full disk has space again.
+const LOOK: Duration = Duration::from_millis(500);
+
+impl Core {
+    /// Does work that may need space. If the disk is full, appends are refused from then on, and the reserve is
+    /// released step by step until the work is done. Its size covers all work that may still be necessary.
+    pub(crate) async fn with_space<T>(
+        &self,
+        work: impl AsyncFn() -> Result<T, StorageError>,
+    ) -> Result<T, StorageError> {
+        loop {
+            match work().await {
+                Err(error) if error.is_disk_full() => {
+                    self.set_disk_full(true);
+                    if !self.space.reserve.give_way().await? {
+                        return Err(error);
+                    }
+                }
+                settled => return settled,
+            }
+        }
+    }
+
+    /// Notes whether the disk is full, and wakes the tasks that go on differently then.
+    pub(crate) fn set_disk_full(&self, is_full: bool) {
+        if !self.space.set_full(is_full) {
+            return;
+        }
+        if is_full {
+            self.sets.runs.release_surplus();
+            tracing::error!(shard = self.shard_index, path = %self.data_dir.display(), "disk full: appends are refused, reads continue");
+        } else {
+            tracing::info!(shard = self.shard_index, "disk has space again: appends are accepted");
+        }
+        self.journal.recycle_work.notify_all();
+        // Entries that wait for room request a journal file again.
+        self.permits.wake_all();
+    }
+
+    /// Returns the work at a full disk for this many dirty bytes, including those of batches with a permit.
+    fn duty(&self, dirty_bytes: u64) -> Duty {
+        let partitions = self.partitions.sizes().cached as u64;
+        let checkpoint_bytes = self.journal.checkpoint_bytes() + 2 * BLOCK as u64;
+        Duty { dirty_bytes, partitions, checkpoint_bytes, set_run_bytes: self.sets.runs.reserved_bytes() }
+    }
+
+    /// Returns whether the reserve covers checkpoints with `bytes` more of set runs. If not, it grows for later ones.
+    /// Without that space, a full disk could not remove their segments.
+    pub(crate) fn reserve_for_set_runs(&self, bytes: u64) -> bool {
+        if self.space.is_full() {
+            return false;
+        }
+        self.sets.runs.reserve(bytes);
+        let is_covered = !self.lacks_reserve();
+        if !is_covered {
+            self.space.work.notify_all();
+        }
+        is_covered
+    }
+
+    /// Returns whether the reserve covers this many dirty bytes.
+    pub(crate) fn is_covered(&self, dirty_bytes: u64) -> bool {
+        self.space.reserve.held() >= self.duty(dirty_bytes).bytes(&self.config)
+    }
+
+    /// Returns the work that the reserve must cover so that appends are accepted, including the first one that waits.
+    fn least_duty(&self) -> Duty {
+        let wanted = self.partitions.sizes().dirty_bytes + self.permits.batches.demand() as u64;
+        self.duty(wanted.max(self.config.dirty_covered_min()))
+    }
+
+    /// Returns whether the reserve is too small.
+    fn lacks_reserve(&self) -> bool {
+        self.space.reserve.held() < self.least_duty().bytes(&self.config)
+    }
+
+    /// Wakes the task that grows the reserve, if a producer waits and the reserve is too small. If producers wait only
+    /// for the reserve, nothing else wakes that task.
+    pub(crate) fn ask_for_space(&self) {
+        if self.permits.batches.has_waiting() && self.lacks_reserve() {
+            self.space.work.notify_all();
+        }
+    }
+
+    /// Grows the reserve if it is too small. If the disk is full, it counts as full afterwards.
+    pub(crate) async fn fill_reserve(&self) -> Result<(), StorageError> {
+        if !self.lacks_reserve() {
+            return Ok(());
+        }
+        let mut grown = self.space.reserve.grow_to(self.least_duty().doubled(&self.config).bytes(&self.config)).await;
+        if grown.as_ref().is_err_and(StorageError::is_disk_full) {
+            // The least size, without the surplus for later appends.
+            grown = self.space.reserve.grow_to(self.least_duty().bytes(&self.config)).await;
+        }
+        self.settled(grown)?;
+        self.admit();
+        Ok(())
+    }
+
+    /// Returns whether there is free space beside the reserve.
+    async fn has_space(&self) -> bool {
+        match self.shard.fs().free_bytes(&self.data_dir).await {
+            Ok(free) => free >= self.config.free_bytes_min(),
+            Err(error) => {
+                // The next operation that needs the disk reports the error.
+                tracing::debug!(shard = self.shard_index, %error, "the free space is not known");
+                false
+            }
+        }
+    }
+}
+
+/// Keeps the reserve as large as it must be, and ends the state of a full disk. Runs until the store stops.
+pub(crate) async fn space_watch(core: Rc<Core>) {
+    while core.life.is_running() {
+        if core.space.is_full() {
+            core.shard.sleep(LOOK).await;
+        }
+        match core.fill_reserve().await {
+            Ok(()) if core.space.is_full() && core.has_space().await => core.set_disk_full(false),
+            Ok(()) if !core.space.is_full() && !core.lacks_reserve() => core.space.work.notified().await,
+            Ok(()) => {}
+            // By now the disk counts as full, or the log is poisoned.
+            Err(error) => tracing::debug!(shard = core.shard_index, %error, "the reserve is incomplete"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use ouzel_protocol::batch::parse_header;
+    use ouzel_protocol::records::{BatchBuilder, Dialect};
+    use ouzel_protocol::{Codec, Durability, Incarnation, LeaderEpoch, PartitionId, ShardIndex};
+    use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
+    use ouzel_runtime::timeout_at;
+
+    use crate::config::{PartitionConfig, StoreConfig};
+    use crate::space::admission::Reservation;
+    use crate::store::Store;
+
+    use super::*;
+
+    const KIB: usize = 1024;
+
+    fn config() -> StoreConfig {
+        StoreConfig { commit_bytes_max: 8 * KIB, ..StoreConfig::for_shard(1024 * KIB as u64, 256 * KIB) }
+    }
+
+    fn append(store: &Store, reservation: Reservation, partition: u64, value_bytes: usize) {
+        let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
+        builder.push(1, None, Some(&vec![7; value_bytes]), &[]);
+        let batch = builder.build().expect("a batch");
+        let header = parse_header(&batch).expect("own batch");
+        store.append(reservation, PartitionId(partition), LeaderEpoch(1), &header, &batch).expect("appended");
+    }
+
+    #[test]
+    fn a_producer_that_waits_for_memory_and_then_for_the_reserve_gets_a_permit() {
+        let outcome = run_sim(1, SimDisk::new(1), |shard| async move {
+            let (data_dir, index, incarnation) = (Path::new("/data"), ShardIndex(0), Incarnation(1));
+            let store = Store::create(&shard, data_dir, index, incarnation, 1, config(), Vec::new());
+            let store = store.await.expect("created");
+            store.begin();
+            let partition = PartitionConfig {
+                durability: Durability::Disk,
+                flush_interval_ms: 5,
+                segment_bytes: 1024 * KIB as u64,
+                batch_bytes_max: 64 * KIB as u32,
+            };
+            (0..60).for_each(|id| store.open_partition(PartitionId(id), partition.clone()));
+            let mut small = Vec::new();
+            for _ in 1..60 {
+                small.push(store.reserve(200).await.expect("room"));
+            }
+            while store.stats().dirty_bytes < 96 * KIB as u64 {
+                append(&store, store.reserve(9 * KIB).await.expect("room"), 0, 8 * KIB);
+            }
+            let waiting = store.clone();
+            let task = shard.spawn(async move { drop(waiting.reserve(60 * KIB).await.expect("room")) });
+            for _ in 0..4 {
+                shard.yield_now().await;
+            }
+            // The reserve covered all producers when the last one began to wait. By the time there is memory, it does
+            // not any more.
+            for (id, reservation) in (1..).zip(small) {
+                append(&store, reservation, id, 60);
+            }
+            timeout_at(&shard, shard.now() + Duration::from_secs(60), task.join()).await.is_ok()
+        });
+        assert_eq!(outcome, SimOutcome::Done(true));
+    }
+}

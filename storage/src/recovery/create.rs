@@ -1,0 +1,168 @@
+//! Creates the storage of one shard for a new start of the node, and starts its tasks. Lives on the owner shard.
+
+use std::collections::VecDeque;
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use ouzel_protocol::batch::batches;
+use ouzel_protocol::{Incarnation, ShardIndex};
+use ouzel_runtime::{ChunkLedger, Shard};
+
+use crate::config::{PartitionConfig, StoreConfig};
+use crate::core::Core;
+use crate::core::full_disk::space_watch;
+use crate::core::journal_files::create_file;
+use crate::error::{During, StorageError, if_there};
+use crate::journal::overlap;
+use crate::journal::{Journal, JournalFile};
+use crate::recovery::recover::journal_dir;
+use crate::space::room::Entries;
+use crate::space::spare_journal_bytes;
+use crate::state::entry::QueuedEntry;
+use crate::state::partition::{BatchRef, POSITION_MIN, Partition, Segment};
+use crate::state::recovered::{RecoveredPartition, RecoveredShard};
+use crate::write::checkpoint::write_checkpoint;
+use crate::write::commit::commit_loop;
+use crate::write::flush::{FLUSHERS, flusher};
+use crate::write::memory::reclaimer;
+use crate::write::recycle::recycler;
+use crate::write::removal::freer;
+
+/// See [`crate::Store::create`].
+pub(crate) async fn create(
+    shard: &Shard,
+    data_dir: &Path,
+    index: ShardIndex,
+    incarnation: Incarnation,
+    journal_id: u64,
+    config: StoreConfig,
+    RecoveredShard { partitions, sets }: RecoveredShard,
+) -> Result<Rc<Core>, StorageError> {
+    config.assert_sane();
+    let directory = journal_dir(data_dir, incarnation, index.0);
+    let journal = Journal::new(directory, journal_id, incarnation);
+    let core = Rc::new(Core::new(shard, data_dir.to_owned(), index.0, config, journal));
+    for (recovered, config) in partitions {
+        let mut partition = restore(core.cache.ledger(), recovered, config);
+        core.flushing.note_grown(&mut partition);
+        core.partitions.add(partition);
+    }
+    core.sets.restore(sets);
+    core.space.reserve.adopt().await?;
+    core.with_space(async || prepare_directories(shard, data_dir, &core.journal.directory).await).await?;
+    let first = first_file(&core).await?;
+    let commits_in_flight = match core.config.commits_in_flight {
+        Some(commits) => commits.min(overlap::COMMITS_IN_FLIGHT_MAX),
+        None => overlap::measure(shard, &first).await?,
+    };
+    core.journal.end_file(Some(first));
+    shard.spawn(commit_loop(core.clone(), commits_in_flight));
+    for rank in 0..FLUSHERS {
+        shard.spawn(flusher(core.clone(), rank));
+    }
+    shard.spawn(recycler(core.clone()));
+    shard.spawn(reclaimer(core.clone()));
+    shard.spawn(freer(core.clone()));
+    core.segments.file_system().await?;
+    carry_tails(&core).await?;
+    write_checkpoint(&core, core.journal.before_oldest()).await?;
+    sync_dir(shard, &data_dir.join("journals")).await?;
+    match core.fill_reserve().await {
+        // The disk counts as full: reads and deletes continue, appends are refused.
+        Err(error) if error.is_disk_full() => {}
+        other => other?,
+    }
+    shard.spawn(space_watch(core.clone()));
+    Ok(core)
+}
+
+/// Writes every recovered tail into the new journal.
+async fn carry_tails(core: &Rc<Core>) -> Result<(), StorageError> {
+    let mut waits = Vec::new();
+    for partition in core.partitions.all() {
+        let Some(entry) = QueuedEntry::carry(&partition) else { continue };
+        let permit = core.permit(entry.payload_bytes).await?;
+        // Recycling may have written some of these bytes into segments meanwhile.
+        let Some(entry) = QueuedEntry::carry(&partition) else { continue };
+        waits.push(core.journal.enqueue_signalled(entry, permit));
+    }
+    core.all_durable(waits).await
+}
+
+/// Creates the first file of a journal. On a full disk, it is just large enough for the recovered tails and a few
+/// commits.
+async fn first_file(core: &Core) -> Result<JournalFile, StorageError> {
+    let directory = &core.journal.directory;
+    match create_file(core, 0, core.config.journal_file_bytes).await {
+        Err(error) if error.is_disk_full() => core.set_disk_full(true),
+        other => return other,
+    }
+    let tails = Entries { count: core.partitions.count() as u64, payload_bytes: core.partitions.sizes().dirty_bytes };
+    let bytes = core.config.file_bytes_for(core.config.journal_cost(tails))
+        + spare_journal_bytes(&core.config, core.partitions.sizes().cached as u64);
+    let made = core.with_space(async || create_file(core, 0, bytes).await).await;
+    if made.as_ref().is_err_and(StorageError::is_disk_full) {
+        // This journal does not count yet. The next start may need its space.
+        let _ = core.shard.fs().remove_dir_all(directory).await;
+    }
+    made
+}
+
+async fn sync_dir(shard: &Shard, path: &Path) -> Result<(), StorageError> {
+    shard.fs().sync_dir(path).await.during("sync directory", path)
+}
+
+async fn prepare_directories(shard: &Shard, data_dir: &Path, journal: &Path) -> Result<(), StorageError> {
+    let fs = shard.fs();
+    // A start that died before it was committed may have left this directory. Its content does not count.
+    if_there(fs.remove_dir_all(journal).await).during("remove stale journal", journal)?;
+    for directory in [&data_dir.join("journals"), &data_dir.join("partitions"), journal] {
+        fs.create_dir_all(directory).await.during("create directory", directory)?;
+    }
+    sync_dir(shard, data_dir).await?;
+    sync_dir(shard, &data_dir.join("journals")).await
+}
+
+/// Restores a recovered partition in memory, ready for appends.
+fn restore(ledger: Arc<ChunkLedger>, recovered: RecoveredPartition, config: PartitionConfig) -> Partition {
+    let mut partition = Partition::new(recovered.id, config, ledger);
+    partition.ownership_epoch = recovered.ownership_epoch;
+    partition.leader_epoch = recovered.leader_epoch;
+    partition.log_start = recovered.log_start;
+    partition.compacted_to = recovered.compacted_to;
+    let mut segments = VecDeque::new();
+    let mut position = POSITION_MIN;
+    for segment in &recovered.segments {
+        let start = position;
+        position += segment.bytes;
+        segments.push_back(Segment {
+            base: segment.base,
+            start,
+            end: position,
+            end_offset: segment.end_offset,
+            max_timestamp: segment.max_timestamp,
+            seen_ms: None,
+            generation: segment.generation,
+        });
+    }
+    if let Some(last) = segments.back_mut() {
+        last.end += recovered.tail.len() as u64;
+    }
+    partition.restore_segments(segments, position, recovered.end_offset);
+    let refs = batch_refs(&recovered.tail, recovered.tail_first_batch, position);
+    partition.restore_tail(&recovered.tail, refs.into_iter());
+    partition.producers = recovered.producers;
+    partition
+}
+
+/// Returns the batches that start in `bytes`, whose first byte has log position `at`.
+fn batch_refs(bytes: &[u8], first_batch: usize, at: u64) -> Vec<BatchRef> {
+    let mut position = at + first_batch as u64;
+    let mut refs = Vec::new();
+    for (header, stored) in batches(bytes.get(first_batch..).unwrap_or(&[])).flatten() {
+        refs.push(BatchRef::of(&header, position));
+        position += stored.len() as u64;
+    }
+    refs
+}

@@ -1,0 +1,140 @@
+//! The file with the state of a node. Writing it switches from the journals of one start to those of the next, without
+//! the metadata log. `format/node_state.rs` has its bytes. Used by one shard, while the node starts.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use ouzel_runtime::{AlignedBuf, File, OpenMode, Shard};
+
+use crate::config::BLOCK;
+use crate::error::{During, StorageError};
+use crate::format::node_state::{FILE_BYTES, FILE_NAME, NodeState, Slot, decode};
+use crate::space::reserve::with_reserves_of_before;
+use crate::state::recovered::CommittedStart;
+
+/// The open file, with the content of its slots.
+#[derive(Debug)]
+pub struct NodeStateFile {
+    file: File,
+    path: PathBuf,
+    slots: [Slot; 2],
+}
+
+impl NodeStateFile {
+    /// Reads the file of a data directory. Creates it with blank slots if it is missing. Logs a damaged slot.
+    ///
+    /// # Errors
+    /// [`StorageError::Corrupt`] if a newer version of ouzel wrote the file. [`StorageError::Io`] if the disk fails.
+    pub async fn open(shard: &Shard, data_dir: &Path) -> Result<Self, StorageError> {
+        let path = data_dir.join(FILE_NAME);
+        let open = async || open_or_create(shard, &path).await.during("open node state", &path);
+        let file = with_reserves_of_before(shard, data_dir, open).await?;
+        // The process that wrote the state may have ended before its sync.
+        file.fdatasync().await.during("sync node state", &path)?;
+        shard.fs().sync_dir(data_dir).await.during("sync directory", data_dir)?;
+        let (bytes, buf) = file.read_new(FILE_BYTES, 0).await.during("read node state", &path)?;
+        let slots = decode(&buf[..bytes]);
+        for (slot, position) in slots.iter().zip([0, BLOCK as u64]) {
+            match slot {
+                Slot::Newer(version) => {
+                    let detail = format!("version {version} needs a newer ouzel");
+                    return Err(StorageError::corrupt("node state", &path, position, detail));
+                }
+                Slot::Damaged(error) => {
+                    tracing::warn!(path = %path.display(), position, %error, "damaged slot of the node state: this start rewrites it");
+                }
+                Slot::Blank | Slot::Valid(_) => {}
+            }
+        }
+        Ok(Self { file, path, slots })
+    }
+
+    /// Returns the path of the file.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Returns the newest state; `None` if no slot is valid.
+    pub fn state(&self) -> Option<NodeState> {
+        NodeState::newest(&self.slots)
+    }
+
+    /// Returns the start whose journals are in force. `announced` is the last start that the metadata knows. It counts
+    /// only if it is newer: then this file was lost, or that start was by a version of ouzel without this file.
+    pub fn committed(&self, announced: Option<CommittedStart>) -> Option<CommittedStart> {
+        let own = self.state().map(|NodeState { incarnation, shards, .. }| CommittedStart { incarnation, shards });
+        own.into_iter().chain(announced).max_by_key(|start| start.incarnation)
+    }
+
+    /// Writes a newer state into both slots, durably. One flipped bit can then never bring back a start whose journals
+    /// are gone. After an error, a cancellation or a power cut, the file has the old state or the new one.
+    ///
+    /// # Errors
+    /// [`StorageError::Io`] if the disk fails.
+    pub async fn write(self, state: &NodeState) -> Result<Self, StorageError> {
+        let old = self.state();
+        assert!(old.is_none_or(|old| old.progress() < state.progress()), "{state:?} after {old:?}");
+        // A slot with the old state is written last, because it may be the only one.
+        let positions = if old.map(Slot::Valid) == Some(self.slots[0]) { [BLOCK, 0] } else { [0, BLOCK] };
+        for position in positions {
+            let mut block = AlignedBuf::zeroed(BLOCK);
+            block.copy_from_slice(&state.encode());
+            self.file.write_at(block, position as u64).await.0.during("write node state", &self.path)?;
+            self.file.fdatasync().await.during("sync node state", &self.path)?;
+        }
+        Ok(Self { slots: [Slot::Valid(*state); 2], ..self })
+    }
+}
+
+/// Also allocates both slots, so that the switch needs no disk space.
+async fn open_or_create(shard: &Shard, path: &Path) -> io::Result<File> {
+    let file = match shard.fs().open(path, OpenMode::ReadWrite).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => shard.fs().open(path, OpenMode::Create).await,
+        opened => opened,
+    }?;
+    if file.len().await? < FILE_BYTES as u64 {
+        file.allocate(0, FILE_BYTES as u64).await?;
+    }
+    Ok(file)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use ouzel_protocol::Incarnation;
+    use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
+    use rand::rngs::SmallRng;
+    use rand::{RngExt, SeedableRng};
+
+    use super::*;
+    use crate::format::node_state::tests::STATE;
+
+    #[test]
+    fn a_written_state_survives_kills_power_cuts_and_a_flipped_bit() {
+        for seed in 0..200 {
+            let (disk, mut rng, written) = (SimDisk::new(seed), SmallRng::seed_from_u64(seed), Cell::new(0));
+            for start in 1..30 {
+                let events = rng.random_range(1..30);
+                if rng.random() {
+                    disk.kill_after(events)
+                } else {
+                    disk.cut_power_after(events)
+                }
+                let outcome = run_sim(seed + start, disk.clone(), async |shard| {
+                    let file = NodeStateFile::open(&shard, Path::new("/")).await.expect("the file opens");
+                    let found = file.state().map_or(0, |state| state.incarnation.0);
+                    assert!(found >= written.get(), "seed {seed}: start {found} after {written:?} was written");
+                    file.write(&NodeState { incarnation: Incarnation(start), ..STATE }).await.expect("a sound disk");
+                    written.set(start);
+                });
+                disk.spare();
+                if matches!(outcome, SimOutcome::Done(())) {
+                    let position = rng.random_range(0..FILE_BYTES as u64);
+                    disk.corrupt(&Path::new("/").join(FILE_NAME), position, 1).expect("the file exists");
+                }
+            }
+            assert!(written.get() > 0, "seed {seed}: no start finished");
+        }
+    }
+}

@@ -1,0 +1,219 @@
+//! Recovery: restores the state of every partition from the disk, before anything is served. Runs once at every start,
+//! on one shard. No partition is open while it runs.
+//!
+//! Recovery reads the checkpoints and the journals of the committed start, but of the stored records only set runs that
+//! are not applied. So its duration depends on the size of the journal, not on the stored bytes. Journals of other
+//! starts are ignored. The node state puts the journals of a start in force, so a start that died before it wrote the
+//! node state has no effect.
+//!
+//! ## Decision table
+//!
+//! For one journal, `N` is the first commit that replay cannot accept (first break of the chain, rule J1). `D` is the
+//! highest `durable_sequence` in any valid commit of this journal, any valid checkpoint slot or any seal:
+//!
+//! | # | Checkpoint slots | Commit `N` | `D` | Decision | Why |
+//! |---|---|---|---|---|---|
+//! | 1 | none valid (each holds its content twice) | any | any | refuse | a committed start has synced slot 1 before its node state |
+//! | 2a | one valid or both | damaged by one flipped bit | `D >= N` | repaired in memory, reported | the next commit and the checksum tell which bit (`format/commit/mend.rs`) |
+//! | 2b | one valid or both | anything else | `D >= N` | refuse, naming file and byte | `N` was acknowledged: damage, not a torn write (J4) |
+//! | 2c | as 2b, and the operator accepts losses | | | continue after `N`; each partition ends where it misses records | every lost range is reported |
+//! | 3 | valid | blank or of an older lap | `D < N` | clean end | nothing was being written, or nothing of it reached the disk |
+//! | 4 | valid | damaged, or a valid later commit exists | `D < N` | torn tail: cut, reported | `N` was never synced, so never acknowledged |
+//! | 5 | valid | whole, but its chain is broken | `D < N` | torn tail: cut, reported | left over from an earlier cut (J1) |
+//! | 6 | valid | other bytes, and no journal file was ever reused | `D < N` | torn tail: cut, reported | its first sector is lost; if files were reused, its rest looks like older bytes (row 3) |
+//! | 7 | valid | a whole commit of another version | any | refuse | a newer version of ouzel wrote it, so it must not be cut |
+//!
+//! A damaged commit is recognised as `N` by two of magic, journal id and incarnation, and by its sequence or the
+//! checksum of the commit before it. A single flipped bit always leaves enough of these. The other fields are reported,
+//! but never trusted.
+//!
+//! The chain never starts anew: replay begins at the checkpoint's `replay_sequence`, with the checksum that the
+//! checkpoint names. If the newer slot is damaged, the older one is used. Its commits are either all there (row 3 or 4)
+//! or recycled (row 2, because the newer commits that overwrote them contain a higher `D`).
+//!
+//! For one entry of an accepted commit, the first row that applies decides. Comments in `replay.rs` name the rows.
+//!
+//! | # | Entry | Decision |
+//! |---|---|---|
+//! | a | partition that the metadata does not know yet | as for a live one: old metadata must not destroy records |
+//! | b | partition dropped | skip |
+//! | c | commit below the partition's `replay_from` or its last drop | skip: carried or dropped since |
+//! | d | fragment without its first | skip if its bytes are in synced segments, else refuse |
+//! | e | data wholly below the segment's valid bytes | skip: already in the segment |
+//! | f | data across that boundary | keep the part behind it |
+//! | g | data at the end of the tail | append |
+//! | h | data in the next segment | pad and flush the tail, then open the segment |
+//! | i | data anywhere else | refuse: a gap |
+//! | j | carry | replace the tail from the carry's position on |
+//! | k | log start | raise it, never lower it; forget segments wholly below it |
+//! | l | drop | forget the partition's state |
+//! | m | entry or state of a replica set | as when it became durable (`format/sets.rs`) |
+//! | n | applied batch | as data, with the bytes of its set's entry; as row d if that entry is gone |
+//! | o | run | as data, but note the checksums of its blocks, which the segment has already; refuse if its file is too short |
+//! | p | applied batch of a set run | as a run, behind the bytes of its first block |
+//!
+//! Everything accepted is synced before recovery returns (J3): journals before they are read, segments at the end.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use futures_util::StreamExt;
+use futures_util::future::LocalBoxFuture;
+use ouzel_protocol::{Incarnation, PartitionId};
+use ouzel_runtime::Shard;
+
+use crate::config::{PartitionConfig, StoreConfig};
+use crate::error::{During, StorageError};
+use crate::recovery::replay::Replay;
+use crate::recovery::scan::{JournalScan, Losses, scan_journal};
+use crate::space::reserve::remove_reserves_but;
+use crate::state::recovered::{
+    AssignedIds, CommittedStart, CutReport, Recovered, RecoveredPartition, RecoveryProgress, RecoveryReport,
+};
+
+/// Returns the directory of one journal.
+pub(crate) fn journal_dir(data_dir: &Path, incarnation: Incarnation, shard: u16) -> PathBuf {
+    data_dir.join("journals").join(format!("{:016x}-{shard:04x}", incarnation.0))
+}
+
+/// Replays the journals of the committed start. See the module.
+///
+/// # Errors
+/// [`StorageError::Corrupt`] if acknowledged bytes are damaged. The operator must decide, and nothing is changed.
+/// [`StorageError::Io`] if the disk fails.
+pub async fn recover(
+    shard: &Shard,
+    data_dir: &Path,
+    config: &StoreConfig,
+    committed: Option<CommittedStart>,
+    live: &BTreeMap<PartitionId, PartitionConfig>,
+    assigned: AssignedIds,
+) -> Result<Recovered, StorageError> {
+    let progress = RecoveryProgress::default();
+    recover_watched(shard, data_dir, config, committed, live, assigned, Losses::Refuse, &progress).await
+}
+
+/// Does the same as [`recover`], and reports its progress. With [`Losses::Accept`], damaged acknowledged records are
+/// given up and reported.
+///
+/// # Errors
+/// The errors of [`recover`].
+#[expect(clippy::too_many_arguments, reason = "one call, of a start, and each is another thing")]
+pub fn recover_watched<'a>(
+    shard: &'a Shard,
+    data_dir: &'a Path,
+    config: &'a StoreConfig,
+    committed: Option<CommittedStart>,
+    live: &'a BTreeMap<PartitionId, PartitionConfig>,
+    assigned: AssignedIds,
+    losses: Losses,
+    progress: &'a RecoveryProgress,
+) -> LocalBoxFuture<'a, Result<Recovered, StorageError>> {
+    // Boxed, so that the replay is compiled with the optimization of this crate, and not with that of the caller.
+    Box::pin(replay_journals(shard, data_dir, config, committed, live, assigned, losses, progress))
+}
+
+#[expect(clippy::too_many_arguments, reason = "those of `recover_watched`")]
+async fn replay_journals(
+    shard: &Shard,
+    data_dir: &Path,
+    config: &StoreConfig,
+    committed: Option<CommittedStart>,
+    live: &BTreeMap<PartitionId, PartitionConfig>,
+    assigned: AssignedIds,
+    losses: Losses,
+    progress: &RecoveryProgress,
+) -> Result<Recovered, StorageError> {
+    config.assert_sane();
+    let started = shard.now();
+    let mut report = RecoveryReport::default();
+    let (mut partitions, mut sets) = (BTreeMap::new(), BTreeMap::new());
+    if let Some(committed) = committed {
+        for index in 0..committed.shards {
+            let directory = journal_dir(data_dir, committed.incarnation, index);
+            let scan = scan_journal(shard, &directory, committed.incarnation, losses, progress).await?;
+            note_scan(&mut report, &scan);
+            let mut replay = Replay::new(shard, data_dir, config, &scan.checkpoint, live, assigned, &scan.last_drops)
+                .map_err(|error| StorageError::corrupt("checkpoint", &directory, 0, error))?;
+            if !scan.given_up.is_empty() {
+                replay.accept_gaps();
+            }
+            let mut commits = scan.commits();
+            while let Some((commit, bytes)) = commits.next().await {
+                progress.read(commit.bytes);
+                report.entries += replay.apply_commit(&bytes?, commit, scan.path(commit)).await?;
+            }
+            report.lost.extend(replay.lost());
+            let (replayed, mut replayed_sets) = replay.finish(losses).await?;
+            sets.append(&mut replayed_sets);
+            for (id, recovered) in replayed {
+                if partitions.insert(id, recovered).is_some() {
+                    let detail = format!("partition {id} appears in two journals of one start");
+                    return Err(StorageError::corrupt("journal", &directory, 0, detail));
+                }
+            }
+            progress.finish_journal();
+        }
+    }
+    for id in live.keys() {
+        partitions.entry(*id).or_insert_with(|| RecoveredPartition::empty(*id));
+    }
+    report.elapsed = shard.now() - started;
+    Ok(Recovered { partitions, sets, report })
+}
+
+fn note_scan(report: &mut RecoveryReport, scan: &JournalScan) {
+    report.journals += 1;
+    report.commits += scan.accepted.len() as u64;
+    report.bytes += scan.accepted.iter().map(|commit| commit.bytes as u64).sum::<u64>();
+    report.unsealed += usize::from(scan.unsealed);
+    report.wraps += scan.wraps;
+    for CutReport { path, position, sequence, detail } in &scan.mended {
+        tracing::error!(path = %path.display(), position, sequence, %detail, "damaged journal commit: nothing is lost; check disk and memory");
+    }
+    for CutReport { path, position, sequence, detail } in &scan.given_up {
+        tracing::error!(path = %path.display(), position, sequence, %detail, "damaged journal commit discarded: acknowledged records are lost");
+    }
+    report.mended.extend(scan.mended.iter().cloned());
+    report.given_up.extend(scan.given_up.iter().cloned());
+    if let Some(cut) = &scan.cut {
+        tracing::warn!(path = %cut.path.display(), position = cut.position, sequence = cut.sequence, detail = %cut.detail, "torn tail cut: this commit was never acknowledged");
+        report.cut.push(cut.clone());
+    }
+}
+
+/// Removes the remains of earlier starts: their journals, reserves of shards that no longer exist, and directories of
+/// partitions that no longer exist. Call it after the start `current` is committed and before any partition is created,
+/// because it would remove the new partition. It may be interrupted at any point, and the next start completes it.
+///
+/// # Errors
+/// The error of the file system. Nothing depends on the removal.
+pub async fn retire_old(
+    shard: &Shard,
+    data_dir: &Path,
+    current: Incarnation,
+    live: &BTreeMap<PartitionId, PartitionConfig>,
+) -> Result<(), StorageError> {
+    let fs = shard.fs();
+    let journals = data_dir.join("journals");
+    let mut shards = Vec::new();
+    for entry in fs.read_dir(&journals).await.during("retire", &journals)? {
+        let incarnation = entry.name.get(..16).and_then(|hex| u64::from_str_radix(hex, 16).ok());
+        if entry.is_dir && incarnation.is_some_and(|incarnation| incarnation != current.0) {
+            let path = journals.join(&entry.name);
+            fs.remove_dir_all(&path).await.during("retire", &path)?;
+        } else if incarnation.is_some() {
+            shards.extend(entry.name.get(17..).and_then(|hex| u16::from_str_radix(hex, 16).ok()));
+        }
+    }
+    remove_reserves_but(shard, data_dir, &shards).await?;
+    let partitions = data_dir.join("partitions");
+    for entry in fs.read_dir(&partitions).await.during("retire", &partitions)? {
+        let id = u64::from_str_radix(&entry.name, 16).map(PartitionId);
+        if entry.is_dir && id.is_ok_and(|id| !live.contains_key(&id)) {
+            let path = partitions.join(&entry.name);
+            fs.remove_dir_all(&path).await.during("retire", &path)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,416 @@
+//! Replay: applies accepted commits to the state of every partition. The second table in `recover.rs` lists the cases,
+//! and comments here name its rows. Runs only during recovery, on one shard. Memory stays within the dirty budget,
+//! because replay writes the full blocks of large tails into their segments.
+
+mod blocks;
+mod partition;
+mod sets;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use ouzel_protocol::batch::{batches, parse_header};
+use ouzel_protocol::{Offset, PartitionId};
+use ouzel_runtime::{Fs, Shard};
+
+use crate::config::{BLOCK, CARRY_BYTES_MAX, PartitionConfig, ProducerLimits, StoreConfig};
+use crate::error::StorageError;
+use crate::format::FormatError;
+use crate::format::checkpoint::Checkpoint;
+use crate::format::commit::{EntryHeader, EntryKind, parse_commit, split_carried};
+use crate::format::run::Reference;
+use crate::format::set_run::SetRunReference;
+use crate::format::sets::StoredSets;
+use crate::recovery::scan::{CommitRef, Losses};
+use crate::segment::SegmentFiles;
+use crate::state::partition::{BatchRef, align_down, align_up};
+use crate::state::recovered::{AssignedIds, LostRecords, RecoveredPartition, RecoveredSegment};
+
+use blocks::{cut_half_batch, flush_blocks, note_blocks, open_last};
+use partition::{Assembled, Replayed, assemble, orphan, restore};
+use sets::ReplayedSets;
+
+pub(crate) struct Replay<'a> {
+    fs: Fs,
+    data_dir: PathBuf,
+    files: SegmentFiles,
+    limits: ProducerLimits,
+    tail_bytes_max: usize,
+    tail_bytes: usize,
+    live: &'a BTreeMap<PartitionId, PartitionConfig>,
+    assigned: AssignedIds,
+    last_drops: &'a BTreeMap<PartitionId, u64>,
+    /// Set if commits were given up, so that entries may miss earlier records.
+    has_gaps: bool,
+    partitions: BTreeMap<PartitionId, Replayed>,
+    sets: ReplayedSets,
+}
+
+impl<'a> Replay<'a> {
+    /// Starts from a checkpoint.
+    pub(crate) fn new(
+        shard: &Shard,
+        data_dir: &Path,
+        config: &StoreConfig,
+        checkpoint: &Checkpoint,
+        live: &'a BTreeMap<PartitionId, PartitionConfig>,
+        assigned: AssignedIds,
+        last_drops: &'a BTreeMap<PartitionId, u64>,
+    ) -> Result<Self, FormatError> {
+        let partitions: Result<_, FormatError> = checkpoint
+            .partitions
+            .iter()
+            .filter(|partition| !is_dropped(partition.partition, live, assigned))
+            .map(|partition| Ok((partition.partition, restore(partition)?)))
+            .collect();
+        Ok(Self {
+            fs: shard.fs(),
+            data_dir: data_dir.to_owned(),
+            limits: config.producers,
+            files: SegmentFiles::new(shard, data_dir, config.segments_open_max),
+            tail_bytes_max: (config.dirty_bytes_max / 2).min(config.journal_bytes_max as usize / 4),
+            tail_bytes: 0,
+            live,
+            assigned,
+            last_drops,
+            has_gaps: false,
+            partitions: partitions?,
+            sets: ReplayedSets::new(&checkpoint.sets),
+        })
+    }
+
+    /// Allows missing commits, by the operator's decision. Entries that need them are skipped and reported.
+    pub(crate) fn accept_gaps(&mut self) {
+        self.has_gaps = true;
+    }
+
+    /// Returns the lost records of each partition.
+    pub(crate) fn lost(&self) -> Vec<LostRecords> {
+        let lost = self.partitions.iter().filter(|(_, partition)| partition.lost_end > partition.state.end_offset);
+        let of = |(id, partition): (&PartitionId, &Replayed)| LostRecords {
+            partition: *id,
+            from: partition.state.end_offset,
+            end: partition.lost_end,
+        };
+        lost.map(of).collect()
+    }
+
+    /// Applies every entry of one commit. Returns the number of entries.
+    pub(crate) async fn apply_commit(
+        &mut self,
+        bytes: &[u8],
+        commit: &CommitRef,
+        path: &Path,
+    ) -> Result<u64, StorageError> {
+        let at = |detail: String| StorageError::corrupt("journal entry", path, commit.position, detail);
+        let parsed = parse_commit(bytes).map_err(|error| at(error.to_string()))?;
+        let written_at_ms = parsed.header().fields.written_at_ms;
+        let mut count = 0;
+        for entry in parsed.entries() {
+            let (mut header, payload) = entry.map_err(|error| at(error.to_string()))?;
+            count += 1;
+            if header.kind.is_of_set() {
+                self.sets.apply(&header, payload).map_err(|error| at(error.to_string()))?;
+                continue;
+            }
+            let (id, payload) = (header.partition, self.sets.resolve(&mut header, payload));
+            let bytes = payload.map_or_else(|bytes| bytes, <[u8]>::len);
+            if is_dropped(id, self.live, self.assigned) {
+                continue; // row b: dropped partition
+            }
+            let partition = self.partitions.entry(id).or_insert_with(|| Replayed::empty(id, 0));
+            if partition.is_obsolete(&header, commit.sequence, self.last_drops.get(&id).copied().unwrap_or(0)) {
+                continue; // row c: obsolete entry
+            }
+            if self.has_gaps {
+                let is_orphan = payload.is_err() || (!header.first_fragment && partition.open.is_none());
+                if is_orphan || partition.misses_records_before(&header) {
+                    partition.lost_end = partition.lost_end.max(header.end_offset);
+                    continue;
+                }
+            }
+            let before = partition.state.tail.len();
+            let problem =
+                match payload.map_or(Assembled::Orphan, |payload| assemble(&mut partition.open, &header, payload)) {
+                    Assembled::Whole(header, payload) => {
+                        let problem = apply(&self.files, partition, &header, &payload, commit.sequence).await?;
+                        if problem.is_none() {
+                            partition.roll_producers(&header, &payload, written_at_ms, self.limits);
+                        }
+                        problem
+                    }
+                    Assembled::Partial => None,
+                    Assembled::Orphan => orphan(partition, &header, bytes), // row d: fragment without its first
+                };
+            if let Some(problem) = problem {
+                let state = &partition.state;
+                return Err(at(format!(
+                    "{problem}: {header:?} of {bytes} bytes after end offset {} in {:?} with a tail of {} bytes",
+                    state.end_offset,
+                    state.segments.last(),
+                    state.tail.len()
+                )));
+            }
+            self.tail_bytes = self.tail_bytes + partition.state.tail.len() - before;
+        }
+        if self.tail_bytes > self.tail_bytes_max {
+            self.flush_tails().await?;
+        }
+        Ok(count)
+    }
+
+    async fn flush_tails(&mut self) -> Result<(), StorageError> {
+        self.tail_bytes = 0;
+        for partition in self.partitions.values_mut() {
+            flush_blocks(&self.files, partition).await?;
+            self.tail_bytes += partition.state.tail.len();
+        }
+        Ok(())
+    }
+
+    /// Writes large tails into their segments, syncs everything and returns the partitions and the sets.
+    pub(crate) async fn finish(
+        mut self,
+        losses: Losses,
+    ) -> Result<(Vec<(PartitionId, RecoveredPartition)>, StoredSets), StorageError> {
+        for partition in self.partitions.values_mut() {
+            let is_kept = |base| partition.state.segments.iter().any(|segment| segment.base == base);
+            match partition.missing_run.take().filter(|(base, _)| is_kept(*base)) {
+                Some((_, error)) if losses == Losses::Refuse => return Err(error),
+                Some((_, error)) => tracing::error!(%error, "acknowledged records are lost"),
+                None => {}
+            }
+            if partition.state.tail.len() >= CARRY_BYTES_MAX {
+                flush_blocks(&self.files, partition).await?;
+            }
+            partition.reopen_unwritten();
+            if self.has_gaps && partition.state.tail.is_empty() && partition.valid_bytes() > 0 {
+                let open = open_last(&self.files, partition).await?;
+                if let Err(error) = cut_half_batch(&open, partition).await {
+                    tracing::error!(%error, "the end of a segment is damaged too");
+                }
+            }
+        }
+        for segment in self.files.dirty(|_| true) {
+            self.files.with_reserves_of_before(async || segment.sync().await).await?;
+        }
+        self.files.with_reserves_of_before(async || self.files.sync_directories().await).await?;
+        let partitions = self.partitions.into_iter().map(|(id, mut partition)| {
+            let valid = partition.valid_bytes();
+            let tail_bytes = partition.state.tail.len();
+            partition.state.tail_first_batch =
+                partition.batches.front().map_or(tail_bytes, |batch| (batch.position - valid) as usize);
+            (id, partition.state)
+        });
+        Ok((partitions.collect(), self.sets.finish(&self.fs, &self.data_dir, losses).await?))
+    }
+}
+
+/// Returns whether the metadata has dropped a partition. It says nothing about ids that it has not assigned (row a).
+fn is_dropped(id: PartitionId, live: &BTreeMap<PartitionId, PartitionConfig>, assigned: AssignedIds) -> bool {
+    id < assigned.next && !live.contains_key(&id)
+}
+
+/// Applies one whole entry. Returns a description of the problem if the entry does not fit.
+async fn apply(
+    files: &SegmentFiles,
+    partition: &mut Replayed,
+    header: &EntryHeader,
+    payload: &[u8],
+    sequence: u64,
+) -> Result<Option<&'static str>, StorageError> {
+    match header.kind {
+        EntryKind::Data => apply_data(files, partition, header, payload).await,
+        EntryKind::Run => match Reference::decode(payload, header.position) {
+            Ok(run) => apply_run(files, partition, header, &[], run).await,
+            Err(_) => Ok(Some("payload is not a run")),
+        },
+        EntryKind::SetRun => {
+            // Row p: an applied batch whose entry is a set run.
+            let place = (header.partition, header.segment_base, header.position);
+            let reference = SetRunReference::decode(payload).ok();
+            let in_place =
+                reference.filter(|run| (run.place.partition, run.place.segment_base, run.place.position) == place);
+            let Some((head, run)) = in_place.map(SetRunReference::into_run) else {
+                return Ok(Some("the batch is not in the place of its set run"));
+            };
+            apply_run(files, partition, header, &head, run).await
+        }
+        EntryKind::Carry => apply_carry(files, partition, header, payload).await, // row j: carry
+        EntryKind::LogStart => {
+            // Row k: log start.
+            let state = &mut partition.state;
+            state.log_start = state.log_start.max(header.base_offset);
+            let keep = state.segments.iter().rposition(|segment| segment.base <= state.log_start).unwrap_or(0);
+            state.segments.drain(..keep.min(state.segments.len().saturating_sub(1)));
+            if let Some(first) = state.segments.first() {
+                partition.first_base = partition.first_base.max(first.base);
+            }
+            Ok(None)
+        }
+        EntryKind::Drop => {
+            // Row l: drop.
+            *partition = Replayed::empty(partition.state.id, sequence);
+            Ok(None)
+        }
+        EntryKind::SetEntry | EntryKind::SetState | EntryKind::Applied => Ok(None),
+    }
+}
+
+/// Makes the segment at `base` the last one. If it is new, the segment before it is completed. Returns `None` if the
+/// entry belongs to an older, full segment.
+async fn enter_segment(
+    files: &SegmentFiles,
+    partition: &mut Replayed,
+    base: Offset,
+) -> Result<Option<()>, StorageError> {
+    match partition.state.segments.last().map(|last| last.base) {
+        Some(last) if last == base => return Ok(Some(())),
+        Some(last) if last > base => return Ok(None),
+        None if partition.first_base > base => return Ok(None),
+        _ => {}
+    }
+    // Row h, data in the next segment: the tail is padded to the block, so flushing it leaves nothing behind.
+    let padded = align_up(partition.tail_end()) - partition.valid_bytes();
+    partition.state.tail.resize(padded as usize, 0);
+    flush_blocks(files, partition).await?;
+    partition.batches.clear();
+    partition.state.segments.push(RecoveredSegment::empty(base));
+    Ok(Some(()))
+}
+
+async fn apply_data(
+    files: &SegmentFiles,
+    partition: &mut Replayed,
+    header: &EntryHeader,
+    payload: &[u8],
+) -> Result<Option<&'static str>, StorageError> {
+    let Ok(batch) = parse_header(payload) else { return Ok(Some("payload is not a batch")) };
+    if batch.base_offset != header.base_offset
+        || batch.end_offset() != header.end_offset
+        || batch.total_bytes() != payload.len()
+    {
+        return Ok(Some("batch and entry disagree"));
+    }
+    if enter_segment(files, partition, header.segment_base).await?.is_none() {
+        return Ok(None); // row e: already in an older segment
+    }
+    let (valid, tail_end) = (partition.valid_bytes(), partition.tail_end());
+    let end = header.position + payload.len() as u64;
+    if end <= valid {
+        // Row e: already in the segment.
+    } else if header.position < valid && partition.state.tail.is_empty() {
+        partition.state.tail.extend_from_slice(&payload[(valid - header.position) as usize..]); // row f: part is new
+    } else if header.position == tail_end {
+        if header.base_offset != partition.state.end_offset {
+            return Ok(Some("offset does not follow the last one"));
+        }
+        partition.state.tail.extend_from_slice(payload); // row g: append
+        partition.batches.push_back(BatchRef::of(&batch, header.position));
+    } else {
+        return Ok(Some("position leaves a gap or an overlap")); // row i: a gap
+    }
+    partition.note_batch(header, &batch);
+    Ok(None)
+}
+
+/// Applies row o. Never writes the blocks of the run: a torn write would destroy their only copy. `head`
+/// has the first bytes of the first batch, if the run has not written their block.
+async fn apply_run(
+    files: &SegmentFiles,
+    partition: &mut Replayed,
+    header: &EntryHeader,
+    head: &[u8],
+    run: Reference,
+) -> Result<Option<&'static str>, StorageError> {
+    let offsets =
+        run.batches.first().zip(run.batches.last()).map(|(first, last)| (first.base_offset, last.end_offset()));
+    if offsets != Some((header.base_offset, header.end_offset)) {
+        return Ok(Some("run and entry disagree"));
+    }
+    if enter_segment(files, partition, header.segment_base).await?.is_none() {
+        return Ok(None);
+    }
+    let from = align_down(header.position + head.len() as u64);
+    let to = from + (run.checksums.len() * BLOCK) as u64;
+    if partition.valid_bytes() < to + run.remainder.len() as u64 {
+        let follows = header.position == partition.tail_end() && header.base_offset == partition.state.end_offset;
+        let is_begun = header.position < partition.valid_bytes() && partition.state.tail.is_empty();
+        if !follows && !is_begun {
+            return Ok(Some("run leaves a gap or an overlap"));
+        }
+        let mut position = header.position;
+        for batch in &run.batches {
+            partition.batches.extend((position >= partition.valid_bytes()).then(|| BatchRef::of(batch, position)));
+            position += batch.total_bytes() as u64;
+        }
+        if follows {
+            partition.state.tail.extend_from_slice(head);
+        }
+        flush_blocks(files, partition).await?;
+        let valid = partition.valid_bytes();
+        let open = open_last(files, partition).await?;
+        if open.allocated() < to {
+            let error = open.corrupt(valid, "the file lacks records that the journal refers to");
+            partition.missing_run = Some((header.segment_base, error));
+        }
+        note_blocks(&open, partition, &run.checksums[(valid - from) as usize / BLOCK..]);
+        partition.state.tail = run.remainder;
+    }
+    run.batches.iter().for_each(|batch| partition.note_batch(header, batch));
+    Ok(None)
+}
+
+/// Puts `bytes` at byte `position` of the last segment, and removes the content of the tail from there on.
+fn replace_tail(partition: &mut Replayed, position: u64, first_batch: usize, bytes: &[u8]) -> Option<&'static str> {
+    let valid = partition.valid_bytes();
+    let (skip, keep) = if position < valid { (valid - position, 0) } else { (0, position - valid) };
+    if keep > partition.state.tail.len() as u64 {
+        return Some("carried bytes leave a gap");
+    }
+    partition.state.tail.truncate(keep as usize);
+    partition
+        .batches
+        .retain(|batch| batch.position + u64::from(batch.bytes) <= valid + keep || batch.position < position);
+    let new = bytes.get(skip as usize..).unwrap_or_default();
+    partition.state.tail.extend_from_slice(new);
+    let mut at = position + first_batch as u64;
+    for batch in batches(bytes.get(first_batch..).unwrap_or(&[])) {
+        let Ok((batch, stored)) = batch else { return Some("carried bytes are not batches") };
+        if at >= valid && partition.batches.back().is_none_or(|last| last.position < at) {
+            partition.batches.push_back(BatchRef::of(&batch, at));
+        }
+        at += stored.len() as u64;
+        if let Some(segment) = partition.state.segments.last_mut() {
+            segment.max_timestamp = segment.max_timestamp.max(batch.max_timestamp);
+        }
+    }
+    (at != position + bytes.len() as u64).then_some("carried bytes end inside a batch")
+}
+
+async fn apply_carry(
+    files: &SegmentFiles,
+    partition: &mut Replayed,
+    header: &EntryHeader,
+    payload: &[u8],
+) -> Result<Option<&'static str>, StorageError> {
+    let Some((first_batch, bytes)) = split_carried(payload) else { return Ok(Some("carry without its prefix")) };
+    if enter_segment(files, partition, header.segment_base).await?.is_none() {
+        return Ok(None);
+    }
+    if header.position + bytes.len() as u64 <= partition.valid_bytes() {
+        return Ok(None);
+    }
+    let problem = replace_tail(partition, header.position, first_batch, bytes);
+    let state = &mut partition.state;
+    state.end_offset = header.end_offset;
+    state.leader_epoch = state.leader_epoch.max(header.leader_epoch);
+    state.ownership_epoch = state.ownership_epoch.max(header.ownership_epoch);
+    if let Some(segment) = state.segments.last_mut() {
+        segment.end_offset = header.end_offset;
+    }
+    Ok(problem)
+}
+
+#[cfg(test)]
+mod tests;

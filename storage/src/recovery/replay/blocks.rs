@@ -1,0 +1,77 @@
+//! Moves the boundary between the last segment of a replayed partition and its tail.
+
+use std::rc::Rc;
+
+use ouzel_protocol::batch::batches;
+
+use super::partition::Replayed;
+use crate::config::{BLOCK, SEGMENT_WRITE_BYTES_MAX};
+use crate::error::StorageError;
+use crate::format::check::SegmentId;
+use crate::segment::{Growth, OpenSegment, SegmentFiles};
+use crate::state::block_checksums;
+use crate::state::entry::shared_bytes;
+use crate::state::partition::{BatchRef, Slices};
+
+/// Writes every whole block of the tail into the last segment. The rest stays in the tail.
+pub(super) async fn flush_blocks(files: &SegmentFiles, partition: &mut Replayed) -> Result<(), StorageError> {
+    let whole = partition.state.tail.len() / BLOCK * BLOCK;
+    if whole == 0 {
+        return Ok(());
+    }
+    let open = open_last(files, partition).await?;
+    let mut position = partition.valid_bytes();
+    for piece in partition.state.tail[..whole].chunks(SEGMENT_WRITE_BYTES_MAX) {
+        let parts: Slices = [shared_bytes(piece)].into_iter().collect();
+        // Exact growth, because the disk may be full and other partitions need space too.
+        files.with_reserves_of_before(async || open.write_blocks(position, parts.clone(), Growth::Exact).await).await?;
+        position += piece.len() as u64;
+    }
+    let checksums = block_checksums::of_bytes(&partition.state.tail);
+    note_blocks(&open, partition, &checksums);
+    partition.state.tail.drain(..whole);
+    Ok(())
+}
+
+pub(super) async fn open_last(files: &SegmentFiles, partition: &Replayed) -> Result<Rc<OpenSegment>, StorageError> {
+    let segment = partition.state.segments.last().expect("a tail belongs to a segment");
+    let id = SegmentId { partition: partition.state.id, base: segment.base, generation: segment.generation };
+    let extent = || Ok((segment.bytes, segment.max_timestamp));
+    files.with_reserves_of_before(async || files.get(id, extent).await).await
+}
+
+/// Adds the next written blocks, and the batches that start in them, to the valid bytes of the last segment.
+pub(super) fn note_blocks(open: &OpenSegment, partition: &mut Replayed, checksums: &[u32]) {
+    let segment = partition.state.segments.last_mut().expect("blocks belong to a segment");
+    let end = segment.bytes + (checksums.len() * BLOCK) as u64;
+    let count = partition.batches.partition_point(|batch| batch.position < end);
+    let starting: Vec<_> = partition.batches.drain(..count).filter(|batch| batch.position >= segment.bytes).collect();
+    open.note_blocks(segment.bytes, checksums, 0, &starting);
+    segment.bytes = end;
+}
+
+/// Ends a log without a tail at its last whole batch. The segment may have the beginning of a batch whose rest was in a
+/// lost commit. The bytes behind the last whole range become the tail. Changes no file.
+pub(super) async fn cut_half_batch(open: &OpenSegment, partition: &mut Replayed) -> Result<(), StorageError> {
+    let valid = partition.valid_bytes();
+    let floor = |position| open.index.borrow().last_start_within(position).unwrap_or(0);
+    let range_at = |position| {
+        open.check
+            .borrow()
+            .ranges_covering(position, position + 1)
+            .first()
+            .map_or(position, |slot| u64::from(slot.position))
+    };
+    let mut end = floor(range_at(floor(valid - 1)));
+    let (buf, start, bytes) = open.read(end, valid).await?;
+    let mut whole = Vec::new();
+    for (header, stored) in batches(&buf[(end - start) as usize..bytes]).map_while(Result::ok) {
+        whole.push(BatchRef::of(&header, end));
+        end += stored.len() as u64;
+    }
+    let boundary = range_at(end);
+    partition.state.tail = buf[(boundary - start) as usize..(end - start) as usize].to_vec();
+    partition.batches = whole.into_iter().filter(|batch| batch.position >= boundary).collect();
+    partition.state.segments.last_mut().expect("the segment is open").bytes = boundary;
+    Ok(())
+}

@@ -1,0 +1,239 @@
+//! One partition during replay: its recovered state, and the fragments and batches that are not in segments yet.
+
+use std::borrow::Cow;
+use std::collections::VecDeque;
+
+use ouzel_protocol::batch::{BatchHeader, parse_header};
+use ouzel_protocol::{Offset, PartitionId};
+
+use crate::config::ProducerLimits;
+use crate::error::StorageError;
+use crate::format::FormatError;
+use crate::format::checkpoint::PartitionCheckpoint;
+use crate::format::commit::{EntryHeader, EntryKind};
+use crate::format::producers::ProducerSnapshot;
+use crate::format::run::Reference;
+use crate::format::set_run::SetRunReference;
+use crate::state::partition::BatchRef;
+use crate::state::producers::ProducerState;
+use crate::state::recovered::{RecoveredPartition, RecoveredSegment};
+
+/// A partition during replay.
+pub(super) struct Replayed {
+    pub(super) state: RecoveredPartition,
+    pub(super) replay_from: u64,
+    /// Commit in which the last carry or drop began. Earlier entries of the same commit are obsolete, like
+    /// those of earlier commits.
+    pub(super) begun: u64,
+    /// Base offset of the log's first segment, even if replay has not opened it yet. Entries of earlier segments are
+    /// obsolete.
+    pub(super) first_base: Offset,
+    /// Base offsets of the segments that had no bytes in the checkpoint.
+    pub(super) unwritten: Vec<Offset>,
+    /// Batches that start in the tail. Their positions count from the segment's first byte.
+    pub(super) batches: VecDeque<BatchRef>,
+    /// An entry whose last fragment has not been read yet.
+    pub(super) open: Option<(EntryHeader, Vec<u8>)>,
+    /// `state.producers` contains every batch below this offset.
+    pub(super) producers_end: Offset,
+    /// Offset after the last record that could not be appended, because records before it are lost.
+    pub(super) lost_end: Offset,
+    /// The last segment whose file lacks a run. That is an error unless a later entry removes the segment.
+    pub(super) missing_run: Option<(Offset, StorageError)>,
+}
+
+impl Replayed {
+    pub(super) fn empty(id: PartitionId, sequence: u64) -> Self {
+        Self {
+            state: RecoveredPartition::empty(id),
+            replay_from: sequence,
+            begun: sequence,
+            first_base: Offset::ZERO,
+            unwritten: Vec::new(),
+            batches: VecDeque::new(),
+            open: None,
+            producers_end: Offset::ZERO,
+            lost_end: Offset::ZERO,
+            missing_run: None,
+        }
+    }
+
+    /// Notes an entry of commit `sequence`, and returns whether it is obsolete. `last_drop` is the commit of the
+    /// partition's last drop, or 0.
+    pub(super) fn is_obsolete(&mut self, header: &EntryHeader, sequence: u64, last_drop: u64) -> bool {
+        // The files that the entries before a drop refer to may be gone.
+        let replay_from = self.replay_from.max(last_drop);
+        let begins_anew = match header.kind {
+            EntryKind::Drop => true,
+            // A carry before the last drop in the same commit is obsolete too.
+            EntryKind::Carry => last_drop != sequence || self.begun == sequence,
+            _ => false,
+        };
+        if header.first_fragment && begins_anew {
+            self.begun = sequence;
+        }
+        sequence < replay_from || (sequence == replay_from && self.begun < replay_from)
+    }
+
+    /// Returns whether an entry cannot be applied because earlier records are lost. A later carry may contain them.
+    pub(super) fn misses_records_before(&self, header: &EntryHeader) -> bool {
+        let end_offset = self.state.end_offset;
+        match (header.kind, self.state.segments.last()) {
+            (EntryKind::Data | EntryKind::Run | EntryKind::SetRun, _) => header.base_offset > end_offset,
+            (EntryKind::Carry, Some(last)) if last.base == header.segment_base => header.position > self.tail_end(),
+            (EntryKind::Carry, last) if last.is_none_or(|last| last.base < header.segment_base) => {
+                header.segment_base > end_offset || (header.segment_base == end_offset && header.position > 0)
+            }
+            _ => false,
+        }
+    }
+
+    /// Updates the producers with the batches of an entry. Carries need no such update, because they repeat batches.
+    pub(super) fn roll_producers(
+        &mut self,
+        header: &EntryHeader,
+        payload: &[u8],
+        written_at_ms: i64,
+        limits: ProducerLimits,
+    ) {
+        let roll = |batch: BatchHeader| {
+            if batch.base_offset >= self.producers_end {
+                self.state.producers.replay(&batch, written_at_ms, limits);
+                self.producers_end = batch.end_offset();
+            }
+        };
+        match header.kind {
+            EntryKind::Data => parse_header(payload).into_iter().for_each(roll),
+            EntryKind::Run => {
+                Reference::decode(payload, header.position).into_iter().flat_map(|run| run.batches).for_each(roll)
+            }
+            EntryKind::SetRun => SetRunReference::decode(payload).into_iter().map(|run| run.batch).for_each(roll),
+            _ => {}
+        }
+    }
+
+    /// Raises offsets, epochs and timestamps for a batch that an entry has in the last segment.
+    pub(super) fn note_batch(&mut self, header: &EntryHeader, batch: &BatchHeader) {
+        let state = &mut self.state;
+        state.end_offset = state.end_offset.max(batch.end_offset());
+        state.leader_epoch = state.leader_epoch.max(batch.leader_epoch);
+        state.ownership_epoch = state.ownership_epoch.max(header.ownership_epoch);
+        if let Some(segment) = state.segments.last_mut() {
+            segment.end_offset = segment.end_offset.max(batch.end_offset());
+            segment.max_timestamp = segment.max_timestamp.max(batch.max_timestamp);
+        }
+    }
+
+    pub(super) fn valid_bytes(&self) -> u64 {
+        self.state.segments.last().map_or(0, |segment| segment.bytes)
+    }
+
+    /// Continues in an unwritten segment if the log ends exactly where that segment begins. The segment before it may
+    /// have its padding already, and nothing may be appended behind padding.
+    pub(super) fn reopen_unwritten(&mut self) {
+        let state = &mut self.state;
+        let last = state.segments.last().map(|segment| segment.base);
+        if state.tail.is_empty()
+            && last.is_some_and(|base| base < state.end_offset)
+            && self.unwritten.contains(&state.end_offset)
+        {
+            let base = state.end_offset;
+            state.segments.push(RecoveredSegment::empty(base));
+        }
+    }
+
+    pub(super) fn tail_end(&self) -> u64 {
+        self.valid_bytes() + self.state.tail.len() as u64
+    }
+}
+
+/// Returns the state of a partition in a checkpoint.
+pub(super) fn restore(checkpoint: &PartitionCheckpoint) -> Result<Replayed, FormatError> {
+    let mut segments: Vec<RecoveredSegment> = checkpoint
+        .segments
+        .iter()
+        .map(|segment| RecoveredSegment {
+            base: segment.base_offset,
+            generation: segment.generation,
+            bytes: segment.bytes,
+            end_offset: segment.record_end_offset,
+            max_timestamp: segment.max_timestamp,
+        })
+        .collect();
+    // Segments without a synced byte exist only in the journal. Replay opens them again.
+    let first_base = segments.first().map_or(Offset::ZERO, |segment| segment.base);
+    let mut unwritten = Vec::new();
+    while segments.last().is_some_and(|segment| segment.bytes == 0) {
+        unwritten.extend(segments.pop().map(|segment| segment.base));
+    }
+    let (producers_end, producers) = match checkpoint.producers.as_slice() {
+        [] => (Offset::ZERO, ProducerState::default()),
+        bytes => {
+            let snapshot = ProducerSnapshot::decode(bytes)?;
+            (snapshot.end_offset, ProducerState::from_snapshot(snapshot))
+        }
+    };
+    let id = checkpoint.partition;
+    Ok(Replayed {
+        state: RecoveredPartition {
+            ownership_epoch: checkpoint.ownership_epoch,
+            leader_epoch: checkpoint.leader_epoch,
+            log_start: checkpoint.log_start,
+            end_offset: checkpoint.end_offset,
+            compacted_to: checkpoint.compacted_to,
+            segments,
+            producers,
+            ..RecoveredPartition::empty(id)
+        },
+        replay_from: checkpoint.replay_from,
+        first_base,
+        unwritten,
+        producers_end,
+        ..Replayed::empty(id, 0)
+    })
+}
+
+/// The outcome for one fragment of an entry.
+pub(super) enum Assembled<'a> {
+    Whole(EntryHeader, Cow<'a, [u8]>),
+    Partial,
+    Orphan,
+}
+
+/// Joins fragments (rule J14). An entry exists only if its last fragment does.
+pub(super) fn assemble<'a>(
+    open: &mut Option<(EntryHeader, Vec<u8>)>,
+    header: &EntryHeader,
+    payload: &'a [u8],
+) -> Assembled<'a> {
+    if header.first_fragment && header.last_fragment {
+        *open = None;
+        return Assembled::Whole(*header, payload.into());
+    }
+    if header.first_fragment {
+        *open = Some((*header, payload.to_vec()));
+        return Assembled::Partial;
+    }
+    match open.take() {
+        Some((first, mut bytes)) if first.kind == header.kind => {
+            bytes.extend_from_slice(payload);
+            if header.last_fragment {
+                return Assembled::Whole(first, bytes.into());
+            }
+            *open = Some((first, bytes));
+            Assembled::Partial
+        }
+        _ => Assembled::Orphan,
+    }
+}
+
+/// Returns a description of the problem if a fragment without its first is needed.
+pub(super) fn orphan(partition: &Replayed, header: &EntryHeader, bytes: usize) -> Option<&'static str> {
+    let segment = partition.state.segments.iter().find(|segment| segment.base == header.segment_base);
+    let synced = segment.is_some_and(|segment| header.position + bytes as u64 <= segment.bytes);
+    let newer = match partition.state.segments.last() {
+        Some(last) => last.base > header.segment_base,
+        None => partition.first_base > header.segment_base,
+    };
+    (header.kind == EntryKind::Data && !synced && !newer).then_some("fragment without its beginning")
+}

@@ -1,0 +1,113 @@
+//! The logs of the replica sets during replay. The entry of a set run holds its reference in place of its body. Nearly
+//! all are applied and dropped again. Only the others are read from their segments, at the end.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use ouzel_protocol::SetId;
+use ouzel_protocol::batch::parse_header;
+use ouzel_protocol::native::DecodeError;
+use ouzel_protocol::peer::{Payload, Write};
+use ouzel_runtime::{AlignedBuf, Fs, OpenMode};
+
+use super::partition::{Assembled, assemble};
+use crate::error::{During, StorageError};
+use crate::format::commit::{EntryHeader, EntryKind};
+use crate::format::set_run::SetRunReference;
+use crate::format::sets::{Origin, StoredSets, decode_write};
+use crate::recovery::scan::Losses;
+use crate::segment::segment_path;
+
+pub(super) struct ReplayedSets {
+    sets: StoredSets,
+    /// The sets of the checkpoint. They have the bodies of settled runs.
+    checkpointed: StoredSets,
+    /// Set and index of each entry that was last written as a reference.
+    references: BTreeSet<(SetId, u64)>,
+    /// An entry whose last fragment has not been read yet.
+    open: Option<(EntryHeader, Vec<u8>)>,
+}
+
+impl ReplayedSets {
+    pub(super) fn new(checkpointed: &StoredSets) -> Self {
+        Self { sets: checkpointed.clone(), checkpointed: checkpointed.clone(), references: BTreeSet::new(), open: None }
+    }
+
+    /// Applies row m. An entry that begins before the start of replay is applied, replaced or in the checkpoint.
+    pub(super) fn apply(&mut self, header: &EntryHeader, payload: &[u8]) -> Result<(), DecodeError> {
+        let Assembled::Whole(header, payload) = assemble(&mut self.open, header, payload) else { return Ok(()) };
+        if !header.last_fragment {
+            tracing::debug!(set = header.partition.0, "replaying an entry of a replica set from fragments");
+        }
+        let (set, mut write) = decode_write(&header, payload.into_owned())?;
+        if let Write::Entry { index, entry } = &mut write {
+            self.references.remove(&(set, *index));
+            if header.kind == EntryKind::SetRun {
+                match self.checkpointed.get(&set).and_then(|log| log.entry(*index, entry.term)) {
+                    Some(settled) => entry.clone_from(settled),
+                    None => drop(self.references.insert((set, *index))),
+                }
+            }
+        }
+        self.sets.entry(set).or_default().apply(write, 0);
+        Ok(())
+    }
+
+    /// Turns an applied batch into a data entry (row n), or into the set run that has it (row p). Returns its size
+    /// alone if its bytes are gone.
+    pub(super) fn resolve<'a>(&'a self, header: &mut EntryHeader, payload: &'a [u8]) -> Result<&'a [u8], usize> {
+        if header.kind != EntryKind::Applied {
+            return Ok(payload);
+        }
+        header.kind = EntryKind::Data;
+        let origin = Origin::decode(payload).map_err(|_| u32::MAX as usize)?;
+        let is_reference = self.references.contains(&(origin.set, origin.index));
+        let (bytes, batch) = if is_reference {
+            let reference = origin.body(&self.sets).ok_or(origin.bytes)?;
+            (reference, SetRunReference::decode(reference).ok().map(|reference| reference.batch))
+        } else {
+            let batch = origin.find(&self.sets).ok_or(origin.bytes)?;
+            (batch, parse_header(batch).ok())
+        };
+        // If a commit was given up, the index may still have the entry of an earlier leader.
+        batch.filter(|batch| batch.leader_epoch == header.leader_epoch).ok_or(origin.bytes)?;
+        if is_reference {
+            header.kind = EntryKind::SetRun;
+        }
+        Ok(bytes)
+    }
+
+    /// Returns the sets with the bodies of all entries. Call it after the last write of replay, which may have torn and
+    /// then restored the blocks of an applied run. A set with a damaged run loses its state, and goes out of service.
+    pub(super) async fn finish(mut self, fs: &Fs, data_dir: &Path, losses: Losses) -> Result<StoredSets, StorageError> {
+        for (id, index) in self.references {
+            let Some(set) = self.sets.get_mut(&id) else { continue };
+            let Some((_, entry)) = set.entries.get_mut(&index) else { continue };
+            let read = read_body(fs, data_dir, entry.body.bytes()).await;
+            if let Some(body) = if losses == Losses::Accept { read.ok().flatten() } else { read? } {
+                tracing::debug!(set = id.0, index, "read an entry of a replica set from its segment");
+                entry.body = Payload::new(body);
+            } else {
+                tracing::error!(set = id.0, index, "an entry of a replica set is damaged in its segment");
+                *set = Default::default();
+            }
+        }
+        Ok(self.sets)
+    }
+}
+
+/// Returns the body of the entry that a set run refers to; `None` if its blocks are damaged or missing.
+async fn read_body(fs: &Fs, data_dir: &Path, reference: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+    let Ok(reference) = SetRunReference::decode(reference) else { return Ok(None) };
+    let (place, path) = (reference.place, segment_path(data_dir, reference.place.segment(), "segment"));
+    let file = match fs.open(&path, OpenMode::ReadWrite).await {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+        opened => opened.during("open segment", &path)?,
+    };
+    if file.len().await.during("size segment", &path)? < place.inner().end {
+        return Ok(None);
+    }
+    let (read, inner) =
+        file.read_at(AlignedBuf::zeroed(place.inner_bytes()), place.inner_bytes(), place.inner().start).await;
+    Ok(reference.body(&inner[..read.during("read segment", &path)?]))
+}

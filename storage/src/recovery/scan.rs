@@ -1,0 +1,484 @@
+//! The scan of one journal: finds its commits, decides which of them replay accepts, and whether the rest is a torn
+//! tail or damage (rule J4). Runs only during recovery. Applies nothing; `replay.rs` does.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use futures_util::{Stream, StreamExt, stream};
+use ouzel_protocol::{Incarnation, PartitionId};
+use ouzel_runtime::{AlignedBuf, File, OpenMode, Shard};
+
+use crate::config::BLOCK;
+use crate::error::{During, StorageError};
+use crate::format::checkpoint::Checkpoint;
+use crate::format::commit::{
+    COMMIT_BYTES_MAX, COMMIT_HEADER_BYTES, Commit, CommitError, CommitHeader, EntryKind, Salvage, mend, parse_commit,
+    peek_header, salvage,
+};
+use crate::format::is_blank;
+use crate::mutation::{self, Mutation};
+use crate::segment::read_all;
+use crate::state::partition::align_down;
+use crate::state::recovered::{CutReport, RecoveryProgress};
+
+const SCAN_BYTES: usize = 1024 * 1024;
+/// Reads in flight. With only one, the disk is idle while its bytes are checked.
+const READS_IN_FLIGHT: usize = 4;
+
+/// A valid commit found in a journal file.
+#[derive(Clone, Debug)]
+pub(crate) struct CommitRef {
+    pub(crate) file: usize,
+    pub(crate) position: u64,
+    pub(crate) bytes: usize,
+    pub(crate) sequence: u64,
+    durable_sequence: u64,
+    previous_checksum: u32,
+    checksum: u32,
+    seal: bool,
+    /// The partitions that the commit drops.
+    drops: Vec<PartitionId>,
+    /// The repaired bytes of a commit that is damaged in the file.
+    mended: Option<Rc<Vec<u8>>>,
+}
+
+impl CommitRef {
+    pub(crate) fn new(file: usize, position: u64, commit: &Commit<'_>) -> Self {
+        let header = commit.header();
+        Self {
+            file,
+            position,
+            bytes: commit.padded_bytes(),
+            sequence: header.fields.sequence,
+            durable_sequence: header.fields.durable_sequence,
+            previous_checksum: header.fields.previous_checksum,
+            checksum: header.checksum,
+            seal: header.seal,
+            drops: commit
+                .entries()
+                .flatten()
+                .filter(|(entry, _)| entry.kind == EntryKind::Drop)
+                .map(|(entry, _)| entry.partition)
+                .collect(),
+            mended: None,
+        }
+    }
+}
+
+/// The parts of journal files that are not whole commits.
+#[derive(Default)]
+struct Remains {
+    /// Damaged commits of this journal: file, position, and their readable parts.
+    damaged: Vec<(usize, u64, Salvage)>,
+    /// The first block that is neither blank nor part of any commit of this journal.
+    foreign: Option<(usize, u64)>,
+}
+
+struct ScanFile {
+    path: PathBuf,
+    file: File,
+    bytes: u64,
+}
+
+/// The result of scanning one journal.
+pub(crate) struct JournalScan {
+    pub(crate) checkpoint: Checkpoint,
+    /// Commits in order, from the checkpoint's replay sequence on.
+    pub(crate) accepted: Vec<CommitRef>,
+    pub(crate) cut: Option<CutReport>,
+    /// Acknowledged commits in which one flipped bit was repaired.
+    pub(crate) mended: Vec<CutReport>,
+    /// Acknowledged commits that are damaged, and that the operator gave up.
+    pub(crate) given_up: Vec<CutReport>,
+    pub(crate) unsealed: bool,
+    pub(crate) wraps: u64,
+    /// Commit of the last drop of each partition. Earlier entries of the partition are obsolete.
+    pub(crate) last_drops: BTreeMap<PartitionId, u64>,
+    files: Vec<ScanFile>,
+}
+
+impl JournalScan {
+    /// Returns the path of the file that contains a commit.
+    pub(crate) fn path(&self, commit: &CommitRef) -> &Path {
+        &self.files[commit.file].path
+    }
+
+    /// Returns the accepted commits with their bytes, in order.
+    pub(crate) fn commits(&self) -> impl Stream<Item = (&CommitRef, Result<AlignedBuf, StorageError>)> + Unpin {
+        stream::iter(&self.accepted).map(async |commit| (commit, self.read(commit).await)).buffered(READS_IN_FLIGHT)
+    }
+
+    /// Reads an accepted commit again, and checks it.
+    async fn read(&self, commit: &CommitRef) -> Result<AlignedBuf, StorageError> {
+        if let Some(mended) = &commit.mended {
+            let mut buf = AlignedBuf::zeroed(mended.len());
+            buf.copy_from_slice(mended);
+            return Ok(buf);
+        }
+        let file = &self.files[commit.file];
+        let (read, buf) = file.file.read_new(commit.bytes, commit.position).await.during("read journal", &file.path)?;
+        let same = matches!(parse_commit(&buf), Ok(parsed) if parsed.header().checksum == commit.checksum);
+        if read < commit.bytes || !same {
+            let detail = format!("commit {} reads differently a second time", commit.sequence);
+            return Err(StorageError::corrupt("journal commit", &file.path, commit.position, detail));
+        }
+        Ok(buf)
+    }
+}
+
+/// The decision about acknowledged records that cannot be recovered.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Losses {
+    /// Refuse to start, and change nothing.
+    #[default]
+    Refuse,
+    /// Start without these records, and report them. Only the operator may decide this.
+    Accept,
+}
+
+/// Reads the checkpoint and every file of a journal. Decides by the table in `recover.rs` which commits replay accepts.
+pub(crate) async fn scan_journal(
+    shard: &Shard,
+    directory: &Path,
+    incarnation: Incarnation,
+    losses: Losses,
+    progress: &RecoveryProgress,
+) -> Result<JournalScan, StorageError> {
+    let (checkpoint, problems) = read_checkpoint(shard, directory, incarnation).await?;
+    let mut files = open_files(shard, directory).await?;
+    files.sort_by(|a, b| a.path.cmp(&b.path));
+    let mut found = BTreeMap::new();
+    let mut remains = Remains::default();
+    let scans = files.iter().enumerate().map(|(index, file)| scan_file(index, file, &checkpoint, progress));
+    let mut scans = stream::iter(scans).buffered(READS_IN_FLIGHT);
+    while let Some(scanned) = scans.next().await {
+        let (commits, of_file) = scanned?;
+        found.extend(commits.into_iter().map(|commit| (commit.sequence, commit)));
+        remains.damaged.extend(of_file.damaged);
+        remains.foreign = remains.foreign.or(of_file.foreign);
+    }
+    drop(scans);
+    let mut chain = Chain::new(&checkpoint);
+    let (mut mended, mut given_up) = (Vec::new(), Vec::new());
+    loop {
+        chain.follow(&found);
+        if vouched(&checkpoint, &found) < chain.next {
+            break;
+        }
+        // The next commit was acknowledged, but is missing or damaged.
+        if let Some((commit, report)) = mend_next(&chain, &files, &found, &remains).await? {
+            remains.forget(&chain);
+            found.insert(chain.next, commit);
+            mended.push(report);
+        } else if losses == Losses::Accept {
+            given_up.push(chain.report(&files, &found, &remains));
+            remains.forget(&chain);
+            if !chain.skip(&found) {
+                break;
+            }
+        } else {
+            // If a checkpoint slot is damaged, its commits may be recycled already. Then the slot is to blame, so the
+            // error names it.
+            return Err(chain.refusal(&files, &found, &remains, &problems, vouched(&checkpoint, &found)));
+        }
+    }
+    Ok(JournalScan { mended, given_up, ..decide(checkpoint, files, &found, &remains, chain) })
+}
+
+/// The commits that replay accepts so far, and the identity of the next one.
+struct Chain {
+    accepted: Vec<CommitRef>,
+    /// Sequence of the next commit, and checksum of the commit before it.
+    next: u64,
+    previous_checksum: u32,
+}
+
+impl Chain {
+    fn new(checkpoint: &Checkpoint) -> Self {
+        let (next, previous_checksum) = (checkpoint.replay_sequence, checkpoint.replay_previous_checksum);
+        Self { accepted: Vec::new(), next, previous_checksum }
+    }
+
+    /// Accepts the commits that continue the chain.
+    fn follow(&mut self, found: &BTreeMap<u64, CommitRef>) {
+        while let Some(commit) = next_commit(found, self.next) {
+            if commit.previous_checksum != self.previous_checksum && !mutation::is(Mutation::NoChainCheck) {
+                break;
+            }
+            (self.next, self.previous_checksum) = (commit.sequence + 1, commit.checksum);
+            self.accepted.push(commit.clone());
+        }
+    }
+
+    /// Continues with the next whole commit, even if others are missing before it. Returns false if there is none.
+    fn skip(&mut self, found: &BTreeMap<u64, CommitRef>) -> bool {
+        let Some(later) = found.range(self.next + 1..).next().map(|(_, commit)| commit) else { return false };
+        (self.next, self.previous_checksum) = (later.sequence, later.previous_checksum);
+        true
+    }
+
+    /// Reports the position of the next commit, and its readable parts.
+    fn report(&self, files: &[ScanFile], found: &BTreeMap<u64, CommitRef>, remains: &Remains) -> CutReport {
+        let suspect = remains.of(self);
+        let (file, position) = match (suspect, found.get(&self.next), self.accepted.last()) {
+            (Some((file, position, _)), ..) => (*file, *position),
+            (None, Some(commit), _) => (commit.file, commit.position),
+            (None, None, Some(last)) => (last.file, last.position + last.bytes as u64),
+            (None, None, None) => (0, 0),
+        };
+        let path = files.get(file).map_or_else(PathBuf::new, |file| file.path.clone());
+        let detail = suspect.map_or_else(|| "nothing is left of it".to_owned(), |(_, _, salvage)| salvage.to_string());
+        CutReport { path, position, sequence: self.next, detail }
+    }
+
+    fn refusal(
+        &self,
+        files: &[ScanFile],
+        found: &BTreeMap<u64, CommitRef>,
+        remains: &Remains,
+        problems: &[String],
+        vouched: u64,
+    ) -> StorageError {
+        let CutReport { path, position, sequence, detail } = self.report(files, found, remains);
+        let mut detail = format!(
+            "commit {sequence} is damaged or missing, but the journal proves that all commits up to {vouched} were \
+             durable: {detail}"
+        );
+        for problem in problems {
+            detail = format!("{detail}; {problem}");
+        }
+        StorageError::Corrupt { what: "journal commit", path, position, detail }
+    }
+}
+
+/// Returns the highest commit that was durable, according to any commit or the checkpoint.
+fn vouched(checkpoint: &Checkpoint, found: &BTreeMap<u64, CommitRef>) -> u64 {
+    found.values().map(|commit| commit.durable_sequence).max().unwrap_or(0).max(checkpoint.durable_sequence)
+}
+
+/// Repairs the next commit of the chain, if its only damage is one flipped bit.
+async fn mend_next(
+    chain: &Chain,
+    files: &[ScanFile],
+    found: &BTreeMap<u64, CommitRef>,
+    remains: &Remains,
+) -> Result<Option<(CommitRef, CutReport)>, StorageError> {
+    let Some((index, position, _)) = remains.of(chain) else { return Ok(None) };
+    let Some(file) = files.get(*index) else { return Ok(None) };
+    let behind = found.values().filter(|commit| commit.file == *index && commit.position > *position);
+    let end = behind.map(|commit| commit.position).min().unwrap_or(file.bytes);
+    let bytes = (end - position).min(COMMIT_BYTES_MAX as u64) as usize;
+    let (read, buf) = file.file.read_new(bytes, *position).await.during("read journal", &file.path)?;
+    let checksum = found.get(&(chain.next + 1)).map(|commit| commit.previous_checksum);
+    let Some(mended) = mend(buf.get(..read).unwrap_or(&[]), checksum) else { return Ok(None) };
+    let Ok(commit) = parse_commit(&mended.commit) else { return Ok(None) };
+    let reference = CommitRef::new(*index, *position, &commit);
+    if (reference.sequence, reference.previous_checksum) != (chain.next, chain.previous_checksum) {
+        return Ok(None);
+    }
+    let detail = format!("one flipped bit in byte {} was corrected", position + mended.byte as u64);
+    let report = CutReport { path: file.path.clone(), position: *position, sequence: chain.next, detail };
+    Ok(Some((CommitRef { mended: Some(Rc::new(mended.commit)), ..reference }, report)))
+}
+
+/// Returns the newer valid checkpoint, and the problems of the slots.
+async fn read_checkpoint(
+    shard: &Shard,
+    directory: &Path,
+    incarnation: Incarnation,
+) -> Result<(Checkpoint, Vec<String>), StorageError> {
+    let mut best: Option<Checkpoint> = None;
+    let mut problems = Vec::new();
+    for slot in 0..2 {
+        let path = directory.join(format!("checkpoint.{slot}"));
+        let file = match shard.fs().open(&path, OpenMode::ReadWrite).await {
+            Ok(file) => file,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
+            Err(error) => return Err(StorageError::io("open checkpoint", &path, error)),
+        };
+        file.fdatasync().await.during("fdatasync checkpoint", &path)?;
+        match Checkpoint::decode_either(&read_all(&file, &path).await?) {
+            Ok((checkpoint, _)) if checkpoint.incarnation != incarnation => {
+                problems.push(format!("{} belongs to start {}", path.display(), checkpoint.incarnation));
+            }
+            Ok((checkpoint, damage)) => {
+                if let Some(error) = damage {
+                    tracing::warn!(path = %path.display(), %error, "damaged checkpoint: its second copy is used");
+                }
+                if best.as_ref().is_none_or(|best| best.generation < checkpoint.generation) {
+                    best = Some(checkpoint);
+                }
+            }
+            Err(error) => problems.push(format!("{}: {error}", path.display())),
+        }
+    }
+    match best {
+        Some(best) => Ok((best, problems)),
+        None => {
+            let detail = format!("no valid slot; {}", problems.join("; "));
+            Err(StorageError::corrupt("checkpoint", directory, 0, detail))
+        }
+    }
+}
+
+async fn open_files(shard: &Shard, directory: &Path) -> Result<Vec<ScanFile>, StorageError> {
+    let mut files = Vec::new();
+    let entries = shard.fs().read_dir(directory).await.during("list journal", directory)?;
+    for entry in entries.into_iter().filter(|entry| entry.name.ends_with(".journal")) {
+        let path = directory.join(&entry.name);
+        let file = shard.fs().open(&path, OpenMode::ReadWrite).await.during("open journal", &path)?;
+        // The bytes of a killed process may be only in the drive's cache (rule J3).
+        file.fdatasync().await.during("fdatasync journal", &path)?;
+        let bytes = align_down(file.len().await.during("size journal", &path)?);
+        files.push(ScanFile { path, file, bytes });
+    }
+    Ok(files)
+}
+
+/// Finds the commits of one file. Reads it through a sliding window, which grows if a commit does not fit.
+async fn scan_file(
+    index: usize,
+    file: &ScanFile,
+    checkpoint: &Checkpoint,
+    progress: &RecoveryProgress,
+) -> Result<(Vec<CommitRef>, Remains), StorageError> {
+    let (mut found, mut remains) = (Vec::new(), Remains::default());
+    let mut position = 0;
+    let mut wanted = BLOCK;
+    let mut window = AlignedBuf::zeroed((file.bytes as usize).clamp(BLOCK, SCAN_BYTES));
+    let (mut window_at, mut window_bytes) = (0, 0);
+    while position < file.bytes {
+        let remaining = (file.bytes - position) as usize;
+        if position < window_at || position + wanted.min(remaining) as u64 > window_at + window_bytes as u64 {
+            let size = wanted.max(SCAN_BYTES).min(remaining);
+            if window.capacity() < size {
+                window = AlignedBuf::zeroed(size);
+            }
+            let (read, buf) = file.file.read_at(window, size, position).await;
+            window = buf;
+            window_bytes = read.during("read journal", &file.path)? / BLOCK * BLOCK;
+            window_at = position;
+            if window_bytes < wanted.min(remaining) {
+                break;
+            }
+        }
+        let bytes = &window[(position - window_at) as usize..window_bytes];
+        let step = match parse_commit(bytes) {
+            Ok(commit) => {
+                if is_ours(commit.header(), checkpoint) {
+                    found.push(CommitRef::new(index, position, &commit));
+                }
+                commit.padded_bytes()
+            }
+            Err(CommitError::NeedMore { bytes: needed }) if bytes.len() < needed && needed <= remaining => {
+                wanted = needed;
+                continue;
+            }
+            Err(CommitError::UnknownVersion { got }) if peek_ours(bytes, checkpoint) => {
+                let detail = format!("a whole commit of version {got}, which this version of ouzel does not know");
+                return Err(StorageError::corrupt("journal commit", &file.path, position, detail));
+            }
+            Err(_) => {
+                remains.note(index, position, bytes, checkpoint);
+                BLOCK
+            }
+        };
+        position += step as u64;
+        progress.read(step);
+        wanted = BLOCK;
+    }
+    Ok((found, remains))
+}
+
+impl Remains {
+    /// Returns the remains of the next commit of a chain: file, position, and its readable parts.
+    fn of(&self, chain: &Chain) -> Option<&(usize, u64, Salvage)> {
+        self.damaged.iter().find(|(_, _, salvage)| salvage.continues(chain.next, chain.previous_checksum))
+    }
+
+    /// Removes the remains of the next commit of a chain, because the decision about it was made. They must not count
+    /// as evidence about the end of the journal, even if their sequence is damaged.
+    fn forget(&mut self, chain: &Chain) {
+        let place = self.of(chain).map(|(file, position, _)| (*file, *position));
+        self.damaged.retain(|(file, position, _)| Some((*file, *position)) != place);
+        // The other blocks of the commit count as foreign bytes.
+        self.foreign = None;
+    }
+
+    /// Notes a block at which no whole commit starts.
+    fn note(&mut self, file: usize, position: u64, bytes: &[u8], checkpoint: &Checkpoint) {
+        match salvage(bytes, checkpoint.journal_id, checkpoint.incarnation) {
+            Some(salvage) => self.damaged.push((file, position, salvage)),
+            None if !is_blank(bytes.get(..BLOCK).unwrap_or(bytes)) => {
+                self.foreign.get_or_insert((file, position));
+            }
+            None => {}
+        }
+    }
+}
+
+fn peek_ours(bytes: &[u8], checkpoint: &Checkpoint) -> bool {
+    let header = bytes.first_chunk::<COMMIT_HEADER_BYTES>().and_then(|bytes| peek_header(bytes).ok());
+    header.is_some_and(|header| is_ours(&header, checkpoint))
+}
+
+fn is_ours(header: &CommitHeader, checkpoint: &Checkpoint) -> bool {
+    header.fields.journal_id == checkpoint.journal_id && header.fields.incarnation == checkpoint.incarnation
+}
+
+/// Returns the commit with number `sequence`. If the chain is not checked, returns the first one from there on.
+fn next_commit(found: &BTreeMap<u64, CommitRef>, sequence: u64) -> Option<&CommitRef> {
+    if mutation::is(Mutation::NoChainCheck) {
+        return found.range(sequence..).next().map(|(_, commit)| commit);
+    }
+    found.get(&sequence)
+}
+
+/// Judges the bytes after the last commit of the chain. No evidence says that they were durable.
+fn decide(
+    checkpoint: Checkpoint,
+    files: Vec<ScanFile>,
+    found: &BTreeMap<u64, CommitRef>,
+    remains: &Remains,
+    chain: Chain,
+) -> JournalScan {
+    let next = chain.next;
+    let suspect = remains.of(&chain);
+    // Until a journal file is reused, the space after the last commit contains zeros. Later, it contains old bytes.
+    let foreign = remains.foreign.filter(|_| checkpoint.replay_file <= 1);
+    let (file, position) = match (suspect, found.get(&next), foreign, chain.accepted.last()) {
+        (Some((file, position, _)), ..) => (*file, *position),
+        (None, Some(commit), ..) => (commit.file, commit.position),
+        (None, None, Some(place), _) => place,
+        (None, None, None, Some(last)) => (last.file, last.position + last.bytes as u64),
+        (None, None, None, None) => (0, 0),
+    };
+    let path = files.get(file).map_or_else(PathBuf::new, |file| file.path.clone());
+    let later = found.range(next..).next().map(|(sequence, _)| *sequence);
+    let detail = match (suspect, later, foreign) {
+        (Some((_, _, salvage)), Some(later), _) => {
+            Some(format!("commit {next}: {salvage}; the commits from {later} on are cut with it"))
+        }
+        (Some((_, _, salvage)), ..) => Some(format!("commit {next}: {salvage}")),
+        (None, Some(later), _) => Some(format!("commit {next} is missing before commit {later}")),
+        (None, None, Some(_)) => Some("bytes of a commit whose beginning is lost".to_owned()),
+        (None, None, None) => None,
+    };
+    let cut = detail.map(|detail| CutReport { path, position, sequence: next, detail });
+    let accepted = chain.accepted;
+    let unsealed = accepted.last().is_some_and(|last| !last.seal);
+    // Files are used in turn and numbered in order. If there are more numbers than files, files were reused.
+    let wraps = u64::from(checkpoint.replay_file).saturating_sub(1) / files.len().max(1) as u64;
+    let last_drops = last_drops(&accepted);
+    let (mended, given_up) = (Vec::new(), Vec::new());
+    JournalScan { checkpoint, accepted, last_drops, cut, mended, given_up, unsealed, wraps, files }
+}
+
+fn last_drops(accepted: &[CommitRef]) -> BTreeMap<PartitionId, u64> {
+    let mut last = BTreeMap::new();
+    for commit in accepted {
+        last.extend(commit.drops.iter().map(|partition| (*partition, commit.sequence)));
+    }
+    last
+}

@@ -1,0 +1,67 @@
+//! The deleted segments of a shard whose blocks are not free yet. Lives on the owner shard.
+//!
+//! A file system frees a large file in one step, and all commits wait meanwhile: 0.5 s for 1 GiB on ext4 with
+//! `discard`. So the name of a segment is removed first. Then its blocks are freed from the end, a few at a time
+//! (`write/removal.rs`). Fetches that still read the segment finish before. A crash leaves nothing behind, because the
+//! file system frees files without a name.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use ouzel_runtime::File;
+use ouzel_runtime::sync::Notify;
+
+use crate::segment::OpenSegment;
+
+/// A deleted segment.
+pub(crate) struct Deleted {
+    pub(crate) file: File,
+    /// Length of the file.
+    pub(crate) bytes: u64,
+    /// Set if the segment was open. Fetches may still read it.
+    pub(crate) open: Option<Rc<OpenSegment>>,
+}
+
+impl Deleted {
+    /// Returns whether a fetch still reads the segment.
+    pub(crate) fn is_read(&self) -> bool {
+        self.open.as_ref().is_some_and(|segment| Rc::strong_count(segment) > 1)
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Freeing {
+    /// Bytes that are not free yet.
+    bytes: Cell<u64>,
+    deleted: RefCell<VecDeque<Deleted>>,
+    /// Signals that a segment was added.
+    pub(crate) work: Notify,
+}
+
+impl Freeing {
+    /// Adds a segment whose name was removed.
+    pub(crate) fn add(&self, deleted: Deleted) {
+        self.bytes.set(self.bytes.get() + deleted.bytes);
+        self.put_back(deleted);
+        self.work.notify_all();
+    }
+
+    pub(crate) fn next(&self) -> Option<Deleted> {
+        self.deleted.borrow_mut().pop_front()
+    }
+
+    /// Puts a segment back that cannot be freed yet, behind the others.
+    pub(crate) fn put_back(&self, deleted: Deleted) {
+        self.deleted.borrow_mut().push_back(deleted);
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes.get()
+    }
+
+    /// Notes that bytes are free now.
+    pub(crate) fn note_freed(&self, bytes: u64) {
+        self.bytes.set(self.bytes.get() - bytes);
+    }
+}

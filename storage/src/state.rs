@@ -1,0 +1,12 @@
+//! The state of a shard's partitions in memory, and the plain values that describe it. Does no I/O and never waits.
+
+pub(crate) mod block_checksums;
+pub(crate) mod cache;
+pub(crate) mod entry;
+pub(crate) mod flushing;
+pub(crate) mod partition;
+pub(crate) mod partitions;
+pub mod producers;
+pub(crate) mod ranks;
+pub(crate) mod read_cache;
+pub(crate) mod recovered;

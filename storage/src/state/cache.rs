@@ -1,0 +1,129 @@
+//! The memory of the tail cache: its limits, and the order in which partitions are evicted. The task that frees memory
+//! is in `write/memory.rs`. Lives on the owner shard.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use ouzel_protocol::PartitionId;
+use ouzel_runtime::sync::Notify;
+use ouzel_runtime::{AlignedBuf, ChunkLedger, SharedSlice};
+
+use crate::config::{CHUNK_BYTES_MAX, CHUNK_BYTES_MIN};
+
+/// Eviction begins at this many quarters of the budget. Producers fill the last quarter while a sync is in progress.
+const TIGHT_QUARTERS: usize = 3;
+
+pub(crate) struct Cache {
+    bytes_max: usize,
+    /// Counts the memory of all chunks, including those that only responses in flight still hold.
+    ledger: Arc<ChunkLedger>,
+    /// Partitions with clean chunks, in the order of their syncs.
+    clean: RefCell<VecDeque<PartitionId>>,
+    /// Signals that chunks take too much memory and that nothing can be evicted.
+    pub(crate) work: Notify,
+}
+
+impl Cache {
+    pub(crate) fn new(bytes_max: usize) -> Self {
+        let ledger = Arc::new(ChunkLedger::new(bytes_max));
+        Self { bytes_max, ledger, clean: RefCell::default(), work: Notify::new() }
+    }
+
+    /// Returns the ledger that the chunks of a new partition are counted in.
+    pub(crate) fn ledger(&self) -> Arc<ChunkLedger> {
+        self.ledger.clone()
+    }
+
+    /// Counts a buffer of the read cache like a chunk.
+    pub(crate) fn adopt(&self, buf: AlignedBuf) -> SharedSlice {
+        SharedSlice::counted_in(buf, &self.ledger)
+    }
+
+    /// Returns the bytes that chunks and extents may take together.
+    pub(crate) fn budget(&self) -> usize {
+        self.ledger.budget()
+    }
+
+    /// Returns the bytes that the read cache keeps however much the tails want. It may also use memory that is free.
+    pub(crate) fn read_share(&self) -> usize {
+        self.ledger.budget() / 4
+    }
+
+    /// Returns the memory of all chunks, in bytes.
+    pub(crate) fn live_bytes(&self) -> usize {
+        self.ledger.live_bytes()
+    }
+
+    /// Sets the memory budget in bytes, within half of the largest cache and all of it.
+    pub(crate) fn set_budget(&self, bytes: usize) {
+        self.ledger.set_budget(bytes.clamp(self.bytes_max / 2, self.bytes_max));
+    }
+
+    /// Returns whether chunks and extents take more memory than they should in the long run. Extents beyond their share
+    /// may use most of the last quarter, because evicting them needs no sync.
+    pub(crate) fn is_tight(&self, extent_bytes: usize) -> bool {
+        let quarter = self.ledger.budget() / 4;
+        let lent = extent_bytes.saturating_sub(self.read_share()).min(quarter / 4 * 3);
+        self.ledger.live_bytes() > quarter * TIGHT_QUARTERS + lent
+    }
+
+    /// Returns whether a permit for `bytes` more fits beside the chunks and the `reserved` bytes of other permits.
+    /// Chunks that still take appends cannot be freed. They must not block producers for ever, so half a budget is
+    /// always left beside them.
+    pub(crate) fn has_room(&self, reserved: usize, bytes: usize) -> bool {
+        let (live, open, budget) = (self.ledger.live_bytes(), self.ledger.open_bytes(), self.ledger.budget());
+        let is_alone = live <= open && reserved == 0;
+        is_alone || live + reserved + bytes <= budget.max(open + budget / 2)
+    }
+
+    /// Returns the largest chunk that a partition should grow to. With many partitions in memory, larger chunks would
+    /// fill the cache with unused space.
+    pub(crate) fn chunk_bytes_max(&self, partitions: usize) -> usize {
+        let share = self.bytes_max / 8 / partitions.max(1);
+        let power = if share.is_power_of_two() { share } else { share.next_power_of_two() / 2 };
+        power.clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX)
+    }
+
+    /// Notes that a partition was synced, so that its chunks can be evicted.
+    pub(crate) fn note_clean(&self, id: PartitionId) {
+        self.clean.borrow_mut().push_back(id);
+    }
+
+    /// Takes the partition whose chunks are evicted next.
+    pub(crate) fn next_clean(&self) -> Option<PartitionId> {
+        self.clean.borrow_mut().pop_front()
+    }
+
+    /// Puts a partition back that still has clean chunks. It stays the next one.
+    pub(crate) fn put_back(&self, id: PartitionId) {
+        self.clean.borrow_mut().push_front(id);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ouzel_runtime::TailChunk;
+
+    use super::*;
+
+    const KIB: usize = 1024;
+
+    #[test]
+    fn chunks_that_cannot_be_freed_do_not_block_producers() {
+        std::thread::spawn(|| {
+            let cache = Cache::new(64 * KIB);
+            let open: Vec<_> = (0..4).map(|_| TailChunk::counted_in(32 * KIB, &cache.ledger)).collect();
+            assert!(cache.has_room(0, 1000 * KIB), "the first one always fits");
+            assert!(cache.has_room(1, 31 * KIB));
+            assert!(!cache.has_room(1, 32 * KIB));
+            drop(open);
+            let mut full = TailChunk::counted_in(32 * KIB, &cache.ledger);
+            full.append(&[0; 32 * KIB]);
+            assert!(cache.has_room(0, 32 * KIB));
+            assert!(!cache.has_room(0, 33 * KIB), "a full chunk can be freed: that is waited for");
+        })
+        .join()
+        .expect("the thread ends well");
+    }
+}

@@ -1,0 +1,514 @@
+//! One partition in memory: its segments, its tail chunks and every position of its log. Lives on the owner shard. Does
+//! no I/O and never waits: the commit loop, the flushers and the readers call it.
+//!
+//! ## Positions
+//!
+//! A partition's stored bytes have *log positions*: segment after segment, each starting on a block boundary (a rolled
+//! segment is padded with zeros to the block). Positions are assigned anew at every start. Files contain only positions
+//! within a segment. At all times
+//!
+//! ```text
+//! synced <= written <= align_down(durable) <= durable <= appended
+//! ```
+//!
+//! - `appended`: position of the next batch.
+//! - `durable`: end of the last batch whose journal commit is synced. Readers see no more, except in a replica: that
+//!   appends only batches that a majority has on disk.
+//! - `written`: end of the bytes whose write into a segment file completed. Always a block boundary.
+//! - `synced`: end of the bytes whose segment and side file were synced. A checkpoint may claim no more (rule J5).
+//!
+//! The padding of a rolled segment is written with it, so `written` may exceed `durable` by less than a block.
+
+mod pieces;
+mod tail;
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use ouzel_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
+use ouzel_protocol::{LeaderEpoch, Offset, PartitionId, SetId};
+use ouzel_runtime::sync::Notify;
+use ouzel_runtime::{ChunkLedger, Instant, prefetch};
+
+use crate::config::{BLOCK, PartitionConfig, StoreConfig};
+use crate::error::StorageError;
+use crate::format::check::SegmentId;
+use crate::meter::{PartitionSegments, PartitionTraffic};
+use crate::state::block_checksums::BlockChecksums;
+use crate::state::producers::ProducerState;
+use crate::state::ranks::Ranked;
+
+use tail::Tail;
+pub(crate) use tail::{BatchRef, Slices};
+
+/// Log position of the first record that a partition has after a start. Compaction may need more room in front of a
+/// segment than there was, because a rewritten batch can be larger than the old one.
+pub(crate) const POSITION_MIN: u64 = 1 << 48;
+
+/// Rounds up to a block boundary.
+pub(crate) fn align_up(position: u64) -> u64 {
+    position.next_multiple_of(BLOCK as u64)
+}
+
+/// Rounds down to a block boundary.
+pub(crate) fn align_down(position: u64) -> u64 {
+    position / BLOCK as u64 * BLOCK as u64
+}
+
+/// One segment file and its place in the log.
+#[derive(Clone, Debug)]
+pub(crate) struct Segment {
+    /// Offset of the segment's first record, and the name of its files.
+    pub(crate) base: Offset,
+    /// Log position of the segment's first byte; a block boundary.
+    pub(crate) start: u64,
+    /// Log position after the segment's last batch.
+    pub(crate) end: u64,
+    /// Offset after the segment's last batch.
+    pub(crate) end_offset: Offset,
+    /// Largest timestamp of the segment's batches, in milliseconds; `i64::MIN` while it is empty.
+    pub(crate) max_timestamp: i64,
+    /// When retention first saw the segment, in milliseconds since 1970.
+    pub(crate) seen_ms: Option<i64>,
+    /// How often compaction has rewritten the segment.
+    pub(crate) generation: u32,
+}
+
+impl Segment {
+    /// Returns the identity of the segment, which its file names contain.
+    pub(crate) fn id(&self, partition: PartitionId) -> SegmentId {
+        SegmentId { partition, base: self.base, generation: self.generation }
+    }
+}
+
+/// The place of an appended batch.
+#[derive(Debug)]
+pub(crate) struct Placed {
+    pub(crate) base_offset: Offset,
+    /// Byte position in the segment.
+    pub(crate) position: u64,
+    /// The stored bytes, in order.
+    pub(crate) parts: Slices,
+    /// Checksum of the stored bytes. `None` for a small batch, which is read again faster.
+    pub(crate) checksum: Option<u32>,
+}
+
+/// The bytes of a partition that are not synced in segments, to be journaled again.
+#[derive(Debug)]
+pub(crate) struct Carry {
+    /// Byte position in the active segment; a block boundary.
+    pub(crate) position: u64,
+    /// Bytes before the first batch that starts in the carry.
+    pub(crate) first_batch: u64,
+    pub(crate) parts: Slices,
+}
+
+/// Whether a partition accepts changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Phase {
+    Open,
+    /// The partition was dropped and accepts nothing any more.
+    Dropped,
+}
+
+/// A partition that its owner shard uses in several tasks.
+pub(crate) type SharedPartition = Rc<RefCell<Partition>>;
+
+pub(crate) struct Partition {
+    pub(crate) id: PartitionId,
+    pub(crate) config: PartitionConfig,
+    pub(crate) phase: Phase,
+    pub(crate) ownership_epoch: u32,
+    pub(crate) leader_epoch: LeaderEpoch,
+    pub(crate) log_start: Offset,
+    /// Offset of the next batch.
+    pub(crate) end_offset: Offset,
+    /// Offset after the last durable batch.
+    pub(crate) durable_end: Offset,
+    /// Set once a replica set has applied a batch.
+    pub(crate) is_replica: bool,
+    /// The replica set that leads here, and the offset of the next batch that it stages.
+    pub(crate) staged: Option<(SetId, Offset)>,
+    /// Oldest first. The last segment takes appends. Empty until the first batch.
+    pub(crate) segments: VecDeque<Segment>,
+    /// Segments whose files must stay although the log does not have them: the last checkpoint may still name them, or
+    /// compaction is writing them.
+    pub(crate) leaving: Vec<SegmentId>,
+    pub(crate) appended: u64,
+    pub(crate) durable: u64,
+    pub(crate) written: u64,
+    pub(crate) synced: u64,
+    /// First commit that replay needs for this partition. Its earlier entries are obsolete: they were carried since.
+    pub(crate) replay_from: u64,
+    /// The log is compacted up to this offset: no two records below it have the same key.
+    pub(crate) compacted_to: Offset,
+    /// Set while a compaction is running.
+    pub(crate) compacting: bool,
+    /// Set while a flush of this partition is in progress.
+    pub(crate) flushing: bool,
+    /// The flush ranks that contain this partition (`ranks.rs`).
+    pub(crate) ranked: Ranked,
+    /// The end of the log in memory: all bytes from `synced` on, and earlier ones as long as the cache keeps them.
+    pub(crate) tail: Tail,
+    /// Journal files that hold unsynced bytes of this partition: file number, and log position after the last byte in
+    /// the file.
+    coverage: VecDeque<(u64, u64)>,
+    /// Checksums of the bytes from `written` on.
+    checksums: BlockChecksums,
+    /// Blocks beyond `written` that runs have put into the segment files already (`write/direct.rs`), in order.
+    runs: VecDeque<Range<u64>>,
+    /// When the last run was written.
+    pub(crate) run_at: Option<Instant>,
+    /// The idempotent producers, as of the end of the log.
+    pub(crate) producers: ProducerState,
+    /// Counts of the batches appended since the start.
+    pub(crate) traffic: PartitionTraffic,
+    /// Signals that `durable_end` or the phase has changed.
+    pub(crate) moved: Rc<Notify>,
+}
+
+impl Partition {
+    pub(crate) fn new(id: PartitionId, config: PartitionConfig, ledger: Arc<ChunkLedger>) -> Self {
+        Self {
+            id,
+            config,
+            phase: Phase::Open,
+            ownership_epoch: 0,
+            leader_epoch: LeaderEpoch(0),
+            log_start: Offset::ZERO,
+            end_offset: Offset::ZERO,
+            durable_end: Offset::ZERO,
+            segments: VecDeque::new(),
+            is_replica: false,
+            staged: None,
+            leaving: Vec::new(),
+            appended: POSITION_MIN,
+            durable: POSITION_MIN,
+            written: POSITION_MIN,
+            synced: POSITION_MIN,
+            replay_from: 0,
+            compacted_to: Offset::ZERO,
+            compacting: false,
+            flushing: false,
+            ranked: Ranked::default(),
+            tail: Tail::new(ledger),
+            coverage: VecDeque::new(),
+            checksums: BlockChecksums::starting_at(POSITION_MIN),
+            runs: VecDeque::new(),
+            run_at: None,
+            producers: ProducerState::default(),
+            traffic: PartitionTraffic::default(),
+            moved: Rc::new(Notify::new()),
+        }
+    }
+
+    /// Returns whether the log has this segment, had it when the last checkpoint was written, or is getting it from
+    /// compaction.
+    pub(crate) fn knows_segment(&self, id: SegmentId) -> bool {
+        self.segments.iter().any(|segment| segment.id(self.id) == id) || self.leaving.contains(&id)
+    }
+
+    /// Returns the offset after the last record that readers see.
+    pub(crate) fn high_watermark(&self) -> Offset {
+        if self.is_replica { self.end_offset } else { self.durable_end }
+    }
+
+    /// Returns the log position of the high watermark.
+    pub(crate) fn visible(&self) -> u64 {
+        if self.is_replica { self.appended } else { self.durable }
+    }
+
+    /// Returns the error for an offset that is not between the log start and `end`.
+    pub(crate) fn out_of_range(&self, offset: Offset, end: Offset) -> StorageError {
+        StorageError::OffsetOutOfRange { partition: self.id, offset, log_start: self.log_start, end }
+    }
+
+    /// Returns the stored bytes of all segments, with the padding of rolled ones.
+    pub(crate) fn stored_bytes(&self) -> u64 {
+        self.segments.front().map_or(0, |segment| self.visible().saturating_sub(segment.start))
+    }
+
+    /// See [`crate::Store::segments`].
+    pub(crate) fn segments_status(&self) -> PartitionSegments {
+        let newest_ms = |segment: Option<&Segment>| segment.map(|segment| segment.max_timestamp).filter(|ms| *ms >= 0);
+        let ends = self.segments.iter().skip(1).map(|next| next.base).chain([self.end_offset]);
+        let new = self.segments.iter().zip(ends).filter(|(_, end)| *end > self.compacted_to);
+        PartitionSegments {
+            count: self.segments.len() as u64,
+            oldest_ms: newest_ms(self.segments.front()),
+            newest_ms: self.segments.iter().map(|segment| segment.max_timestamp).max().filter(|ms| *ms >= 0),
+            uncompacted_bytes: new.map(|(segment, _)| segment.end - segment.start).sum(),
+        }
+    }
+
+    /// Returns the appended bytes that no segment file holds yet.
+    pub(crate) fn dirty_bytes(&self) -> u64 {
+        self.appended - self.written
+    }
+
+    /// Returns the size that a segment may not exceed, unless it has only one batch.
+    pub(crate) fn segment_bytes(&self, config: &StoreConfig) -> u64 {
+        self.config.segment_bytes.min(config.segment_bytes_max)
+    }
+
+    /// Returns whether the bytes that wait for a commit are enough for a run (`write/direct.rs`).
+    pub(crate) fn may_have_run(&self, config: &StoreConfig) -> bool {
+        self.appended - self.durable >= config.run_bytes_min as u64
+    }
+
+    /// Returns the bytes that could be written into segments now.
+    pub(crate) fn flushable_bytes(&self) -> u64 {
+        align_down(self.durable).saturating_sub(self.written)
+    }
+
+    /// Places one batch at the end of the log. Rolls the segment first if the batch would exceed its limit. The stored
+    /// batch begins with `header`, with its own base offset and leader epoch, and not with the first bytes of `batch`.
+    pub(crate) fn append(
+        &mut self,
+        header: &BatchHeader,
+        batch: &[u8],
+        epoch: LeaderEpoch,
+        segment_bytes: u64,
+    ) -> Placed {
+        let base_offset = self.end_offset;
+        self.roll_if_needed(batch.len() as u64, segment_bytes);
+        let (start, mark) = (self.appended, self.checksums.mark());
+        let header = BatchHeader { base_offset, leader_epoch: epoch, ..*header };
+        self.push_bytes(&header.to_bytes());
+        self.push_bytes(&batch[BATCH_HEADER_BYTES..]);
+        self.leader_epoch = epoch;
+        self.traffic.bytes += batch.len() as u64;
+        self.traffic.records += header.end_offset().0 - base_offset.0;
+        self.note_batch(BatchRef::of(&header, start));
+        self.assert_positions();
+        let segment = self.segments.back().expect("roll_if_needed opened a segment");
+        let checksum = (batch.len() >= 2 * BLOCK).then(|| self.checksums.since(mark, batch.len()));
+        Placed { base_offset, position: start - segment.start, parts: self.tail.slices(start, self.appended), checksum }
+    }
+
+    /// Prefetches the memory that an append of `bytes` will touch, except for the partition itself.
+    pub(crate) fn prefetch_append(&self, bytes: usize) {
+        self.tail.prefetch_append(bytes);
+        if let Some(segment) = self.segments.back() {
+            prefetch(segment);
+        }
+    }
+
+    fn note_batch(&mut self, batch: BatchRef) {
+        assert_eq!(batch.base_offset, self.end_offset);
+        self.end_offset = batch.end_offset;
+        let segment = self.segments.back_mut().expect("a batch lies in a segment");
+        segment.end = batch.position + u64::from(batch.bytes);
+        segment.end_offset = batch.end_offset;
+        segment.max_timestamp = segment.max_timestamp.max(batch.max_timestamp);
+        self.tail.batches.push_back(batch);
+    }
+
+    fn roll_if_needed(&mut self, batch_bytes: u64, segment_bytes: u64) {
+        let roll = match self.segments.back() {
+            None => true,
+            Some(active) => active.end > active.start && active.end - active.start + batch_bytes > segment_bytes,
+        };
+        if roll {
+            self.roll();
+        }
+    }
+
+    /// Ends the active segment: pads its last block, so that all of it can be flushed. The next batch begins a new
+    /// segment.
+    pub(crate) fn end_segment(&mut self) {
+        if self.segments.back().is_some_and(|active| active.end > active.start) {
+            self.roll();
+        }
+    }
+
+    fn roll(&mut self) {
+        let padding = (align_up(self.appended) - self.appended) as usize;
+        self.push_bytes(&[0; BLOCK][..padding]);
+        self.segments.push_back(Segment {
+            base: self.end_offset,
+            start: self.appended,
+            end: self.appended,
+            end_offset: self.end_offset,
+            max_timestamp: i64::MIN,
+            seen_ms: None,
+            generation: 0,
+        });
+    }
+
+    /// Copies bytes to the end of the log. This is the only copy of the payload between the request and the disk.
+    fn push_bytes(&mut self, mut bytes: &[u8]) {
+        while !bytes.is_empty() {
+            let (now, later) = bytes.split_at(self.tail.push(self.appended, bytes));
+            self.checksums.append(now);
+            self.appended += now.len() as u64;
+            bytes = later;
+        }
+    }
+
+    /// Restores the unflushed tail, which is durable. `tail` begins at the block boundary where the segment file ends.
+    pub(crate) fn restore_tail(&mut self, tail: &[u8], batches: impl Iterator<Item = BatchRef>) {
+        assert_eq!(self.appended, self.written);
+        self.push_bytes(tail);
+        self.tail.batches.extend(batches);
+        self.durable = self.appended;
+        self.assert_positions();
+    }
+
+    /// Returns the log position at which the batch across `synced` ends. A disk read takes the bytes up to there from
+    /// memory, to end with a whole batch.
+    pub(crate) fn straddle_end(&self) -> u64 {
+        let first = self.tail.batches.partition_point(|batch| batch.position < self.synced);
+        let end = match self.tail.batches.get(first) {
+            Some(batch) => batch.position,
+            None => self.segments.back().map_or(self.synced, |segment| segment.end),
+        };
+        // Between `synced` and the next batch there may also be padding, which belongs to no batch.
+        let segment_end =
+            self.segments.iter().find(|segment| segment.end >= self.synced).map_or(end, |segment| segment.end);
+        end.min(segment_end).min(self.durable).max(self.synced)
+    }
+
+    /// Returns the bytes that a carry journals again: all bytes of the active segment that are not synced. Appended
+    /// bytes that are not durable yet belong to it. Their entries precede the carry in the journal, and replay uses the
+    /// carry in place of all earlier entries.
+    pub(crate) fn carry(&self) -> Option<Carry> {
+        let active = self.segments.back()?;
+        if self.synced < active.start || self.appended <= self.synced {
+            return None;
+        }
+        let first = self.tail.batches.partition_point(|batch| batch.position < self.synced);
+        let first_batch = self.tail.batches.get(first).map_or(self.appended, |batch| batch.position);
+        Some(Carry {
+            position: self.synced - active.start,
+            first_batch: first_batch - self.synced,
+            parts: self.tail.slices(self.synced, self.appended),
+        })
+    }
+
+    /// Returns whether journal file `number` or an older one still holds bytes that no synced segment has.
+    pub(crate) fn is_pinned_by(&self, number: u64) -> bool {
+        self.coverage.front().is_some_and(|(file, _)| *file <= number)
+    }
+
+    /// Returns the number of the oldest journal file that this partition needs.
+    pub(crate) fn pinned_by(&self) -> Option<u64> {
+        self.coverage.front().map(|(file, _)| *file)
+    }
+
+    /// Notes that journal file `number` holds this partition's bytes up to log position `end`. That pins all later
+    /// files too.
+    pub(crate) fn cover(&mut self, number: u64, end: u64) {
+        while self.coverage.pop_back_if(|(file, _)| *file > number).is_some() {}
+        match self.coverage.back_mut() {
+            Some((file, position)) if *file == number => *position = (*position).max(end),
+            _ => self.coverage.push_back((number, end)),
+        }
+    }
+
+    /// Notes that a carry in journal file `number` holds all bytes from `synced` to `end`. Older files are not needed
+    /// for them any more.
+    pub(crate) fn cover_by_carry(&mut self, number: u64, end: u64) {
+        self.coverage.retain(|(_, position)| *position > end);
+        // A batch that was applied after the carry may refer to an older file. If the segment was ended and synced
+        // meanwhile, nothing needs the carry, and no later sync would release its file.
+        if end > self.synced && self.pinned_by().is_none_or(|file| file >= number) {
+            self.coverage.push_front((number, end));
+        }
+        assert!(self.coverage.iter().is_sorted(), "files in order of use");
+    }
+
+    /// Moves `written` to `end`, a block boundary: a segment file holds everything before it.
+    pub(crate) fn write_to(&mut self, end: u64) {
+        assert!(end >= self.written);
+        self.written = end;
+        self.checksums.forget(end);
+        while self.runs.pop_front_if(|run| run.end <= end).is_some() {}
+        self.assert_positions();
+    }
+
+    /// Moves `synced` forward, and forgets the journal files whose bytes are all below it.
+    pub(crate) fn sync_to(&mut self, position: u64) {
+        assert!(position <= self.written);
+        self.synced = self.synced.max(position);
+        while self.coverage.front().is_some_and(|(_, end)| *end <= self.synced) {
+            self.coverage.pop_front();
+        }
+        self.assert_positions();
+    }
+
+    /// Moves the durable end forward. Called in the order of commits.
+    pub(crate) fn advance_durable(&mut self, position: u64, end_offset: Offset) {
+        assert!(position >= self.durable && position <= self.appended, "durable moves forward within the log");
+        assert!(end_offset >= self.durable_end && end_offset <= self.end_offset, "offsets follow positions");
+        self.durable = position;
+        self.durable_end = end_offset;
+        self.assert_positions();
+        self.producers.settle(end_offset);
+        self.moved.notify_all();
+    }
+
+    /// Panics if the positions are not in the order that the module documents.
+    fn assert_positions(&self) {
+        let Self { synced, written, durable, appended, .. } = *self;
+        let is_in_order = synced <= written && written <= align_up(durable) && durable <= appended;
+        assert!(is_in_order, "synced {synced}, written {written}, durable {durable}, appended {appended}");
+    }
+
+    /// Replaces the segments `old` by a rewritten one, or by nothing. All of them are below `synced`, and a later
+    /// segment begins below it too. Sets the position of `new`. Returns false, and changes nothing, if the log does not
+    /// have all of `old` any more.
+    pub(crate) fn replace_segments(&mut self, old: &[SegmentId], new: Option<Segment>) -> bool {
+        let ids = self.segments.iter().map(|segment| segment.id(self.id));
+        let Some(first) = ids.clone().position(|id| Some(&id) == old.first()) else { return false };
+        if !ids.skip(first).take(old.len()).eq(old.iter().copied()) {
+            return false;
+        }
+        self.segments.drain(first..first + old.len());
+        let later = first + usize::from(new.is_some());
+        if let Some(new) = new {
+            self.segments.insert(first, new);
+        }
+        let mut next_start = self.segments[later].start;
+        assert!(next_start < self.synced, "a later segment has synced bytes");
+        // Readers must not get removed records from memory.
+        self.tail.forget(next_start);
+        // Positions have no gaps, so the earlier segments move.
+        for segment in self.segments.range_mut(..later).rev() {
+            let bytes = segment.end - segment.start;
+            segment.start = next_start - align_up(bytes);
+            segment.end = segment.start + bytes;
+            next_start = segment.start;
+        }
+        self.leaving.extend(old);
+        true
+    }
+
+    /// Gives a new partition its recovered segments, which end at `written`. [`Self::restore_tail`] follows.
+    pub(crate) fn restore_segments(&mut self, segments: VecDeque<Segment>, written: u64, end_offset: Offset) {
+        assert!(self.segments.is_empty(), "only a new partition is restored");
+        self.segments = segments;
+        self.appended = written;
+        self.durable = written;
+        self.written = written;
+        self.checksums = BlockChecksums::starting_at(written);
+        self.synced = written;
+        self.end_offset = end_offset;
+        self.durable_end = end_offset;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_carry_pins_no_file_if_its_bytes_were_synced_before_its_commit() {
+        let mut partition = Partition::new(PartitionId(1), PartitionConfig::default(), ouzel_runtime::chunk_ledger());
+        partition.cover_by_carry(3, partition.synced);
+        assert_eq!(partition.pinned_by(), None);
+    }
+}

@@ -1,0 +1,110 @@
+//! The open partitions of a shard, and the sums of their sizes. Every budget is a limit for one of these sums, so they
+//! change in one place: [`Partitions::resize`]. Lives on the owner shard.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use ouzel_protocol::PartitionId;
+
+use crate::config::ProducerLimits;
+use crate::error::StorageError;
+use crate::state::partition::{Partition, SharedPartition};
+
+/// See [`Partitions::forget_expired_producers`].
+const PRODUCERS_EXPIRE_INTERVAL_MS: i64 = 60_000;
+
+/// Sizes of one partition, or of all partitions of a shard together.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Sizes {
+    /// Appended bytes that no segment holds yet.
+    pub(crate) dirty_bytes: u64,
+    /// Memory of the chunks, in bytes.
+    pub(crate) cached_bytes: usize,
+    /// Number of partitions that hold a chunk.
+    pub(crate) cached: usize,
+    /// Number of idempotent producers that are remembered.
+    pub(crate) producers: usize,
+}
+
+impl Sizes {
+    pub(crate) fn of(partition: &Partition) -> Self {
+        let cached_bytes = partition.tail.bytes();
+        Self {
+            dirty_bytes: partition.dirty_bytes(),
+            cached_bytes,
+            cached: usize::from(cached_bytes > 0),
+            producers: partition.producers.len(),
+        }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Partitions {
+    open: RefCell<BTreeMap<PartitionId, SharedPartition>>,
+    sizes: Cell<Sizes>,
+    /// Time of the next search for expired producers, in milliseconds since 1970.
+    producers_expire_at_ms: Cell<i64>,
+}
+
+impl Partitions {
+    /// Returns the partition if it is open on this shard.
+    pub(crate) fn find(&self, id: PartitionId) -> Result<SharedPartition, StorageError> {
+        self.open.borrow().get(&id).cloned().ok_or(StorageError::UnknownPartition { partition: id })
+    }
+
+    /// Returns every partition, in order of id.
+    pub(crate) fn all(&self) -> Vec<SharedPartition> {
+        self.open.borrow().values().cloned().collect()
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.open.borrow().len()
+    }
+
+    /// Adds a partition. There must be none of the same id.
+    pub(crate) fn add(&self, partition: Partition) {
+        self.resize(Sizes::default(), Sizes::of(&partition));
+        let earlier = self.open.borrow_mut().insert(partition.id, Rc::new(RefCell::new(partition)));
+        assert!(earlier.is_none(), "a partition is opened once");
+    }
+
+    /// Removes a partition. Its sizes still count.
+    pub(crate) fn remove(&self, id: PartitionId) {
+        self.open.borrow_mut().remove(&id);
+    }
+
+    /// Returns the sums over all partitions.
+    pub(crate) fn sizes(&self) -> Sizes {
+        self.sizes.get()
+    }
+
+    /// Updates the sums after the sizes of one partition have changed.
+    pub(crate) fn resize(&self, before: Sizes, after: Sizes) {
+        let sum = self.sizes.get();
+        self.sizes.set(Sizes {
+            dirty_bytes: sum.dirty_bytes + after.dirty_bytes - before.dirty_bytes,
+            cached_bytes: sum.cached_bytes + after.cached_bytes - before.cached_bytes,
+            cached: sum.cached + after.cached - before.cached,
+            producers: sum.producers + after.producers - before.producers,
+        });
+    }
+
+    /// Forgets expired producers of all partitions, because the shard remembers as many as it may. Otherwise producers
+    /// that are still active would be forgotten. Looks at every partition, so it runs at most once a minute.
+    pub(crate) fn forget_expired_producers(&self, now_ms: i64, limits: ProducerLimits) {
+        let due = self.producers_expire_at_ms.get();
+        // A clock that was set back must not delay the search.
+        if (due - PRODUCERS_EXPIRE_INTERVAL_MS..due).contains(&now_ms) {
+            return;
+        }
+        self.producers_expire_at_ms.set(now_ms.saturating_add(PRODUCERS_EXPIRE_INTERVAL_MS));
+        for handle in self.open.borrow().values() {
+            // The partition of the present append is borrowed. It forgets its oldest producer first anyway.
+            let Ok(mut partition) = handle.try_borrow_mut() else { continue };
+            let before = Sizes::of(&partition);
+            partition.producers.forget_expired(now_ms, limits);
+            self.resize(before, Sizes::of(&partition));
+        }
+    }
+}

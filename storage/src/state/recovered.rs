@@ -1,0 +1,218 @@
+//! The input of recovery, its progress and its result, as plain values. Any thread may use them.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use ouzel_protocol::{Incarnation, LeaderEpoch, Offset, PartitionId};
+
+use crate::config::PartitionConfig;
+use crate::format::sets::StoredSets;
+use crate::state::producers::ProducerState;
+
+/// The start whose journals contain the log: the last one that wrote the node state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CommittedStart {
+    /// Incarnation of the start.
+    pub incarnation: Incarnation,
+    /// Number of shards, and so of journals.
+    pub shards: u16,
+}
+
+/// The partition ids that the metadata ever assigned: every id below `next`. Those that are not live were dropped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AssignedIds {
+    /// The first id that is not assigned yet.
+    pub next: PartitionId,
+}
+
+/// A commit that could not be accepted as it was stored: cut as a torn tail, repaired, or given up.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the names say it")]
+pub struct CutReport {
+    pub path: PathBuf,
+    pub position: u64,
+    pub sequence: u64,
+    /// Description of the problem, with partitions and offsets if they are readable.
+    pub detail: String,
+}
+
+/// A summary of one recovery.
+#[derive(Clone, Debug, Default)]
+#[expect(missing_docs, reason = "the names say it")]
+pub struct RecoveryReport {
+    pub journals: usize,
+    /// Commits accepted.
+    pub commits: u64,
+    /// Journal bytes of these commits.
+    pub bytes: u64,
+    pub entries: u64,
+    /// Torn tails that were cut.
+    pub cut: Vec<CutReport>,
+    /// Acknowledged commits in which one flipped bit was repaired. Nothing is lost.
+    pub mended: Vec<CutReport>,
+    /// Acknowledged commits that are damaged, and that the operator gave up.
+    pub given_up: Vec<CutReport>,
+    /// Records that are lost with these commits.
+    pub lost: Vec<LostRecords>,
+    /// Journals whose last commit is no seal: the process died with a commit in flight or soon after one.
+    pub unsealed: usize,
+    /// How often the journals had reused all of their files before the stop.
+    pub wraps: u64,
+    pub elapsed: Duration,
+}
+
+impl RecoveryReport {
+    /// Returns the number of torn tails.
+    pub fn torn_tails(&self) -> usize {
+        self.cut.len()
+    }
+}
+
+/// The state of every partition, ready for its owner shard.
+#[derive(Debug)]
+pub struct Recovered {
+    /// Live partitions, empty ones included, and partitions on the disk whose ids the metadata has not assigned yet.
+    pub partitions: BTreeMap<PartitionId, RecoveredPartition>,
+    /// The logs of the replica sets.
+    pub sets: StoredSets,
+    /// Summary of the recovery.
+    pub report: RecoveryReport,
+}
+
+/// The recovered state that one shard takes over.
+#[derive(Debug, Default)]
+#[expect(missing_docs, reason = "the names say it")]
+pub struct RecoveredShard {
+    pub partitions: Vec<(RecoveredPartition, PartitionConfig)>,
+    pub sets: StoredSets,
+}
+
+impl From<Vec<(RecoveredPartition, PartitionConfig)>> for RecoveredShard {
+    fn from(partitions: Vec<(RecoveredPartition, PartitionConfig)>) -> Self {
+        Self { partitions, sets: StoredSets::new() }
+    }
+}
+
+/// The progress of recovery. The recovering shard writes it, and other threads read it to report it. No decision
+/// depends on it.
+#[derive(Debug, Default)]
+pub struct RecoveryProgress {
+    journals: AtomicU64,
+    journals_total: AtomicU64,
+    bytes: AtomicU64,
+    bytes_max: AtomicU64,
+}
+
+impl RecoveryProgress {
+    /// Sets the expected work before recovery begins: the number of journals, and the size of their files. Each journal
+    /// is read at most twice: once to find its commits, and again to apply them.
+    pub fn expect(&self, journals: u64, file_bytes: u64) {
+        self.journals_total.store(journals, Ordering::Relaxed);
+        self.bytes_max.store(2 * file_bytes, Ordering::Relaxed);
+    }
+
+    /// Returns the number of journals that are finished.
+    pub fn journals(&self) -> u64 {
+        self.journals.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of all journals; 0 until it is known.
+    pub fn journals_total(&self) -> u64 {
+        self.journals_total.load(Ordering::Relaxed)
+    }
+
+    /// Returns the bytes that were read so far.
+    pub fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Returns the most bytes that will be read; 0 until it is known.
+    pub fn bytes_max(&self) -> u64 {
+        self.bytes_max.load(Ordering::Relaxed)
+    }
+
+    /// Counts bytes that were read.
+    pub(crate) fn read(&self, bytes: usize) {
+        self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// Counts a journal that is finished.
+    pub(crate) fn finish_journal(&self) {
+        self.journals.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+/// One recovered segment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecoveredSegment {
+    /// Offset of the segment's first record.
+    pub base: Offset,
+    /// How often compaction has rewritten the segment.
+    pub generation: u32,
+    /// Valid bytes in the file, whole blocks.
+    pub bytes: u64,
+    /// Offset after the segment's last batch. For the last segment, this includes the tail.
+    pub end_offset: Offset,
+    /// Largest timestamp of the segment's batches, in milliseconds.
+    pub max_timestamp: i64,
+}
+
+impl RecoveredSegment {
+    /// Returns a segment that begins at `base` and has no bytes yet.
+    pub(crate) fn empty(base: Offset) -> Self {
+        Self { base, generation: 0, bytes: 0, end_offset: base, max_timestamp: i64::MIN }
+    }
+}
+
+/// One recovered partition. `Send`, because its owner shard takes it over.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the names say it")]
+pub struct RecoveredPartition {
+    pub id: PartitionId,
+    /// Raised whenever the partition changes its shard.
+    pub ownership_epoch: u32,
+    /// Epoch of the partition's last batch.
+    pub leader_epoch: LeaderEpoch,
+    pub log_start: Offset,
+    pub end_offset: Offset,
+    pub compacted_to: Offset,
+    /// The partition's segments, oldest first.
+    pub segments: Vec<RecoveredSegment>,
+    /// Stored bytes behind the last segment's valid bytes.
+    pub tail: Vec<u8>,
+    /// Position of the first batch that starts in the tail, or the tail's length if none does.
+    pub tail_first_batch: usize,
+    /// State of the idempotent producers at `end_offset`.
+    pub producers: ProducerState,
+}
+
+impl RecoveredPartition {
+    /// Returns a partition without records.
+    pub fn empty(id: PartitionId) -> Self {
+        Self {
+            id,
+            ownership_epoch: 0,
+            leader_epoch: LeaderEpoch(0),
+            log_start: Offset::ZERO,
+            end_offset: Offset::ZERO,
+            compacted_to: Offset::ZERO,
+            segments: Vec::new(),
+            tail: Vec::new(),
+            tail_first_batch: 0,
+            producers: ProducerState::default(),
+        }
+    }
+}
+
+/// Acknowledged records that a start gave up, by the operator's decision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LostRecords {
+    /// The partition.
+    pub partition: PartitionId,
+    /// First lost offset. The next record gets it.
+    pub from: Offset,
+    /// Offset after the last record that is known to be lost.
+    pub end: Offset,
+}

@@ -1,0 +1,148 @@
+//! Appends a batch: the partition takes its bytes, and the journal queues them. Never waits. Lives on the owner shard.
+
+use std::rc::Rc;
+
+use ouzel_protocol::batch::BatchHeader;
+use ouzel_protocol::{Durability, LeaderEpoch, Offset, ProducerId};
+
+use crate::core::Core;
+use crate::error::StorageError;
+use crate::format::commit::EntryKind;
+use crate::format::producers::RememberedBatch;
+use crate::space::admission::Reservation;
+use crate::state::entry::QueuedEntry;
+use crate::state::partition::{Partition, Phase, SharedPartition};
+use crate::state::producers::{Placing, Refusal, Verdict};
+use crate::write::ack::{Ack, Appended};
+
+/// An open partition, looked up once for several steps. A handle does not keep the partition open.
+#[derive(Clone)]
+pub struct PartitionHandle(pub(crate) SharedPartition);
+
+impl PartitionHandle {
+    /// Returns whether the partition remembers a producer.
+    pub fn knows(&self, producer: ProducerId) -> bool {
+        self.0.borrow().producers.producer(producer).is_some()
+    }
+
+    /// Prefetches the memory that an append of `bytes` will touch. [`Store::find`](crate::Store::find) has prefetched
+    /// the partition itself. Do other work between the two calls, and before the append.
+    pub fn expect_append(&self, bytes: usize) {
+        if let Ok(partition) = self.0.try_borrow() {
+            partition.prefetch_append(bytes);
+        }
+    }
+}
+
+impl std::fmt::Debug for PartitionHandle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("PartitionHandle").finish_non_exhaustive()
+    }
+}
+
+/// See [`crate::Store::append_to`].
+pub(crate) fn append(
+    core: &Rc<Core>,
+    reservation: Reservation,
+    handle: &SharedPartition,
+    epoch: LeaderEpoch,
+    header: &BatchHeader,
+    batch: &[u8],
+) -> Result<Appended, StorageError> {
+    assert!(reservation.bytes() >= batch.len());
+    let mut partition = handle.borrow_mut();
+    check_batch(core, &partition, batch.len())?;
+    let (durability, log_start, base_offset) = (partition.config.durability, partition.log_start, partition.end_offset);
+    let ack = |index| Ack { core: core.clone(), index, durability };
+    if let Some(first) = admit_producer(core, &mut partition, header, base_offset)? {
+        let (base_offset, last_offset) = (first.base_offset, first.last_offset());
+        return Ok(Appended { base_offset, last_offset, log_start, ack: ack(first.journal_index) });
+    }
+    let mut entry = place(core, handle, &mut partition, epoch, header, batch);
+    entry.sync_within_ms = (durability == Durability::Written).then_some(partition.config.flush_interval_ms);
+    let last_offset = Offset(partition.end_offset.0 - 1);
+    let may_end_run = partition.may_have_run(&core.config);
+    drop(partition);
+    let index = core.journal.enqueue(entry, reservation);
+    if may_end_run {
+        core.journal.hint_run(index);
+    }
+    // In a commit with other entries, a batch takes less than its permit covers. So a waiting batch may join the same
+    // commit.
+    core.admit_waiting();
+    core.evict();
+    Ok(Appended { base_offset, last_offset, log_start, ack: ack(index) })
+}
+
+/// Checks that the partition takes a batch of this size now.
+pub(crate) fn check_batch(core: &Core, partition: &Partition, bytes: usize) -> Result<(), StorageError> {
+    core.check_appends()?;
+    let limit = (partition.config.batch_bytes_max as usize).min(core.config.batch_bytes_max());
+    if bytes > limit {
+        return Err(StorageError::BatchTooLarge { bytes, limit });
+    }
+    if partition.phase == Phase::Open {
+        Ok(())
+    } else {
+        Err(StorageError::UnknownPartition { partition: partition.id })
+    }
+}
+
+/// Copies a batch to the end of the log. Returns its journal entry, which the caller must queue at once.
+#[inline]
+pub(crate) fn place(
+    core: &Core,
+    handle: &SharedPartition,
+    partition: &mut Partition,
+    epoch: LeaderEpoch,
+    header: &BatchHeader,
+    batch: &[u8],
+) -> QueuedEntry {
+    let segment_bytes = partition.segment_bytes(&core.config);
+    partition.tail.chunk_bytes_max = core.cache.chunk_bytes_max(core.partitions.sizes().cached);
+    let placed = core.change(partition, |held| held.append(header, batch, epoch, segment_bytes));
+    let mut entry = QueuedEntry::new(EntryKind::Data, handle, partition, placed.parts);
+    entry.header.base_offset = placed.base_offset;
+    entry.header.position = placed.position;
+    entry.checksum = placed.checksum;
+    entry.end = partition.appended;
+    entry
+}
+
+/// Judges a batch. If its producer is idempotent and the batch is new, it is remembered as the next entry of the
+/// journal, so the caller must append it before anything else. Returns the first copy of the batch if it is in the
+/// log already.
+pub(crate) fn admit_producer(
+    core: &Core,
+    partition: &mut Partition,
+    header: &BatchHeader,
+    base_offset: Offset,
+) -> Result<Option<RememberedBatch>, StorageError> {
+    let Some(stamp) = header.producer() else { return Ok(None) };
+    let now_ms = core.shard.wall_ms();
+    let may_grow = || core.partitions.sizes().producers < core.config.producers_max;
+    if !may_grow() {
+        core.partitions.forget_expired_producers(now_ms, core.config.producers);
+    }
+    let placing = Placing { base_offset, journal_index: core.journal.next_index(), now_ms, may_grow: may_grow() };
+    let admit = |held: &mut Partition| held.producers.admit(stamp, header, placing, core.config.producers);
+    let verdict = core.change(partition, admit);
+    match partition.producers.take_forgotten_early() {
+        0 => {}
+        count => core.meter.count(|stats| stats.producers_forgotten_early += count),
+    }
+    let (partition, producer, got) = (partition.id, stamp.id, stamp.base_sequence);
+    match verdict {
+        Verdict::Append => Ok(None),
+        Verdict::Duplicate(batch) => Ok(Some(batch)),
+        Verdict::Refused(Refusal::OutOfOrder { expected }) => {
+            Err(StorageError::OutOfOrderSequence { partition, producer, expected, got })
+        }
+        Verdict::Refused(Refusal::TooOld { expected }) => {
+            Err(StorageError::DuplicateSequence { partition, producer, expected, got })
+        }
+        Verdict::Refused(Refusal::Fenced { current }) => {
+            Err(StorageError::ProducerFenced { partition, producer, current, got: stamp.epoch })
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! Writes checkpoints of a shard: the state of every partition, and the place in the journal where replay starts. Lives
+//! on the owner shard. The bytes are defined in `format/checkpoint.rs`.
+
+use std::rc::Rc;
+
+use ouzel_protocol::{Offset, ShardIndex};
+use ouzel_runtime::{AlignedBuf, OpenMode};
+
+use crate::core::Core;
+use crate::error::{During, StorageError};
+use crate::format::checkpoint::{Checkpoint, PartitionCheckpoint, SegmentCheckpoint};
+use crate::mutation::{self, Mutation};
+use crate::state::partition::{Partition, align_up};
+
+/// Writes the state of every partition into the older checkpoint slot. Replay then starts after file `number`.
+pub(crate) async fn write_checkpoint(core: &Rc<Core>, number: u64) -> Result<(), StorageError> {
+    let _one_at_a_time = core.journal.checkpoint_turn().await;
+    core.life.check_poison()?;
+    core.settled(core.with_space(async || checkpoint_after(core, number).await).await)
+}
+
+async fn checkpoint_after(core: &Rc<Core>, number: u64) -> Result<(), StorageError> {
+    let generation = core.journal.next_checkpoint_generation();
+    let bytes = {
+        let (replay_sequence, replay_previous_checksum) = core.journal.replay_start_after(number);
+        let checkpoint = Checkpoint {
+            generation,
+            journal_id: core.journal.id,
+            incarnation: core.journal.incarnation,
+            shard: ShardIndex(core.shard_index),
+            replay_sequence,
+            replay_previous_checksum,
+            replay_file: (number + 1).min(u64::from(u32::MAX)) as u32,
+            durable_sequence: core.journal.durable_sequence(),
+            // Other files may have been released while this checkpoint waited for its turn.
+            sets: core.sets.for_checkpoint(number.max(core.journal.before_oldest())),
+            partitions: core
+                .partitions
+                .all()
+                .iter()
+                .map(|held| partition_checkpoint(core, &held.borrow(), number))
+                .collect(),
+        };
+        if checkpoint.sets.values().any(|set| !set.entries.is_empty()) {
+            tracing::debug!(shard = core.shard_index, number, "a checkpoint holds entries that are not applied");
+        }
+        checkpoint.encode().expect("a shard's checkpoint is within the format's limit")
+    };
+    let path = core.journal.directory.join(format!("checkpoint.{}", generation % 2));
+    let fs = core.shard.fs();
+    let file = match fs.open(&path, OpenMode::ReadWrite).await {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            let file = fs.open(&path, OpenMode::Create).await.during("create checkpoint", &path)?;
+            fs.sync_dir(&core.journal.directory).await.during("sync journal directory", &core.journal.directory)?;
+            file
+        }
+        other => other.during("open checkpoint", &path)?,
+    };
+    // A log that was poisoned while the file was opened must not claim anything.
+    core.life.check_poison()?;
+    // Written twice, because a damaged checkpoint would keep every partition of the shard closed.
+    let mut image = AlignedBuf::zeroed(2 * bytes.len());
+    let image_bytes = image.len() as u64;
+    image.chunks_exact_mut(bytes.len()).for_each(|copy| copy.copy_from_slice(&bytes));
+    let (written, _) = file.write_at(image, 0).await;
+    written.during("write checkpoint", &path)?;
+    if !mutation::is(Mutation::NoFdatasync) {
+        file.fdatasync().await.during("fdatasync checkpoint", &path)?;
+    }
+    core.journal.note_checkpoint(generation, image_bytes);
+    core.ask_for_space();
+    core.meter.count(|stats| stats.checkpoints += 1);
+    Ok(())
+}
+
+fn partition_checkpoint(core: &Core, partition: &Partition, number: u64) -> PartitionCheckpoint {
+    if !mutation::is(Mutation::RecycleBeforeCheckpoint) {
+        assert!(!partition.is_pinned_by(number), "a file is given back only when nothing needs it");
+    }
+    PartitionCheckpoint {
+        partition: partition.id,
+        ownership_epoch: partition.ownership_epoch,
+        leader_epoch: partition.leader_epoch,
+        log_start: partition.log_start,
+        end_offset: synced_end_offset(partition),
+        replay_from: partition.replay_from,
+        compacted_to: partition.compacted_to,
+        segments: partition
+            .segments
+            .iter()
+            .map(|segment| SegmentCheckpoint {
+                base_offset: segment.base,
+                generation: segment.generation,
+                bytes: partition.synced.clamp(segment.start, align_up(segment.end)) - segment.start,
+                max_timestamp: segment.max_timestamp,
+                record_end_offset: if partition.synced >= segment.end {
+                    segment.end_offset
+                } else {
+                    segment.base.max(synced_end_offset(partition))
+                },
+            })
+            .collect(),
+        producers: producers_of(core, partition),
+    }
+}
+
+/// Returns the producer snapshot at the durable end. Every batch below it stays, and every batch from it on is replayed
+/// from the journal. The checkpoint's `end_offset` may be lower: the journal has all batches between the two.
+fn producers_of(core: &Core, partition: &Partition) -> Vec<u8> {
+    if partition.producers.is_empty() {
+        return Vec::new();
+    }
+    let now_ms = core.shard.wall_ms();
+    partition.producers.snapshot(partition.durable_end, now_ms, core.config.producers).encode()
+}
+
+/// Returns the offset after the last batch whose bytes are all synced. The journal has the whole of the next batch.
+fn synced_end_offset(partition: &Partition) -> Offset {
+    partition.tail.end_offset_at(partition.synced, partition.end_offset)
+}

@@ -1,0 +1,189 @@
+//! Writes large runs of one partition straight into their segments, so that the journal needs only a reference to
+//! each (rule J12, docs/decisions/0017-write-large-runs-once.md). The commit loop calls it. Lives on the owner shard.
+//!
+//! A run covers the blocks that its batches complete. No flush touches these blocks, because they are not durable yet.
+//! They count as part of the segment only after the reference is durable and a flusher has noted their checksums.
+//!
+//! A replica journals a batch before its partition takes it. Its *set run* therefore goes to the place that the batch
+//! is expected to get, and covers only blocks that the batch shares with no other (rule J15, `journal/set_runs.rs`).
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use ouzel_protocol::SetId;
+use ouzel_protocol::peer::{Operation, operations};
+use ouzel_runtime::TailChunk;
+
+use crate::config::{BLOCK, CHUNK_BYTES_MAX};
+use crate::core::Core;
+use crate::error::StorageError;
+use crate::format::check::SegmentId;
+use crate::format::set_run::{BatchPlace, SetRunReference};
+use crate::format::sets::Origin;
+use crate::journal::set_runs::{SetRun, Stage};
+use crate::journal::{LargeEntry, Run};
+use crate::mutation::{self, Mutation};
+use crate::segment::Growth;
+use crate::state::block_checksums;
+use crate::state::partition::{Phase, Slices, align_down};
+use crate::write::sync::for_each_limited;
+
+/// Runs that are written at once. Their syncs then share flushes of the device's cache.
+const RUNS_IN_FLIGHT: usize = 16;
+
+/// A run that precedes the next commit.
+#[derive(Clone)]
+pub(crate) enum Chosen {
+    OfPartition(Run),
+    /// With the bytes of its batch.
+    OfSet(SetRun, Bytes),
+}
+
+/// Returns the runs at the front of the queue, if they are worth a second sync. [`write_runs`] must follow before the
+/// next commit.
+pub(crate) fn choose_runs(core: &Core) -> Vec<Chosen> {
+    let (runs, large) = core.journal.find_runs(&core.config);
+    let mut of_sets: Vec<_> = large.iter().filter_map(|entry| plan_set_run(core, entry)).collect();
+    if !of_sets.is_empty() && !core.reserve_for_set_runs(of_sets.iter().map(|(_, batch)| batch.len() as u64).sum()) {
+        of_sets.clear();
+    }
+    let bytes: usize = runs.iter().map(Run::bytes).chain(of_sets.iter().map(|(_, batch)| batch.len())).sum();
+    // Room for another open segment would take a sync of many others.
+    if bytes / 2 < core.config.run_bytes_min || core.space.is_full() || !core.segments.crowding_out().is_empty() {
+        return Vec::new();
+    }
+    let of_sets = of_sets.into_iter().filter(|(run, _)| core.sets.runs.add(*run));
+    runs.into_iter().map(Chosen::OfPartition).chain(of_sets.map(|(run, batch)| Chosen::OfSet(run, batch))).collect()
+}
+
+/// Returns the run of an entry, if the entry is one batch whose place is known or can be predicted.
+fn plan_set_run(core: &Core, entry: &LargeEntry) -> Option<(SetRun, Bytes)> {
+    let (set, index, term) =
+        (SetId(entry.header.partition.0 as u32), entry.header.base_offset.0, entry.header.segment_base.0);
+    if set == SetId::METADATA || entry.header.position != 0 {
+        return None;
+    }
+    let (id, Operation::Batch { header: batch, bytes, position }) = operations(&entry.body).next()?.ok()? else {
+        return None;
+    };
+    let (origin, handle) = (Origin { set, index, position, bytes: bytes.len() }, core.partitions.find(id).ok()?);
+    let partition = handle.borrow();
+    if position + bytes.len() != entry.body.len() || partition.phase != Phase::Open {
+        return None;
+    }
+    let (place, applied_end) = if batch.base_offset < partition.end_offset {
+        // The other replicas were faster. A new leader may have put another batch at this index.
+        let (applied, end) = core.journal.find_applied(entry, origin)?;
+        if (applied.partition, applied.base_offset, applied.leader_epoch) != (id, batch.base_offset, batch.leader_epoch)
+        {
+            return None;
+        }
+        assert!(end - bytes.len() as u64 >= partition.durable, "a run precedes its commit");
+        let (segment_base, position) = (applied.segment_base, applied.position);
+        (BatchPlace { partition: id, segment_base, position, bytes: bytes.len() }, Some(end))
+    } else if core.sets.has(set, index, term) {
+        let (before, end_offset) = core.sets.growth_before(set, index, id, partition.end_offset);
+        (partition.place_after(before, bytes.len(), &core.config).filter(|_| end_offset == batch.base_offset)?, None)
+    } else {
+        return None;
+    };
+    let journal_index = entry.journal_index;
+    let run = SetRun { set, index, term, journal_index, batch, place, applied_end, stage: Stage::Needed };
+    // The reference must also save the room of one more commit (rule J8).
+    (bytes.len() >= 2 * place.reference_bytes() + BLOCK).then(|| (run, entry.body.slice(position..)))
+}
+
+/// Writes and syncs the chosen runs. If a run cannot be written, the journal takes its batches. Fails only if the log
+/// is poisoned.
+pub(crate) async fn write_runs(core: &Rc<Core>, runs: Vec<Chosen>) -> Result<(), StorageError> {
+    let (written, written_of_sets) = (Rc::new(RefCell::new(Vec::new())), Rc::new(RefCell::new(Vec::new())));
+    let mut unwritten_of_sets: Vec<u64> = runs
+        .iter()
+        .filter_map(|run| match run {
+            Chosen::OfSet(run, _) => Some(run.journal_index),
+            Chosen::OfPartition(_) => None,
+        })
+        .collect();
+    let write = |core: Rc<Core>, run: Chosen| {
+        let (written, written_of_sets) = (written.clone(), written_of_sets.clone());
+        async move {
+            match run {
+                Chosen::OfPartition(run) => {
+                    write_run(&core, &run).await?;
+                    let reference = run.partition.borrow_mut().note_run(run.start..run.end, core.shard.now());
+                    written.borrow_mut().push((run, reference));
+                }
+                Chosen::OfSet(run, batch) => {
+                    let reference = write_set_run(&core, &run, &batch).await?;
+                    written_of_sets.borrow_mut().push((run.journal_index, reference));
+                }
+            }
+            Ok(())
+        }
+    };
+    if let Err(error) = for_each_limited(core, runs, RUNS_IN_FLIGHT, write).await {
+        tracing::debug!(shard = core.shard_index, %error, "a run goes through the journal");
+    }
+    core.life.check_poison()?;
+    for (journal_index, reference) in written_of_sets.take() {
+        core.journal.refer_to_set_run(journal_index, &reference);
+        unwritten_of_sets.retain(|index| *index != journal_index);
+    }
+    core.sets.runs.retain(|run| !unwritten_of_sets.contains(&run.journal_index));
+    core.journal.refer_to(written.take());
+    Ok(())
+}
+
+async fn write_run(core: &Core, run: &Run) -> Result<(), StorageError> {
+    let (from, to) = (align_down(run.start), align_down(run.end));
+    let (id, position, parts) = {
+        let partition = run.partition.borrow();
+        if partition.phase == Phase::Dropped {
+            return Err(StorageError::UnknownPartition { partition: partition.id });
+        }
+        let segment = partition.segments.iter().rfind(|segment| segment.base == run.segment_base);
+        let segment = segment.expect("a segment stays until its bytes are synced");
+        (segment.id(partition.id), from - segment.start, partition.tail.slices(from, to))
+    };
+    core.settled(write_synced(core, id, position, parts).await)?;
+    core.meter.count(|stats| {
+        stats.payload_bytes += run.bytes() as u64;
+        stats.run_bytes += run.bytes() as u64;
+    });
+    Ok(())
+}
+
+async fn write_set_run(core: &Core, run: &SetRun, batch: &[u8]) -> Result<SetRunReference, StorageError> {
+    let (place, [head, inner, remainder]) = (run.place, run.place.split(batch));
+    let (mut parts, mut checksums) = (Slices::new(), Vec::new());
+    // Direct I/O needs aligned memory. This copy takes the place of the one into the commit.
+    for piece in inner.chunks(CHUNK_BYTES_MAX) {
+        let mut chunk = TailChunk::counted_in(piece.len().next_power_of_two(), &core.cache.ledger());
+        chunk.append(piece);
+        parts.push(chunk.slice(0..piece.len()));
+        checksums.extend(block_checksums::of_bytes(piece));
+    }
+    core.settled(write_synced(core, place.segment(), place.inner().start, parts).await)?;
+    tracing::debug!(set = run.set.0, index = run.index, "wrote the run of a replica set");
+    core.meter.count(|stats| stats.run_bytes += batch.len() as u64);
+    Ok(SetRunReference { place, batch: run.batch, head: head.to_vec(), checksums, remainder: remainder.to_vec() })
+}
+
+/// Makes whole blocks durable in a segment, and the name of its file too.
+async fn write_synced(core: &Core, id: SegmentId, position: u64, parts: Slices) -> Result<(), StorageError> {
+    let bytes: usize = parts.iter().map(|part| part.len()).sum();
+    let segment = core.open_segment(id).await?;
+    segment.write_blocks(position, parts, Growth::Steps).await?;
+    if !mutation::is(Mutation::RunWithoutSync) {
+        segment.sync_data().await?;
+    }
+    if !mutation::is(Mutation::RunWithoutName) {
+        segment.sync_name(&core.shard.fs()).await?;
+    }
+    core.meter.count(|stats| {
+        stats.segment_bytes += bytes as u64;
+        stats.segment_fdatasyncs += 1;
+    });
+    Ok(())
+}

@@ -1,0 +1,136 @@
+//! The flushers: tasks that write durable bytes from memory into segment files, lazily and paced. Live on the owner
+//! shard.
+//!
+//! The [`FLUSHERS`] tasks share one queue of partitions. Only as many of them work as the occupancy of the journal
+//! allows, because the disk queues background writes in front of the journal's (measured: 16 in flight cost a p99 of 56
+//! ms, one costs 2.2 ms). If the disk is full, flushes use the reserve (`core/full_disk.rs`).
+
+use std::rc::Rc;
+
+use ouzel_protocol::PartitionId;
+
+use crate::background::TRICKLE_WRITE_BYTES;
+use crate::config::SEGMENT_WRITE_BYTES_MAX;
+use crate::core::Core;
+use crate::error::StorageError;
+use crate::segment::Growth;
+use crate::state::partition::{Phase, SharedPartition};
+use crate::write::removal::trim;
+use crate::write::sync::{for_each_limited, make_room_for_segment};
+
+/// Largest number of segment writes in flight.
+pub(crate) const FLUSHERS: usize = 4;
+
+/// Returns how many flushers may work now.
+fn allowed(core: &Core) -> usize {
+    let pressure = core.journal.occupancy(&core.config).max(core.dirty_share());
+    match pressure {
+        pressure if pressure < 0.5 => 1,
+        pressure if pressure < 0.75 => 2,
+        _ => FLUSHERS,
+    }
+}
+
+/// Runs until the store stops. The flusher of rank 0 always works, higher ranks only under pressure.
+pub(crate) async fn flusher(core: Rc<Core>, rank: usize) {
+    while core.life.is_running() {
+        let next = if rank < allowed(&core) { core.flushing.next() } else { None };
+        let Some(id) = next else {
+            core.flushing.work.notified().await;
+            continue;
+        };
+        match flush_partition(&core, id).await {
+            // Nothing was written: the partition was dropped, or its bytes are not durable yet. The next sync queues it
+            // again.
+            Ok(0) => {}
+            Ok(_) => core.flush_if_ready(),
+            Err(error) => {
+                core.background_failed(error).await;
+                if let Ok(partition) = core.partitions.find(id) {
+                    core.flushing.queue(&partition.borrow());
+                }
+            }
+        }
+    }
+}
+
+/// Writes every durable whole block of a partition into its segments. Returns the bytes written. There is one flush per
+/// partition at a time: a second caller waits for the first and then writes the rest. After an error, the bytes that
+/// were not written stay in memory and in the journal. Must not be cancelled.
+pub(crate) async fn flush_partition(core: &Rc<Core>, id: PartitionId) -> Result<u64, StorageError> {
+    let Ok(partition) = core.partitions.find(id) else { return Ok(0) };
+    while partition.borrow().flushing {
+        core.flushing.ended.notified().await;
+        core.life.check_poison()?;
+    }
+    partition.borrow_mut().flushing = true;
+    let result = write_pieces(core, &partition).await;
+    partition.borrow_mut().flushing = false;
+    core.flushing.ended.notify_all();
+    result
+}
+
+/// Flushes partitions, at most `limit` at a time.
+pub(crate) async fn flush_partitions(core: &Rc<Core>, ids: Vec<PartitionId>, limit: usize) -> Result<(), StorageError> {
+    for_each_limited(core, ids, limit, |core, id| async move { flush_partition(&core, id).await.map(drop) }).await
+}
+
+async fn write_pieces(core: &Rc<Core>, partition: &SharedPartition) -> Result<u64, StorageError> {
+    let mut total = 0;
+    loop {
+        let bytes_max = pace(core, partition).await;
+        let (piece, id, start, written_before) = {
+            let partition = partition.borrow();
+            if partition.phase == Phase::Dropped {
+                return Ok(total);
+            }
+            let Some(piece) = partition.next_flush(bytes_max) else { return Ok(total) };
+            let segment = partition
+                .segments
+                .iter()
+                .find(|segment| segment.base == piece.segment_base)
+                .expect("piece of a segment");
+            let id = segment.id(partition.id);
+            (piece, id, segment.start, partition.written)
+        };
+        make_room_for_segment(core).await?;
+        let segment = core.settled(core.open_segment(id).await)?;
+        let bytes = piece.end - written_before;
+        if let Some(parts) = piece.parts {
+            let write = async || {
+                let growth = if core.space.is_full() { Growth::Exact } else { Growth::Steps };
+                segment.write_blocks(piece.position, parts.clone(), growth).await
+            };
+            // While the journal has room, the write waits for its turn among all background work.
+            let _turn = if allowed(core) == 1 { Some(core.background.urgent_turn().await) } else { None };
+            core.settled(core.with_space(write).await)?;
+            core.background.spend_urgently(bytes);
+            core.meter.count(|stats| stats.segment_bytes += bytes);
+        }
+        segment.note_blocks(piece.position, &piece.checksums, start, &piece.batches);
+        if piece.is_last && segment.surplus() > 0 {
+            core.shard.spawn(trim(core.clone(), segment));
+        }
+        core.life.forget_failures();
+        total += bytes;
+        {
+            let mut partition = partition.borrow_mut();
+            assert_eq!(partition.written, written_before, "one flush at a time");
+            core.change(&mut partition, |held| held.write_to(piece.end));
+        }
+    }
+}
+
+/// Waits for the moment of the next write, and returns its largest size. One large write would delay several small
+/// commits. A majority does not hide that delay, because all replicas of a partition flush at the same time.
+async fn pace(core: &Core, partition: &SharedPartition) -> usize {
+    let is_pressed = allowed(core) > 1 || core.permits.has_waiting();
+    if is_pressed
+        || !core.background.is_trickling()
+        || partition.borrow().flushable_bytes() <= TRICKLE_WRITE_BYTES as u64
+    {
+        return SEGMENT_WRITE_BYTES_MAX;
+    }
+    core.background.next_gap().await;
+    TRICKLE_WRITE_BYTES
+}

@@ -1,0 +1,219 @@
+//! Recycling: releases journal files in the order of rule J5. Lives on the owner shard.
+//!
+//! Recycling takes the oldest half of the used files:
+//! 1. The partitions that need these files are flushed, or carried forward if little is pending (rule J9).
+//! 2. Their segments and side files are synced.
+//! 3. A checkpoint says that replay starts after the files. Only then are they free.
+//!
+//! Recycling begins when half of the budget is used, because one sync of a segment then covers its bytes from several
+//! files. None of these steps waits for room in the journal; `space/room.rs` explains why.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use ouzel_protocol::{Durability, PartitionId};
+
+use crate::config::{BLOCK, CARRY_BYTES_MAX};
+use crate::core::Core;
+use crate::error::StorageError;
+use crate::mutation::{self, Mutation};
+use crate::space::room::Entries;
+use crate::state::entry::QueuedEntry;
+use crate::state::partition::Phase;
+use crate::write::ack::Ack;
+use crate::write::checkpoint::write_checkpoint;
+use crate::write::flush::flush_partitions;
+use crate::write::sync::sync_where;
+
+/// Flushes in flight while files are being recycled.
+const FLUSHES_IN_FLIGHT: usize = 4;
+/// The same while producers wait for journal space.
+const FLUSHES_IN_FLIGHT_PRESSED: usize = 16;
+/// The most that a flush leaves of a partition: less than a block, and the prefix of a carry.
+const REMAINDER_BYTES_MAX: usize = BLOCK + 8;
+/// Size of a group of carries that are queued at once. Batches of producers can be queued between two groups.
+const CARRY_GROUP_BYTES: usize = 512 * 1024;
+
+/// Runs until the store stops.
+pub(crate) async fn recycler(core: Rc<Core>) {
+    let mut granted = None;
+    while core.life.is_running() {
+        if core.journal.take_checkpoint_due(&core.config) {
+            if let Err(error) = checkpoint_runs(&core).await {
+                core.background_failed(error).await;
+            }
+            continue;
+        }
+        // No file can be created on a full disk, so the existing ones must be free for the remaining entries.
+        let is_due = core.space.is_full() || core.awaits_recycling() || core.journal.is_recycling_due(&core.config);
+        // The previous recycling granted no permit although somebody waits for room, so this one releases all full
+        // files.
+        let is_urgent = core.lacks_journal_room() && granted == Some(core.permits.granted());
+        let target = if is_due { recycling_target(&core, is_urgent) } else { None };
+        let Some(number) = target else {
+            granted = None;
+            core.journal.recycle_work.notified().await;
+            continue;
+        };
+        granted = Some(core.permits.granted());
+        match recycle(&core, number).await {
+            Ok(()) => {}
+            Err(StorageError::Closing) => return,
+            Err(error) => core.background_failed(error).await,
+        }
+        core.admit();
+    }
+}
+
+/// Writes a checkpoint that covers the runs so far. Runs hardly fill the journal, so recycling alone would leave the
+/// side files of very many segments to replay.
+async fn checkpoint_runs(core: &Rc<Core>) -> Result<(), StorageError> {
+    sync_where(core, |partition| partition.run_at.is_some()).await?;
+    write_checkpoint(core, core.journal.before_oldest()).await
+}
+
+/// Returns the newest file that the next recycling releases: the last one of the older half, or the last full one. It
+/// is the last full one if that is urgent, or if the partitions of the older half have too many remainders to carry.
+fn recycling_target(core: &Core, is_urgent: bool) -> Option<u64> {
+    let half = core.journal.recycling_target(false)?;
+    let remainders = core.partitions.all().iter().fold(Entries::default(), |sum, partition| {
+        let partition = partition.borrow();
+        let pending = if partition.is_pinned_by(half) { partition.appended - partition.synced } else { 0 };
+        if pending > 0 { sum + Entries::one(pending.min(BLOCK as u64) as usize) } else { sum }
+    });
+    let is_heavy = remainders.bytes() > core.config.carry_budget(core.journal.bytes_up_to(half));
+    if is_urgent || is_heavy { core.journal.recycling_target(true) } else { Some(half) }
+}
+
+/// Releases every used file up to `number`. Needs no room in the journal (rule J8); see `space/room.rs`.
+pub(crate) async fn recycle(core: &Rc<Core>, number: u64) -> Result<(), StorageError> {
+    // The limit applies to all turns together: a recycling releases more than it takes.
+    let mut carry_bytes_left = core.config.carry_budget(core.journal.bytes_up_to(number));
+    // Partitions whose carry found no room. The next turn flushes them, even if its estimate says that they fit.
+    let mut refused = BTreeSet::new();
+    if mutation::is(Mutation::RecycleBeforeCheckpoint) {
+        core.journal.release(number);
+    }
+    Ack { core: core.clone(), index: core.sets.begin_release(number), durability: Durability::Disk }.await?;
+    loop {
+        let pinned = Pinned::by(core, number, carry_bytes_left.min(core.journal_bytes_left()), &refused);
+        if pinned.is_empty() {
+            break;
+        }
+        let (flush_count, carry_count, begun) = (pinned.flush.len(), pinned.carry, core.shard.now());
+        let since = || (core.shard.now() - begun).as_millis();
+        let flushes = if core.permits.has_waiting() { FLUSHES_IN_FLIGHT_PRESSED } else { FLUSHES_IN_FLIGHT };
+        flush_partitions(core, pinned.flush, flushes).await?;
+        let flushed_ms = since();
+        // The other partitions gather more bytes until their turn.
+        sync_where(core, |partition| partition.is_pinned_by(number)).await?;
+        let synced_ms = since();
+        refused.extend(carry_forward(core, number, &mut carry_bytes_left).await?);
+        let (shard, carried_ms) = (core.shard_index, since());
+        tracing::debug!(shard, number, flush_count, carry_count, flushed_ms, synced_ms, carried_ms, "recycling");
+        if core.partitions.all().iter().any(|partition| partition.borrow().is_pinned_by(number)) {
+            // The partition waits for a commit in flight, which ends by itself.
+            core.shard.sleep(std::time::Duration::from_millis(1)).await;
+        }
+        core.life.check_poison()?;
+    }
+    write_checkpoint(core, number).await?;
+    if !mutation::is(Mutation::RecycleBeforeCheckpoint) {
+        core.journal.release(number);
+    }
+    core.evict();
+    Ok(())
+}
+
+/// Partitions that still need the files to be released, and for which a sync alone is not enough.
+struct Pinned {
+    /// Partitions to be flushed. Their remainders are carried afterwards.
+    flush: Vec<PartitionId>,
+    /// Number of partitions that are small enough to be carried without a flush (rule J9).
+    carry: usize,
+}
+
+impl Pinned {
+    /// Chooses the smallest partitions to be carried, as many as fit beside the remainders of the others. A carried
+    /// byte is cheap, while writing and syncing a file for a few bytes is not. Partitions in `refused` are always
+    /// flushed.
+    fn by(core: &Rc<Core>, number: u64, carry_bytes_left: u64, refused: &BTreeSet<PartitionId>) -> Self {
+        let mut flush = Vec::new();
+        let mut small = Vec::new();
+        for partition in core.partitions.all() {
+            let partition = partition.borrow();
+            if !partition.is_pinned_by(number) {
+                continue;
+            }
+            let pending = (partition.appended - partition.synced) as usize;
+            let in_active = partition.segments.back().is_some_and(|active| partition.synced >= active.start);
+            if pending < CARRY_BYTES_MAX && in_active && !refused.contains(&partition.id) {
+                small.push((pending, partition.id));
+            } else {
+                flush.push(partition.id);
+            }
+        }
+        small.sort_unstable();
+        let mut left = (carry_bytes_left as usize).saturating_sub(BLOCK * (flush.len() + small.len()));
+        let mut carry = 0;
+        for (pending, _) in &small {
+            let beyond_remainder = pending.saturating_sub(BLOCK);
+            if beyond_remainder > left {
+                break;
+            }
+            left -= beyond_remainder;
+            carry += 1;
+        }
+        flush.extend(small.iter().skip(carry).map(|(_, id)| *id));
+        Self { flush, carry }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.flush.is_empty() && self.carry == 0
+    }
+}
+
+/// Journals the remaining bytes of files up to `number` again, in the current file, and waits until they are durable.
+/// If there is no room for a remainder, its segment is ended, and the next turn writes all of it there. Returns the
+/// partitions with more than a remainder and no room, which the next turn flushes.
+async fn carry_forward(
+    core: &Rc<Core>,
+    number: u64,
+    carry_bytes_left: &mut u64,
+) -> Result<Vec<PartitionId>, StorageError> {
+    let (mut waits, mut refused) = (Vec::new(), Vec::new());
+    let mut group_bytes = 0;
+    for partition in core.partitions.all() {
+        if !partition.borrow().is_pinned_by(number) || partition.borrow().phase != Phase::Open {
+            continue;
+        }
+        let Some(entry) = QueuedEntry::carry(&partition) else { continue };
+        let carried = entry.payload_bytes;
+        let bytes = Entries::one(carried).bytes();
+        let is_reckless = mutation::is(Mutation::CarryWithoutRoom);
+        let has_room = |_, bytes| is_reckless || core.has_journal_room(Entries::one(bytes), 0);
+        let is_within = is_reckless || bytes <= *carry_bytes_left;
+        let permit = if is_within { core.permits.changes.take(carried, has_room) } else { None };
+        let Some(permit) = permit else {
+            if carried <= REMAINDER_BYTES_MAX {
+                core.end_segment(&mut partition.borrow_mut());
+            } else {
+                refused.push(partition.borrow().id);
+            }
+            continue;
+        };
+        *carry_bytes_left = carry_bytes_left.saturating_sub(bytes);
+        group_bytes += carried;
+        waits.push(core.journal.enqueue_signalled(entry, permit));
+        core.meter.count(|stats| {
+            stats.carries += 1;
+            stats.carry_bytes += carried as u64;
+        });
+        if group_bytes >= CARRY_GROUP_BYTES {
+            core.all_durable(std::mem::take(&mut waits)).await?;
+            group_bytes = 0;
+        }
+    }
+    core.all_durable(waits).await?;
+    Ok(refused)
+}
