@@ -43,7 +43,7 @@ pub struct Store(pub(crate) Rc<Core>);
 impl Store {
     /// Opens the storage of one shard for a new start of the node. Creates a journal that holds the tails of the
     /// recovered partitions, and its first checkpoint, and syncs both. The journals of earlier starts are not changed,
-    /// so a crash before the metadata record `NodeStarted` has no effect.
+    /// so a crash before the node state is written has no effect.
     ///
     /// # Errors
     /// The error of the disk. If the disk is full, appends are refused, and the start fails only if the journal does

@@ -58,7 +58,6 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use futures_util::StreamExt;
-use futures_util::future::LocalBoxFuture;
 use ouzel_protocol::{Incarnation, PartitionId};
 use ouzel_runtime::Shard;
 
@@ -99,22 +98,7 @@ pub async fn recover(
 /// # Errors
 /// The errors of [`recover`].
 #[expect(clippy::too_many_arguments, reason = "one call, of a start, and each is another thing")]
-pub fn recover_watched<'a>(
-    shard: &'a Shard,
-    data_dir: &'a Path,
-    config: &'a StoreConfig,
-    committed: Option<CommittedStart>,
-    live: &'a BTreeMap<PartitionId, PartitionConfig>,
-    assigned: AssignedIds,
-    losses: Losses,
-    progress: &'a RecoveryProgress,
-) -> LocalBoxFuture<'a, Result<Recovered, StorageError>> {
-    // Boxed, so that the replay is compiled with the optimization of this crate, and not with that of the caller.
-    Box::pin(replay_journals(shard, data_dir, config, committed, live, assigned, losses, progress))
-}
-
-#[expect(clippy::too_many_arguments, reason = "those of `recover_watched`")]
-async fn replay_journals(
+pub async fn recover_watched(
     shard: &Shard,
     data_dir: &Path,
     config: &StoreConfig,

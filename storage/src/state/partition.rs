@@ -339,7 +339,7 @@ impl Partition {
         });
     }
 
-    /// Copies bytes to the end of the log. This is the only copy of the payload between the request and the disk.
+    /// Copies bytes to the end of the log. The commit copies them again, unless they go straight into their segment.
     fn push_bytes(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let (now, later) = bytes.split_at(self.tail.push(self.appended, bytes));
