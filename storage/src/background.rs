@@ -1,13 +1,14 @@
-//! The lane for disk operations that can wait: writes from memory into segments, reads for consumers that are behind,
+//! The queue for disk operations that can wait: writes from memory into segments, reads for consumers that are behind,
 //! compaction, scrubbing, and the freeing of deleted files. Lives on the owner shard.
 //!
 //! Producers and the consumers of the tail have priority. Commits queue behind other operations in the disk, so while
-//! somebody appends, only one operation of this lane is in flight. Writes into segments leave the lane when the journal
-//! fills up (`write/flush.rs`). Compaction and freeing also pause, in proportion to the time that their work took. So
-//! they get a share of the disk's time, and not a fixed number of bytes a second, which would be wrong for most disks.
-//! If the journal has gaps between its commits, a pause ends at the start of a gap: no commit is in flight then.
+//! somebody appends, only one operation of this queue is in flight. Writes into segments leave the queue when the
+//! journal fills up (`write/flush.rs`). Compaction and freeing also pause, in proportion to the time that their work
+//! took. So they get a share of the disk's time, and not a fixed number of bytes a second, which would be wrong for
+//! most disks. If the journal has gaps between its commits, a pause ends at the start of a gap: no commit is in flight
+//! then.
 //!
-//! An operator who knows the disk can also limit the lane's bytes per second. Compaction, scrubbing and reads wait for
+//! An operator who knows the disk can also limit the queue's bytes per second. Compaction, scrubbing and reads wait for
 //! that budget. Writes into segments use it first and never wait for it, because producers wait for them.
 
 use std::cell::Cell;
@@ -105,7 +106,7 @@ impl BackgroundTurn {
     }
 }
 
-pub(crate) struct Background {
+pub(crate) struct BackgroundQueue {
     shard: Shard,
     turns: Semaphore,
     /// Time at which entries were last written or synced.
@@ -129,7 +130,7 @@ pub(crate) struct Background {
     reading: Semaphore,
 }
 
-impl Background {
+impl BackgroundQueue {
     pub(crate) fn new(shard: &Shard, bytes_per_second_max: Option<NonZeroU64>) -> Self {
         Self {
             shard: shard.clone(),
@@ -205,7 +206,7 @@ impl Background {
         !self.is_tail_busy() && self.bytes_per_second_max.is_none()
     }
 
-    /// Returns the size of a consumer's read in bytes. `most` is its size while the lane is wide.
+    /// Returns the size of a consumer's read in bytes. `most` is its size while several operations may be in flight.
     pub(crate) fn read_bytes(&self, most: usize) -> usize {
         if self.is_wide() { most } else { most.min(BESIDE_TAIL_BYTES_MAX) }
     }
@@ -267,11 +268,11 @@ mod tests {
 
     use super::*;
 
-    /// Returns the milliseconds that `work` takes on a lane of a megabyte per second.
-    fn duration_ms(work: impl AsyncFnOnce(&Background)) -> u128 {
+    /// Returns the milliseconds that `work` takes with a limit of a megabyte per second.
+    fn duration_ms(work: impl AsyncFnOnce(&BackgroundQueue)) -> u128 {
         let outcome = run_sim(1, SimDisk::new(1), async |shard| {
             let begun = shard.now();
-            work(&Background::new(&shard, NonZeroU64::new(1_000_000))).await;
+            work(&BackgroundQueue::new(&shard, NonZeroU64::new(1_000_000))).await;
             (shard.now() - begun).as_millis()
         });
         let SimOutcome::Done(ms) = outcome else { panic!("the work did not end") };

@@ -195,7 +195,7 @@ impl StoreConfig {
         assert!(self.commit_bytes_max as u64 * 2 <= self.journal_file_bytes, "{self:?}");
         assert!(self.dirty_bytes_max >= self.commit_bytes_max && self.segments_open_max >= 2, "{self:?}");
         assert!(self.segment_bytes_max <= SEGMENT_BYTES_LIMIT, "{self:?}");
-        // Otherwise a batch could wait for room that recycling never frees (`space/room.rs`).
+        // Otherwise a batch could wait for capacity that recycling never frees (`space/capacity.rs`).
         assert!(
             self.carry_bytes_max() >= BLOCK as u64,
             "the journal has too few or too small files for its batches: {self:?}"

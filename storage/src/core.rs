@@ -12,15 +12,15 @@ use std::time::Duration;
 use ouzel_runtime::Shard;
 use ouzel_runtime::sync::oneshot;
 
-use crate::background::Background;
+use crate::background::BackgroundQueue;
 use crate::config::{FLUSH_BYTES_TARGET, StoreConfig};
 use crate::error::StorageError;
 use crate::format::check::SegmentId;
 use crate::journal::Journal;
 use crate::journal::set_logs::SetLogs;
-use crate::life::{Life, Stage};
-use crate::meter::{Meter, StoreStats};
-use crate::segment::freeing::Freeing;
+use crate::lifecycle::{Lifecycle, Stage};
+use crate::metrics::{Metrics, StoreStats};
+use crate::segment::freeing::FreeQueue;
 use crate::segment::{OpenSegment, SegmentFiles};
 use crate::space::Space;
 use crate::space::admission::Permits;
@@ -42,7 +42,7 @@ pub(crate) struct Core {
     pub(crate) shard_index: u16,
     pub(crate) data_dir: PathBuf,
     pub(crate) config: StoreConfig,
-    pub(crate) life: Life,
+    pub(crate) lifecycle: Lifecycle,
     pub(crate) partitions: Partitions,
     pub(crate) permits: Permits,
     pub(crate) journal: Journal,
@@ -52,9 +52,9 @@ pub(crate) struct Core {
     pub(crate) cache: Cache,
     pub(crate) reads: ReadCache,
     pub(crate) space: Space,
-    pub(crate) background: Background,
-    pub(crate) freeing: Freeing,
-    pub(crate) meter: Meter,
+    pub(crate) background: BackgroundQueue,
+    pub(crate) freeing: FreeQueue,
+    pub(crate) metrics: Metrics,
 }
 
 impl Core {
@@ -68,7 +68,7 @@ impl Core {
         Self {
             shard: shard.clone(),
             shard_index,
-            life: Life::default(),
+            lifecycle: Lifecycle::default(),
             partitions: Partitions::default(),
             permits: Permits::new(),
             journal,
@@ -78,9 +78,9 @@ impl Core {
             cache: Cache::new(config.cache_bytes_max),
             reads: ReadCache::default(),
             space: Space::new(Reserve::new(shard, &data_dir, shard_index, config.reserve_step_bytes())),
-            background: Background::new(shard, config.background_bytes_per_second_max),
-            freeing: Freeing::default(),
-            meter: Meter::default(),
+            background: BackgroundQueue::new(shard, config.background_bytes_per_second_max),
+            freeing: FreeQueue::default(),
+            metrics: Metrics::default(),
             data_dir,
             config,
         }
@@ -122,7 +122,7 @@ impl Core {
     /// Waits until entries of the journal are durable.
     pub(crate) async fn all_durable(&self, waits: Vec<oneshot::Receiver<()>>) -> Result<(), StorageError> {
         for wait in waits {
-            wait.await.map_err(|_| self.life.poisoned().unwrap_or(StorageError::Closing))?;
+            wait.await.map_err(|_| self.lifecycle.poisoned().unwrap_or(StorageError::Closing))?;
         }
         Ok(())
     }
@@ -131,7 +131,7 @@ impl Core {
     /// a restart, which reads the disk again, ends this state.
     pub(crate) fn poison(&self, error: StorageError) {
         let error = error.poison();
-        if self.life.poison(error.clone()) {
+        if self.lifecycle.poison(error.clone()) {
             tracing::error!(shard = self.shard_index, %error, "log poisoned: no append is acknowledged until a restart");
             self.wake_everyone();
         }
@@ -157,7 +157,7 @@ impl Core {
     pub(crate) async fn background_failed(&self, error: StorageError) {
         if error.is_disk_full() {
             self.set_disk_full(true);
-        } else if error.is_read_failure() && self.life.may_read_again() {
+        } else if error.is_read_failure() && self.lifecycle.may_read_again() {
             tracing::warn!(shard = self.shard_index, %error, "retrying the flush of records into segments");
         } else {
             return self.poison(error);
@@ -180,9 +180,9 @@ impl Core {
         }
     }
 
-    /// Ends the life of the store after its commit loop.
+    /// Ends the lifecycle of the store after its commit loop.
     pub(crate) fn end(&self) {
-        self.life.enter(Stage::Ended);
+        self.lifecycle.enter(Stage::Ended);
         self.journal.drop_queued();
         self.wake_everyone();
     }
@@ -225,7 +225,9 @@ impl Core {
             };
             let Ok(partition) = self.partitions.find(id) else { continue };
             let mut partition = partition.borrow_mut();
-            while self.wants_memory() && self.change(&mut partition, |held| held.tail.evict_one(held.synced)) {}
+            while self.wants_memory()
+                && self.change(&mut partition, |partition| partition.tail.evict_one(partition.synced))
+            {}
             if partition.tail.has_clean(partition.synced) {
                 self.cache.put_back(id);
             }
@@ -233,25 +235,26 @@ impl Core {
     }
 
     /// Returns the memory that the caches have evicted and that responses in flight still hold, in bytes.
-    pub(crate) fn held_bytes(&self) -> usize {
+    pub(crate) fn evicted_bytes(&self) -> usize {
         self.cache.live_bytes().saturating_sub(self.partitions.sizes().cached_bytes + self.reads.bytes())
     }
 
     /// Counts bytes that were read from a segment, and takes them from the background budget.
     pub(crate) fn note_read(&self, bytes: usize) {
         self.background.spend(bytes as u64);
-        self.meter.count(|stats| stats.read_bytes += bytes as u64);
+        self.metrics.count(|stats| stats.read_bytes += bytes as u64);
     }
 
     /// Ends the active segment of a partition, so that all of it can be flushed.
     pub(crate) fn end_segment(&self, partition: &mut Partition) {
         self.change(partition, Partition::end_segment);
-        self.meter.count(|stats| stats.segments_ended += 1);
+        self.metrics.count(|stats| stats.segments_ended += 1);
     }
 
     /// Returns the counters since the start, and the present sizes.
     pub(crate) fn stats(&self) -> StoreStats {
-        let (counted, sizes, journal_files) = (self.meter.stats(), self.partitions.sizes(), self.journal.file_count());
+        let (counted, sizes, journal_files) =
+            (self.metrics.stats(), self.partitions.sizes(), self.journal.file_count());
         StoreStats {
             dirty_bytes: sizes.dirty_bytes,
             cache_bytes: (sizes.cached_bytes + self.reads.bytes()) as u64,
@@ -262,9 +265,9 @@ impl Core {
             journal_used_bytes: self.journal.used_bytes(),
             journal_bytes_max: self.config.journal_bytes_max,
             wraps: counted.wraps_files / journal_files.max(1) as u64,
-            poisoned: self.life.poisoned().map(|error| error.to_string()),
+            poisoned: self.lifecycle.poisoned().map(|error| error.to_string()),
             disk_full: self.space.is_full(),
-            reserve_bytes: self.space.reserve.held(),
+            reserve_bytes: self.space.reserve.size_bytes(),
             ..counted
         }
     }

@@ -87,11 +87,11 @@ impl StorageError {
 }
 
 /// Adds the failed operation and its file to an error of the file system.
-pub(crate) trait During<T> {
+pub(crate) trait IoContext<T> {
     fn during(self, stage: &'static str, path: &Path) -> Result<T, StorageError>;
 }
 
-impl<T> During<T> for std::io::Result<T> {
+impl<T> IoContext<T> for std::io::Result<T> {
     fn during(self, stage: &'static str, path: &Path) -> Result<T, StorageError> {
         self.map_err(|source| StorageError::io(stage, path, source))
     }

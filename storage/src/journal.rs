@@ -26,7 +26,7 @@ use crate::config::StoreConfig;
 use crate::format::commit::EntryKind;
 use crate::mutation::{self, Mutation};
 use crate::space::admission::Reservation;
-use crate::space::room::ENTRY_OVERHEAD;
+use crate::space::capacity::ENTRY_OVERHEAD;
 use crate::state::entry::QueuedEntry;
 use crate::state::partition::SharedPartition;
 
@@ -54,7 +54,7 @@ struct UsedFile {
 }
 
 /// A queued entry with its index. Earlier commits may hold a part of it.
-struct PlacedEntry {
+struct IndexedEntry {
     index: u64,
     entry: QueuedEntry,
     /// Payload bytes that earlier commits hold. Large batches are cut into fragments (rule J14).
@@ -80,7 +80,7 @@ pub(crate) struct Effect {
 
 #[derive(Default)]
 struct JournalState {
-    queue: VecDeque<PlacedEntry>,
+    queue: VecDeque<IndexedEntry>,
     /// Bytes of the payloads and entry headers that are not in a commit yet.
     queued_bytes: usize,
     search: runs::Search,
@@ -148,7 +148,7 @@ impl Journal {
     }
 
     /// Queues an entry and returns its index, which fixes the order of the journal. The permit guarantees that there is
-    /// room.
+    /// capacity.
     pub(crate) fn enqueue(&self, entry: QueuedEntry, permit: Reservation) -> u64 {
         assert!(permit.bytes() >= entry.payload_bytes, "the permit is for this entry");
         permit.spend();
@@ -159,7 +159,7 @@ impl Journal {
         if entry.is_urgent {
             state.urgent_index = index;
         }
-        state.queue.push_back(PlacedEntry { index, entry, sent_bytes: 0, first_sequence: 0, first_file: 0 });
+        state.queue.push_back(IndexedEntry { index, entry, sent_bytes: 0, first_sequence: 0, first_file: 0 });
         drop(state);
         self.work.notify_all();
         index
@@ -272,12 +272,12 @@ impl Journal {
     }
 
     /// Returns the bytes that commits can still take in the existing files, without the most that queued entries will
-    /// take. See `space/room.rs`.
-    pub(crate) fn room_bytes(&self, config: &StoreConfig) -> u64 {
+    /// take. See `space/capacity.rs`.
+    pub(crate) fn capacity_bytes(&self, config: &StoreConfig) -> u64 {
         let state = self.state.borrow();
         let current = state.used.back().map_or(0, |used| used.journal_file.bytes - used.position);
-        let free: u64 = state.free.iter().map(|file| config.file_room(file.bytes)).sum();
-        (config.file_room(current) + free).saturating_sub(config.queued_cost(state.queued_bytes as u64))
+        let free: u64 = state.free.iter().map(|file| config.file_capacity(file.bytes)).sum();
+        (config.file_capacity(current) + free).saturating_sub(config.queued_cost(state.queued_bytes as u64))
     }
 
     /// Returns the share of the journal with commits that replay may need, 0..=1.
@@ -346,7 +346,7 @@ impl Journal {
             }
         }
         drop(state);
-        // The commit loop may wait for room for a seal.
+        // The commit loop may wait for capacity for a seal.
         self.work.notify_all();
     }
 
@@ -361,8 +361,8 @@ impl Journal {
         self.state.borrow().preparing || self.file_count() < config.journal_files_max()
     }
 
-    /// Begins to create another file. Returns its place among the files, or `None` if another one is being created or
-    /// there are as many as there may be.
+    /// Begins to create another file. Returns its position among the files, or `None` if another one is being created
+    /// or there are as many as there may be.
     pub(crate) fn begin_file(&self, config: &StoreConfig) -> Option<usize> {
         let slot = self.file_count();
         let mut state = self.state.borrow_mut();
@@ -380,10 +380,10 @@ impl Journal {
         state.free.extend(created);
     }
 
-    /// Returns whether the current file has room for a commit.
-    pub(crate) fn has_commit_room(&self, config: &StoreConfig) -> bool {
+    /// Returns whether the current file has capacity for a commit.
+    pub(crate) fn has_commit_capacity(&self, config: &StoreConfig) -> bool {
         let state = self.state.borrow();
-        state.used.back().is_some_and(|used| used.journal_file.bytes - used.position >= config.commit_room_min())
+        state.used.back().is_some_and(|used| used.journal_file.bytes - used.position >= config.commit_capacity_min())
     }
 
     /// Waits for the turn to write a checkpoint.
@@ -407,7 +407,7 @@ impl Journal {
     /// Starts to use a free file.
     pub(crate) fn take_free(&self) {
         let mut state = self.state.borrow_mut();
-        let journal_file = state.free.pop().expect("every permit has room in a file (rule J8)");
+        let journal_file = state.free.pop().expect("every permit has capacity in a file (rule J8)");
         state.numbers_used += 1;
         let used = UsedFile {
             number: state.numbers_used,

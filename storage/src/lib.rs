@@ -34,9 +34,9 @@ mod core;
 mod error;
 pub mod format;
 mod journal;
-mod life;
+mod lifecycle;
 pub mod metadata_log;
-mod meter;
+mod metrics;
 pub mod mutation;
 mod read;
 mod recovery;
@@ -49,23 +49,23 @@ mod write;
 mod zeros;
 
 pub use background::BackgroundTurn;
-pub use cleanup::compaction::{Compacted, Compaction};
+pub use cleanup::compaction::{Compaction, CompactionResult};
 pub use cleanup::retention::Retention;
 pub use config::{PartitionConfig, ProducerLimits, SEGMENT_DESCRIPTORS, StoreConfig};
 pub use error::StorageError;
-pub use format::sets::{Origin, StoredSet, StoredSets};
-pub use meter::{PartitionSegments, PartitionTraffic, StoreMeasures, StoreStats};
+pub use format::sets::{BatchOrigin, StoredSet, StoredSets};
+pub use metrics::{PartitionSegments, PartitionTraffic, StoreMeasures, StoreStats};
 pub use read::ReadPlan;
 pub use recovery::node_state::NodeStateFile;
 pub use recovery::recover::{recover, recover_watched, retire_old};
-pub use recovery::scan::Losses;
-pub use replicated::Staged;
+pub use recovery::scan::LossPolicy;
+pub use replicated::StagedBatch;
 pub use space::admission::Reservation;
 pub use state::producers;
 pub use state::recovered::{
-    AssignedIds, CommittedStart, CutReport, LostRecords, Recovered, RecoveredPartition, RecoveredSegment,
-    RecoveredShard, RecoveryProgress, RecoveryReport,
+    AssignedIds, CommittedStart, CutReport, LostRecords, RecoveredPartition, RecoveredSegment, RecoveredShard,
+    RecoveryProgress, RecoveryReport, RecoveryResult,
 };
 pub use store::Store;
-pub use write::ack::{Ack, Appended};
+pub use write::ack::{Ack, AppendResult};
 pub use write::append::PartitionHandle;

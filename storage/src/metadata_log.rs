@@ -24,7 +24,7 @@ use std::path::{Path, PathBuf};
 use ouzel_runtime::{AlignedBuf, File, Fs, OpenMode, SharedSlice};
 
 use crate::both::both;
-use crate::error::{During, StorageError, if_there};
+use crate::error::{IoContext, StorageError, if_there};
 use crate::format::BLOCK;
 pub use crate::format::metadata::METADATA_PAYLOAD_BYTES_MAX;
 use crate::format::metadata::{MetadataHeader, MetadataKind, encode_metadata_entry, metadata_padded_bytes};
@@ -42,7 +42,7 @@ const _: () = assert!(STEP.is_multiple_of(2 * BLOCK));
 const _: () = assert!(METADATA_GENERATION_BYTES_MAX >= 2 * (BATCH_BYTES_MAX + STEP) as u64);
 const _: () = assert!(METADATA_GENERATION_BYTES_MAX.is_multiple_of(METADATA_STEP_BYTES));
 
-/// A torn tail that was cut, or another damaged place. Opening reports it, because damage to the last entry cannot
+/// A torn tail that was cut, or another damaged position. Opening reports it, because damage to the last entry cannot
 /// always be told from a torn write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CutTail {
@@ -69,7 +69,7 @@ pub struct LoadedLog {
     pub generation: u64,
     /// Set if a torn tail was cut.
     pub cut: Option<CutTail>,
-    /// Set if the file was damaged and repaired from its copy: the first damaged place.
+    /// Set if the file was damaged and repaired from its copy: the first damaged position.
     pub repaired: Option<CutTail>,
     /// Set if the newest generation was damaged while the one before it still existed. Nothing was lost.
     pub discarded: Option<CutTail>,

@@ -19,7 +19,7 @@ use crate::core::Core;
 use crate::error::StorageError;
 use crate::format::check::SegmentId;
 use crate::format::index::IndexMap;
-use crate::segment::{OpenSegment, Wanted};
+use crate::segment::{OpenSegment, ReadRequest};
 use crate::state::partition::{Partition, Phase, Slices, align_up};
 
 /// How often a read makes a new plan because the log lost a segment meanwhile.
@@ -27,10 +27,10 @@ const REPLANS_MAX: usize = 4;
 
 /// The plan of a read. Owns everything that the read needs.
 #[derive(Debug)]
-pub struct ReadPlan(Kind);
+pub struct ReadPlan(PlanKind);
 
 #[derive(Debug)]
-enum Kind {
+enum PlanKind {
     Memory(Vec<SharedSlice>),
     Disk(DiskPlan),
 }
@@ -40,7 +40,7 @@ pub(crate) struct DiskPlan {
     pub(crate) segment: SegmentId,
     /// Bytes from the start of the segment to the end of the log.
     pub(crate) log_bytes: u64,
-    pub(crate) wanted: Wanted,
+    pub(crate) request: ReadRequest,
 }
 
 impl ReadPlan {
@@ -51,8 +51,8 @@ impl ReadPlan {
 
     pub(crate) fn disk(&self) -> Option<&DiskPlan> {
         match &self.0 {
-            Kind::Memory(_) => None,
-            Kind::Disk(disk) => Some(disk),
+            PlanKind::Memory(_) => None,
+            PlanKind::Disk(disk) => Some(disk),
         }
     }
 }
@@ -74,11 +74,11 @@ pub(crate) fn plan(
 ) -> Result<ReadPlan, StorageError> {
     check_range(partition, from)?;
     if from == partition.high_watermark() {
-        return Ok(ReadPlan(Kind::Memory(Vec::new())));
+        return Ok(ReadPlan(PlanKind::Memory(Vec::new())));
     }
     let mut parts = Vec::new();
     if partition.tail.cached_from(from, partition.visible(), bytes_max, at_least_one, &mut parts).is_some() {
-        return Ok(ReadPlan(Kind::Memory(parts)));
+        return Ok(ReadPlan(PlanKind::Memory(parts)));
     }
     let at = partition.segments.iter().rposition(|segment| segment.base <= from).unwrap_or(0);
     let segment = &partition.segments[at];
@@ -97,7 +97,7 @@ pub(crate) fn plan(
     } else {
         (Slices::new(), segment.end_offset)
     };
-    let wanted = Wanted {
+    let request = ReadRequest {
         from,
         end_offset: segment.end_offset.min(partition.high_watermark()),
         bytes_max,
@@ -108,19 +108,19 @@ pub(crate) fn plan(
         leader_epoch: partition.leader_epoch,
     };
     let log_bytes = partition.appended - segment.start;
-    Ok(ReadPlan(Kind::Disk(DiskPlan { segment: segment.id(partition.id), log_bytes, wanted })))
+    Ok(ReadPlan(PlanKind::Disk(DiskPlan { segment: segment.id(partition.id), log_bytes, request })))
 }
 
 /// See [`crate::Store::read`].
 pub(crate) async fn execute(core: &Rc<Core>, plan: ReadPlan) -> Result<Vec<Bytes>, StorageError> {
     match &plan.0 {
-        Kind::Memory(parts) if parts.is_empty() => {}
-        Kind::Memory(_) => core.meter.read_memory(),
-        Kind::Disk(_) => core.meter.read_disk(),
+        PlanKind::Memory(parts) if parts.is_empty() => {}
+        PlanKind::Memory(_) => core.metrics.read_memory(),
+        PlanKind::Disk(_) => core.metrics.read_disk(),
     }
     let read = execute_planned(core, plan).await;
     if let Err(error) = &read {
-        core.meter.tell_damage(core.shard_index, error);
+        core.metrics.log_damage(core.shard_index, error);
     }
     read
 }
@@ -145,12 +145,12 @@ pub(crate) async fn scrub(
     match execute_planned(core, plan).await {
         Ok(parts) => {
             let bytes = parts.iter().map(|part| part.len() as u64).sum::<u64>();
-            core.meter.count(|stats| stats.scrubbed_bytes += bytes);
+            core.metrics.count(|stats| stats.scrubbed_bytes += bytes);
             let last = parts.last().and_then(|part| batches(part).filter_map(Result::ok).last());
             Ok(last.map(|(header, _)| header.end_offset()))
         }
         Err(error) => {
-            core.meter.tell_damage(core.shard_index, &error);
+            core.metrics.log_damage(core.shard_index, &error);
             match error {
                 StorageError::DamagedRecords { end, .. } => Ok(Some(end)),
                 // Retention has deleted the records meanwhile.
@@ -164,20 +164,20 @@ pub(crate) async fn scrub(
 async fn execute_planned(core: &Rc<Core>, mut plan: ReadPlan) -> Result<Vec<Bytes>, StorageError> {
     for _ in 0..REPLANS_MAX {
         let error = match &plan.0 {
-            Kind::Memory(parts) => return Ok(shared(parts)),
-            Kind::Disk(disk) => match read_disk(core, disk).await {
+            PlanKind::Memory(parts) => return Ok(shared(parts)),
+            PlanKind::Disk(disk) => match read_disk(core, disk).await {
                 Err(error) if is_overtaken(core, disk)? => error,
                 result => return result,
             },
         };
         // The segment is no longer part of the log. A new plan for the present log may find the offset out of range.
-        let Kind::Disk(DiskPlan { segment, wanted, .. }) = &plan.0 else { return Err(error) };
+        let PlanKind::Disk(DiskPlan { segment, request, .. }) = &plan.0 else { return Err(error) };
         let handle = core.partitions.find(segment.partition)?;
-        plan = self::plan(&handle.borrow(), wanted.from, wanted.bytes_max, wanted.at_least_one)?;
+        plan = self::plan(&handle.borrow(), request.from, request.bytes_max, request.at_least_one)?;
     }
     match &plan.0 {
-        Kind::Memory(parts) => Ok(shared(parts)),
-        Kind::Disk(disk) => read_disk(core, disk).await,
+        PlanKind::Memory(parts) => Ok(shared(parts)),
+        PlanKind::Disk(disk) => read_disk(core, disk).await,
     }
 }
 
@@ -193,13 +193,13 @@ fn is_overtaken(core: &Rc<Core>, plan: &DiskPlan) -> Result<bool, StorageError> 
 }
 
 async fn read_disk(core: &Rc<Core>, plan: &DiskPlan) -> Result<Vec<Bytes>, StorageError> {
-    let wanted = &plan.wanted;
-    if wanted.valid == 0 {
-        return read_straddle(wanted, Vec::new());
+    let request = &plan.request;
+    if request.valid == 0 {
+        return read_straddle(request, Vec::new());
     }
     let open = core.open_segment(plan.segment).await?;
-    match read_ranges(core, &open, wanted).await {
-        Err(StorageError::Corrupt { position, .. }) => read_around(core, &open, wanted, position).await,
+    match read_ranges(core, &open, request).await {
+        Err(StorageError::Corrupt { position, .. }) => read_around(core, &open, request, position).await,
         result => result,
     }
 }
@@ -209,26 +209,26 @@ async fn read_disk(core: &Rc<Core>, plan: &DiskPlan) -> Result<Vec<Bytes>, Stora
 async fn read_around(
     core: &Core,
     open: &OpenSegment,
-    wanted: &Wanted,
+    request: &ReadRequest,
     damage: u64,
 ) -> Result<Vec<Bytes>, StorageError> {
     if damage > 0 {
-        let before = Wanted { valid: damage, straddle: Slices::new(), ..wanted.clone() };
+        let before = ReadRequest { valid: damage, straddle: Slices::new(), ..request.clone() };
         match read_ranges(core, open, &before).await {
             Ok(parts) if parts.is_empty() => {}
             Err(StorageError::Corrupt { .. }) => {}
             read => return read,
         }
     }
-    let batches = open.read_around(damage, wanted).await?;
+    let batches = open.read_around(damage, request).await?;
     Ok(if batches.is_empty() { Vec::new() } else { vec![batches] })
 }
 
-async fn read_ranges(core: &Core, open: &OpenSegment, plan: &Wanted) -> Result<Vec<Bytes>, StorageError> {
+async fn read_ranges(core: &Core, open: &OpenSegment, plan: &ReadRequest) -> Result<Vec<Bytes>, StorageError> {
     let mut position = open.index.borrow().floor_by_offset(plan.from).map_or(0, |slot| slot.position).min(plan.valid);
-    let mut wanted = first_read_bytes(&open.index.borrow(), position, plan);
+    let mut request = first_read_bytes(&open.index.borrow(), position, plan);
     while position < plan.valid {
-        let to = (position + wanted).min(plan.valid);
+        let to = (position + request).min(plan.valid);
         let (buf, start, bytes) = open.read(position, to).await?;
         core.note_read(bytes);
         let window = Bytes::from(buf).slice(..bytes);
@@ -272,14 +272,14 @@ async fn read_ranges(core: &Core, open: &OpenSegment, plan: &Wanted) -> Result<V
             }
             continue;
         };
-        if position + missing <= plan.valid && missing > wanted {
-            wanted = missing;
+        if position + missing <= plan.valid && missing > request {
+            request = missing;
         } else if start + bytes as u64 >= plan.valid {
             // The batch extends beyond the synced bytes: its beginning is here, its end in memory.
             let head = window.get((position - start) as usize..).unwrap_or(&[]).to_vec();
             return read_straddle(plan, head);
         } else {
-            wanted = wanted.max(missing);
+            request = request.max(missing);
         }
     }
     read_straddle(plan, Vec::new())
@@ -287,7 +287,7 @@ async fn read_ranges(core: &Core, open: &OpenSegment, plan: &Wanted) -> Result<V
 
 /// Returns how many bytes to read from the indexed batch at `position` on: all of a large first batch, and little of a
 /// large batch that does not fit. Batches without a slot begin within an interval after the slot before them.
-fn first_read_bytes(index: &IndexMap, position: u64, plan: &Wanted) -> u64 {
+fn first_read_bytes(index: &IndexMap, position: u64, plan: &ReadRequest) -> u64 {
     let wish = position + plan.bytes_max as u64 + INDEX_INTERVAL_BYTES;
     let end = match index.next_start_after(wish) {
         Some(_) => wish.min(index.last_start_within(wish).unwrap_or(0) + INDEX_INTERVAL_BYTES),
@@ -303,7 +303,7 @@ fn taken_bytes(window: &Bytes, take: Option<(usize, usize)>) -> Vec<Bytes> {
 
 /// Returns the batch that extends beyond the synced bytes. This is the only copy of the read path, at most one batch
 /// for each read.
-fn read_straddle(plan: &Wanted, mut head: Vec<u8>) -> Result<Vec<Bytes>, StorageError> {
+fn read_straddle(plan: &ReadRequest, mut head: Vec<u8>) -> Result<Vec<Bytes>, StorageError> {
     for slice in &plan.straddle {
         head.extend_from_slice(slice);
     }
@@ -326,8 +326,8 @@ pub(crate) async fn wait_durable(core: &Core, id: PartitionId, offset: Offset) {
             let partition = handle.borrow();
             if partition.high_watermark() > offset
                 || partition.phase == Phase::Dropped
-                || core.life.is_poisoned()
-                || core.life.is_stopping()
+                || core.lifecycle.is_poisoned()
+                || core.lifecycle.is_stopping()
             {
                 return;
             }

@@ -19,19 +19,19 @@ use crate::cleanup::retention::{self, Retention};
 use crate::core::Core;
 use crate::error::StorageError;
 use crate::format::commit::EntryKind;
-use crate::format::sets::{Origin, StoredSets, encode_write};
+use crate::format::sets::{BatchOrigin, StoredSets, encode_write};
 use crate::journal::set_runs::SetRun;
 use crate::space::admission::Reservation;
 use crate::state::entry::QueuedEntry;
 use crate::state::partition::{Partition, Phase, Slices};
 use crate::store::Store;
 use crate::write::ack::Ack;
-use crate::write::append::{PartitionHandle, admit_producer, check_batch, place};
+use crate::write::append::{PartitionHandle, admit_producer, append_to_tail, check_batch};
 use crate::write::settle::{is_needed, settle};
 
 /// A batch that a leader has accepted.
 #[derive(Clone, Copy, Debug)]
-pub struct Staged {
+pub struct StagedBatch {
     /// The header with the batch's offset and epoch.
     pub header: BatchHeader,
     /// Set if the producer has sent the batch before. It must not be proposed again.
@@ -46,7 +46,7 @@ impl Store {
         self.0.sets.durable()
     }
 
-    /// Waits for room in the journal for a write of a replica set, ahead of all producers. Cancel-safe.
+    /// Waits for capacity in the journal for a write of a replica set, ahead of all producers. Cancel-safe.
     ///
     /// # Errors
     /// The log is poisoned or closed, or the journal is too small for this many bytes.
@@ -82,7 +82,7 @@ impl Store {
         partition: &PartitionHandle,
         epoch: LeaderEpoch,
         header: &BatchHeader,
-    ) -> Result<Staged, StorageError> {
+    ) -> Result<StagedBatch, StorageError> {
         let mut partition = partition.0.borrow_mut();
         check_batch(&self.0, &partition, header.total_bytes())?;
         assert!(epoch >= partition.leader_epoch, "epochs never fall (rule G10)");
@@ -104,7 +104,7 @@ impl Store {
         if first.is_none() {
             partition.staged = Some((set, header.end_offset()));
         }
-        Ok(Staged { header, is_duplicate: first.is_some(), log_start: partition.log_start })
+        Ok(StagedBatch { header, is_duplicate: first.is_some(), log_start: partition.log_start })
     }
 
     /// Forgets the offsets and producers of all staged batches of a set that are not applied (rule G5).
@@ -112,13 +112,13 @@ impl Store {
         for handle in self.0.partitions.all() {
             let mut partition = handle.borrow_mut();
             if partition.staged.take_if(|(of, _)| *of == set).is_some() {
-                self.0.change(&mut partition, |held| held.producers.roll_back(held.end_offset));
+                self.0.change(&mut partition, |partition| partition.producers.roll_back(partition.end_offset));
             }
         }
     }
 
-    /// Applies a committed batch, unless the partition has it already (rule G9). `origin` is its place in an entry that
-    /// was written here. Waits for memory, ahead of producers. Cancel-safe.
+    /// Applies a committed batch, unless the partition has it already (rule G9). `origin` is its location in an entry
+    /// that was written here. Waits for memory, ahead of producers. Cancel-safe.
     ///
     /// # Errors
     /// [`StorageError::OffsetOutOfRange`] if the batch does not follow the last one. The errors of [`Store::reserve`].
@@ -127,7 +127,7 @@ impl Store {
         id: PartitionId,
         header: &BatchHeader,
         batch: &[u8],
-        origin: Option<Origin>,
+        origin: Option<BatchOrigin>,
     ) -> Result<(), StorageError> {
         let core = &self.0;
         // No handle is held during the wait. If the partition is dropped, a handle would keep the awaited memory.
@@ -136,7 +136,7 @@ impl Store {
             drop(reservation);
             // The next batches will meet the later runs, so one checkpoint takes them all.
             let later = core.journal.next_index();
-            settle(core, |run| run.place.partition == id && run.journal_index < later).await?;
+            settle(core, |run| run.location.partition == id && run.journal_index < later).await?;
             reservation = core.reserve_first(batch.len()).await?;
         }
         let handle = core.partitions.find(id)?;
@@ -152,14 +152,14 @@ impl Store {
         }
         if partition.staged.is_none_or(|(_, end)| end <= header.base_offset) && header.producer().is_some() {
             let may_grow = core.partitions.sizes().producers < core.config.producers_max;
-            let follow = |held: &mut Partition| {
-                held.producers.follow(header, core.shard.wall_ms(), may_grow, core.config.producers)
+            let follow = |partition: &mut Partition| {
+                partition.producers.follow(header, core.shard.wall_ms(), may_grow, core.config.producers)
             };
             core.change(&mut partition, follow);
         }
         partition.is_replica = true;
         let source = source_of(core, &partition, header, origin);
-        let mut entry = place(core, &handle, &mut partition, header.leader_epoch, header, batch);
+        let mut entry = append_to_tail(core, &handle, &mut partition, header.leader_epoch, header, batch);
         if let Some(Source { origin, file, run }) = source {
             if let Some(run) = run {
                 core.sets.runs.note_applied(run.journal_index, entry.end);
@@ -175,7 +175,7 @@ impl Store {
                 is_urgent: false,
                 ..entry
             };
-            core.meter.count(|stats| stats.payload_bytes += batch.len() as u64);
+            core.metrics.count(|stats| stats.payload_bytes += batch.len() as u64);
         }
         partition.moved.notify_all();
         let may_end_run = entry.header.kind == EntryKind::Data && partition.may_have_run(&core.config);
@@ -260,29 +260,30 @@ impl Store {
 
 /// The journal entry that has the bytes of a committed batch.
 struct Source {
-    origin: Origin,
+    origin: BatchOrigin,
     /// The journal file that the partition must pin.
     file: u64,
     run: Option<SetRun>,
 }
 
-/// Returns the entry that the next batch of a partition can refer to. A set run serves only in its own place.
-fn source_of(core: &Core, partition: &Partition, header: &BatchHeader, origin: Option<Origin>) -> Option<Source> {
+/// Returns the entry that the next batch of a partition can refer to. A set run serves only at its own location.
+fn source_of(core: &Core, partition: &Partition, header: &BatchHeader, origin: Option<BatchOrigin>) -> Option<Source> {
     let (origin, file) = (origin?, core.sets.file_of(origin?)?);
     let run = core.sets.runs.find(|run| run.is_of(origin, header));
-    let is_in_place = |run: SetRun| partition.place_after(0, header.total_bytes(), &core.config) == Some(run.place);
-    run.is_none_or(is_in_place).then_some(Source { origin, file, run })
+    let is_at_location =
+        |run: SetRun| partition.location_after(0, header.total_bytes(), &core.config) == Some(run.location);
+    run.is_none_or(is_at_location).then_some(Source { origin, file, run })
 }
 
 /// Returns whether the next batch of a partition would overwrite a set run that recovery needs.
-fn is_run_in_the_way(core: &Core, id: PartitionId, header: &BatchHeader, origin: Option<Origin>) -> bool {
-    if core.sets.runs.find(|run| run.place.partition == id).is_none() {
+fn is_run_in_the_way(core: &Core, id: PartitionId, header: &BatchHeader, origin: Option<BatchOrigin>) -> bool {
+    if core.sets.runs.find(|run| run.location.partition == id).is_none() {
         return false;
     }
     let Ok(handle) = core.partitions.find(id) else { return false };
     let partition = handle.borrow();
-    let Some(place) = partition.place_after(0, header.total_bytes(), &core.config) else { return false };
+    let Some(location) = partition.location_after(0, header.total_bytes(), &core.config) else { return false };
     let own = source_of(core, &partition, header, origin).and_then(|source| source.run).map(|run| run.journal_index);
     header.base_offset == partition.end_offset
-        && is_needed(core, |run| run.place.overlaps(&place) && Some(run.journal_index) != own)
+        && is_needed(core, |run| run.location.overlaps(&location) && Some(run.journal_index) != own)
 }

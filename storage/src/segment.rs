@@ -20,17 +20,17 @@ use ouzel_protocol::{Offset, PartitionId};
 use ouzel_runtime::sync::Semaphore;
 use ouzel_runtime::{AlignedBuf, File, Fs, SharedSlice};
 
-use side::Side;
+use side::SideFile;
 
 use crate::both::both;
 use crate::config::{BLOCK, INDEX_INTERVAL_BYTES};
-use crate::error::{During, StorageError};
+use crate::error::{IoContext, StorageError};
 use crate::format::check::{CHECK_RANGE_BYTES_MAX, CheckMap, CheckSlot, RangeCrc, SegmentId};
 use crate::format::index::{IndexMap, IndexSlot};
 use crate::mutation::{self, Mutation};
 use crate::state::partition::{BatchRef, Slices};
 
-pub(crate) use damage::Wanted;
+pub(crate) use damage::ReadRequest;
 pub(crate) use files::SegmentFiles;
 pub(crate) use spares::{SPARE_KIND, Spare};
 
@@ -64,13 +64,13 @@ pub(crate) enum Growth {
 }
 
 /// The side files that a sync covers besides the data: the checksums, and an index that replaces an older content.
-struct Sides {
+struct SideFiles {
     check: (File, PathBuf),
     index: Option<(File, PathBuf)>,
 }
 
 /// Bytes of a segment as read from the disk.
-struct Stored {
+struct StoredBytes {
     buf: AlignedBuf,
     /// Position of the first byte in the segment.
     start: u64,
@@ -79,7 +79,7 @@ struct Stored {
     failing: Vec<CheckSlot>,
 }
 
-impl Stored {
+impl StoredBytes {
     /// Returns the bytes of `from..to`, positions in the segment.
     fn slice(&self, from: u64, to: u64) -> &[u8] {
         let at = |position: u64| (position.saturating_sub(self.start) as usize).min(self.bytes);
@@ -94,8 +94,8 @@ pub(crate) struct OpenSegment {
     pub(crate) data: File,
     pub(crate) check: RefCell<CheckMap>,
     pub(crate) index: RefCell<IndexMap>,
-    check_side: RefCell<Option<Side>>,
-    index_side: RefCell<Option<Side>>,
+    check_side: RefCell<Option<SideFile>>,
+    index_side: RefCell<Option<SideFile>>,
     /// Bytes of the data file with allocated space.
     allocated: Cell<u64>,
     /// One permit. A flush and a run may both enlarge the file, and a step that fails shortens it again.
@@ -251,7 +251,7 @@ impl OpenSegment {
     }
 
     /// Writes the side file, and the index if that is worthwhile. Returns the files that must be synced.
-    async fn write_sides(&self) -> Result<Sides, StorageError> {
+    async fn write_sides(&self) -> Result<SideFiles, StorageError> {
         let check = self.check.borrow().to_bytes();
         let index = self.index.borrow().to_bytes();
         let mut check_side = self.check_side.take().expect("one sync at a time");
@@ -269,11 +269,11 @@ impl OpenSegment {
         let index = index_side.file.clone().filter(|_| is_stale).map(|file| (file, index_side.path.clone()));
         *self.index_side.borrow_mut() = Some(index_side);
         appended?;
-        Ok(Sides { check: (check_file, check_path), index })
+        Ok(SideFiles { check: (check_file, check_path), index })
     }
 
     async fn sync_all(&self) -> Result<u64, StorageError> {
-        let Sides { check: (check_file, check_path), index } = self.write_sides().await?;
+        let SideFiles { check: (check_file, check_path), index } = self.write_sides().await?;
         if mutation::is(Mutation::NoFdatasync) {
             return Ok(0);
         }
@@ -291,7 +291,7 @@ impl OpenSegment {
     /// Reads the stored bytes that cover `from..to` and checks them. Returns them with the position of their first byte
     /// and their number. The error names the position of the first range that does not match its checksum.
     pub(crate) async fn read(&self, from: u64, to: u64) -> Result<(AlignedBuf, u64, usize), StorageError> {
-        let Stored { buf, start, bytes, failing } = self.read_as_is(from, to).await?;
+        let StoredBytes { buf, start, bytes, failing } = self.read_as_is(from, to).await?;
         let Some(slot) = failing.first() else { return Ok((buf, start, bytes)) };
         let range = buf.get((u64::from(slot.position) - start) as usize..).unwrap_or(&[]);
         let range = range.get(..slot.length as usize).unwrap_or(range);
@@ -301,7 +301,7 @@ impl OpenSegment {
 
     /// Reads the stored bytes that cover `from..to`, and finds the ranges that do not match their checksums. If the
     /// file ends early, the missing bytes are read as zeros.
-    async fn read_as_is(&self, from: u64, to: u64) -> Result<Stored, StorageError> {
+    async fn read_as_is(&self, from: u64, to: u64) -> Result<StoredBytes, StorageError> {
         let slots: Vec<CheckSlot> = self.check.borrow().ranges_covering(from, to).to_vec();
         let (Some(first), Some(last)) = (slots.first(), slots.last()) else {
             return Err(self.corrupt(from, "no checksum covers these bytes"));
@@ -319,7 +319,7 @@ impl OpenSegment {
             check.verify(slot, &buf[at..at + slot.length as usize]).is_ok()
         };
         let failing = slots.iter().filter(|slot| !holds(slot)).copied().collect();
-        Ok(Stored { buf, start, bytes, failing })
+        Ok(StoredBytes { buf, start, bytes, failing })
     }
 
     pub(crate) fn corrupt(&self, position: u64, detail: impl std::fmt::Display) -> StorageError {

@@ -3,16 +3,16 @@
 //! shard.
 
 pub(crate) mod admission;
+pub(crate) mod capacity;
 pub(crate) mod reserve;
-pub(crate) mod room;
 
 use std::cell::Cell;
 
 use ouzel_runtime::sync::Notify;
 
 use crate::config::{BLOCK, PARTITION_BLOCKS, StoreConfig};
+use crate::space::capacity::EntryTotals;
 use crate::space::reserve::Reserve;
-use crate::space::room::Entries;
 
 /// Checkpoints that the reserve covers: two slots, each of which may be rewritten and larger.
 const CHECKPOINTS: u64 = 4;
@@ -59,7 +59,7 @@ impl Space {
 
 /// The work at a full disk, from which the size of the reserve follows.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Duty {
+pub(crate) struct ReserveDemand {
     pub(crate) dirty_bytes: u64,
     /// Partitions with records in memory.
     pub(crate) partitions: u64,
@@ -68,7 +68,7 @@ pub(crate) struct Duty {
     pub(crate) set_run_bytes: u64,
 }
 
-impl Duty {
+impl ReserveDemand {
     /// Returns the space that this work needs: the dirty bytes, the last blocks of their partitions in segments,
     /// checkpoints, the node's metadata, one journal file to continue with, and one for the next start.
     pub(crate) fn bytes(self, config: &StoreConfig) -> u64 {
@@ -91,10 +91,10 @@ impl Duty {
     }
 }
 
-/// Returns the size of a journal file for a full disk. It has room for a few commits and for the remainder of every
+/// Returns the size of a journal file for a full disk. It has capacity for a few commits and for the remainder of every
 /// partition in memory. Carrying remainders is cheaper than writing them into segments of their own.
 pub(crate) fn spare_journal_bytes(config: &StoreConfig, partitions: u64) -> u64 {
     let commits = 4 * config.commit_bytes_max as u64;
-    let room = commits + config.queued_cost(Entries::remainders_of(partitions).bytes());
-    config.file_bytes_for(room).min(config.journal_file_bytes)
+    let capacity = commits + config.queued_cost(EntryTotals::remainders_of(partitions).bytes());
+    config.file_bytes_for(capacity).min(config.journal_file_bytes)
 }

@@ -12,7 +12,7 @@ use ouzel_protocol::{Incarnation, LeaderEpoch, Offset, PartitionId, ShardIndex};
 use ouzel_runtime::{Shard, SharedSlice, prefetch};
 
 use crate::background::BackgroundTurn;
-use crate::cleanup::compaction::{self, Compacted, Compaction};
+use crate::cleanup::compaction::{self, Compaction, CompactionResult};
 use crate::cleanup::delete;
 use crate::cleanup::retention::{self, Retention};
 use crate::cleanup::strays::remove_strays;
@@ -20,8 +20,8 @@ use crate::config::{CARRY_BYTES_MAX, PartitionConfig, StoreConfig};
 use crate::core::Core;
 use crate::error::StorageError;
 use crate::format::producers::ProducerSnapshot;
-use crate::life::Stage;
-use crate::meter::{PartitionSegments, PartitionTraffic, StoreMeasures, StoreStats};
+use crate::lifecycle::Stage;
+use crate::metrics::{PartitionSegments, PartitionTraffic, StoreMeasures, StoreStats};
 use crate::read::fetch;
 use crate::read::timestamps;
 use crate::read::{self, ReadPlan};
@@ -29,7 +29,7 @@ use crate::recovery::create::create;
 use crate::space::admission::{Rank, Reservation};
 use crate::state::partition::Partition;
 use crate::state::recovered::RecoveredShard;
-use crate::write::ack::Appended;
+use crate::write::ack::AppendResult;
 use crate::write::append::{PartitionHandle, append};
 use crate::write::checkpoint::write_checkpoint;
 use crate::write::flush::flush_partition;
@@ -62,7 +62,7 @@ impl Store {
 
     /// Allows appends. Call this once the start is committed.
     pub fn begin(&self) {
-        self.0.life.enter(Stage::Open);
+        self.0.lifecycle.enter(Stage::Open);
         self.0.prepare_file_if_needed();
         self.0.shard.spawn(remove_strays(self.0.clone()));
     }
@@ -118,8 +118,8 @@ impl Store {
     /// Appends one checked batch. Its offset and its order are fixed when this returns (*dispatched*). The returned
     /// future resolves when the batch is acknowledged (*produced*). The stored batch has `header` in place of its own
     /// one; they may differ in timestamps, and the CRC must be right. If an idempotent producer sends a batch that is
-    /// in the log already, it is not appended again: the result is the place of the first copy, and the future of its
-    /// acknowledgement.
+    /// in the log already, it is not appended again: the result is the position of the first copy, and the future of
+    /// its acknowledgement.
     ///
     /// # Errors
     /// The batch is refused, or appends are at present. Nothing was appended then.
@@ -130,7 +130,7 @@ impl Store {
         epoch: LeaderEpoch,
         header: &BatchHeader,
         batch: &[u8],
-    ) -> Result<Appended, StorageError> {
+    ) -> Result<AppendResult, StorageError> {
         self.append_to(reservation, &self.find(id)?, epoch, header, batch)
     }
 
@@ -156,7 +156,7 @@ impl Store {
         epoch: LeaderEpoch,
         header: &BatchHeader,
         batch: &[u8],
-    ) -> Result<Appended, StorageError> {
+    ) -> Result<AppendResult, StorageError> {
         append(&self.0, reservation, &partition.0, epoch, header, batch)
     }
 
@@ -260,7 +260,7 @@ impl Store {
         let is_cached =
             partition.tail.cached_from(from, partition.visible(), bytes_max, at_least_one, pieces).is_some();
         if is_cached {
-            self.0.meter.read_memory();
+            self.0.metrics.read_memory();
         }
         Ok(is_cached)
     }
@@ -390,7 +390,7 @@ impl Store {
     /// # Errors
     /// [`StorageError::UnknownPartition`] if the partition is dropped or retention deletes segments meanwhile, or the
     /// error of the disk. The log still has all of its records then.
-    pub async fn compact(&self, id: PartitionId, rules: Compaction) -> Result<Compacted, StorageError> {
+    pub async fn compact(&self, id: PartitionId, rules: Compaction) -> Result<CompactionResult, StorageError> {
         compaction::compact(&self.0, id, rules).await
     }
 
@@ -407,12 +407,12 @@ impl Store {
 
     /// Returns the measurements since the start.
     pub fn measures(&self) -> StoreMeasures {
-        self.0.meter.measures()
+        self.0.metrics.measures()
     }
 
     /// Returns the memory of chunks that the cache has evicted and that responses in flight still hold, in bytes.
-    pub fn held_bytes(&self) -> usize {
-        self.0.held_bytes()
+    pub fn evicted_bytes(&self) -> usize {
+        self.0.evicted_bytes()
     }
 
     /// Sets the memory budget of chunks in bytes, within half of `cache_bytes_max` and all of it.
@@ -422,7 +422,7 @@ impl Store {
 
     /// Returns the error that poisoned the log, if any.
     pub fn poisoned(&self) -> Option<StorageError> {
-        self.0.life.poisoned()
+        self.0.lifecycle.poisoned()
     }
 
     /// Stops the store. Refuses new appends, and makes all appended batches durable and acknowledges them. Then writes
@@ -433,10 +433,10 @@ impl Store {
     /// The error of the disk.
     pub async fn close(&self) -> Result<(), StorageError> {
         let core = &self.0;
-        core.life.enter(Stage::Stopping);
+        core.lifecycle.enter(Stage::Stopping);
         core.wake_everyone();
-        core.life.wait_ended().await;
-        core.life.check_poison()?;
+        core.lifecycle.wait_ended().await;
+        core.lifecycle.check_poison()?;
         for handle in core.partitions.all() {
             let (id, flushable) = {
                 let partition = handle.borrow();

@@ -31,7 +31,7 @@ use ouzel_runtime::sync::oneshot;
 
 use crate::cleanup::retention::{is_past, newest_ms, see};
 use crate::core::Core;
-use crate::error::{During, StorageError};
+use crate::error::{IoContext, StorageError};
 use crate::format::check::SegmentId;
 use crate::segment::partition_dir;
 use crate::state::partition::{Partition, Phase, Segment, SharedPartition, align_down};
@@ -41,7 +41,7 @@ use crate::write::removal::{remove_leaving, remove_segment_files};
 use crate::write::sync::sync_partition;
 
 use keys::LatestOffsets;
-use output::{Output, Written};
+use output::{Output, OutputSize};
 use source::{BatchReader, StoredBatch};
 
 /// How long a run works before it lets others run.
@@ -67,7 +67,7 @@ pub struct Compaction {
 /// The result of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names say it")]
-pub struct Compacted {
+pub struct CompactionResult {
     pub bytes_before: u64,
     pub bytes_after: u64,
     pub records_removed: u64,
@@ -77,7 +77,7 @@ pub struct Compacted {
 
 /// The segments that may be compacted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Extent {
+struct CleanableRange {
     /// Number of segments, from the first one on.
     count: usize,
     clean_bytes: u64,
@@ -87,7 +87,7 @@ struct Extent {
     dirty_since_ms: i64,
 }
 
-impl Extent {
+impl CleanableRange {
     /// Returns the extent that may be compacted once the log is synced up to position `synced`.
     fn of(partition: &Partition, synced: u64, lag_ms_min: u64, now_ms: i64) -> Self {
         let mut extent = Self { dirty_since_ms: i64::MAX, ..Self::default() };
@@ -126,7 +126,7 @@ pub(crate) fn compaction_due(core: &Core, id: PartitionId, rules: Compaction) ->
     see(&mut handle.borrow_mut(), now_ms);
     let extent = {
         let partition = handle.borrow();
-        Extent::of(&partition, align_down(partition.durable), rules.lag_ms_min, now_ms)
+        CleanableRange::of(&partition, align_down(partition.durable), rules.lag_ms_min, now_ms)
     };
     let ratio = extent.dirty_ratio();
     let is_late = is_past(extent.dirty_since_ms, rules.lag_ms_max, now_ms);
@@ -134,34 +134,38 @@ pub(crate) fn compaction_due(core: &Core, id: PartitionId, rules: Compaction) ->
 }
 
 /// See [`crate::Store::compact`].
-pub(crate) async fn compact(core: &Rc<Core>, id: PartitionId, rules: Compaction) -> Result<Compacted, StorageError> {
+pub(crate) async fn compact(
+    core: &Rc<Core>,
+    id: PartitionId,
+    rules: Compaction,
+) -> Result<CompactionResult, StorageError> {
     let handle = core.partitions.find(id)?;
     let now_ms = core.shard.wall_ms();
     if handle.borrow().compacting {
-        return Ok(Compacted::default());
+        return Ok(CompactionResult::default());
     }
     settle(core, id).await?;
     let (segments, end, dirty_bytes) = {
         let partition = handle.borrow();
-        let extent = Extent::of(&partition, partition.synced, rules.lag_ms_min, now_ms);
+        let extent = CleanableRange::of(&partition, partition.synced, rules.lag_ms_min, now_ms);
         if extent.dirty_bytes == 0 || partition.compacting {
-            return Ok(Compacted::default());
+            return Ok(CompactionResult::default());
         }
         let segments: Vec<Segment> = partition.segments.iter().take(extent.count).cloned().collect();
         (segments, partition.segments[extent.count].base, extent.dirty_bytes)
     };
-    let mut run = Run::new(core, &handle, rules, (now_ms, dirty_bytes));
-    let end = run.note_keys(&segments, end).await?;
-    run.end = end;
+    let mut cleaner = Cleaner::new(core, &handle, rules, (now_ms, dirty_bytes));
+    let end = cleaner.note_keys(&segments, end).await?;
+    cleaner.end = end;
     let concerned = segments.iter().take_while(|segment| segment.base < end).count();
     let segment_bytes = handle.borrow().config.segment_bytes;
     let groups = grouped(&segments[..concerned], segment_bytes);
     for (index, group) in groups.iter().enumerate() {
-        run.rewrite(group, index + 1 == groups.len()).await?;
+        cleaner.rewrite(group, index + 1 == groups.len()).await?;
     }
-    run.result.keys = run.latest.len() as u64;
-    core.meter.count(|stats| stats.compactions += 1);
-    Ok(run.result)
+    cleaner.result.keys = cleaner.latest.len() as u64;
+    core.metrics.count(|stats| stats.compactions += 1);
+    Ok(cleaner.result)
 }
 
 /// Writes all durable bytes into segments and syncs them. Runs as a task of its own, because a flush must not be
@@ -197,7 +201,7 @@ fn grouped(segments: &[Segment], segment_bytes: u64) -> Vec<&[Segment]> {
 }
 
 /// One run for one partition.
-struct Run<'a> {
+struct Cleaner<'a> {
     core: &'a Rc<Core>,
     handle: &'a SharedPartition,
     id: PartitionId,
@@ -209,17 +213,17 @@ struct Run<'a> {
     slice_ends: Instant,
     /// Bytes written since the last run.
     dirty_bytes: u64,
-    result: Compacted,
+    result: CompactionResult,
 }
 
-impl Drop for Run<'_> {
+impl Drop for Cleaner<'_> {
     fn drop(&mut self) {
         self.handle.borrow_mut().compacting = false;
         self.core.flushing.ended.notify_all();
     }
 }
 
-impl<'a> Run<'a> {
+impl<'a> Cleaner<'a> {
     fn new(
         core: &'a Rc<Core>,
         handle: &'a SharedPartition,
@@ -230,7 +234,7 @@ impl<'a> Run<'a> {
         let id = handle.borrow().id;
         let latest = LatestOffsets::new(core.config.compaction_bytes_max);
         let slice_ends = core.shard.now() + SLICE;
-        let result = Compacted::default();
+        let result = CompactionResult::default();
         Self { core, handle, id, rules, now_ms, latest, end: Offset::ZERO, slice_ends, dirty_bytes, result }
     }
 
@@ -249,8 +253,8 @@ impl<'a> Run<'a> {
             core.shard.yield_now().await;
         }
         self.slice_ends = core.shard.now() + SLICE;
-        core.life.check_poison()?;
-        if core.life.is_stopping() {
+        core.lifecycle.check_poison()?;
+        if core.lifecycle.is_stopping() {
             return Err(StorageError::Closing);
         }
         if self.handle.borrow().phase != Phase::Open {
@@ -313,7 +317,7 @@ impl<'a> Run<'a> {
         let bytes_before = group.iter().map(|segment| segment.end - segment.start).sum::<u64>();
         self.result.bytes_before += bytes_before;
         self.result.bytes_after += written.bytes;
-        self.core.meter.count(|stats| {
+        self.core.metrics.count(|stats| {
             stats.compacted_bytes += bytes_before;
             stats.compaction_removed_bytes += bytes_before.saturating_sub(written.bytes);
         });
@@ -327,14 +331,14 @@ impl<'a> Run<'a> {
         first: &Segment,
         new: SegmentId,
         old: &[SegmentId],
-        written: Written,
+        written: OutputSize,
         is_last: bool,
-    ) -> Result<Written, StorageError> {
-        let Written { bytes, end_offset, max_timestamp } = written;
+    ) -> Result<OutputSize, StorageError> {
+        let OutputSize { bytes, end_offset, max_timestamp } = written;
         let generation = new.generation;
         let segment = Segment { start: 0, end: bytes, end_offset, max_timestamp, generation, ..first.clone() };
         let mut partition = self.handle.borrow_mut();
-        let replace = |held: &mut Partition| held.replace_segments(old, (bytes > 0).then_some(segment));
+        let replace = |partition: &mut Partition| partition.replace_segments(old, (bytes > 0).then_some(segment));
         if !self.core.change(&mut partition, replace) {
             return Err(StorageError::UnknownPartition { partition: self.id });
         }
@@ -345,17 +349,17 @@ impl<'a> Run<'a> {
     }
 
     /// Writes the records that stay into a new segment, and makes it durable.
-    async fn write(&mut self, group: &[Segment], new: SegmentId) -> Result<Written, StorageError> {
+    async fn write(&mut self, group: &[Segment], new: SegmentId) -> Result<OutputSize, StorageError> {
         let mut output =
             Output::new(Rc::clone(self.core), self.core.segments.create_apart(new).await?, self.dirty_bytes);
         for segment in group {
             let mut reader = self.read(segment).await?;
             while let Some(batch) = reader.next().await? {
-                let fate = self.judge(&batch, &reader)?;
-                match fate {
-                    Fate::Stays => output.push(&batch.header, &batch.bytes).await?,
-                    Fate::Goes => {}
-                    Fate::Changes(bytes) => {
+                let outcome = self.judge(&batch, &reader)?;
+                match outcome {
+                    BatchOutcome::Stays => output.push(&batch.header, &batch.bytes).await?,
+                    BatchOutcome::Goes => {}
+                    BatchOutcome::Changes(bytes) => {
                         let header = ouzel_protocol::batch::parse_header(&bytes).expect("just built");
                         output.push(&header, &bytes).await?;
                     }
@@ -370,19 +374,19 @@ impl<'a> Run<'a> {
     }
 
     /// Decides which records of a batch stay.
-    fn judge(&mut self, batch: &StoredBatch, reader: &BatchReader) -> Result<Fate, StorageError> {
+    fn judge(&mut self, batch: &StoredBatch, reader: &BatchReader) -> Result<BatchOutcome, StorageError> {
         let header = &batch.header;
         if header.is_control() || header.base_offset >= self.end {
-            return Ok(Fate::Stays);
+            return Ok(BatchOutcome::Stays);
         }
         if header.is_placeholder() {
-            return Ok(Fate::Goes);
+            return Ok(BatchOutcome::Goes);
         }
         let decoded = reader.decode(batch)?;
         self.judge_records(header, &decoded).map_err(|error| reader.damaged(batch, &error))
     }
 
-    fn judge_records(&mut self, header: &BatchHeader, decoded: &DecodedBatch<'_>) -> Result<Fate, BatchError> {
+    fn judge_records(&mut self, header: &BatchHeader, decoded: &DecodedBatch<'_>) -> Result<BatchOutcome, BatchError> {
         let has_horizon = header.attributes & attributes::DELETE_HORIZON != 0;
         let is_over = has_horizon && header.base_timestamp <= self.now_ms;
         let (mut stays, mut has_tombstone) = (Vec::with_capacity(header.record_count as usize), false);
@@ -398,7 +402,7 @@ impl<'a> Run<'a> {
         // This run removes the older records of these keys, if it has noted all keys of the batch.
         let needs_horizon = has_tombstone && !has_horizon && header.end_offset() <= self.end;
         if count == stays.len() && !needs_horizon {
-            return Ok(Fate::Stays);
+            return Ok(BatchOutcome::Stays);
         }
         let tombstone_ms = i64::try_from(self.rules.tombstone_ms).unwrap_or(i64::MAX);
         let horizon = needs_horizon.then(|| self.now_ms.saturating_add(tombstone_ms));
@@ -406,7 +410,7 @@ impl<'a> Run<'a> {
         for (record, _) in decoded.records().zip(stays).filter(|(_, stays)| *stays) {
             rewriter.push(&record?);
         }
-        Ok(rewriter.build()?.map_or(Fate::Goes, Fate::Changes))
+        Ok(rewriter.build()?.map_or(BatchOutcome::Goes, BatchOutcome::Changes))
     }
 
     /// Returns whether no later record has the same key. Records without a key are removed, because no later record
@@ -418,7 +422,7 @@ impl<'a> Run<'a> {
 }
 
 /// The outcome for one batch.
-enum Fate {
+enum BatchOutcome {
     /// All of its records stay.
     Stays,
     Goes,
@@ -437,7 +441,7 @@ mod tests {
     #[test]
     fn compaction_stops_before_the_last_segment_and_before_young_records() {
         let mut partition = partition(&[1, 2, 3 * DAY, 4 * DAY, 5 * DAY]);
-        let extent = |partition: &Partition, lag| Extent::of(partition, partition.synced, lag, 5 * DAY);
+        let extent = |partition: &Partition, lag| CleanableRange::of(partition, partition.synced, lag, 5 * DAY);
         let all = extent(&partition, 0);
         assert_eq!((all.count, all.clean_bytes, all.dirty_bytes), (4, 0, 4 * MIB));
         assert_eq!(extent(&partition, 2 * DAY as u64 - 1).count, 3);

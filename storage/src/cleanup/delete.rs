@@ -22,7 +22,7 @@ use crate::write::removal::{remove_leaving, remove_partition_files};
 /// Journals one entry and waits until it is durable.
 async fn journal_entry(core: &Rc<Core>, entry: QueuedEntry, permit: Reservation) -> Result<(), StorageError> {
     // No commit would take the entry otherwise.
-    core.life.check_running()?;
+    core.lifecycle.check_running()?;
     core.all_durable(vec![core.journal.enqueue_signalled(entry, permit)]).await
 }
 

@@ -17,7 +17,7 @@ pub(crate) async fn remove_strays(core: Rc<Core>) {
     let (mut segments, mut bytes, mut failure) = (0u64, 0, None);
     for partition in core.partitions.all() {
         let id = partition.borrow().id;
-        if core.life.is_stopping() || core.life.is_poisoned() {
+        if core.lifecycle.is_stopping() || core.lifecycle.is_poisoned() {
             return;
         }
         match remove_strays_of(&core, id).await {

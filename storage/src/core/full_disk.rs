@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::config::BLOCK;
 use crate::core::Core;
 use crate::error::StorageError;
-use crate::space::Duty;
+use crate::space::ReserveDemand;
 
 /// Interval between checks whether a full disk has space again.
 const LOOK: Duration = Duration::from_millis(500);
@@ -47,15 +47,15 @@ impl Core {
             tracing::info!(shard = self.shard_index, "disk has space again: appends are accepted");
         }
         self.journal.recycle_work.notify_all();
-        // Entries that wait for room request a journal file again.
+        // Entries that wait for capacity request a journal file again.
         self.permits.wake_all();
     }
 
     /// Returns the work at a full disk for this many dirty bytes, including those of batches with a permit.
-    fn duty(&self, dirty_bytes: u64) -> Duty {
+    fn demand(&self, dirty_bytes: u64) -> ReserveDemand {
         let partitions = self.partitions.sizes().cached as u64;
         let checkpoint_bytes = self.journal.checkpoint_bytes() + 2 * BLOCK as u64;
-        Duty { dirty_bytes, partitions, checkpoint_bytes, set_run_bytes: self.sets.runs.reserved_bytes() }
+        ReserveDemand { dirty_bytes, partitions, checkpoint_bytes, set_run_bytes: self.sets.runs.reserved_bytes() }
     }
 
     /// Returns whether the reserve covers checkpoints with `bytes` more of set runs. If not, it grows for later ones.
@@ -74,18 +74,18 @@ impl Core {
 
     /// Returns whether the reserve covers this many dirty bytes.
     pub(crate) fn is_covered(&self, dirty_bytes: u64) -> bool {
-        self.space.reserve.held() >= self.duty(dirty_bytes).bytes(&self.config)
+        self.space.reserve.size_bytes() >= self.demand(dirty_bytes).bytes(&self.config)
     }
 
     /// Returns the work that the reserve must cover so that appends are accepted, including the first one that waits.
-    fn least_duty(&self) -> Duty {
+    fn least_demand(&self) -> ReserveDemand {
         let wanted = self.partitions.sizes().dirty_bytes + self.permits.batches.demand() as u64;
-        self.duty(wanted.max(self.config.dirty_covered_min()))
+        self.demand(wanted.max(self.config.dirty_covered_min()))
     }
 
     /// Returns whether the reserve is too small.
     fn lacks_reserve(&self) -> bool {
-        self.space.reserve.held() < self.least_duty().bytes(&self.config)
+        self.space.reserve.size_bytes() < self.least_demand().bytes(&self.config)
     }
 
     /// Wakes the task that grows the reserve, if a producer waits and the reserve is too small. If producers wait only
@@ -101,10 +101,10 @@ impl Core {
         if !self.lacks_reserve() {
             return Ok(());
         }
-        let mut grown = self.space.reserve.grow_to(self.least_duty().doubled(&self.config).bytes(&self.config)).await;
+        let mut grown = self.space.reserve.grow_to(self.least_demand().doubled(&self.config).bytes(&self.config)).await;
         if grown.as_ref().is_err_and(StorageError::is_disk_full) {
             // The least size, without the surplus for later appends.
-            grown = self.space.reserve.grow_to(self.least_duty().bytes(&self.config)).await;
+            grown = self.space.reserve.grow_to(self.least_demand().bytes(&self.config)).await;
         }
         self.settled(grown)?;
         self.admit();
@@ -126,7 +126,7 @@ impl Core {
 
 /// Keeps the reserve as large as it must be, and ends the state of a full disk. Runs until the store stops.
 pub(crate) async fn space_watch(core: Rc<Core>) {
-    while core.life.is_running() {
+    while core.lifecycle.is_running() {
         if core.space.is_full() {
             core.shard.sleep(LOOK).await;
         }
@@ -186,13 +186,13 @@ mod tests {
             (0..60).for_each(|id| store.open_partition(PartitionId(id), partition.clone()));
             let mut small = Vec::new();
             for _ in 1..60 {
-                small.push(store.reserve(200).await.expect("room"));
+                small.push(store.reserve(200).await.expect("reserved"));
             }
             while store.stats().dirty_bytes < 96 * KIB as u64 {
-                append(&store, store.reserve(9 * KIB).await.expect("room"), 0, 8 * KIB);
+                append(&store, store.reserve(9 * KIB).await.expect("reserved"), 0, 8 * KIB);
             }
             let waiting = store.clone();
-            let task = shard.spawn(async move { drop(waiting.reserve(60 * KIB).await.expect("room")) });
+            let task = shard.spawn(async move { drop(waiting.reserve(60 * KIB).await.expect("reserved")) });
             for _ in 0..4 {
                 shard.yield_now().await;
             }

@@ -8,7 +8,7 @@ use ouzel_runtime::{File, OpenMode};
 
 use crate::background::pause_after;
 use crate::core::{Core, RETRY_AFTER};
-use crate::error::{During, StorageError, if_there};
+use crate::error::{IoContext, StorageError, if_there};
 use crate::journal::JournalFile;
 use crate::space::spare_journal_bytes;
 use crate::zeros::{ZEROS_BYTES_MAX, write_zeros};
@@ -18,18 +18,18 @@ use crate::zeros::{ZEROS_BYTES_MAX, write_zeros};
 const ZEROS_BESIDE_TAIL_BYTES_MAX: usize = 128 * 1024;
 
 impl Core {
-    /// Creates the next journal file in the background, within the budget, if the journal has little room or none for
-    /// an entry that waits. On a full disk it creates at most one small file, and only if recycling has nothing to
+    /// Creates the next journal file in the background, within the budget, if the journal has little capacity or none
+    /// for an entry that waits. On a full disk it creates at most one small file, and only if recycling has nothing to
     /// release.
     pub(crate) fn prepare_file_if_needed(self: &Rc<Self>) {
         let is_spare = self.space.is_full();
-        let is_wanted = self.lacks_journal_room();
+        let is_wanted = self.lacks_journal_capacity();
         let is_enough = match is_spare {
             true => !is_wanted || self.space.has_spare_file() || self.journal.has_full(),
             // One file ahead, so that nobody waits while the journal grows.
             false => {
                 let ahead = self.carry_reserve_bytes() + self.config.journal_file_bytes;
-                !is_wanted && self.journal.room_bytes(&self.config) >= ahead
+                !is_wanted && self.journal.capacity_bytes(&self.config) >= ahead
             }
         };
         if is_enough {
@@ -72,16 +72,16 @@ impl Core {
         });
     }
 
-    /// Returns how long to pause after a write into a new journal file. The less room the journal has for producers,
-    /// the shorter the pause.
+    /// Returns how long to pause after a write into a new journal file. The less capacity the journal has for
+    /// producers, the shorter the pause.
     fn pause_of_growth(&self, worked: Duration) -> Duration {
-        if !self.background.is_tail_busy() || self.lacks_journal_room() {
+        if !self.background.is_tail_busy() || self.lacks_journal_capacity() {
             return Duration::ZERO;
         }
-        let room = self.journal.room_bytes(&self.config).saturating_sub(self.carry_reserve_bytes());
+        let capacity = self.journal.capacity_bytes(&self.config).saturating_sub(self.carry_reserve_bytes());
         let file_bytes = self.config.journal_file_bytes;
         // Somebody may wait for this file soon, so the pause is shorter than after other work.
-        pause_after(worked * 3 / 4, file_bytes.saturating_sub(room), file_bytes)
+        pause_after(worked * 3 / 4, file_bytes.saturating_sub(capacity), file_bytes)
     }
 }
 

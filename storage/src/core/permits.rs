@@ -1,5 +1,5 @@
-//! Decides when permits are granted: a batch needs memory, disk space and room in the journal, any other entry only the
-//! latter. Starts the work that makes room while somebody waits. Lives on the owner shard.
+//! Decides when permits are granted: a batch needs memory, disk space and capacity in the journal, any other entry only
+//! the latter. Starts the work that frees capacity while somebody waits. Lives on the owner shard.
 
 use std::rc::Rc;
 
@@ -7,12 +7,12 @@ use crate::config::BLOCK;
 use crate::core::Core;
 use crate::error::StorageError;
 use crate::space::admission::{Rank, Reservation};
-use crate::space::room::Entries;
+use crate::space::capacity::EntryTotals;
 
 impl Core {
     /// Returns an error if appends are refused now.
     pub(crate) fn check_appends(&self) -> Result<(), StorageError> {
-        self.life.check_open()?;
+        self.lifecycle.check_open()?;
         if self.space.is_full() { Err(StorageError::DiskFull { path: self.data_dir.clone() }) } else { Ok(()) }
     }
 
@@ -22,20 +22,24 @@ impl Core {
         if bytes > limit {
             return Err(StorageError::BatchTooLarge { bytes, limit });
         }
-        let has_room = |reserved, bytes| {
-            let has_room = self.has_room(reserved, bytes, Entries::one(bytes));
-            if !has_room {
+        let has_capacity = |reserved, bytes| {
+            let has_capacity = self.has_capacity(reserved, bytes, EntryTotals::one(bytes));
+            if !has_capacity {
                 self.relieve();
             }
-            has_room
+            has_capacity
         };
-        self.permits.batches.reserve(rank, bytes, has_room, || self.check_appends().err()).await
+        self.permits.batches.reserve(rank, bytes, has_capacity, || self.check_appends().err()).await
     }
 
     /// Does the same as [`Self::reserve`], but passes all waiting producers.
     pub(crate) async fn reserve_first(self: &Rc<Self>, bytes: usize) -> Result<Reservation, StorageError> {
         self.check_appends()?;
-        match self.permits.batches.take(bytes, |reserved, bytes| self.has_room(reserved, bytes, Entries::one(bytes))) {
+        match self
+            .permits
+            .batches
+            .take(bytes, |reserved, bytes| self.has_capacity(reserved, bytes, EntryTotals::one(bytes)))
+        {
             Some(reservation) => Ok(reservation),
             None => self.reserve(Rank::Replica, bytes).await,
         }
@@ -46,34 +50,35 @@ impl Core {
         if self.check_appends().is_err() || bytes > self.config.batch_bytes_max() {
             return None;
         }
-        let has_room = |reserved, bytes| self.has_room(reserved, bytes, Entries::batches_of(bytes));
-        self.permits.batches.try_reserve(bytes, has_room)
+        let has_capacity = |reserved, bytes| self.has_capacity(reserved, bytes, EntryTotals::batches_of(bytes));
+        self.permits.batches.try_reserve(bytes, has_capacity)
     }
 
     /// Waits for the permit of an entry that appends no records. Such entries have priority over batches and are
     /// accepted on a full disk. The caller must not hold anything that recycling waits for: a flush or a sync.
     /// Cancel-safe. Fails with [`StorageError::BatchTooLarge`] for more bytes than the journal can ever take.
     pub(crate) async fn permit(self: &Rc<Self>, payload_bytes: usize) -> Result<Reservation, StorageError> {
-        let (cost, limit) = (self.config.journal_cost(Entries::one(payload_bytes)), self.config.recycled_room());
+        let (cost, limit) =
+            (self.config.journal_cost(EntryTotals::one(payload_bytes)), self.config.recycled_capacity());
         if cost > limit {
             return Err(StorageError::BatchTooLarge { bytes: payload_bytes, limit: limit as usize });
         }
-        let has_room = |_, bytes| {
-            let has_room = self.has_journal_room(Entries::one(bytes), 0);
-            if !has_room {
+        let has_capacity = |_, bytes| {
+            let has_capacity = self.has_journal_capacity(EntryTotals::one(bytes), 0);
+            if !has_capacity {
                 self.prepare_file_if_needed();
                 self.journal.recycle_work.notify_all();
             }
-            has_room
+            has_capacity
         };
-        let refusal = || self.life.check_running().err();
-        self.permits.changes.reserve(Rank::Other, payload_bytes.max(1), has_room, refusal).await
+        let refusal = || self.lifecycle.check_running().err();
+        self.permits.changes.reserve(Rank::Other, payload_bytes.max(1), has_capacity, refusal).await
     }
 
     /// Grants the permits that fit now.
     pub(crate) fn admit(&self) {
-        self.permits.changes.admit(|_, bytes| self.has_journal_room(Entries::one(bytes), 0));
-        self.permits.batches.admit(|reserved, bytes| self.has_room(reserved, bytes, Entries::one(bytes)));
+        self.permits.changes.admit(|_, bytes| self.has_journal_capacity(EntryTotals::one(bytes), 0));
+        self.permits.batches.admit(|reserved, bytes| self.has_capacity(reserved, bytes, EntryTotals::one(bytes)));
         self.ask_for_space();
     }
 
@@ -84,7 +89,7 @@ impl Core {
         }
     }
 
-    /// Starts all work that makes room, because a producer waits.
+    /// Starts all work that frees capacity, because a producer waits.
     fn relieve(self: &Rc<Self>) {
         self.queue_biggest();
         self.journal.work.notify_all();
@@ -96,14 +101,14 @@ impl Core {
 
     /// Returns whether a permit for `bytes` more fits beside the dirty bytes and the `reserved` bytes of other permits.
     /// `entries` are the journal entries that the bytes will take.
-    fn has_room(&self, reserved: usize, bytes: usize, entries: Entries) -> bool {
+    fn has_capacity(&self, reserved: usize, bytes: usize, entries: EntryTotals) -> bool {
         let sizes = self.partitions.sizes();
         // The last partial block of each partition cannot be flushed. It must not block producers for ever.
         let dirty = (sizes.dirty_bytes as usize).saturating_sub(sizes.cached * BLOCK) + reserved;
         (dirty == 0 || dirty + bytes <= self.config.dirty_bytes_max)
             && self.is_covered(sizes.dirty_bytes + (reserved + bytes) as u64)
-            && self.cache.has_room(reserved, bytes)
-            && self.has_journal_room(entries, self.carry_reserve_bytes())
+            && self.cache.has_capacity(reserved, bytes)
+            && self.has_journal_capacity(entries, self.carry_reserve_bytes())
     }
 
     /// Returns whether chunks take too much memory, or more than the first waiting producer leaves them.
@@ -113,42 +118,42 @@ impl Core {
 
     /// Returns whether the first waiting producer waits for memory.
     pub(crate) fn lacks_memory(&self) -> bool {
-        self.permits.batches.front_wants(|reserved, bytes| !self.cache.has_room(reserved, bytes))
+        self.permits.batches.front_wants(|reserved, bytes| !self.cache.has_capacity(reserved, bytes))
     }
 
     /// Returns the journal bytes that producers leave free, so that recycling can carry remainders instead of ending
     /// segments: a block for every partition in memory, at least one file, and never so much that no batch would fit
     /// beside it.
     pub(crate) fn carry_reserve_bytes(&self) -> u64 {
-        let remainders = Entries::remainders_of(self.partitions.sizes().cached as u64);
+        let remainders = EntryTotals::remainders_of(self.partitions.sizes().cached as u64);
         let bytes = self.config.queued_cost(remainders.bytes());
         bytes.max(self.config.journal_file_bytes).min(self.config.carry_bytes_max())
     }
 
-    /// Returns whether the journal has room for these entries and `spare` bytes more, beside all that is queued or
-    /// permitted. See `space/room.rs`.
-    pub(crate) fn has_journal_room(&self, entries: Entries, spare: u64) -> bool {
+    /// Returns whether the journal has capacity for these entries and `spare` bytes more, beside all that is queued or
+    /// permitted. See `space/capacity.rs`.
+    pub(crate) fn has_journal_capacity(&self, entries: EntryTotals, spare: u64) -> bool {
         let promised = self.permits.promised() + entries;
-        self.journal.room_bytes(&self.config) >= self.config.journal_cost(promised) + spare
+        self.journal.capacity_bytes(&self.config) >= self.config.journal_cost(promised) + spare
     }
 
     /// Returns the free journal bytes that no permit covers.
     pub(crate) fn journal_bytes_left(&self) -> u64 {
         let promised = self.config.journal_cost(self.permits.promised());
-        self.journal.room_bytes(&self.config).saturating_sub(promised)
+        self.journal.capacity_bytes(&self.config).saturating_sub(promised)
     }
 
-    /// Returns whether the first waiting batch, or the first other waiting entry, waits for room in the journal.
-    pub(crate) fn lacks_journal_room(&self) -> bool {
-        let lacks = |bytes, spare| !self.has_journal_room(Entries::one(bytes), spare);
+    /// Returns whether the first waiting batch, or the first other waiting entry, waits for capacity in the journal.
+    pub(crate) fn lacks_journal_capacity(&self) -> bool {
+        let lacks = |bytes, spare| !self.has_journal_capacity(EntryTotals::one(bytes), spare);
         self.permits.changes.front_wants(|_, bytes| lacks(bytes, 0))
             || self.permits.batches.front_wants(|_, bytes| lacks(bytes, self.carry_reserve_bytes()))
     }
 
-    /// Returns whether somebody waits for recycling: for room in a journal that cannot grow, or for memory.
+    /// Returns whether somebody waits for recycling: for capacity in a journal that cannot grow, or for memory.
     pub(crate) fn awaits_recycling(&self) -> bool {
-        let lacks_room = self.lacks_journal_room();
-        (lacks_room && !self.journal.can_grow(&self.config))
-            || (!lacks_room && self.permits.batches.has_waiting() && self.wants_memory())
+        let lacks_capacity = self.lacks_journal_capacity();
+        (lacks_capacity && !self.journal.can_grow(&self.config))
+            || (!lacks_capacity && self.permits.batches.has_waiting() && self.wants_memory())
     }
 }

@@ -19,7 +19,7 @@
 //! |---|---|---|
 //! | 0..4 | position in the segment, bytes | redundant with the slots before, so that a lost or doubled slot is detected |
 //! | 4..8 | length, 1..=65536 | limits the bytes that one read must fetch to check its own |
-//! | 8..12 | CRC-32C over the stored bytes, seeded with partition id, segment base, generation, position | bytes at the wrong place never match |
+//! | 8..12 | CRC-32C over the stored bytes, seeded with partition id, segment base, generation, position | bytes at the wrong position never match |
 //! | 12..16 | CRC-32C over bytes 0..12, seeded with partition id, segment base and generation | damage to this file is not taken for damage to the segment |
 //!
 //! Positions are u32: a segment is smaller than 4 GiB. The bytes after the last slot that the checkpoint covers are

@@ -12,7 +12,7 @@
 //! | 6..8 | flags: bit 0 seal | set in a commit without entries |
 //! | 8..16 | journal id | random per journal directory: old bytes of another journal never chain |
 //! | 16..24 | incarnation | raised at every start before the first write (J1) |
-//! | 24..32 | sequence, from 1 | place in the chain |
+//! | 24..32 | sequence, from 1 | position in the chain |
 //! | 32..40 | durable sequence | highest commit known durable when this one was written: tells torn from corrupt (J4) |
 //! | 40..44 | previous checksum | the chain itself; 0 for sequence 1 |
 //! | 44..48 | checksum | CRC-32C over the whole padded commit with this field as zero |
@@ -35,7 +35,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use entry::{ENTRY_ALIGN, EntryBytes};
 pub use entry::{ENTRY_HEADER_BYTES, Entries, EntryHeader, EntryKind};
 pub(crate) use entry::{carried_prefix, split_carried};
-pub use mend::{Mended, mend};
+pub use mend::{RepairedCommit, mend};
 pub use salvage::{Salvage, salvage};
 
 use super::{BLOCK, FormatError, checksum_with_hole, is_blank, padded_to_block};
@@ -95,8 +95,8 @@ impl CommitHeader {
 
 /// The entry does not fit into the rest of the commit. Nothing was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no room in the commit")]
-pub struct NoRoom;
+#[error("the commit is full")]
+pub struct CommitFull;
 
 /// The reason why bytes are not a valid commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -145,7 +145,7 @@ impl<'a> CommitWriter<'a> {
     }
 
     /// Returns the payload bytes that fit into one more entry. Also returns 0 if no entry fits at all.
-    pub fn room(&self) -> usize {
+    pub fn capacity(&self) -> usize {
         (self.buf.len() - self.at).saturating_sub(ENTRY_HEADER_BYTES)
     }
 
@@ -157,8 +157,8 @@ impl<'a> CommitWriter<'a> {
     /// Appends an entry whose payload is the concatenation of `payload`.
     ///
     /// # Errors
-    /// [`NoRoom`] if the entry does not fit. The commit is unchanged then.
-    pub fn push(&mut self, header: &EntryHeader, payload: &[&[u8]]) -> Result<(), NoRoom> {
+    /// [`CommitFull`] if the entry does not fit. The commit is unchanged then.
+    pub fn push(&mut self, header: &EntryHeader, payload: &[&[u8]]) -> Result<(), CommitFull> {
         self.push_with_checksum(header, payload, None)
     }
 
@@ -168,13 +168,13 @@ impl<'a> CommitWriter<'a> {
         header: &EntryHeader,
         payload: &[&[u8]],
         checksum: Option<u32>,
-    ) -> Result<(), NoRoom> {
+    ) -> Result<(), CommitFull> {
         assert!(!header.kind.carries_batches() || header.base_offset <= header.end_offset, "{header:?}");
         let length: usize = payload.iter().map(|part| part.len()).sum();
-        let padded = length.checked_next_multiple_of(ENTRY_ALIGN).ok_or(NoRoom)?;
+        let padded = length.checked_next_multiple_of(ENTRY_ALIGN).ok_or(CommitFull)?;
         let left = self.buf.len() - self.at;
         if left < ENTRY_HEADER_BYTES || left - ENTRY_HEADER_BYTES < padded {
-            return Err(NoRoom);
+            return Err(CommitFull);
         }
         let bytes = EntryBytes::of(header, length as u32);
         self.put(bytes.as_bytes());

@@ -23,17 +23,17 @@ use super::{BLOCK, FormatError, SEGMENT_BYTES_LIMIT};
 
 const FIXED_BYTES: usize = 20 + BATCH_HEADER_BYTES;
 
-/// The place of a batch in a segment that was never compacted.
+/// The location of a batch in a segment that was never compacted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names say it")]
-pub struct BatchPlace {
+pub struct BatchLocation {
     pub partition: PartitionId,
     pub segment_base: Offset,
     pub position: u64,
     pub bytes: usize,
 }
 
-impl BatchPlace {
+impl BatchLocation {
     pub(crate) fn segment(&self) -> SegmentId {
         SegmentId { partition: self.partition, base: self.segment_base, generation: 0 }
     }
@@ -53,7 +53,7 @@ impl BatchPlace {
         (self.inner().end - self.inner().start) as usize
     }
 
-    /// Returns the size of the reference to a batch in this place.
+    /// Returns the size of the reference to a batch at this location.
     pub(crate) fn reference_bytes(&self) -> usize {
         FIXED_BYTES + self.bytes - self.inner_bytes() + 4 * (self.inner_bytes() / BLOCK)
     }
@@ -65,7 +65,7 @@ impl BatchPlace {
     /// Splits the batch into the bytes before its inner blocks, these blocks, and the bytes behind them.
     ///
     /// # Panics
-    /// If the batch is shorter than its place, or contains no block boundary.
+    /// If the batch is shorter than its location, or contains no block boundary.
     pub(crate) fn split<'a>(&self, batch: &'a [u8]) -> [&'a [u8]; 3] {
         let (head, rest) = batch.split_at((self.inner().start - self.position) as usize);
         let (inner, remainder) = rest.split_at(self.inner_bytes());
@@ -76,8 +76,8 @@ impl BatchPlace {
 /// A reference to a batch whose inner blocks are in its segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SetRunReference {
-    /// The place that the batch has, or will have when it is applied.
-    pub place: BatchPlace,
+    /// The location that the batch has, or will have when it is applied.
+    pub location: BatchLocation,
     /// The header of the batch.
     pub batch: BatchHeader,
     pub(crate) head: Vec<u8>,
@@ -88,9 +88,9 @@ pub struct SetRunReference {
 
 impl SetRunReference {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(self.place.reference_bytes());
-        out.extend([self.place.partition.0, self.place.segment_base.0].map(u64::to_le_bytes).as_flattened());
-        out.extend(u32::try_from(self.place.position).expect("segments are addressed by 32 bits").to_le_bytes());
+        let mut out = Vec::with_capacity(self.location.reference_bytes());
+        out.extend([self.location.partition.0, self.location.segment_base.0].map(u64::to_le_bytes).as_flattened());
+        out.extend(u32::try_from(self.location.position).expect("segments are addressed by 32 bits").to_le_bytes());
         out.extend(self.batch.to_bytes());
         out.extend_from_slice(&self.head);
         out.extend(self.checksums.iter().flat_map(|checksum| checksum.to_le_bytes()));
@@ -110,35 +110,40 @@ impl SetRunReference {
             let (position, rest) = rest.split_first_chunk()?;
             let (header, rest) = rest.split_at_checked(BATCH_HEADER_BYTES)?;
             let batch = parse_header(header).ok()?;
-            let place = BatchPlace {
+            let location = BatchLocation {
                 partition: PartitionId(u64::from_le_bytes(*partition)),
                 segment_base: Offset(u64::from_le_bytes(*segment_base)),
                 position: u32::from_le_bytes(*position).into(),
                 bytes: batch.total_bytes(),
             };
-            Some((place, batch, rest))
+            Some((location, batch, rest))
         };
-        let (place, batch, rest) = fixed().ok_or(wrong(FIXED_BYTES))?;
-        FormatError::at_most("position of a set run (at most)", SEGMENT_BYTES_LIMIT, place.position)?;
-        FormatError::at_most("end of a set run (at most)", u32::MAX, place.end())?;
-        FormatError::at_least("inner bytes of a set run (at least)", BLOCK as u64, place.inner_bytes() as u64)?;
-        let bytes = place.reference_bytes();
+        let (location, batch, rest) = fixed().ok_or(wrong(FIXED_BYTES))?;
+        FormatError::at_most("position of a set run (at most)", SEGMENT_BYTES_LIMIT, location.position)?;
+        FormatError::at_most("end of a set run (at most)", u32::MAX, location.end())?;
+        FormatError::at_least("inner bytes of a set run (at least)", BLOCK as u64, location.inner_bytes() as u64)?;
+        let bytes = location.reference_bytes();
         let parts = || {
-            let (head, rest) = rest.split_at_checked((place.inner().start - place.position) as usize)?;
-            Some((head, rest.split_at_checked(4 * (place.inner_bytes() / BLOCK))?))
+            let (head, rest) = rest.split_at_checked((location.inner().start - location.position) as usize)?;
+            Some((head, rest.split_at_checked(4 * (location.inner_bytes() / BLOCK))?))
         };
         let (head, (checksums, remainder)) = parts().filter(|_| payload.len() == bytes).ok_or(wrong(bytes))?;
         let checksums = checksums.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect();
-        Ok(Self { place, batch, head: head.to_vec(), checksums, remainder: remainder.to_vec() })
+        Ok(Self { location, batch, head: head.to_vec(), checksums, remainder: remainder.to_vec() })
     }
 
     /// Returns the body of the entry; `None` if `inner` is not the content of the inner blocks.
     pub(crate) fn body(&self, inner: &[u8]) -> Option<Vec<u8>> {
-        let is_sound = inner.len() == self.place.inner_bytes()
+        let is_sound = inner.len() == self.location.inner_bytes()
             && inner.chunks(BLOCK).map(crc::crc32c).eq(self.checksums.iter().copied());
         is_sound.then(|| {
             let mut body = Vec::new();
-            write_batch(self.place.partition, &self.batch, &[&self.head, inner, &self.remainder].concat(), &mut body);
+            write_batch(
+                self.location.partition,
+                &self.batch,
+                &[&self.head, inner, &self.remainder].concat(),
+                &mut body,
+            );
             body
         })
     }
@@ -164,10 +169,12 @@ mod tests {
         let (batch, mut body) = (parse_header(&bytes).expect("a header"), Vec::new());
         write_batch(PartitionId(3), &batch, &bytes, &mut body);
         for position in [0, BLOCK - 10, 3 * BLOCK - bytes.len()].map(|position| position as u64) {
-            let place = BatchPlace { partition: PartitionId(3), segment_base: Offset(0), position, bytes: bytes.len() };
-            let [head, inner, remainder] = place.split(&bytes);
+            let location =
+                BatchLocation { partition: PartitionId(3), segment_base: Offset(0), position, bytes: bytes.len() };
+            let [head, inner, remainder] = location.split(&bytes);
             let checksums = inner.chunks(BLOCK).map(crc::crc32c).collect();
-            let reference = SetRunReference { place, batch, head: head.into(), checksums, remainder: remainder.into() };
+            let reference =
+                SetRunReference { location, batch, head: head.into(), checksums, remainder: remainder.into() };
             let encoded = reference.encode();
             assert_eq!(encoded[..20], [&3u64.to_le_bytes()[..], &[0; 8], &(position as u32).to_le_bytes()].concat());
             assert_eq!(SetRunReference::decode(&encoded).as_ref(), Ok(&reference));

@@ -5,7 +5,7 @@
 //! |---|---|---|---|---|---|
 //! | set entry | set | index | term | 1 for a change of members | the body |
 //! | set state | set | 0 | 0 | 1 for a snapshot | `ReplicaState` |
-//! | applied | as in a data entry | | | | [`Origin`] |
+//! | applied | as in a data entry | | | | [`BatchOrigin`] |
 //!
 //! In a checkpoint: u32 x (set u32, optional `ReplicaState`, u32 x (index u64, term u64, change of members u8, length
 //! u32, body)).
@@ -30,10 +30,10 @@ pub struct StoredSet {
     pub entries: BTreeMap<u64, (u64, LogEntry)>,
 }
 
-/// The place of a batch in an entry of a replica set.
+/// The location of a batch in an entry of a replica set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names say it")]
-pub struct Origin {
+pub struct BatchOrigin {
     pub set: SetId,
     pub index: u64,
     /// Byte in the entry's body.
@@ -41,7 +41,7 @@ pub struct Origin {
     pub bytes: usize,
 }
 
-impl Origin {
+impl BatchOrigin {
     pub(crate) fn encode(self) -> Vec<u8> {
         let mut out = Vec::with_capacity(20);
         ((self.set, self.index), (self.position, self.bytes)).write(&mut out);

@@ -5,10 +5,10 @@ use std::time::Duration;
 use ouzel_runtime::{Instant, counting, prefetch};
 use smallvec::SmallVec;
 
-use super::{Effect, Journal, JournalFile, PlacedEntry};
+use super::{Effect, IndexedEntry, Journal, JournalFile};
 use crate::config::{BLOCK, StoreConfig};
 use crate::format::commit::{CommitHeaderFields, CommitWriter, EntryHeader, EntryKind};
-use crate::space::room::ENTRY_OVERHEAD;
+use crate::space::capacity::ENTRY_OVERHEAD;
 
 /// The commit loop prefetches the partition of an entry this many entries ahead. With thousands of partitions, none is
 /// in the core's cache any more when its commit is built.
@@ -54,24 +54,24 @@ impl Journal {
             if let Some(later) = state.queue.get(LOOK_AHEAD).and_then(|later| later.entry.partition.as_deref()) {
                 prefetch(later);
             }
-            let Some(placed) = state.queue.front_mut() else { break };
-            let rest = placed.entry.payload_bytes - placed.sent_bytes;
-            let room = writer.room();
+            let Some(indexed) = state.queue.front_mut() else { break };
+            let rest = indexed.entry.payload_bytes - indexed.sent_bytes;
+            let capacity = writer.capacity();
             // A small entry waits for the next commit and is not cut. A large one fills the rest of this commit.
             let fits = writer_fits(&writer, rest);
-            if !fits && (rest <= config.commit_bytes_max / 4 || room < BLOCK) && writer.entry_count() > 0 {
+            if !fits && (rest <= config.commit_bytes_max / 4 || capacity < BLOCK) && writer.entry_count() > 0 {
                 break;
             }
-            let now_bytes = rest.min(room);
+            let now_bytes = rest.min(capacity);
             if now_bytes == 0 && rest > 0 {
                 break;
             }
-            push_fragment(&mut writer, placed, now_bytes, state.sequence, used.number);
+            push_fragment(&mut writer, indexed, now_bytes, state.sequence, used.number);
             state.queued_bytes -= now_bytes;
-            if placed.sent_bytes == placed.entry.payload_bytes {
-                let placed = state.queue.pop_front().expect("front exists");
+            if indexed.sent_bytes == indexed.entry.payload_bytes {
+                let indexed = state.queue.pop_front().expect("front exists");
                 state.queued_bytes -= ENTRY_OVERHEAD as usize;
-                effects.push(effect_of(placed, now));
+                effects.push(effect_of(indexed, now));
             }
             if !fits {
                 break;
@@ -87,27 +87,27 @@ impl Journal {
 }
 
 fn writer_fits(writer: &CommitWriter<'_>, payload_bytes: usize) -> bool {
-    writer.room() >= payload_bytes && (payload_bytes > 0 || writer.room() > 0)
+    writer.capacity() >= payload_bytes && (payload_bytes > 0 || writer.capacity() > 0)
 }
 
-fn push_fragment(writer: &mut CommitWriter<'_>, placed: &mut PlacedEntry, bytes: usize, sequence: u64, file: u64) {
-    let first = placed.sent_bytes == 0;
+fn push_fragment(writer: &mut CommitWriter<'_>, indexed: &mut IndexedEntry, bytes: usize, sequence: u64, file: u64) {
+    let first = indexed.sent_bytes == 0;
     if first {
-        placed.first_sequence = sequence;
-        placed.first_file = file;
+        indexed.first_sequence = sequence;
+        indexed.first_file = file;
     }
-    let last = placed.sent_bytes + bytes == placed.entry.payload_bytes;
+    let last = indexed.sent_bytes + bytes == indexed.entry.payload_bytes;
     let header = EntryHeader {
         first_fragment: first,
         last_fragment: last,
-        position: placed.entry.header.position
-            + if placed.entry.header.kind == EntryKind::Data { placed.sent_bytes as u64 } else { 0 },
-        ..placed.entry.header
+        position: indexed.entry.header.position
+            + if indexed.entry.header.kind == EntryKind::Data { indexed.sent_bytes as u64 } else { 0 },
+        ..indexed.entry.header
     };
-    let mut skip = placed.sent_bytes;
+    let mut skip = indexed.sent_bytes;
     let mut take = bytes;
     let mut parts: SmallVec<[&[u8]; 4]> = SmallVec::new();
-    for part in placed.entry.parts.iter().map(|part| &part[..]).chain([&placed.entry.body[..]]) {
+    for part in indexed.entry.parts.iter().map(|part| &part[..]).chain([&indexed.entry.body[..]]) {
         let from = skip.min(part.len());
         skip -= from;
         let to = (from + take).min(part.len());
@@ -116,33 +116,33 @@ fn push_fragment(writer: &mut CommitWriter<'_>, placed: &mut PlacedEntry, bytes:
             parts.push(&part[from..to]);
         }
     }
-    let checksum = placed.entry.checksum.filter(|_| first && last);
-    writer.push_with_checksum(&header, &parts, checksum).expect("room was asked for");
+    let checksum = indexed.entry.checksum.filter(|_| first && last);
+    writer.push_with_checksum(&header, &parts, checksum).expect("capacity was asked for");
     // Only batches count as copied on the produce path. The statistics of the store count carried bytes.
-    if placed.entry.header.kind == EntryKind::Data {
+    if indexed.entry.header.kind == EntryKind::Data {
         counting::copied(bytes);
     }
-    placed.sent_bytes += bytes;
-    if matches!(placed.entry.header.kind, EntryKind::Data | EntryKind::Run | EntryKind::Carry)
-        && let Some(partition) = &placed.entry.partition
+    indexed.sent_bytes += bytes;
+    if matches!(indexed.entry.header.kind, EntryKind::Data | EntryKind::Run | EntryKind::Carry)
+        && let Some(partition) = &indexed.entry.partition
     {
         // Replay needs the whole entry, so every file that holds a fragment stays until all of its bytes are synced.
-        partition.borrow_mut().cover(file, placed.entry.end);
+        partition.borrow_mut().cover(file, indexed.entry.end);
     }
 }
 
-fn effect_of(placed: PlacedEntry, now: Instant) -> Effect {
-    let entry = placed.entry;
+fn effect_of(indexed: IndexedEntry, now: Instant) -> Effect {
+    let entry = indexed.entry;
     Effect {
-        index: placed.index,
+        index: indexed.index,
         kind: entry.header.kind,
         partition: entry.partition,
         end: entry.end,
         end_offset: entry.header.end_offset,
         payload_bytes: entry.payload_bytes,
         batches: entry.batches,
-        first_sequence: placed.first_sequence,
-        first_file: placed.first_file,
+        first_sequence: indexed.first_sequence,
+        first_file: indexed.first_file,
         sync_by: entry.sync_within_ms.map(|ms| now + Duration::from_millis(u64::from(ms))),
         done: entry.done,
     }

@@ -7,7 +7,7 @@ use ouzel_runtime::{AlignedBuf, Shard};
 
 use crate::both::both;
 use crate::config::BLOCK;
-use crate::error::{During, StorageError};
+use crate::error::{IoContext, StorageError};
 use crate::journal::JournalFile;
 
 /// Commits in flight on a disk that gains from it.

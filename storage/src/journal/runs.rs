@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use ouzel_protocol::{Offset, PartitionId};
 
-use super::{Journal, PlacedEntry};
+use super::{IndexedEntry, Journal};
 use crate::config::{BLOCK, StoreConfig};
 use crate::format::commit::{EntryHeader, EntryKind};
 use crate::format::run::Reference;
 use crate::format::set_run::SetRunReference;
-use crate::format::sets::Origin;
-use crate::space::room::ENTRY_OVERHEAD;
+use crate::format::sets::BatchOrigin;
+use crate::space::capacity::ENTRY_OVERHEAD;
 use crate::state::entry::QueuedEntry;
 use crate::state::partition::{SharedPartition, Slices};
 
@@ -36,7 +36,7 @@ impl Run {
         (self.end - self.start) as usize
     }
 
-    /// Returns whether the run is large enough for a write of its own. Its reference must also save the room of one
+    /// Returns whether the run is large enough for a write of its own. Its reference must also save the capacity of one
     /// more commit (rule J8).
     fn is_worthwhile(&self, config: &StoreConfig) -> bool {
         let reference = Reference::bytes_max(self.indexes.len(), self.bytes());
@@ -70,7 +70,7 @@ impl Search {
     }
 
     /// Takes the saved bytes if the queue, which begins with `first`, has no searched entry any more.
-    pub(super) fn release(&mut self, first: Option<&PlacedEntry>) -> usize {
+    pub(super) fn release(&mut self, first: Option<&IndexedEntry>) -> usize {
         if first.is_some_and(|first| first.index <= self.searched) { 0 } else { std::mem::take(&mut self.saved_bytes) }
     }
 }
@@ -105,9 +105,9 @@ impl Journal {
         }
         let mut large = Vec::new();
         let (mut runs, mut open, mut bytes) = (Vec::new(), BTreeMap::<PartitionId, Run>::new(), 0);
-        let first = state.queue.partition_point(|placed| placed.index <= state.search.searched);
+        let first = state.queue.partition_point(|indexed| indexed.index <= state.search.searched);
         state.search.searched = state.queued_index;
-        for PlacedEntry { index, entry, sent_bytes, .. } in state.queue.range(first..) {
+        for IndexedEntry { index, entry, sent_bytes, .. } in state.queue.range(first..) {
             if bytes >= SEARCH_BYTES_MAX {
                 state.search.searched = index - 1;
                 break;
@@ -142,20 +142,20 @@ impl Journal {
     }
 
     /// Returns the header of the queued entry that applies a batch of a large entry, and the log position after it.
-    pub(crate) fn find_applied(&self, of: &LargeEntry, origin: Origin) -> Option<(EntryHeader, u64)> {
+    pub(crate) fn find_applied(&self, of: &LargeEntry, origin: BatchOrigin) -> Option<(EntryHeader, u64)> {
         let (state, origin) = (self.state.borrow(), origin.encode());
-        let later = state.queue.range(state.queue.partition_point(|placed| placed.index <= of.journal_index)..);
-        let mut applied = later.map(|placed| &placed.entry).filter(|entry| entry.header.kind == EntryKind::Applied);
+        let later = state.queue.range(state.queue.partition_point(|indexed| indexed.index <= of.journal_index)..);
+        let mut applied = later.map(|indexed| &indexed.entry).filter(|entry| entry.header.kind == EntryKind::Applied);
         applied.find(|entry| entry.body == origin).map(|entry| (entry.header, entry.end))
     }
 
     /// Replaces the body of a large entry by its reference.
     pub(crate) fn refer_to_set_run(&self, journal_index: u64, reference: &SetRunReference) {
         let state = &mut *self.state.borrow_mut();
-        let at = state.queue.partition_point(|placed| placed.index < journal_index);
+        let at = state.queue.partition_point(|indexed| indexed.index < journal_index);
         let (entry, body) = (&mut state.queue[at].entry, Bytes::from(reference.encode()));
         state.search.saved_bytes += entry.payload_bytes - body.len();
-        self.run_bytes.set(self.run_bytes.get() + reference.place.bytes as u64);
+        self.run_bytes.set(self.run_bytes.get() + reference.location.bytes as u64);
         entry.header.kind = EntryKind::SetRun;
         (entry.payload_bytes, entry.body, entry.checksum) = (body.len(), body, None);
     }
@@ -166,9 +166,9 @@ impl Journal {
         let state = &mut *self.state.borrow_mut();
         let mut merged = Vec::new();
         for (run, reference) in written {
-            let place = |index: u64| state.queue.partition_point(|placed| placed.index < index);
-            let sync_within_ms = run.indexes.iter().map(|index| state.queue[place(*index)].entry.sync_within_ms).min();
-            let (first, body) = (place(run.indexes[0]), Bytes::from(reference.encode()));
+            let slot = |index: u64| state.queue.partition_point(|indexed| indexed.index < index);
+            let sync_within_ms = run.indexes.iter().map(|index| state.queue[slot(*index)].entry.sync_within_ms).min();
+            let (first, body) = (slot(run.indexes[0]), Bytes::from(reference.encode()));
             state.search.saved_bytes += run.bytes() + (run.indexes.len() - 1) * ENTRY_OVERHEAD as usize - body.len();
             self.run_bytes.set(self.run_bytes.get() + run.bytes() as u64);
             let entry = &mut state.queue[first].entry;
@@ -191,14 +191,14 @@ impl Journal {
         merged.sort_unstable();
         let mut merged = merged.into_iter().peekable();
         let mut kept_index = 0;
-        state.queue.retain_mut(|placed| {
-            if placed.index <= kept_index {
+        state.queue.retain_mut(|indexed| {
+            if indexed.index <= kept_index {
                 return false;
             }
-            while let Some(next) = merged.next_if_eq(&(placed.index + 1)) {
-                placed.index = next;
+            while let Some(next) = merged.next_if_eq(&(indexed.index + 1)) {
+                indexed.index = next;
             }
-            kept_index = placed.index;
+            kept_index = indexed.index;
             true
         });
         self.recycle_work.notify_all();

@@ -1,7 +1,7 @@
 //! The logs of a shard's replica sets, as far as recycling needs them. Lives on the owner shard.
 //!
 //! An entry that is not applied never pins a journal file: the checkpoint that releases the file takes the entry along.
-//! So a set without a majority cannot stop the journal, and recycling needs no room for it (rule J8).
+//! So a set without a majority cannot stop the journal, and recycling needs no capacity for it (rule J8).
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use ouzel_protocol::peer::{Operation, Write, operations};
 use ouzel_protocol::{Offset, PartitionId, SetId};
 
-use crate::format::sets::{Origin, StoredSets};
+use crate::format::sets::{BatchOrigin, StoredSets};
 use crate::journal::set_runs::{SetRuns, Stage};
 
 #[derive(Default)]
@@ -78,7 +78,7 @@ impl SetLogs {
     }
 
     /// Returns the file that a partition must pin to refer to a batch; `None` if it is too late for that.
-    pub(crate) fn file_of(&self, origin: Origin) -> Option<u64> {
+    pub(crate) fn file_of(&self, origin: BatchOrigin) -> Option<u64> {
         let file = self.queued.borrow().get(&origin.set)?.entries.get(&origin.index)?.0;
         (file > self.releasing.get()).then_some(file)
     }

@@ -9,8 +9,8 @@ use std::cell::{Cell, RefCell};
 
 use ouzel_protocol::{BatchHeader, PartitionId, SetId};
 
-use crate::format::set_run::BatchPlace;
-use crate::format::sets::Origin;
+use crate::format::set_run::BatchLocation;
+use crate::format::sets::BatchOrigin;
 
 /// See the module.
 #[derive(Clone, Copy, Debug)]
@@ -20,8 +20,8 @@ pub(crate) struct SetRun {
     pub(crate) term: u64,
     pub(crate) journal_index: u64,
     pub(crate) batch: BatchHeader,
-    pub(crate) place: BatchPlace,
-    /// The log position after the batch, once the partition has it in `place`.
+    pub(crate) location: BatchLocation,
+    /// The log position after the batch, once the partition has it in `location`.
     pub(crate) applied_end: Option<u64>,
     pub(crate) stage: Stage,
 }
@@ -38,7 +38,7 @@ pub(crate) enum Stage {
 
 impl SetRun {
     /// Returns whether this is the run of a committed batch.
-    pub(crate) fn is_of(&self, origin: Origin, batch: &BatchHeader) -> bool {
+    pub(crate) fn is_of(&self, origin: BatchOrigin, batch: &BatchHeader) -> bool {
         (self.set, self.index, &self.batch) == (origin.set, origin.index, batch)
     }
 }
@@ -58,7 +58,7 @@ impl SetRuns {
 
     /// Makes the reserve responsible for the present runs and `more_bytes`.
     pub(crate) fn reserve(&self, more_bytes: u64) {
-        let bytes: u64 = self.runs.borrow().iter().map(|run| run.place.bytes as u64).sum();
+        let bytes: u64 = self.runs.borrow().iter().map(|run| run.location.bytes as u64).sum();
         self.reserved_bytes.set(self.reserved_bytes.get().max(bytes + more_bytes));
     }
 
@@ -68,10 +68,10 @@ impl SetRuns {
         self.reserve(0);
     }
 
-    /// Adds a run, unless another one has its index or a part of its place. Returns whether it was added.
+    /// Adds a run, unless another one has its index or a part of its location. Returns whether it was added.
     pub(crate) fn add(&self, run: SetRun) -> bool {
         let is_rival =
-            |other: &SetRun| (other.set, other.index) == (run.set, run.index) || other.place.overlaps(&run.place);
+            |other: &SetRun| (other.set, other.index) == (run.set, run.index) || other.location.overlaps(&run.location);
         let is_free = self.find(is_rival).is_none();
         self.runs.borrow_mut().extend(is_free.then_some(run));
         is_free
@@ -85,15 +85,15 @@ impl SetRuns {
         self.runs.borrow_mut().retain(is_kept);
     }
 
-    /// Notes that the partition has taken the batch of a run in its place, up to log position `end`.
+    /// Notes that the partition has taken the batch of a run at its location, up to log position `end`.
     pub(crate) fn note_applied(&self, journal_index: u64, end: u64) {
         let mut runs = self.runs.borrow_mut();
         runs.iter_mut().filter(|run| run.journal_index == journal_index).for_each(|run| run.applied_end = Some(end));
     }
 
-    /// Returns the place of the run whose applied batch ends at a log position.
-    pub(crate) fn applied_up_to(&self, partition: PartitionId, end: u64) -> Option<BatchPlace> {
-        self.find(|run| run.place.partition == partition && run.applied_end == Some(end)).map(|run| run.place)
+    /// Returns the location of the run whose applied batch ends at a log position.
+    pub(crate) fn applied_up_to(&self, partition: PartitionId, end: u64) -> Option<BatchLocation> {
+        self.find(|run| run.location.partition == partition && run.applied_end == Some(end)).map(|run| run.location)
     }
 
     /// Moves the wanted runs on to a stage.

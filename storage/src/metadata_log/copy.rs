@@ -13,9 +13,9 @@ use std::path::{Path, PathBuf};
 use ouzel_runtime::{AlignedBuf, File, Fs, OpenMode};
 
 use super::open::Generations;
-use super::reader::{Chain, Found, OwnedEntry, Reader};
+use super::reader::{Chain, FileContent, OwnedEntry, Reader};
 use super::{CutTail, STEP, log_name};
-use crate::error::{During, StorageError, if_there};
+use crate::error::{IoContext, StorageError, if_there};
 use crate::format::metadata::encode_metadata_entry;
 
 /// Returns the path of the copy of a log file.
@@ -72,7 +72,7 @@ async fn open_or_create(fs: &Fs, path: &Path) -> io::Result<File> {
     }
 }
 
-/// Repairs damaged entries in the newest log file from its copy, durably. Returns the first damaged place.
+/// Repairs damaged entries in the newest log file from its copy, durably. Returns the first damaged position.
 pub(super) async fn restore(fs: &Fs, dir: &Path, found: &Generations) -> Result<Option<CutTail>, StorageError> {
     let newest = found.complete.last().or(found.copies.last()).copied();
     let Some(generation) = newest.filter(|generation| found.copies.contains(generation)) else { return Ok(None) };
@@ -81,7 +81,7 @@ pub(super) async fn restore(fs: &Fs, dir: &Path, found: &Generations) -> Result<
     let copy = fs.open(&copy_path, OpenMode::ReadWrite).await.during("open", &copy_path)?;
     let copy_bytes = copy.len().await.during("open", &copy_path)?;
     let mut copies = Reader::new(&copy, &copy_path, copy_bytes);
-    let is_begun = |found: &Found| matches!(found, Found::Entry(entry) if entry.starts(generation));
+    let is_begun = |found: &FileContent| matches!(found, FileContent::Entry(entry) if entry.starts(generation));
     if found.complete.is_empty() && !is_begun(&copies.entry_at(0).await?) {
         // The very first start ended while it wrote the copy.
         return Ok(None);
@@ -98,9 +98,9 @@ pub(super) async fn restore(fs: &Fs, dir: &Path, found: &Generations) -> Result<
             Some(chain) => entry.continues(generation, chain),
         };
         let entry = match reader.entry_at(at).await? {
-            Found::Entry(entry) if follows(&entry) => entry,
+            FileContent::Entry(entry) if follows(&entry) => entry,
             damaged => match copies.entry_at(at).await? {
-                Found::Entry(entry) if follows(&entry) => {
+                FileContent::Entry(entry) if follows(&entry) => {
                     let mut buf = AlignedBuf::zeroed(entry.padded_bytes as usize);
                     encode_metadata_entry(&mut buf, &entry.header, &entry.payload);
                     file.write_at(buf, at).await.0.during("write", &path)?;

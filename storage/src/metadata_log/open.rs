@@ -1,11 +1,11 @@
 //! Opening the metadata log: decides which generation is valid, where its tail is, and whether damage is torn or
 //! corrupt.
 //!
-//! Before any decision, damaged places are repaired from the copy, if it is sound there (`copy.rs`).
+//! Before any decision, damaged positions are repaired from the copy, if it is sound there (`copy.rs`).
 //!
 //! Never appends. Lives on the shard that opens the log, before anything is served.
 //!
-//! | Found at the place of entry N | Later valid entry or seal with durable index >= N | Decision |
+//! | Found at the position of entry N | Later valid entry or seal with durable index >= N | Decision |
 //! |---|---|---|
 //! | entry N, right generation and previous checksum | any | accept |
 //! | seal of N-1, followed by zeros | none | end |
@@ -20,9 +20,9 @@ use std::path::{Path, PathBuf};
 use ouzel_runtime::{Fs, OpenMode};
 
 use super::copy;
-use super::reader::{Chain, Found, Reader};
+use super::reader::{Chain, FileContent, Reader};
 use super::{CutTail, LoadedLog, METADATA_GENERATION_BYTES_MAX, METADATA_STEP_BYTES, MetadataLog, STEP, log_name};
-use crate::error::{During, StorageError};
+use crate::error::{IoContext, StorageError};
 use crate::format::BLOCK;
 use crate::format::metadata::MetadataEntryError;
 use crate::zeros::write_zeros;
@@ -201,13 +201,13 @@ struct Contents {
 /// Follows the chain to its end and examines all bytes behind it.
 async fn read(reader: &mut Reader<'_>, generation: u64) -> Result<Result<Contents, BadSnapshot>, StorageError> {
     let (snapshot, mut chain) = match reader.entry_at(0).await? {
-        Found::Entry(entry) if entry.starts(generation) => {
+        FileContent::Entry(entry) if entry.starts(generation) => {
             let chain = Chain { index: entry.header.index, checksum: entry.checksum, tail: entry.padded_bytes };
             (entry.payload, chain)
         }
         other => {
             let detail = other.describe();
-            let unreadable = matches!(other, Found::Bad(MetadataEntryError::UnknownVersion { .. }));
+            let unreadable = matches!(other, FileContent::Bad(MetadataEntryError::UnknownVersion { .. }));
             let used = unreadable || reader.evidence(0, generation, 0).await?.entry.is_some();
             return Ok(Err(BadSnapshot { path: reader.path().to_owned(), detail, used }));
         }
@@ -217,7 +217,7 @@ async fn read(reader: &mut Reader<'_>, generation: u64) -> Result<Result<Content
     loaded.snapshot = (!snapshot.is_empty()).then_some(snapshot);
     let end = loop {
         match reader.entry_at(chain.tail).await? {
-            Found::Entry(entry) if entry.continues(generation, &chain) => {
+            FileContent::Entry(entry) if entry.continues(generation, &chain) => {
                 let tail = chain.tail + entry.padded_bytes;
                 chain = Chain { index: entry.header.index, checksum: entry.checksum, tail };
                 loaded.entries.push(entry.payload);
@@ -225,7 +225,7 @@ async fn read(reader: &mut Reader<'_>, generation: u64) -> Result<Result<Content
             other => break other,
         }
     };
-    let sealed = matches!(&end, Found::Entry(entry) if entry.seals(generation, &chain));
+    let sealed = matches!(&end, FileContent::Entry(entry) if entry.seals(generation, &chain));
     let behind = if sealed { chain.tail + BLOCK as u64 } else { chain.tail };
     let next = chain.index.saturating_add(1);
     let evidence = reader.evidence(behind, generation, next).await?;

@@ -7,7 +7,7 @@ use std::path::Path;
 use ouzel_runtime::{AlignedBuf, File};
 
 use super::STEP;
-use crate::error::{During, StorageError};
+use crate::error::{IoContext, StorageError};
 use crate::format::BLOCK;
 use crate::format::metadata::{MetadataEntryError, MetadataHeader, MetadataKind, parse_metadata_entry};
 
@@ -51,7 +51,7 @@ impl OwnedEntry {
 }
 
 /// The content at a position of the file.
-pub(super) enum Found {
+pub(super) enum FileContent {
     /// The end of the file.
     Nothing,
     /// Zeros where a header would be.
@@ -62,7 +62,7 @@ pub(super) enum Found {
     Bad(MetadataEntryError),
 }
 
-impl Found {
+impl FileContent {
     pub(super) fn describe(&self) -> String {
         match self {
             Self::Nothing => "end of file".to_owned(),
@@ -105,16 +105,16 @@ impl<'a> Reader<'a> {
         self.path
     }
 
-    pub(super) async fn entry_at(&mut self, at: u64) -> Result<Found, StorageError> {
+    pub(super) async fn entry_at(&mut self, at: u64) -> Result<FileContent, StorageError> {
         if at >= self.file_bytes {
-            return Ok(Found::Nothing);
+            return Ok(FileContent::Nothing);
         }
         let bytes = match self.parse_window(at).await? {
-            Found::Bad(MetadataEntryError::NeedMore { bytes }) => bytes,
+            FileContent::Bad(MetadataEntryError::NeedMore { bytes }) => bytes,
             found => return Ok(found),
         };
         if bytes as u64 > self.file_bytes.next_multiple_of(BLOCK as u64) - at {
-            return Ok(Found::Bad(MetadataEntryError::NeedMore { bytes }));
+            return Ok(FileContent::Bad(MetadataEntryError::NeedMore { bytes }));
         }
         if bytes <= STEP {
             self.window_at = None;
@@ -124,7 +124,7 @@ impl<'a> Reader<'a> {
         Ok(parse(&buf))
     }
 
-    async fn parse_window(&mut self, at: u64) -> Result<Found, StorageError> {
+    async fn parse_window(&mut self, at: u64) -> Result<FileContent, StorageError> {
         self.fill_window(at).await?;
         let from = at - self.window_at.unwrap_or(at);
         Ok(parse(self.window.get(from as usize..).unwrap_or(&[])))
@@ -161,8 +161,8 @@ impl<'a> Reader<'a> {
             let found = self.entry_at(at).await?;
             let mut step = BLOCK as u64;
             match found {
-                Found::Nothing => break,
-                Found::Blank => {
+                FileContent::Nothing => break,
+                FileContent::Blank => {
                     self.fill_window(at).await?;
                     let from = (at - self.window_at.unwrap_or(at)) as usize;
                     let block = self.window.get(from..).and_then(|rest| rest.get(..BLOCK)).unwrap_or(&[]);
@@ -170,14 +170,14 @@ impl<'a> Reader<'a> {
                         evidence.first_dirty.get_or_insert(at);
                     }
                 }
-                Found::Bad(MetadataEntryError::UnknownVersion { .. }) => {
+                FileContent::Bad(MetadataEntryError::UnknownVersion { .. }) => {
                     evidence.first_dirty.get_or_insert(at);
                     evidence.durable.get_or_insert((at, found.describe()));
                 }
-                Found::Bad(_) => {
+                FileContent::Bad(_) => {
                     evidence.first_dirty.get_or_insert(at);
                 }
-                Found::Entry(ref entry) => {
+                FileContent::Entry(ref entry) => {
                     evidence.first_dirty.get_or_insert(at);
                     step = entry.padded_bytes;
                     if entry.header.generation == generation {
@@ -196,15 +196,15 @@ impl<'a> Reader<'a> {
     }
 }
 
-fn parse(bytes: &[u8]) -> Found {
+fn parse(bytes: &[u8]) -> FileContent {
     match parse_metadata_entry(bytes) {
-        Ok(entry) => Found::Entry(OwnedEntry {
+        Ok(entry) => FileContent::Entry(OwnedEntry {
             header: entry.header,
             checksum: entry.checksum,
             payload: entry.payload.to_vec(),
             padded_bytes: entry.padded_bytes() as u64,
         }),
-        Err(MetadataEntryError::Blank) => Found::Blank,
-        Err(error) => Found::Bad(error),
+        Err(MetadataEntryError::Blank) => FileContent::Blank,
+        Err(error) => FileContent::Bad(error),
     }
 }

@@ -418,7 +418,7 @@ fn damage_to_either_copy_costs_nothing_and_both_are_equal_afterwards() {
         assert_eq!(load_with_copy(dir).entries, expected.entries, "without {}", path.display());
         assert_eq!(std::fs::read(path).unwrap(), sound);
     }
-    // The same place in both.
+    // The same position in both.
     overwrite(&log, BLOCK + 66, &[0xff]);
     overwrite(&copy, BLOCK + 66, &[0xff]);
     assert!(is_corrupt_at(&with_log_and_copy(dir, async |_, loaded| loaded), BLOCK));

@@ -16,7 +16,7 @@ use crate::core::Core;
 use crate::error::StorageError;
 use crate::read::{self, DiskPlan};
 use crate::segment::OpenSegment;
-use crate::state::read_cache::{Content, Found};
+use crate::state::read_cache::{CacheLookup, SegmentVersion};
 
 /// Largest read from the disk, unless one batch is larger.
 const EXTENT_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -74,36 +74,36 @@ struct Reader<'a> {
     core: &'a Rc<Core>,
     plan: &'a DiskPlan,
     segment: Rc<OpenSegment>,
-    content: Content,
+    content: SegmentVersion,
     /// Position of the last indexed batch at or before the first wanted one.
     start: u64,
 }
 
 impl<'a> Reader<'a> {
     async fn open(core: &'a Rc<Core>, plan: &'a DiskPlan) -> Option<Self> {
-        if plan.wanted.valid <= INDEX_INTERVAL_BYTES {
+        if plan.request.valid <= INDEX_INTERVAL_BYTES {
             return None;
         }
         let (id, segment) = (plan.segment, core.open_segment(plan.segment).await.ok()?);
-        let content = Content { partition: id.partition, base: id.base, generation: id.generation };
-        let start = segment.index.borrow().floor_by_offset(plan.wanted.from).map_or(0, |slot| slot.position);
+        let content = SegmentVersion { partition: id.partition, base: id.base, generation: id.generation };
+        let start = segment.index.borrow().floor_by_offset(plan.request.from).map_or(0, |slot| slot.position);
         Some(Self { core, plan, segment, content, start })
     }
 
     /// Returns the wanted batches, or `None` if the cache cannot have the first one.
     async fn collect(&self) -> Option<Vec<Bytes>> {
-        let (reads, wanted) = (&self.core.reads, &self.plan.wanted);
+        let (reads, request) = (&self.core.reads, &self.plan.request);
         let behind_bytes = self.plan.log_bytes.saturating_sub(self.start);
         reads.note_fetch(self.content, self.start, behind_bytes, self.core.shard.now());
         let before = reads.find(self.content, self.start.saturating_sub(1));
-        if matches!(before, Found::Ready(_)) {
+        if matches!(before, CacheLookup::Ready(_)) {
             self.read_ahead(self.start..self.start + AHEAD_BYTES, EXTENT_BYTES_MAX);
         }
         let (mut parts, mut position, mut taken) = (Vec::new(), self.start, 0);
         let (mut loaded, mut awaited) = (None, None);
         let is_full = loop {
             match reads.find(self.content, position) {
-                Found::Ready(bytes) => {
+                CacheLookup::Ready(bytes) => {
                     let range = self.select(&bytes, taken)?;
                     (position, taken) = (position + bytes.len() as u64, taken + range.len());
                     reads.note_served(self.content, position, range.len());
@@ -114,19 +114,19 @@ impl<'a> Reader<'a> {
                     reads.note_passed(self.content, position, self.core.cache.budget());
                 }
                 // A response that is half full does not wait for the disk.
-                _ if taken > wanted.bytes_max / 2 => break true,
-                Found::Loading { end } => {
+                _ if taken > request.bytes_max / 2 => break true,
+                CacheLookup::Loading { end } => {
                     if awaited.replace(end) != Some(end) {
                         reads.note_awaited(self.content, end);
                     }
                     reads.loaded.notified().await;
                 }
                 // The read has failed, or its extent is evicted already.
-                Found::Absent { .. } if loaded == Some(position) => break false,
-                Found::Absent { next } => {
-                    let left = wanted.bytes_max - taken;
+                CacheLookup::Absent { .. } if loaded == Some(position) => break false,
+                CacheLookup::Absent { next } => {
+                    let left = request.bytes_max - taken;
                     let may_fit = |range: &Range<u64>| {
-                        (taken == 0 && wanted.at_least_one)
+                        (taken == 0 && request.at_least_one)
                             || range.end - range.start <= left as u64 + 2 * INDEX_INTERVAL_BYTES
                     };
                     let Some(range) = self.extent(position, left, next).filter(may_fit) else { break false };
@@ -139,23 +139,23 @@ impl<'a> Reader<'a> {
             return None;
         }
         if awaited.is_some() {
-            self.core.meter.read_disk()
+            self.core.metrics.read_disk()
         } else {
-            self.core.meter.read_memory()
+            self.core.metrics.read_memory()
         }
         Some(parts)
     }
 
     /// Returns the range of the wanted batches that fit beside `taken` bytes, or `None` if the bytes are no batches.
     fn select(&self, bytes: &[u8], taken: usize) -> Option<Range<usize>> {
-        let (wanted, mut range) = (&self.plan.wanted, 0..0);
+        let (request, mut range) = (&self.plan.request, 0..0);
         while range.end < bytes.len() {
             let header = parse_header(&bytes[range.end..]).ok()?;
             let (before, end) = (taken + range.len(), range.end + header.total_bytes());
-            let fits = before + header.total_bytes() <= wanted.bytes_max || (before == 0 && wanted.at_least_one);
-            if header.end_offset() <= wanted.from {
+            let fits = before + header.total_bytes() <= request.bytes_max || (before == 0 && request.at_least_one);
+            if header.end_offset() <= request.from {
                 range.start = end;
-            } else if !fits || header.base_offset >= wanted.end_offset {
+            } else if !fits || header.base_offset >= request.end_offset {
                 break;
             }
             range.end = end;
@@ -167,9 +167,9 @@ impl<'a> Reader<'a> {
     fn read_ahead(&self, Range { mut start, end }: Range<u64>, bytes: usize) {
         while start < end && may_read_ahead(self.core) {
             start = match self.core.reads.find(self.content, start) {
-                Found::Ready(bytes) => start + bytes.len() as u64,
-                Found::Loading { end } => end,
-                Found::Absent { next } => {
+                CacheLookup::Ready(bytes) => start + bytes.len() as u64,
+                CacheLookup::Loading { end } => end,
+                CacheLookup::Absent { next } => {
                     let Some(range) = self.extent(start, bytes, next) else { return };
                     self.load(range.clone());
                     range.end
@@ -182,11 +182,11 @@ impl<'a> Reader<'a> {
     /// Returns `None` if that is beyond `limit` or the synced bytes, or if the cache has no memory for it.
     fn extent(&self, start: u64, bytes: usize, limit: u64) -> Option<Range<u64>> {
         let (index, share) = (self.segment.index.borrow(), self.core.cache.read_share());
-        let limit = limit.min(self.plan.wanted.valid);
+        let limit = limit.min(self.plan.request.valid);
         let wish = limit.min(start + bytes.min(EXTENT_BYTES_MAX).min(share / 8) as u64);
         let end = index.last_start_within(wish).filter(|end| *end > start).or(index.next_start_after(start))?;
         // Slow clients keep whole extents alive with small parts of them. That memory must not block producers.
-        let has_memory = self.core.held_bytes() + (end - start) as usize <= share / 2;
+        let has_memory = self.core.evicted_bytes() + (end - start) as usize <= share / 2;
         (end <= limit && has_memory).then_some(start..end)
     }
 

@@ -13,11 +13,11 @@ use crate::config::{PartitionConfig, StoreConfig};
 use crate::core::Core;
 use crate::core::full_disk::space_watch;
 use crate::core::journal_files::create_file;
-use crate::error::{During, StorageError, if_there};
+use crate::error::{IoContext, StorageError, if_there};
 use crate::journal::overlap;
 use crate::journal::{Journal, JournalFile};
 use crate::recovery::recover::journal_dir;
-use crate::space::room::Entries;
+use crate::space::capacity::EntryTotals;
 use crate::space::spare_journal_bytes;
 use crate::state::entry::QueuedEntry;
 use crate::state::partition::{BatchRef, POSITION_MIN, Partition, Segment};
@@ -98,7 +98,8 @@ async fn first_file(core: &Core) -> Result<JournalFile, StorageError> {
         Err(error) if error.is_disk_full() => core.set_disk_full(true),
         other => return other,
     }
-    let tails = Entries { count: core.partitions.count() as u64, payload_bytes: core.partitions.sizes().dirty_bytes };
+    let tails =
+        EntryTotals { count: core.partitions.count() as u64, payload_bytes: core.partitions.sizes().dirty_bytes };
     let bytes = core.config.file_bytes_for(core.config.journal_cost(tails))
         + spare_journal_bytes(&core.config, core.partitions.sizes().cached as u64);
     let made = core.with_space(async || create_file(core, 0, bytes).await).await;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use ouzel_runtime::{AlignedBuf, File, OpenMode, Shard};
 
 use crate::config::BLOCK;
-use crate::error::{During, StorageError};
+use crate::error::{IoContext, StorageError};
 use crate::format::node_state::{FILE_BYTES, FILE_NAME, NodeState, Slot, decode};
 use crate::space::reserve::with_reserves_of_before;
 use crate::state::recovered::CommittedStart;

@@ -62,12 +62,12 @@ use ouzel_protocol::{Incarnation, PartitionId};
 use ouzel_runtime::Shard;
 
 use crate::config::{PartitionConfig, StoreConfig};
-use crate::error::{During, StorageError};
+use crate::error::{IoContext, StorageError};
 use crate::recovery::replay::Replay;
-use crate::recovery::scan::{JournalScan, Losses, scan_journal};
+use crate::recovery::scan::{JournalScan, LossPolicy, scan_journal};
 use crate::space::reserve::remove_reserves_but;
 use crate::state::recovered::{
-    AssignedIds, CommittedStart, CutReport, Recovered, RecoveredPartition, RecoveryProgress, RecoveryReport,
+    AssignedIds, CommittedStart, CutReport, RecoveredPartition, RecoveryProgress, RecoveryReport, RecoveryResult,
 };
 
 /// Returns the directory of one journal.
@@ -87,13 +87,13 @@ pub async fn recover(
     committed: Option<CommittedStart>,
     live: &BTreeMap<PartitionId, PartitionConfig>,
     assigned: AssignedIds,
-) -> Result<Recovered, StorageError> {
+) -> Result<RecoveryResult, StorageError> {
     let progress = RecoveryProgress::default();
-    recover_watched(shard, data_dir, config, committed, live, assigned, Losses::Refuse, &progress).await
+    recover_watched(shard, data_dir, config, committed, live, assigned, LossPolicy::Refuse, &progress).await
 }
 
-/// Does the same as [`recover`], and reports its progress. With [`Losses::Accept`], damaged acknowledged records are
-/// given up and reported.
+/// Does the same as [`recover`], and reports its progress. With [`LossPolicy::Accept`], damaged acknowledged records
+/// are given up and reported.
 ///
 /// # Errors
 /// The errors of [`recover`].
@@ -105,9 +105,9 @@ pub async fn recover_watched(
     committed: Option<CommittedStart>,
     live: &BTreeMap<PartitionId, PartitionConfig>,
     assigned: AssignedIds,
-    losses: Losses,
+    losses: LossPolicy,
     progress: &RecoveryProgress,
-) -> Result<Recovered, StorageError> {
+) -> Result<RecoveryResult, StorageError> {
     config.assert_sane();
     let started = shard.now();
     let mut report = RecoveryReport::default();
@@ -143,7 +143,7 @@ pub async fn recover_watched(
         partitions.entry(*id).or_insert_with(|| RecoveredPartition::empty(*id));
     }
     report.elapsed = shard.now() - started;
-    Ok(Recovered { partitions, sets, report })
+    Ok(RecoveryResult { partitions, sets, report })
 }
 
 fn note_scan(report: &mut RecoveryReport, scan: &JournalScan) {

@@ -21,13 +21,13 @@ use crate::format::commit::{EntryHeader, EntryKind, parse_commit, split_carried}
 use crate::format::run::Reference;
 use crate::format::set_run::SetRunReference;
 use crate::format::sets::StoredSets;
-use crate::recovery::scan::{CommitRef, Losses};
+use crate::recovery::scan::{CommitRef, LossPolicy};
 use crate::segment::SegmentFiles;
 use crate::state::partition::{BatchRef, align_down, align_up};
 use crate::state::recovered::{AssignedIds, LostRecords, RecoveredPartition, RecoveredSegment};
 
 use blocks::{cut_half_batch, flush_blocks, note_blocks, open_last};
-use partition::{Assembled, Replayed, assemble, orphan, restore};
+use partition::{FragmentOutcome, ReplayedPartition, assemble, orphan, restore};
 use sets::ReplayedSets;
 
 pub(crate) struct Replay<'a> {
@@ -42,7 +42,7 @@ pub(crate) struct Replay<'a> {
     last_drops: &'a BTreeMap<PartitionId, u64>,
     /// Set if commits were given up, so that entries may miss earlier records.
     has_gaps: bool,
-    partitions: BTreeMap<PartitionId, Replayed>,
+    partitions: BTreeMap<PartitionId, ReplayedPartition>,
     sets: ReplayedSets,
 }
 
@@ -87,7 +87,7 @@ impl<'a> Replay<'a> {
     /// Returns the lost records of each partition.
     pub(crate) fn lost(&self) -> Vec<LostRecords> {
         let lost = self.partitions.iter().filter(|(_, partition)| partition.lost_end > partition.state.end_offset);
-        let of = |(id, partition): (&PartitionId, &Replayed)| LostRecords {
+        let of = |(id, partition): (&PartitionId, &ReplayedPartition)| LostRecords {
             partition: *id,
             from: partition.state.end_offset,
             end: partition.lost_end,
@@ -118,7 +118,7 @@ impl<'a> Replay<'a> {
             if is_dropped(id, self.live, self.assigned) {
                 continue; // row b: dropped partition
             }
-            let partition = self.partitions.entry(id).or_insert_with(|| Replayed::empty(id, 0));
+            let partition = self.partitions.entry(id).or_insert_with(|| ReplayedPartition::empty(id, 0));
             if partition.is_obsolete(&header, commit.sequence, self.last_drops.get(&id).copied().unwrap_or(0)) {
                 continue; // row c: obsolete entry
             }
@@ -130,18 +130,19 @@ impl<'a> Replay<'a> {
                 }
             }
             let before = partition.state.tail.len();
-            let problem =
-                match payload.map_or(Assembled::Orphan, |payload| assemble(&mut partition.open, &header, payload)) {
-                    Assembled::Whole(header, payload) => {
-                        let problem = apply(&self.files, partition, &header, &payload, commit.sequence).await?;
-                        if problem.is_none() {
-                            partition.roll_producers(&header, &payload, written_at_ms, self.limits);
-                        }
-                        problem
+            let problem = match payload
+                .map_or(FragmentOutcome::Orphan, |payload| assemble(&mut partition.open, &header, payload))
+            {
+                FragmentOutcome::Whole(header, payload) => {
+                    let problem = apply(&self.files, partition, &header, &payload, commit.sequence).await?;
+                    if problem.is_none() {
+                        partition.roll_producers(&header, &payload, written_at_ms, self.limits);
                     }
-                    Assembled::Partial => None,
-                    Assembled::Orphan => orphan(partition, &header, bytes), // row d: fragment without its first
-                };
+                    problem
+                }
+                FragmentOutcome::Partial => None,
+                FragmentOutcome::Orphan => orphan(partition, &header, bytes), // row d: fragment without its first
+            };
             if let Some(problem) = problem {
                 let state = &partition.state;
                 return Err(at(format!(
@@ -171,12 +172,12 @@ impl<'a> Replay<'a> {
     /// Writes large tails into their segments, syncs everything and returns the partitions and the sets.
     pub(crate) async fn finish(
         mut self,
-        losses: Losses,
+        losses: LossPolicy,
     ) -> Result<(Vec<(PartitionId, RecoveredPartition)>, StoredSets), StorageError> {
         for partition in self.partitions.values_mut() {
             let is_kept = |base| partition.state.segments.iter().any(|segment| segment.base == base);
             match partition.missing_run.take().filter(|(base, _)| is_kept(*base)) {
-                Some((_, error)) if losses == Losses::Refuse => return Err(error),
+                Some((_, error)) if losses == LossPolicy::Refuse => return Err(error),
                 Some((_, error)) => tracing::error!(%error, "acknowledged records are lost"),
                 None => {}
             }
@@ -214,7 +215,7 @@ fn is_dropped(id: PartitionId, live: &BTreeMap<PartitionId, PartitionConfig>, as
 /// Applies one whole entry. Returns a description of the problem if the entry does not fit.
 async fn apply(
     files: &SegmentFiles,
-    partition: &mut Replayed,
+    partition: &mut ReplayedPartition,
     header: &EntryHeader,
     payload: &[u8],
     sequence: u64,
@@ -227,12 +228,12 @@ async fn apply(
         },
         EntryKind::SetRun => {
             // Row p: an applied batch whose entry is a set run.
-            let place = (header.partition, header.segment_base, header.position);
+            let location = (header.partition, header.segment_base, header.position);
             let reference = SetRunReference::decode(payload).ok();
-            let in_place =
-                reference.filter(|run| (run.place.partition, run.place.segment_base, run.place.position) == place);
-            let Some((head, run)) = in_place.map(SetRunReference::into_run) else {
-                return Ok(Some("the batch is not in the place of its set run"));
+            let at_location = reference
+                .filter(|run| (run.location.partition, run.location.segment_base, run.location.position) == location);
+            let Some((head, run)) = at_location.map(SetRunReference::into_run) else {
+                return Ok(Some("the batch is not at the location of its set run"));
             };
             apply_run(files, partition, header, &head, run).await
         }
@@ -250,7 +251,7 @@ async fn apply(
         }
         EntryKind::Drop => {
             // Row l: drop.
-            *partition = Replayed::empty(partition.state.id, sequence);
+            *partition = ReplayedPartition::empty(partition.state.id, sequence);
             Ok(None)
         }
         EntryKind::SetEntry | EntryKind::SetState | EntryKind::Applied => Ok(None),
@@ -261,7 +262,7 @@ async fn apply(
 /// entry belongs to an older, full segment.
 async fn enter_segment(
     files: &SegmentFiles,
-    partition: &mut Replayed,
+    partition: &mut ReplayedPartition,
     base: Offset,
 ) -> Result<Option<()>, StorageError> {
     match partition.state.segments.last().map(|last| last.base) {
@@ -281,7 +282,7 @@ async fn enter_segment(
 
 async fn apply_data(
     files: &SegmentFiles,
-    partition: &mut Replayed,
+    partition: &mut ReplayedPartition,
     header: &EntryHeader,
     payload: &[u8],
 ) -> Result<Option<&'static str>, StorageError> {
@@ -318,7 +319,7 @@ async fn apply_data(
 /// has the first bytes of the first batch, if the run has not written their block.
 async fn apply_run(
     files: &SegmentFiles,
-    partition: &mut Replayed,
+    partition: &mut ReplayedPartition,
     header: &EntryHeader,
     head: &[u8],
     run: Reference,
@@ -362,7 +363,12 @@ async fn apply_run(
 }
 
 /// Puts `bytes` at byte `position` of the last segment, and removes the content of the tail from there on.
-fn replace_tail(partition: &mut Replayed, position: u64, first_batch: usize, bytes: &[u8]) -> Option<&'static str> {
+fn replace_tail(
+    partition: &mut ReplayedPartition,
+    position: u64,
+    first_batch: usize,
+    bytes: &[u8],
+) -> Option<&'static str> {
     let valid = partition.valid_bytes();
     let (skip, keep) = if position < valid { (valid - position, 0) } else { (0, position - valid) };
     if keep > partition.state.tail.len() as u64 {
@@ -390,7 +396,7 @@ fn replace_tail(partition: &mut Replayed, position: u64, first_batch: usize, byt
 
 async fn apply_carry(
     files: &SegmentFiles,
-    partition: &mut Replayed,
+    partition: &mut ReplayedPartition,
     header: &EntryHeader,
     payload: &[u8],
 ) -> Result<Option<&'static str>, StorageError> {

@@ -10,7 +10,7 @@ use ouzel_protocol::{Incarnation, PartitionId};
 use ouzel_runtime::{AlignedBuf, File, OpenMode, Shard};
 
 use crate::config::BLOCK;
-use crate::error::{During, StorageError};
+use crate::error::{IoContext, StorageError};
 use crate::format::checkpoint::Checkpoint;
 use crate::format::commit::{
     COMMIT_BYTES_MAX, COMMIT_HEADER_BYTES, Commit, CommitError, CommitHeader, EntryKind, Salvage, mend, parse_commit,
@@ -68,7 +68,7 @@ impl CommitRef {
 
 /// The parts of journal files that are not whole commits.
 #[derive(Default)]
-struct Remains {
+struct CommitRemains {
     /// Damaged commits of this journal: file, position, and their readable parts.
     damaged: Vec<(usize, u64, Salvage)>,
     /// The first block that is neither blank nor part of any commit of this journal.
@@ -129,7 +129,7 @@ impl JournalScan {
 
 /// The decision about acknowledged records that cannot be recovered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Losses {
+pub enum LossPolicy {
     /// Refuse to start, and change nothing.
     #[default]
     Refuse,
@@ -142,14 +142,14 @@ pub(crate) async fn scan_journal(
     shard: &Shard,
     directory: &Path,
     incarnation: Incarnation,
-    losses: Losses,
+    losses: LossPolicy,
     progress: &RecoveryProgress,
 ) -> Result<JournalScan, StorageError> {
     let (checkpoint, problems) = read_checkpoint(shard, directory, incarnation).await?;
     let mut files = open_files(shard, directory).await?;
     files.sort_by(|a, b| a.path.cmp(&b.path));
     let mut found = BTreeMap::new();
-    let mut remains = Remains::default();
+    let mut remains = CommitRemains::default();
     let scans = files.iter().enumerate().map(|(index, file)| scan_file(index, file, &checkpoint, progress));
     let mut scans = stream::iter(scans).buffered(READS_IN_FLIGHT);
     while let Some(scanned) = scans.next().await {
@@ -171,7 +171,7 @@ pub(crate) async fn scan_journal(
             remains.forget(&chain);
             found.insert(chain.next, commit);
             mended.push(report);
-        } else if losses == Losses::Accept {
+        } else if losses == LossPolicy::Accept {
             given_up.push(chain.report(&files, &found, &remains));
             remains.forget(&chain);
             if !chain.skip(&found) {
@@ -219,7 +219,7 @@ impl Chain {
     }
 
     /// Reports the position of the next commit, and its readable parts.
-    fn report(&self, files: &[ScanFile], found: &BTreeMap<u64, CommitRef>, remains: &Remains) -> CutReport {
+    fn report(&self, files: &[ScanFile], found: &BTreeMap<u64, CommitRef>, remains: &CommitRemains) -> CutReport {
         let suspect = remains.of(self);
         let (file, position) = match (suspect, found.get(&self.next), self.accepted.last()) {
             (Some((file, position, _)), ..) => (*file, *position),
@@ -236,7 +236,7 @@ impl Chain {
         &self,
         files: &[ScanFile],
         found: &BTreeMap<u64, CommitRef>,
-        remains: &Remains,
+        remains: &CommitRemains,
         problems: &[String],
         vouched: u64,
     ) -> StorageError {
@@ -262,7 +262,7 @@ async fn mend_next(
     chain: &Chain,
     files: &[ScanFile],
     found: &BTreeMap<u64, CommitRef>,
-    remains: &Remains,
+    remains: &CommitRemains,
 ) -> Result<Option<(CommitRef, CutReport)>, StorageError> {
     let Some((index, position, _)) = remains.of(chain) else { return Ok(None) };
     let Some(file) = files.get(*index) else { return Ok(None) };
@@ -342,8 +342,8 @@ async fn scan_file(
     file: &ScanFile,
     checkpoint: &Checkpoint,
     progress: &RecoveryProgress,
-) -> Result<(Vec<CommitRef>, Remains), StorageError> {
-    let (mut found, mut remains) = (Vec::new(), Remains::default());
+) -> Result<(Vec<CommitRef>, CommitRemains), StorageError> {
+    let (mut found, mut remains) = (Vec::new(), CommitRemains::default());
     let mut position = 0;
     let mut wanted = BLOCK;
     let mut window = AlignedBuf::zeroed((file.bytes as usize).clamp(BLOCK, SCAN_BYTES));
@@ -391,7 +391,7 @@ async fn scan_file(
     Ok((found, remains))
 }
 
-impl Remains {
+impl CommitRemains {
     /// Returns the remains of the next commit of a chain: file, position, and its readable parts.
     fn of(&self, chain: &Chain) -> Option<&(usize, u64, Salvage)> {
         self.damaged.iter().find(|(_, _, salvage)| salvage.continues(chain.next, chain.previous_checksum))
@@ -400,8 +400,8 @@ impl Remains {
     /// Removes the remains of the next commit of a chain, because the decision about it was made. They must not count
     /// as evidence about the end of the journal, even if their sequence is damaged.
     fn forget(&mut self, chain: &Chain) {
-        let place = self.of(chain).map(|(file, position, _)| (*file, *position));
-        self.damaged.retain(|(file, position, _)| Some((*file, *position)) != place);
+        let location = self.of(chain).map(|(file, position, _)| (*file, *position));
+        self.damaged.retain(|(file, position, _)| Some((*file, *position)) != location);
         // The other blocks of the commit count as foreign bytes.
         self.foreign = None;
     }
@@ -440,7 +440,7 @@ fn decide(
     checkpoint: Checkpoint,
     files: Vec<ScanFile>,
     found: &BTreeMap<u64, CommitRef>,
-    remains: &Remains,
+    remains: &CommitRemains,
     chain: Chain,
 ) -> JournalScan {
     let next = chain.next;
@@ -450,7 +450,7 @@ fn decide(
     let (file, position) = match (suspect, found.get(&next), foreign, chain.accepted.last()) {
         (Some((file, position, _)), ..) => (*file, *position),
         (None, Some(commit), ..) => (commit.file, commit.position),
-        (None, None, Some(place), _) => place,
+        (None, None, Some(location), _) => location,
         (None, None, None, Some(last)) => (last.file, last.position + last.bytes as u64),
         (None, None, None, None) => (0, 0),
     };

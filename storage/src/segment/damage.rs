@@ -30,7 +30,7 @@ const STRETCH_BYTES_MAX: u64 = 128 * 1024 * 1024;
 
 /// The records that a read of one segment wants, and the end of the log that memory adds to the file.
 #[derive(Clone, Debug)]
-pub(crate) struct Wanted {
+pub(crate) struct ReadRequest {
     pub(crate) from: Offset,
     /// No record at or after this offset is returned.
     pub(crate) end_offset: Offset,
@@ -48,21 +48,21 @@ pub(crate) struct Wanted {
 }
 
 /// A part of the segment that begins and ends at batch boundaries.
-struct Stretch {
+struct BatchRange {
     start: u64,
     bytes: Vec<u8>,
     pieces: Vec<Piece>,
 }
 
 impl OpenSegment {
-    /// Reads whole sound batches from the one that contains `wanted.from` on. The range at byte `damage` does not match
-    /// its checksum. Returns nothing if the first batch is larger than the reader accepts. Fails with
+    /// Reads whole sound batches from the one that contains `request.from` on. The range at byte `damage` does not
+    /// match its checksum. Returns nothing if the first batch is larger than the reader accepts. Fails with
     /// [`StorageError::DamagedRecords`] if the first batch is damaged.
-    pub(crate) async fn read_around(&self, damage: u64, wanted: &Wanted) -> Result<Bytes, StorageError> {
-        let run_end = self.run_end(damage, wanted.valid).await?;
+    pub(crate) async fn read_around(&self, damage: u64, request: &ReadRequest) -> Result<Bytes, StorageError> {
+        let damage_end = self.damage_end(damage, request.valid).await?;
         let (start, from) = self.mark_at_or_below(damage);
-        let mark = self.mark_at_or_above(run_end).filter(|(position, _)| *position < wanted.valid);
-        let (end, end_offset) = mark.unwrap_or((wanted.valid, wanted.straddle_end));
+        let mark = self.mark_at_or_above(damage_end).filter(|(position, _)| *position < request.valid);
+        let (end, end_offset) = mark.unwrap_or((request.valid, request.straddle_end));
         if end - start > STRETCH_BYTES_MAX {
             return Err(self.damaged(
                 start,
@@ -74,23 +74,23 @@ impl OpenSegment {
         let stored = self.read_as_is(start, end).await?;
         let mut bytes = stored.slice(start, end).to_vec();
         if mark.is_none() {
-            wanted.straddle.iter().for_each(|part| bytes.extend_from_slice(part));
+            request.straddle.iter().for_each(|part| bytes.extend_from_slice(part));
         }
         let pieces = self.survey(&bytes, from, Some(end_offset));
-        let mut stretch = Stretch { start, bytes, pieces };
+        let mut stretch = BatchRange { start, bytes, pieces };
         let mut limit = end.max(start + stretch.bytes.len() as u64);
         for slot in &stored.failing {
             if u64::from(slot.position) < start || slot.end() > end {
                 // The other part of the range is not in the stretch, so it cannot be checked.
                 limit = limit.min(u64::from(slot.position).max(start));
             } else {
-                self.judge(&mut stretch, slot, wanted.leader_epoch);
+                self.judge(&mut stretch, slot, request.leader_epoch);
             }
         }
         if self.is_compacted() {
             settle_offsets(&mut stretch.pieces, from, Some(end_offset));
         }
-        self.take(stretch, limit, wanted)
+        self.take(stretch, limit, request)
     }
 
     /// Returns whether there are gaps in the offsets between batches.
@@ -104,7 +104,7 @@ impl OpenSegment {
     }
 
     /// Returns the end of the damaged ranges in a row that begin at byte `damage`.
-    async fn run_end(&self, damage: u64, valid: u64) -> Result<u64, StorageError> {
+    async fn damage_end(&self, damage: u64, valid: u64) -> Result<u64, StorageError> {
         let first = self.check.borrow().ranges_covering(damage, damage + 1).first().map_or(damage, CheckSlot::end);
         let stored = self.read_as_is(damage, (damage + RUN_BYTES_MAX).min(valid)).await?;
         let touches =
@@ -128,7 +128,7 @@ impl OpenSegment {
 
     /// Finds the damaged batches in a range whose checksum does not match or is not known. If no batch is damaged, a
     /// range without a checksum gets a new one.
-    fn judge(&self, stretch: &mut Stretch, slot: &CheckSlot, leader_epoch: LeaderEpoch) {
+    fn judge(&self, stretch: &mut BatchRange, slot: &CheckSlot, leader_epoch: LeaderEpoch) {
         let from = (u64::from(slot.position) - stretch.start) as usize;
         let to = from + slot.length as usize;
         let Some(range) = stretch.bytes.get(from..to) else { return };
@@ -180,25 +180,25 @@ impl OpenSegment {
         self.dirty.set(true);
     }
 
-    fn take(&self, stretch: Stretch, limit: u64, wanted: &Wanted) -> Result<Bytes, StorageError> {
-        let Stretch { start, bytes, pieces } = stretch;
-        let mut pieces = pieces.iter().skip_while(|piece| piece.end <= wanted.from).peekable();
+    fn take(&self, stretch: BatchRange, limit: u64, request: &ReadRequest) -> Result<Bytes, StorageError> {
+        let BatchRange { start, bytes, pieces } = stretch;
+        let mut pieces = pieces.iter().skip_while(|piece| piece.end <= request.from).peekable();
         let Some(first) = pieces.peek().copied() else { return Ok(Bytes::new()) };
         if first.header.is_none() || start + first.at as u64 >= limit {
             let position = start + first.at as u64;
             return Err(self.damaged(
                 position,
                 first.from,
-                first.end.min(wanted.end_offset),
+                first.end.min(request.end_offset),
                 "a checksum does not match",
             ));
         }
         let mut end_at = first.at;
         for piece in pieces {
             let taken = piece.end_at - first.at;
-            let fits = taken <= wanted.bytes_max || (end_at == first.at && wanted.at_least_one);
+            let fits = taken <= request.bytes_max || (end_at == first.at && request.at_least_one);
             let is_sound = piece.header.is_some() && start + (piece.at as u64) < limit;
-            if !fits || !is_sound || piece.from >= wanted.end_offset {
+            if !fits || !is_sound || piece.from >= request.end_offset {
                 break;
             }
             end_at = piece.end_at;

@@ -13,10 +13,10 @@ use ouzel_protocol::{Offset, PartitionId};
 use ouzel_runtime::sync::{Notify, Permit, Semaphore};
 use ouzel_runtime::{File, FileSystem, Instant, OpenMode, Shard};
 
-use super::side::{Side, create_file};
+use super::side::{SideFile, create_file};
 use super::spares::{SPARE_KIND, Spares};
 use super::{OpenSegment, SEGMENT_FILE_KINDS, partition_dir, read_all, segment_path};
-use crate::error::{During, StorageError, if_there};
+use crate::error::{IoContext, StorageError, if_there};
 use crate::format::check::{CheckMap, SegmentId};
 use crate::format::index::IndexMap;
 use crate::mutation::{self, Mutation};
@@ -54,12 +54,12 @@ fn key_of(id: SegmentId) -> SegmentKey {
 }
 
 /// A segment that is being opened. Dropping it ends the opening, also after an error.
-struct Opening<'a> {
+struct OpenGuard<'a> {
     files: &'a SegmentFiles,
     key: SegmentKey,
 }
 
-impl Drop for Opening<'_> {
+impl Drop for OpenGuard<'_> {
     fn drop(&mut self) {
         self.files.opening.borrow_mut().remove(&self.key);
         self.files.opened.notify_all();
@@ -104,7 +104,7 @@ impl SegmentFiles {
                 continue;
             }
             self.opening.borrow_mut().insert(key, false);
-            let _opening = Opening { files: self, key };
+            let _opening = OpenGuard { files: self, key };
             let (valid_bytes, max_timestamp) = extent()?;
             let opened = if valid_bytes == 0 {
                 self.create(id).await
@@ -234,7 +234,7 @@ impl SegmentFiles {
         }
         // If a new segment of this name begins now, it waits until the old files are removed.
         self.opening.borrow_mut().insert(key, false);
-        let _opening = Opening { files: self, key };
+        let _opening = OpenGuard { files: self, key };
         let spare = segment_path(&self.data_dir, id, SPARE_KIND);
         if_there(self.shard.fs().remove_file(&spare).await).during("remove segment", &spare)?;
         self.remove_files(id).await?;
@@ -278,7 +278,7 @@ impl SegmentFiles {
         }
         let (data, allocated) = self.data_file(id, &path).await?;
         let check_path = segment_path(&self.data_dir, id, "check");
-        let check = Side { file: Some(create_file(&fs, &check_path).await?), ..self.absent(id, "check") };
+        let check = SideFile { file: Some(create_file(&fs, &check_path).await?), ..self.absent(id, "check") };
         // An index of an earlier start would be taken for ours.
         let index = self.absent(id, "index");
         if_there(fs.remove_file(&index.path).await).during("remove stale index", &index.path)?;
@@ -319,9 +319,9 @@ impl SegmentFiles {
         Ok((file, bytes))
     }
 
-    fn absent(&self, id: SegmentId, kind: &str) -> Side {
+    fn absent(&self, id: SegmentId, kind: &str) -> SideFile {
         let path = segment_path(&self.data_dir, id, kind);
-        Side { file: None, fs: self.shard.fs(), path, on_disk: 0, stale: 0 }
+        SideFile { file: None, fs: self.shard.fs(), path, on_disk: 0, stale: 0 }
     }
 
     /// Syncs the directories with new or removed files. Called after the segments themselves are synced and before a
@@ -359,10 +359,10 @@ impl SegmentFiles {
         self.unsynced_directories.borrow_mut().extend(directories);
     }
 
-    async fn side(&self, id: SegmentId, kind: &str) -> Result<Side, StorageError> {
+    async fn side(&self, id: SegmentId, kind: &str) -> Result<SideFile, StorageError> {
         let side = self.absent(id, kind);
         let file = side.fs.open(&side.path, OpenMode::ReadWrite).await.during("open side file", &side.path)?;
-        Ok(Side { file: Some(file), ..side })
+        Ok(SideFile { file: Some(file), ..side })
     }
 
     async fn open_existing(
@@ -401,7 +401,7 @@ impl SegmentFiles {
 
     /// Reads the checksums of a segment. Logs damage to them. The ranges concerned have no checksum until their batches
     /// are checked one by one. Returns whether there was damage.
-    async fn open_check(&self, id: SegmentId, valid_bytes: u64) -> Result<(CheckMap, Side, bool), StorageError> {
+    async fn open_check(&self, id: SegmentId, valid_bytes: u64) -> Result<(CheckMap, SideFile, bool), StorageError> {
         let (mut side, bytes) = match self.side(id, "check").await {
             Ok(mut side) => {
                 let bytes = read_all(&side.created().await?, &side.path).await?;
@@ -427,7 +427,7 @@ impl SegmentFiles {
         Ok((check, side, problem.is_some()))
     }
 
-    async fn open_index(&self, id: SegmentId, valid_bytes: u64) -> Result<(IndexMap, Side), StorageError> {
+    async fn open_index(&self, id: SegmentId, valid_bytes: u64) -> Result<(IndexMap, SideFile), StorageError> {
         let mut side = match self.side(id, "index").await {
             Ok(side) => side,
             Err(StorageError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {

@@ -15,7 +15,7 @@ use ouzel_runtime::sync::Notify;
 use crate::segment::OpenSegment;
 
 /// A deleted segment.
-pub(crate) struct Deleted {
+pub(crate) struct DeletedSegment {
     pub(crate) file: File,
     /// Length of the file.
     pub(crate) bytes: u64,
@@ -23,7 +23,7 @@ pub(crate) struct Deleted {
     pub(crate) open: Option<Rc<OpenSegment>>,
 }
 
-impl Deleted {
+impl DeletedSegment {
     /// Returns whether a fetch still reads the segment.
     pub(crate) fn is_read(&self) -> bool {
         self.open.as_ref().is_some_and(|segment| Rc::strong_count(segment) > 1)
@@ -31,28 +31,28 @@ impl Deleted {
 }
 
 #[derive(Default)]
-pub(crate) struct Freeing {
+pub(crate) struct FreeQueue {
     /// Bytes that are not free yet.
     bytes: Cell<u64>,
-    deleted: RefCell<VecDeque<Deleted>>,
+    deleted: RefCell<VecDeque<DeletedSegment>>,
     /// Signals that a segment was added.
     pub(crate) work: Notify,
 }
 
-impl Freeing {
+impl FreeQueue {
     /// Adds a segment whose name was removed.
-    pub(crate) fn add(&self, deleted: Deleted) {
+    pub(crate) fn add(&self, deleted: DeletedSegment) {
         self.bytes.set(self.bytes.get() + deleted.bytes);
         self.put_back(deleted);
         self.work.notify_all();
     }
 
-    pub(crate) fn next(&self) -> Option<Deleted> {
+    pub(crate) fn next(&self) -> Option<DeletedSegment> {
         self.deleted.borrow_mut().pop_front()
     }
 
     /// Puts a segment back that cannot be freed yet, behind the others.
-    pub(crate) fn put_back(&self, deleted: Deleted) {
+    pub(crate) fn put_back(&self, deleted: DeletedSegment) {
         self.deleted.borrow_mut().push_back(deleted);
     }
 

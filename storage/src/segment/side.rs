@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use ouzel_runtime::{AlignedBuf, File, Fs, OpenMode};
 
 use crate::config::BLOCK;
-use crate::error::{During, StorageError};
+use crate::error::{IoContext, StorageError};
 
 /// An index file may lack this many bytes of slots: one block, for about 5 MiB of the segment.
 const INDEX_BEHIND_BYTES_MAX: u64 = BLOCK as u64;
 
 /// A side file, and how much of its content is on the disk.
-pub(super) struct Side {
+pub(super) struct SideFile {
     /// `None` before the first write of an index. Small segments never need one.
     pub(super) file: Option<File>,
     pub(super) fs: Fs,
@@ -24,7 +24,7 @@ pub(super) struct Side {
     pub(super) stale: u64,
 }
 
-impl Side {
+impl SideFile {
     /// Returns whether an index is worth a write. A few blocks may be missing at its end, because opening the segment
     /// scans for them. Stale bytes are overwritten at once.
     pub(super) fn is_worth_writing(&self, content_bytes: usize) -> bool {

@@ -71,7 +71,7 @@ pub(super) fn survey_compacted(bytes: &[u8], from: Offset, end: Option<Offset>) 
         let header = whole_batch(bytes, at);
         let next = match header {
             Some(header) => Some(at + header.total_bytes()),
-            None => places_behind(bytes, at).filter(|next| starts_batch(bytes, *next)).min(),
+            None => positions_behind(bytes, at).filter(|next| starts_batch(bytes, *next)).min(),
         };
         let end_at = match next {
             Some(next) => next,
@@ -115,7 +115,7 @@ fn whole_batch(bytes: &[u8], at: usize) -> Option<BatchHeader> {
 /// Finds the next sound batch after a damaged one, by the length of the damaged one: as stored, and with each of its
 /// bits flipped.
 fn resume(bytes: &[u8], at: usize, from: Offset, end: Option<Offset>) -> Option<(usize, Offset)> {
-    let places = places_behind(bytes, at).filter_map(|next| {
+    let positions = positions_behind(bytes, at).filter_map(|next| {
         let rest = bytes.get(next..)?;
         if let Some(end) = end
             && is_blank(rest)
@@ -127,12 +127,12 @@ fn resume(bytes: &[u8], at: usize, from: Offset, end: Option<Offset>) -> Option<
         is_behind.then_some((next, header.base_offset))
     });
     // Another wrong length may lead to a later batch.
-    places.min_by_key(|(next, _)| *next)
+    positions.min_by_key(|(next, _)| *next)
 }
 
 /// Returns the positions where the batch after a damaged one may start: by the stored length, and with each of its bits
 /// flipped.
-fn places_behind(bytes: &[u8], at: usize) -> impl Iterator<Item = usize> {
+fn positions_behind(bytes: &[u8], at: usize) -> impl Iterator<Item = usize> {
     let length = bytes.get(at + LENGTH_AT..).and_then(<[u8]>::first_chunk).map(|bytes| u32::from_be_bytes(*bytes));
     let lengths = length
         .into_iter()

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 
-use crate::space::room::Entries;
+use crate::space::capacity::EntryTotals;
 
 /// The order of service. Within a rank, the order is that of arrival.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,7 +17,7 @@ pub(crate) enum Rank {
     Other,
 }
 
-struct Waiting {
+struct Waiter {
     rank: Rank,
     bytes: usize,
     granted: Rc<Cell<bool>>,
@@ -26,7 +26,7 @@ struct Waiting {
 
 #[derive(Default)]
 struct Queue {
-    waiting: RefCell<VecDeque<Waiting>>,
+    waiting: RefCell<VecDeque<Waiter>>,
     /// Bytes of all permits in use.
     reserved: Cell<usize>,
     /// Number of permits in use.
@@ -78,7 +78,7 @@ pub(crate) struct Admission {
     queue: Rc<Queue>,
 }
 
-/// A permit for one entry of the journal: room for its payload. Dropping it gives the room back.
+/// A permit for one entry of the journal: capacity for its payload. Dropping it gives the capacity back.
 pub struct Reservation {
     bytes: usize,
     queue: Rc<Queue>,
@@ -109,7 +109,7 @@ impl Reservation {
     }
 
     /// Ends the permit: its entry is queued, and the queue counts the bytes from now on. Does not wake those who wait
-    /// for room. `Core::admit_waiting` does.
+    /// for capacity. `Core::admit_waiting` does.
     pub(crate) fn spend(mut self) {
         self.queue.reserved.set(self.queue.reserved.get() - self.bytes);
         self.bytes = 0;
@@ -130,66 +130,66 @@ impl Admission {
         Self { queue: Rc::default() }
     }
 
-    /// Returns a permit at once if nobody waits and there is room.
-    pub(crate) fn try_reserve(&self, bytes: usize, has_room: impl Fn(usize, usize) -> bool) -> Option<Reservation> {
+    /// Returns a permit at once if nobody waits and there is capacity.
+    pub(crate) fn try_reserve(&self, bytes: usize, has_capacity: impl Fn(usize, usize) -> bool) -> Option<Reservation> {
         let queue = &self.queue;
-        if !queue.waiting.borrow().is_empty() || !has_room(queue.reserved.get(), bytes) {
+        if !queue.waiting.borrow().is_empty() || !has_capacity(queue.reserved.get(), bytes) {
             return None;
         }
         Some(queue.take(bytes))
     }
 
-    /// Returns a permit at once if there is room, even if others wait.
-    pub(crate) fn take(&self, bytes: usize, has_room: impl Fn(usize, usize) -> bool) -> Option<Reservation> {
-        has_room(self.queue.reserved.get(), bytes).then(|| self.queue.take(bytes))
+    /// Returns a permit at once if there is capacity, even if others wait.
+    pub(crate) fn take(&self, bytes: usize, has_capacity: impl Fn(usize, usize) -> bool) -> Option<Reservation> {
+        has_capacity(self.queue.reserved.get(), bytes).then(|| self.queue.take(bytes))
     }
 
-    /// Waits in the queue until `has_room(reserved, bytes)` is true. Calls `refused` first at every wake-up.
-    /// Cancel-safe: a dropped wait gives up its place, and its permit if it was granted one.
+    /// Waits in the queue until `has_capacity(reserved, bytes)` is true. Calls `refused` first at every wake-up.
+    /// Cancel-safe: a dropped wait gives up its slot, and its permit if it was granted one.
     pub(crate) async fn reserve<E>(
         &self,
         rank: Rank,
         bytes: usize,
-        has_room: impl Fn(usize, usize) -> bool,
+        has_capacity: impl Fn(usize, usize) -> bool,
         refused: impl Fn() -> Option<E>,
     ) -> Result<Reservation, E> {
         if let Some(error) = refused() {
             return Err(error);
         }
         let queue = &self.queue;
-        if let Some(reservation) = self.try_reserve(bytes, &has_room) {
+        if let Some(reservation) = self.try_reserve(bytes, &has_capacity) {
             return Ok(reservation);
         }
         let granted = Rc::new(Cell::new(false));
         let at = queue.waiting.borrow().partition_point(|waiting| waiting.rank <= rank);
-        queue.waiting.borrow_mut().insert(at, Waiting { rank, bytes, granted: granted.clone(), waker: None });
-        let mut place = Place { queue, granted, bytes };
+        queue.waiting.borrow_mut().insert(at, Waiter { rank, bytes, granted: granted.clone(), waker: None });
+        let mut slot = QueueSlot { queue, granted, bytes };
         std::future::poll_fn(|ctx| {
             if let Some(error) = refused() {
                 return Poll::Ready(Err(error));
             }
-            if !place.granted.get() && queue.is_front(&place.granted) && has_room(queue.reserved.get(), bytes) {
+            if !slot.granted.get() && queue.is_front(&slot.granted) && has_capacity(queue.reserved.get(), bytes) {
                 queue.grant_front();
                 queue.wake_front();
             }
-            if place.granted.get() {
+            if slot.granted.get() {
                 return Poll::Ready(Ok(()));
             }
             for waiting in queue.waiting.borrow_mut().iter_mut() {
-                if Rc::ptr_eq(&waiting.granted, &place.granted) {
+                if Rc::ptr_eq(&waiting.granted, &slot.granted) {
                     waiting.waker = Some(ctx.waker().clone());
                 }
             }
             Poll::Pending
         })
         .await?;
-        place.bytes = 0;
+        slot.bytes = 0;
         Ok(Reservation { bytes, queue: queue.clone() })
     }
 
     /// Returns the entries of all permits in use.
-    pub(crate) fn promised(&self) -> Entries {
-        Entries { count: self.queue.permits.get() as u64, payload_bytes: self.queue.reserved.get() as u64 }
+    pub(crate) fn promised(&self) -> EntryTotals {
+        EntryTotals { count: self.queue.permits.get() as u64, payload_bytes: self.queue.reserved.get() as u64 }
     }
 
     /// Returns the number of permits that were granted after a wait, since the start.
@@ -214,12 +214,12 @@ impl Admission {
         front.is_some_and(|bytes| judge(self.queue.reserved.get(), bytes))
     }
 
-    /// Grants permits from the front of the queue as long as there is room.
-    pub(crate) fn admit(&self, has_room: impl Fn(usize, usize) -> bool) {
+    /// Grants permits from the front of the queue as long as there is capacity.
+    pub(crate) fn admit(&self, has_capacity: impl Fn(usize, usize) -> bool) {
         loop {
             let front = self.queue.waiting.borrow().front().map(|front| front.bytes);
             match front {
-                Some(bytes) if has_room(self.queue.reserved.get(), bytes) => self.queue.grant_front(),
+                Some(bytes) if has_capacity(self.queue.reserved.get(), bytes) => self.queue.grant_front(),
                 _ => return,
             }
         }
@@ -249,7 +249,7 @@ impl Permits {
     }
 
     /// Returns the entries of all permits in use.
-    pub(crate) fn promised(&self) -> Entries {
+    pub(crate) fn promised(&self) -> EntryTotals {
         self.batches.promised() + self.changes.promised()
     }
 
@@ -270,15 +270,15 @@ impl Permits {
     }
 }
 
-/// A place in the queue. If the wait ends early, dropping it gives back the place and the permit. `bytes` is 0 after a
+/// A slot in the queue. If the wait ends early, dropping it gives back the slot and the permit. `bytes` is 0 after a
 /// wait that succeeded.
-struct Place<'a> {
+struct QueueSlot<'a> {
     queue: &'a Queue,
     granted: Rc<Cell<bool>>,
     bytes: usize,
 }
 
-impl Drop for Place<'_> {
+impl Drop for QueueSlot<'_> {
     fn drop(&mut self) {
         if self.bytes == 0 {
             return;
@@ -316,15 +316,15 @@ mod tests {
     #[test]
     fn the_next_producer_gets_bytes_that_were_given_back_unused() {
         let admission = Admission::new();
-        let has_room = |reserved: usize, bytes: usize| reserved + bytes <= 10;
+        let has_capacity = |reserved: usize, bytes: usize| reserved + bytes <= 10;
         let never = || None::<()>;
         let woken = Arc::new(Woken::default());
         let waker = Waker::from(woken.clone());
         let mut ctx = Context::from_waker(&waker);
-        let mut first = pin!(admission.reserve(Rank::Other, 10, has_room, never));
-        let Poll::Ready(Ok(first)) = first.as_mut().poll(&mut ctx) else { panic!("there is room") };
-        let mut second = Box::pin(admission.reserve(Rank::Other, 6, has_room, never));
-        let mut third = pin!(admission.reserve(Rank::Other, 6, has_room, never));
+        let mut first = pin!(admission.reserve(Rank::Other, 10, has_capacity, never));
+        let Poll::Ready(Ok(first)) = first.as_mut().poll(&mut ctx) else { panic!("there is capacity") };
+        let mut second = Box::pin(admission.reserve(Rank::Other, 6, has_capacity, never));
+        let mut third = pin!(admission.reserve(Rank::Other, 6, has_capacity, never));
         assert!(second.as_mut().poll(&mut ctx).is_pending() && third.as_mut().poll(&mut ctx).is_pending());
         drop(first);
         assert_eq!(woken.0.load(Ordering::Relaxed), 1, "the first in the queue is woken");

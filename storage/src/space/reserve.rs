@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use ouzel_runtime::sync::Semaphore;
 use ouzel_runtime::{File, OpenMode, Shard};
 
-use crate::error::{During, StorageError};
+use crate::error::{IoContext, StorageError};
 
 /// Bytes that a start frees in one step: the largest segment write.
 const START_STEP_BYTES: u64 = 1024 * 1024;
@@ -81,7 +81,7 @@ pub(crate) struct Reserve {
     /// Bytes that are released in one step.
     step_bytes: u64,
     file: RefCell<Option<File>>,
-    held: Cell<u64>,
+    size_bytes: Cell<u64>,
     /// One permit: one caller at a time changes the size.
     changing: Semaphore,
 }
@@ -93,7 +93,7 @@ impl Reserve {
             path: reserve_dir(data_dir).join(name(shard_index)),
             step_bytes,
             file: RefCell::new(None),
-            held: Cell::new(0),
+            size_bytes: Cell::new(0),
             changing: Semaphore::new(1),
         }
     }
@@ -104,43 +104,43 @@ impl Reserve {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
             other => other.during("open reserve", &self.path)?,
         };
-        self.held.set(file.len().await.during("size reserve", &self.path)?);
+        self.size_bytes.set(file.len().await.during("size reserve", &self.path)?);
         *self.file.borrow_mut() = Some(file);
         Ok(())
     }
 
     /// Returns the size of the reserve in bytes.
-    pub(crate) fn held(&self) -> u64 {
-        self.held.get()
+    pub(crate) fn size_bytes(&self) -> u64 {
+        self.size_bytes.get()
     }
 
     /// Grows the reserve to `bytes`. Never shrinks it. After an error, the size is unchanged.
     pub(crate) async fn grow_to(&self, bytes: u64) -> Result<(), StorageError> {
         let _one_at_a_time = self.changing.acquire(1).await;
-        let held = self.held.get();
-        if held >= bytes {
+        let size_bytes = self.size_bytes.get();
+        if size_bytes >= bytes {
             return Ok(());
         }
         let file = self.open().await?;
-        if let Err(error) = file.allocate(held, bytes - held).await {
+        if let Err(error) = file.allocate(size_bytes, bytes - size_bytes).await {
             // Some file systems keep the space that they found before there was no more.
-            file.truncate(held).await.during("shrink reserve", &self.path)?;
+            file.truncate(size_bytes).await.during("shrink reserve", &self.path)?;
             return Err(StorageError::io("grow reserve", &self.path, error));
         }
         // After a power cut, the space belongs to the reserve or is free.
         file.sync_all().await.during("sync reserve", &self.path)?;
-        self.held.set(bytes);
+        self.size_bytes.set(bytes);
         Ok(())
     }
 
     /// Releases one step of the reserve, so that the caller can use the space. Returns false if the reserve is empty.
     pub(crate) async fn give_way(&self) -> Result<bool, StorageError> {
         let _one_at_a_time = self.changing.acquire(1).await;
-        let (held, file) = (self.held.get(), self.file.borrow().clone());
-        let Some(file) = file.filter(|_| held > 0) else { return Ok(false) };
-        let left = held.saturating_sub(self.step_bytes);
+        let (size_bytes, file) = (self.size_bytes.get(), self.file.borrow().clone());
+        let Some(file) = file.filter(|_| size_bytes > 0) else { return Ok(false) };
+        let left = size_bytes.saturating_sub(self.step_bytes);
         file.truncate(left).await.during("shrink reserve", &self.path)?;
-        self.held.set(left);
+        self.size_bytes.set(left);
         Ok(true)
     }
 
@@ -177,17 +177,17 @@ mod tests {
             assert!(!reserve.give_way().await.expect("nothing to do"));
             reserve.grow_to(80_000).await.expect("space");
             assert!(reserve.grow_to(120_000).await.expect_err("no space").is_disk_full());
-            assert_eq!(reserve.held(), 80_000, "what was held is held");
+            assert_eq!(reserve.size_bytes(), 80_000, "what was held is held");
             for left in [50_000, 20_000, 0] {
                 assert!(reserve.give_way().await.expect("truncated"));
-                assert_eq!(reserve.held(), left);
+                assert_eq!(reserve.size_bytes(), left);
             }
             assert!(!reserve.give_way().await.expect("nothing to do"));
             run_disk.set_capacity(200_000);
             reserve.grow_to(120_000).await.expect("space");
             let next = Reserve::new(&shard, Path::new("/data"), 3, 30_000);
             next.adopt().await.expect("there");
-            assert_eq!(next.held(), 120_000, "the next start finds it");
+            assert_eq!(next.size_bytes(), 120_000, "the next start finds it");
             remove_reserves_but(&shard, Path::new("/data"), &[0, 3]).await.expect("nothing to do");
             let left = shard.fs().free_bytes(Path::new("/data")).await.expect("known");
             remove_reserves_but(&shard, Path::new("/data"), &[0, 1, 2]).await.expect("removed");

@@ -19,9 +19,9 @@ pub(crate) struct BlockChecksums {
     open_bytes: usize,
 }
 
-/// A place in the log. It is valid until checksums are forgotten.
+/// A position in the log. It is valid until checksums are forgotten.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Mark {
+pub(crate) struct ChecksumMark {
     whole_count: usize,
     open: u32,
 }
@@ -48,12 +48,12 @@ impl BlockChecksums {
     }
 
     /// Returns the present end, for [`Self::since`].
-    pub(crate) fn mark(&self) -> Mark {
-        Mark { whole_count: self.whole.len(), open: self.open }
+    pub(crate) fn mark(&self) -> ChecksumMark {
+        ChecksumMark { whole_count: self.whole.len(), open: self.open }
     }
 
     /// Returns the checksum of the `bytes` bytes that were appended since `mark`, without reading them again.
-    pub(crate) fn since(&self, mark: Mark, bytes: usize) -> u32 {
+    pub(crate) fn since(&self, mark: ChecksumMark, bytes: usize) -> u32 {
         let blocks = self.whole.range(mark.whole_count..).fold(0, |sum, block| crc::crc32c_combine(sum, *block, BLOCK));
         // Combining is an XOR, so it also removes the bytes of the first block that precede the mark.
         crc::crc32c_combine(mark.open, crc::crc32c_combine(blocks, self.open, self.open_bytes), bytes)

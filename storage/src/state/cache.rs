@@ -71,7 +71,7 @@ impl Cache {
     /// Returns whether a permit for `bytes` more fits beside the chunks and the `reserved` bytes of other permits.
     /// Chunks that still take appends cannot be freed. They must not block producers for ever, so half a budget is
     /// always left beside them.
-    pub(crate) fn has_room(&self, reserved: usize, bytes: usize) -> bool {
+    pub(crate) fn has_capacity(&self, reserved: usize, bytes: usize) -> bool {
         let (live, open, budget) = (self.ledger.live_bytes(), self.ledger.open_bytes(), self.ledger.budget());
         let is_alone = live <= open && reserved == 0;
         is_alone || live + reserved + bytes <= budget.max(open + budget / 2)
@@ -114,14 +114,14 @@ mod tests {
         std::thread::spawn(|| {
             let cache = Cache::new(64 * KIB);
             let open: Vec<_> = (0..4).map(|_| TailChunk::counted_in(32 * KIB, &cache.ledger)).collect();
-            assert!(cache.has_room(0, 1000 * KIB), "the first one always fits");
-            assert!(cache.has_room(1, 31 * KIB));
-            assert!(!cache.has_room(1, 32 * KIB));
+            assert!(cache.has_capacity(0, 1000 * KIB), "the first one always fits");
+            assert!(cache.has_capacity(1, 31 * KIB));
+            assert!(!cache.has_capacity(1, 32 * KIB));
             drop(open);
             let mut full = TailChunk::counted_in(32 * KIB, &cache.ledger);
             full.append(&[0; 32 * KIB]);
-            assert!(cache.has_room(0, 32 * KIB));
-            assert!(!cache.has_room(0, 33 * KIB), "a full chunk can be freed: that is waited for");
+            assert!(cache.has_capacity(0, 32 * KIB));
+            assert!(!cache.has_capacity(0, 33 * KIB), "a full chunk can be freed: that is waited for");
         })
         .join()
         .expect("the thread ends well");

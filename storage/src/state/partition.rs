@@ -36,10 +36,10 @@ use ouzel_runtime::{ChunkLedger, Instant, prefetch};
 use crate::config::{BLOCK, PartitionConfig, StoreConfig};
 use crate::error::StorageError;
 use crate::format::check::SegmentId;
-use crate::meter::{PartitionSegments, PartitionTraffic};
+use crate::metrics::{PartitionSegments, PartitionTraffic};
 use crate::state::block_checksums::BlockChecksums;
 use crate::state::producers::ProducerState;
-use crate::state::ranks::Ranked;
+use crate::state::ranks::PartitionRanks;
 
 use tail::Tail;
 pub(crate) use tail::{BatchRef, Slices};
@@ -58,7 +58,7 @@ pub(crate) fn align_down(position: u64) -> u64 {
     position / BLOCK as u64 * BLOCK as u64
 }
 
-/// One segment file and its place in the log.
+/// One segment file and its location in the log.
 #[derive(Clone, Debug)]
 pub(crate) struct Segment {
     /// Offset of the segment's first record, and the name of its files.
@@ -84,9 +84,9 @@ impl Segment {
     }
 }
 
-/// The place of an appended batch.
+/// The location of an appended batch.
 #[derive(Debug)]
-pub(crate) struct Placed {
+pub(crate) struct BatchPlacement {
     pub(crate) base_offset: Offset,
     /// Byte position in the segment.
     pub(crate) position: u64,
@@ -150,7 +150,7 @@ pub(crate) struct Partition {
     /// Set while a flush of this partition is in progress.
     pub(crate) flushing: bool,
     /// The flush ranks that contain this partition (`ranks.rs`).
-    pub(crate) ranked: Ranked,
+    pub(crate) ranked: PartitionRanks,
     /// The end of the log in memory: all bytes from `synced` on, and earlier ones as long as the cache keeps them.
     pub(crate) tail: Tail,
     /// Journal files that hold unsynced bytes of this partition: file number, and log position after the last byte in
@@ -193,7 +193,7 @@ impl Partition {
             compacted_to: Offset::ZERO,
             compacting: false,
             flushing: false,
-            ranked: Ranked::default(),
+            ranked: PartitionRanks::default(),
             tail: Tail::new(ledger),
             coverage: VecDeque::new(),
             checksums: BlockChecksums::starting_at(POSITION_MIN),
@@ -272,7 +272,7 @@ impl Partition {
         batch: &[u8],
         epoch: LeaderEpoch,
         segment_bytes: u64,
-    ) -> Placed {
+    ) -> BatchPlacement {
         let base_offset = self.end_offset;
         self.roll_if_needed(batch.len() as u64, segment_bytes);
         let (start, mark) = (self.appended, self.checksums.mark());
@@ -286,7 +286,12 @@ impl Partition {
         self.assert_positions();
         let segment = self.segments.back().expect("roll_if_needed opened a segment");
         let checksum = (batch.len() >= 2 * BLOCK).then(|| self.checksums.since(mark, batch.len()));
-        Placed { base_offset, position: start - segment.start, parts: self.tail.slices(start, self.appended), checksum }
+        BatchPlacement {
+            base_offset,
+            position: start - segment.start,
+            parts: self.tail.slices(start, self.appended),
+            checksum,
+        }
     }
 
     /// Prefetches the memory that an append of `bytes` will touch, except for the partition itself.

@@ -21,9 +21,9 @@ use ouzel_protocol::{Offset, ProducerEpoch, ProducerId, ProducerStamp, Sequence}
 use crate::config::ProducerLimits;
 use crate::format::producers::{Producer, ProducerSnapshot, RememberedBatch};
 
-/// Time and place of a batch that is about to be appended.
+/// Time and position of a batch that is about to be appended.
 #[derive(Clone, Copy, Debug)]
-pub struct Placing {
+pub struct AppendContext {
     /// Offset that the batch's first record gets.
     pub base_offset: Offset,
     /// Index that the batch's entry gets in the journal; 0 in replay.
@@ -84,11 +84,11 @@ impl Eq for ProducerState {}
 struct Undo {
     end_offset: Offset,
     id: ProducerId,
-    before: Before,
+    before: PreviousState,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Before {
+enum PreviousState {
     /// The producer was not known.
     Unknown,
     /// The producer had one batch fewer.
@@ -146,21 +146,21 @@ impl ProducerState {
         &mut self,
         stamp: ProducerStamp,
         header: &BatchHeader,
-        placing: Placing,
+        context: AppendContext,
         limits: ProducerLimits,
     ) -> Verdict {
         if let Some(producer) = self.producers.get_mut(&stamp.id) {
             match judge(producer, stamp, header.last_offset_delta) {
-                Verdict::Refused(_) if is_expired(producer, placing.now_ms, limits) => {}
+                Verdict::Refused(_) if is_expired(producer, context.now_ms, limits) => {}
                 Verdict::Append => {}
                 verdict => return verdict,
             }
-            let batch = remembered(stamp, header, placing);
-            let before = extend(producer, stamp.epoch, batch, placing.now_ms);
+            let batch = remembered(stamp, header, context);
+            let before = extend(producer, stamp.epoch, batch, context.now_ms);
             self.undo.push_back(Undo { end_offset: batch.last_offset().next(), id: stamp.id, before });
             return Verdict::Append;
         }
-        self.insert(stamp, header, placing, limits);
+        self.insert(stamp, header, context, limits);
         Verdict::Append
     }
 
@@ -175,11 +175,11 @@ impl ProducerState {
     /// Remembers a batch that a leader has judged.
     pub fn follow(&mut self, header: &BatchHeader, now_ms: i64, may_grow: bool, limits: ProducerLimits) {
         let Some(stamp) = header.producer() else { return };
-        let placing = Placing { base_offset: header.base_offset, journal_index: 0, now_ms, may_grow };
+        let context = AppendContext { base_offset: header.base_offset, journal_index: 0, now_ms, may_grow };
         let Some(producer) = self.producers.get_mut(&stamp.id) else {
-            return self.insert(stamp, header, placing, limits);
+            return self.insert(stamp, header, context, limits);
         };
-        let before = extend(producer, stamp.epoch, remembered(stamp, header, placing), now_ms);
+        let before = extend(producer, stamp.epoch, remembered(stamp, header, context), now_ms);
         self.undo.push_back(Undo { end_offset: header.end_offset(), id: stamp.id, before });
     }
 
@@ -193,18 +193,18 @@ impl ProducerState {
         *self = Self { undo: std::mem::take(&mut self.undo), ..Self::of(std::mem::take(&mut self.producers)) };
     }
 
-    fn insert(&mut self, stamp: ProducerStamp, header: &BatchHeader, placing: Placing, limits: ProducerLimits) {
-        let batch = remembered(stamp, header, placing);
+    fn insert(&mut self, stamp: ProducerStamp, header: &BatchHeader, context: AppendContext, limits: ProducerLimits) {
+        let batch = remembered(stamp, header, context);
         let end_offset = batch.last_offset().next();
-        let full = self.producers.len() >= limits.partition_producers_max || !placing.may_grow;
+        let full = self.producers.len() >= limits.partition_producers_max || !context.may_grow;
         if full && let Some(oldest) = self.oldest() {
             let producer = self.remove_oldest();
-            self.forgotten_early += u64::from(!is_expired(&producer, placing.now_ms, limits));
-            self.undo.push_back(Undo { end_offset, id: oldest, before: Before::Was(Box::new(producer)) });
+            self.forgotten_early += u64::from(!is_expired(&producer, context.now_ms, limits));
+            self.undo.push_back(Undo { end_offset, id: oldest, before: PreviousState::Was(Box::new(producer)) });
         }
-        self.producers.insert(stamp.id, Producer::new(stamp.epoch, batch, placing.now_ms));
+        self.producers.insert(stamp.id, Producer::new(stamp.epoch, batch, context.now_ms));
         self.by_age.push(Reverse((batch.base_offset, stamp.id)));
-        self.undo.push_back(Undo { end_offset, id: stamp.id, before: Before::Unknown });
+        self.undo.push_back(Undo { end_offset, id: stamp.id, before: PreviousState::Unknown });
     }
 
     /// Returns the producer whose last batch is the oldest. Replay finds the same order.
@@ -216,7 +216,7 @@ impl ProducerState {
             if offset == last {
                 return Some(id);
             }
-            // The producer has appended since. Dropping the guard moves the entry to its place.
+            // The producer has appended since. Dropping the guard moves the entry to its position.
             *first = Reverse((last, id));
         }
     }
@@ -253,13 +253,13 @@ impl ProducerState {
     }
 }
 
-fn remembered(stamp: ProducerStamp, header: &BatchHeader, placing: Placing) -> RememberedBatch {
+fn remembered(stamp: ProducerStamp, header: &BatchHeader, context: AppendContext) -> RememberedBatch {
     RememberedBatch {
-        base_offset: placing.base_offset,
+        base_offset: context.base_offset,
         max_timestamp: header.max_timestamp,
         base_sequence: stamp.base_sequence,
         last_offset_delta: header.last_offset_delta,
-        journal_index: placing.journal_index,
+        journal_index: context.journal_index,
     }
 }
 
@@ -301,20 +301,20 @@ fn judge(producer: &Producer, stamp: ProducerStamp, last_offset_delta: u32) -> V
 }
 
 /// Remembers an appended batch: after the others if it follows them, otherwise in their place.
-fn extend(producer: &mut Producer, epoch: ProducerEpoch, batch: RememberedBatch, now_ms: i64) -> Before {
+fn extend(producer: &mut Producer, epoch: ProducerEpoch, batch: RememberedBatch, now_ms: i64) -> PreviousState {
     if epoch == producer.epoch && batch.base_sequence == producer.last().last_sequence().after(1) {
         let last_used_ms = std::mem::replace(&mut producer.last_used_ms, now_ms);
-        return Before::Shorter { forgotten: producer.push(batch), last_used_ms };
+        return PreviousState::Shorter { forgotten: producer.push(batch), last_used_ms };
     }
     let was = std::mem::replace(producer, Producer::new(epoch, batch, now_ms));
-    Before::Was(Box::new(was))
+    PreviousState::Was(Box::new(was))
 }
 
 fn take_back(producer: &mut Option<Producer>, undo: &Undo) {
     match &undo.before {
-        Before::Unknown => *producer = None,
-        Before::Was(before) => *producer = Some(**before),
-        Before::Shorter { forgotten, last_used_ms } => {
+        PreviousState::Unknown => *producer = None,
+        PreviousState::Was(before) => *producer = Some(**before),
+        PreviousState::Shorter { forgotten, last_used_ms } => {
             let producer = producer.as_mut().expect("a batch was remembered of it");
             producer.unpush(*forgotten);
             producer.last_used_ms = *last_used_ms;

@@ -17,7 +17,7 @@ const RANKS: usize = 16;
 
 /// The ranks that contain a partition, and the highest one it reached since its last turn.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Ranked {
+pub(crate) struct PartitionRanks {
     queued: u16,
     highest: u8,
 }
@@ -36,7 +36,7 @@ fn rank_of(bytes: u64) -> u8 {
 impl FlushRanks {
     /// Updates the rank of a partition that has grown to `bytes` flushable bytes. Cheap unless they passed a power of
     /// two.
-    pub(crate) fn note(&self, id: PartitionId, ranked: &mut Ranked, bytes: u64) {
+    pub(crate) fn note(&self, id: PartitionId, ranked: &mut PartitionRanks, bytes: u64) {
         let rank = rank_of(bytes);
         if rank <= ranked.highest {
             return;
@@ -45,7 +45,7 @@ impl FlushRanks {
         self.enter(id, ranked, rank);
     }
 
-    fn enter(&self, id: PartitionId, ranked: &mut Ranked, rank: u8) {
+    fn enter(&self, id: PartitionId, ranked: &mut PartitionRanks, rank: u8) {
         let slot = usize::from(rank - 1);
         if ranked.queued & (1 << slot) == 0 {
             ranked.queued |= 1 << slot;
@@ -66,7 +66,7 @@ impl FlushRanks {
 
     /// Returns whether the partition still has at least the flushable bytes of the rank it was taken from. If not, it
     /// enters its present rank.
-    pub(crate) fn settle(&self, id: PartitionId, ranked: &mut Ranked, slot: RankSlot, bytes: u64) -> bool {
+    pub(crate) fn settle(&self, id: PartitionId, ranked: &mut PartitionRanks, slot: RankSlot, bytes: u64) -> bool {
         ranked.queued &= !(1 << slot.0);
         let rank = rank_of(bytes);
         if rank > slot.0 {
@@ -94,7 +94,7 @@ mod tests {
     #[test]
     fn partitions_are_ranked_by_size_and_then_by_age() {
         let ranks = FlushRanks::default();
-        let mut ranked = [Ranked::default(); 4];
+        let mut ranked = [PartitionRanks::default(); 4];
         for (index, kib) in [(0, 40), (1, 4), (2, 33), (3, 500)] {
             ranks.note(PartitionId(index), &mut ranked[index as usize], kib * KIB);
         }
@@ -105,7 +105,7 @@ mod tests {
     #[test]
     fn an_outdated_entry_moves_to_the_present_rank_of_its_partition() {
         let ranks = FlushRanks::default();
-        let mut ranked = Ranked::default();
+        let mut ranked = PartitionRanks::default();
         ranks.note(PartitionId(7), &mut ranked, 100 * KIB);
         let (id, slot) = ranks.pop().expect("one entry");
         assert!(!ranks.settle(id, &mut ranked, slot, 5 * KIB), "it was flushed meanwhile");
@@ -119,7 +119,7 @@ mod tests {
     #[test]
     fn each_rank_contains_a_partition_once() {
         let ranks = FlushRanks::default();
-        let mut ranked = Ranked::default();
+        let mut ranked = PartitionRanks::default();
         for _ in 0..100 {
             ranks.note(PartitionId(1), &mut ranked, 9 * KIB);
             // Another task flushed the partition, and it has grown again.

@@ -19,14 +19,14 @@ use scans::Scans;
 
 /// One content of a segment. Compaction changes it, so that older extents are never found again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Content {
+pub(crate) struct SegmentVersion {
     pub(crate) partition: PartitionId,
     pub(crate) base: Offset,
     pub(crate) generation: u32,
 }
 
 /// The state of a byte position in the cache.
-pub(crate) enum Found {
+pub(crate) enum CacheLookup {
     /// The bytes from the position to the end of its extent.
     Ready(Bytes),
     Loading {
@@ -39,7 +39,7 @@ pub(crate) enum Found {
 }
 
 /// The content and the end of an extent. Extents do not overlap.
-type Key = (Content, u64);
+type Key = (SegmentVersion, u64);
 
 #[derive(Default)]
 struct Extent {
@@ -79,24 +79,24 @@ pub(crate) struct ReadCache {
 }
 
 impl ReadCache {
-    pub(crate) fn find(&self, content: Content, position: u64) -> Found {
+    pub(crate) fn find(&self, content: SegmentVersion, position: u64) -> CacheLookup {
         match self.state.borrow().extents.range((content, position + 1)..(content, u64::MAX)).next() {
-            None => Found::Absent { next: u64::MAX },
-            Some((_, extent)) if extent.start > position => Found::Absent { next: extent.start },
+            None => CacheLookup::Absent { next: u64::MAX },
+            Some((_, extent)) if extent.start > position => CacheLookup::Absent { next: extent.start },
             Some((_, Extent { bytes: Some(bytes), start, .. })) => {
-                Found::Ready(bytes.slice((position - start) as usize..))
+                CacheLookup::Ready(bytes.slice((position - start) as usize..))
             }
-            Some(((_, end), _)) => Found::Loading { end: *end },
+            Some(((_, end), _)) => CacheLookup::Loading { end: *end },
         }
     }
 
     /// Notes that an absent range is being read.
-    pub(crate) fn begin(&self, content: Content, range: &Range<u64>) {
+    pub(crate) fn begin(&self, content: SegmentVersion, range: &Range<u64>) {
         self.state.borrow_mut().put((content, range.end), Extent { start: range.start, ..Extent::default() });
     }
 
     /// Ends the read of a range, with its bytes and the size of their buffer unless it has failed.
-    pub(crate) fn end(&self, content: Content, range: &Range<u64>, read: Option<(Bytes, usize)>) {
+    pub(crate) fn end(&self, content: SegmentVersion, range: &Range<u64>, read: Option<(Bytes, usize)>) {
         let mut state = self.state.borrow_mut();
         if let (Some(_), Some((bytes, memory))) = (state.take((content, range.end)), read) {
             state.put(
@@ -108,7 +108,7 @@ impl ReadCache {
     }
 
     /// Counts bytes that were served from the extent that ends at `end`.
-    pub(crate) fn note_served(&self, content: Content, end: u64, bytes: usize) {
+    pub(crate) fn note_served(&self, content: SegmentVersion, end: u64, bytes: usize) {
         let mut state = self.state.borrow_mut();
         let Some(mut extent) = state.take((content, end)) else { return };
         extent.served_bytes += bytes as u64;
@@ -117,17 +117,17 @@ impl ReadCache {
     }
 
     /// Notes a fetch that begins at `position`, `behind_bytes` before the end of its log.
-    pub(crate) fn note_fetch(&self, content: Content, position: u64, behind_bytes: u64, now: Instant) {
+    pub(crate) fn note_fetch(&self, content: SegmentVersion, position: u64, behind_bytes: u64, now: Instant) {
         self.state.borrow_mut().scans.note_fetch((content, position), behind_bytes, now);
     }
 
     /// Notes that one more fetch waits for the extent that ends at `end`.
-    pub(crate) fn note_awaited(&self, content: Content, end: u64) {
+    pub(crate) fn note_awaited(&self, content: SegmentVersion, end: u64) {
         self.state.borrow_mut().scans.note_awaited((content, end));
     }
 
     /// Notes that a consumer has passed the extent that ends at `end`. A scan leaves only protected ones behind.
-    pub(crate) fn note_passed(&self, content: Content, end: u64, cache_bytes: usize) {
+    pub(crate) fn note_passed(&self, content: SegmentVersion, end: u64, cache_bytes: usize) {
         let mut state = self.state.borrow_mut();
         if let Some(behind) = state.scans.pass((content, end), cache_bytes as u64)
             && state.extents.get(&behind).is_some_and(|extent| !extent.is_protected)
@@ -153,7 +153,7 @@ impl ReadCache {
     pub(crate) fn forget(&self, partition: PartitionId) {
         let mut state = self.state.borrow_mut();
         state.scans.forget(partition);
-        let first = (Content { partition, base: Offset::ZERO, generation: 0 }, 0);
+        let first = (SegmentVersion { partition, base: Offset::ZERO, generation: 0 }, 0);
         while let Some((&key, _)) = state.extents.range(first..).next().filter(|((of, _), _)| of.partition == partition)
         {
             state.take(key);

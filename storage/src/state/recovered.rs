@@ -72,7 +72,7 @@ impl RecoveryReport {
 
 /// The state of every partition, ready for its owner shard.
 #[derive(Debug)]
-pub struct Recovered {
+pub struct RecoveryResult {
     /// Live partitions, empty ones included, and partitions on the disk whose ids the metadata has not assigned yet.
     pub partitions: BTreeMap<PartitionId, RecoveredPartition>,
     /// The logs of the replica sets.

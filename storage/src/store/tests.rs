@@ -14,7 +14,7 @@ use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
 use super::*;
 use crate::both::both;
 use crate::segment::partition_dir;
-use crate::{Ack, AssignedIds, CommittedStart, Losses, RecoveryProgress, recover_watched};
+use crate::{Ack, AssignedIds, CommittedStart, LossPolicy, RecoveryProgress, recover_watched};
 
 const MIB: usize = 1024 * 1024;
 const ID: PartitionId = PartitionId(0);
@@ -24,12 +24,12 @@ fn config() -> StoreConfig {
 }
 
 /// Runs one start of a store with one partition, and cuts the power afterwards.
-fn life<T>(disk: &SimDisk, start: u64, config: StoreConfig, work: impl AsyncFnOnce(&Store) -> T) -> T {
-    let SimOutcome::Done(result) = run_life(disk, start, config, work) else { panic!("the work did not end") };
+fn with_store<T>(disk: &SimDisk, start: u64, config: StoreConfig, work: impl AsyncFnOnce(&Store) -> T) -> T {
+    let SimOutcome::Done(result) = run_start(disk, start, config, work) else { panic!("the work did not end") };
     result
 }
 
-fn run_life<T>(disk: &SimDisk, start: u64, config: StoreConfig, work: impl AsyncFnOnce(&Store) -> T) -> SimOutcome<T> {
+fn run_start<T>(disk: &SimDisk, start: u64, config: StoreConfig, work: impl AsyncFnOnce(&Store) -> T) -> SimOutcome<T> {
     let outcome = run_sim(start, disk.clone(), async |shard| {
         let (dir, rules) =
             (Path::new("/data"), PartitionConfig { segment_bytes: 8 * MIB as u64, ..Default::default() });
@@ -38,7 +38,7 @@ fn run_life<T>(disk: &SimDisk, start: u64, config: StoreConfig, work: impl Async
         let committed = (start > 1).then(|| CommittedStart { incarnation: Incarnation(start - 1), shards: 1 });
         let (live, assigned) = ([(ID, rules.clone())].into(), AssignedIds { next: PartitionId(1) });
         let progress = RecoveryProgress::default();
-        let found = recover_watched(&shard, dir, &config, committed, &live, assigned, Losses::Accept, &progress)
+        let found = recover_watched(&shard, dir, &config, committed, &live, assigned, LossPolicy::Accept, &progress)
             .await
             .expect("recovered");
         let found: Vec<_> = found.partitions.into_values().map(|partition| (partition, rules.clone())).collect();
@@ -62,8 +62,8 @@ fn next_batch(store: &Store, bytes: usize) -> (BatchHeader, Vec<u8>) {
 
 async fn append(store: &Store, bytes: usize) -> Ack {
     let (header, batch) = next_batch(store, bytes);
-    let room = store.reserve(batch.len()).await.expect("room");
-    store.append(room, ID, LeaderEpoch(1), &header, &batch).expect("appended").ack
+    let reservation = store.reserve(batch.len()).await.expect("reserved");
+    store.append(reservation, ID, LeaderEpoch(1), &header, &batch).expect("appended").ack
 }
 
 /// Appends megabytes of ten records each, one megabyte for each commit.
@@ -91,12 +91,12 @@ async fn consume(store: &Store, mut offsets: std::ops::Range<u64>) {
 #[test]
 fn runs_are_written_once_and_readers_share_reads_that_a_scan_does_not_evict() {
     let disk = SimDisk::new(1);
-    life(&disk, 1, config(), async |store| {
+    with_store(&disk, 1, config(), async |store| {
         fill(store, 40).await;
         let stats = store.stats();
         assert!(stats.journal_bytes + stats.segment_bytes < 42_000_000 && stats.checkpoints > 3, "{stats:?}");
     });
-    life(&disk, 2, config(), async |store| {
+    with_store(&disk, 2, config(), async |store| {
         store.0.shard.sleep(Duration::from_secs(1)).await;
         both(consume(store, 0..30), consume(store, 0..30)).await;
         assert!(store.0.reads.unread_bytes() > 0, "sequential readers get a read-ahead");
@@ -112,7 +112,7 @@ fn runs_are_written_once_and_readers_share_reads_that_a_scan_does_not_evict() {
 #[test]
 fn records_that_a_follower_copies_are_written_once() {
     let disk = SimDisk::new(1);
-    life(&disk, 1, config(), async |store| {
+    with_store(&disk, 1, config(), async |store| {
         for _ in 0..100 {
             let (header, batch) = next_batch(store, 100_000);
             store.import(ID, &header, &batch).await.expect("imported");
@@ -121,17 +121,17 @@ fn records_that_a_follower_copies_are_written_once() {
         let stats = store.stats();
         assert!(stats.journal_bytes + stats.segment_bytes < 11_500_000, "{stats:?}");
     });
-    life(&disk, 2, config(), async |store| consume(store, 0..100).await);
+    with_store(&disk, 2, config(), async |store| consume(store, 0..100).await);
 }
 
 #[test]
-fn a_replica_gets_room_before_producers_that_have_waited_longer() {
-    life(&SimDisk::new(1), 1, config(), async |store| {
+fn a_replica_gets_its_reservation_before_producers_that_have_waited_longer() {
+    with_store(&SimDisk::new(1), 1, config(), async |store| {
         store.0.shard.sleep(Duration::from_secs(1)).await;
         let (header, batch) = next_batch(store, 100_000);
         let mut permits = Vec::new();
         while let Some(permit) = store.reserve(batch.len()).now_or_never() {
-            permits.push(permit.expect("room"));
+            permits.push(permit.expect("reserved"));
         }
         let mut producer = pin!(store.reserve(10 * batch.len()));
         let mut replica = pin!(store.apply(ID, &header, &batch, None));
@@ -144,8 +144,8 @@ fn a_replica_gets_room_before_producers_that_have_waited_longer() {
 #[test]
 fn extents_use_nearly_all_memory_and_yield_it_to_producers() {
     let disk = SimDisk::new(1);
-    life(&disk, 1, config(), async |store| fill(store, 30).await);
-    life(&disk, 2, config(), async |store| {
+    with_store(&disk, 1, config(), async |store| fill(store, 30).await);
+    with_store(&disk, 2, config(), async |store| {
         store.0.shard.sleep(Duration::from_secs(1)).await;
         let budget = config().cache_bytes_max;
         consume(store, 0..50).await;
@@ -159,8 +159,8 @@ fn extents_use_nearly_all_memory_and_yield_it_to_producers() {
 #[test]
 fn a_single_consumer_fills_the_cache_only_if_its_records_fit() {
     let disk = SimDisk::new(1);
-    life(&disk, 1, config(), async |store| fill(store, 40).await);
-    life(&disk, 2, config(), async |store| {
+    with_store(&disk, 1, config(), async |store| fill(store, 40).await);
+    with_store(&disk, 2, config(), async |store| {
         store.0.shard.sleep(Duration::from_secs(1)).await;
         consume(store, 0..400).await;
         let (kept, read) = (store.0.reads.bytes(), store.stats().read_bytes);
@@ -180,10 +180,10 @@ fn a_single_consumer_fills_the_cache_only_if_its_records_fit() {
 #[test]
 fn a_flipped_bit_in_a_run_that_no_checkpoint_covers_costs_one_batch() {
     let disk = SimDisk::new(1);
-    life(&disk, 1, config(), async |store| fill(store, 2).await);
+    with_store(&disk, 1, config(), async |store| fill(store, 2).await);
     let path = partition_dir(Path::new("/data"), ID).join("0000000000000000.segment");
     disk.corrupt(&path, 550_000, 1).expect("there");
-    life(&disk, 2, config(), async |store| {
+    with_store(&disk, 2, config(), async |store| {
         consume(store, 0..5).await;
         let error = store.fetch(ID, Offset(5), MIB, true).await.expect_err("damaged");
         assert!(matches!(error, StorageError::DamagedRecords { from: Offset(5), end: Offset(6), .. }), "{error}");
@@ -198,7 +198,7 @@ fn an_expired_file_is_reused_while_runs_arrive_and_is_freed_when_they_end() {
         let names = disk.read_dir(&partition_dir(Path::new("/data"), ID)).expect("listed");
         names.iter().filter(|name| name.ends_with(".spare")).count()
     };
-    life(&disk, 1, config(), async |store| {
+    with_store(&disk, 1, config(), async |store| {
         fill(store, 20).await;
         sync_segments(&store.0).await.expect("synced");
         store.advance_log_start(ID, Offset(190)).await.expect("moved");
@@ -214,13 +214,13 @@ fn an_expired_file_is_reused_while_runs_arrive_and_is_freed_when_they_end() {
         let path = partition_dir(store.data_dir(), ID).join(format!("{:016x}.segment", last.0));
         assert!(disk.read_file(&path).expect("there").len() < 3 * MIB, "the unused part of the file is freed");
     });
-    life(&disk, 2, config(), async |store| consume(store, 190..260).await);
+    with_store(&disk, 2, config(), async |store| consume(store, 190..260).await);
 }
 
 #[test]
 fn a_batch_does_not_wait_for_the_commit_in_flight_if_commits_overlap() {
     let median_wait = |commits| {
-        life(&SimDisk::new(1), 1, StoreConfig { commits_in_flight: Some(commits), ..config() }, async |store| {
+        with_store(&SimDisk::new(1), 1, StoreConfig { commits_in_flight: Some(commits), ..config() }, async |store| {
             let (shard, mut waits) = (&store.0.shard, Vec::new());
             for _ in 0..200 {
                 drop(append(store, 100).await);
@@ -239,7 +239,7 @@ fn a_batch_does_not_wait_for_the_commit_in_flight_if_commits_overlap() {
 
 #[test]
 fn the_tail_is_busy_while_a_commit_is_in_flight_however_old_the_last_one_is() {
-    life(&SimDisk::new(1), 1, config(), async |store| {
+    with_store(&SimDisk::new(1), 1, config(), async |store| {
         let Core { shard, background, .. } = &*store.0;
         for bytes in [100, 1_000_000] {
             shard.sleep(Duration::from_secs(1)).await;
@@ -255,7 +255,7 @@ fn the_tail_is_busy_while_a_commit_is_in_flight_however_old_the_last_one_is() {
 #[test]
 fn a_lost_commit_leaves_no_half_batch_in_the_log() {
     let disk = SimDisk::new(1);
-    let journal = life(&disk, 1, config(), async |store| {
+    let journal = with_store(&disk, 1, config(), async |store| {
         // Once the journal has grown, one commit takes all batches.
         store.0.shard.sleep(Duration::from_secs(1)).await;
         fill(store, 1).await;
@@ -266,16 +266,16 @@ fn a_lost_commit_leaves_no_half_batch_in_the_log() {
     for name in disk.read_dir(&journal).expect("listed").iter().filter(|name| name.ends_with(".journal")) {
         let _ = disk.corrupt(&journal.join(name), 200, 0xff);
     }
-    life(&disk, 2, config(), async |store| {
+    with_store(&disk, 2, config(), async |store| {
         assert_eq!(store.end_offset(ID).expect("open"), Offset(9));
         fill(store, 1).await;
     });
-    life(&disk, 3, config(), async |store| consume(store, 0..19).await);
+    with_store(&disk, 3, config(), async |store| consume(store, 0..19).await);
 }
 
 #[test]
 fn a_start_is_refused_if_the_file_of_a_run_is_missing() {
-    life(&SimDisk::new(1), 1, config(), async |store| {
+    with_store(&SimDisk::new(1), 1, config(), async |store| {
         fill(store, 1).await;
         let (shard, dir) = (&store.0.shard, store.data_dir());
         shard.sleep(Duration::from_secs(1)).await;

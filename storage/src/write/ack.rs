@@ -14,7 +14,7 @@ use crate::journal::AckLevel;
 /// The offsets of an appended batch, and the future of its acknowledgement.
 #[derive(Debug)]
 #[expect(missing_docs, reason = "the names say it")]
-pub struct Appended {
+pub struct AppendResult {
     pub base_offset: Offset,
     pub last_offset: Offset,
     pub log_start: Offset,
@@ -56,7 +56,7 @@ impl Future for Ack {
         if self.core.journal.poll_reached(self.index, level, ctx.waker()) {
             return Poll::Ready(Ok(self.durability));
         }
-        if let Err(error) = self.core.life.check_running() {
+        if let Err(error) = self.core.lifecycle.check_running() {
             return Poll::Ready(Err(error));
         }
         Poll::Pending

@@ -12,8 +12,8 @@ use crate::format::producers::RememberedBatch;
 use crate::space::admission::Reservation;
 use crate::state::entry::QueuedEntry;
 use crate::state::partition::{Partition, Phase, SharedPartition};
-use crate::state::producers::{Placing, Refusal, Verdict};
-use crate::write::ack::{Ack, Appended};
+use crate::state::producers::{AppendContext, Refusal, Verdict};
+use crate::write::ack::{Ack, AppendResult};
 
 /// An open partition, looked up once for several steps. A handle does not keep the partition open.
 #[derive(Clone)]
@@ -48,7 +48,7 @@ pub(crate) fn append(
     epoch: LeaderEpoch,
     header: &BatchHeader,
     batch: &[u8],
-) -> Result<Appended, StorageError> {
+) -> Result<AppendResult, StorageError> {
     assert!(reservation.bytes() >= batch.len());
     let mut partition = handle.borrow_mut();
     check_batch(core, &partition, batch.len())?;
@@ -56,9 +56,9 @@ pub(crate) fn append(
     let ack = |index| Ack { core: core.clone(), index, durability };
     if let Some(first) = admit_producer(core, &mut partition, header, base_offset)? {
         let (base_offset, last_offset) = (first.base_offset, first.last_offset());
-        return Ok(Appended { base_offset, last_offset, log_start, ack: ack(first.journal_index) });
+        return Ok(AppendResult { base_offset, last_offset, log_start, ack: ack(first.journal_index) });
     }
-    let mut entry = place(core, handle, &mut partition, epoch, header, batch);
+    let mut entry = append_to_tail(core, handle, &mut partition, epoch, header, batch);
     entry.sync_within_ms = (durability == Durability::Written).then_some(partition.config.flush_interval_ms);
     let last_offset = Offset(partition.end_offset.0 - 1);
     let may_end_run = partition.may_have_run(&core.config);
@@ -71,7 +71,7 @@ pub(crate) fn append(
     // commit.
     core.admit_waiting();
     core.evict();
-    Ok(Appended { base_offset, last_offset, log_start, ack: ack(index) })
+    Ok(AppendResult { base_offset, last_offset, log_start, ack: ack(index) })
 }
 
 /// Checks that the partition takes a batch of this size now.
@@ -90,7 +90,7 @@ pub(crate) fn check_batch(core: &Core, partition: &Partition, bytes: usize) -> R
 
 /// Copies a batch to the end of the log. Returns its journal entry, which the caller must queue at once.
 #[inline]
-pub(crate) fn place(
+pub(crate) fn append_to_tail(
     core: &Core,
     handle: &SharedPartition,
     partition: &mut Partition,
@@ -100,11 +100,11 @@ pub(crate) fn place(
 ) -> QueuedEntry {
     let segment_bytes = partition.segment_bytes(&core.config);
     partition.tail.chunk_bytes_max = core.cache.chunk_bytes_max(core.partitions.sizes().cached);
-    let placed = core.change(partition, |held| held.append(header, batch, epoch, segment_bytes));
-    let mut entry = QueuedEntry::new(EntryKind::Data, handle, partition, placed.parts);
-    entry.header.base_offset = placed.base_offset;
-    entry.header.position = placed.position;
-    entry.checksum = placed.checksum;
+    let placement = core.change(partition, |partition| partition.append(header, batch, epoch, segment_bytes));
+    let mut entry = QueuedEntry::new(EntryKind::Data, handle, partition, placement.parts);
+    entry.header.base_offset = placement.base_offset;
+    entry.header.position = placement.position;
+    entry.checksum = placement.checksum;
     entry.end = partition.appended;
     entry
 }
@@ -124,12 +124,12 @@ pub(crate) fn admit_producer(
     if !may_grow() {
         core.partitions.forget_expired_producers(now_ms, core.config.producers);
     }
-    let placing = Placing { base_offset, journal_index: core.journal.next_index(), now_ms, may_grow: may_grow() };
-    let admit = |held: &mut Partition| held.producers.admit(stamp, header, placing, core.config.producers);
+    let context = AppendContext { base_offset, journal_index: core.journal.next_index(), now_ms, may_grow: may_grow() };
+    let admit = |partition: &mut Partition| partition.producers.admit(stamp, header, context, core.config.producers);
     let verdict = core.change(partition, admit);
     match partition.producers.take_forgotten_early() {
         0 => {}
-        count => core.meter.count(|stats| stats.producers_forgotten_early += count),
+        count => core.metrics.count(|stats| stats.producers_forgotten_early += count),
     }
     let (partition, producer, got) = (partition.id, stamp.id, stamp.base_sequence);
     match verdict {

@@ -1,5 +1,5 @@
-//! Writes checkpoints of a shard: the state of every partition, and the place in the journal where replay starts. Lives
-//! on the owner shard. The bytes are defined in `format/checkpoint.rs`.
+//! Writes checkpoints of a shard: the state of every partition, and the position in the journal where replay starts.
+//! Lives on the owner shard. The bytes are defined in `format/checkpoint.rs`.
 
 use std::rc::Rc;
 
@@ -7,7 +7,7 @@ use ouzel_protocol::{Offset, ShardIndex};
 use ouzel_runtime::{AlignedBuf, OpenMode};
 
 use crate::core::Core;
-use crate::error::{During, StorageError};
+use crate::error::{IoContext, StorageError};
 use crate::format::checkpoint::{Checkpoint, PartitionCheckpoint, SegmentCheckpoint};
 use crate::mutation::{self, Mutation};
 use crate::state::partition::{Partition, align_up};
@@ -15,7 +15,7 @@ use crate::state::partition::{Partition, align_up};
 /// Writes the state of every partition into the older checkpoint slot. Replay then starts after file `number`.
 pub(crate) async fn write_checkpoint(core: &Rc<Core>, number: u64) -> Result<(), StorageError> {
     let _one_at_a_time = core.journal.checkpoint_turn().await;
-    core.life.check_poison()?;
+    core.lifecycle.check_poison()?;
     core.settled(core.with_space(async || checkpoint_after(core, number).await).await)
 }
 
@@ -38,7 +38,7 @@ async fn checkpoint_after(core: &Rc<Core>, number: u64) -> Result<(), StorageErr
                 .partitions
                 .all()
                 .iter()
-                .map(|held| partition_checkpoint(core, &held.borrow(), number))
+                .map(|handle| partition_checkpoint(core, &handle.borrow(), number))
                 .collect(),
         };
         if checkpoint.sets.values().any(|set| !set.entries.is_empty()) {
@@ -57,7 +57,7 @@ async fn checkpoint_after(core: &Rc<Core>, number: u64) -> Result<(), StorageErr
         other => other.during("open checkpoint", &path)?,
     };
     // A log that was poisoned while the file was opened must not claim anything.
-    core.life.check_poison()?;
+    core.lifecycle.check_poison()?;
     // Written twice, because a damaged checkpoint would keep every partition of the shard closed.
     let mut image = AlignedBuf::zeroed(2 * bytes.len());
     let image_bytes = image.len() as u64;
@@ -69,7 +69,7 @@ async fn checkpoint_after(core: &Rc<Core>, number: u64) -> Result<(), StorageErr
     }
     core.journal.note_checkpoint(generation, image_bytes);
     core.ask_for_space();
-    core.meter.count(|stats| stats.checkpoints += 1);
+    core.metrics.count(|stats| stats.checkpoints += 1);
     Ok(())
 }
 

@@ -4,8 +4,8 @@
 //! Each commit is one aligned write. Usually all its entries wait for the disk, and earlier commits are durable. The
 //! write then syncs itself, unless that is slow (`sync_way.rs`). Otherwise an fdatasync follows: at once if a producer
 //! waits for the disk. Commits that hold only `written` batches share an fdatasync, which ends within their flush
-//! interval if the disk is fast enough (`Pace`). An fdatasync covers a commit only if it was issued after the commit's
-//! write had completed (rule J2). A failed write or fdatasync poisons the log.
+//! interval if the disk is fast enough (`DiskTimings`). An fdatasync covers a commit only if it was issued after the
+//! commit's write had completed (rule J2). A failed write or fdatasync poisons the log.
 //!
 //! On a disk that serves writes in parallel (`journal/overlap.rs`), further tasks write commits while the loop's own
 //! synced write is in flight. Their writes sync themselves too. Commits take effect in their order, whichever ends
@@ -22,11 +22,11 @@ use ouzel_runtime::{AlignedBuf, Instant, prefetch, timeout_at};
 
 use crate::config::BLOCK;
 use crate::core::Core;
-use crate::error::{During, StorageError};
+use crate::error::{IoContext, StorageError};
 use crate::format::commit::EntryKind;
 use crate::journal::{Effect, JournalFile, LOOK_AHEAD};
 use crate::mutation::{self, Mutation};
-use crate::space::room::Entries;
+use crate::space::capacity::EntryTotals;
 use crate::write::direct::{choose_runs, write_runs};
 use sync_way::SyncWay;
 
@@ -43,7 +43,7 @@ enum Step {
 
 /// The order among the commits in flight.
 #[derive(Default)]
-struct Flight {
+struct CommitOrder {
     /// Sequence of the last commit that was built, and of the last that has *landed*: its write and all earlier ones
     /// have ended.
     built: Cell<u64>,
@@ -53,7 +53,7 @@ struct Flight {
     is_open: Cell<bool>,
 }
 
-impl Flight {
+impl CommitOrder {
     async fn wait_landed(&self, sequence: u64) {
         while self.landed.get() < sequence {
             self.moved.notified().await;
@@ -70,11 +70,11 @@ enum Writer {
 
 /// Entries that were written and not yet synced.
 #[derive(Default)]
-struct Unsynced {
+struct UnsyncedEntries {
     effects: Vec<Effect>,
     /// Time by which the fdatasync of all of them must have ended.
     sync_by: Option<Instant>,
-    pace: Pace,
+    pace: DiskTimings,
     way: SyncWay,
     /// The time of the write, if `way` has decided about this commit.
     timed_from: Option<Instant>,
@@ -82,7 +82,7 @@ struct Unsynced {
     file: Option<JournalFile>,
 }
 
-impl Unsynced {
+impl UnsyncedEntries {
     /// Returns whether the write of the commit that was just built can make all entries durable. That saves a round
     /// trip through the kernel.
     fn may_sync_with_write(&self) -> bool {
@@ -94,12 +94,12 @@ impl Unsynced {
 /// Recent durations of a commit's write and of an fdatasync on this disk. Each is the longest one of late, and decays
 /// slowly. An fdatasync with a deadline is issued earlier by the sum of both, because one more commit may precede it.
 #[derive(Clone, Copy, Debug, Default)]
-struct Pace {
+struct DiskTimings {
     write: Duration,
     sync: Duration,
 }
 
-impl Pace {
+impl DiskTimings {
     fn note_write(&mut self, took: Duration) {
         self.write = took.max(self.write - self.write / 8);
     }
@@ -116,14 +116,14 @@ impl Pace {
 
 /// Runs until the store is closed and drained, or poisoned.
 pub(crate) async fn commit_loop(core: Rc<Core>, commits_in_flight: usize) {
-    let flight = Rc::new(Flight::default());
+    let flight = Rc::new(CommitOrder::default());
     for _ in 1..commits_in_flight {
         core.shard.spawn(overlap_loop(core.clone(), flight.clone()));
     }
     // All producers wait for this task.
     core.shard.prefer(true);
     let mut image = AlignedBuf::zeroed(core.config.commit_bytes_max);
-    let mut unsynced = Unsynced::default();
+    let mut unsynced = UnsyncedEntries::default();
     let mut quiet_since = core.shard.now();
     let mut sealed = true;
     loop {
@@ -168,15 +168,15 @@ pub(crate) async fn commit_loop(core: Rc<Core>, commits_in_flight: usize) {
 }
 
 /// Writes commits beside that of the commit loop. Runs until the store stops.
-async fn overlap_loop(core: Rc<Core>, flight: Rc<Flight>) {
+async fn overlap_loop(core: Rc<Core>, flight: Rc<CommitOrder>) {
     core.shard.prefer(true);
-    let (journal, mut unsynced) = (&core.journal, Unsynced::default());
+    let (journal, mut unsynced) = (&core.journal, UnsyncedEntries::default());
     let mut image = AlignedBuf::zeroed(core.config.commit_bytes_max);
-    while core.life.is_running() {
+    while core.lifecycle.is_running() {
         if flight.is_open.get()
             && journal.has_urgent()
             && !journal.may_have_runs()
-            && journal.has_commit_room(&core.config)
+            && journal.has_commit_capacity(&core.config)
         {
             // A failure has poisoned the log.
             (_, image) = commit(&core, &flight, Writer::Overlap, image, &mut unsynced).await;
@@ -186,9 +186,9 @@ async fn overlap_loop(core: Rc<Core>, flight: Rc<Flight>) {
     }
 }
 
-fn next_step(core: &Core, unsynced: &Unsynced, quiet_since: Instant, sealed: bool) -> Step {
+fn next_step(core: &Core, unsynced: &UnsyncedEntries, quiet_since: Instant, sealed: bool) -> Step {
     let now = core.shard.now();
-    if core.life.is_poisoned() {
+    if core.lifecycle.is_poisoned() {
         return Step::Stop;
     }
     let sync_in = unsynced.sync_by.map(|deadline| unsynced.pace.spare(now, deadline));
@@ -196,29 +196,29 @@ fn next_step(core: &Core, unsynced: &Unsynced, quiet_since: Instant, sealed: boo
         return Step::Sync;
     }
     if core.journal.has_queued() {
-        let is_pressed = core.life.is_stopping() || core.permits.has_waiting() || unsynced.sequence > 0;
+        let is_pressed = core.lifecycle.is_stopping() || core.permits.has_waiting() || unsynced.sequence > 0;
         let is_due = core.journal.has_urgent() || is_pressed || now >= quiet_since + LINGER;
         return if is_due { Step::Commit } else { Step::Wait(Some(quiet_since + LINGER)) };
     }
     if unsynced.sequence > 0 {
-        return if core.life.is_stopping() { Step::Sync } else { Step::Wait(sync_in.map(|wait| now + wait)) };
+        return if core.lifecycle.is_stopping() { Step::Sync } else { Step::Wait(sync_in.map(|wait| now + wait)) };
     }
-    // A seal must not take the room of an entry with a permit.
-    if !sealed && core.has_journal_room(Entries::default(), BLOCK as u64) {
+    // A seal must not take the capacity of an entry with a permit.
+    if !sealed && core.has_journal_capacity(EntryTotals::default(), BLOCK as u64) {
         let seal_at = quiet_since + Duration::from_millis(core.config.seal_after_ms);
-        return if core.life.is_stopping() || seal_at <= now { Step::Seal } else { Step::Wait(Some(seal_at)) };
+        return if core.lifecycle.is_stopping() || seal_at <= now { Step::Seal } else { Step::Wait(Some(seal_at)) };
     }
-    if core.life.is_stopping() { Step::Stop } else { Step::Wait(None) }
+    if core.lifecycle.is_stopping() { Step::Stop } else { Step::Wait(None) }
 }
 
 /// Builds one commit from the queue, writes it, and acknowledges batches at `written`. Writes a seal if the queue is
 /// empty.
 async fn commit(
     core: &Rc<Core>,
-    flight: &Flight,
+    flight: &CommitOrder,
     writer: Writer,
     mut image: AlignedBuf,
-    unsynced: &mut Unsynced,
+    unsynced: &mut UnsyncedEntries,
 ) -> (Result<(), StorageError>, AlignedBuf) {
     image.set_len(core.config.commit_bytes_max);
     let earlier = unsynced.effects.len();
@@ -246,22 +246,22 @@ async fn commit(
     flight.landed.set(built.sequence);
     flight.moved.notify_all();
     // The failed commit may be another one.
-    if let Err(error) = core.life.check_poison() {
+    if let Err(error) = core.lifecycle.check_poison() {
         return (Err(error), image);
     }
-    core.meter.count(|stats| {
+    core.metrics.count(|stats| {
         stats.journal_commits += 1;
         stats.journal_bytes += built.bytes as u64;
     });
     unsynced.sequence = built.sequence;
     unsynced.file = Some(built.file);
     let now = core.shard.now();
-    core.meter.journal_write.time(begun, now);
+    core.metrics.journal_write.time(begun, now);
     unsynced.pace.note_write(now - begun);
     let effects = &unsynced.effects[earlier..];
     let batches = effects.iter().map(|effect| effect.batches).sum::<usize>();
     if batches > 0 {
-        core.meter.commit_batches.count(batches as u64);
+        core.metrics.commit_batches.count(batches as u64);
     }
     let sync_by = effects.iter().map(|effect| effect.sync_by.unwrap_or(now)).min().unwrap_or(now);
     unsynced.sync_by = Some(unsynced.sync_by.map_or(sync_by, |earlier| earlier.min(sync_by)));
@@ -269,7 +269,7 @@ async fn commit(
         core.background.note_commit(now, built.bytes);
         core.journal.note_written(last.index);
     }
-    // Entries take less room than their permits covered.
+    // Entries use less capacity than their permits covered.
     core.admit_waiting();
     if is_synced {
         note_synced(core, unsynced, issued);
@@ -277,9 +277,9 @@ async fn commit(
     (Ok(()), image)
 }
 
-/// Writes the runs of the next commit. Takes the next journal file if the current one has no room for the commit,
+/// Writes the runs of the next commit. Takes the next journal file if the current one has no capacity for the commit,
 /// because a commit never spans two files.
-async fn prepare(core: &Rc<Core>, flight: &Flight, unsynced: &mut Unsynced) -> Result<(), StorageError> {
+async fn prepare(core: &Rc<Core>, flight: &CommitOrder, unsynced: &mut UnsyncedEntries) -> Result<(), StorageError> {
     if core.journal.may_have_runs() {
         let runs = choose_runs(core);
         if !runs.is_empty() {
@@ -288,7 +288,7 @@ async fn prepare(core: &Rc<Core>, flight: &Flight, unsynced: &mut Unsynced) -> R
             write_runs(core, runs).await?;
         }
     }
-    if core.journal.has_commit_room(&core.config) {
+    if core.journal.has_commit_capacity(&core.config) {
         return Ok(());
     }
     flight.wait_landed(flight.built.get()).await;
@@ -297,14 +297,14 @@ async fn prepare(core: &Rc<Core>, flight: &Flight, unsynced: &mut Unsynced) -> R
         sync(core, unsynced).await?;
     }
     core.journal.take_free();
-    core.meter.count(|stats| stats.wraps_files += 1);
+    core.metrics.count(|stats| stats.wraps_files += 1);
     core.prepare_file_if_needed();
     core.journal.recycle_work.notify_all();
     Ok(())
 }
 
 /// Issues one fdatasync for all commits that were written.
-async fn sync(core: &Rc<Core>, unsynced: &mut Unsynced) -> Result<(), StorageError> {
+async fn sync(core: &Rc<Core>, unsynced: &mut UnsyncedEntries) -> Result<(), StorageError> {
     let Some(journal_file) = &unsynced.file else { return Ok(()) };
     let issued = core.shard.now();
     if !mutation::is(Mutation::NoFdatasync) {
@@ -315,14 +315,14 @@ async fn sync(core: &Rc<Core>, unsynced: &mut Unsynced) -> Result<(), StorageErr
 }
 
 /// Applies, in order, the effects of all entries that were written. Their sync began at `issued`, and has ended.
-fn note_synced(core: &Rc<Core>, unsynced: &mut Unsynced, issued: Instant) {
+fn note_synced(core: &Rc<Core>, unsynced: &mut UnsyncedEntries, issued: Instant) {
     let ended = core.shard.now();
-    core.meter.journal_sync.time(issued, ended);
+    core.metrics.journal_sync.time(issued, ended);
     unsynced.pace.note_sync(ended - issued);
     if let Some(written) = unsynced.timed_from.take() {
         unsynced.way.note(ended - written);
     }
-    core.meter.count(|stats| stats.fdatasyncs += 1);
+    core.metrics.count(|stats| stats.fdatasyncs += 1);
     let sequence = std::mem::take(&mut unsynced.sequence);
     (unsynced.sync_by, unsynced.file) = (None, None);
     let mut durable_index = None;
@@ -350,13 +350,15 @@ fn apply(core: &Rc<Core>, effect: Effect) {
         match effect.kind {
             EntryKind::Data => {
                 partition.advance_durable(effect.end, effect.end_offset);
-                core.meter.count(|stats| stats.payload_bytes += effect.payload_bytes as u64);
+                core.metrics.count(|stats| stats.payload_bytes += effect.payload_bytes as u64);
             }
             EntryKind::Applied => {
-                if let Some(place) = core.sets.runs.applied_up_to(partition.id, effect.end) {
-                    let start = effect.end - place.end();
-                    partition
-                        .note_written_ahead(start + place.inner().start..start + place.inner().end, core.shard.now());
+                if let Some(location) = core.sets.runs.applied_up_to(partition.id, effect.end) {
+                    let start = effect.end - location.end();
+                    partition.note_written_ahead(
+                        start + location.inner().start..start + location.inner().end,
+                        core.shard.now(),
+                    );
                 }
                 partition.advance_durable(effect.end, effect.end_offset);
             }
@@ -387,7 +389,7 @@ mod tests {
     #[test]
     fn an_fdatasync_begins_early_enough_to_end_in_time() {
         let ms = Duration::from_millis;
-        let mut pace = Pace::default();
+        let mut pace = DiskTimings::default();
         let now = Instant::from_nanos(1_000_000_000);
         assert_eq!(pace.spare(now, now + ms(10)), ms(10));
         pace.note_write(ms(1));

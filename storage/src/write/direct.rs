@@ -4,8 +4,9 @@
 //! A run covers the blocks that its batches complete. No flush touches these blocks, because they are not durable yet.
 //! They count as part of the segment only after the reference is durable and a flusher has noted their checksums.
 //!
-//! A replica journals a batch before its partition takes it. Its *set run* therefore goes to the place that the batch
-//! is expected to get, and covers only blocks that the batch shares with no other (rule J15, `journal/set_runs.rs`).
+//! A replica journals a batch before its partition takes it. Its *set run* therefore goes to the location that the
+//! batch is expected to get, and covers only blocks that the batch shares with no other (rule J15,
+//! `journal/set_runs.rs`).
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -19,8 +20,8 @@ use crate::config::{BLOCK, CHUNK_BYTES_MAX};
 use crate::core::Core;
 use crate::error::StorageError;
 use crate::format::check::SegmentId;
-use crate::format::set_run::{BatchPlace, SetRunReference};
-use crate::format::sets::Origin;
+use crate::format::set_run::{BatchLocation, SetRunReference};
+use crate::format::sets::BatchOrigin;
 use crate::journal::set_runs::{SetRun, Stage};
 use crate::journal::{LargeEntry, Run};
 use crate::mutation::{self, Mutation};
@@ -49,7 +50,7 @@ pub(crate) fn choose_runs(core: &Core) -> Vec<Chosen> {
         of_sets.clear();
     }
     let bytes: usize = runs.iter().map(Run::bytes).chain(of_sets.iter().map(|(_, batch)| batch.len())).sum();
-    // Room for another open segment would take a sync of many others.
+    // A slot for another open segment would take a sync of many others.
     if bytes / 2 < core.config.run_bytes_min || core.space.is_full() || !core.segments.crowding_out().is_empty() {
         return Vec::new();
     }
@@ -57,7 +58,7 @@ pub(crate) fn choose_runs(core: &Core) -> Vec<Chosen> {
     runs.into_iter().map(Chosen::OfPartition).chain(of_sets.map(|(run, batch)| Chosen::OfSet(run, batch))).collect()
 }
 
-/// Returns the run of an entry, if the entry is one batch whose place is known or can be predicted.
+/// Returns the run of an entry, if the entry is one batch whose location is known or can be predicted.
 fn plan_set_run(core: &Core, entry: &LargeEntry) -> Option<(SetRun, Bytes)> {
     let (set, index, term) =
         (SetId(entry.header.partition.0 as u32), entry.header.base_offset.0, entry.header.segment_base.0);
@@ -67,12 +68,12 @@ fn plan_set_run(core: &Core, entry: &LargeEntry) -> Option<(SetRun, Bytes)> {
     let (id, Operation::Batch { header: batch, bytes, position }) = operations(&entry.body).next()?.ok()? else {
         return None;
     };
-    let (origin, handle) = (Origin { set, index, position, bytes: bytes.len() }, core.partitions.find(id).ok()?);
+    let (origin, handle) = (BatchOrigin { set, index, position, bytes: bytes.len() }, core.partitions.find(id).ok()?);
     let partition = handle.borrow();
     if position + bytes.len() != entry.body.len() || partition.phase != Phase::Open {
         return None;
     }
-    let (place, applied_end) = if batch.base_offset < partition.end_offset {
+    let (location, applied_end) = if batch.base_offset < partition.end_offset {
         // The other replicas were faster. A new leader may have put another batch at this index.
         let (applied, end) = core.journal.find_applied(entry, origin)?;
         if (applied.partition, applied.base_offset, applied.leader_epoch) != (id, batch.base_offset, batch.leader_epoch)
@@ -81,17 +82,17 @@ fn plan_set_run(core: &Core, entry: &LargeEntry) -> Option<(SetRun, Bytes)> {
         }
         assert!(end - bytes.len() as u64 >= partition.durable, "a run precedes its commit");
         let (segment_base, position) = (applied.segment_base, applied.position);
-        (BatchPlace { partition: id, segment_base, position, bytes: bytes.len() }, Some(end))
+        (BatchLocation { partition: id, segment_base, position, bytes: bytes.len() }, Some(end))
     } else if core.sets.has(set, index, term) {
         let (before, end_offset) = core.sets.growth_before(set, index, id, partition.end_offset);
-        (partition.place_after(before, bytes.len(), &core.config).filter(|_| end_offset == batch.base_offset)?, None)
+        (partition.location_after(before, bytes.len(), &core.config).filter(|_| end_offset == batch.base_offset)?, None)
     } else {
         return None;
     };
     let journal_index = entry.journal_index;
-    let run = SetRun { set, index, term, journal_index, batch, place, applied_end, stage: Stage::Needed };
-    // The reference must also save the room of one more commit (rule J8).
-    (bytes.len() >= 2 * place.reference_bytes() + BLOCK).then(|| (run, entry.body.slice(position..)))
+    let run = SetRun { set, index, term, journal_index, batch, location, applied_end, stage: Stage::Needed };
+    // The reference must also save the capacity of one more commit (rule J8).
+    (bytes.len() >= 2 * location.reference_bytes() + BLOCK).then(|| (run, entry.body.slice(position..)))
 }
 
 /// Writes and syncs the chosen runs. If a run cannot be written, the journal takes its batches. Fails only if the log
@@ -125,7 +126,7 @@ pub(crate) async fn write_runs(core: &Rc<Core>, runs: Vec<Chosen>) -> Result<(),
     if let Err(error) = for_each_limited(core, runs, RUNS_IN_FLIGHT, write).await {
         tracing::debug!(shard = core.shard_index, %error, "a run goes through the journal");
     }
-    core.life.check_poison()?;
+    core.lifecycle.check_poison()?;
     for (journal_index, reference) in written_of_sets.take() {
         core.journal.refer_to_set_run(journal_index, &reference);
         unwritten_of_sets.retain(|index| *index != journal_index);
@@ -147,7 +148,7 @@ async fn write_run(core: &Core, run: &Run) -> Result<(), StorageError> {
         (segment.id(partition.id), from - segment.start, partition.tail.slices(from, to))
     };
     core.settled(write_synced(core, id, position, parts).await)?;
-    core.meter.count(|stats| {
+    core.metrics.count(|stats| {
         stats.payload_bytes += run.bytes() as u64;
         stats.run_bytes += run.bytes() as u64;
     });
@@ -155,7 +156,7 @@ async fn write_run(core: &Core, run: &Run) -> Result<(), StorageError> {
 }
 
 async fn write_set_run(core: &Core, run: &SetRun, batch: &[u8]) -> Result<SetRunReference, StorageError> {
-    let (place, [head, inner, remainder]) = (run.place, run.place.split(batch));
+    let (location, [head, inner, remainder]) = (run.location, run.location.split(batch));
     let (mut parts, mut checksums) = (Slices::new(), Vec::new());
     // Direct I/O needs aligned memory. This copy takes the place of the one into the commit.
     for piece in inner.chunks(CHUNK_BYTES_MAX) {
@@ -164,10 +165,10 @@ async fn write_set_run(core: &Core, run: &SetRun, batch: &[u8]) -> Result<SetRun
         parts.push(chunk.slice(0..piece.len()));
         checksums.extend(block_checksums::of_bytes(piece));
     }
-    core.settled(write_synced(core, place.segment(), place.inner().start, parts).await)?;
+    core.settled(write_synced(core, location.segment(), location.inner().start, parts).await)?;
     tracing::debug!(set = run.set.0, index = run.index, "wrote the run of a replica set");
-    core.meter.count(|stats| stats.run_bytes += batch.len() as u64);
-    Ok(SetRunReference { place, batch: run.batch, head: head.to_vec(), checksums, remainder: remainder.to_vec() })
+    core.metrics.count(|stats| stats.run_bytes += batch.len() as u64);
+    Ok(SetRunReference { location, batch: run.batch, head: head.to_vec(), checksums, remainder: remainder.to_vec() })
 }
 
 /// Makes whole blocks durable in a segment, and the name of its file too.
@@ -181,7 +182,7 @@ async fn write_synced(core: &Core, id: SegmentId, position: u64, parts: Slices) 
     if !mutation::is(Mutation::RunWithoutName) {
         segment.sync_name(&core.shard.fs()).await?;
     }
-    core.meter.count(|stats| {
+    core.metrics.count(|stats| {
         stats.segment_bytes += bytes as u64;
         stats.segment_fdatasyncs += 1;
     });

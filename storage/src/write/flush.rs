@@ -16,7 +16,7 @@ use crate::error::StorageError;
 use crate::segment::Growth;
 use crate::state::partition::{Phase, SharedPartition};
 use crate::write::removal::trim;
-use crate::write::sync::{for_each_limited, make_room_for_segment};
+use crate::write::sync::{for_each_limited, free_slot_for_segment};
 
 /// Largest number of segment writes in flight.
 pub(crate) const FLUSHERS: usize = 4;
@@ -33,7 +33,7 @@ fn allowed(core: &Core) -> usize {
 
 /// Runs until the store stops. The flusher of rank 0 always works, higher ranks only under pressure.
 pub(crate) async fn flusher(core: Rc<Core>, rank: usize) {
-    while core.life.is_running() {
+    while core.lifecycle.is_running() {
         let next = if rank < allowed(&core) { core.flushing.next() } else { None };
         let Some(id) = next else {
             core.flushing.work.notified().await;
@@ -61,7 +61,7 @@ pub(crate) async fn flush_partition(core: &Rc<Core>, id: PartitionId) -> Result<
     let Ok(partition) = core.partitions.find(id) else { return Ok(0) };
     while partition.borrow().flushing {
         core.flushing.ended.notified().await;
-        core.life.check_poison()?;
+        core.lifecycle.check_poison()?;
     }
     partition.borrow_mut().flushing = true;
     let result = write_pieces(core, &partition).await;
@@ -93,7 +93,7 @@ async fn write_pieces(core: &Rc<Core>, partition: &SharedPartition) -> Result<u6
             let id = segment.id(partition.id);
             (piece, id, segment.start, partition.written)
         };
-        make_room_for_segment(core).await?;
+        free_slot_for_segment(core).await?;
         let segment = core.settled(core.open_segment(id).await)?;
         let bytes = piece.end - written_before;
         if let Some(parts) = piece.parts {
@@ -101,22 +101,22 @@ async fn write_pieces(core: &Rc<Core>, partition: &SharedPartition) -> Result<u6
                 let growth = if core.space.is_full() { Growth::Exact } else { Growth::Steps };
                 segment.write_blocks(piece.position, parts.clone(), growth).await
             };
-            // While the journal has room, the write waits for its turn among all background work.
+            // While the journal has capacity, the write waits for its turn among all background work.
             let _turn = if allowed(core) == 1 { Some(core.background.urgent_turn().await) } else { None };
             core.settled(core.with_space(write).await)?;
             core.background.spend_urgently(bytes);
-            core.meter.count(|stats| stats.segment_bytes += bytes);
+            core.metrics.count(|stats| stats.segment_bytes += bytes);
         }
         segment.note_blocks(piece.position, &piece.checksums, start, &piece.batches);
         if piece.is_last && segment.surplus() > 0 {
             core.shard.spawn(trim(core.clone(), segment));
         }
-        core.life.forget_failures();
+        core.lifecycle.forget_failures();
         total += bytes;
         {
             let mut partition = partition.borrow_mut();
             assert_eq!(partition.written, written_before, "one flush at a time");
-            core.change(&mut partition, |held| held.write_to(piece.end));
+            core.change(&mut partition, |partition| partition.write_to(piece.end));
         }
     }
 }

@@ -19,7 +19,7 @@ const RETRY: Duration = Duration::from_millis(10);
 
 /// Runs until the store stops.
 pub(crate) async fn reclaimer(core: Rc<Core>) {
-    while core.life.is_running() {
+    while core.lifecycle.is_running() {
         // Clean chunks are evicted first. Segments are written only if that is not enough.
         core.evict();
         core.admit();

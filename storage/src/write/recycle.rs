@@ -6,7 +6,7 @@
 //! 3. A checkpoint says that replay starts after the files. Only then are they free.
 //!
 //! Recycling begins when half of the budget is used, because one sync of a segment then covers its bytes from several
-//! files. None of these steps waits for room in the journal; `space/room.rs` explains why.
+//! files. None of these steps waits for capacity in the journal; `space/capacity.rs` explains why.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -17,7 +17,7 @@ use crate::config::{BLOCK, CARRY_BYTES_MAX};
 use crate::core::Core;
 use crate::error::StorageError;
 use crate::mutation::{self, Mutation};
-use crate::space::room::Entries;
+use crate::space::capacity::EntryTotals;
 use crate::state::entry::QueuedEntry;
 use crate::state::partition::Phase;
 use crate::write::ack::Ack;
@@ -37,7 +37,7 @@ const CARRY_GROUP_BYTES: usize = 512 * 1024;
 /// Runs until the store stops.
 pub(crate) async fn recycler(core: Rc<Core>) {
     let mut granted = None;
-    while core.life.is_running() {
+    while core.lifecycle.is_running() {
         if core.journal.take_checkpoint_due(&core.config) {
             if let Err(error) = checkpoint_runs(&core).await {
                 core.background_failed(error).await;
@@ -46,9 +46,9 @@ pub(crate) async fn recycler(core: Rc<Core>) {
         }
         // No file can be created on a full disk, so the existing ones must be free for the remaining entries.
         let is_due = core.space.is_full() || core.awaits_recycling() || core.journal.is_recycling_due(&core.config);
-        // The previous recycling granted no permit although somebody waits for room, so this one releases all full
+        // The previous recycling granted no permit although somebody waits for capacity, so this one releases all full
         // files.
-        let is_urgent = core.lacks_journal_room() && granted == Some(core.permits.granted());
+        let is_urgent = core.lacks_journal_capacity() && granted == Some(core.permits.granted());
         let target = if is_due { recycling_target(&core, is_urgent) } else { None };
         let Some(number) = target else {
             granted = None;
@@ -76,27 +76,27 @@ async fn checkpoint_runs(core: &Rc<Core>) -> Result<(), StorageError> {
 /// is the last full one if that is urgent, or if the partitions of the older half have too many remainders to carry.
 fn recycling_target(core: &Core, is_urgent: bool) -> Option<u64> {
     let half = core.journal.recycling_target(false)?;
-    let remainders = core.partitions.all().iter().fold(Entries::default(), |sum, partition| {
+    let remainders = core.partitions.all().iter().fold(EntryTotals::default(), |sum, partition| {
         let partition = partition.borrow();
         let pending = if partition.is_pinned_by(half) { partition.appended - partition.synced } else { 0 };
-        if pending > 0 { sum + Entries::one(pending.min(BLOCK as u64) as usize) } else { sum }
+        if pending > 0 { sum + EntryTotals::one(pending.min(BLOCK as u64) as usize) } else { sum }
     });
     let is_heavy = remainders.bytes() > core.config.carry_budget(core.journal.bytes_up_to(half));
     if is_urgent || is_heavy { core.journal.recycling_target(true) } else { Some(half) }
 }
 
-/// Releases every used file up to `number`. Needs no room in the journal (rule J8); see `space/room.rs`.
+/// Releases every used file up to `number`. Needs no capacity in the journal (rule J8); see `space/capacity.rs`.
 pub(crate) async fn recycle(core: &Rc<Core>, number: u64) -> Result<(), StorageError> {
     // The limit applies to all turns together: a recycling releases more than it takes.
     let mut carry_bytes_left = core.config.carry_budget(core.journal.bytes_up_to(number));
-    // Partitions whose carry found no room. The next turn flushes them, even if its estimate says that they fit.
+    // Partitions whose carry found no capacity. The next turn flushes them, even if its estimate says that they fit.
     let mut refused = BTreeSet::new();
     if mutation::is(Mutation::RecycleBeforeCheckpoint) {
         core.journal.release(number);
     }
     Ack { core: core.clone(), index: core.sets.begin_release(number), durability: Durability::Disk }.await?;
     loop {
-        let pinned = Pinned::by(core, number, carry_bytes_left.min(core.journal_bytes_left()), &refused);
+        let pinned = RecyclePlan::by(core, number, carry_bytes_left.min(core.journal_bytes_left()), &refused);
         if pinned.is_empty() {
             break;
         }
@@ -115,7 +115,7 @@ pub(crate) async fn recycle(core: &Rc<Core>, number: u64) -> Result<(), StorageE
             // The partition waits for a commit in flight, which ends by itself.
             core.shard.sleep(std::time::Duration::from_millis(1)).await;
         }
-        core.life.check_poison()?;
+        core.lifecycle.check_poison()?;
     }
     write_checkpoint(core, number).await?;
     if !mutation::is(Mutation::RecycleBeforeCheckpoint) {
@@ -126,14 +126,14 @@ pub(crate) async fn recycle(core: &Rc<Core>, number: u64) -> Result<(), StorageE
 }
 
 /// Partitions that still need the files to be released, and for which a sync alone is not enough.
-struct Pinned {
+struct RecyclePlan {
     /// Partitions to be flushed. Their remainders are carried afterwards.
     flush: Vec<PartitionId>,
     /// Number of partitions that are small enough to be carried without a flush (rule J9).
     carry: usize,
 }
 
-impl Pinned {
+impl RecyclePlan {
     /// Chooses the smallest partitions to be carried, as many as fit beside the remainders of the others. A carried
     /// byte is cheap, while writing and syncing a file for a few bytes is not. Partitions in `refused` are always
     /// flushed.
@@ -174,8 +174,8 @@ impl Pinned {
 }
 
 /// Journals the remaining bytes of files up to `number` again, in the current file, and waits until they are durable.
-/// If there is no room for a remainder, its segment is ended, and the next turn writes all of it there. Returns the
-/// partitions with more than a remainder and no room, which the next turn flushes.
+/// If there is no capacity for a remainder, its segment is ended, and the next turn writes all of it there. Returns the
+/// partitions with more than a remainder and no capacity, which the next turn flushes.
 async fn carry_forward(
     core: &Rc<Core>,
     number: u64,
@@ -189,11 +189,11 @@ async fn carry_forward(
         }
         let Some(entry) = QueuedEntry::carry(&partition) else { continue };
         let carried = entry.payload_bytes;
-        let bytes = Entries::one(carried).bytes();
+        let bytes = EntryTotals::one(carried).bytes();
         let is_reckless = mutation::is(Mutation::CarryWithoutRoom);
-        let has_room = |_, bytes| is_reckless || core.has_journal_room(Entries::one(bytes), 0);
+        let has_capacity = |_, bytes| is_reckless || core.has_journal_capacity(EntryTotals::one(bytes), 0);
         let is_within = is_reckless || bytes <= *carry_bytes_left;
-        let permit = if is_within { core.permits.changes.take(carried, has_room) } else { None };
+        let permit = if is_within { core.permits.changes.take(carried, has_capacity) } else { None };
         let Some(permit) = permit else {
             if carried <= REMAINDER_BYTES_MAX {
                 core.end_segment(&mut partition.borrow_mut());
@@ -205,7 +205,7 @@ async fn carry_forward(
         *carry_bytes_left = carry_bytes_left.saturating_sub(bytes);
         group_bytes += carried;
         waits.push(core.journal.enqueue_signalled(entry, permit));
-        core.meter.count(|stats| {
+        core.metrics.count(|stats| {
             stats.carries += 1;
             stats.carry_bytes += carried as u64;
         });

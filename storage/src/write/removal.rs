@@ -8,9 +8,9 @@ use ouzel_protocol::PartitionId;
 use ouzel_runtime::OpenMode;
 
 use crate::core::Core;
-use crate::error::{During, StorageError, if_there};
+use crate::error::{IoContext, StorageError, if_there};
 use crate::format::check::SegmentId;
-use crate::segment::freeing::Deleted;
+use crate::segment::freeing::DeletedSegment;
 use crate::segment::{OpenSegment, SPARE_KIND, Spare, partition_dir, segment_path};
 use crate::state::partition::SharedPartition;
 use crate::write::settle::settle;
@@ -22,7 +22,7 @@ const QUIET_STEP_BYTES: u64 = 32 << 20;
 /// Pause before the next look at a segment that somebody still reads, or at the spare files.
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
 /// Largest segment that is removed with the directory of its partition. The blocks of larger ones are freed in steps.
-const FREED_AT_ONCE_BYTES: u64 = 4 << 20;
+const FREED_WHOLE_BYTES_MAX: u64 = 4 << 20;
 /// Limit of a shard's spare files, in bytes: two segments of the default size, with their preallocated ends.
 const SPARE_BYTES_MAX: u64 = 2100 << 20;
 /// The disk must have this many times as much free space as the spare files take.
@@ -46,7 +46,7 @@ pub(crate) async fn remove_leaving(
 /// Removes the files of a segment that no checkpoint names any more. The next sync of segments makes the removal
 /// durable. After an earlier power cut, the files may be back, and the next start removes them (`cleanup/strays.rs`).
 pub(crate) async fn remove_segment_files(core: &Rc<Core>, id: SegmentId) -> Result<(), StorageError> {
-    settle(core, |run| run.place.segment() == id).await?;
+    settle(core, |run| run.location.segment() == id).await?;
     let deleted = match take_segment(core, id).await {
         Some(deleted) if keep_as_spare(core, id, &deleted).await => None,
         deleted => deleted,
@@ -57,7 +57,7 @@ pub(crate) async fn remove_segment_files(core: &Rc<Core>, id: SegmentId) -> Resu
 }
 
 /// Renames the data file of an expired segment, if its partition will soon need another one. Returns whether it did.
-async fn keep_as_spare(core: &Core, id: SegmentId, deleted: &Deleted) -> bool {
+async fn keep_as_spare(core: &Core, id: SegmentId, deleted: &DeletedSegment) -> bool {
     // A power cut may restore the old name. No later segment has that name if it is below the log start.
     let is_expired = core.partitions.find(id.partition).is_ok_and(|handle| id.base < handle.borrow().log_start);
     let bytes = core.segments.spares.bytes() + deleted.bytes;
@@ -77,7 +77,7 @@ async fn keep_as_spare(core: &Core, id: SegmentId, deleted: &Deleted) -> bool {
 /// Returns whether producers wait for the syncs of a partition's segments.
 fn wants_spares(core: &Core, id: PartitionId) -> bool {
     let run_at = core.partitions.find(id).ok().and_then(|handle| handle.borrow().run_at);
-    run_at.is_some_and(|at| core.shard.now() < at + SPARE_TIME) && !core.space.is_full() && core.life.is_running()
+    run_at.is_some_and(|at| core.shard.now() < at + SPARE_TIME) && !core.space.is_full() && core.lifecycle.is_running()
 }
 
 /// Removes the spare files that nobody wants any more. After a failure, the next start removes the file.
@@ -87,7 +87,7 @@ pub(crate) async fn remove_spares(core: &Core) {
         if let Ok(file) = fs.open(&path, OpenMode::ReadWrite).await
             && fs.remove_file(&path).await.is_ok()
         {
-            core.freeing.add(Deleted { file, bytes, open: None });
+            core.freeing.add(DeletedSegment { file, bytes, open: None });
         }
     }
 }
@@ -96,10 +96,10 @@ pub(crate) async fn remove_spares(core: &Core) {
 pub(crate) async fn remove_partition_files(core: &Rc<Core>, handle: &SharedPartition) -> Result<(), StorageError> {
     remove_spares(core).await;
     let id = handle.borrow().id;
-    settle(core, |run| run.place.partition == id).await?;
+    settle(core, |run| run.location.partition == id).await?;
     let large: Vec<SegmentId> = {
         let partition = handle.borrow();
-        let large = partition.segments.iter().filter(|segment| segment.end - segment.start > FREED_AT_ONCE_BYTES);
+        let large = partition.segments.iter().filter(|segment| segment.end - segment.start > FREED_WHOLE_BYTES_MAX);
         large.map(|segment| segment.id(id)).collect()
     };
     let mut deleted = Vec::new();
@@ -116,7 +116,7 @@ pub(crate) async fn remove_partition_files(core: &Rc<Core>, handle: &SharedParti
 }
 
 /// Takes a segment out of the table of open segments, and keeps its file open. Returns `None` if there is no file.
-async fn take_segment(core: &Core, id: SegmentId) -> Option<Deleted> {
+async fn take_segment(core: &Core, id: SegmentId) -> Option<DeletedSegment> {
     let open = core.segments.forget_one(id);
     let file = match &open {
         Some(segment) => segment.data.clone(),
@@ -126,17 +126,19 @@ async fn take_segment(core: &Core, id: SegmentId) -> Option<Deleted> {
         }
     };
     let bytes = file.len().await.ok()?;
-    Some(Deleted { file, bytes, open })
+    Some(DeletedSegment { file, bytes, open })
 }
 
 /// Runs until the store stops. The remaining segments are then freed by closing their files.
 pub(crate) async fn freer(core: Rc<Core>) {
-    let mut steps = Steps::default();
-    while core.life.is_running() {
+    let mut steps = StepSizes::default();
+    while core.lifecycle.is_running() {
         remove_spares(&core).await;
         let next = core.freeing.next();
         match next {
-            None if core.segments.spares.bytes() > 0 || !core.life.is_running() => core.shard.sleep(LOOK_PAUSE).await,
+            None if core.segments.spares.bytes() > 0 || !core.lifecycle.is_running() => {
+                core.shard.sleep(LOOK_PAUSE).await
+            }
             None => core.freeing.work.notified().await,
             Some(deleted) if deleted.is_read() => {
                 core.freeing.put_back(deleted);
@@ -149,12 +151,12 @@ pub(crate) async fn freer(core: Rc<Core>) {
 }
 
 /// Shortens a file down to one step. The rest is freed when the file is closed.
-async fn free(core: &Core, deleted: Deleted, steps: &mut Steps) {
+async fn free(core: &Core, deleted: DeletedSegment, steps: &mut StepSizes) {
     let mut left = deleted.bytes;
     // A backlog that is larger than the free space is freed without pauses, before producers need its space.
     let free_bytes = core.shard.fs().free_bytes(&core.data_dir).await.unwrap_or(0);
     let is_short = free_bytes < core.freeing.bytes();
-    while left > STEP_BYTES && !core.life.is_stopping() && !core.space.is_full() {
+    while left > STEP_BYTES && !core.lifecycle.is_stopping() && !core.space.is_full() {
         // Freeing transfers no bytes, and producers may need the space.
         let turn = core.background.urgent_turn().await;
         let (begun, is_beside_tail) = (core.shard.now(), turn.is_beside_tail());
@@ -174,11 +176,11 @@ async fn free(core: &Core, deleted: Deleted, steps: &mut Steps) {
 
 /// Frees, in steps, the part of a reused file that its sealed segment has not filled.
 pub(crate) async fn trim(core: Rc<Core>, segment: Rc<OpenSegment>) {
-    if settle(&core, |run| run.place.segment() == segment.id).await.is_err() {
+    if settle(&core, |run| run.location.segment() == segment.id).await.is_err() {
         return;
     }
-    let mut steps = Steps::default();
-    while segment.surplus() > 0 && core.life.is_running() {
+    let mut steps = StepSizes::default();
+    while segment.surplus() > 0 && core.lifecycle.is_running() {
         let turn = core.background.urgent_turn().await;
         let (begun, step) = (core.shard.now(), steps.next(turn.is_beside_tail()));
         if segment.trim(step).await.is_err() {
@@ -192,11 +194,11 @@ pub(crate) async fn trim(core: Rc<Core>, segment: Rc<OpenSegment>) {
 /// The sizes of the steps in which blocks are freed. They double while nobody appends, so a short break of the
 /// producers, or of the whole machine, is not followed by a long wait.
 #[derive(Default)]
-struct Steps {
+struct StepSizes {
     last_bytes: u64,
 }
 
-impl Steps {
+impl StepSizes {
     fn next(&mut self, is_beside_tail: bool) -> u64 {
         let bytes_max = if is_beside_tail { STEP_BYTES } else { QUIET_STEP_BYTES };
         self.last_bytes = (2 * self.last_bytes).clamp(STEP_BYTES, bytes_max);
@@ -210,7 +212,7 @@ mod tests {
 
     #[test]
     fn steps_grow_slowly_and_shrink_at_once() {
-        let mut steps = Steps::default();
+        let mut steps = StepSizes::default();
         assert_eq!([true, false, false].map(|is_busy| steps.next(is_busy) / STEP_BYTES), [1, 2, 4]);
         assert_eq!((0..20).map(|_| steps.next(false)).max(), Some(QUIET_STEP_BYTES));
         assert_eq!(steps.next(true), STEP_BYTES);

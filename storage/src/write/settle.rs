@@ -17,7 +17,7 @@ pub(crate) fn is_needed(core: &Core, is_wanted: impl Fn(&SetRun) -> bool) -> boo
     core.sets.runs.find(|run| run.stage < Stage::Settled && is_wanted(run)).is_some()
 }
 
-/// Waits until no wanted run is needed. Takes no room in the journal. Cancel-safe.
+/// Waits until no wanted run is needed. Takes no capacity in the journal. Cancel-safe.
 pub(crate) async fn settle(core: &Rc<Core>, is_wanted: impl Fn(&SetRun) -> bool) -> Result<(), StorageError> {
     while is_needed(core, &is_wanted) {
         // A checkpoint holds only durable entries. The queue may also replace the runs, which is enough.

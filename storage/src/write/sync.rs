@@ -11,7 +11,7 @@ use ouzel_runtime::sync::Semaphore;
 use ouzel_runtime::{File, FileSystem};
 
 use crate::core::Core;
-use crate::error::{During, StorageError};
+use crate::error::{IoContext, StorageError};
 use crate::mutation::{self, Mutation};
 use crate::segment::OpenSegment;
 use crate::state::partition::Partition;
@@ -42,7 +42,7 @@ pub(crate) async fn sync_where(core: &Rc<Core>, wanted: impl Fn(&Partition) -> b
     let _one_at_a_time = core.segments.sync_turn().await;
     // The previous task may have failed and left files marked as synced that are not. Nothing may be claimed as synced
     // then.
-    core.life.check_poison()?;
+    core.lifecycle.check_poison()?;
     let mut targets = BTreeMap::new();
     for handle in core.partitions.all() {
         let partition = handle.borrow();
@@ -76,7 +76,7 @@ async fn sync_all_of(core: &Rc<Core>, dirty: Vec<Rc<OpenSegment>>, limit: usize)
 async fn sync_apart(core: &Rc<Core>, dirty: Vec<Rc<OpenSegment>>, limit: usize) -> Result<(), StorageError> {
     for_each_limited(core, dirty, limit, |core, segment: Rc<OpenSegment>| async move {
         let synced = core.with_space(async || segment.sync().await).await?;
-        core.meter.count(|stats| stats.segment_fdatasyncs += synced);
+        core.metrics.count(|stats| stats.segment_fdatasyncs += synced);
         Ok(())
     })
     .await?;
@@ -126,19 +126,19 @@ async fn sync_file_system(
             core.segments.sync_apart_for(SYNCS_APART_FOR);
         }
     }
-    core.meter.count(|stats| stats.segment_fdatasyncs += 2);
+    core.metrics.count(|stats| stats.segment_fdatasyncs += 2);
     Ok(())
 }
 
-/// Makes room in the table of open segments before another one is opened. A segment with unsynced writes cannot be
+/// Frees a slot in the table of open segments before another one is opened. A segment with unsynced writes cannot be
 /// closed, because only the descriptor of these writes is sure to report their failure.
-pub(crate) async fn make_room_for_segment(core: &Rc<Core>) -> Result<(), StorageError> {
+pub(crate) async fn free_slot_for_segment(core: &Rc<Core>) -> Result<(), StorageError> {
     if core.segments.crowding_out().is_empty() {
         return Ok(());
     }
     let _one_at_a_time = core.segments.sync_turn().await;
-    core.life.check_poison()?;
-    // The previous task may have made room.
+    core.lifecycle.check_poison()?;
+    // The previous task may have freed a slot.
     let crowding = core.segments.crowding_out();
     core.settled(sync_all_of(core, crowding, SYNCS_IN_FLIGHT_PRESSED).await)?;
     core.segments.shrink();

@@ -26,7 +26,7 @@ const PARTITION: PartitionId = PartitionId(1);
 const KEYS: u64 = 30;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Stored {
+struct StoredRecord {
     offset: u64,
     timestamp: i64,
     key: Vec<u8>,
@@ -46,7 +46,7 @@ fn partition_config() -> PartitionConfig {
 struct World {
     rng: RefCell<SmallRng>,
     /// Every record that was sent, by offset.
-    history: RefCell<Vec<Stored>>,
+    history: RefCell<Vec<StoredRecord>>,
     /// Number of acknowledged records.
     acknowledged: Cell<usize>,
     committed: Cell<Option<CommittedStart>>,
@@ -69,12 +69,12 @@ impl World {
 }
 
 /// Decodes stored batches.
-fn records_of(bytes: &[u8]) -> Vec<Stored> {
+fn records_of(bytes: &[u8]) -> Vec<StoredRecord> {
     let mut found = Vec::new();
     for batch in batches(bytes) {
         let (header, batch) = batch.expect("whole batches");
         let decoded = DecodedBatch::decode(batch, &DecodeLimits::default()).expect("sound");
-        let records: Vec<Stored> = decoded.records().map(|record| stored(&record.expect("sound"))).collect();
+        let records: Vec<StoredRecord> = decoded.records().map(|record| stored(&record.expect("sound"))).collect();
         assert_eq!(records.len(), header.record_count as usize);
         let newest = records.iter().map(|record| record.timestamp).max();
         assert_eq!(newest, Some(header.max_timestamp), "lookups by time rely on it");
@@ -83,9 +83,9 @@ fn records_of(bytes: &[u8]) -> Vec<Stored> {
     found
 }
 
-fn stored(record: &Record<'_>) -> Stored {
+fn stored(record: &Record<'_>) -> StoredRecord {
     let headers = record.headers.clone().map(|header| (header.key.to_vec(), header.value.map(<[u8]>::to_vec)));
-    Stored {
+    StoredRecord {
         offset: record.offset.0,
         timestamp: record.timestamp,
         key: record.key.expect("all have keys").to_vec(),
@@ -155,11 +155,11 @@ impl Node {
             let timestamp = self.draw(1_000..1_000_000);
             builder.push(timestamp, Some(&key), value.as_deref(), headers);
             let headers = headers.iter().map(|(key, value)| (key.as_bytes().to_vec(), value.map(<[u8]>::to_vec)));
-            records.push(Stored { offset, timestamp, key, value, headers: headers.collect() });
+            records.push(StoredRecord { offset, timestamp, key, value, headers: headers.collect() });
         }
         let batch = builder.build().expect("small");
         let header = parse_header(&batch).expect("own batch");
-        let reservation = store.reserve(batch.len()).await.expect("room");
+        let reservation = store.reserve(batch.len()).await.expect("reserved");
         let appended = store.append(reservation, PARTITION, LeaderEpoch(1), &header, &batch).expect("appended");
         self.world.history.borrow_mut().extend(records);
         appended.ack.await.expect("acknowledged");
@@ -167,7 +167,7 @@ impl Node {
     }
 
     /// Reads from `from` to the end, as a consumer does.
-    async fn read(&self, store: &Store, from: Offset) -> Vec<Stored> {
+    async fn read(&self, store: &Store, from: Offset) -> Vec<StoredRecord> {
         let (mut at, end) = (from, store.durable_end(PARTITION).expect("open"));
         let mut found = Vec::new();
         while at < end {
@@ -181,7 +181,7 @@ impl Node {
 
     /// Checks that a reader sees the records as they were appended, in order, and ends with the right value for every
     /// key.
-    async fn check(&self, store: &Store) -> Vec<Stored> {
+    async fn check(&self, store: &Store) -> Vec<StoredRecord> {
         let log_start = store.log_start(PARTITION).expect("open");
         let found = self.read(store, log_start).await;
         let history = self.world.history.borrow().clone();
@@ -194,7 +194,7 @@ impl Node {
             history.last().map(|last| last.offset),
             "the last record stays"
         );
-        let state = |records: &[Stored]| -> BTreeMap<Vec<u8>, Vec<u8>> {
+        let state = |records: &[StoredRecord]| -> BTreeMap<Vec<u8>, Vec<u8>> {
             let mut state = BTreeMap::new();
             for record in records {
                 match record.value.clone() {
@@ -369,7 +369,7 @@ fn one_flipped_bit_in_a_compacted_segment_costs_one_batch_at_most() {
 }
 
 /// Reads all records that can be read. Returns them and the number of damaged places.
-async fn read_sound(shard: Shard, world: Rc<World>) -> (Vec<Stored>, usize) {
+async fn read_sound(shard: Shard, world: Rc<World>) -> (Vec<StoredRecord>, usize) {
     let node = Node::new(&shard, PathBuf::from("/data"), &world);
     let store = node.start().await;
     let (mut at, end) = (Offset(0), store.durable_end(PARTITION).expect("open"));

@@ -25,8 +25,8 @@ use ouzel_runtime::Shard;
 use ouzel_runtime::sim::SimDisk;
 use ouzel_storage::format::commit::parse_commit;
 use ouzel_storage::{
-    AssignedIds, CommittedStart, CutReport, Losses, Recovered, RecoveryProgress, RecoveryReport, StorageError, Store,
-    recover_watched,
+    AssignedIds, CommittedStart, CutReport, LossPolicy, RecoveryProgress, RecoveryReport, RecoveryResult, StorageError,
+    Store, recover_watched,
 };
 
 use scene::{
@@ -43,20 +43,20 @@ const LIVE: u64 = 4;
 const SUBSETS_DRAWN: u64 = 500;
 
 /// The expected results of a start on the disks of a scene, with and without the last commit.
-struct Expected {
-    with_last: (Recovered, Outcome),
-    without_last: (Recovered, Outcome),
+struct ExpectedOutcomes {
+    with_last: (RecoveryResult, Outcome),
+    without_last: (RecoveryResult, Outcome),
 }
 
-impl Expected {
-    fn of(scene: &Scene) -> Expected {
+impl ExpectedOutcomes {
+    fn of(scene: &Scene) -> ExpectedOutcomes {
         let undamaged = |disk: &SimDisk| {
             let found = run(&disk.snapshot(), async |shard| recovered(shard).await).expect("sound");
             let outcome = run(&disk.snapshot(), async |shard| start(shard).await).expect("sound");
             assert!(outcome.cut.is_empty() && outcome.refused.is_empty());
             (found, outcome)
         };
-        let expected = Expected { with_last: undamaged(&scene.disk), without_last: undamaged(&scene.before) };
+        let expected = ExpectedOutcomes { with_last: undamaged(&scene.disk), without_last: undamaged(&scene.before) };
         for (id, base, end) in &scene.last_offsets {
             assert_eq!(expected.with_last.1.partitions[id].end, *end);
             assert!(expected.without_last.1.partitions[id].end <= *base);
@@ -73,7 +73,13 @@ fn is_part_of(part: &[u8], whole: &[u8]) -> bool {
 
 /// Checks the result of a start on a disk with damage at `at` in `path` against the table above. Returns the kind of
 /// the result.
-fn judge(scene: &Scene, expected: &Expected, path: &Path, at: usize, found: Result<Outcome, StorageError>) -> Kind {
+fn judge(
+    scene: &Scene,
+    expected: &ExpectedOutcomes,
+    path: &Path,
+    at: usize,
+    found: Result<Outcome, StorageError>,
+) -> Kind {
     let what = || format!("byte {at} of {}", path.display());
     let kind = path.extension().unwrap_or_default().to_string_lossy().into_owned();
     let is_last = scene.last.0 == path && scene.last.1.contains(&at);
@@ -176,7 +182,7 @@ fn on_every_core(work: impl Fn(usize, usize) -> Tally + Sync) -> Tally {
 /// Flips this core's share of the bits, every `stride`th of them, in the files below `under`.
 fn flip_bits(history: History, under: &str, core: usize, cores: usize, stride: usize) -> Tally {
     let scene = scene(history, &[(0, 1_000), (1, 700)]);
-    let expected = Expected::of(&scene);
+    let expected = ExpectedOutcomes::of(&scene);
     let mut tally = Tally::new();
     for path in files(&scene.disk).into_iter().filter(|path| path.starts_with(under)) {
         let bytes = scene.disk.read_file(&path).expect("a file");
@@ -214,7 +220,13 @@ fn flip_bits(history: History, under: &str, core: usize, cores: usize, stride: u
 }
 
 /// Flips bits of a segment. Only reads look at these bytes, so one start is enough for all of them.
-fn flip_under_a_reader(scene: &Scene, expected: &Expected, path: &Path, flips: &[(usize, u8)], tally: &mut Tally) {
+fn flip_under_a_reader(
+    scene: &Scene,
+    expected: &ExpectedOutcomes,
+    path: &Path,
+    flips: &[(usize, u8)],
+    tally: &mut Tally,
+) {
     let disk = scene.disk.snapshot();
     run(&disk, async |shard| {
         let (store, _) = open(shard).await.expect("sound");
@@ -294,7 +306,7 @@ fn subsets(count: usize) -> Vec<Vec<bool>> {
 /// Tears the last commit in every way. Sectors that did not reach the disk have their old content, or zeros.
 fn tear(history: History, last_batches: &[(u64, usize)], blocks: usize) -> (u64, u64) {
     let scene = scene(history, last_batches);
-    let expected = Expected::of(&scene);
+    let expected = ExpectedOutcomes::of(&scene);
     let (path, range) = &scene.last;
     assert_eq!(range.len(), blocks * BLOCK);
     let new = &scene.disk.read_file(path).expect("there")[range.clone()];
@@ -319,8 +331,13 @@ fn tear(history: History, last_batches: &[(u64, usize)], blocks: usize) -> (u64,
             }
             assert!(found.partitions == expected.without_last.0.partitions, "{arrived:?}, {zeros}");
             // Without its first sector a commit cannot be told from old bytes in a journal that has wrapped.
-            let is_told = arrived[0] || (history == History::Short && torn.iter().any(|byte| *byte != 0));
-            assert_eq!(found.report.cut.len(), usize::from(is_told), "{arrived:?}, {zeros}: {:?}", found.report.cut);
+            let is_reported = arrived[0] || (history == History::Short && torn.iter().any(|byte| *byte != 0));
+            assert_eq!(
+                found.report.cut.len(),
+                usize::from(is_reported),
+                "{arrived:?}, {zeros}: {:?}",
+                found.report.cut
+            );
             cut += 1;
         }
     }
@@ -365,9 +382,9 @@ async fn start_with_losses(shard: &Shard) -> Result<(Outcome, RecoveryReport), S
     let committed = CommittedStart { incarnation: Incarnation(1), shards: 1 };
     let assigned = AssignedIds { next: PartitionId(LIVE + 1) };
     let (progress, live, store) = (RecoveryProgress::default(), live(), config());
-    let (data, losses) = (Path::new(DATA), Losses::Accept);
+    let (data, losses) = (Path::new(DATA), LossPolicy::Accept);
     let recovered = recover_watched(shard, data, &store, Some(committed), &live, assigned, losses, &progress);
-    let Recovered { partitions, report, .. } = recovered.await?;
+    let RecoveryResult { partitions, report, .. } = recovered.await?;
     let partitions: Vec<_> = partitions.into_values().map(|found| (found, partition_config())).collect();
     let store = Store::create(shard, Path::new(DATA), ShardIndex(0), Incarnation(2), 2, config(), partitions).await?;
     store.begin();
@@ -377,7 +394,7 @@ async fn start_with_losses(shard: &Shard) -> Result<(Outcome, RecoveryReport), S
 #[test]
 fn a_destroyed_commit_is_refused_until_its_loss_is_accepted_and_then_every_lost_record_is_named() {
     let scene = scene(History::Short, &[(0, 1_000), (1, 700)]);
-    let expected = Expected::of(&scene).with_last.1;
+    let expected = ExpectedOutcomes::of(&scene).with_last.1;
     let (mut refused, mut lost_records) = (0, 0);
     let journals = files(&scene.disk).into_iter().filter(|path| path.extension().is_some_and(|kind| kind == "journal"));
     let journals: Vec<_> = journals.map(|path| (scene.disk.read_file(&path).expect("there"), path)).collect();

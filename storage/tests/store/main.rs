@@ -1,7 +1,7 @@
 //! Tests of the whole store. They are modules of one program, because each program compiles the store's `async`
 //! functions again.
 
+mod capacity;
 mod compaction;
 mod damage;
 mod model;
-mod room;

@@ -157,7 +157,7 @@ impl Node {
             restamp(&mut batch, ProducerStamp { id: producer, epoch, base_sequence: next });
         }
         let header = parse_header(&batch).expect("own batch");
-        let reservation = store.reserve(batch.len()).await.expect("room");
+        let reservation = store.reserve(batch.len()).await.expect("reserved");
         let epoch = LeaderEpoch(self.incarnation.0 as u32);
         let appended = store.append(reservation, id, epoch, &header, &batch).expect("append");
         let model = self.models.get_mut(&id).expect("live");
@@ -197,7 +197,7 @@ impl Node {
             restamp(&mut batch, ProducerStamp { base_sequence, epoch: known.epoch, ..stamp });
         }
         let header = parse_header(&batch).expect("own batch");
-        let reservation = store.reserve(batch.len()).await.expect("room");
+        let reservation = store.reserve(batch.len()).await.expect("reserved");
         match store.append(reservation, id, LeaderEpoch(self.incarnation.0 as u32), &header, &batch) {
             Ok(again) => {
                 let first = first.filter(|_| !leaves_gap).unwrap_or_else(|| panic!("{stamp:?} in {known:?}"));

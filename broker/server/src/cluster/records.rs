@@ -21,7 +21,7 @@ use ouzel_protocol::peer::{
 };
 use ouzel_protocol::{Offset, PartitionId, SetId, batches};
 use ouzel_runtime::timeout_at;
-use ouzel_storage::{Origin, StorageError, Store};
+use ouzel_storage::{BatchOrigin, StorageError, Store};
 
 use crate::cluster::member::Member;
 use crate::error_map;
@@ -109,7 +109,7 @@ impl Records {
                     if is_broken(Rule::G9) {
                         header.base_offset = state.store.end_offset(id).unwrap_or(header.base_offset);
                     }
-                    let origin = Origin { set: self.set, index, position, bytes: bytes.len() };
+                    let origin = BatchOrigin { set: self.set, index, position, bytes: bytes.len() };
                     unless_deleted(state.store.apply(id, &header, bytes, Some(origin)).await)?;
                 }
                 Operation::LogStart(offset) => log_starts.push((id, offset)),

@@ -106,7 +106,7 @@ pub(crate) async fn watchman(connections: Rc<Connections>) {
     let state = &connections.state;
     let limits = state.limits;
     while !state.stopping.is_set() {
-        let shortage = state.memory.shortage(state.store.held_bytes());
+        let shortage = state.memory.shortage(state.store.evicted_bytes());
         let pause = if shortage.is_any() { limits.shortage_ms / limits::LOOKS_PER_WAIT } else { limits.look_ms() };
         let due = state.shard.now() + Duration::from_millis(pause.max(1));
         let mut waking: Vec<Pin<Box<dyn Future<Output = ()> + '_>>> =
@@ -126,7 +126,7 @@ pub(crate) async fn watchman(connections: Rc<Connections>) {
 /// connection was just closed: other requests may be waiting for the memory that the next one frees.
 async fn look(connections: &Connections) {
     let state = &connections.state;
-    let shortage = state.memory.shortage(state.store.held_bytes());
+    let shortage = state.memory.shortage(state.store.evicted_bytes());
     let now = state.shard.now();
     let all = connections.all();
     let pause = limits::looking_pause(all.len());

@@ -11,8 +11,8 @@ use ouzel_broker_core::{Command, MetadataImage};
 use ouzel_protocol::{ClusterId, Incarnation, PartitionId};
 use ouzel_runtime::Shard;
 use ouzel_storage::{
-    AssignedIds, CommittedStart, Losses, NodeStateFile, PartitionConfig, Recovered, RecoveredShard, RecoveryProgress,
-    recover_watched,
+    AssignedIds, CommittedStart, LossPolicy, NodeStateFile, PartitionConfig, RecoveredShard, RecoveryProgress,
+    RecoveryResult, recover_watched,
 };
 
 use crate::data_dir::{incarnation_of, journals_dir, partitions_dir};
@@ -110,7 +110,7 @@ pub(crate) async fn recover(
     }
     let live = live_partitions(setup, image);
     let assigned = AssignedIds { next: image.next_partition_id() };
-    let losses = if setup.accept_loss { Losses::Accept } else { Losses::Refuse };
+    let losses = if setup.accept_loss { LossPolicy::Accept } else { LossPolicy::Refuse };
     let store = &setup.store;
     let recovered =
         recover_watched(shard, &setup.data_dir, store, committed, &live, assigned, losses, progress).await?;
@@ -164,7 +164,7 @@ pub(crate) async fn recover(
 }
 
 /// Gives each partition and each replica set to its shard.
-fn by_shard(setup: &ShardSetup, image: &MetadataImage, mut recovered: Recovered) -> Vec<RecoveredShard> {
+fn by_shard(setup: &ShardSetup, image: &MetadataImage, mut recovered: RecoveryResult) -> Vec<RecoveredShard> {
     let mut shards: Vec<_> = (0..setup.shards).map(|_| RecoveredShard::default()).collect();
     for (topic, _, partition) in image.partitions() {
         let Some(shard) = image.shard_on(partition, setup.node, setup.shards) else { continue };

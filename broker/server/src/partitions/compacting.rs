@@ -9,7 +9,7 @@ use std::time::Duration;
 use ouzel_broker_core::{CompactionRules, Topic};
 use ouzel_protocol::{Offset, PartitionId, PartitionIndex};
 use ouzel_runtime::Instant;
-use ouzel_storage::{Compacted, Compaction, StorageError};
+use ouzel_storage::{Compaction, CompactionResult, StorageError};
 
 use crate::limits;
 use crate::shard::state::ShardState;
@@ -93,10 +93,10 @@ fn rules_of(topic: &Topic) -> Option<CompactionRules> {
     if topic.is_internal() { Some(rules.compaction_if_compacted()) } else { rules.compaction }
 }
 
-fn tell(state: &ShardState, due: &Due, took: Duration, outcome: Result<Compacted, StorageError>) {
+fn tell(state: &ShardState, due: &Due, took: Duration, outcome: Result<CompactionResult, StorageError>) {
     let (shard, (topic, partition)) = (state.index.0, &due.name);
     match outcome {
-        Ok(Compacted { bytes_before, bytes_after, records_removed, keys }) => {
+        Ok(CompactionResult { bytes_before, bytes_after, records_removed, keys }) => {
             let ms = took.as_millis();
             tracing::info!(shard, %topic, partition, bytes_before, bytes_after, records_removed, keys, ms, "compacted");
         }

@@ -36,11 +36,11 @@ impl LatestOffsets {
             *latest = offset;
             return true;
         }
-        let has_room = self.offsets.len() < self.count_max;
-        if has_room {
+        let has_capacity = self.offsets.len() < self.count_max;
+        if has_capacity {
             self.offsets.insert(hash, offset);
         }
-        has_room
+        has_capacity
     }
 
     /// Returns the offset of the latest record with this key.

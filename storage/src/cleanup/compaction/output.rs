@@ -9,7 +9,7 @@ use ouzel_runtime::TailChunk;
 
 use crate::config::{BLOCK, SEGMENT_WRITE_BYTES_MAX};
 use crate::core::Core;
-use crate::error::{During, StorageError};
+use crate::error::{IoContext, StorageError};
 use crate::segment::{Growth, OpenSegment};
 use crate::state::block_checksums;
 use crate::state::partition::{BatchRef, Slices, align_up};
@@ -35,7 +35,7 @@ pub(super) struct Output {
 
 /// The size of a segment that was written, and of its records.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Written {
+pub(super) struct OutputSize {
     pub(super) bytes: u64,
     pub(super) end_offset: Offset,
     pub(super) max_timestamp: i64,
@@ -97,7 +97,7 @@ impl Output {
     }
 
     /// Writes the remaining bytes and syncs the segment, but not its directory.
-    pub(super) async fn finish(mut self) -> Result<Written, StorageError> {
+    pub(super) async fn finish(mut self) -> Result<OutputSize, StorageError> {
         let bytes = self.bytes();
         if !self.chunk.is_empty() {
             self.chunk.append(&[0; BLOCK][..(align_up(bytes) - bytes) as usize]);
@@ -106,6 +106,6 @@ impl Output {
         // The file has grown in steps.
         self.open.data.truncate(self.written).await.during("trim segment", &self.open.path)?;
         self.open.sync().await?;
-        Ok(Written { bytes, end_offset: self.end_offset, max_timestamp: self.max_timestamp })
+        Ok(OutputSize { bytes, end_offset: self.end_offset, max_timestamp: self.max_timestamp })
     }
 }

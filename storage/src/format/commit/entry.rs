@@ -32,8 +32,8 @@ const FRAGMENT_LAST: u8 = 2;
 
 const _: () = assert!(size_of::<EntryBytes>() == ENTRY_HEADER_BYTES);
 
-/// The effect of an entry on its partition. The numbers 3 and 6 are reserved: no broker has written them, but the golden
-/// bytes and older readers give them a meaning.
+/// The effect of an entry on its partition. The numbers 3 and 6 are reserved: no broker has written them, but the
+/// golden bytes and older readers give them a meaning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum EntryKind {
@@ -104,8 +104,8 @@ pub struct EntryHeader {
     pub leader_epoch: LeaderEpoch,
 }
 
-/// Returns the first bytes in the payload of a carry: the position of the first batch in the stored bytes (u32), and four
-/// zeros.
+/// Returns the first bytes in the payload of a carry: the position of the first batch in the stored bytes (u32), and
+/// four zeros.
 pub(crate) fn carried_prefix(first_batch: u64) -> [u8; 8] {
     let first_batch = u32::try_from(first_batch).expect("segments are addressed by 32 bits");
     u64::from(first_batch).to_le_bytes()

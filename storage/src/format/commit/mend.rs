@@ -20,7 +20,7 @@ const LENGTH_AT: usize = 48;
 
 /// A repaired commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mended {
+pub struct RepairedCommit {
     /// The whole padded commit.
     pub commit: Vec<u8>,
     /// Byte of the commit in which a bit was flipped.
@@ -29,7 +29,7 @@ pub struct Mended {
 
 /// Repairs the commit that starts at the first byte. `checksum` is the previous checksum in the next commit, if that
 /// one exists. Ignores bytes after the commit. Returns `None` if the damage is more than one flipped bit.
-pub fn mend(bytes: &[u8], checksum: Option<u32>) -> Option<Mended> {
+pub fn mend(bytes: &[u8], checksum: Option<u32>) -> Option<RepairedCommit> {
     let field = |at: usize| Some(u32::from_le_bytes(*bytes.get(at..)?.first_chunk()?));
     let (length, stored) = (field(LENGTH_AT)?, field(CHECKSUM_AT)?);
     let checksum = checksum.unwrap_or(stored);
@@ -39,7 +39,7 @@ pub fn mend(bytes: &[u8], checksum: Option<u32>) -> Option<Mended> {
         let right = length ^ (1 << bit);
         let mut commit = commit_of(bytes, right)?;
         commit[LENGTH_AT..LENGTH_AT + 4].copy_from_slice(&right.to_le_bytes());
-        Some(Mended { commit, byte: LENGTH_AT + bit as usize / 8 })
+        Some(RepairedCommit { commit, byte: LENGTH_AT + bit as usize / 8 })
     });
     let by_length = of_length.find(|mended| checksum_with_hole(&mended.commit, CHECKSUM_AT) == Some(checksum));
     by_length.or_else(|| by_checksum(commit_of(bytes, length)?, checksum)).and_then(|mut mended| {
@@ -55,19 +55,19 @@ fn commit_of(bytes: &[u8], length: u32) -> Option<Vec<u8>> {
     bytes.get(..padded_to_block(length)).filter(|_| is_possible).map(<[u8]>::to_vec)
 }
 
-fn by_checksum(mut commit: Vec<u8>, checksum: u32) -> Option<Mended> {
+fn by_checksum(mut commit: Vec<u8>, checksum: u32) -> Option<RepairedCommit> {
     let difference = checksum_with_hole(&commit, CHECKSUM_AT)? ^ checksum;
     if difference == 0 {
         // Only the checksum itself is damaged.
-        return Some(Mended { commit, byte: CHECKSUM_AT });
+        return Some(RepairedCommit { commit, byte: CHECKSUM_AT });
     }
     let (byte, mask) = crc::flipped_bit(commit.len(), difference)?;
     *commit.get_mut(byte)? ^= mask;
-    Some(Mended { commit, byte })
+    Some(RepairedCommit { commit, byte })
 }
 
 /// Returns the number of bytes that only the checksum of the commit proves, or `None` if the bytes are no commit.
-fn suspect_bytes(mended: &Mended) -> Option<usize> {
+fn suspect_bytes(mended: &RepairedCommit) -> Option<usize> {
     let commit = parse_commit(&mended.commit).ok()?;
     let mut suspect = mended.commit.len();
     for (_, payload) in commit.entries().flatten() {

@@ -1,5 +1,5 @@
 //! The readable parts of a damaged commit: its identity, and its partitions and offsets. Recovery uses the identity to
-//! find the commit's place in the chain, and the rest only in reports. Nothing is ever applied from here. Pure
+//! find the commit's position in the chain, and the rest only in reports. Nothing is ever applied from here. Pure
 //! functions over bytes; any thread may call them.
 
 use std::collections::BTreeMap;

@@ -190,17 +190,17 @@ fn every_rule_behind_the_checksum_is_checked() {
 }
 
 #[test]
-fn the_reported_room_is_the_largest_payload_that_fits() {
+fn the_reported_capacity_is_the_largest_payload_that_fits() {
     let mut buf = vec![0; BLOCK];
     let mut writer = CommitWriter::new(&mut buf, fields());
-    assert_eq!(writer.room(), BLOCK - 64 - 56);
+    assert_eq!(writer.capacity(), BLOCK - 64 - 56);
     let payload = vec![1; BLOCK];
-    assert_eq!(writer.push(&entry(EntryKind::Data), &[&payload[..writer.room() + 1]]), Err(NoRoom));
+    assert_eq!(writer.push(&entry(EntryKind::Data), &[&payload[..writer.capacity() + 1]]), Err(CommitFull));
     assert_eq!(writer.entry_count(), 0);
-    let room = writer.room();
-    writer.push(&entry(EntryKind::Data), &[&payload[..room]]).unwrap();
-    assert_eq!(writer.room(), 0);
-    assert_eq!(writer.push(&entry(EntryKind::Drop), &[]), Err(NoRoom));
+    let capacity = writer.capacity();
+    writer.push(&entry(EntryKind::Data), &[&payload[..capacity]]).unwrap();
+    assert_eq!(writer.capacity(), 0);
+    assert_eq!(writer.push(&entry(EntryKind::Drop), &[]), Err(CommitFull));
     assert_eq!(writer.finish().0, BLOCK);
     assert_eq!(parse_commit(&buf).unwrap().header().length as usize, BLOCK);
 }
@@ -210,9 +210,9 @@ fn an_entry_without_payload_fits_in_its_header_alone() {
     let mut buf = vec![0; BLOCK];
     let mut writer = CommitWriter::new(&mut buf, fields());
     let payload = vec![1; BLOCK];
-    let almost = writer.room() - ENTRY_HEADER_BYTES;
+    let almost = writer.capacity() - ENTRY_HEADER_BYTES;
     writer.push(&entry(EntryKind::Carry), &[&payload[..almost - 3]]).unwrap();
-    assert_eq!(writer.room(), 0);
+    assert_eq!(writer.capacity(), 0);
     writer.push(&entry(EntryKind::Drop), &[]).unwrap();
     let (padded_bytes, _) = writer.finish();
     assert_eq!(entries(&parse_commit(&buf[..padded_bytes]).unwrap()).len(), 2);

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use ouzel_protocol::batch::batches;
 
-use super::partition::Replayed;
+use super::partition::ReplayedPartition;
 use crate::config::{BLOCK, SEGMENT_WRITE_BYTES_MAX};
 use crate::error::StorageError;
 use crate::format::check::SegmentId;
@@ -14,7 +14,7 @@ use crate::state::entry::shared_bytes;
 use crate::state::partition::{BatchRef, Slices};
 
 /// Writes every whole block of the tail into the last segment. The rest stays in the tail.
-pub(super) async fn flush_blocks(files: &SegmentFiles, partition: &mut Replayed) -> Result<(), StorageError> {
+pub(super) async fn flush_blocks(files: &SegmentFiles, partition: &mut ReplayedPartition) -> Result<(), StorageError> {
     let whole = partition.state.tail.len() / BLOCK * BLOCK;
     if whole == 0 {
         return Ok(());
@@ -33,7 +33,10 @@ pub(super) async fn flush_blocks(files: &SegmentFiles, partition: &mut Replayed)
     Ok(())
 }
 
-pub(super) async fn open_last(files: &SegmentFiles, partition: &Replayed) -> Result<Rc<OpenSegment>, StorageError> {
+pub(super) async fn open_last(
+    files: &SegmentFiles,
+    partition: &ReplayedPartition,
+) -> Result<Rc<OpenSegment>, StorageError> {
     let segment = partition.state.segments.last().expect("a tail belongs to a segment");
     let id = SegmentId { partition: partition.state.id, base: segment.base, generation: segment.generation };
     let extent = || Ok((segment.bytes, segment.max_timestamp));
@@ -41,7 +44,7 @@ pub(super) async fn open_last(files: &SegmentFiles, partition: &Replayed) -> Res
 }
 
 /// Adds the next written blocks, and the batches that start in them, to the valid bytes of the last segment.
-pub(super) fn note_blocks(open: &OpenSegment, partition: &mut Replayed, checksums: &[u32]) {
+pub(super) fn note_blocks(open: &OpenSegment, partition: &mut ReplayedPartition, checksums: &[u32]) {
     let segment = partition.state.segments.last_mut().expect("blocks belong to a segment");
     let end = segment.bytes + (checksums.len() * BLOCK) as u64;
     let count = partition.batches.partition_point(|batch| batch.position < end);
@@ -52,7 +55,7 @@ pub(super) fn note_blocks(open: &OpenSegment, partition: &mut Replayed, checksum
 
 /// Ends a log without a tail at its last whole batch. The segment may have the beginning of a batch whose rest was in a
 /// lost commit. The bytes behind the last whole range become the tail. Changes no file.
-pub(super) async fn cut_half_batch(open: &OpenSegment, partition: &mut Replayed) -> Result<(), StorageError> {
+pub(super) async fn cut_half_batch(open: &OpenSegment, partition: &mut ReplayedPartition) -> Result<(), StorageError> {
     let valid = partition.valid_bytes();
     let floor = |position| open.index.borrow().last_start_within(position).unwrap_or(0);
     let range_at = |position| {

@@ -19,7 +19,7 @@ use crate::state::producers::ProducerState;
 use crate::state::recovered::{RecoveredPartition, RecoveredSegment};
 
 /// A partition during replay.
-pub(super) struct Replayed {
+pub(super) struct ReplayedPartition {
     pub(super) state: RecoveredPartition,
     pub(super) replay_from: u64,
     /// Commit in which the last carry or drop began. Earlier entries of the same commit are obsolete, like
@@ -42,7 +42,7 @@ pub(super) struct Replayed {
     pub(super) missing_run: Option<(Offset, StorageError)>,
 }
 
-impl Replayed {
+impl ReplayedPartition {
     pub(super) fn empty(id: PartitionId, sequence: u64) -> Self {
         Self {
             state: RecoveredPartition::empty(id),
@@ -148,7 +148,7 @@ impl Replayed {
 }
 
 /// Returns the state of a partition in a checkpoint.
-pub(super) fn restore(checkpoint: &PartitionCheckpoint) -> Result<Replayed, FormatError> {
+pub(super) fn restore(checkpoint: &PartitionCheckpoint) -> Result<ReplayedPartition, FormatError> {
     let mut segments: Vec<RecoveredSegment> = checkpoint
         .segments
         .iter()
@@ -174,7 +174,7 @@ pub(super) fn restore(checkpoint: &PartitionCheckpoint) -> Result<Replayed, Form
         }
     };
     let id = checkpoint.partition;
-    Ok(Replayed {
+    Ok(ReplayedPartition {
         state: RecoveredPartition {
             ownership_epoch: checkpoint.ownership_epoch,
             leader_epoch: checkpoint.leader_epoch,
@@ -189,12 +189,12 @@ pub(super) fn restore(checkpoint: &PartitionCheckpoint) -> Result<Replayed, Form
         first_base,
         unwritten,
         producers_end,
-        ..Replayed::empty(id, 0)
+        ..ReplayedPartition::empty(id, 0)
     })
 }
 
 /// The outcome for one fragment of an entry.
-pub(super) enum Assembled<'a> {
+pub(super) enum FragmentOutcome<'a> {
     Whole(EntryHeader, Cow<'a, [u8]>),
     Partial,
     Orphan,
@@ -205,30 +205,30 @@ pub(super) fn assemble<'a>(
     open: &mut Option<(EntryHeader, Vec<u8>)>,
     header: &EntryHeader,
     payload: &'a [u8],
-) -> Assembled<'a> {
+) -> FragmentOutcome<'a> {
     if header.first_fragment && header.last_fragment {
         *open = None;
-        return Assembled::Whole(*header, payload.into());
+        return FragmentOutcome::Whole(*header, payload.into());
     }
     if header.first_fragment {
         *open = Some((*header, payload.to_vec()));
-        return Assembled::Partial;
+        return FragmentOutcome::Partial;
     }
     match open.take() {
         Some((first, mut bytes)) if first.kind == header.kind => {
             bytes.extend_from_slice(payload);
             if header.last_fragment {
-                return Assembled::Whole(first, bytes.into());
+                return FragmentOutcome::Whole(first, bytes.into());
             }
             *open = Some((first, bytes));
-            Assembled::Partial
+            FragmentOutcome::Partial
         }
-        _ => Assembled::Orphan,
+        _ => FragmentOutcome::Orphan,
     }
 }
 
 /// Returns a description of the problem if a fragment without its first is needed.
-pub(super) fn orphan(partition: &Replayed, header: &EntryHeader, bytes: usize) -> Option<&'static str> {
+pub(super) fn orphan(partition: &ReplayedPartition, header: &EntryHeader, bytes: usize) -> Option<&'static str> {
     let segment = partition.state.segments.iter().find(|segment| segment.base == header.segment_base);
     let synced = segment.is_some_and(|segment| header.position + bytes as u64 <= segment.bytes);
     let newer = match partition.state.segments.last() {

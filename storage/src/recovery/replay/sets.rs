@@ -10,12 +10,12 @@ use ouzel_protocol::native::DecodeError;
 use ouzel_protocol::peer::{Payload, Write};
 use ouzel_runtime::{AlignedBuf, Fs, OpenMode};
 
-use super::partition::{Assembled, assemble};
-use crate::error::{During, StorageError};
+use super::partition::{FragmentOutcome, assemble};
+use crate::error::{IoContext, StorageError};
 use crate::format::commit::{EntryHeader, EntryKind};
 use crate::format::set_run::SetRunReference;
-use crate::format::sets::{Origin, StoredSets, decode_write};
-use crate::recovery::scan::Losses;
+use crate::format::sets::{BatchOrigin, StoredSets, decode_write};
+use crate::recovery::scan::LossPolicy;
 use crate::segment::segment_path;
 
 pub(super) struct ReplayedSets {
@@ -35,7 +35,7 @@ impl ReplayedSets {
 
     /// Applies row m. An entry that begins before the start of replay is applied, replaced or in the checkpoint.
     pub(super) fn apply(&mut self, header: &EntryHeader, payload: &[u8]) -> Result<(), DecodeError> {
-        let Assembled::Whole(header, payload) = assemble(&mut self.open, header, payload) else { return Ok(()) };
+        let FragmentOutcome::Whole(header, payload) = assemble(&mut self.open, header, payload) else { return Ok(()) };
         if !header.last_fragment {
             tracing::debug!(set = header.partition.0, "replaying an entry of a replica set from fragments");
         }
@@ -60,7 +60,7 @@ impl ReplayedSets {
             return Ok(payload);
         }
         header.kind = EntryKind::Data;
-        let origin = Origin::decode(payload).map_err(|_| u32::MAX as usize)?;
+        let origin = BatchOrigin::decode(payload).map_err(|_| u32::MAX as usize)?;
         let is_reference = self.references.contains(&(origin.set, origin.index));
         let (bytes, batch) = if is_reference {
             let reference = origin.body(&self.sets).ok_or(origin.bytes)?;
@@ -79,12 +79,17 @@ impl ReplayedSets {
 
     /// Returns the sets with the bodies of all entries. Call it after the last write of replay, which may have torn and
     /// then restored the blocks of an applied run. A set with a damaged run loses its state, and goes out of service.
-    pub(super) async fn finish(mut self, fs: &Fs, data_dir: &Path, losses: Losses) -> Result<StoredSets, StorageError> {
+    pub(super) async fn finish(
+        mut self,
+        fs: &Fs,
+        data_dir: &Path,
+        losses: LossPolicy,
+    ) -> Result<StoredSets, StorageError> {
         for (id, index) in self.references {
             let Some(set) = self.sets.get_mut(&id) else { continue };
             let Some((_, entry)) = set.entries.get_mut(&index) else { continue };
             let read = read_body(fs, data_dir, entry.body.bytes()).await;
-            if let Some(body) = if losses == Losses::Accept { read.ok().flatten() } else { read? } {
+            if let Some(body) = if losses == LossPolicy::Accept { read.ok().flatten() } else { read? } {
                 tracing::debug!(set = id.0, index, "read an entry of a replica set from its segment");
                 entry.body = Payload::new(body);
             } else {
@@ -99,15 +104,15 @@ impl ReplayedSets {
 /// Returns the body of the entry that a set run refers to; `None` if its blocks are damaged or missing.
 async fn read_body(fs: &Fs, data_dir: &Path, reference: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
     let Ok(reference) = SetRunReference::decode(reference) else { return Ok(None) };
-    let (place, path) = (reference.place, segment_path(data_dir, reference.place.segment(), "segment"));
+    let (location, path) = (reference.location, segment_path(data_dir, reference.location.segment(), "segment"));
     let file = match fs.open(&path, OpenMode::ReadWrite).await {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         opened => opened.during("open segment", &path)?,
     };
-    if file.len().await.during("size segment", &path)? < place.inner().end {
+    if file.len().await.during("size segment", &path)? < location.inner().end {
         return Ok(None);
     }
     let (read, inner) =
-        file.read_at(AlignedBuf::zeroed(place.inner_bytes()), place.inner_bytes(), place.inner().start).await;
+        file.read_at(AlignedBuf::zeroed(location.inner_bytes()), location.inner_bytes(), location.inner().start).await;
     Ok(reference.body(&inner[..read.during("read segment", &path)?]))
 }

@@ -85,7 +85,7 @@ fn a_drop_also_removes_a_carry_before_it_in_the_same_commit() {
         let mut replay = Replay::new(&shard, data_dir, &store, &checkpoint(), &live, assigned, &last_drops)?;
         let commit = CommitRef::new(0, 0, &parse_commit(&bytes).expect("whole"));
         replay.apply_commit(&bytes, &commit, Path::new("/data/journal")).await.expect("applied");
-        Ok::<_, FormatError>(replay.finish(crate::Losses::Refuse).await.expect("finished"))
+        Ok::<_, FormatError>(replay.finish(crate::LossPolicy::Refuse).await.expect("finished"))
     });
     let SimOutcome::Done(Ok((partitions, _))) = outcome else { panic!("the run ends well") };
     let [(_, found)] = partitions.as_slice() else { panic!("{partitions:?}") };

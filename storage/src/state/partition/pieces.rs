@@ -10,7 +10,7 @@ use ouzel_runtime::Instant;
 use super::{BatchRef, Partition, Slices, align_down, align_up};
 use crate::config::StoreConfig;
 use crate::format::run::Reference;
-use crate::format::set_run::BatchPlace;
+use crate::format::set_run::BatchLocation;
 
 /// A block-aligned piece of the log on its way into a segment file.
 #[derive(Debug)]
@@ -57,13 +57,13 @@ impl Partition {
         })
     }
 
-    /// Returns the place of a batch of `bytes` that is appended after `before` more bytes; `None` if it would not be in
-    /// the active segment.
-    pub(crate) fn place_after(&self, before: u64, bytes: usize, config: &StoreConfig) -> Option<BatchPlace> {
+    /// Returns the location of a batch of `bytes` that is appended after `before` more bytes; `None` if it would not be
+    /// in the active segment.
+    pub(crate) fn location_after(&self, before: u64, bytes: usize, config: &StoreConfig) -> Option<BatchLocation> {
         let active = self.segments.back().filter(|active| active.generation == 0)?;
         let position = self.appended - active.start + before;
-        let place = BatchPlace { partition: self.id, segment_base: active.base, position, bytes };
-        (position == 0 || place.end() <= self.segment_bytes(config)).then_some(place)
+        let location = BatchLocation { partition: self.id, segment_base: active.base, position, bytes };
+        (position == 0 || location.end() <= self.segment_bytes(config)).then_some(location)
     }
 
     /// Notes that the segment file has a range of blocks, so that no flush writes them.

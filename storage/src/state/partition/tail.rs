@@ -26,7 +26,7 @@ pub(crate) struct BatchRef {
 }
 
 impl BatchRef {
-    /// Returns the place of a batch whose first byte is at `position`.
+    /// Returns the location of a batch whose first byte is at `position`.
     pub(crate) fn of(batch: &BatchHeader, position: u64) -> Self {
         Self {
             base_offset: batch.base_offset,

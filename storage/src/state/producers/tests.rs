@@ -214,9 +214,9 @@ fn the_verdicts_on_any_schedule_equal_those_of_a_model_that_remembers_every_batc
         for step in 1..300u64 {
             now_ms += [0, 1, 20, 1000][rng.random_range(0..4) * usize::from(rng.random_ratio(1, 3))];
             let (stamp, delta) = random_batch(&mut rng, &model);
-            let placing = Placing { base_offset: last, journal_index: step, now_ms, may_grow: true };
+            let context = AppendContext { base_offset: last, journal_index: step, now_ms, may_grow: true };
             let expected = model.verdict(stamp, delta, now_ms);
-            let verdict = state.admit(stamp, &header(stamp, Offset::ZERO, delta), placing, LIMITS);
+            let verdict = state.admit(stamp, &header(stamp, Offset::ZERO, delta), context, LIMITS);
             assert_eq!(word(verdict), expected, "step {step}: {stamp:?} of {delta} more");
             *seen.entry(expected).or_default() += 1;
             match verdict {
@@ -275,8 +275,8 @@ fn a_partition_on_a_full_shard_evicts_its_own_producer_but_always_admits_one() {
     let mut state = ProducerState::default();
     for id in 0..3 {
         let stamp = ProducerStamp { id: ProducerId(id), epoch: ProducerEpoch(0), base_sequence: Sequence(0) };
-        let placing = Placing { base_offset: Offset(id), journal_index: 1, now_ms: 0, may_grow: false };
-        assert_eq!(state.admit(stamp, &header(stamp, Offset::ZERO, 0), placing, LIMITS), Verdict::Append);
+        let context = AppendContext { base_offset: Offset(id), journal_index: 1, now_ms: 0, may_grow: false };
+        assert_eq!(state.admit(stamp, &header(stamp, Offset::ZERO, 0), context, LIMITS), Verdict::Append);
         assert_eq!(state.len(), 1);
     }
     assert!(state.producer(ProducerId(2)).is_some());
@@ -289,8 +289,8 @@ fn a_retried_batch_is_recognized_after_as_many_other_producers_as_memory_allows(
     let mut state = ProducerState::default();
     let mut admit = |id, offset, now_ms| {
         let stamp = ProducerStamp { id: ProducerId(id), epoch: ProducerEpoch(0), base_sequence: Sequence::ZERO };
-        let placing = Placing { base_offset: Offset(offset), journal_index: 1, now_ms, may_grow: true };
-        (word(state.admit(stamp, &header(stamp, Offset::ZERO, 0), placing, limits)), state.take_forgotten_early())
+        let context = AppendContext { base_offset: Offset(offset), journal_index: 1, now_ms, may_grow: true };
+        (word(state.admit(stamp, &header(stamp, Offset::ZERO, 0), context, limits)), state.take_forgotten_early())
     };
     assert_eq!(admit(0, 0, 0), ("append", 0));
     let others = limits.partition_producers_max as u64 - 1;
@@ -312,8 +312,8 @@ fn the_producer_that_appended_least_recently_is_forgotten_first() {
     let batches = [(1, 0), (2, 0), (3, 0), (1, 1), (2, 1), (4, 0), (1, 2), (5, 0)];
     for (offset, (id, sequence)) in (0..).zip(batches) {
         let stamp = ProducerStamp { id: ProducerId(id), epoch: ProducerEpoch(0), base_sequence: Sequence(sequence) };
-        let placing = Placing { base_offset: Offset(offset), journal_index: 1, now_ms: 0, may_grow: true };
-        assert_eq!(state.admit(stamp, &header(stamp, Offset::ZERO, 0), placing, limits), Verdict::Append);
+        let context = AppendContext { base_offset: Offset(offset), journal_index: 1, now_ms: 0, may_grow: true };
+        assert_eq!(state.admit(stamp, &header(stamp, Offset::ZERO, 0), context, limits), Verdict::Append);
     }
     let known: Vec<u64> = (1..6).filter(|id| state.producer(ProducerId(*id)).is_some()).collect();
     assert_eq!(known, [1, 4, 5], "3 went for 4, and 2 for 5");
@@ -331,9 +331,13 @@ fn a_batch_that_is_not_durable_is_not_in_the_snapshot() {
     let mut state = ProducerState::default();
     for at in 0..4u32 {
         let stamp = ProducerStamp { id: ProducerId(1), epoch: ProducerEpoch(0), base_sequence: Sequence(at) };
-        let placing =
-            Placing { base_offset: Offset(u64::from(at)), journal_index: u64::from(at) + 1, now_ms: 0, may_grow: true };
-        state.admit(stamp, &header(stamp, Offset::ZERO, 0), placing, LIMITS);
+        let context = AppendContext {
+            base_offset: Offset(u64::from(at)),
+            journal_index: u64::from(at) + 1,
+            now_ms: 0,
+            may_grow: true,
+        };
+        state.admit(stamp, &header(stamp, Offset::ZERO, 0), context, LIMITS);
     }
     state.settle(Offset(1));
     for end in 1..=4 {

@@ -14,7 +14,7 @@ use super::Key;
 const IDLE: Duration = Duration::from_secs(10);
 
 /// The readers of one partition.
-struct Front {
+struct ReaderGroup {
     /// The bytes behind the first fetch. The value stays, because the end of a scan is not worth keeping either.
     behind_bytes: u64,
     /// The last extent that was served to its end.
@@ -27,7 +27,7 @@ struct Front {
 
 #[derive(Default)]
 pub(super) struct Scans {
-    fronts: BTreeMap<PartitionId, Front>,
+    fronts: BTreeMap<PartitionId, ReaderGroup>,
     /// The sum of all fronts, because one consumer usually reads many partitions.
     behind_bytes: u64,
     swept_at: Option<Instant>,
@@ -43,7 +43,7 @@ impl Scans {
         }
         let front = self.fronts.entry(from.0.partition).or_insert_with(|| {
             self.behind_bytes += behind_bytes;
-            Front { behind_bytes, passed: None, awaited: None, is_followed: false, fetched_at: now }
+            ReaderGroup { behind_bytes, passed: None, awaited: None, is_followed: false, fetched_at: now }
         });
         front.fetched_at = now;
         front.is_followed |= front.passed.is_some_and(|passed| from < passed);

@@ -5,7 +5,7 @@ use ouzel_protocol::peer::{LogEntry, Members, Operation, Payload, ReplicaState, 
 
 use super::*;
 use crate::cleanup::retention::Retention;
-use crate::format::sets::{Origin, StoredSet};
+use crate::format::sets::{BatchOrigin, StoredSet};
 
 const SET: SetId = SetId(7);
 
@@ -26,7 +26,7 @@ fn entry(offset: u64, term: u64) -> LogEntry {
 }
 
 async fn write(store: &Store, write: Write) -> Ack {
-    store.write_for_set(store.reserve_for_set(write.bytes_max()).await.expect("room"), SET, write, true)
+    store.write_for_set(store.reserve_for_set(write.bytes_max()).await.expect("reserved"), SET, write, true)
 }
 
 /// Queues the entry for `offset`. Its index is one more.
@@ -39,7 +39,7 @@ async fn apply(store: &Store, offset: u64, term: u64) {
     let Some(Ok((_, Operation::Batch { header, bytes, position }))) = operations(entry.body.bytes()).next() else {
         panic!()
     };
-    let origin = Origin { set: SET, index: offset + 1, position, bytes: bytes.len() };
+    let origin = BatchOrigin { set: SET, index: offset + 1, position, bytes: bytes.len() };
     store.apply(ID, &header, bytes, Some(origin)).await.expect("applied");
 }
 
@@ -90,7 +90,7 @@ fn assert_entries(disk: &SimDisk, expected: &[LogEntry]) {
 #[track_caller]
 fn assert_two_runs_survive(disturb: impl AsyncFnOnce(&Store)) {
     let disk = SimDisk::new(1);
-    life(&disk, 1, config(), async |store| {
+    with_store(&disk, 1, config(), async |store| {
         leave_two_runs(store).await;
         disturb(store).await;
         store.0.shard.sleep(Duration::from_secs(1)).await;
@@ -104,9 +104,9 @@ fn assert_two_runs_survive(disturb: impl AsyncFnOnce(&Store)) {
 fn a_replica_writes_large_batches_once_whether_they_commit_before_or_after_its_flush() {
     for waits_for_flush in [false, true] {
         let disk = SimDisk::new(1);
-        life(&disk, 1, config(), async |store| {
+        with_store(&disk, 1, config(), async |store| {
             warm_up(store).await;
-            // A segment has 13 batches. The first of each is applied at once, because its place cannot be predicted.
+            // A segment has 13 batches. The first of each is applied at once, because its location cannot be predicted.
             for offsets in [0, 13, 26]
                 .into_iter()
                 .flat_map(|at| [at..at + 1, at + 1..at + 4, at + 4..at + 7, at + 7..at + 10, at + 10..at + 13])
@@ -128,7 +128,7 @@ fn a_replica_writes_large_batches_once_whether_they_commit_before_or_after_its_f
             assert!(stats.journal_bytes + stats.segment_bytes < stats.payload_bytes * 105 / 100, "{stats:?}");
             assert!(store.0.sets.runs.find(|_| true).is_none());
         });
-        life(&disk, 2, config(), async |store| consume(store, 0..39).await);
+        with_store(&disk, 2, config(), async |store| consume(store, 0..39).await);
     }
 }
 
@@ -155,7 +155,7 @@ fn runs_survive_the_deletion_of_their_partition() {
 #[test]
 fn a_full_disk_deletes_a_partition_with_more_runs_than_its_least_reserve_would_hold() {
     let disk = SimDisk::new(1);
-    life(&disk, 1, StoreConfig::for_shard(64 * MIB as u64, 8 * MIB), async |store| {
+    with_store(&disk, 1, StoreConfig::for_shard(64 * MIB as u64, 8 * MIB), async |store| {
         leave_two_runs(store).await;
         for offset in 3..13 {
             write_entry(store, offset, 1).await.await.expect("durable");
@@ -170,7 +170,7 @@ fn a_full_disk_deletes_a_partition_with_more_runs_than_its_least_reserve_would_h
 
 #[test]
 fn an_entry_is_not_written_to_the_place_of_another_partition_that_has_taken_its_index() {
-    life(&SimDisk::new(1), 1, config(), async |store| {
+    with_store(&SimDisk::new(1), 1, config(), async |store| {
         let other = PartitionId(1);
         store.open_partition(other, PartitionConfig::default());
         leave_two_runs(store).await;
@@ -187,7 +187,7 @@ fn an_entry_is_not_written_to_the_place_of_another_partition_that_has_taken_its_
         drop(write(store, Write::Entry { index: 4, entry: stale }).await);
         let entry = LogEntry { term: 2, is_membership: false, body: Payload::new(body) };
         drop(write(store, Write::Entry { index: 4, entry }).await);
-        let origin = Origin { set: SET, index: 4, position, bytes: bytes.len() };
+        let origin = BatchOrigin { set: SET, index: 4, position, bytes: bytes.len() };
         store.apply(other, &header, bytes, Some(origin)).await.expect("applied");
         write_state(store, 4).await.await.expect("durable");
         assert_eq!(store.stats().run_bytes - before, bytes.len() as u64);
@@ -214,7 +214,7 @@ fn runs_survive_the_expiry_of_their_segment() {
 fn the_entry_of_a_new_leader_replaces_runs_at_any_power_cut() {
     for events in 0..40 {
         let disk = SimDisk::new(events);
-        let outcome = run_life(&disk, 1, config(), async |store| {
+        let outcome = run_start(&disk, 1, config(), async |store| {
             leave_two_runs(store).await;
             disk.cut_power_after(events);
             let ack = write_entry(store, 1, 2).await;
@@ -231,7 +231,7 @@ fn the_entry_of_a_new_leader_replaces_runs_at_any_power_cut() {
 #[test]
 fn a_damaged_run_takes_its_set_out_of_service() {
     let disk = SimDisk::new(1);
-    life(&disk, 1, config(), leave_two_runs);
+    with_store(&disk, 1, config(), leave_two_runs);
     let segment = partition_dir(Path::new("/data"), ID).join("0000000000000000.segment");
     disk.corrupt(&segment, 1_500_000, 1).expect("the file has that byte");
     assert!(recovered_set(&disk).into_log().is_none());

@@ -15,7 +15,7 @@ use ouzel_runtime::Shard;
 use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
 use ouzel_storage::format::commit::parse_commit;
 use ouzel_storage::{
-    AssignedIds, CommittedStart, CutReport, PartitionConfig, ProducerLimits, Recovered, RecoveryReport, Retention,
+    AssignedIds, CommittedStart, CutReport, PartitionConfig, ProducerLimits, RecoveryReport, RecoveryResult, Retention,
     StorageError, Store, StoreConfig, recover,
 };
 
@@ -79,7 +79,7 @@ pub(crate) struct Scene {
 
 /// The content of one partition as a reader finds it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Found {
+pub(crate) struct PartitionContent {
     pub(crate) log_start: Offset,
     pub(crate) end: Offset,
     pub(crate) producers: Vec<u8>,
@@ -89,7 +89,7 @@ pub(crate) struct Found {
 
 /// The result of a start on a disk.
 pub(crate) struct Outcome {
-    pub(crate) partitions: BTreeMap<PartitionId, Found>,
+    pub(crate) partitions: BTreeMap<PartitionId, PartitionContent>,
     pub(crate) cut: Vec<CutReport>,
     /// Commits in which a bit was corrected.
     pub(crate) mended: Vec<CutReport>,
@@ -128,7 +128,7 @@ impl Appender {
             let sequence = self.sequences.entry(PartitionId(*id)).or_default();
             let batch = batch(*id, *sequence, *bytes);
             *sequence += 1;
-            permitted.push((PartitionId(*id), self.store.reserve(batch.len()).await.expect("room"), batch));
+            permitted.push((PartitionId(*id), self.store.reserve(batch.len()).await.expect("reserved"), batch));
         }
         let (mut placed, mut acks) = (Vec::new(), Vec::new());
         for (id, reservation, batch) in permitted {
@@ -212,7 +212,7 @@ pub(crate) fn files(disk: &SimDisk) -> Vec<PathBuf> {
     found
 }
 
-pub(crate) async fn recovered(shard: &Shard) -> Result<Recovered, StorageError> {
+pub(crate) async fn recovered(shard: &Shard) -> Result<RecoveryResult, StorageError> {
     let committed = CommittedStart { incarnation: Incarnation(1), shards: 1 };
     let assigned = AssignedIds { next: PartitionId(LIVE + 1) };
     recover(shard, Path::new(DATA), &config(), Some(committed), &live(), assigned).await
@@ -258,7 +258,7 @@ pub(crate) async fn read_all(store: &Store) -> Result<Outcome, StorageError> {
                 }
             }
         }
-        outcome.partitions.insert(id, Found { log_start, end, producers: producers.encode(), bytes });
+        outcome.partitions.insert(id, PartitionContent { log_start, end, producers: producers.encode(), bytes });
     }
     Ok(outcome)
 }

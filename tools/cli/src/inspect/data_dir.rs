@@ -23,7 +23,7 @@ use crate::units::human_bytes;
 
 /// Known state of a partition.
 #[derive(Clone, Debug, Default)]
-struct Held {
+struct PartitionSummary {
     name: Option<String>,
     shard: Option<u16>,
     log_start: Offset,
@@ -66,7 +66,7 @@ pub(super) fn inspect(path: &Path, verify: bool) -> Result<Inspection> {
     }
     if log.image.is_some() {
         let before = partitions.len();
-        partitions.retain(|_, held| held.name.is_some());
+        partitions.retain(|_, summary| summary.name.is_some());
         if partitions.len() < before {
             findings
                 .notes
@@ -120,13 +120,20 @@ fn last_start(image: Option<&MetadataImage>, state: Option<NodeState>) -> Option
 }
 
 /// Returns the partitions of which this node has a copy; all partitions if the node is unknown.
-fn stored_here(image: &MetadataImage, last: Option<Start>, findings: &mut Findings) -> BTreeMap<PartitionId, Held> {
+fn stored_here(
+    image: &MetadataImage,
+    last: Option<Start>,
+    findings: &mut Findings,
+) -> BTreeMap<PartitionId, PartitionSummary> {
     let here = image.partitions().filter_map(|(topic, index, partition)| {
         let shard = match last {
             Some(start) => Some(image.shard_on(partition, start.node, start.shards.max(1))?.0),
             None => None,
         };
-        Some((partition.partition_id, Held { name: Some(format!("{}-{index}", topic.name)), shard, ..Held::default() }))
+        Some((
+            partition.partition_id,
+            PartitionSummary { name: Some(format!("{}-{index}", topic.name)), shard, ..PartitionSummary::default() },
+        ))
     });
     let here: BTreeMap<_, _> = here.collect();
     if here.len() < image.partition_count() {
@@ -171,14 +178,18 @@ fn read_journals(path: &Path, incarnation: Option<Incarnation>) -> Result<(Vec<J
     Ok((journals, retired))
 }
 
-fn add_checkpoint(partitions: &mut BTreeMap<PartitionId, Held>, journal: &Journal, findings: &mut Findings) {
+fn add_checkpoint(
+    partitions: &mut BTreeMap<PartitionId, PartitionSummary>,
+    journal: &Journal,
+    findings: &mut Findings,
+) {
     for partition in journal.checkpoint.iter().flat_map(|checkpoint| &checkpoint.partitions) {
-        let held = partitions.entry(partition.partition).or_default();
-        held.log_start = partition.log_start;
-        held.end = partition.end_offset;
-        held.segments = partition.segments.len();
-        held.bytes = partition.segments.iter().map(|segment| segment.bytes).sum();
-        held.producers = match partition.producers.as_slice() {
+        let summary = partitions.entry(partition.partition).or_default();
+        summary.log_start = partition.log_start;
+        summary.end = partition.end_offset;
+        summary.segments = partition.segments.len();
+        summary.bytes = partition.segments.iter().map(|segment| segment.bytes).sum();
+        summary.producers = match partition.producers.as_slice() {
             [] => None,
             bytes => match ProducerSnapshot::decode(bytes) {
                 Ok(snapshot) => Some(snapshot),
@@ -193,16 +204,16 @@ fn add_checkpoint(partitions: &mut BTreeMap<PartitionId, Held>, journal: &Journa
 }
 
 /// Adds the commits that the checkpoint does not cover yet.
-fn add_commits(partitions: &mut BTreeMap<PartitionId, Held>, journal: &Journal) {
+fn add_commits(partitions: &mut BTreeMap<PartitionId, PartitionSummary>, journal: &Journal) {
     let from = journal.checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.replay_sequence);
     for commit in journal.commits.range(from..).map(|(_, commit)| commit) {
         for (partition, end) in &commit.ends {
-            let held = partitions.entry(*partition).or_default();
-            held.end = held.end.max(*end);
+            let summary = partitions.entry(*partition).or_default();
+            summary.end = summary.end.max(*end);
         }
         for (partition, log_start) in &commit.log_starts {
-            let held = partitions.entry(*partition).or_default();
-            held.log_start = held.log_start.max(*log_start);
+            let summary = partitions.entry(*partition).or_default();
+            summary.log_start = summary.log_start.max(*log_start);
         }
     }
 }
@@ -212,12 +223,13 @@ fn add_commits(partitions: &mut BTreeMap<PartitionId, Held>, journal: &Journal) 
 fn verify_segments(
     path: &Path,
     journal: &Journal,
-    partitions: &BTreeMap<PartitionId, Held>,
+    partitions: &BTreeMap<PartitionId, PartitionSummary>,
     findings: &mut Findings,
 ) -> Result<()> {
     for partition in journal.checkpoint.iter().flat_map(|checkpoint| &checkpoint.partitions) {
-        let Some(held) = partitions.get(&partition.partition) else { continue };
-        let first = partition.segments.iter().rposition(|segment| segment.base_offset <= held.log_start).unwrap_or(0);
+        let Some(summary) = partitions.get(&partition.partition) else { continue };
+        let first =
+            partition.segments.iter().rposition(|segment| segment.base_offset <= summary.log_start).unwrap_or(0);
         let directory = path.join("partitions").join(format!("{:016x}", partition.partition.0));
         for known in partition.segments.iter().skip(first) {
             let (partition, generation) = (partition.partition, known.generation);
@@ -237,7 +249,7 @@ fn verify_segments(
 fn verify_runs(
     path: &Path,
     journal: &Journal,
-    partitions: &BTreeMap<PartitionId, Held>,
+    partitions: &BTreeMap<PartitionId, PartitionSummary>,
     findings: &mut Findings,
 ) -> Result<()> {
     let known = journal.checkpoint.iter().flat_map(|checkpoint| &checkpoint.partitions);
@@ -248,20 +260,23 @@ fn verify_runs(
             payload.clear();
         }
         payload.extend_from_slice(fragment);
-        let is_kept = partitions.get(&entry.partition).is_some_and(|held| entry.end_offset > held.log_start);
+        let is_kept = partitions.get(&entry.partition).is_some_and(|summary| entry.end_offset > summary.log_start);
         let is_new = covered.get(&entry.partition).is_none_or(|end| entry.end_offset > *end);
         let blocks = match entry.kind {
             EntryKind::SetRun => {
                 let run = SetRunReference::decode(&payload).ok();
-                of_sets
-                    .extend(run.map(|run| ((run.place.partition, run.batch.base_offset, run.batch.leader_epoch), run)));
+                of_sets.extend(
+                    run.map(|run| ((run.location.partition, run.batch.base_offset, run.batch.leader_epoch), run)),
+                );
                 None
             }
             // The blocks of a set run belong to the partition once its batch is applied.
             EntryKind::Applied => of_sets
                 .remove(&(entry.partition, entry.base_offset, entry.leader_epoch))
-                .filter(|run| (run.place.segment_base, run.place.position) == (entry.segment_base, entry.position))
-                .map(|run| (run.place.inner().start, run.checksums)),
+                .filter(|run| {
+                    (run.location.segment_base, run.location.position) == (entry.segment_base, entry.position)
+                })
+                .map(|run| (run.location.inner().start, run.checksums)),
             _ => Reference::decode(&payload, entry.position).ok().map(|run| (entry.position, run.checksums)),
         };
         if let Some((position, checksums)) = blocks.filter(|_| is_kept && is_new) {
@@ -273,36 +288,36 @@ fn verify_runs(
     Ok(())
 }
 
-fn partitions_section(partitions: &BTreeMap<PartitionId, Held>) -> Section {
-    let rows = partitions.iter().map(|(id, held)| {
+fn partitions_section(partitions: &BTreeMap<PartitionId, PartitionSummary>) -> Section {
+    let rows = partitions.iter().map(|(id, summary)| {
         vec![
-            held.name.clone().unwrap_or_else(|| "?".to_string()),
+            summary.name.clone().unwrap_or_else(|| "?".to_string()),
             id.to_string(),
-            held.shard.map_or_else(|| "-".to_string(), |shard| shard.to_string()),
-            held.log_start.to_string(),
-            held.end.to_string(),
-            held.segments.to_string(),
-            human_bytes(held.bytes),
-            held.producers.as_ref().map_or(0, |snapshot| snapshot.producers.len()).to_string(),
+            summary.shard.map_or_else(|| "-".to_string(), |shard| shard.to_string()),
+            summary.log_start.to_string(),
+            summary.end.to_string(),
+            summary.segments.to_string(),
+            human_bytes(summary.bytes),
+            summary.producers.as_ref().map_or(0, |snapshot| snapshot.producers.len()).to_string(),
         ]
     });
     let header = &["partition", "id", "shard", "log start", "end", "segments", "in segments", "producers"];
     Section::new("Partitions", header, 1..8, rows)
 }
 
-fn partitions_json(partitions: &BTreeMap<PartitionId, Held>) -> Value {
+fn partitions_json(partitions: &BTreeMap<PartitionId, PartitionSummary>) -> Value {
     partitions
         .iter()
-        .map(|(id, held)| {
+        .map(|(id, summary)| {
             json!({
-                "partition": held.name,
+                "partition": summary.name,
                 "partition_id": id.0,
-                "shard": held.shard,
-                "log_start_offset": held.log_start.0,
-                "end_offset": held.end.0,
-                "segments": held.segments,
-                "segment_bytes": held.bytes,
-                "producers": held.producers.as_ref().map(producers_json),
+                "shard": summary.shard,
+                "log_start_offset": summary.log_start.0,
+                "end_offset": summary.end.0,
+                "segments": summary.segments,
+                "segment_bytes": summary.bytes,
+                "producers": summary.producers.as_ref().map(producers_json),
             })
         })
         .collect()

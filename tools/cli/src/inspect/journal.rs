@@ -84,7 +84,7 @@ pub(super) fn read(directory: &Path) -> Result<Journal> {
 }
 
 /// Remains of a damaged commit.
-struct Broken {
+struct DamagedCommit {
     file: PathBuf,
     position: u64,
     salvage: Salvage,
@@ -96,7 +96,7 @@ fn walk(
     path: &Path,
     checkpoint: Option<&Checkpoint>,
     found: &mut Vec<FoundCommit>,
-    broken: &mut Vec<Broken>,
+    broken: &mut Vec<DamagedCommit>,
 ) -> Result<()> {
     let mut window = Window::open(path, u64::MAX)?;
     let (mut position, mut wanted) = (0, BLOCK);
@@ -114,7 +114,7 @@ fn walk(
             }
             Err(error) => {
                 let salvage = checkpoint.and_then(|of| salvage(bytes, of.journal_id, of.incarnation));
-                broken.extend(salvage.map(|salvage| Broken {
+                broken.extend(salvage.map(|salvage| DamagedCommit {
                     file: path.to_path_buf(),
                     position,
                     salvage,
@@ -161,7 +161,7 @@ fn found_commit(path: &Path, position: u64, commit: &Commit<'_>) -> FoundCommit 
 
 /// Applies rule J4: from the start of replay to the highest sequence known to be durable, every commit must exist and
 /// be chained.
-fn check_chain(journal: &mut Journal, broken: &[Broken]) {
+fn check_chain(journal: &mut Journal, broken: &[DamagedCommit]) {
     let known = journal.commits.values().map(|commit| commit.header.fields.durable_sequence).max().unwrap_or(0);
     let checkpoint = journal.checkpoint.as_ref();
     let durable = known.max(checkpoint.map_or(0, |checkpoint| checkpoint.durable_sequence));
@@ -171,16 +171,16 @@ fn check_chain(journal: &mut Journal, broken: &[Broken]) {
         return;
     };
     let mut previous = checkpoint.map(|checkpoint| checkpoint.replay_previous_checksum);
-    let mut last_place: Option<(PathBuf, u64)> = None;
+    let mut last_position: Option<(PathBuf, u64)> = None;
     for sequence in first..=durable {
         let Some(commit) = journal.commits.get(&sequence) else {
             match remains_of(broken, sequence, previous) {
-                Some(Broken { file, position, salvage, why }) => {
+                Some(DamagedCommit { file, position, salvage, why }) => {
                     let what = format!("commit {sequence}, known durable: {why}: {salvage}");
                     journal.findings.damage(file, *position, what);
                 }
                 None => {
-                    let (path, position) = last_place.clone().unwrap_or_else(|| (journal.directory.clone(), 0));
+                    let (path, position) = last_position.clone().unwrap_or_else(|| (journal.directory.clone(), 0));
                     journal.findings.damage(&path, position, format!("commit {sequence}, known durable, is missing"));
                 }
             }
@@ -193,7 +193,7 @@ fn check_chain(journal: &mut Journal, broken: &[Broken]) {
             return;
         }
         previous = Some(commit.header.checksum);
-        last_place = Some((commit.file.clone(), commit.position + commit.header.padded_bytes() as u64));
+        last_position = Some((commit.file.clone(), commit.position + commit.header.padded_bytes() as u64));
     }
     let mut next = durable + 1;
     while let Some(commit) = journal.commits.get(&next)
@@ -202,7 +202,7 @@ fn check_chain(journal: &mut Journal, broken: &[Broken]) {
         previous = Some(commit.header.checksum);
         next += 1;
     }
-    if let Some(Broken { file, position, salvage, .. }) = remains_of(broken, next, previous) {
+    if let Some(DamagedCommit { file, position, salvage, .. }) = remains_of(broken, next, previous) {
         let file = file.display();
         journal.findings.notes.push(format!(
             "{file} at byte {position}: commit {next}: {salvage}; it is not proven durable, so the next start \
@@ -213,7 +213,7 @@ fn check_chain(journal: &mut Journal, broken: &[Broken]) {
 
 /// Returns the remains of the commit with this sequence. If `previous` is known, it must be the checksum of the commit
 /// before.
-fn remains_of(broken: &[Broken], sequence: u64, previous: Option<u32>) -> Option<&Broken> {
+fn remains_of(broken: &[DamagedCommit], sequence: u64, previous: Option<u32>) -> Option<&DamagedCommit> {
     broken.iter().find(|broken| match previous {
         Some(checksum) => broken.salvage.continues(sequence, checksum),
         None => broken.salvage.sequence == sequence,

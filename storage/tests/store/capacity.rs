@@ -94,7 +94,7 @@ async fn append(store: &Store, id: u64, bytes: usize) -> ouzel_storage::Ack {
     builder.push(1_000, None, Some(&vec![7; bytes]), &[]);
     let batch = builder.build().expect("small");
     let header = parse_header(&batch).expect("own");
-    let reservation = store.reserve(batch.len()).await.expect("room");
+    let reservation = store.reserve(batch.len()).await.expect("reserved");
     store.append(reservation, PartitionId(id), LeaderEpoch(1), &header, &batch).expect("appended").ack
 }
 
@@ -113,10 +113,10 @@ fn watch(shard: &Shard, store: &Store, seed: u64) {
 }
 
 /// The log starts whose change was acknowledged.
-type Moved = Rc<RefCell<BTreeMap<PartitionId, Offset>>>;
+type MovedLogStarts = Rc<RefCell<BTreeMap<PartitionId, Offset>>>;
 
 /// Advances the log starts of most partitions again and again while another task appends, until the power is cut.
-async fn move_log_starts(shard: Shard, sizes: Sizes, seed: u64, moved: Moved, begun: Rc<Cell<bool>>) {
+async fn move_log_starts(shard: Shard, sizes: Sizes, seed: u64, moved: MovedLogStarts, begun: Rc<Cell<bool>>) {
     let store = sizes.open(&shard, None, 1).await;
     begun.set(true);
     watch(&shard, &store, seed);
@@ -157,7 +157,7 @@ fn log_starts_that_advance_at_the_same_time_survive_a_power_cut() {
     for seed in 1..=seeds {
         let (sizes, disk) = (Sizes::small(24), SimDisk::new(seed));
         disk.cut_power_after(SmallRng::seed_from_u64(seed ^ 0xabc).random_range(1_000..12_000));
-        let (moved, begun): (Moved, Rc<Cell<bool>>) = (Rc::default(), Rc::default());
+        let (moved, begun): (MovedLogStarts, Rc<Cell<bool>>) = (Rc::default(), Rc::default());
         let life = |shard| move_log_starts(shard, sizes.clone(), seed, moved.clone(), begun.clone());
         assert!(matches!(run_sim(seed, disk.clone(), life), SimOutcome::PowerCut), "seed {seed}");
         if !begun.get() {

@@ -1,5 +1,5 @@
-//! The life of a shard's storage: from its start until its commit loop ends, or until a failure of the disk poisons the
-//! log. Lives on the owner shard.
+//! The lifecycle of a shard's storage: from its start until its commit loop ends, or until a failure of the disk
+//! poisons the log. Lives on the owner shard.
 
 use std::cell::{Cell, RefCell};
 
@@ -10,7 +10,7 @@ use crate::error::StorageError;
 /// Failed reads in a row after which background work gives up and poisons the log.
 const READ_FAILURES_MAX: u32 = 10;
 
-/// The stages of a life, in order.
+/// The stages of the lifecycle, in order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stage {
     /// The start is not committed yet. Appends are refused.
@@ -24,7 +24,7 @@ pub(crate) enum Stage {
 }
 
 #[derive(Default)]
-pub(crate) struct Life {
+pub(crate) struct Lifecycle {
     stage: Cell<Stage>,
     ended: Event,
     poison: RefCell<Option<StorageError>>,
@@ -32,7 +32,7 @@ pub(crate) struct Life {
     read_failures: Cell<u32>,
 }
 
-impl Life {
+impl Lifecycle {
     /// Enters a stage, unless a later one has begun.
     pub(crate) fn enter(&self, stage: Stage) {
         self.stage.set(self.stage.get().max(stage));

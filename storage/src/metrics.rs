@@ -9,12 +9,12 @@ use ouzel_runtime::{Histogram, HistogramCounts};
 
 use crate::error::StorageError;
 
-/// Largest number of damaged places that are remembered as logged.
-const DAMAGE_TOLD_MAX: usize = 1024;
+/// Largest number of damaged positions that are remembered as logged.
+const DAMAGE_LOGGED_MAX: usize = 1024;
 
 /// The cells of one shard. [`StoreMeasures`] describes them.
 #[derive(Debug, Default)]
-pub(crate) struct Meter {
+pub(crate) struct Metrics {
     pub(crate) commit_batches: Histogram,
     pub(crate) journal_write: Histogram,
     pub(crate) journal_sync: Histogram,
@@ -22,10 +22,10 @@ pub(crate) struct Meter {
     reads_disk: Cell<u64>,
     stats: RefCell<StoreStats>,
     /// Damaged records that were logged: partition and first offset.
-    damage_told: RefCell<BTreeSet<(PartitionId, Offset)>>,
+    damage_logged: RefCell<BTreeSet<(PartitionId, Offset)>>,
 }
 
-impl Meter {
+impl Metrics {
     /// Changes counters.
     pub(crate) fn count(&self, change: impl FnOnce(&mut StoreStats)) {
         change(&mut self.stats.borrow_mut());
@@ -36,14 +36,14 @@ impl Meter {
         self.stats.borrow().clone()
     }
 
-    /// Logs damaged records, but only once for each place.
-    pub(crate) fn tell_damage(&self, shard: u16, error: &StorageError) {
+    /// Logs damaged records, but only once for each position.
+    pub(crate) fn log_damage(&self, shard: u16, error: &StorageError) {
         let StorageError::DamagedRecords { partition, from, end, path, position, detail } = error else { return };
-        let mut told = self.damage_told.borrow_mut();
-        if told.len() >= DAMAGE_TOLD_MAX {
-            told.clear();
+        let mut logged = self.damage_logged.borrow_mut();
+        if logged.len() >= DAMAGE_LOGGED_MAX {
+            logged.clear();
         }
-        if told.insert((*partition, *from)) {
+        if logged.insert((*partition, *from)) {
             self.count(|stats| stats.damages_found += 1);
             let (partition, from, end) = (partition.0, from.0, end.0);
             tracing::error!(shard, partition, from, end, path = %path.display(), position, %detail, "damaged records: consumers get an error and can continue from `end`");
@@ -104,9 +104,9 @@ pub struct StoreStats {
     pub compaction_removed_bytes: u64,
     /// Stored bytes that the scrub has checked.
     pub scrubbed_bytes: u64,
-    /// Damaged places that were found in stored records.
+    /// Damaged positions that were found in stored records.
     pub damages_found: u64,
-    /// Segments that were ended early because the journal had no room to carry their remainder.
+    /// Segments that were ended early because the journal had no capacity to carry their remainder.
     pub segments_ended: u64,
     pub journal_files: u64,
     /// Bytes of the journal that replay may need.

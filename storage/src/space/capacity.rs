@@ -5,10 +5,10 @@
 //! Every entry takes a permit before it is queued: data, carries, log starts, drops. At all times
 //!
 //! ```text
-//! queued + promised <= room
+//! queued + promised <= capacity
 //! ```
 //!
-//! - `room`: bytes that commits can still take in journal files that exist and that replay does not need.
+//! - `capacity`: bytes that commits can still take in journal files that exist and that replay does not need.
 //! - `queued`: the most that the entries in the queue take.
 //! - `promised`: the most that entries can take that have a permit and are not queued yet.
 //!
@@ -17,11 +17,11 @@
 //! remainder to a block and moves it into the segment without any entry.
 //!
 //! One recycling carries, over all of its passes, at most three quarters of the bytes that it releases, and at most
-//! [`StoreConfig::carry_bytes_max`]. Recycling every full file therefore leaves room for the largest entry, beside the
-//! room that the next recycling needs for its carries:
+//! [`StoreConfig::carry_bytes_max`]. Recycling every full file therefore leaves capacity for the largest entry, beside
+//! the capacity that the next recycling needs for its carries:
 //!
 //! ```text
-//! (files - 1) * file_room - carry_bytes_max >= carry_bytes_max + cost of the largest batch
+//! (files - 1) * file_capacity - carry_bytes_max >= carry_bytes_max + cost of the largest batch
 //! ```
 //!
 //! [`StoreConfig::assert_sane`] refuses sizes that break this relation.
@@ -31,8 +31,8 @@ use ouzel_protocol::BATCH_HEADER_BYTES;
 use crate::config::{BLOCK, StoreConfig};
 use crate::format::commit::{COMMIT_HEADER_BYTES, ENTRY_HEADER_BYTES};
 
-/// Least room for a commit at the end of a file. With less, the commit is written into the next file.
-const COMMIT_ROOM_MIN: u64 = 64 * 1024;
+/// Least capacity for a commit at the end of a file. With less, the commit is written into the next file.
+const COMMIT_CAPACITY_MIN: u64 = 64 * 1024;
 
 /// The most that an entry takes beside its payload: its header, and zeros up to a multiple of 8.
 pub(crate) const ENTRY_OVERHEAD: u64 = ENTRY_HEADER_BYTES as u64 + 8;
@@ -42,17 +42,17 @@ pub(crate) const ENTRY_OVERHEAD: u64 = ENTRY_HEADER_BYTES as u64 + 8;
 const COMMIT_OVERHEAD: u64 = COMMIT_HEADER_BYTES as u64 + ENTRY_OVERHEAD + BLOCK as u64;
 
 /// Most commits that are closed early because their file ends. Applies if commits can be larger than
-/// [`COMMIT_ROOM_MIN`].
+/// [`COMMIT_CAPACITY_MIN`].
 const SHORT_COMMITS_MAX: u64 = 3;
 
 /// A number of entries, and the size of all their payloads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Entries {
+pub(crate) struct EntryTotals {
     pub(crate) count: u64,
     pub(crate) payload_bytes: u64,
 }
 
-impl Entries {
+impl EntryTotals {
     /// Returns one entry.
     pub(crate) fn one(payload_bytes: usize) -> Self {
         Self { count: 1, payload_bytes: payload_bytes as u64 }
@@ -76,7 +76,7 @@ impl Entries {
     }
 }
 
-impl std::ops::Add for Entries {
+impl std::ops::Add for EntryTotals {
     type Output = Self;
 
     fn add(self, other: Self) -> Self {
@@ -101,7 +101,7 @@ impl StoreConfig {
     }
 
     /// Returns the most journal bytes that entries take if each is queued at another time, in a commit of its own.
-    pub(crate) fn journal_cost(&self, entries: Entries) -> u64 {
+    pub(crate) fn journal_cost(&self, entries: EntryTotals) -> u64 {
         let bytes = entries.bytes();
         bytes + (bytes / self.commit_fill_min() + entries.count) * COMMIT_OVERHEAD
     }
@@ -111,37 +111,37 @@ impl StoreConfig {
         (file_bytes / 4 * 3).min(self.carry_bytes_max())
     }
 
-    /// Returns the room that the end of a journal file must have for another commit.
-    pub(crate) fn commit_room_min(&self) -> u64 {
-        COMMIT_ROOM_MIN.min(self.commit_bytes_max as u64)
+    /// Returns the capacity that the end of a journal file must have for another commit.
+    pub(crate) fn commit_capacity_min(&self) -> u64 {
+        COMMIT_CAPACITY_MIN.min(self.commit_bytes_max as u64)
     }
 
     /// Returns the most that the end of a journal file loses: blocks in which no commit begins, and the padding of
     /// short commits.
     fn file_loss(&self) -> u64 {
-        let short_commits = if self.commit_bytes_max as u64 > COMMIT_ROOM_MIN { SHORT_COMMITS_MAX } else { 0 };
-        self.commit_room_min() - BLOCK as u64 + short_commits * COMMIT_OVERHEAD
+        let short_commits = if self.commit_bytes_max as u64 > COMMIT_CAPACITY_MIN { SHORT_COMMITS_MAX } else { 0 };
+        self.commit_capacity_min() - BLOCK as u64 + short_commits * COMMIT_OVERHEAD
     }
 
     /// Returns the bytes that commits can use in the last `bytes` of a journal file.
-    pub(crate) fn file_room(&self, bytes: u64) -> u64 {
+    pub(crate) fn file_capacity(&self, bytes: u64) -> u64 {
         bytes.saturating_sub(self.file_loss())
     }
 
-    /// Returns the size of a journal file in which commits can use `room` bytes.
-    pub(crate) fn file_bytes_for(&self, room: u64) -> u64 {
-        (room + self.file_loss()).next_multiple_of(BLOCK as u64)
+    /// Returns the size of a journal file in which commits can use `capacity` bytes.
+    pub(crate) fn file_bytes_for(&self, capacity: u64) -> u64 {
+        (capacity + self.file_loss()).next_multiple_of(BLOCK as u64)
     }
 
-    /// Returns the least room after every full file was recycled, before anything is carried.
-    pub(crate) fn recycled_room(&self) -> u64 {
-        (self.journal_files_max() as u64 - 1) * self.file_room(self.journal_file_bytes)
+    /// Returns the least capacity after every full file was recycled, before anything is carried.
+    pub(crate) fn recycled_capacity(&self) -> u64 {
+        (self.journal_files_max() as u64 - 1) * self.file_capacity(self.journal_file_bytes)
     }
 
     /// Returns the most journal bytes that one recycling carries. Producers leave at most this much free for it.
     pub(crate) fn carry_bytes_max(&self) -> u64 {
-        let largest = self.journal_cost(Entries::one(self.batch_bytes_max()));
-        self.recycled_room().saturating_sub(largest) / 2
+        let largest = self.journal_cost(EntryTotals::one(self.batch_bytes_max()));
+        self.recycled_capacity().saturating_sub(largest) / 2
     }
 }
 
@@ -162,14 +162,14 @@ mod tests {
     fn an_entry_never_costs_more_once_it_is_queued_than_its_permit_promised() {
         for config in configs() {
             let sizes = [1, 61, 4_000, 4_096, 70_000, config.commit_bytes_max, config.batch_bytes_max()];
-            let (mut promised, mut queued) = (Entries::default(), 0);
-            let mut left: Vec<_> = sizes.iter().chain(&sizes).map(|bytes| Entries::one(*bytes)).collect();
+            let (mut promised, mut queued) = (EntryTotals::default(), 0);
+            let mut left: Vec<_> = sizes.iter().chain(&sizes).map(|bytes| EntryTotals::one(*bytes)).collect();
             left.iter().for_each(|entry| promised = promised + *entry);
             let total = |promised, queued| config.journal_cost(promised) + config.queued_cost(queued);
             let mut before = total(promised, queued);
             while let Some(entry) = left.pop() {
                 queued += entry.bytes();
-                promised = left.iter().fold(Entries::default(), |sum, entry| sum + *entry);
+                promised = left.iter().fold(EntryTotals::default(), |sum, entry| sum + *entry);
                 assert!(total(promised, queued) <= before, "{entry:?} with {config:?}");
                 before = total(promised, queued);
             }
@@ -180,8 +180,8 @@ mod tests {
     fn the_largest_batch_fits_beside_all_carries() {
         for config in configs() {
             config.assert_sane();
-            let largest = config.journal_cost(Entries::one(config.batch_bytes_max()));
-            assert!(config.recycled_room() - config.carry_bytes_max() >= config.carry_bytes_max() + largest);
+            let largest = config.journal_cost(EntryTotals::one(config.batch_bytes_max()));
+            assert!(config.recycled_capacity() - config.carry_bytes_max() >= config.carry_bytes_max() + largest);
             assert!(config.carry_bytes_max() >= config.journal_bytes_max / 16, "{config:?}");
         }
     }
