@@ -3,10 +3,10 @@
 //!
 //! Producers and the consumers of the tail have priority. Commits queue behind other operations in the disk, so while
 //! somebody appends, only one operation of this queue is in flight. Writes into segments leave the queue when the
-//! journal fills up (`write/flush.rs`). Compaction and freeing also pause, in proportion to the time that their work
-//! took. So they get a share of the disk's time, and not a fixed number of bytes a second, which would be wrong for
-//! most disks. If the journal has gaps between its commits, a pause ends at the start of a gap: no commit is in flight
-//! then.
+//! journal fills up (`write/write_back.rs`). Compaction and freeing also pause, in proportion to the time that their
+//! work took. So they get a share of the disk's time, and not a fixed number of bytes a second, which would be wrong
+//! for most disks. If the journal has gaps between its commits, a pause ends at the start of a gap: no commit is in
+//! flight then.
 //!
 //! An operator who knows the disk can also limit the queue's bytes per second. Compaction, scrubbing and reads wait for
 //! that budget. Writes into segments use it first and never wait for it, because producers wait for them.

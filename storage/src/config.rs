@@ -15,11 +15,11 @@ use crate::format::producers::PRODUCER_BYTES_MAX;
 pub const BLOCK: usize = ouzel_runtime::ALIGN;
 
 /// When a journal file is recycled, a partition with less than this pending is carried forward in the journal. Its
-/// bytes are not flushed to its own file (rule J9).
+/// bytes are not written back to its own file (rule J9).
 pub const CARRY_BYTES_MAX: usize = 64 * 1024;
 
 /// A partition with this much pending gets a segment write of its own, even without memory pressure.
-pub const FLUSH_BYTES_TARGET: usize = 512 * 1024;
+pub const WRITE_BACK_BYTES_TARGET: usize = 512 * 1024;
 
 /// Largest single write into a segment file.
 pub const SEGMENT_WRITE_BYTES_MAX: usize = 1024 * 1024;
@@ -65,7 +65,7 @@ const PRODUCER_MEMORY_BYTES: usize = 512;
 
 // The other half of a checkpoint holds the rest of the state, and one producer for each partition beyond the limit.
 const _: () = assert!(PRODUCERS_LIMIT * PRODUCER_BYTES_MAX <= CHECKPOINT_BYTES_MAX / 2);
-const _: () = assert!(CARRY_BYTES_MAX.is_multiple_of(BLOCK) && FLUSH_BYTES_TARGET > CARRY_BYTES_MAX);
+const _: () = assert!(CARRY_BYTES_MAX.is_multiple_of(BLOCK) && WRITE_BACK_BYTES_TARGET > CARRY_BYTES_MAX);
 const _: () = assert!(CHUNK_BYTES_MAX.is_multiple_of(BLOCK) && CHUNK_BYTES_MAX <= SEGMENT_WRITE_BYTES_MAX);
 const _: () = assert!(SEGMENT_BYTES_LIMIT + ouzel_protocol::limits::BATCH_BYTES_MAX as u64 <= u32::MAX as u64);
 

@@ -13,7 +13,7 @@ use ouzel_runtime::Shard;
 use ouzel_runtime::sync::oneshot;
 
 use crate::background::BackgroundQueue;
-use crate::config::{FLUSH_BYTES_TARGET, StoreConfig};
+use crate::config::{StoreConfig, WRITE_BACK_BYTES_TARGET};
 use crate::error::StorageError;
 use crate::format::check::SegmentId;
 use crate::journal::Journal;
@@ -26,12 +26,12 @@ use crate::space::Space;
 use crate::space::admission::Permits;
 use crate::space::reserve::Reserve;
 use crate::state::cache::Cache;
-use crate::state::flushing::Flushing;
 use crate::state::partition::{Partition, align_up};
 use crate::state::partitions::{Partitions, Sizes};
 use crate::state::read_cache::ReadCache;
+use crate::state::write_back_queue::WriteBackQueue;
 
-/// Below this share of the dirty budget only full pieces are flushed.
+/// Below this share of the dirty budget only full pieces are written back.
 const DIRTY_SHARE_RELAXED: f64 = 0.5;
 
 /// How long background work waits before it retries after a full disk or a failed read.
@@ -47,7 +47,7 @@ pub(crate) struct Core {
     pub(crate) permits: Permits,
     pub(crate) journal: Journal,
     pub(crate) sets: SetLogs,
-    pub(crate) flushing: Flushing,
+    pub(crate) write_back: WriteBackQueue,
     pub(crate) segments: SegmentFiles,
     pub(crate) cache: Cache,
     pub(crate) reads: ReadCache,
@@ -73,7 +73,7 @@ impl Core {
             permits: Permits::new(),
             journal,
             sets: SetLogs::default(),
-            flushing: Flushing::default(),
+            write_back: WriteBackQueue::default(),
             segments: SegmentFiles::new(shard, &data_dir, config.segments_open_max),
             cache: Cache::new(config.cache_bytes_max),
             reads: ReadCache::default(),
@@ -127,8 +127,8 @@ impl Core {
         Ok(())
     }
 
-    /// Poisons the log after a disk failure. From now on there is no acknowledgement, append, flush or checkpoint. Only
-    /// a restart, which reads the disk again, ends this state.
+    /// Poisons the log after a disk failure. From now on there is no acknowledgement, append, write-back or checkpoint.
+    /// Only a restart, which reads the disk again, ends this state.
     pub(crate) fn poison(&self, error: StorageError) {
         let error = error.poison();
         if self.lifecycle.poison(error.clone()) {
@@ -158,7 +158,7 @@ impl Core {
         if error.is_disk_full() {
             self.set_disk_full(true);
         } else if error.is_read_failure() && self.lifecycle.may_read_again() {
-            tracing::warn!(shard = self.shard_index, %error, "retrying the flush of records into segments");
+            tracing::warn!(shard = self.shard_index, %error, "retrying the write-back of records into segments");
         } else {
             return self.poison(error);
         }
@@ -169,8 +169,8 @@ impl Core {
     pub(crate) fn wake_everyone(&self) {
         self.journal.wake_all();
         self.permits.wake_all();
-        self.flushing.work.notify_all();
-        self.flushing.ended.notify_all();
+        self.write_back.work.notify_all();
+        self.write_back.ended.notify_all();
         self.journal.recycle_work.notify_all();
         self.cache.work.notify_all();
         self.space.work.notify_all();
@@ -192,9 +192,9 @@ impl Core {
         self.partitions.sizes().dirty_bytes as f64 / self.config.dirty_bytes_max as f64
     }
 
-    /// Wakes the flushers if there is memory pressure, and the recycler if journal files should be released. Called
-    /// after each sync of the journal.
-    pub(crate) fn flush_if_ready(&self) {
+    /// Wakes the write-back tasks if there is memory pressure, and the recycler if journal files should be released.
+    /// Called after each sync of the journal.
+    pub(crate) fn write_back_if_ready(&self) {
         if self.dirty_share() > DIRTY_SHARE_RELAXED || self.permits.batches.has_waiting() {
             self.queue_biggest();
         }
@@ -203,11 +203,11 @@ impl Core {
         }
     }
 
-    /// Queues the largest partitions to be flushed, enough to bring memory back to where pressure begins.
+    /// Queues the largest partitions to be written back, enough to bring memory back to where pressure begins.
     pub(crate) fn queue_biggest(&self) {
         let relaxed = (self.config.dirty_bytes_max as f64 * DIRTY_SHARE_RELAXED) as u64;
-        let wanted = self.partitions.sizes().dirty_bytes.saturating_sub(relaxed).max(FLUSH_BYTES_TARGET as u64);
-        self.flushing.queue_biggest(&self.partitions, wanted);
+        let wanted = self.partitions.sizes().dirty_bytes.saturating_sub(relaxed).max(WRITE_BACK_BYTES_TARGET as u64);
+        self.write_back.queue_biggest(&self.partitions, wanted);
     }
 
     /// Evicts clean chunks and extents while they take too much memory. Those that responses still hold count too, so
@@ -245,7 +245,7 @@ impl Core {
         self.metrics.count(|stats| stats.read_bytes += bytes as u64);
     }
 
-    /// Ends the active segment of a partition, so that all of it can be flushed.
+    /// Ends the active segment of a partition, so that all of it can be written back.
     pub(crate) fn end_segment(&self, partition: &mut Partition) {
         self.change(partition, Partition::end_segment);
         self.metrics.count(|stats| stats.segments_ended += 1);

@@ -28,7 +28,7 @@ pub(crate) struct Lifecycle {
     stage: Cell<Stage>,
     ended: Event,
     poison: RefCell<Option<StorageError>>,
-    /// Failed reads of background work since the last successful flush.
+    /// Failed reads of background work since the last successful write-back.
     read_failures: Cell<u32>,
 }
 
@@ -95,7 +95,7 @@ impl Lifecycle {
         self.read_failures.get() <= READ_FAILURES_MAX
     }
 
-    /// Forgets the failed reads, because a flush succeeded.
+    /// Forgets the failed reads, because a write-back succeeded.
     pub(crate) fn forget_failures(&self) {
         self.read_failures.set(0);
     }

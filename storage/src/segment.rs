@@ -1,5 +1,5 @@
-//! Segment files and their two side files: opened on demand, closed by least recent use, appended by the flushers,
-//! synced by the recycler, and read by fetches. Lives on the owner shard. Knows offsets only from the index.
+//! Segment files and their two side files: opened on demand, closed by least recent use, appended by the write-back
+//! tasks, synced by the recycler, and read by fetches. Lives on the owner shard. Knows offsets only from the index.
 //!
 //! The `.check` side file is evidence: it is written and synced with the segment, before a checkpoint may claim the
 //! bytes (rules F1, J5). The `.index` is derived from the segment. It is written with it, but synced only if it
@@ -98,7 +98,7 @@ pub(crate) struct OpenSegment {
     index_side: RefCell<Option<SideFile>>,
     /// Bytes of the data file with allocated space.
     allocated: Cell<u64>,
-    /// One permit. A flush and a run may both enlarge the file, and a step that fails shortens it again.
+    /// One permit. A write-back and a run may both enlarge the file, and a step that fails shortens it again.
     growing: Semaphore,
     /// End of the furthest write, and at least of the valid bytes.
     used: Cell<u64>,

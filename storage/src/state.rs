@@ -3,10 +3,10 @@
 pub(crate) mod block_checksums;
 pub(crate) mod cache;
 pub(crate) mod entry;
-pub(crate) mod flushing;
 pub(crate) mod partition;
 pub(crate) mod partitions;
 pub mod producers;
 pub(crate) mod ranks;
 pub(crate) mod read_cache;
 pub(crate) mod recovered;
+pub(crate) mod write_back_queue;

@@ -32,9 +32,9 @@ use crate::state::recovered::RecoveredShard;
 use crate::write::ack::AppendResult;
 use crate::write::append::{PartitionHandle, append};
 use crate::write::checkpoint::write_checkpoint;
-use crate::write::flush::flush_partition;
 use crate::write::removal::remove_spares;
 use crate::write::sync::sync_segments;
+use crate::write::write_back::write_back_partition;
 
 /// One shard's storage.
 #[derive(Clone)]
@@ -67,7 +67,7 @@ impl Store {
         self.0.shard.spawn(remove_strays(self.0.clone()));
     }
 
-    /// Opens a partition that has no record yet. Its files are created by its first flush.
+    /// Opens a partition that has no record yet. Its files are created by its first write-back.
     pub fn open_partition(&self, id: PartitionId, config: PartitionConfig) {
         if !self.has_partition(id) {
             self.0.partitions.add(Partition::new(id, config, self.0.cache.ledger()));
@@ -438,12 +438,12 @@ impl Store {
         core.lifecycle.wait_ended().await;
         core.lifecycle.check_poison()?;
         for handle in core.partitions.all() {
-            let (id, flushable) = {
+            let (id, writable) = {
                 let partition = handle.borrow();
-                (partition.id, partition.flushable_bytes())
+                (partition.id, partition.writable_bytes())
             };
-            if flushable >= CARRY_BYTES_MAX as u64 {
-                flush_partition(core, id).await?;
+            if writable >= CARRY_BYTES_MAX as u64 {
+                write_back_partition(core, id).await?;
             }
         }
         remove_spares(core).await;

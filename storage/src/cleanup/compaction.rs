@@ -36,9 +36,9 @@ use crate::format::check::SegmentId;
 use crate::segment::partition_dir;
 use crate::state::partition::{Partition, Phase, Segment, SharedPartition, align_down};
 use crate::write::checkpoint::write_checkpoint;
-use crate::write::flush::flush_partition;
 use crate::write::removal::{remove_leaving, remove_segment_files};
 use crate::write::sync::sync_partition;
+use crate::write::write_back::write_back_partition;
 
 use keys::LatestOffsets;
 use output::{Output, OutputSize};
@@ -168,13 +168,13 @@ pub(crate) async fn compact(
     Ok(cleaner.result)
 }
 
-/// Writes all durable bytes into segments and syncs them. Runs as a task of its own, because a flush must not be
+/// Writes all durable bytes into segments and syncs them. Runs as a task of its own, because a write-back must not be
 /// cancelled.
 async fn settle(core: &Rc<Core>, id: PartitionId) -> Result<(), StorageError> {
     let (sender, receiver) = oneshot::channel();
     let task_core = Rc::clone(core);
     core.shard.spawn(async move {
-        let flushed = flush_partition(&task_core, id).await;
+        let flushed = write_back_partition(&task_core, id).await;
         let settled = if flushed.is_ok() { sync_partition(&task_core, id).await } else { flushed.map(drop) };
         // Nobody waits any more if the run was cancelled.
         drop(sender.send(settled));
@@ -219,7 +219,7 @@ struct Cleaner<'a> {
 impl Drop for Cleaner<'_> {
     fn drop(&mut self) {
         self.handle.borrow_mut().compacting = false;
-        self.core.flushing.ended.notify_all();
+        self.core.write_back.ended.notify_all();
     }
 }
 

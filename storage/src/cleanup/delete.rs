@@ -100,8 +100,8 @@ pub(crate) async fn drop_partition(core: &Rc<Core>, id: PartitionId) -> Result<(
         QueuedEntry::new(EntryKind::Drop, &handle, &partition, Slices::new())
     };
     journal_entry(core, entry, permit).await?;
-    while handle.borrow().flushing || handle.borrow().compacting {
-        core.flushing.ended.notified().await;
+    while handle.borrow().is_writing_back || handle.borrow().compacting {
+        core.write_back.ended.notified().await;
     }
     core.partitions.remove(id);
     core.reads.forget(id);

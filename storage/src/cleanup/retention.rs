@@ -11,8 +11,8 @@ use crate::cleanup::delete::{advance_log_start, remove_below_log_start};
 use crate::core::Core;
 use crate::error::StorageError;
 use crate::state::partition::{Partition, Phase, Segment};
-use crate::write::flush::flush_partition;
 use crate::write::sync::sync_partition;
+use crate::write::write_back::write_back_partition;
 
 /// The rules for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -133,7 +133,7 @@ pub(crate) async fn remove_expired(core: &Rc<Core>, id: PartitionId) -> Result<O
     };
     if is_unsettled {
         // Only the journal holds the end of the segment. Replay needs the segment until the journal file is released.
-        flush_partition(core, id).await?;
+        write_back_partition(core, id).await?;
         sync_partition(core, id).await?;
     }
     remove_below_log_start(core, &handle).await?;

@@ -55,7 +55,7 @@ impl Core {
     }
 
     /// Waits for the permit of an entry that appends no records. Such entries have priority over batches and are
-    /// accepted on a full disk. The caller must not hold anything that recycling waits for: a flush or a sync.
+    /// accepted on a full disk. The caller must not hold anything that recycling waits for: a write-back or a sync.
     /// Cancel-safe. Fails with [`StorageError::BatchTooLarge`] for more bytes than the journal can ever take.
     pub(crate) async fn permit(self: &Rc<Self>, payload_bytes: usize) -> Result<Reservation, StorageError> {
         let (cost, limit) =
@@ -103,7 +103,7 @@ impl Core {
     /// `entries` are the journal entries that the bytes will take.
     fn has_capacity(&self, reserved: usize, bytes: usize, entries: EntryTotals) -> bool {
         let sizes = self.partitions.sizes();
-        // The last partial block of each partition cannot be flushed. It must not block producers for ever.
+        // The last partial block of each partition cannot be written back. It must not block producers for ever.
         let dirty = (sizes.dirty_bytes as usize).saturating_sub(sizes.cached * BLOCK) + reserved;
         (dirty == 0 || dirty + bytes <= self.config.dirty_bytes_max)
             && self.is_covered(sizes.dirty_bytes + (reserved + bytes) as u64)

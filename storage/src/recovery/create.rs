@@ -24,10 +24,10 @@ use crate::state::partition::{BatchRef, POSITION_MIN, Partition, Segment};
 use crate::state::recovered::{RecoveredPartition, RecoveredShard};
 use crate::write::checkpoint::write_checkpoint;
 use crate::write::commit::commit_loop;
-use crate::write::flush::{FLUSHERS, flusher};
 use crate::write::memory::reclaimer;
 use crate::write::recycle::recycler;
 use crate::write::removal::freer;
+use crate::write::write_back::{WRITE_BACK_TASKS, write_back_task};
 
 /// See [`crate::Store::create`].
 pub(crate) async fn create(
@@ -45,7 +45,7 @@ pub(crate) async fn create(
     let core = Rc::new(Core::new(shard, data_dir.to_owned(), index.0, config, journal));
     for (recovered, config) in partitions {
         let mut partition = restore(core.cache.ledger(), recovered, config);
-        core.flushing.note_grown(&mut partition);
+        core.write_back.note_grown(&mut partition);
         core.partitions.add(partition);
     }
     core.sets.restore(sets);
@@ -58,8 +58,8 @@ pub(crate) async fn create(
     };
     core.journal.end_file(Some(first));
     shard.spawn(commit_loop(core.clone(), commits_in_flight));
-    for rank in 0..FLUSHERS {
-        shard.spawn(flusher(core.clone(), rank));
+    for rank in 0..WRITE_BACK_TASKS {
+        shard.spawn(write_back_task(core.clone(), rank));
     }
     shard.spawn(recycler(core.clone()));
     shard.spawn(reclaimer(core.clone()));

@@ -42,7 +42,7 @@
 //! | e | data wholly below the segment's valid bytes | skip: already in the segment |
 //! | f | data across that boundary | keep the part behind it |
 //! | g | data at the end of the tail | append |
-//! | h | data in the next segment | pad and flush the tail, then open the segment |
+//! | h | data in the next segment | pad the tail and write it back, then open the segment |
 //! | i | data anywhere else | refuse: a gap |
 //! | j | carry | replace the tail from the carry's position on |
 //! | k | log start | raise it, never lower it; forget segments wholly below it |

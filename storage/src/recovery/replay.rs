@@ -26,7 +26,7 @@ use crate::segment::SegmentFiles;
 use crate::state::partition::{BatchRef, align_down, align_up};
 use crate::state::recovered::{AssignedIds, LostRecords, RecoveredPartition, RecoveredSegment};
 
-use blocks::{cut_half_batch, flush_blocks, note_blocks, open_last};
+use blocks::{cut_half_batch, note_blocks, open_last, write_back_blocks};
 use partition::{FragmentOutcome, ReplayedPartition, assemble, orphan, restore};
 use sets::ReplayedSets;
 
@@ -155,15 +155,15 @@ impl<'a> Replay<'a> {
             self.tail_bytes = self.tail_bytes + partition.state.tail.len() - before;
         }
         if self.tail_bytes > self.tail_bytes_max {
-            self.flush_tails().await?;
+            self.write_back_tails().await?;
         }
         Ok(count)
     }
 
-    async fn flush_tails(&mut self) -> Result<(), StorageError> {
+    async fn write_back_tails(&mut self) -> Result<(), StorageError> {
         self.tail_bytes = 0;
         for partition in self.partitions.values_mut() {
-            flush_blocks(&self.files, partition).await?;
+            write_back_blocks(&self.files, partition).await?;
             self.tail_bytes += partition.state.tail.len();
         }
         Ok(())
@@ -182,7 +182,7 @@ impl<'a> Replay<'a> {
                 None => {}
             }
             if partition.state.tail.len() >= CARRY_BYTES_MAX {
-                flush_blocks(&self.files, partition).await?;
+                write_back_blocks(&self.files, partition).await?;
             }
             partition.reopen_unwritten();
             if self.has_gaps && partition.state.tail.is_empty() && partition.valid_bytes() > 0 {
@@ -271,10 +271,10 @@ async fn enter_segment(
         None if partition.first_base > base => return Ok(None),
         _ => {}
     }
-    // Row h, data in the next segment: the tail is padded to the block, so flushing it leaves nothing behind.
+    // Row h, data in the next segment: the tail is padded to the block, so its write-back leaves nothing behind.
     let padded = align_up(partition.tail_end()) - partition.valid_bytes();
     partition.state.tail.resize(padded as usize, 0);
-    flush_blocks(files, partition).await?;
+    write_back_blocks(files, partition).await?;
     partition.batches.clear();
     partition.state.segments.push(RecoveredSegment::empty(base));
     Ok(Some(()))
@@ -348,7 +348,7 @@ async fn apply_run(
         if follows {
             partition.state.tail.extend_from_slice(head);
         }
-        flush_blocks(files, partition).await?;
+        write_back_blocks(files, partition).await?;
         let valid = partition.valid_bytes();
         let open = open_last(files, partition).await?;
         if open.allocated() < to {

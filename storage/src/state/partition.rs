@@ -1,5 +1,5 @@
 //! One partition in memory: its segments, its tail chunks and every position of its log. Lives on the owner shard. Does
-//! no I/O and never waits: the commit loop, the flushers and the readers call it.
+//! no I/O and never waits: the commit loop, the write-back tasks and the readers call it.
 //!
 //! ## Positions
 //!
@@ -147,9 +147,9 @@ pub(crate) struct Partition {
     pub(crate) compacted_to: Offset,
     /// Set while a compaction is running.
     pub(crate) compacting: bool,
-    /// Set while a flush of this partition is in progress.
-    pub(crate) flushing: bool,
-    /// The flush ranks that contain this partition (`ranks.rs`).
+    /// Set while a write-back of this partition is in progress.
+    pub(crate) is_writing_back: bool,
+    /// The write-back ranks that contain this partition (`ranks.rs`).
     pub(crate) ranked: PartitionRanks,
     /// The end of the log in memory: all bytes from `synced` on, and earlier ones as long as the cache keeps them.
     pub(crate) tail: Tail,
@@ -192,7 +192,7 @@ impl Partition {
             replay_from: 0,
             compacted_to: Offset::ZERO,
             compacting: false,
-            flushing: false,
+            is_writing_back: false,
             ranked: PartitionRanks::default(),
             tail: Tail::new(ledger),
             coverage: VecDeque::new(),
@@ -260,7 +260,7 @@ impl Partition {
     }
 
     /// Returns the bytes that could be written into segments now.
-    pub(crate) fn flushable_bytes(&self) -> u64 {
+    pub(crate) fn writable_bytes(&self) -> u64 {
         align_down(self.durable).saturating_sub(self.written)
     }
 
@@ -322,7 +322,7 @@ impl Partition {
         }
     }
 
-    /// Ends the active segment: pads its last block, so that all of it can be flushed. The next batch begins a new
+    /// Ends the active segment: pads its last block, so that all of it can be written back. The next batch begins a new
     /// segment.
     pub(crate) fn end_segment(&mut self) {
         if self.segments.back().is_some_and(|active| active.end > active.start) {
@@ -354,7 +354,8 @@ impl Partition {
         }
     }
 
-    /// Restores the unflushed tail, which is durable. `tail` begins at the block boundary where the segment file ends.
+    /// Restores the tail that no segment holds, which is durable. `tail` begins at the block boundary where the segment
+    /// file ends.
     pub(crate) fn restore_tail(&mut self, tail: &[u8], batches: impl Iterator<Item = BatchRef>) {
         assert_eq!(self.appended, self.written);
         self.push_bytes(tail);

@@ -1,5 +1,5 @@
-//! Ranks of partitions by their flushable bytes. Under memory pressure, the partitions of the highest rank are flushed
-//! first. Lives on the owner shard.
+//! Ranks of partitions by their writable bytes. Under memory pressure, the partitions of the highest rank are written
+//! back first. Lives on the owner shard.
 //!
 //! Each rank covers a power of two, and the partitions in it are queued in order of arrival. So the largest are first,
 //! and among equals the oldest. An entry is a hint: the rank of a partition is computed again when its turn comes. Each
@@ -23,9 +23,9 @@ pub(crate) struct PartitionRanks {
 }
 
 #[derive(Default)]
-pub(crate) struct FlushRanks(RefCell<[VecDeque<PartitionId>; RANKS]>);
+pub(crate) struct WriteBackRanks(RefCell<[VecDeque<PartitionId>; RANKS]>);
 
-/// Returns the rank for a number of flushable bytes, from 1; 0 for less than a block.
+/// Returns the rank for a number of writable bytes, from 1; 0 for less than a block.
 fn rank_of(bytes: u64) -> u8 {
     match bytes / BLOCK as u64 {
         0 => 0,
@@ -33,8 +33,8 @@ fn rank_of(bytes: u64) -> u8 {
     }
 }
 
-impl FlushRanks {
-    /// Updates the rank of a partition that has grown to `bytes` flushable bytes. Cheap unless they passed a power of
+impl WriteBackRanks {
+    /// Updates the rank of a partition that has grown to `bytes` writable bytes. Cheap unless they passed a power of
     /// two.
     pub(crate) fn note(&self, id: PartitionId, ranked: &mut PartitionRanks, bytes: u64) {
         let rank = rank_of(bytes);
@@ -54,7 +54,7 @@ impl FlushRanks {
     }
 
     /// Takes the first partition of the highest rank. The caller then passes the partition's state to
-    /// [`FlushRanks::settle`].
+    /// [`WriteBackRanks::settle`].
     pub(crate) fn pop(&self) -> Option<(PartitionId, RankSlot)> {
         let mut ranks = self.0.borrow_mut();
         ranks
@@ -64,7 +64,7 @@ impl FlushRanks {
             .find_map(|(slot, rank)| rank.pop_front().map(|id| (id, RankSlot(slot as u8))))
     }
 
-    /// Returns whether the partition still has at least the flushable bytes of the rank it was taken from. If not, it
+    /// Returns whether the partition still has at least the writable bytes of the rank it was taken from. If not, it
     /// enters its present rank.
     pub(crate) fn settle(&self, id: PartitionId, ranked: &mut PartitionRanks, slot: RankSlot, bytes: u64) -> bool {
         ranked.queued &= !(1 << slot.0);
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn partitions_are_ranked_by_size_and_then_by_age() {
-        let ranks = FlushRanks::default();
+        let ranks = WriteBackRanks::default();
         let mut ranked = [PartitionRanks::default(); 4];
         for (index, kib) in [(0, 40), (1, 4), (2, 33), (3, 500)] {
             ranks.note(PartitionId(index), &mut ranked[index as usize], kib * KIB);
@@ -104,11 +104,11 @@ mod tests {
 
     #[test]
     fn an_outdated_entry_moves_to_the_present_rank_of_its_partition() {
-        let ranks = FlushRanks::default();
+        let ranks = WriteBackRanks::default();
         let mut ranked = PartitionRanks::default();
         ranks.note(PartitionId(7), &mut ranked, 100 * KIB);
         let (id, slot) = ranks.pop().expect("one entry");
-        assert!(!ranks.settle(id, &mut ranked, slot, 5 * KIB), "it was flushed meanwhile");
+        assert!(!ranks.settle(id, &mut ranked, slot, 5 * KIB), "it was written back meanwhile");
         let (id, slot) = ranks.pop().expect("it stands in its own rank");
         assert!(ranks.settle(id, &mut ranked, slot, 5 * KIB));
         assert!(ranks.pop().is_none());
@@ -118,11 +118,11 @@ mod tests {
 
     #[test]
     fn each_rank_contains_a_partition_once() {
-        let ranks = FlushRanks::default();
+        let ranks = WriteBackRanks::default();
         let mut ranked = PartitionRanks::default();
         for _ in 0..100 {
             ranks.note(PartitionId(1), &mut ranked, 9 * KIB);
-            // Another task flushed the partition, and it has grown again.
+            // Another task wrote the partition back, and it has grown again.
             ranked.highest = 0;
         }
         assert!(ranks.pop().is_some() && ranks.pop().is_none());

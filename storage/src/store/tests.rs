@@ -209,7 +209,7 @@ fn an_expired_file_is_reused_while_runs_arrive_and_is_freed_when_they_end() {
         assert_eq!(spares(), 0);
         let last = *store.segment_bases(ID).expect("open").last().expect("a segment");
         store.0.end_segment(&mut store.find(ID).expect("open").0.borrow_mut());
-        flush_partition(&store.0, ID).await.expect("flushed");
+        write_back_partition(&store.0, ID).await.expect("written back");
         store.0.shard.sleep(Duration::from_secs(1)).await;
         let path = partition_dir(store.data_dir(), ID).join(format!("{:016x}.segment", last.0));
         assert!(disk.read_file(&path).expect("there").len() < 3 * MIB, "the unused part of the file is freed");

@@ -340,7 +340,7 @@ fn note_synced(core: &Rc<Core>, unsynced: &mut UnsyncedEntries, issued: Instant)
     if !core.journal.has_urgent() {
         core.background.note_gap(ended);
     }
-    core.flush_if_ready();
+    core.write_back_if_ready();
 }
 
 fn apply(core: &Rc<Core>, effect: Effect) {
@@ -374,7 +374,7 @@ fn apply(core: &Rc<Core>, effect: Effect) {
             EntryKind::Drop | EntryKind::SetEntry | EntryKind::SetState | EntryKind::SetRun => {}
         }
         if effect.batches > 0 {
-            core.flushing.note_grown(&mut partition);
+            core.write_back.note_grown(&mut partition);
         }
     }
     if let Some(done) = effect.done {

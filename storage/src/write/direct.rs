@@ -1,8 +1,9 @@
 //! Writes large runs of one partition straight into their segments, so that the journal needs only a reference to
 //! each (rule J12, docs/decisions/0017-write-large-runs-once.md). The commit loop calls it. Lives on the owner shard.
 //!
-//! A run covers the blocks that its batches complete. No flush touches these blocks, because they are not durable yet.
-//! They count as part of the segment only after the reference is durable and a flusher has noted their checksums.
+//! A run covers the blocks that its batches complete. No write-back touches these blocks, because they are not durable
+//! yet. They count as part of the segment only after the reference is durable and a write-back task has noted their
+//! checksums.
 //!
 //! A replica journals a batch before its partition takes it. Its *set run* therefore goes to the location that the
 //! batch is expected to get, and covers only blocks that the batch shares with no other (rule J15,

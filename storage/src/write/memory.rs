@@ -9,11 +9,11 @@ use std::time::Duration;
 use crate::config::BLOCK;
 use crate::core::Core;
 use crate::error::StorageError;
-use crate::write::flush::flush_partitions;
 use crate::write::sync::sync_segments;
+use crate::write::write_back::write_back_partitions;
 
-/// Flushes in flight while memory is reclaimed.
-const FLUSHES_IN_FLIGHT: usize = 4;
+/// Write-backs in flight while memory is reclaimed.
+const WRITE_BACKS_IN_FLIGHT: usize = 4;
 /// Pause if nothing could be freed. Commits and responses in flight will free memory, but do not signal it here.
 const RETRY: Duration = Duration::from_millis(10);
 
@@ -41,7 +41,8 @@ pub(crate) async fn reclaimer(core: Rc<Core>) {
     }
 }
 
-/// Flushes the partitions with the most flushable bytes until half of the memory is in segments. Then syncs and evicts.
+/// Writes back the partitions with the most writable bytes until half of the memory is in segments. Then syncs and
+/// evicts.
 async fn reclaim(core: &Rc<Core>) -> Result<(), StorageError> {
     let mut biggest: Vec<_> = core
         .partitions
@@ -49,20 +50,20 @@ async fn reclaim(core: &Rc<Core>) -> Result<(), StorageError> {
         .iter()
         .map(|partition| {
             let partition = partition.borrow();
-            (partition.flushable_bytes(), partition.id)
+            (partition.writable_bytes(), partition.id)
         })
         .filter(|(bytes, _)| *bytes >= BLOCK as u64)
         .collect();
     biggest.sort_by_key(|(bytes, _)| Reverse(*bytes));
     let mut enough = (core.cache.live_bytes() / 2) as u64;
-    let mut flush = Vec::new();
+    let mut write_back = Vec::new();
     for (bytes, id) in biggest {
         if enough == 0 {
             break;
         }
         enough = enough.saturating_sub(bytes);
-        flush.push(id);
+        write_back.push(id);
     }
-    flush_partitions(core, flush, FLUSHES_IN_FLIGHT).await?;
+    write_back_partitions(core, write_back, WRITE_BACKS_IN_FLIGHT).await?;
     sync_segments(core).await
 }

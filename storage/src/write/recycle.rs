@@ -1,7 +1,7 @@
 //! Recycling: releases journal files in the order of rule J5. Lives on the owner shard.
 //!
 //! Recycling takes the oldest half of the used files:
-//! 1. The partitions that need these files are flushed, or carried forward if little is pending (rule J9).
+//! 1. The partitions that need these files are written back, or carried forward if little is pending (rule J9).
 //! 2. Their segments and side files are synced.
 //! 3. A checkpoint says that replay starts after the files. Only then are they free.
 //!
@@ -22,14 +22,14 @@ use crate::state::entry::QueuedEntry;
 use crate::state::partition::Phase;
 use crate::write::ack::Ack;
 use crate::write::checkpoint::write_checkpoint;
-use crate::write::flush::flush_partitions;
 use crate::write::sync::sync_where;
+use crate::write::write_back::write_back_partitions;
 
-/// Flushes in flight while files are being recycled.
-const FLUSHES_IN_FLIGHT: usize = 4;
+/// Write-backs in flight while files are being recycled.
+const WRITE_BACKS_IN_FLIGHT: usize = 4;
 /// The same while producers wait for journal space.
-const FLUSHES_IN_FLIGHT_PRESSED: usize = 16;
-/// The most that a flush leaves of a partition: less than a block, and the prefix of a carry.
+const WRITE_BACKS_IN_FLIGHT_PRESSED: usize = 16;
+/// The most that a write-back leaves of a partition: less than a block, and the prefix of a carry.
 const REMAINDER_BYTES_MAX: usize = BLOCK + 8;
 /// Size of a group of carries that are queued at once. Batches of producers can be queued between two groups.
 const CARRY_GROUP_BYTES: usize = 512 * 1024;
@@ -89,7 +89,8 @@ fn recycling_target(core: &Core, is_urgent: bool) -> Option<u64> {
 pub(crate) async fn recycle(core: &Rc<Core>, number: u64) -> Result<(), StorageError> {
     // The limit applies to all turns together: a recycling releases more than it takes.
     let mut carry_bytes_left = core.config.carry_budget(core.journal.bytes_up_to(number));
-    // Partitions whose carry found no capacity. The next turn flushes them, even if its estimate says that they fit.
+    // Partitions whose carry found no capacity. The next turn writes them back, even if its estimate says that they
+    // fit.
     let mut refused = BTreeSet::new();
     if mutation::is(Mutation::RecycleBeforeCheckpoint) {
         core.journal.release(number);
@@ -100,17 +101,18 @@ pub(crate) async fn recycle(core: &Rc<Core>, number: u64) -> Result<(), StorageE
         if pinned.is_empty() {
             break;
         }
-        let (flush_count, carry_count, begun) = (pinned.flush.len(), pinned.carry, core.shard.now());
+        let (write_back_count, carry_count, begun) = (pinned.write_back.len(), pinned.carry, core.shard.now());
         let since = || (core.shard.now() - begun).as_millis();
-        let flushes = if core.permits.has_waiting() { FLUSHES_IN_FLIGHT_PRESSED } else { FLUSHES_IN_FLIGHT };
-        flush_partitions(core, pinned.flush, flushes).await?;
-        let flushed_ms = since();
+        let write_backs =
+            if core.permits.has_waiting() { WRITE_BACKS_IN_FLIGHT_PRESSED } else { WRITE_BACKS_IN_FLIGHT };
+        write_back_partitions(core, pinned.write_back, write_backs).await?;
+        let written_ms = since();
         // The other partitions gather more bytes until their turn.
         sync_where(core, |partition| partition.is_pinned_by(number)).await?;
         let synced_ms = since();
         refused.extend(carry_forward(core, number, &mut carry_bytes_left).await?);
         let (shard, carried_ms) = (core.shard_index, since());
-        tracing::debug!(shard, number, flush_count, carry_count, flushed_ms, synced_ms, carried_ms, "recycling");
+        tracing::debug!(shard, number, write_back_count, carry_count, written_ms, synced_ms, carried_ms, "recycling");
         if core.partitions.all().iter().any(|partition| partition.borrow().is_pinned_by(number)) {
             // The partition waits for a commit in flight, which ends by itself.
             core.shard.sleep(std::time::Duration::from_millis(1)).await;
@@ -127,18 +129,18 @@ pub(crate) async fn recycle(core: &Rc<Core>, number: u64) -> Result<(), StorageE
 
 /// Partitions that still need the files to be released, and for which a sync alone is not enough.
 struct RecyclePlan {
-    /// Partitions to be flushed. Their remainders are carried afterwards.
-    flush: Vec<PartitionId>,
-    /// Number of partitions that are small enough to be carried without a flush (rule J9).
+    /// Partitions to be written back. Their remainders are carried afterwards.
+    write_back: Vec<PartitionId>,
+    /// Number of partitions that are small enough to be carried without a write-back (rule J9).
     carry: usize,
 }
 
 impl RecyclePlan {
     /// Chooses the smallest partitions to be carried, as many as fit beside the remainders of the others. A carried
     /// byte is cheap, while writing and syncing a file for a few bytes is not. Partitions in `refused` are always
-    /// flushed.
+    /// written back.
     fn by(core: &Rc<Core>, number: u64, carry_bytes_left: u64, refused: &BTreeSet<PartitionId>) -> Self {
-        let mut flush = Vec::new();
+        let mut write_back = Vec::new();
         let mut small = Vec::new();
         for partition in core.partitions.all() {
             let partition = partition.borrow();
@@ -150,11 +152,11 @@ impl RecyclePlan {
             if pending < CARRY_BYTES_MAX && in_active && !refused.contains(&partition.id) {
                 small.push((pending, partition.id));
             } else {
-                flush.push(partition.id);
+                write_back.push(partition.id);
             }
         }
         small.sort_unstable();
-        let mut left = (carry_bytes_left as usize).saturating_sub(BLOCK * (flush.len() + small.len()));
+        let mut left = (carry_bytes_left as usize).saturating_sub(BLOCK * (write_back.len() + small.len()));
         let mut carry = 0;
         for (pending, _) in &small {
             let beyond_remainder = pending.saturating_sub(BLOCK);
@@ -164,18 +166,18 @@ impl RecyclePlan {
             left -= beyond_remainder;
             carry += 1;
         }
-        flush.extend(small.iter().skip(carry).map(|(_, id)| *id));
-        Self { flush, carry }
+        write_back.extend(small.iter().skip(carry).map(|(_, id)| *id));
+        Self { write_back, carry }
     }
 
     fn is_empty(&self) -> bool {
-        self.flush.is_empty() && self.carry == 0
+        self.write_back.is_empty() && self.carry == 0
     }
 }
 
 /// Journals the remaining bytes of files up to `number` again, in the current file, and waits until they are durable.
 /// If there is no capacity for a remainder, its segment is ended, and the next turn writes all of it there. Returns the
-/// partitions with more than a remainder and no capacity, which the next turn flushes.
+/// partitions with more than a remainder and no capacity, which the next turn writes back.
 async fn carry_forward(
     core: &Rc<Core>,
     number: u64,

@@ -108,7 +108,7 @@ pub(crate) async fn remove_partition_files(core: &Rc<Core>, handle: &SharedParti
     }
     core.segments.forget(id);
     core.segments.forget_directory(id);
-    core.flushing.ended.notify_all();
+    core.write_back.ended.notify_all();
     let directory = partition_dir(&core.data_dir, id);
     if_there(core.shard.fs().remove_dir_all(&directory).await).during("remove partition", &directory)?;
     deleted.into_iter().for_each(|segment| core.freeing.add(segment));

@@ -58,7 +58,7 @@ pub(crate) async fn sync_where(core: &Rc<Core>, wanted: impl Fn(&Partition) -> b
         partition.sync_to(written);
         core.cache.note_clean(partition.id);
     }
-    core.flushing.ended.notify_all();
+    core.write_back.ended.notify_all();
     core.evict();
     Ok(())
 }

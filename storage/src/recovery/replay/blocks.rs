@@ -14,7 +14,10 @@ use crate::state::entry::shared_bytes;
 use crate::state::partition::{BatchRef, Slices};
 
 /// Writes every whole block of the tail into the last segment. The rest stays in the tail.
-pub(super) async fn flush_blocks(files: &SegmentFiles, partition: &mut ReplayedPartition) -> Result<(), StorageError> {
+pub(super) async fn write_back_blocks(
+    files: &SegmentFiles,
+    partition: &mut ReplayedPartition,
+) -> Result<(), StorageError> {
     let whole = partition.state.tail.len() / BLOCK * BLOCK;
     if whole == 0 {
         return Ok(());

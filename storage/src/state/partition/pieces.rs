@@ -1,5 +1,5 @@
-//! The pieces in which a partition's bytes reach its segment files: flushes of durable blocks, and runs that precede
-//! their commit. Does no I/O. Lives on the owner shard.
+//! The pieces in which a partition's bytes reach its segment files: write-backs of durable blocks, and runs that
+//! precede their commit. Does no I/O. Lives on the owner shard.
 
 use std::ops::Range;
 
@@ -14,7 +14,7 @@ use crate::format::set_run::BatchLocation;
 
 /// A block-aligned piece of the log on its way into a segment file.
 #[derive(Debug)]
-pub(crate) struct FlushPiece {
+pub(crate) struct WriteBackPiece {
     pub(crate) segment_base: Offset,
     /// Byte position in the segment.
     pub(crate) position: u64,
@@ -32,7 +32,7 @@ pub(crate) struct FlushPiece {
 
 impl Partition {
     /// Returns the next piece of a segment file: durable whole blocks, at most `bytes_max` if they need a write.
-    pub(crate) fn next_flush(&self, bytes_max: usize) -> Option<FlushPiece> {
+    pub(crate) fn next_write_back(&self, bytes_max: usize) -> Option<WriteBackPiece> {
         let segment = self.segments.iter().find(|segment| align_up(segment.end) > self.written)?;
         let segment_limit = align_up(segment.end);
         let sealed = segment.base != self.segments.back().expect("not empty").base;
@@ -46,7 +46,7 @@ impl Partition {
             later => (true, later.map_or(u64::MAX, |run| run.start).min(self.written + bytes_max as u64)),
         };
         let end = align_down(limit.min(wish));
-        (end > self.written).then(|| FlushPiece {
+        (end > self.written).then(|| WriteBackPiece {
             segment_base: segment.base,
             position: self.written - segment.start,
             parts: needs_write.then(|| self.tail.slices(self.written, end)),
@@ -66,7 +66,7 @@ impl Partition {
         (position == 0 || location.end() <= self.segment_bytes(config)).then_some(location)
     }
 
-    /// Notes that the segment file has a range of blocks, so that no flush writes them.
+    /// Notes that the segment file has a range of blocks, so that no write-back writes them.
     pub(crate) fn note_written_ahead(&mut self, blocks: Range<u64>, now: Instant) {
         self.runs.insert(self.runs.partition_point(|other| other.start < blocks.start), blocks);
         self.run_at = Some(now);

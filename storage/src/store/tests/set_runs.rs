@@ -200,7 +200,7 @@ fn runs_survive_the_expiry_of_their_segment() {
     assert_two_runs_survive(async |store| {
         store.0.end_segment(&mut store.0.partitions.find(ID).expect("open").borrow_mut());
         apply(store, 1, 1).await;
-        crate::write::flush::flush_partition(&store.0, ID).await.expect("flushed");
+        crate::write::write_back::write_back_partition(&store.0, ID).await.expect("written back");
         store.raise_log_start(ID, Offset(1)).await.expect("raised");
         store
             .tidy(ID, Retention { bytes_max: None, age_ms_max: None, segment_ms_max: u64::MAX })
@@ -220,7 +220,7 @@ fn the_entry_of_a_new_leader_replaces_runs_at_any_power_cut() {
             let ack = write_entry(store, 1, 2).await;
             apply(store, 1, 2).await;
             ack.await.expect("durable");
-            crate::write::flush::flush_partition(&store.0, ID).await.expect("flushed");
+            crate::write::write_back::write_back_partition(&store.0, ID).await.expect("written back");
         });
         let (_, entries) = recovered_set(&disk).into_log().expect("the log is whole");
         let is_old = entries == [entry(1, 1), entry(2, 1)] && !matches!(outcome, SimOutcome::Done(()));

@@ -1,9 +1,9 @@
-//! The flushers: tasks that write durable bytes from memory into segment files, lazily and paced. Live on the owner
+//! Write-back: tasks that write durable bytes from memory into segment files, lazily and paced. Live on the owner
 //! shard.
 //!
-//! The [`FLUSHERS`] tasks share one queue of partitions. Only as many of them work as the occupancy of the journal
-//! allows, because the disk queues background writes in front of the journal's (measured: 16 in flight cost a p99 of 56
-//! ms, one costs 2.2 ms). If the disk is full, flushes use the reserve (`core/full_disk.rs`).
+//! The [`WRITE_BACK_TASKS`] tasks share one queue of partitions. Only as many of them work as the occupancy of the
+//! journal allows, because the disk queues background writes in front of the journal's (measured: 16 in flight cost a
+//! p99 of 56 ms, one costs 2.2 ms). If the disk is full, write-backs use the reserve (`core/full_disk.rs`).
 
 use std::rc::Rc;
 
@@ -19,60 +19,64 @@ use crate::write::removal::trim;
 use crate::write::sync::{for_each_limited, free_slot_for_segment};
 
 /// Largest number of segment writes in flight.
-pub(crate) const FLUSHERS: usize = 4;
+pub(crate) const WRITE_BACK_TASKS: usize = 4;
 
-/// Returns how many flushers may work now.
+/// Returns how many write-back tasks may work now.
 fn allowed(core: &Core) -> usize {
     let pressure = core.journal.occupancy(&core.config).max(core.dirty_share());
     match pressure {
         pressure if pressure < 0.5 => 1,
         pressure if pressure < 0.75 => 2,
-        _ => FLUSHERS,
+        _ => WRITE_BACK_TASKS,
     }
 }
 
-/// Runs until the store stops. The flusher of rank 0 always works, higher ranks only under pressure.
-pub(crate) async fn flusher(core: Rc<Core>, rank: usize) {
+/// Runs until the store stops. The write-back task of rank 0 always works, higher ranks only under pressure.
+pub(crate) async fn write_back_task(core: Rc<Core>, rank: usize) {
     while core.lifecycle.is_running() {
-        let next = if rank < allowed(&core) { core.flushing.next() } else { None };
+        let next = if rank < allowed(&core) { core.write_back.next() } else { None };
         let Some(id) = next else {
-            core.flushing.work.notified().await;
+            core.write_back.work.notified().await;
             continue;
         };
-        match flush_partition(&core, id).await {
+        match write_back_partition(&core, id).await {
             // Nothing was written: the partition was dropped, or its bytes are not durable yet. The next sync queues it
             // again.
             Ok(0) => {}
-            Ok(_) => core.flush_if_ready(),
+            Ok(_) => core.write_back_if_ready(),
             Err(error) => {
                 core.background_failed(error).await;
                 if let Ok(partition) = core.partitions.find(id) {
-                    core.flushing.queue(&partition.borrow());
+                    core.write_back.queue(&partition.borrow());
                 }
             }
         }
     }
 }
 
-/// Writes every durable whole block of a partition into its segments. Returns the bytes written. There is one flush per
-/// partition at a time: a second caller waits for the first and then writes the rest. After an error, the bytes that
-/// were not written stay in memory and in the journal. Must not be cancelled.
-pub(crate) async fn flush_partition(core: &Rc<Core>, id: PartitionId) -> Result<u64, StorageError> {
+/// Writes every durable whole block of a partition into its segments. Returns the bytes written. There is one
+/// write-back per partition at a time: a second caller waits for the first and then writes the rest. After an error,
+/// the bytes that were not written stay in memory and in the journal. Must not be cancelled.
+pub(crate) async fn write_back_partition(core: &Rc<Core>, id: PartitionId) -> Result<u64, StorageError> {
     let Ok(partition) = core.partitions.find(id) else { return Ok(0) };
-    while partition.borrow().flushing {
-        core.flushing.ended.notified().await;
+    while partition.borrow().is_writing_back {
+        core.write_back.ended.notified().await;
         core.lifecycle.check_poison()?;
     }
-    partition.borrow_mut().flushing = true;
+    partition.borrow_mut().is_writing_back = true;
     let result = write_pieces(core, &partition).await;
-    partition.borrow_mut().flushing = false;
-    core.flushing.ended.notify_all();
+    partition.borrow_mut().is_writing_back = false;
+    core.write_back.ended.notify_all();
     result
 }
 
-/// Flushes partitions, at most `limit` at a time.
-pub(crate) async fn flush_partitions(core: &Rc<Core>, ids: Vec<PartitionId>, limit: usize) -> Result<(), StorageError> {
-    for_each_limited(core, ids, limit, |core, id| async move { flush_partition(&core, id).await.map(drop) }).await
+/// Writes partitions back, at most `limit` at a time.
+pub(crate) async fn write_back_partitions(
+    core: &Rc<Core>,
+    ids: Vec<PartitionId>,
+    limit: usize,
+) -> Result<(), StorageError> {
+    for_each_limited(core, ids, limit, |core, id| async move { write_back_partition(&core, id).await.map(drop) }).await
 }
 
 async fn write_pieces(core: &Rc<Core>, partition: &SharedPartition) -> Result<u64, StorageError> {
@@ -84,7 +88,7 @@ async fn write_pieces(core: &Rc<Core>, partition: &SharedPartition) -> Result<u6
             if partition.phase == Phase::Dropped {
                 return Ok(total);
             }
-            let Some(piece) = partition.next_flush(bytes_max) else { return Ok(total) };
+            let Some(piece) = partition.next_write_back(bytes_max) else { return Ok(total) };
             let segment = partition
                 .segments
                 .iter()
@@ -115,19 +119,19 @@ async fn write_pieces(core: &Rc<Core>, partition: &SharedPartition) -> Result<u6
         total += bytes;
         {
             let mut partition = partition.borrow_mut();
-            assert_eq!(partition.written, written_before, "one flush at a time");
+            assert_eq!(partition.written, written_before, "one write-back at a time");
             core.change(&mut partition, |partition| partition.write_to(piece.end));
         }
     }
 }
 
 /// Waits for the moment of the next write, and returns its largest size. One large write would delay several small
-/// commits. A majority does not hide that delay, because all replicas of a partition flush at the same time.
+/// commits. A majority does not hide that delay, because all replicas of a partition write back at the same time.
 async fn pace(core: &Core, partition: &SharedPartition) -> usize {
     let is_pressed = allowed(core) > 1 || core.permits.has_waiting();
     if is_pressed
         || !core.background.is_trickling()
-        || partition.borrow().flushable_bytes() <= TRICKLE_WRITE_BYTES as u64
+        || partition.borrow().writable_bytes() <= TRICKLE_WRITE_BYTES as u64
     {
         return SEGMENT_WRITE_BYTES_MAX;
     }
