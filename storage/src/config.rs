@@ -80,9 +80,9 @@ pub struct StoreConfig {
     pub commit_bytes_max: usize,
     /// Commits that may be in flight at once, up to 4. With `None`, each start measures the disk and chooses.
     pub commits_in_flight: Option<usize>,
-    /// Smallest run that is written straight into its segment (rule J12). The runs of one commit must have twice as
+    /// Smallest direct write into a segment (rule J12). Those of one commit must have twice as
     /// much together.
-    pub run_bytes_min: usize,
+    pub direct_write_bytes_min: usize,
     /// Limit of appended bytes that are not yet in a segment. Producers wait beyond it.
     pub dirty_bytes_max: usize,
     /// Limit of the tail cache, dirty bytes included. Beyond it, clean chunks are evicted.
@@ -141,7 +141,7 @@ impl StoreConfig {
             journal_file_bytes,
             commit_bytes_max: (journal_file_bytes as usize / 2 / BLOCK * BLOCK).min(1024 * 1024),
             commits_in_flight: None,
-            run_bytes_min: 256 * 1024,
+            direct_write_bytes_min: 256 * 1024,
             dirty_bytes_max: memory_bytes_max / 2,
             cache_bytes_max: memory_bytes_max / 8 * 5,
             compaction_bytes_max: (memory_bytes_max / 4).min(COMPACTION_BYTES_MAX),
@@ -155,9 +155,10 @@ impl StoreConfig {
         }
     }
 
-    /// Returns whether a batch of this size may become a set run if it is alone in its entry (rule J15).
-    pub(crate) fn may_be_set_run(&self, bytes: usize) -> bool {
-        bytes >= self.run_bytes_min.max(2 * BLOCK)
+    /// Returns whether a batch of this size may become a replicated direct write if it is alone in its entry (rule
+    /// J15).
+    pub(crate) fn may_write_directly(&self, bytes: usize) -> bool {
+        bytes >= self.direct_write_bytes_min.max(2 * BLOCK)
     }
 
     /// Returns the size of the steps in which the reserve is released. The reserve holds as much again for the node's

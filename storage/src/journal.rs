@@ -7,10 +7,10 @@
 //! (rule J5).
 
 mod build;
+mod direct_writes;
 pub(crate) mod overlap;
-mod runs;
+pub(crate) mod replicated_direct_writes;
 pub(crate) mod set_logs;
-pub(crate) mod set_runs;
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -31,7 +31,7 @@ use crate::state::entry::QueuedEntry;
 use crate::state::partition::SharedPartition;
 
 pub(crate) use build::LOOK_AHEAD;
-pub(crate) use runs::{LargeEntry, Run};
+pub(crate) use direct_writes::{DirectWrite, LargeEntry};
 
 /// A file of the journal, open for writing.
 #[derive(Clone)]
@@ -83,7 +83,7 @@ struct JournalState {
     queue: VecDeque<IndexedEntry>,
     /// Bytes of the payloads and entry headers that are not in a commit yet.
     queued_bytes: usize,
-    search: runs::Search,
+    search: direct_writes::DirectWriteSearch,
     /// Index of the newest queued entry. The first entry has index 1.
     queued_index: u64,
     /// Index of the newest entry that somebody waits for.
@@ -128,8 +128,8 @@ pub(crate) struct Journal {
     checkpointing: Semaphore,
     /// The checkpoint that was written last: its generation, and its size in bytes.
     checkpoint: Cell<(u64, u64)>,
-    /// Bytes of runs since the last checkpoint for them.
-    run_bytes: Cell<u64>,
+    /// Bytes of direct writes since the last checkpoint for them.
+    direct_write_bytes: Cell<u64>,
 }
 
 impl Journal {
@@ -143,7 +143,7 @@ impl Journal {
             recycle_work: Notify::new(),
             checkpointing: Semaphore::new(1),
             checkpoint: Cell::new((0, 0)),
-            run_bytes: Cell::new(0),
+            direct_write_bytes: Cell::new(0),
         }
     }
 

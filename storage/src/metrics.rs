@@ -92,7 +92,7 @@ pub struct StoreStats {
     /// Batch bytes made durable.
     pub payload_bytes: u64,
     /// Batch bytes that went straight into segments, and not through the journal.
-    pub run_bytes: u64,
+    pub direct_write_bytes: u64,
     /// Bytes read from segments for consumers and for the scrub.
     pub read_bytes: u64,
     pub checkpoints: u64,

@@ -7,7 +7,7 @@
 //!    them. The journal only gets a reference to the entry, with the next commit that is written anyway.
 //!
 //! So a partition has only committed bytes, and nothing is ever cut from it (rule G4). In step 2, most of a large batch
-//! goes straight into the segment, behind its valid bytes (`journal/set_runs.rs`).
+//! goes straight into the segment, behind its valid bytes (`journal/replicated_direct_writes.rs`).
 
 use bytes::Bytes;
 use ouzel_protocol::peer::Write;
@@ -20,7 +20,7 @@ use crate::core::Core;
 use crate::error::StorageError;
 use crate::format::commit::EntryKind;
 use crate::format::sets::{BatchOrigin, StoredSets, encode_write};
-use crate::journal::set_runs::SetRun;
+use crate::journal::replicated_direct_writes::ReplicatedDirectWrite;
 use crate::space::admission::Reservation;
 use crate::state::entry::QueuedEntry;
 use crate::state::partition::{Partition, Phase, Slices};
@@ -58,8 +58,8 @@ impl Store {
     pub fn write_for_set(&self, reservation: Reservation, set: SetId, write: Write, is_urgent: bool) -> Ack {
         let (core, (header, payload)) = (&self.0, encode_write(set, &write));
         let index = core.journal.enqueue(QueuedEntry::of_set(header, &payload, is_urgent), reservation);
-        if header.kind == EntryKind::SetEntry && core.config.may_be_set_run(payload.bytes().len()) {
-            core.journal.hint_run(index);
+        if header.kind == EntryKind::SetEntry && core.config.may_write_directly(payload.bytes().len()) {
+            core.journal.hint_direct_write(index);
         }
         core.sets.note_queued(set, write, index, core.journal.current_number());
         core.admit_waiting();
@@ -67,8 +67,8 @@ impl Store {
     }
 
     /// Returns whether a batch of this size should be alone in its entry, so that replicas can write it only once.
-    pub fn may_be_set_run(&self, bytes: usize) -> bool {
-        self.0.config.may_be_set_run(bytes)
+    pub fn may_write_directly(&self, bytes: usize) -> bool {
+        self.0.config.may_write_directly(bytes)
     }
 
     /// Gives a checked batch the next offset of a partition that this shard leads. Every committed batch must have
@@ -132,11 +132,11 @@ impl Store {
         let core = &self.0;
         // No handle is held during the wait. If the partition is dropped, a handle would keep the awaited memory.
         let mut reservation = core.reserve_first(batch.len()).await?;
-        while is_run_in_the_way(core, id, header, origin) {
+        while is_direct_write_in_the_way(core, id, header, origin) {
             drop(reservation);
-            // The next batches will meet the later runs, so one checkpoint takes them all.
+            // The next batches will meet the later direct writes, so one checkpoint takes them all.
             let later = core.journal.next_index();
-            settle(core, |run| run.location.partition == id && run.journal_index < later).await?;
+            settle(core, |direct| direct.location.partition == id && direct.journal_index < later).await?;
             reservation = core.reserve_first(batch.len()).await?;
         }
         let handle = core.partitions.find(id)?;
@@ -160,9 +160,9 @@ impl Store {
         partition.is_replica = true;
         let source = source_of(core, &partition, header, origin);
         let mut entry = append_to_tail(core, &handle, &mut partition, header.leader_epoch, header, batch);
-        if let Some(Source { origin, file, run }) = source {
-            if let Some(run) = run {
-                core.sets.runs.note_applied(run.journal_index, entry.end);
+        if let Some(Source { origin, file, direct }) = source {
+            if let Some(direct) = direct {
+                core.sets.direct_writes.note_applied(direct.journal_index, entry.end);
             }
             partition.cover(file, entry.end);
             let body = Bytes::from(origin.encode());
@@ -178,11 +178,12 @@ impl Store {
             core.metrics.count(|stats| stats.payload_bytes += batch.len() as u64);
         }
         partition.moved.notify_all();
-        let may_end_run = entry.header.kind == EntryKind::Data && partition.may_have_run(&core.config);
+        let may_end_direct_write =
+            entry.header.kind == EntryKind::Data && partition.may_have_direct_write(&core.config);
         drop(partition);
         let index = core.journal.enqueue(entry, reservation);
-        if may_end_run {
-            core.journal.hint_run(index);
+        if may_end_direct_write {
+            core.journal.hint_direct_write(index);
         }
         core.admit_waiting();
         core.evict();
@@ -263,27 +264,30 @@ struct Source {
     origin: BatchOrigin,
     /// The journal file that the partition must pin.
     file: u64,
-    run: Option<SetRun>,
+    direct: Option<ReplicatedDirectWrite>,
 }
 
-/// Returns the entry that the next batch of a partition can refer to. A set run serves only at its own location.
+/// Returns the entry that the next batch of a partition can refer to. A replicated direct write serves only at its own
+/// location.
 fn source_of(core: &Core, partition: &Partition, header: &BatchHeader, origin: Option<BatchOrigin>) -> Option<Source> {
     let (origin, file) = (origin?, core.sets.file_of(origin?)?);
-    let run = core.sets.runs.find(|run| run.is_of(origin, header));
-    let is_at_location =
-        |run: SetRun| partition.location_after(0, header.total_bytes(), &core.config) == Some(run.location);
-    run.is_none_or(is_at_location).then_some(Source { origin, file, run })
+    let direct = core.sets.direct_writes.find(|direct| direct.is_of(origin, header));
+    let is_at_location = |direct: ReplicatedDirectWrite| {
+        partition.location_after(0, header.total_bytes(), &core.config) == Some(direct.location)
+    };
+    direct.is_none_or(is_at_location).then_some(Source { origin, file, direct })
 }
 
-/// Returns whether the next batch of a partition would overwrite a set run that recovery needs.
-fn is_run_in_the_way(core: &Core, id: PartitionId, header: &BatchHeader, origin: Option<BatchOrigin>) -> bool {
-    if core.sets.runs.find(|run| run.location.partition == id).is_none() {
+/// Returns whether the next batch of a partition would overwrite a replicated direct write that recovery needs.
+fn is_direct_write_in_the_way(core: &Core, id: PartitionId, header: &BatchHeader, origin: Option<BatchOrigin>) -> bool {
+    if core.sets.direct_writes.find(|direct| direct.location.partition == id).is_none() {
         return false;
     }
     let Ok(handle) = core.partitions.find(id) else { return false };
     let partition = handle.borrow();
     let Some(location) = partition.location_after(0, header.total_bytes(), &core.config) else { return false };
-    let own = source_of(core, &partition, header, origin).and_then(|source| source.run).map(|run| run.journal_index);
+    let own =
+        source_of(core, &partition, header, origin).and_then(|source| source.direct).map(|direct| direct.journal_index);
     header.base_offset == partition.end_offset
-        && is_needed(core, |run| run.location.overlaps(&location) && Some(run.journal_index) != own)
+        && is_needed(core, |direct| direct.location.overlaps(&location) && Some(direct.journal_index) != own)
 }

@@ -98,7 +98,7 @@ pub(crate) struct OpenSegment {
     index_side: RefCell<Option<SideFile>>,
     /// Bytes of the data file with allocated space.
     allocated: Cell<u64>,
-    /// One permit. A write-back and a run may both enlarge the file, and a step that fails shortens it again.
+    /// One permit. A write-back and a direct write may both enlarge the file, and a step that fails shortens it again.
     growing: Semaphore,
     /// End of the furthest write, and at least of the valid bytes.
     used: Cell<u64>,

@@ -64,16 +64,16 @@ pub(crate) struct ReserveDemand {
     /// Partitions with records in memory.
     pub(crate) partitions: u64,
     pub(crate) checkpoint_bytes: u64,
-    /// Bytes of set runs, which both checkpoint slots may have to hold in two copies.
-    pub(crate) set_run_bytes: u64,
+    /// Bytes of replicated direct writes, which both checkpoint slots may have to hold in two copies.
+    pub(crate) replicated_write_bytes: u64,
 }
 
 impl ReserveDemand {
     /// Returns the space that this work needs: the dirty bytes, the last blocks of their partitions in segments,
     /// checkpoints, the node's metadata, one journal file to continue with, and one for the next start.
     pub(crate) fn bytes(self, config: &StoreConfig) -> u64 {
-        let Self { dirty_bytes, partitions, checkpoint_bytes, set_run_bytes } = self;
-        let checkpoints = CHECKPOINTS * checkpoint_bytes + 4 * set_run_bytes;
+        let Self { dirty_bytes, partitions, checkpoint_bytes, replicated_write_bytes } = self;
+        let checkpoints = CHECKPOINTS * checkpoint_bytes + 4 * replicated_write_bytes;
         let blocks = partitions * PARTITION_BLOCKS * BLOCK as u64;
         let metadata = config.reserve_step_bytes();
         dirty_bytes + blocks + checkpoints + metadata + 2 * spare_journal_bytes(config, partitions)
@@ -86,7 +86,7 @@ impl ReserveDemand {
             dirty_bytes: (2 * self.dirty_bytes).min(config.dirty_bytes_max as u64).max(self.dirty_bytes),
             partitions: 2 * self.partitions.max(PARTITIONS_MIN),
             checkpoint_bytes: 2 * self.checkpoint_bytes,
-            set_run_bytes: 2 * self.set_run_bytes,
+            replicated_write_bytes: 2 * self.replicated_write_bytes,
         }
     }
 }

@@ -41,7 +41,7 @@ impl Core {
             return;
         }
         if is_full {
-            self.sets.runs.release_surplus();
+            self.sets.direct_writes.release_surplus();
             tracing::error!(shard = self.shard_index, path = %self.data_dir.display(), "disk full: appends are refused, reads continue");
         } else {
             tracing::info!(shard = self.shard_index, "disk has space again: appends are accepted");
@@ -55,16 +55,21 @@ impl Core {
     fn demand(&self, dirty_bytes: u64) -> ReserveDemand {
         let partitions = self.partitions.sizes().cached as u64;
         let checkpoint_bytes = self.journal.checkpoint_bytes() + 2 * BLOCK as u64;
-        ReserveDemand { dirty_bytes, partitions, checkpoint_bytes, set_run_bytes: self.sets.runs.reserved_bytes() }
+        ReserveDemand {
+            dirty_bytes,
+            partitions,
+            checkpoint_bytes,
+            replicated_write_bytes: self.sets.direct_writes.reserved_bytes(),
+        }
     }
 
-    /// Returns whether the reserve covers checkpoints with `bytes` more of set runs. If not, it grows for later ones.
-    /// Without that space, a full disk could not remove their segments.
-    pub(crate) fn reserve_for_set_runs(&self, bytes: u64) -> bool {
+    /// Returns whether the reserve covers checkpoints with `bytes` more of replicated direct writes. If not, it grows
+    /// for later ones. Without that space, a full disk could not remove their segments.
+    pub(crate) fn reserve_for_replicated_writes(&self, bytes: u64) -> bool {
         if self.space.is_full() {
             return false;
         }
-        self.sets.runs.reserve(bytes);
+        self.sets.direct_writes.reserve(bytes);
         let is_covered = !self.lacks_reserve();
         if !is_covered {
             self.space.work.notify_all();

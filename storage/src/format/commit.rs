@@ -8,7 +8,7 @@
 //! | Bytes | Header field | Why here |
 //! |---|---|---|
 //! | 0..4 | magic `OZJC` | tells a commit from blank or foreign bytes before any other field is read |
-//! | 4..6 | version = 1, 2 with a run, 3 with a set run | |
+//! | 4..6 | version = 1, 2 with a direct write, 3 with a replicated direct write | |
 //! | 6..8 | flags: bit 0 seal | set in a commit without entries |
 //! | 8..16 | journal id | random per journal directory: old bytes of another journal never chain |
 //! | 16..24 | incarnation | raised at every start before the first write (J1) |
@@ -42,11 +42,12 @@ use super::{BLOCK, FormatError, checksum_with_hole, is_blank, padded_to_block};
 
 /// First bytes of every commit.
 pub const COMMIT_MAGIC: [u8; 4] = *b"OZJC";
-/// The version of a commit without runs.
+/// The version of a commit without direct writes.
 pub const COMMIT_VERSION: u16 = 1;
-/// The version of a commit with a run. Older readers would take the unknown entry for damage, and might cut it.
-const COMMIT_VERSION_WITH_RUNS: u16 = 2;
-const COMMIT_VERSION_WITH_SET_RUNS: u16 = 3;
+/// The version of a commit with a direct write. Older readers would take the unknown entry for damage, and might cut
+/// it.
+const COMMIT_VERSION_WITH_DIRECT_WRITES: u16 = 2;
+const COMMIT_VERSION_WITH_REPLICATED_DIRECT_WRITES: u16 = 3;
 /// Size of the header of a commit.
 pub const COMMIT_HEADER_BYTES: usize = 64;
 /// Largest padded commit that a reader accepts. This limits the bytes that are read because of a damaged length.
@@ -187,8 +188,8 @@ impl<'a> CommitWriter<'a> {
         self.put(&[0; ENTRY_ALIGN][..padded - length]);
         self.entry_count += 1;
         self.version = self.version.max(match header.kind {
-            EntryKind::Run => COMMIT_VERSION_WITH_RUNS,
-            EntryKind::SetRun => COMMIT_VERSION_WITH_SET_RUNS,
+            EntryKind::DirectWrite => COMMIT_VERSION_WITH_DIRECT_WRITES,
+            EntryKind::ReplicatedDirectWrite => COMMIT_VERSION_WITH_REPLICATED_DIRECT_WRITES,
             _ => COMMIT_VERSION,
         });
         Ok(())
@@ -293,7 +294,7 @@ pub fn parse_commit(bytes: &[u8]) -> Result<Commit<'_>, CommitError> {
     FormatError::equal("checksum of commit", computed, header.checksum)?;
 
     let raw = HeaderBytes::read_from_bytes(first).map_err(|_| CommitError::NeedMore { bytes: BLOCK })?;
-    if !(COMMIT_VERSION..=COMMIT_VERSION_WITH_SET_RUNS).contains(&raw.version.get()) {
+    if !(COMMIT_VERSION..=COMMIT_VERSION_WITH_REPLICATED_DIRECT_WRITES).contains(&raw.version.get()) {
         return Err(CommitError::UnknownVersion { got: raw.version.get() });
     }
     let fields = &header.fields;

@@ -10,12 +10,12 @@ pub mod check;
 pub mod checkpoint;
 pub mod clean;
 pub mod commit;
+pub mod direct_write;
 pub mod index;
 pub mod metadata;
 pub mod node_state;
 pub mod producers;
-pub mod run;
-pub mod set_run;
+pub mod replicated_direct_write;
 pub mod sets;
 
 /// Every structure that must be atomic or addressable on disk starts at a multiple of this many bytes.

@@ -129,8 +129,8 @@ pub(crate) fn encode_write(set: SetId, write: &Write) -> (EntryHeader, Payload) 
 pub(crate) fn decode_write(header: &EntryHeader, payload: Vec<u8>) -> Result<(SetId, Write), DecodeError> {
     let (index, term, flag) = (header.base_offset.0, header.segment_base.0, header.position != 0);
     let write = match header.kind {
-        // The body of a set run is its reference, until replay has read the blocks.
-        EntryKind::SetEntry | EntryKind::SetRun => {
+        // The body of a replicated direct write is its reference, until replay has read the blocks.
+        EntryKind::SetEntry | EntryKind::ReplicatedDirectWrite => {
             Write::Entry { index, entry: LogEntry { term, is_membership: flag, body: Payload::new(payload) } }
         }
         _ => Write::State { state: ReplicaState::decode(&payload)?, is_snapshot: flag },

@@ -123,7 +123,7 @@ fn push_fragment(writer: &mut CommitWriter<'_>, indexed: &mut IndexedEntry, byte
         counting::copied(bytes);
     }
     indexed.sent_bytes += bytes;
-    if matches!(indexed.entry.header.kind, EntryKind::Data | EntryKind::Run | EntryKind::Carry)
+    if matches!(indexed.entry.header.kind, EntryKind::Data | EntryKind::DirectWrite | EntryKind::Carry)
         && let Some(partition) = &indexed.entry.partition
     {
         // Replay needs the whole entry, so every file that holds a fragment stays until all of its bytes are synced.

@@ -10,7 +10,7 @@ use ouzel_protocol::peer::{Operation, Write, operations};
 use ouzel_protocol::{Offset, PartitionId, SetId};
 
 use crate::format::sets::{BatchOrigin, StoredSets};
-use crate::journal::set_runs::{SetRuns, Stage};
+use crate::journal::replicated_direct_writes::{ReplicatedDirectWrites, Stage};
 
 #[derive(Default)]
 pub(crate) struct SetLogs {
@@ -24,7 +24,7 @@ pub(crate) struct SetLogs {
     newest_entry: Cell<u64>,
     /// Journal files up to this number are released, or will be soon.
     releasing: Cell<u64>,
-    pub(crate) runs: SetRuns,
+    pub(crate) direct_writes: ReplicatedDirectWrites,
 }
 
 impl SetLogs {
@@ -52,8 +52,8 @@ impl SetLogs {
         let mut durable = self.durable.borrow_mut();
         let log = durable.entry(set).or_default();
         log.apply(write, file);
-        self.runs.retain(|run| {
-            run.set != set || run.journal_index > journal_index || log.entry(run.index, run.term).is_some()
+        self.direct_writes.retain(|direct| {
+            direct.set != set || direct.journal_index > journal_index || log.entry(direct.index, direct.term).is_some()
         });
     }
 
@@ -94,9 +94,11 @@ impl SetLogs {
     pub(crate) fn for_checkpoint(&self, number: u64) -> StoredSets {
         let mut sets = self.durable();
         for (id, set) in &mut sets {
-            let settled_run =
-                |index| self.runs.find(|run| (run.set, run.index) == (*id, index) && run.stage > Stage::Needed);
-            set.entries.retain(|index, (file, _)| *file <= number || settled_run(*index).is_some());
+            let settled_write = |index| {
+                self.direct_writes
+                    .find(|direct| (direct.set, direct.index) == (*id, index) && direct.stage > Stage::Needed)
+            };
+            set.entries.retain(|index, (file, _)| *file <= number || settled_write(*index).is_some());
         }
         sets
     }

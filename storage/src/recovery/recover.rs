@@ -1,10 +1,10 @@
 //! Recovery: restores the state of every partition from the disk, before anything is served. Runs once at every start,
 //! on one shard. No partition is open while it runs.
 //!
-//! Recovery reads the checkpoints and the journals of the committed start, but of the stored records only set runs that
-//! are not applied. So its duration depends on the size of the journal, not on the stored bytes. Journals of other
-//! starts are ignored. The node state puts the journals of a start in force, so a start that died before it wrote the
-//! node state has no effect.
+//! Recovery reads the checkpoints and the journals of the committed start, but of the stored records only replicated
+//! direct writes that are not applied. So its duration depends on the size of the journal, not on the stored bytes.
+//! Journals of other starts are ignored. The node state puts the journals of a start in force, so a start that died
+//! before it wrote the node state has no effect.
 //!
 //! ## Decision table
 //!
@@ -49,8 +49,8 @@
 //! | l | drop | forget the partition's state |
 //! | m | entry or state of a replica set | as when it became durable (`format/sets.rs`) |
 //! | n | applied batch | as data, with the bytes of its set's entry; as row d if that entry is gone |
-//! | o | run | as data, but note the checksums of its blocks, which the segment has already; refuse if its file is too short |
-//! | p | applied batch of a set run | as a run, behind the bytes of its first block |
+//! | o | direct write | as data, but note the checksums of its blocks, which the segment has already; refuse if its file is too short |
+//! | p | applied batch of a replicated direct write | as a direct write, behind the bytes of its first block |
 //!
 //! Everything accepted is synced before recovery returns (J3): journals before they are read, segments at the end.
 

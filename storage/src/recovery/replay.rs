@@ -18,8 +18,8 @@ use crate::error::StorageError;
 use crate::format::FormatError;
 use crate::format::checkpoint::Checkpoint;
 use crate::format::commit::{EntryHeader, EntryKind, parse_commit, split_carried};
-use crate::format::run::Reference;
-use crate::format::set_run::SetRunReference;
+use crate::format::direct_write::DirectWriteRef;
+use crate::format::replicated_direct_write::ReplicatedDirectWriteRef;
 use crate::format::sets::StoredSets;
 use crate::recovery::scan::{CommitRef, LossPolicy};
 use crate::segment::SegmentFiles;
@@ -176,7 +176,7 @@ impl<'a> Replay<'a> {
     ) -> Result<(Vec<(PartitionId, RecoveredPartition)>, StoredSets), StorageError> {
         for partition in self.partitions.values_mut() {
             let is_kept = |base| partition.state.segments.iter().any(|segment| segment.base == base);
-            match partition.missing_run.take().filter(|(base, _)| is_kept(*base)) {
+            match partition.missing_direct_write.take().filter(|(base, _)| is_kept(*base)) {
                 Some((_, error)) if losses == LossPolicy::Refuse => return Err(error),
                 Some((_, error)) => tracing::error!(%error, "acknowledged records are lost"),
                 None => {}
@@ -222,20 +222,21 @@ async fn apply(
 ) -> Result<Option<&'static str>, StorageError> {
     match header.kind {
         EntryKind::Data => apply_data(files, partition, header, payload).await,
-        EntryKind::Run => match Reference::decode(payload, header.position) {
-            Ok(run) => apply_run(files, partition, header, &[], run).await,
-            Err(_) => Ok(Some("payload is not a run")),
+        EntryKind::DirectWrite => match DirectWriteRef::decode(payload, header.position) {
+            Ok(direct) => apply_direct_write(files, partition, header, &[], direct).await,
+            Err(_) => Ok(Some("payload is not a direct write")),
         },
-        EntryKind::SetRun => {
-            // Row p: an applied batch whose entry is a set run.
+        EntryKind::ReplicatedDirectWrite => {
+            // Row p: an applied batch whose entry is a replicated direct write.
             let location = (header.partition, header.segment_base, header.position);
-            let reference = SetRunReference::decode(payload).ok();
-            let at_location = reference
-                .filter(|run| (run.location.partition, run.location.segment_base, run.location.position) == location);
-            let Some((head, run)) = at_location.map(SetRunReference::into_run) else {
-                return Ok(Some("the batch is not at the location of its set run"));
+            let reference = ReplicatedDirectWriteRef::decode(payload).ok();
+            let at_location = reference.filter(|direct| {
+                (direct.location.partition, direct.location.segment_base, direct.location.position) == location
+            });
+            let Some((head, direct)) = at_location.map(ReplicatedDirectWriteRef::into_direct_write) else {
+                return Ok(Some("the batch is not at the location of its replicated direct write"));
             };
-            apply_run(files, partition, header, &head, run).await
+            apply_direct_write(files, partition, header, &head, direct).await
         }
         EntryKind::Carry => apply_carry(files, partition, header, payload).await, // row j: carry
         EntryKind::LogStart => {
@@ -315,33 +316,33 @@ async fn apply_data(
     Ok(None)
 }
 
-/// Applies row o. Never writes the blocks of the run: a torn write would destroy their only copy. `head`
-/// has the first bytes of the first batch, if the run has not written their block.
-async fn apply_run(
+/// Applies row o. Never writes the blocks of the direct write: a torn write would destroy their only copy. `head`
+/// has the first bytes of the first batch, if the direct write has not written their block.
+async fn apply_direct_write(
     files: &SegmentFiles,
     partition: &mut ReplayedPartition,
     header: &EntryHeader,
     head: &[u8],
-    run: Reference,
+    direct: DirectWriteRef,
 ) -> Result<Option<&'static str>, StorageError> {
     let offsets =
-        run.batches.first().zip(run.batches.last()).map(|(first, last)| (first.base_offset, last.end_offset()));
+        direct.batches.first().zip(direct.batches.last()).map(|(first, last)| (first.base_offset, last.end_offset()));
     if offsets != Some((header.base_offset, header.end_offset)) {
-        return Ok(Some("run and entry disagree"));
+        return Ok(Some("direct write and entry disagree"));
     }
     if enter_segment(files, partition, header.segment_base).await?.is_none() {
         return Ok(None);
     }
     let from = align_down(header.position + head.len() as u64);
-    let to = from + (run.checksums.len() * BLOCK) as u64;
-    if partition.valid_bytes() < to + run.remainder.len() as u64 {
+    let to = from + (direct.checksums.len() * BLOCK) as u64;
+    if partition.valid_bytes() < to + direct.remainder.len() as u64 {
         let follows = header.position == partition.tail_end() && header.base_offset == partition.state.end_offset;
         let is_begun = header.position < partition.valid_bytes() && partition.state.tail.is_empty();
         if !follows && !is_begun {
-            return Ok(Some("run leaves a gap or an overlap"));
+            return Ok(Some("direct write leaves a gap or an overlap"));
         }
         let mut position = header.position;
-        for batch in &run.batches {
+        for batch in &direct.batches {
             partition.batches.extend((position >= partition.valid_bytes()).then(|| BatchRef::of(batch, position)));
             position += batch.total_bytes() as u64;
         }
@@ -353,12 +354,12 @@ async fn apply_run(
         let open = open_last(files, partition).await?;
         if open.allocated() < to {
             let error = open.corrupt(valid, "the file lacks records that the journal refers to");
-            partition.missing_run = Some((header.segment_base, error));
+            partition.missing_direct_write = Some((header.segment_base, error));
         }
-        note_blocks(&open, partition, &run.checksums[(valid - from) as usize / BLOCK..]);
-        partition.state.tail = run.remainder;
+        note_blocks(&open, partition, &direct.checksums[(valid - from) as usize / BLOCK..]);
+        partition.state.tail = direct.remainder;
     }
-    run.batches.iter().for_each(|batch| partition.note_batch(header, batch));
+    direct.batches.iter().for_each(|batch| partition.note_batch(header, batch));
     Ok(None)
 }
 

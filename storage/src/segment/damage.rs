@@ -23,7 +23,7 @@ use crate::format::is_blank;
 use crate::state::partition::Slices;
 
 /// Size of damaged ranges in a row that are checked together.
-const RUN_BYTES_MAX: u64 = 1024 * 1024;
+const DIRECT_WRITE_BYTES_MAX: u64 = 1024 * 1024;
 /// Largest stretch that is read for the check. Between two slots of an index there is at most one batch of the largest
 /// size.
 const STRETCH_BYTES_MAX: u64 = 128 * 1024 * 1024;
@@ -106,7 +106,7 @@ impl OpenSegment {
     /// Returns the end of the damaged ranges in a row that begin at byte `damage`.
     async fn damage_end(&self, damage: u64, valid: u64) -> Result<u64, StorageError> {
         let first = self.check.borrow().ranges_covering(damage, damage + 1).first().map_or(damage, CheckSlot::end);
-        let stored = self.read_as_is(damage, (damage + RUN_BYTES_MAX).min(valid)).await?;
+        let stored = self.read_as_is(damage, (damage + DIRECT_WRITE_BYTES_MAX).min(valid)).await?;
         let touches =
             |end: u64, slot: &CheckSlot| if u64::from(slot.position) <= end { end.max(slot.end()) } else { end };
         Ok(stored.failing.iter().fold(first, touches))

@@ -300,8 +300,8 @@ impl SegmentFiles {
         })
     }
 
-    /// Returns the data file of a segment without valid bytes, and its length. An existing file is kept, because runs
-    /// may have written into it.
+    /// Returns the data file of a segment without valid bytes, and its length. An existing file is kept, because direct
+    /// writes may have written into it.
     async fn data_file(&self, id: SegmentId, path: &Path) -> Result<(File, u64), StorageError> {
         let fs = self.shard.fs();
         match fs.open(path, OpenMode::Create).await {

@@ -158,10 +158,11 @@ pub(crate) struct Partition {
     coverage: VecDeque<(u64, u64)>,
     /// Checksums of the bytes from `written` on.
     checksums: BlockChecksums,
-    /// Blocks beyond `written` that runs have put into the segment files already (`write/direct.rs`), in order.
-    runs: VecDeque<Range<u64>>,
-    /// When the last run was written.
-    pub(crate) run_at: Option<Instant>,
+    /// Blocks beyond `written` that direct writes have put into the segment files already (`write/direct.rs`), in
+    /// order.
+    direct_writes: VecDeque<Range<u64>>,
+    /// Time of the last direct write.
+    pub(crate) direct_write_at: Option<Instant>,
     /// The idempotent producers, as of the end of the log.
     pub(crate) producers: ProducerState,
     /// Counts of the batches appended since the start.
@@ -197,8 +198,8 @@ impl Partition {
             tail: Tail::new(ledger),
             coverage: VecDeque::new(),
             checksums: BlockChecksums::starting_at(POSITION_MIN),
-            runs: VecDeque::new(),
-            run_at: None,
+            direct_writes: VecDeque::new(),
+            direct_write_at: None,
             producers: ProducerState::default(),
             traffic: PartitionTraffic::default(),
             moved: Rc::new(Notify::new()),
@@ -254,9 +255,9 @@ impl Partition {
         self.config.segment_bytes.min(config.segment_bytes_max)
     }
 
-    /// Returns whether the bytes that wait for a commit are enough for a run (`write/direct.rs`).
-    pub(crate) fn may_have_run(&self, config: &StoreConfig) -> bool {
-        self.appended - self.durable >= config.run_bytes_min as u64
+    /// Returns whether the bytes that wait for a commit are enough for a direct write (`write/direct.rs`).
+    pub(crate) fn may_have_direct_write(&self, config: &StoreConfig) -> bool {
+        self.appended - self.durable >= config.direct_write_bytes_min as u64
     }
 
     /// Returns the bytes that could be written into segments now.
@@ -432,7 +433,7 @@ impl Partition {
         assert!(end >= self.written);
         self.written = end;
         self.checksums.forget(end);
-        while self.runs.pop_front_if(|run| run.end <= end).is_some() {}
+        while self.direct_writes.pop_front_if(|direct| direct.end <= end).is_some() {}
         self.assert_positions();
     }
 

@@ -1,6 +1,7 @@
-//! Counts the disk work of a store: runs are written once, extents are read once, files are reused, commits overlap.
+//! Counts the disk work of a store: large batches are written once, extents are read once, files are reused, commits
+//! overlap.
 
-mod set_runs;
+mod replicated_direct_writes;
 
 use std::pin::pin;
 use std::time::Duration;
@@ -89,7 +90,7 @@ async fn consume(store: &Store, mut offsets: std::ops::Range<u64>) {
 }
 
 #[test]
-fn runs_are_written_once_and_readers_share_reads_that_a_scan_does_not_evict() {
+fn direct_writes_are_written_once_and_readers_share_reads_that_a_scan_does_not_evict() {
     let disk = SimDisk::new(1);
     with_store(&disk, 1, config(), async |store| {
         fill(store, 40).await;
@@ -178,7 +179,7 @@ fn a_single_consumer_fills_the_cache_only_if_its_records_fit() {
 }
 
 #[test]
-fn a_flipped_bit_in_a_run_that_no_checkpoint_covers_costs_one_batch() {
+fn a_flipped_bit_in_a_direct_write_that_no_checkpoint_covers_costs_one_batch() {
     let disk = SimDisk::new(1);
     with_store(&disk, 1, config(), async |store| fill(store, 2).await);
     let path = partition_dir(Path::new("/data"), ID).join("0000000000000000.segment");
@@ -192,7 +193,7 @@ fn a_flipped_bit_in_a_run_that_no_checkpoint_covers_costs_one_batch() {
 }
 
 #[test]
-fn an_expired_file_is_reused_while_runs_arrive_and_is_freed_when_they_end() {
+fn an_expired_file_is_reused_while_direct_writes_arrive_and_is_freed_when_they_end() {
     let disk = SimDisk::new(1);
     let spares = || {
         let names = disk.read_dir(&partition_dir(Path::new("/data"), ID)).expect("listed");
@@ -274,7 +275,7 @@ fn a_lost_commit_leaves_no_half_batch_in_the_log() {
 }
 
 #[test]
-fn a_start_is_refused_if_the_file_of_a_run_is_missing() {
+fn a_start_is_refused_if_the_file_of_a_direct_write_is_missing() {
     with_store(&SimDisk::new(1), 1, config(), async |store| {
         fill(store, 1).await;
         let (shard, dir) = (&store.0.shard, store.data_dir());

@@ -61,11 +61,11 @@ pub(crate) fn append(
     let mut entry = append_to_tail(core, handle, &mut partition, epoch, header, batch);
     entry.sync_within_ms = (durability == Durability::Written).then_some(partition.config.flush_interval_ms);
     let last_offset = Offset(partition.end_offset.0 - 1);
-    let may_end_run = partition.may_have_run(&core.config);
+    let may_end_direct_write = partition.may_have_direct_write(&core.config);
     drop(partition);
     let index = core.journal.enqueue(entry, reservation);
-    if may_end_run {
-        core.journal.hint_run(index);
+    if may_end_direct_write {
+        core.journal.hint_direct_write(index);
     }
     // In a commit with other entries, a batch takes less than its permit covers. So a waiting batch may join the same
     // commit.

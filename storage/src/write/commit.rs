@@ -27,7 +27,7 @@ use crate::format::commit::EntryKind;
 use crate::journal::{Effect, JournalFile, LOOK_AHEAD};
 use crate::mutation::{self, Mutation};
 use crate::space::capacity::EntryTotals;
-use crate::write::direct::{choose_runs, write_runs};
+use crate::write::direct::{plan_direct_writes, write_directly};
 use sync_way::SyncWay;
 
 /// Time after a commit for which entries that nobody waits for stay in the queue.
@@ -175,7 +175,7 @@ async fn overlap_loop(core: Rc<Core>, flight: Rc<CommitOrder>) {
     while core.lifecycle.is_running() {
         if flight.is_open.get()
             && journal.has_urgent()
-            && !journal.may_have_runs()
+            && !journal.may_have_direct_writes()
             && journal.has_commit_capacity(&core.config)
         {
             // A failure has poisoned the log.
@@ -277,15 +277,15 @@ async fn commit(
     (Ok(()), image)
 }
 
-/// Writes the runs of the next commit. Takes the next journal file if the current one has no capacity for the commit,
-/// because a commit never spans two files.
+/// Makes the direct writes of the next commit. Takes the next journal file if the current one has no capacity for the
+/// commit, because a commit never spans two files.
 async fn prepare(core: &Rc<Core>, flight: &CommitOrder, unsynced: &mut UnsyncedEntries) -> Result<(), StorageError> {
-    if core.journal.may_have_runs() {
-        let runs = choose_runs(core);
-        if !runs.is_empty() {
-            // Runs may take longer than the flush interval of earlier commits.
+    if core.journal.may_have_direct_writes() {
+        let direct_writes = plan_direct_writes(core);
+        if !direct_writes.is_empty() {
+            // Direct writes may take longer than the flush interval of earlier commits.
             sync(core, unsynced).await?;
-            write_runs(core, runs).await?;
+            write_directly(core, direct_writes).await?;
         }
     }
     if core.journal.has_commit_capacity(&core.config) {
@@ -353,7 +353,7 @@ fn apply(core: &Rc<Core>, effect: Effect) {
                 core.metrics.count(|stats| stats.payload_bytes += effect.payload_bytes as u64);
             }
             EntryKind::Applied => {
-                if let Some(location) = core.sets.runs.applied_up_to(partition.id, effect.end) {
+                if let Some(location) = core.sets.direct_writes.applied_up_to(partition.id, effect.end) {
                     let start = effect.end - location.end();
                     partition.note_written_ahead(
                         start + location.inner().start..start + location.inner().end,
@@ -362,7 +362,7 @@ fn apply(core: &Rc<Core>, effect: Effect) {
                 }
                 partition.advance_durable(effect.end, effect.end_offset);
             }
-            EntryKind::Run => partition.advance_durable(effect.end, effect.end_offset),
+            EntryKind::DirectWrite => partition.advance_durable(effect.end, effect.end_offset),
             EntryKind::Carry => {
                 partition.cover_by_carry(effect.first_file, effect.end);
                 partition.replay_from = partition.replay_from.max(effect.first_sequence);
@@ -371,7 +371,7 @@ fn apply(core: &Rc<Core>, effect: Effect) {
             // must contain it.
             EntryKind::LogStart if mutation::is(Mutation::LateLogStart) => {}
             EntryKind::LogStart => partition.log_start = partition.log_start.max(effect.end_offset),
-            EntryKind::Drop | EntryKind::SetEntry | EntryKind::SetState | EntryKind::SetRun => {}
+            EntryKind::Drop | EntryKind::SetEntry | EntryKind::SetState | EntryKind::ReplicatedDirectWrite => {}
         }
         if effect.batches > 0 {
             core.write_back.note_grown(&mut partition);

@@ -1,13 +1,13 @@
-//! Writes large runs of one partition straight into their segments, so that the journal needs only a reference to
-//! each (rule J12, docs/decisions/0017-write-large-runs-once.md). The commit loop calls it. Lives on the owner shard.
+//! Direct writes: large batches of one partition go straight into their segment, and the journal gets only a reference
+//! (rule J12, docs/decisions/0017-write-large-runs-once.md). The commit loop calls it. Lives on the owner shard.
 //!
-//! A run covers the blocks that its batches complete. No write-back touches these blocks, because they are not durable
-//! yet. They count as part of the segment only after the reference is durable and a write-back task has noted their
-//! checksums.
+//! A direct write covers the blocks that its batches complete. No write-back touches these blocks, because they are not
+//! durable yet. They count as part of the segment only after the reference is durable and a write-back task has noted
+//! their checksums.
 //!
-//! A replica journals a batch before its partition takes it. Its *set run* therefore goes to the location that the
-//! batch is expected to get, and covers only blocks that the batch shares with no other (rule J15,
-//! `journal/set_runs.rs`).
+//! A replica journals a batch before its partition takes it. Its *replicated direct write* therefore goes to the
+//! location that the batch is expected to get, and covers only blocks that the batch shares with no other (rule J15,
+//! `journal/replicated_direct_writes.rs`).
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -21,46 +21,56 @@ use crate::config::{BLOCK, CHUNK_BYTES_MAX};
 use crate::core::Core;
 use crate::error::StorageError;
 use crate::format::check::SegmentId;
-use crate::format::set_run::{BatchLocation, SetRunReference};
+use crate::format::replicated_direct_write::{BatchLocation, ReplicatedDirectWriteRef};
 use crate::format::sets::BatchOrigin;
-use crate::journal::set_runs::{SetRun, Stage};
-use crate::journal::{LargeEntry, Run};
+use crate::journal::replicated_direct_writes::{ReplicatedDirectWrite, Stage};
+use crate::journal::{DirectWrite, LargeEntry};
 use crate::mutation::{self, Mutation};
 use crate::segment::Growth;
 use crate::state::block_checksums;
 use crate::state::partition::{Phase, Slices, align_down};
 use crate::write::sync::for_each_limited;
 
-/// Runs that are written at once. Their syncs then share flushes of the device's cache.
-const RUNS_IN_FLIGHT: usize = 16;
+/// Direct writes in flight. Their syncs then share flushes of the device's cache.
+const DIRECT_WRITES_IN_FLIGHT: usize = 16;
 
-/// A run that precedes the next commit.
+/// A direct write that precedes the next commit.
 #[derive(Clone)]
-pub(crate) enum Chosen {
-    OfPartition(Run),
+pub(crate) enum PlannedWrite {
+    OfPartition(DirectWrite),
     /// With the bytes of its batch.
-    OfSet(SetRun, Bytes),
+    OfSet(ReplicatedDirectWrite, Bytes),
 }
 
-/// Returns the runs at the front of the queue, if they are worth a second sync. [`write_runs`] must follow before the
-/// next commit.
-pub(crate) fn choose_runs(core: &Core) -> Vec<Chosen> {
-    let (runs, large) = core.journal.find_runs(&core.config);
-    let mut of_sets: Vec<_> = large.iter().filter_map(|entry| plan_set_run(core, entry)).collect();
-    if !of_sets.is_empty() && !core.reserve_for_set_runs(of_sets.iter().map(|(_, batch)| batch.len() as u64).sum()) {
+/// Returns the direct writes at the front of the queue, if they are worth a second sync. [`write_directly`] must follow
+/// before the next commit.
+pub(crate) fn plan_direct_writes(core: &Core) -> Vec<PlannedWrite> {
+    let (direct_writes, large) = core.journal.find_direct_writes(&core.config);
+    let mut of_sets: Vec<_> = large.iter().filter_map(|entry| plan_replicated(core, entry)).collect();
+    if !of_sets.is_empty()
+        && !core.reserve_for_replicated_writes(of_sets.iter().map(|(_, batch)| batch.len() as u64).sum())
+    {
         of_sets.clear();
     }
-    let bytes: usize = runs.iter().map(Run::bytes).chain(of_sets.iter().map(|(_, batch)| batch.len())).sum();
+    let bytes: usize =
+        direct_writes.iter().map(DirectWrite::bytes).chain(of_sets.iter().map(|(_, batch)| batch.len())).sum();
     // A slot for another open segment would take a sync of many others.
-    if bytes / 2 < core.config.run_bytes_min || core.space.is_full() || !core.segments.crowding_out().is_empty() {
+    if bytes / 2 < core.config.direct_write_bytes_min
+        || core.space.is_full()
+        || !core.segments.crowding_out().is_empty()
+    {
         return Vec::new();
     }
-    let of_sets = of_sets.into_iter().filter(|(run, _)| core.sets.runs.add(*run));
-    runs.into_iter().map(Chosen::OfPartition).chain(of_sets.map(|(run, batch)| Chosen::OfSet(run, batch))).collect()
+    let of_sets = of_sets.into_iter().filter(|(direct, _)| core.sets.direct_writes.add(*direct));
+    direct_writes
+        .into_iter()
+        .map(PlannedWrite::OfPartition)
+        .chain(of_sets.map(|(direct, batch)| PlannedWrite::OfSet(direct, batch)))
+        .collect()
 }
 
-/// Returns the run of an entry, if the entry is one batch whose location is known or can be predicted.
-fn plan_set_run(core: &Core, entry: &LargeEntry) -> Option<(SetRun, Bytes)> {
+/// Returns the direct write of an entry, if the entry is one batch whose location is known or can be predicted.
+fn plan_replicated(core: &Core, entry: &LargeEntry) -> Option<(ReplicatedDirectWrite, Bytes)> {
     let (set, index, term) =
         (SetId(entry.header.partition.0 as u32), entry.header.base_offset.0, entry.header.segment_base.0);
     if set == SetId::METADATA || entry.header.position != 0 {
@@ -81,7 +91,7 @@ fn plan_set_run(core: &Core, entry: &LargeEntry) -> Option<(SetRun, Bytes)> {
         {
             return None;
         }
-        assert!(end - bytes.len() as u64 >= partition.durable, "a run precedes its commit");
+        assert!(end - bytes.len() as u64 >= partition.durable, "a direct write precedes its commit");
         let (segment_base, position) = (applied.segment_base, applied.position);
         (BatchLocation { partition: id, segment_base, position, bytes: bytes.len() }, Some(end))
     } else if core.sets.has(set, index, term) {
@@ -91,73 +101,79 @@ fn plan_set_run(core: &Core, entry: &LargeEntry) -> Option<(SetRun, Bytes)> {
         return None;
     };
     let journal_index = entry.journal_index;
-    let run = SetRun { set, index, term, journal_index, batch, location, applied_end, stage: Stage::Needed };
+    let direct =
+        ReplicatedDirectWrite { set, index, term, journal_index, batch, location, applied_end, stage: Stage::Needed };
     // The reference must also save the capacity of one more commit (rule J8).
-    (bytes.len() >= 2 * location.reference_bytes() + BLOCK).then(|| (run, entry.body.slice(position..)))
+    (bytes.len() >= 2 * location.reference_bytes() + BLOCK).then(|| (direct, entry.body.slice(position..)))
 }
 
-/// Writes and syncs the chosen runs. If a run cannot be written, the journal takes its batches. Fails only if the log
+/// Makes and syncs the planned direct writes. If one fails, the journal takes its batches. Fails only if the log
 /// is poisoned.
-pub(crate) async fn write_runs(core: &Rc<Core>, runs: Vec<Chosen>) -> Result<(), StorageError> {
+pub(crate) async fn write_directly(core: &Rc<Core>, direct_writes: Vec<PlannedWrite>) -> Result<(), StorageError> {
     let (written, written_of_sets) = (Rc::new(RefCell::new(Vec::new())), Rc::new(RefCell::new(Vec::new())));
-    let mut unwritten_of_sets: Vec<u64> = runs
+    let mut unwritten_of_sets: Vec<u64> = direct_writes
         .iter()
-        .filter_map(|run| match run {
-            Chosen::OfSet(run, _) => Some(run.journal_index),
-            Chosen::OfPartition(_) => None,
+        .filter_map(|direct| match direct {
+            PlannedWrite::OfSet(direct, _) => Some(direct.journal_index),
+            PlannedWrite::OfPartition(_) => None,
         })
         .collect();
-    let write = |core: Rc<Core>, run: Chosen| {
+    let write = |core: Rc<Core>, direct: PlannedWrite| {
         let (written, written_of_sets) = (written.clone(), written_of_sets.clone());
         async move {
-            match run {
-                Chosen::OfPartition(run) => {
-                    write_run(&core, &run).await?;
-                    let reference = run.partition.borrow_mut().note_run(run.start..run.end, core.shard.now());
-                    written.borrow_mut().push((run, reference));
+            match direct {
+                PlannedWrite::OfPartition(direct) => {
+                    write_for_partition(&core, &direct).await?;
+                    let reference =
+                        direct.partition.borrow_mut().note_direct_write(direct.start..direct.end, core.shard.now());
+                    written.borrow_mut().push((direct, reference));
                 }
-                Chosen::OfSet(run, batch) => {
-                    let reference = write_set_run(&core, &run, &batch).await?;
-                    written_of_sets.borrow_mut().push((run.journal_index, reference));
+                PlannedWrite::OfSet(direct, batch) => {
+                    let reference = write_for_set(&core, &direct, &batch).await?;
+                    written_of_sets.borrow_mut().push((direct.journal_index, reference));
                 }
             }
             Ok(())
         }
     };
-    if let Err(error) = for_each_limited(core, runs, RUNS_IN_FLIGHT, write).await {
-        tracing::debug!(shard = core.shard_index, %error, "a run goes through the journal");
+    if let Err(error) = for_each_limited(core, direct_writes, DIRECT_WRITES_IN_FLIGHT, write).await {
+        tracing::debug!(shard = core.shard_index, %error, "a direct write failed: its batches go through the journal");
     }
     core.lifecycle.check_poison()?;
     for (journal_index, reference) in written_of_sets.take() {
-        core.journal.refer_to_set_run(journal_index, &reference);
+        core.journal.refer_to_replicated(journal_index, &reference);
         unwritten_of_sets.retain(|index| *index != journal_index);
     }
-    core.sets.runs.retain(|run| !unwritten_of_sets.contains(&run.journal_index));
+    core.sets.direct_writes.retain(|direct| !unwritten_of_sets.contains(&direct.journal_index));
     core.journal.refer_to(written.take());
     Ok(())
 }
 
-async fn write_run(core: &Core, run: &Run) -> Result<(), StorageError> {
-    let (from, to) = (align_down(run.start), align_down(run.end));
+async fn write_for_partition(core: &Core, direct: &DirectWrite) -> Result<(), StorageError> {
+    let (from, to) = (align_down(direct.start), align_down(direct.end));
     let (id, position, parts) = {
-        let partition = run.partition.borrow();
+        let partition = direct.partition.borrow();
         if partition.phase == Phase::Dropped {
             return Err(StorageError::UnknownPartition { partition: partition.id });
         }
-        let segment = partition.segments.iter().rfind(|segment| segment.base == run.segment_base);
+        let segment = partition.segments.iter().rfind(|segment| segment.base == direct.segment_base);
         let segment = segment.expect("a segment stays until its bytes are synced");
         (segment.id(partition.id), from - segment.start, partition.tail.slices(from, to))
     };
     core.settled(write_synced(core, id, position, parts).await)?;
     core.metrics.count(|stats| {
-        stats.payload_bytes += run.bytes() as u64;
-        stats.run_bytes += run.bytes() as u64;
+        stats.payload_bytes += direct.bytes() as u64;
+        stats.direct_write_bytes += direct.bytes() as u64;
     });
     Ok(())
 }
 
-async fn write_set_run(core: &Core, run: &SetRun, batch: &[u8]) -> Result<SetRunReference, StorageError> {
-    let (location, [head, inner, remainder]) = (run.location, run.location.split(batch));
+async fn write_for_set(
+    core: &Core,
+    direct: &ReplicatedDirectWrite,
+    batch: &[u8],
+) -> Result<ReplicatedDirectWriteRef, StorageError> {
+    let (location, [head, inner, remainder]) = (direct.location, direct.location.split(batch));
     let (mut parts, mut checksums) = (Slices::new(), Vec::new());
     // Direct I/O needs aligned memory. This copy takes the place of the one into the commit.
     for piece in inner.chunks(CHUNK_BYTES_MAX) {
@@ -167,9 +183,15 @@ async fn write_set_run(core: &Core, run: &SetRun, batch: &[u8]) -> Result<SetRun
         checksums.extend(block_checksums::of_bytes(piece));
     }
     core.settled(write_synced(core, location.segment(), location.inner().start, parts).await)?;
-    tracing::debug!(set = run.set.0, index = run.index, "wrote the run of a replica set");
-    core.metrics.count(|stats| stats.run_bytes += batch.len() as u64);
-    Ok(SetRunReference { location, batch: run.batch, head: head.to_vec(), checksums, remainder: remainder.to_vec() })
+    tracing::debug!(set = direct.set.0, index = direct.index, "wrote a batch of a replica set directly");
+    core.metrics.count(|stats| stats.direct_write_bytes += batch.len() as u64);
+    Ok(ReplicatedDirectWriteRef {
+        location,
+        batch: direct.batch,
+        head: head.to_vec(),
+        checksums,
+        remainder: remainder.to_vec(),
+    })
 }
 
 /// Makes whole blocks durable in a segment, and the name of its file too.

@@ -39,7 +39,7 @@ pub(crate) async fn recycler(core: Rc<Core>) {
     let mut granted = None;
     while core.lifecycle.is_running() {
         if core.journal.take_checkpoint_due(&core.config) {
-            if let Err(error) = checkpoint_runs(&core).await {
+            if let Err(error) = checkpoint_direct_writes(&core).await {
                 core.background_failed(error).await;
             }
             continue;
@@ -65,10 +65,10 @@ pub(crate) async fn recycler(core: Rc<Core>) {
     }
 }
 
-/// Writes a checkpoint that covers the runs so far. Runs hardly fill the journal, so recycling alone would leave the
-/// side files of very many segments to replay.
-async fn checkpoint_runs(core: &Rc<Core>) -> Result<(), StorageError> {
-    sync_where(core, |partition| partition.run_at.is_some()).await?;
+/// Writes a checkpoint that covers the direct writes so far. They hardly fill the journal, so recycling alone would
+/// leave the side files of very many segments to replay.
+async fn checkpoint_direct_writes(core: &Rc<Core>) -> Result<(), StorageError> {
+    sync_where(core, |partition| partition.direct_write_at.is_some()).await?;
     write_checkpoint(core, core.journal.before_oldest()).await
 }
 

@@ -27,7 +27,7 @@ const FREED_WHOLE_BYTES_MAX: u64 = 4 << 20;
 const SPARE_BYTES_MAX: u64 = 2100 << 20;
 /// The disk must have this many times as much free space as the spare files take.
 const SPARE_FREE_FACTOR: u64 = 4;
-/// Time after a partition's last run for which it keeps spare files.
+/// Time after a partition's last direct write for which it keeps spare files.
 const SPARE_TIME: Duration = Duration::from_secs(2);
 
 /// Removes the files of segments that are neither in the log nor in the last checkpoint.
@@ -46,7 +46,7 @@ pub(crate) async fn remove_leaving(
 /// Removes the files of a segment that no checkpoint names any more. The next sync of segments makes the removal
 /// durable. After an earlier power cut, the files may be back, and the next start removes them (`cleanup/strays.rs`).
 pub(crate) async fn remove_segment_files(core: &Rc<Core>, id: SegmentId) -> Result<(), StorageError> {
-    settle(core, |run| run.location.segment() == id).await?;
+    settle(core, |direct| direct.location.segment() == id).await?;
     let deleted = match take_segment(core, id).await {
         Some(deleted) if keep_as_spare(core, id, &deleted).await => None,
         deleted => deleted,
@@ -76,8 +76,10 @@ async fn keep_as_spare(core: &Core, id: SegmentId, deleted: &DeletedSegment) -> 
 
 /// Returns whether producers wait for the syncs of a partition's segments.
 fn wants_spares(core: &Core, id: PartitionId) -> bool {
-    let run_at = core.partitions.find(id).ok().and_then(|handle| handle.borrow().run_at);
-    run_at.is_some_and(|at| core.shard.now() < at + SPARE_TIME) && !core.space.is_full() && core.lifecycle.is_running()
+    let direct_write_at = core.partitions.find(id).ok().and_then(|handle| handle.borrow().direct_write_at);
+    direct_write_at.is_some_and(|at| core.shard.now() < at + SPARE_TIME)
+        && !core.space.is_full()
+        && core.lifecycle.is_running()
 }
 
 /// Removes the spare files that nobody wants any more. After a failure, the next start removes the file.
@@ -96,7 +98,7 @@ pub(crate) async fn remove_spares(core: &Core) {
 pub(crate) async fn remove_partition_files(core: &Rc<Core>, handle: &SharedPartition) -> Result<(), StorageError> {
     remove_spares(core).await;
     let id = handle.borrow().id;
-    settle(core, |run| run.location.partition == id).await?;
+    settle(core, |direct| direct.location.partition == id).await?;
     let large: Vec<SegmentId> = {
         let partition = handle.borrow();
         let large = partition.segments.iter().filter(|segment| segment.end - segment.start > FREED_WHOLE_BYTES_MAX);
@@ -176,7 +178,7 @@ async fn free(core: &Core, deleted: DeletedSegment, steps: &mut StepSizes) {
 
 /// Frees, in steps, the part of a reused file that its sealed segment has not filled.
 pub(crate) async fn trim(core: Rc<Core>, segment: Rc<OpenSegment>) {
-    if settle(&core, |run| run.location.segment() == segment.id).await.is_err() {
+    if settle(&core, |direct| direct.location.segment() == segment.id).await.is_err() {
         return;
     }
     let mut steps = StepSizes::default();

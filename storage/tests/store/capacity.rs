@@ -41,7 +41,7 @@ impl Sizes {
             dirty_bytes_max: 384 * KIB,
             cache_bytes_max: 512 * KIB,
             commits_in_flight: Some(1),
-            run_bytes_min: usize::MAX,
+            direct_write_bytes_min: usize::MAX,
             compaction_bytes_max: 0,
             background_bytes_per_second_max: None,
             segments_open_max: 64,

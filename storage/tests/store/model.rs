@@ -31,7 +31,7 @@ fn small_config() -> StoreConfig {
         dirty_bytes_max: 384 * 1024,
         cache_bytes_max: 512 * 1024,
         commits_in_flight: Some(3),
-        run_bytes_min: 8 * 1024,
+        direct_write_bytes_min: 8 * 1024,
         compaction_bytes_max: 0,
         background_bytes_per_second_max: None,
         segments_open_max: 4,

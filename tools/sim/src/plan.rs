@@ -70,7 +70,7 @@ impl RoundPlan {
             dirty_bytes_max,
             cache_bytes_max: dirty_bytes_max + rng.random_range(0..8usize) * 64 * KIB,
             commits_in_flight: Some([1, 1, 2, 4][seed as usize % 4]),
-            run_bytes_min: [0, 16 * KIB, usize::MAX][seed as usize % 3],
+            direct_write_bytes_min: [0, 16 * KIB, usize::MAX][seed as usize % 3],
             compaction_bytes_max: 0,
             background_bytes_per_second_max: None,
             segments_open_max: rng.random_range(2..=16),

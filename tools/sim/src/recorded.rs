@@ -181,7 +181,7 @@ fn plan() -> RoundPlan {
         dirty_bytes_max: 128 * KIB,
         cache_bytes_max: 160 * KIB,
         commits_in_flight: Some(2),
-        run_bytes_min: 0,
+        direct_write_bytes_min: 0,
         compaction_bytes_max: 0,
         background_bytes_per_second_max: None,
         segments_open_max: 2,

@@ -23,7 +23,7 @@ impl Totals {
             (&mut sum.torn_tails, report.torn_tails),
             (&mut sum.unsealed, report.unsealed),
             (&mut sum.wraps, report.wraps),
-            (&mut sum.run_bytes, report.run_bytes),
+            (&mut sum.direct_write_bytes, report.direct_write_bytes),
             (&mut sum.carries, report.carries),
             (&mut sum.checkpoints, report.checkpoints),
             (&mut sum.counts.sent, counts.sent),
@@ -99,7 +99,7 @@ impl Totals {
             "torn_tails": sum.torn_tails,
             "unsealed": sum.unsealed,
             "wraps": sum.wraps,
-            "run_bytes": sum.run_bytes,
+            "run_bytes": sum.direct_write_bytes,
             "carries": sum.carries,
             "trace": format!("{:016x}", sum.trace),
         });

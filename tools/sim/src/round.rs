@@ -31,7 +31,7 @@ pub(crate) struct RoundReport {
     pub(crate) unsealed: u64,
     pub(crate) wraps: u64,
     pub(crate) carries: u64,
-    pub(crate) run_bytes: u64,
+    pub(crate) direct_write_bytes: u64,
     pub(crate) checkpoints: u64,
     pub(crate) trace: u64,
 }
@@ -113,7 +113,7 @@ pub(crate) fn live(world: &Rc<World>, disk: &SimDisk, life: LifePlan, report: &m
     for stats in world.stats.take() {
         report.wraps += stats.wraps;
         report.carries += stats.carries;
-        report.run_bytes += stats.run_bytes;
+        report.direct_write_bytes += stats.direct_write_bytes;
         report.checkpoints += stats.checkpoints;
     }
     if cut {

@@ -267,7 +267,7 @@ impl LocalReplica {
         write: impl FnOnce(&mut Vec<u8>) -> Result<T, ErrorCode>,
     ) -> Result<(T, Proposed), ErrorCode> {
         // A large batch is alone in its entry.
-        let is_large = self.store.may_be_set_run(bytes);
+        let is_large = self.store.may_write_directly(bytes);
         if is_large || self.proposals.borrow().open_bytes() + bytes > ENTRY_BYTES_TARGET {
             self.close_entry();
         }

@@ -5,7 +5,7 @@
 //!
 //! | Bytes | Entry field | Why here |
 //! |---|---|---|
-//! | 0 | kind: 1 data, 2 carry, 4 log start, 5 drop, 7 to 9 of replica sets, 10 run, 11 set run | 3 and 6 are reserved; see `format/sets.rs`, `run.rs`, `set_run.rs` |
+//! | 0 | kind: 1 data, 2 carry, 4 log start, 5 drop, 7 to 9 of replica sets, 10 direct write, 11 replicated direct write | 3 and 6 are reserved; see `format/sets.rs`, `direct_write.rs`, `replicated_direct_write.rs` |
 //! | 1 | flags: bit 0 first, bit 1 last fragment | a batch exists only when its last fragment does (J14) |
 //! | 2..4 | zero | |
 //! | 4..8 | length of the payload | then zeros to a multiple of 8 |
@@ -52,9 +52,9 @@ pub enum EntryKind {
     /// An appended batch whose bytes are in an earlier [`EntryKind::SetEntry`].
     Applied = 9,
     /// Appended batches whose whole blocks are in their segment already (J12).
-    Run = 10,
+    DirectWrite = 10,
     /// A [`EntryKind::SetEntry`] with one batch, whose inner blocks are in a segment already (J15).
-    SetRun = 11,
+    ReplicatedDirectWrite = 11,
 }
 
 impl EntryKind {
@@ -65,7 +65,7 @@ impl EntryKind {
 
     /// Returns whether the entry names a replica set in place of a partition.
     pub fn is_of_set(self) -> bool {
-        matches!(self, Self::SetEntry | Self::SetState | Self::SetRun)
+        matches!(self, Self::SetEntry | Self::SetState | Self::ReplicatedDirectWrite)
     }
 
     fn from_byte(byte: u8) -> Result<Self, FormatError> {
@@ -77,8 +77,8 @@ impl EntryKind {
             7 => Self::SetEntry,
             8 => Self::SetState,
             9 => Self::Applied,
-            10 => Self::Run,
-            11 => Self::SetRun,
+            10 => Self::DirectWrite,
+            11 => Self::ReplicatedDirectWrite,
             3 | 6 => return Err(FormatError::new("kind of journal entry (not reserved)", 1u8, byte)),
             other => return Err(FormatError::new("kind of journal entry (at most)", 11u8, other)),
         })

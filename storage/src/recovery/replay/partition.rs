@@ -11,9 +11,9 @@ use crate::error::StorageError;
 use crate::format::FormatError;
 use crate::format::checkpoint::PartitionCheckpoint;
 use crate::format::commit::{EntryHeader, EntryKind};
+use crate::format::direct_write::DirectWriteRef;
 use crate::format::producers::ProducerSnapshot;
-use crate::format::run::Reference;
-use crate::format::set_run::SetRunReference;
+use crate::format::replicated_direct_write::ReplicatedDirectWriteRef;
 use crate::state::partition::BatchRef;
 use crate::state::producers::ProducerState;
 use crate::state::recovered::{RecoveredPartition, RecoveredSegment};
@@ -38,8 +38,8 @@ pub(super) struct ReplayedPartition {
     pub(super) producers_end: Offset,
     /// Offset after the last record that could not be appended, because records before it are lost.
     pub(super) lost_end: Offset,
-    /// The last segment whose file lacks a run. That is an error unless a later entry removes the segment.
-    pub(super) missing_run: Option<(Offset, StorageError)>,
+    /// The last segment whose file lacks a direct write. That is an error unless a later entry removes the segment.
+    pub(super) missing_direct_write: Option<(Offset, StorageError)>,
 }
 
 impl ReplayedPartition {
@@ -54,7 +54,7 @@ impl ReplayedPartition {
             open: None,
             producers_end: Offset::ZERO,
             lost_end: Offset::ZERO,
-            missing_run: None,
+            missing_direct_write: None,
         }
     }
 
@@ -79,7 +79,9 @@ impl ReplayedPartition {
     pub(super) fn misses_records_before(&self, header: &EntryHeader) -> bool {
         let end_offset = self.state.end_offset;
         match (header.kind, self.state.segments.last()) {
-            (EntryKind::Data | EntryKind::Run | EntryKind::SetRun, _) => header.base_offset > end_offset,
+            (EntryKind::Data | EntryKind::DirectWrite | EntryKind::ReplicatedDirectWrite, _) => {
+                header.base_offset > end_offset
+            }
             (EntryKind::Carry, Some(last)) if last.base == header.segment_base => header.position > self.tail_end(),
             (EntryKind::Carry, last) if last.is_none_or(|last| last.base < header.segment_base) => {
                 header.segment_base > end_offset || (header.segment_base == end_offset && header.position > 0)
@@ -104,10 +106,13 @@ impl ReplayedPartition {
         };
         match header.kind {
             EntryKind::Data => parse_header(payload).into_iter().for_each(roll),
-            EntryKind::Run => {
-                Reference::decode(payload, header.position).into_iter().flat_map(|run| run.batches).for_each(roll)
+            EntryKind::DirectWrite => DirectWriteRef::decode(payload, header.position)
+                .into_iter()
+                .flat_map(|direct| direct.batches)
+                .for_each(roll),
+            EntryKind::ReplicatedDirectWrite => {
+                ReplicatedDirectWriteRef::decode(payload).into_iter().map(|direct| direct.batch).for_each(roll)
             }
-            EntryKind::SetRun => SetRunReference::decode(payload).into_iter().map(|run| run.batch).for_each(roll),
             _ => {}
         }
     }

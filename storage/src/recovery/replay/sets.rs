@@ -1,5 +1,5 @@
-//! The logs of the replica sets during replay. The entry of a set run holds its reference in place of its body. Nearly
-//! all are applied and dropped again. Only the others are read from their segments, at the end.
+//! The logs of the replica sets during replay. The entry of a replicated direct write holds its reference in place of
+//! its body. Nearly all are applied and dropped again. Only the others are read from their segments, at the end.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -13,14 +13,14 @@ use ouzel_runtime::{AlignedBuf, Fs, OpenMode};
 use super::partition::{FragmentOutcome, assemble};
 use crate::error::{IoContext, StorageError};
 use crate::format::commit::{EntryHeader, EntryKind};
-use crate::format::set_run::SetRunReference;
+use crate::format::replicated_direct_write::ReplicatedDirectWriteRef;
 use crate::format::sets::{BatchOrigin, StoredSets, decode_write};
 use crate::recovery::scan::LossPolicy;
 use crate::segment::segment_path;
 
 pub(super) struct ReplayedSets {
     sets: StoredSets,
-    /// The sets of the checkpoint. They have the bodies of settled runs.
+    /// The sets of the checkpoint. They have the bodies of settled direct writes.
     checkpointed: StoredSets,
     /// Set and index of each entry that was last written as a reference.
     references: BTreeSet<(SetId, u64)>,
@@ -42,7 +42,7 @@ impl ReplayedSets {
         let (set, mut write) = decode_write(&header, payload.into_owned())?;
         if let Write::Entry { index, entry } = &mut write {
             self.references.remove(&(set, *index));
-            if header.kind == EntryKind::SetRun {
+            if header.kind == EntryKind::ReplicatedDirectWrite {
                 match self.checkpointed.get(&set).and_then(|log| log.entry(*index, entry.term)) {
                     Some(settled) => entry.clone_from(settled),
                     None => drop(self.references.insert((set, *index))),
@@ -53,8 +53,8 @@ impl ReplayedSets {
         Ok(())
     }
 
-    /// Turns an applied batch into a data entry (row n), or into the set run that has it (row p). Returns its size
-    /// alone if its bytes are gone.
+    /// Turns an applied batch into a data entry (row n), or into the replicated direct write that has it (row p).
+    /// Returns its size alone if its bytes are gone.
     pub(super) fn resolve<'a>(&'a self, header: &mut EntryHeader, payload: &'a [u8]) -> Result<&'a [u8], usize> {
         if header.kind != EntryKind::Applied {
             return Ok(payload);
@@ -64,7 +64,7 @@ impl ReplayedSets {
         let is_reference = self.references.contains(&(origin.set, origin.index));
         let (bytes, batch) = if is_reference {
             let reference = origin.body(&self.sets).ok_or(origin.bytes)?;
-            (reference, SetRunReference::decode(reference).ok().map(|reference| reference.batch))
+            (reference, ReplicatedDirectWriteRef::decode(reference).ok().map(|reference| reference.batch))
         } else {
             let batch = origin.find(&self.sets).ok_or(origin.bytes)?;
             (batch, parse_header(batch).ok())
@@ -72,13 +72,14 @@ impl ReplayedSets {
         // If a commit was given up, the index may still have the entry of an earlier leader.
         batch.filter(|batch| batch.leader_epoch == header.leader_epoch).ok_or(origin.bytes)?;
         if is_reference {
-            header.kind = EntryKind::SetRun;
+            header.kind = EntryKind::ReplicatedDirectWrite;
         }
         Ok(bytes)
     }
 
     /// Returns the sets with the bodies of all entries. Call it after the last write of replay, which may have torn and
-    /// then restored the blocks of an applied run. A set with a damaged run loses its state, and goes out of service.
+    /// then restored the blocks of an applied direct write. A set with a damaged direct write loses its state, and goes
+    /// out of service.
     pub(super) async fn finish(
         mut self,
         fs: &Fs,
@@ -101,9 +102,9 @@ impl ReplayedSets {
     }
 }
 
-/// Returns the body of the entry that a set run refers to; `None` if its blocks are damaged or missing.
+/// Returns the body of the entry that a replicated direct write refers to; `None` if its blocks are damaged or missing.
 async fn read_body(fs: &Fs, data_dir: &Path, reference: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-    let Ok(reference) = SetRunReference::decode(reference) else { return Ok(None) };
+    let Ok(reference) = ReplicatedDirectWriteRef::decode(reference) else { return Ok(None) };
     let (location, path) = (reference.location, segment_path(data_dir, reference.location.segment(), "segment"));
     let file = match fs.open(&path, OpenMode::ReadWrite).await {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),

@@ -1,5 +1,5 @@
-//! The pieces in which a partition's bytes reach its segment files: write-backs of durable blocks, and runs that
-//! precede their commit. Does no I/O. Lives on the owner shard.
+//! The pieces in which a partition's bytes reach its segment files: write-backs of durable blocks, and direct writes
+//! that precede their commit. Does no I/O. Lives on the owner shard.
 
 use std::ops::Range;
 
@@ -9,8 +9,8 @@ use ouzel_runtime::Instant;
 
 use super::{BatchRef, Partition, Slices, align_down, align_up};
 use crate::config::StoreConfig;
-use crate::format::run::Reference;
-use crate::format::set_run::BatchLocation;
+use crate::format::direct_write::DirectWriteRef;
+use crate::format::replicated_direct_write::BatchLocation;
 
 /// A block-aligned piece of the log on its way into a segment file.
 #[derive(Debug)]
@@ -18,7 +18,8 @@ pub(crate) struct WriteBackPiece {
     pub(crate) segment_base: Offset,
     /// Byte position in the segment.
     pub(crate) position: u64,
-    /// The bytes of the piece, chunk by chunk. Each part consists of whole blocks. `None` if a run has written them.
+    /// The bytes of the piece, chunk by chunk. Each part consists of whole blocks. `None` if a direct write has written
+    /// them.
     pub(crate) parts: Option<Slices>,
     /// Checksum of each block of the piece.
     pub(crate) checksums: Vec<u32>,
@@ -41,9 +42,9 @@ impl Partition {
         } else {
             align_down(self.durable).min(segment_limit)
         };
-        let (needs_write, wish) = match self.runs.front() {
-            Some(run) if run.start <= self.written => (false, run.end),
-            later => (true, later.map_or(u64::MAX, |run| run.start).min(self.written + bytes_max as u64)),
+        let (needs_write, wish) = match self.direct_writes.front() {
+            Some(direct) if direct.start <= self.written => (false, direct.end),
+            later => (true, later.map_or(u64::MAX, |direct| direct.start).min(self.written + bytes_max as u64)),
         };
         let end = align_down(limit.min(wish));
         (end > self.written).then(|| WriteBackPiece {
@@ -68,24 +69,24 @@ impl Partition {
 
     /// Notes that the segment file has a range of blocks, so that no write-back writes them.
     pub(crate) fn note_written_ahead(&mut self, blocks: Range<u64>, now: Instant) {
-        self.runs.insert(self.runs.partition_point(|other| other.start < blocks.start), blocks);
-        self.run_at = Some(now);
+        self.direct_writes.insert(self.direct_writes.partition_point(|other| other.start < blocks.start), blocks);
+        self.direct_write_at = Some(now);
     }
 
     /// Notes that the segment file has the blocks that the batches in a range of log positions complete. Returns the
     /// reference to them.
-    pub(crate) fn note_run(&mut self, run: Range<u64>, now: Instant) -> Reference {
-        assert!(run.start >= self.durable, "a run precedes its commit");
-        let (from, to) = (align_down(run.start), align_down(run.end));
+    pub(crate) fn note_direct_write(&mut self, direct: Range<u64>, now: Instant) -> DirectWriteRef {
+        assert!(direct.start >= self.durable, "a direct write precedes its commit");
+        let (from, to) = (align_down(direct.start), align_down(direct.end));
         self.note_written_ahead(from..to, now);
         let header = |batch: &BatchRef| {
             let mut bytes = [0; BATCH_HEADER_BYTES];
             self.tail.copy_to(batch.position, &mut bytes);
             parse_header(&bytes).expect("an appended batch")
         };
-        let mut remainder = vec![0; (run.end - to) as usize];
+        let mut remainder = vec![0; (direct.end - to) as usize];
         self.tail.copy_to(to, &mut remainder);
         let checksums = self.checksums.of(from, to);
-        Reference { batches: self.tail.batches_in(run).map(header).collect(), checksums, remainder }
+        DirectWriteRef { batches: self.tail.batches_in(direct).map(header).collect(), checksums, remainder }
     }
 }

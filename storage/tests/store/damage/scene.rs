@@ -30,7 +30,7 @@ pub(crate) fn config() -> StoreConfig {
         dirty_bytes_max: 64 * 1024,
         cache_bytes_max: 96 * 1024,
         commits_in_flight: Some(1),
-        run_bytes_min: usize::MAX,
+        direct_write_bytes_min: usize::MAX,
         compaction_bytes_max: 0,
         background_bytes_per_second_max: None,
         segments_open_max: 8,

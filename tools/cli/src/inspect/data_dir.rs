@@ -10,10 +10,10 @@ use ouzel_protocol::units::counted;
 use ouzel_protocol::{Incarnation, NodeId, Offset, PartitionId};
 use ouzel_storage::format::check::SegmentId;
 use ouzel_storage::format::commit::EntryKind;
+use ouzel_storage::format::direct_write::DirectWriteRef;
 use ouzel_storage::format::node_state::NodeState;
 use ouzel_storage::format::producers::ProducerSnapshot;
-use ouzel_storage::format::run::Reference;
-use ouzel_storage::format::set_run::SetRunReference;
+use ouzel_storage::format::replicated_direct_write::ReplicatedDirectWriteRef;
 use serde_json::{Value, json};
 
 use super::findings::{Findings, Section, hex_name, list};
@@ -76,7 +76,7 @@ pub(super) fn inspect(path: &Path, verify: bool) -> Result<Inspection> {
     if verify {
         for journal in &journals {
             verify_segments(path, journal, &partitions, &mut findings)?;
-            verify_runs(path, journal, &partitions, &mut findings)?;
+            verify_direct_writes(path, journal, &partitions, &mut findings)?;
         }
     } else {
         findings.damage.clear();
@@ -245,8 +245,8 @@ fn verify_segments(
     Ok(())
 }
 
-/// Checks the runs that no checkpoint covers yet. Only the journal has their checksums.
-fn verify_runs(
+/// Checks the direct writes that no checkpoint covers yet. Only the journal has their checksums.
+fn verify_direct_writes(
     path: &Path,
     journal: &Journal,
     partitions: &BTreeMap<PartitionId, PartitionSummary>,
@@ -255,7 +255,7 @@ fn verify_runs(
     let known = journal.checkpoint.iter().flat_map(|checkpoint| &checkpoint.partitions);
     let covered: BTreeMap<_, _> = known.map(|known| (known.partition, known.end_offset)).collect();
     let (mut payload, mut of_sets) = (Vec::new(), BTreeMap::new());
-    for (entry, fragment) in journal.commits.values().flat_map(|commit| &commit.runs) {
+    for (entry, fragment) in journal.commits.values().flat_map(|commit| &commit.direct_writes) {
         if entry.first_fragment {
             payload.clear();
         }
@@ -263,21 +263,21 @@ fn verify_runs(
         let is_kept = partitions.get(&entry.partition).is_some_and(|summary| entry.end_offset > summary.log_start);
         let is_new = covered.get(&entry.partition).is_none_or(|end| entry.end_offset > *end);
         let blocks = match entry.kind {
-            EntryKind::SetRun => {
-                let run = SetRunReference::decode(&payload).ok();
-                of_sets.extend(
-                    run.map(|run| ((run.location.partition, run.batch.base_offset, run.batch.leader_epoch), run)),
-                );
+            EntryKind::ReplicatedDirectWrite => {
+                let direct = ReplicatedDirectWriteRef::decode(&payload).ok();
+                of_sets.extend(direct.map(|direct| {
+                    ((direct.location.partition, direct.batch.base_offset, direct.batch.leader_epoch), direct)
+                }));
                 None
             }
-            // The blocks of a set run belong to the partition once its batch is applied.
+            // The blocks of a replicated direct write belong to the partition once its batch is applied.
             EntryKind::Applied => of_sets
                 .remove(&(entry.partition, entry.base_offset, entry.leader_epoch))
-                .filter(|run| {
-                    (run.location.segment_base, run.location.position) == (entry.segment_base, entry.position)
+                .filter(|direct| {
+                    (direct.location.segment_base, direct.location.position) == (entry.segment_base, entry.position)
                 })
-                .map(|run| (run.location.inner().start, run.checksums)),
-            _ => Reference::decode(&payload, entry.position).ok().map(|run| (entry.position, run.checksums)),
+                .map(|direct| (direct.location.inner().start, direct.checksums)),
+            _ => DirectWriteRef::decode(&payload, entry.position).ok().map(|direct| (entry.position, direct.checksums)),
         };
         if let Some((position, checksums)) = blocks.filter(|_| is_kept && is_new) {
             let file =

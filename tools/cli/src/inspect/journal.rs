@@ -34,8 +34,8 @@ pub(super) struct FoundCommit {
     pub(super) ends: Vec<(PartitionId, Offset)>,
     /// New log start of each partition whose beginning the commit deletes.
     pub(super) log_starts: Vec<(PartitionId, Offset)>,
-    /// References to runs or fragments of them, and the entries that apply batches.
-    pub(super) runs: Vec<(EntryHeader, Vec<u8>)>,
+    /// References to direct writes or fragments of them, and the entries that apply batches.
+    pub(super) direct_writes: Vec<(EntryHeader, Vec<u8>)>,
 }
 
 /// Contents of one journal directory.
@@ -137,20 +137,21 @@ fn found_commit(path: &Path, position: u64, commit: &Commit<'_>) -> FoundCommit 
         data_bytes: 0,
         ends: Vec::new(),
         log_starts: Vec::new(),
-        runs: Vec::new(),
+        direct_writes: Vec::new(),
     };
     for (entry, payload) in commit.entries().flatten() {
-        if matches!(entry.kind, EntryKind::Run | EntryKind::SetRun | EntryKind::Applied) {
-            found.runs.push((entry, payload.to_vec()));
+        if matches!(entry.kind, EntryKind::DirectWrite | EntryKind::ReplicatedDirectWrite | EntryKind::Applied) {
+            found.direct_writes.push((entry, payload.to_vec()));
         }
         if entry.kind == EntryKind::LogStart {
             found.log_starts.push((entry.partition, entry.base_offset));
         }
-        if entry.kind.carries_batches() || matches!(entry.kind, EntryKind::SetEntry | EntryKind::SetRun) {
+        if entry.kind.carries_batches() || matches!(entry.kind, EntryKind::SetEntry | EntryKind::ReplicatedDirectWrite)
+        {
             found.data_bytes += payload.len() as u64;
         }
         // A batch in an entry of a replica set belongs to its partition only once it is applied.
-        if (entry.kind.carries_batches() || matches!(entry.kind, EntryKind::Applied | EntryKind::Run))
+        if (entry.kind.carries_batches() || matches!(entry.kind, EntryKind::Applied | EntryKind::DirectWrite))
             && entry.last_fragment
         {
             found.ends.push((entry.partition, entry.end_offset));

@@ -23,7 +23,7 @@ pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
             [encoded(&checkpoint(vec![partition(1), partition(2)])), commit(1, 0, &after_checkpoint()).0].concat(),
             [encoded(&checkpoint(vec![partition(0)])), vec![0; BLOCK]].concat(),
             [encoded(&checkpoint_with_sets()), commit(1, 0, &set_entries()).0].concat(),
-            [encoded(&checkpoint_with_sets()), commit(1, 0, &set_run_entries()).0].concat(),
+            [encoded(&checkpoint_with_sets()), commit(1, 0, &replicated_direct_write_entries()).0].concat(),
         ],
         "checkpoint" => vec![
             encoded(&checkpoint(Vec::new())),
@@ -80,8 +80,8 @@ fn set_entries() -> Vec<(EntryHeader, Vec<u8>)> {
     ]
 }
 
-/// Returns a set run, and the entry that applies its batch.
-fn set_run_entries() -> Vec<(EntryHeader, Vec<u8>)> {
+/// Returns a replicated direct write, and the entry that applies its batch.
+fn replicated_direct_write_entries() -> Vec<(EntryHeader, Vec<u8>)> {
     let (mut batch, mut reference, mut origin) = (stored(20), Vec::new(), Vec::new());
     // The length field makes the batch one block and 12 bytes long.
     batch[8..12].copy_from_slice(&(BLOCK as u32).to_be_bytes());
@@ -89,7 +89,7 @@ fn set_run_entries() -> Vec<(EntryHeader, Vec<u8>)> {
     reference.extend(batch[..61].iter().chain(&[7; 4 + 12]));
     ((SetId(1), 6u64), (13usize, BLOCK + 12)).write(&mut origin);
     vec![
-        (entry(EntryKind::SetRun, 1, 6, 6, 0), reference),
+        (entry(EntryKind::ReplicatedDirectWrite, 1, 6, 6, 0), reference),
         (EntryHeader { segment_base: Offset(10), ..entry(EntryKind::Applied, 2, 20, 21, 4096) }, origin),
     ]
 }
@@ -138,7 +138,7 @@ fn every_entry() -> Vec<(EntryHeader, Vec<u8>)> {
         .collect()
 }
 
-/// Returns entries for partitions that a checkpoint knows: an append, a run, a log start and a drop.
+/// Returns entries for partitions that a checkpoint knows: an append, a direct write, a log start and a drop.
 fn after_checkpoint() -> Vec<(EntryHeader, Vec<u8>)> {
     let batch = stored(20);
     let append = EntryHeader { segment_base: Offset(10), ..entry(EntryKind::Data, 2, 20, 21, 4096) };
@@ -146,10 +146,11 @@ fn after_checkpoint() -> Vec<(EntryHeader, Vec<u8>)> {
     let mut reference = (count as u32).to_le_bytes().to_vec();
     reference.extend((21..21 + count).flat_map(|offset| stored(offset).into_iter().take(61)));
     reference.resize(reference.len() + 4 + ((count + 1) * bytes % 4096) as usize, 7);
-    let run = EntryHeader { segment_base: Offset(10), ..entry(EntryKind::Run, 2, 21, 21 + count, 4096 + bytes) };
+    let direct =
+        EntryHeader { segment_base: Offset(10), ..entry(EntryKind::DirectWrite, 2, 21, 21 + count, 4096 + bytes) };
     vec![
         (append, batch),
-        (run, reference),
+        (direct, reference),
         (entry(EntryKind::LogStart, 2, 10, 0, 0), Vec::new()),
         (entry(EntryKind::Drop, 1, 0, 0, 0), Vec::new()),
     ]

@@ -27,7 +27,7 @@ pub(super) fn play(seed: u64) -> u64 {
     let topics = rng.random_range(1..=3);
     // Few seeds have a heavy load, because it takes most of the time.
     let pause_ms = if rng.random_ratio(1, 10) { 15..80 } else { 150..500 };
-    let large_every = if has_runs(seed) && seed.is_multiple_of(4) { 1 } else { 10 };
+    let large_every = if has_direct_writes(seed) && seed.is_multiple_of(4) { 1 } else { 10 };
     let load = Load::Random { pause_ms_max: topics as u64 * rng.random_range(pause_ms), large_every };
     for &kind in KINDS.sample(rng, topics) {
         let nodes = Rc::clone(&cluster.nodes);
@@ -51,8 +51,8 @@ pub(super) fn play(seed: u64) -> u64 {
     cluster.finish()
 }
 
-fn has_runs(seed: u64) -> bool {
-    // The kept seeds found their faults without runs.
+fn has_direct_writes(seed: u64) -> bool {
+    // The kept seeds found their faults without direct writes.
     seed.is_multiple_of(2) && !KEPT_SEEDS.contains(&seed)
 }
 
@@ -69,7 +69,7 @@ fn draw_store(seed: u64, rng: &mut SmallRng) -> StoreConfig {
         syncs_apart_max: rng.random_range(0..4),
         seal_after_ms: rng.random_range(1..=100),
         commits_in_flight: Some(if dirty_bytes_max > 256 * KIB { 3 } else { 1 }),
-        run_bytes_min: if has_runs(seed) { 0 } else { usize::MAX },
+        direct_write_bytes_min: if has_direct_writes(seed) { 0 } else { usize::MAX },
         ..StoreConfig::default()
     }
 }

@@ -49,15 +49,15 @@ async fn write_state(store: &Store, applied: u64) -> Ack {
     write(store, Write::State { state, is_snapshot: false }).await
 }
 
-/// Takes the first journal file, and lets the reserve grow for three runs.
+/// Takes the first journal file, and lets the reserve grow for three direct writes.
 async fn warm_up(store: &Store) {
-    store.0.reserve_for_set_runs(2 * MIB as u64);
+    store.0.reserve_for_replicated_writes(2 * MIB as u64);
     write_state(store, 0).await.await.expect("durable");
     store.0.shard.sleep(Duration::from_secs(1)).await;
 }
 
-/// Applies offset 0, and leaves offsets 1 and 2 as runs that are not applied.
-async fn leave_two_runs(store: &Store) {
+/// Applies offset 0, and leaves offsets 1 and 2 as direct writes that are not applied.
+async fn leave_two_direct_writes(store: &Store) {
     warm_up(store).await;
     drop(write_entry(store, 0, 1).await);
     apply(store, 0, 1).await;
@@ -88,10 +88,10 @@ fn assert_entries(disk: &SimDisk, expected: &[LogEntry]) {
 
 /// Checks the entries after a power cut that follows `disturb`.
 #[track_caller]
-fn assert_two_runs_survive(disturb: impl AsyncFnOnce(&Store)) {
+fn assert_two_direct_writes_survive(disturb: impl AsyncFnOnce(&Store)) {
     let disk = SimDisk::new(1);
     with_store(&disk, 1, config(), async |store| {
-        leave_two_runs(store).await;
+        leave_two_direct_writes(store).await;
         disturb(store).await;
         store.0.shard.sleep(Duration::from_secs(1)).await;
         store.0.shard.fs().sync_dir(Path::new("/data/partitions")).await.expect("synced");
@@ -126,20 +126,20 @@ fn a_replica_writes_large_batches_once_whether_they_commit_before_or_after_its_f
             store.0.shard.sleep(Duration::from_secs(1)).await;
             let stats = store.stats();
             assert!(stats.journal_bytes + stats.segment_bytes < stats.payload_bytes * 105 / 100, "{stats:?}");
-            assert!(store.0.sets.runs.find(|_| true).is_none());
+            assert!(store.0.sets.direct_writes.find(|_| true).is_none());
         });
         with_store(&disk, 2, config(), async |store| consume(store, 0..39).await);
     }
 }
 
 #[test]
-fn runs_that_are_not_applied_are_read_from_their_segment() {
-    assert_two_runs_survive(async |_| {});
+fn direct_writes_that_are_not_applied_are_read_from_their_segment() {
+    assert_two_direct_writes_survive(async |_| {});
 }
 
 #[test]
-fn runs_survive_the_copy_of_other_records_into_their_place() {
-    assert_two_runs_survive(async |store| {
+fn direct_writes_survive_the_copy_of_other_records_into_their_place() {
+    assert_two_direct_writes_survive(async |store| {
         for _ in 0..30 {
             let (header, batch) = next_batch(store, 70_000);
             store.import(ID, &header, &batch).await.expect("imported");
@@ -148,15 +148,15 @@ fn runs_survive_the_copy_of_other_records_into_their_place() {
 }
 
 #[test]
-fn runs_survive_the_deletion_of_their_partition() {
-    assert_two_runs_survive(async |store| store.drop_partition(ID).await.expect("dropped"));
+fn direct_writes_survive_the_deletion_of_their_partition() {
+    assert_two_direct_writes_survive(async |store| store.drop_partition(ID).await.expect("dropped"));
 }
 
 #[test]
-fn a_full_disk_deletes_a_partition_with_more_runs_than_its_least_reserve_would_hold() {
+fn a_full_disk_deletes_a_partition_with_more_direct_writes_than_its_least_reserve_would_hold() {
     let disk = SimDisk::new(1);
     with_store(&disk, 1, StoreConfig::for_shard(64 * MIB as u64, 8 * MIB), async |store| {
-        leave_two_runs(store).await;
+        leave_two_direct_writes(store).await;
         for offset in 3..13 {
             write_entry(store, offset, 1).await.await.expect("durable");
         }
@@ -173,7 +173,7 @@ fn an_entry_is_not_written_to_the_place_of_another_partition_that_has_taken_its_
     with_store(&SimDisk::new(1), 1, config(), async |store| {
         let other = PartitionId(1);
         store.open_partition(other, PartitionConfig::default());
-        leave_two_runs(store).await;
+        leave_two_direct_writes(store).await;
         apply(store, 1, 1).await;
         apply(store, 2, 1).await;
         write_state(store, 3).await.await.expect("durable");
@@ -183,21 +183,24 @@ fn an_entry_is_not_written_to_the_place_of_another_partition_that_has_taken_its_
             panic!()
         };
         write_batch(other, &header, bytes, &mut body);
-        let before = store.stats().run_bytes;
+        let before = store.stats().direct_write_bytes;
         drop(write(store, Write::Entry { index: 4, entry: stale }).await);
         let entry = LogEntry { term: 2, is_membership: false, body: Payload::new(body) };
         drop(write(store, Write::Entry { index: 4, entry }).await);
         let origin = BatchOrigin { set: SET, index: 4, position, bytes: bytes.len() };
         store.apply(other, &header, bytes, Some(origin)).await.expect("applied");
         write_state(store, 4).await.await.expect("durable");
-        assert_eq!(store.stats().run_bytes - before, bytes.len() as u64);
-        assert!(store.0.partitions.find(other).expect("open").borrow().run_at.is_some(), "the new entry is the run");
+        assert_eq!(store.stats().direct_write_bytes - before, bytes.len() as u64);
+        assert!(
+            store.0.partitions.find(other).expect("open").borrow().direct_write_at.is_some(),
+            "the new entry is the direct write"
+        );
     });
 }
 
 #[test]
-fn runs_survive_the_expiry_of_their_segment() {
-    assert_two_runs_survive(async |store| {
+fn direct_writes_survive_the_expiry_of_their_segment() {
+    assert_two_direct_writes_survive(async |store| {
         store.0.end_segment(&mut store.0.partitions.find(ID).expect("open").borrow_mut());
         apply(store, 1, 1).await;
         crate::write::write_back::write_back_partition(&store.0, ID).await.expect("written back");
@@ -211,11 +214,11 @@ fn runs_survive_the_expiry_of_their_segment() {
 }
 
 #[test]
-fn the_entry_of_a_new_leader_replaces_runs_at_any_power_cut() {
+fn the_entry_of_a_new_leader_replaces_direct_writes_at_any_power_cut() {
     for events in 0..40 {
         let disk = SimDisk::new(events);
         let outcome = run_start(&disk, 1, config(), async |store| {
-            leave_two_runs(store).await;
+            leave_two_direct_writes(store).await;
             disk.cut_power_after(events);
             let ack = write_entry(store, 1, 2).await;
             apply(store, 1, 2).await;
@@ -229,9 +232,9 @@ fn the_entry_of_a_new_leader_replaces_runs_at_any_power_cut() {
 }
 
 #[test]
-fn a_damaged_run_takes_its_set_out_of_service() {
+fn a_damaged_direct_write_takes_its_set_out_of_service() {
     let disk = SimDisk::new(1);
-    with_store(&disk, 1, config(), leave_two_runs);
+    with_store(&disk, 1, config(), leave_two_direct_writes);
     let segment = partition_dir(Path::new("/data"), ID).join("0000000000000000.segment");
     disk.corrupt(&segment, 1_500_000, 1).expect("the file has that byte");
     assert!(recovered_set(&disk).into_log().is_none());

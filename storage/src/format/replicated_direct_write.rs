@@ -1,5 +1,5 @@
-//! The payload of a *set run*: an entry of a replica set that consists of one large batch, whose inner blocks are
-//! durable in a segment already (rule J15). Any thread may call these functions.
+//! The payload of a *replicated direct write*: an entry of a replica set that consists of one large batch, whose inner
+//! blocks are durable in a segment already (rule J15). Any thread may call these functions.
 //!
 //! | Bytes | Field | Why here |
 //! |---|---|---|
@@ -18,7 +18,7 @@ use ouzel_protocol::peer::write_batch;
 use ouzel_protocol::{Offset, PartitionId, crc};
 
 use super::check::SegmentId;
-use super::run::Reference;
+use super::direct_write::DirectWriteRef;
 use super::{BLOCK, FormatError, SEGMENT_BYTES_LIMIT};
 
 const FIXED_BYTES: usize = 20 + BATCH_HEADER_BYTES;
@@ -75,7 +75,7 @@ impl BatchLocation {
 
 /// A reference to a batch whose inner blocks are in its segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SetRunReference {
+pub struct ReplicatedDirectWriteRef {
     /// The location that the batch has, or will have when it is applied.
     pub location: BatchLocation,
     /// The header of the batch.
@@ -86,7 +86,7 @@ pub struct SetRunReference {
     pub(crate) remainder: Vec<u8>,
 }
 
-impl SetRunReference {
+impl ReplicatedDirectWriteRef {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.location.reference_bytes());
         out.extend([self.location.partition.0, self.location.segment_base.0].map(u64::to_le_bytes).as_flattened());
@@ -103,7 +103,8 @@ impl SetRunReference {
     /// # Errors
     /// If the payload has no batch header, or its size does not follow from the header and the position.
     pub fn decode(payload: &[u8]) -> Result<Self, FormatError> {
-        let wrong = |needed: usize| FormatError::new("bytes of a set run", needed as u64, payload.len() as u64);
+        let wrong =
+            |needed: usize| FormatError::new("bytes of a replicated direct write", needed as u64, payload.len() as u64);
         let fixed = || {
             let (partition, rest) = payload.split_first_chunk()?;
             let (segment_base, rest) = rest.split_first_chunk()?;
@@ -119,9 +120,17 @@ impl SetRunReference {
             Some((location, batch, rest))
         };
         let (location, batch, rest) = fixed().ok_or(wrong(FIXED_BYTES))?;
-        FormatError::at_most("position of a set run (at most)", SEGMENT_BYTES_LIMIT, location.position)?;
-        FormatError::at_most("end of a set run (at most)", u32::MAX, location.end())?;
-        FormatError::at_least("inner bytes of a set run (at least)", BLOCK as u64, location.inner_bytes() as u64)?;
+        FormatError::at_most(
+            "position of a replicated direct write (at most)",
+            SEGMENT_BYTES_LIMIT,
+            location.position,
+        )?;
+        FormatError::at_most("end of a replicated direct write (at most)", u32::MAX, location.end())?;
+        FormatError::at_least(
+            "inner bytes of a replicated direct write (at least)",
+            BLOCK as u64,
+            location.inner_bytes() as u64,
+        )?;
         let bytes = location.reference_bytes();
         let parts = || {
             let (head, rest) = rest.split_at_checked((location.inner().start - location.position) as usize)?;
@@ -148,9 +157,9 @@ impl SetRunReference {
         })
     }
 
-    /// Returns the bytes before the inner blocks, and the rest as a run that begins with these blocks.
-    pub(crate) fn into_run(self) -> (Vec<u8>, Reference) {
-        (self.head, Reference { batches: vec![self.batch], checksums: self.checksums, remainder: self.remainder })
+    /// Returns the bytes before the inner blocks, and the rest as a direct write that begins with these blocks.
+    pub(crate) fn into_direct_write(self) -> (Vec<u8>, DirectWriteRef) {
+        (self.head, DirectWriteRef { batches: vec![self.batch], checksums: self.checksums, remainder: self.remainder })
     }
 }
 
@@ -174,15 +183,15 @@ mod tests {
             let [head, inner, remainder] = location.split(&bytes);
             let checksums = inner.chunks(BLOCK).map(crc::crc32c).collect();
             let reference =
-                SetRunReference { location, batch, head: head.into(), checksums, remainder: remainder.into() };
+                ReplicatedDirectWriteRef { location, batch, head: head.into(), checksums, remainder: remainder.into() };
             let encoded = reference.encode();
             assert_eq!(encoded[..20], [&3u64.to_le_bytes()[..], &[0; 8], &(position as u32).to_le_bytes()].concat());
-            assert_eq!(SetRunReference::decode(&encoded).as_ref(), Ok(&reference));
+            assert_eq!(ReplicatedDirectWriteRef::decode(&encoded).as_ref(), Ok(&reference));
             assert_eq!(reference.body(inner).as_ref(), Some(&body));
             assert_eq!((reference.body(&inner[BLOCK..]), reference.body(&vec![0; inner.len()])), (None, None));
-            assert!((0..encoded.len()).all(|cut| SetRunReference::decode(&encoded[..cut]).is_err()));
+            assert!((0..encoded.len()).all(|cut| ReplicatedDirectWriteRef::decode(&encoded[..cut]).is_err()));
             for_every_flipped_bit(&encoded, |_, bytes| {
-                assert_ne!(SetRunReference::decode(bytes).as_ref(), Ok(&reference))
+                assert_ne!(ReplicatedDirectWriteRef::decode(bytes).as_ref(), Ok(&reference))
             });
         }
     }

@@ -1,5 +1,5 @@
-//! Finds runs in the queue of the journal, and replaces their entries by references. `write/direct.rs` writes the runs
-//! between these two steps. Lives on the owner shard.
+//! Finds direct writes in the queue of the journal, and replaces their entries by references. `write/direct.rs` makes
+//! them between these two steps. Lives on the owner shard.
 
 use std::collections::BTreeMap;
 
@@ -9,19 +9,19 @@ use ouzel_protocol::{Offset, PartitionId};
 use super::{IndexedEntry, Journal};
 use crate::config::{BLOCK, StoreConfig};
 use crate::format::commit::{EntryHeader, EntryKind};
-use crate::format::run::Reference;
-use crate::format::set_run::SetRunReference;
+use crate::format::direct_write::DirectWriteRef;
+use crate::format::replicated_direct_write::ReplicatedDirectWriteRef;
 use crate::format::sets::BatchOrigin;
 use crate::space::capacity::ENTRY_OVERHEAD;
 use crate::state::entry::QueuedEntry;
 use crate::state::partition::{SharedPartition, Slices};
 
-/// Bytes of the queue that are searched at once. All commits wait while their runs are written.
+/// Bytes of the queue that are searched at once. All commits wait for their direct writes.
 const SEARCH_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Consecutive batches of one segment that wait for a commit.
 #[derive(Clone)]
-pub(crate) struct Run {
+pub(crate) struct DirectWrite {
     pub(crate) partition: SharedPartition,
     pub(crate) segment_base: Offset,
     /// Log positions of the first byte, and after the last.
@@ -31,20 +31,20 @@ pub(crate) struct Run {
     indexes: Vec<u64>,
 }
 
-impl Run {
+impl DirectWrite {
     pub(crate) fn bytes(&self) -> usize {
         (self.end - self.start) as usize
     }
 
-    /// Returns whether the run is large enough for a write of its own. Its reference must also save the capacity of one
-    /// more commit (rule J8).
+    /// Returns whether the batches are large enough for a direct write. Its reference must also save the capacity of
+    /// one more commit (rule J8).
     fn is_worthwhile(&self, config: &StoreConfig) -> bool {
-        let reference = Reference::bytes_max(self.indexes.len(), self.bytes());
-        self.bytes() >= config.run_bytes_min.max(2 * reference + BLOCK)
+        let reference = DirectWriteRef::bytes_max(self.indexes.len(), self.bytes());
+        self.bytes() >= config.direct_write_bytes_min.max(2 * reference + BLOCK)
     }
 }
 
-/// A queued entry of a replica set that is large enough for a run.
+/// A queued entry of a replica set that is large enough for a direct write.
 #[derive(Clone)]
 pub(crate) struct LargeEntry {
     pub(crate) journal_index: u64,
@@ -54,17 +54,17 @@ pub(crate) struct LargeEntry {
 
 /// The progress of the search, as indexes of entries.
 #[derive(Default)]
-pub(super) struct Search {
-    /// The newest entry that may end a run.
+pub(super) struct DirectWriteSearch {
+    /// The newest entry that may end a direct write.
     hinted: u64,
     searched: u64,
     /// Bytes that references have saved. They count as queued until all searched entries are in commits.
     saved_bytes: usize,
 }
 
-impl Search {
-    /// Returns the last entry that the next commit may take. Without this limit, batches that arrive while runs are
-    /// written would follow the references into the journal.
+impl DirectWriteSearch {
+    /// Returns the last entry that the next commit may take. Without this limit, batches that arrive while their blocks
+    /// are written would follow the references into the journal.
     pub(super) fn index_max(&self) -> u64 {
         if self.saved_bytes > 0 && self.hinted > self.searched { self.searched } else { u64::MAX }
     }
@@ -76,35 +76,35 @@ impl Search {
 }
 
 impl Journal {
-    /// Notes that an entry may end a run. Without such an entry, the queue is not searched.
-    pub(crate) fn hint_run(&self, index: u64) {
+    /// Notes that an entry may end a direct write. Without such an entry, the queue is not searched.
+    pub(crate) fn hint_direct_write(&self, index: u64) {
         self.state.borrow_mut().search.hinted = index;
     }
 
-    /// Returns whether runs have added as many bytes as the journal can hold. The count then begins anew.
+    /// Returns whether direct writes have added as many bytes as the journal can hold. The count then begins anew.
     pub(crate) fn take_checkpoint_due(&self, config: &StoreConfig) -> bool {
-        let is_due = self.run_bytes.get() >= config.journal_bytes_max;
+        let is_due = self.direct_write_bytes.get() >= config.journal_bytes_max;
         if is_due {
-            self.run_bytes.set(0);
+            self.direct_write_bytes.set(0);
         }
         is_due
     }
 
-    /// Returns whether the queue may have runs that no search has seen.
-    pub(crate) fn may_have_runs(&self) -> bool {
+    /// Returns whether the queue may have direct writes that no search has seen.
+    pub(crate) fn may_have_direct_writes(&self) -> bool {
         let state = self.state.borrow();
         state.search.hinted > state.search.searched
     }
 
-    /// Searches the next part of the queue, and returns its runs and its large entries of replica sets. No commit may
-    /// be built until they are written or given up.
-    pub(crate) fn find_runs(&self, config: &StoreConfig) -> (Vec<Run>, Vec<LargeEntry>) {
+    /// Searches the next part of the queue, and returns its direct writes and its large entries of replica sets. No
+    /// commit may be built until they are written or given up.
+    pub(crate) fn find_direct_writes(&self, config: &StoreConfig) -> (Vec<DirectWrite>, Vec<LargeEntry>) {
         let state = &mut *self.state.borrow_mut();
         if state.search.saved_bytes > 0 {
             return (Vec::new(), Vec::new());
         }
         let mut large = Vec::new();
-        let (mut runs, mut open, mut bytes) = (Vec::new(), BTreeMap::<PartitionId, Run>::new(), 0);
+        let (mut direct_writes, mut open, mut bytes) = (Vec::new(), BTreeMap::<PartitionId, DirectWrite>::new(), 0);
         let first = state.queue.partition_point(|indexed| indexed.index <= state.search.searched);
         state.search.searched = state.queued_index;
         for IndexedEntry { index, entry, sent_bytes, .. } in state.queue.range(first..) {
@@ -115,7 +115,7 @@ impl Journal {
             bytes += entry.payload_bytes;
             if entry.header.kind == EntryKind::SetEntry
                 && *sent_bytes == 0
-                && config.may_be_set_run(entry.payload_bytes)
+                && config.may_write_directly(entry.payload_bytes)
                 && entry.payload_bytes <= SEARCH_BYTES_MAX
             {
                 large.push(LargeEntry { journal_index: *index, header: entry.header, body: entry.body.clone() });
@@ -124,21 +124,22 @@ impl Journal {
             let (id, segment_base) = (entry.header.partition, entry.header.segment_base);
             let is_batch = entry.header.kind == EntryKind::Data && *sent_bytes == 0;
             match open.get_mut(&id) {
-                _ if !is_batch => runs.extend(open.remove(&id)),
-                Some(run) if run.segment_base == segment_base => {
-                    run.end = entry.end;
-                    run.indexes.push(*index);
+                _ if !is_batch => direct_writes.extend(open.remove(&id)),
+                Some(direct) if direct.segment_base == segment_base => {
+                    direct.end = entry.end;
+                    direct.indexes.push(*index);
                 }
                 _ => {
                     let (start, end) = (entry.end - entry.payload_bytes as u64, entry.end);
-                    let run = Run { partition: partition.clone(), segment_base, start, end, indexes: vec![*index] };
-                    runs.extend(open.insert(id, run));
+                    let direct =
+                        DirectWrite { partition: partition.clone(), segment_base, start, end, indexes: vec![*index] };
+                    direct_writes.extend(open.insert(id, direct));
                 }
             }
         }
-        runs.extend(open.into_values());
-        runs.retain(|run| run.is_worthwhile(config));
-        (runs, large)
+        direct_writes.extend(open.into_values());
+        direct_writes.retain(|direct| direct.is_worthwhile(config));
+        (direct_writes, large)
     }
 
     /// Returns the header of the queued entry that applies a batch of a large entry, and the log position after it.
@@ -150,43 +151,46 @@ impl Journal {
     }
 
     /// Replaces the body of a large entry by its reference.
-    pub(crate) fn refer_to_set_run(&self, journal_index: u64, reference: &SetRunReference) {
+    pub(crate) fn refer_to_replicated(&self, journal_index: u64, reference: &ReplicatedDirectWriteRef) {
         let state = &mut *self.state.borrow_mut();
         let at = state.queue.partition_point(|indexed| indexed.index < journal_index);
         let (entry, body) = (&mut state.queue[at].entry, Bytes::from(reference.encode()));
         state.search.saved_bytes += entry.payload_bytes - body.len();
-        self.run_bytes.set(self.run_bytes.get() + reference.location.bytes as u64);
-        entry.header.kind = EntryKind::SetRun;
+        self.direct_write_bytes.set(self.direct_write_bytes.get() + reference.location.bytes as u64);
+        entry.header.kind = EntryKind::ReplicatedDirectWrite;
         (entry.payload_bytes, entry.body, entry.checksum) = (body.len(), body, None);
     }
 
-    /// Replaces the entries of runs by their references. Each reference takes the place of its run's first entry. The
-    /// index of any other entry passes to the entry before it, so it is durable no earlier than the reference.
-    pub(crate) fn refer_to(&self, written: Vec<(Run, Reference)>) {
+    /// Replaces the entries of direct writes by their references. Each reference takes the place of its direct write's
+    /// first entry. The index of any other entry passes to the entry before it, so it is durable no earlier than the
+    /// reference.
+    pub(crate) fn refer_to(&self, written: Vec<(DirectWrite, DirectWriteRef)>) {
         let state = &mut *self.state.borrow_mut();
         let mut merged = Vec::new();
-        for (run, reference) in written {
+        for (direct, reference) in written {
             let slot = |index: u64| state.queue.partition_point(|indexed| indexed.index < index);
-            let sync_within_ms = run.indexes.iter().map(|index| state.queue[slot(*index)].entry.sync_within_ms).min();
-            let (first, body) = (slot(run.indexes[0]), Bytes::from(reference.encode()));
-            state.search.saved_bytes += run.bytes() + (run.indexes.len() - 1) * ENTRY_OVERHEAD as usize - body.len();
-            self.run_bytes.set(self.run_bytes.get() + run.bytes() as u64);
+            let sync_within_ms =
+                direct.indexes.iter().map(|index| state.queue[slot(*index)].entry.sync_within_ms).min();
+            let (first, body) = (slot(direct.indexes[0]), Bytes::from(reference.encode()));
+            state.search.saved_bytes +=
+                direct.bytes() + (direct.indexes.len() - 1) * ENTRY_OVERHEAD as usize - body.len();
+            self.direct_write_bytes.set(self.direct_write_bytes.get() + direct.bytes() as u64);
             let entry = &mut state.queue[first].entry;
-            entry.header.kind = EntryKind::Run;
-            entry.header.end_offset = reference.batches.last().expect("a run has batches").end_offset();
+            entry.header.kind = EntryKind::DirectWrite;
+            entry.header.end_offset = reference.batches.last().expect("a direct write has batches").end_offset();
             *entry = QueuedEntry {
-                partition: Some(run.partition),
+                partition: Some(direct.partition),
                 parts: Slices::new(),
                 payload_bytes: body.len(),
                 body,
                 checksum: None,
-                end: run.end,
+                end: direct.end,
                 sync_within_ms: sync_within_ms.flatten(),
-                batches: run.indexes.len(),
+                batches: direct.indexes.len(),
                 done: None,
                 ..*entry
             };
-            merged.extend_from_slice(&run.indexes[1..]);
+            merged.extend_from_slice(&direct.indexes[1..]);
         }
         merged.sort_unstable();
         let mut merged = merged.into_iter().peekable();
