@@ -15,10 +15,8 @@ mod groups;
 mod guard;
 mod health;
 mod history;
-pub(crate) mod lane;
 mod metrics;
 mod open_connections;
-mod reading;
 mod records;
 mod remote;
 mod responses;
@@ -27,7 +25,6 @@ mod schemas;
 mod server;
 mod shards;
 mod topics;
-mod view;
 
 use std::io;
 use std::net::TcpListener;

@@ -30,6 +30,7 @@ mod error;
 mod error_map;
 mod fault;
 mod groups;
+mod handle;
 mod kafka;
 mod limits;
 mod listeners;

@@ -15,10 +15,10 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use super::Admin;
-use super::lane::Observed;
 use super::remote::Remote;
 use super::responses::{Handled, Named, Refusal, json_of, with_status};
 use crate::cluster_client::{Failure, NewRecord, Reset};
+use crate::handle::snapshots::Observed;
 use crate::limits;
 use crate::shard::calls::Call;
 use crate::shard::metadata_changes;

@@ -10,13 +10,13 @@ use ouzel_broker_core::ListenerProtocol;
 use ouzel_protocol::NodeId;
 use serde_json::{Map, Value, json};
 
-use super::lane::{self, ShardSnapshot};
 use super::responses::{Handled, json_of};
 use super::shards::NoResponse;
-use super::view::View;
 use super::{Admin, metrics};
 use crate::addresses::BoundListener;
 use crate::admin::Mailboxes;
+use crate::handle::snapshots::{self, ShardSnapshot};
+use crate::handle::view::View;
 use crate::process;
 use crate::shard::calls::Call;
 
@@ -25,7 +25,7 @@ type Reported = Result<Box<ShardSnapshot>, NoResponse>;
 pub(super) async fn cluster(State(admin): State<Arc<Admin>>) -> Handled {
     let mut asking = admin.shards.asking();
     let view = asking.view().await?;
-    let responses = asking.all(|| Call::in_turn(lane::shard)).await;
+    let responses = asking.all(|| Call::in_turn(snapshots::shard)).await;
     let uptime_ms = responses.iter().flatten().map(|shard| shard.uptime_ms).max().unwrap_or(0);
     let shards: Vec<Value> = (0u16..).zip(&responses).map(|(shard, response)| in_short(shard, response)).collect();
     let others = view.image.members().keys().filter(|node| **node != admin.node).map(|node| member(&view, *node));
@@ -105,7 +105,7 @@ fn in_short(shard: u16, response: &Reported) -> Value {
 }
 
 pub(super) async fn shards(State(admin): State<Arc<Admin>>) -> Response {
-    let responses = admin.shards.asking().all(|| Call::in_turn(lane::shard)).await;
+    let responses = admin.shards.asking().all(|| Call::in_turn(snapshots::shard)).await;
     let addresses = admin.shards.addresses();
     let rows: Vec<Value> = (0u16..)
         .zip(responses.iter().zip(addresses))

@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 
 use super::Admin;
 use super::groups::{Sources, lag, of_node};
-use super::lane::GroupDetail;
 use super::remote::LOOK_MS_MAX;
 use super::responses::{Handled, Named, Refusal, json_of};
+use crate::handle::snapshots::GroupDetail;
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 
 /// Topics that the summary of one group names.

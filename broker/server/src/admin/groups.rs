@@ -13,14 +13,14 @@ use ouzel_protocol::{AssignedTopic, MemberDescription, Offset, PartitionIndex, S
 use serde_json::{Value, json};
 
 use super::Admin;
-use super::lane::{self, CommittedAt, GroupDetail, GroupsSnapshot};
 use super::remote::{LOOK_MS_MAX, Remote};
 use super::responses::{Handled, Named, Refusal, json_of};
 use super::shards::Asking;
 use super::topics::{of_topic, statuses};
-use super::view::View;
 use crate::groups::errors::Unavailable;
 use crate::groups::partition_of;
+use crate::handle::snapshots::{self, CommittedAt, GroupDetail, GroupsSnapshot};
+use crate::handle::view::View;
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 use crate::partition_requests::PartitionRef;
 use crate::shard::calls::Call;
@@ -33,7 +33,7 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Handled {
 
 /// Returns the groups that this node coordinates, sorted by id and without their offsets.
 pub(super) async fn of_node(admin: &Admin) -> Result<GroupsSnapshot, Refusal> {
-    let question = || Call::in_turn(|here| lane::all_groups(here, ADMIN_ROW_COUNT_MAX, 0));
+    let question = || Call::in_turn(|here| snapshots::all_groups(here, ADMIN_ROW_COUNT_MAX, 0));
     let responses = admin.shards.asking().all(question).await;
     let mut groups = Vec::new();
     let (mut group_count, mut unread_count) = (0, 0);
@@ -74,7 +74,7 @@ impl<'a> Sources<'a> {
             return self.remote_group(group_id).await;
         }
         let asked = group_id.to_owned();
-        let response = self.admin.shards.asking().one(shard, Call::in_turn(|here| lane::group(here, asked))).await;
+        let response = self.admin.shards.asking().one(shard, Call::in_turn(|here| snapshots::group(here, asked))).await;
         let looked = response.map_err(|why| Refusal::by_shard(shard, why))?;
         let unread =
             |why: Unavailable| Refusal::unavailable(format!("group {group_id} cannot be shown now"), why.sentence());

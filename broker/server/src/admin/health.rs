@@ -12,14 +12,14 @@ use axum::response::Response;
 use serde_json::{Value, json};
 
 use super::Admin;
-use super::lane;
 use super::responses::with_status;
 use super::shards::{NoResponse, Phase, Shards};
+use crate::handle::snapshots;
 use crate::shard::calls::Call;
 
 /// Returns 200 if every shard responds, else 503. Lists the state of each shard.
 pub(super) async fn health(State(admin): State<Arc<Admin>>) -> Response {
-    let responses = admin.shards.asking().all(|| Call::in_task(lane::probe)).await;
+    let responses = admin.shards.asking().all(|| Call::in_task(snapshots::probe)).await;
     let responses: Vec<_> = responses.into_iter().map(|probed| probed?.ok_or(NoResponse::Late)).collect();
     let is_healthy = responses.iter().all(Result::is_ok);
     let shards: Vec<Value> = (0..)

@@ -12,8 +12,8 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::Admin;
-use super::lane::Observed;
 use super::responses::json_of;
+use crate::handle::snapshots::Observed;
 use crate::shard::calls::Call;
 
 const EVERY_MS: u64 = 5_000;

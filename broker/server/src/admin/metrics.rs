@@ -30,9 +30,9 @@ use ouzel_broker_core::MetadataImage;
 
 use super::Admin;
 use super::health::unready;
-use super::lane::{self, KeptTopics, ShardSnapshot, TopicsSnapshot};
 use super::shards::NoResponse;
 use crate::admin::Mailboxes;
+use crate::handle::snapshots::{self, KeptTopics, ShardSnapshot, TopicsSnapshot};
 use crate::limits;
 use crate::shard::calls::Call;
 use crate::shard::lanes::ShardAddress;
@@ -77,7 +77,7 @@ pub(super) async fn respond(State(admin): State<Arc<Admin>>) -> Response {
     let view = asking.view().await.ok();
     node(&mut text, &admin, view.as_ref().map(|view| &*view.image));
     host::write(&mut text, admin.started);
-    let asked = asking.all(|| Call::in_turn(lane::shard)).await;
+    let asked = asking.all(|| Call::in_turn(snapshots::shard)).await;
     let responses: Vec<_> = asked.into_iter().map(|response| response.map(Arc::from)).collect();
     let known = noted(&admin.last_known.shards, &responses);
     shards::write(&mut text, &responses, admin.shards.addresses());
@@ -87,7 +87,7 @@ pub(super) async fn respond(State(admin): State<Arc<Admin>>) -> Response {
         let kept = Arc::new(kept_topics(&view.image));
         let question = || {
             let kept = Arc::clone(&kept);
-            Call::in_turn(|here| lane::topics(here, kept))
+            Call::in_turn(|here| snapshots::topics(here, kept))
         };
         let asked = asking.all(question).await;
         let responses: Vec<_> = asked.into_iter().map(|response| response.map(Arc::new)).collect();

@@ -20,11 +20,11 @@ use ouzel_runtime::remote_oneshot;
 use serde_json::{Value, json};
 
 use super::Admin;
-use super::reading::{self, ReadFrom, ReadPart};
 use super::remote::Remote;
 use super::responses::{Handled, Named, Refusal, json_of};
 use super::schemas::{Decoded, Registry};
-use super::view::View;
+use crate::handle::reading::{self, ReadFrom, ReadPart};
+use crate::handle::view::View;
 use crate::limits;
 use crate::partition_requests::PartitionRef;
 use crate::shard::calls::Call;

@@ -13,9 +13,9 @@ use ouzel_runtime::remote_oneshot::Receiver;
 use ouzel_runtime::{Mailbox, SendError};
 use tokio::time::{Instant, timeout_at};
 
-use super::lane::Observed;
-use super::view::View;
 use crate::groups::Groups;
+use crate::handle::snapshots::Observed;
+use crate::handle::view::View;
 use crate::limits;
 use crate::shard::calls::{Call, Prepared};
 use crate::shard::lanes::ShardAddress;

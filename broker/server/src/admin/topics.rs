@@ -8,11 +8,11 @@ use ouzel_protocol::ShardIndex;
 use serde_json::{Map, Value, json};
 
 use super::Admin;
-use super::lane;
 use super::remote::{LOOK_MS_MAX, Remote};
 use super::responses::{Handled, Named, Refusal, json_of};
 use super::shards::Asking;
-use super::view::View;
+use crate::handle::snapshots;
+use crate::handle::view::View;
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 use crate::partition_requests::{PartitionRef, PartitionStatus};
 use crate::shard::calls::Call;
@@ -149,7 +149,7 @@ pub(super) async fn statuses(
     for (shard, (indices, rows)) in (0..).map(ShardIndex).zip(of_shards) {
         if !rows.is_empty() {
             indices_of.push(indices);
-            questions.push((shard, Call::in_turn(|here| lane::partitions(here, rows))));
+            questions.push((shard, Call::in_turn(|here| snapshots::partitions(here, rows))));
         }
     }
     let responses = asking.each(questions).await;

@@ -17,12 +17,12 @@ use ouzel_storage::{NodeStateFile, RecoveredShard, RecoveryProgress, StorageErro
 
 use crate::addresses::{Addresses, ShardListener};
 use crate::admin::Mailboxes;
-use crate::admin::lane::Observed;
 use crate::cluster::{self, member::Member};
 use crate::connection::connections::{self, Connections};
 use crate::data_dir;
 use crate::error::StartError;
 use crate::groups::{self, Groups};
+use crate::handle::snapshots::Observed;
 use crate::limits;
 use crate::node::accept;
 use crate::node::identity::{self, Identity};

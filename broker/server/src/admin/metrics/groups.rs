@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use ouzel_protocol::Offset;
 
 use super::super::groups::{ends, lag};
-use super::super::lane::{self, CommittedAt, GroupSnapshot};
 use super::super::shards::Asking;
-use super::super::view::View;
 use super::table;
 use super::text::Text;
+use crate::handle::snapshots::{self, CommittedAt, GroupSnapshot};
+use crate::handle::view::View;
 use crate::limits::{METRIC_GROUP_COUNT_MAX, METRIC_GROUP_PARTITION_COUNT_MAX};
 use crate::shard::calls::Call;
 
@@ -36,7 +36,7 @@ pub(super) async fn ask(asking: &mut Asking<'_>, view: &View) -> Lagging {
     let shard_count = asking.shards().addresses().len().max(1);
     let count_max = METRIC_GROUP_COUNT_MAX.div_ceil(shard_count);
     let offset_count_max = METRIC_GROUP_PARTITION_COUNT_MAX.div_ceil(shard_count);
-    let question = || Call::in_turn(move |here| lane::all_groups(here, count_max, offset_count_max));
+    let question = || Call::in_turn(move |here| snapshots::all_groups(here, count_max, offset_count_max));
     let mut lagging = Lagging::default();
     for of_shard in asking.all(question).await.into_iter().flatten() {
         lagging.groups.extend(of_shard.groups);

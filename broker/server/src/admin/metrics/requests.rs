@@ -8,9 +8,9 @@ use ouzel_protocol::ErrorCode;
 use ouzel_runtime::HistogramCounts;
 use strum::VariantArray;
 
-use super::super::lane::ShardSnapshot;
 use super::table;
 use super::text::Text;
+use crate::handle::snapshots::ShardSnapshot;
 use crate::shard::meter::Stage;
 
 pub(super) fn write(text: &mut Text, shards: &[Arc<ShardSnapshot>]) {

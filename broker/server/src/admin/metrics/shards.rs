@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use strum::VariantArray;
 
-use super::super::lane::ShardSnapshot;
 use super::super::shards::NoResponse;
 use super::table::{self, Metric};
 use super::text::Text;
 use crate::admin::Mailboxes;
+use crate::handle::snapshots::ShardSnapshot;
 use crate::wire_protocol::WireProtocol;
 
 /// The names of the states of a log.

@@ -3,8 +3,8 @@
 use ouzel_protocol::native::{FetchPartition, FetchRequest};
 use ouzel_protocol::{ErrorCode, Offset, OffsetSpec};
 
-use super::super::reading::{ReadFrom, ReadPart};
 use crate::cluster_client::{ClusterClient, Failure};
+use crate::handle::reading::{ReadFrom, ReadPart};
 use crate::limits::ADMIN_READ_BYTES_MAX;
 use crate::partition_requests::PartitionRef;
 

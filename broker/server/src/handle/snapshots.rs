@@ -121,7 +121,7 @@ pub(crate) struct CommittedAt {
 }
 
 impl CommittedAt {
-    pub(super) fn at(&self) -> (&str, PartitionIndex) {
+    pub(crate) fn at(&self) -> (&str, PartitionIndex) {
         (self.topic.as_str(), self.partition)
     }
 }
@@ -206,7 +206,7 @@ impl<'a> Steps<'a> {
 /// Responds after the same waits as a small request of a client: for the memory of the request, for one of the few
 /// places among requests for descriptions, for room among unsent responses, and for the shard's queue. Gives up soon
 /// after the admin server does.
-pub(super) async fn probe(here: Rc<Observed>) -> Option<ShardStatus> {
+pub(crate) async fn probe(here: Rc<Observed>) -> Option<ShardStatus> {
     let state = &*here.state;
     let deadline = state.shard.now() + Duration::from_millis(2 * limits::ADMIN_RESPONSE_MS_MAX);
     let described = timeout_at(&state.shard, deadline, async {
@@ -222,7 +222,7 @@ pub(super) async fn probe(here: Rc<Observed>) -> Option<ShardStatus> {
 }
 
 /// Returns the shard's counters.
-pub(super) async fn shard(here: Rc<Observed>) -> Box<ShardSnapshot> {
+pub(crate) async fn shard(here: Rc<Observed>) -> Box<ShardSnapshot> {
     let state = &*here.state;
     Box::new(ShardSnapshot {
         described: status::describe(state),
@@ -236,7 +236,7 @@ pub(super) async fn shard(here: Rc<Observed>) -> Box<ShardSnapshot> {
 }
 
 /// Returns traffic and size of the shard's partitions, summed by topic. The copies of followers count too.
-pub(super) async fn topics(here: Rc<Observed>, kept: Arc<KeptTopics>) -> TopicsSnapshot {
+pub(crate) async fn topics(here: Rc<Observed>, kept: Arc<KeptTopics>) -> TopicsSnapshot {
     let state = &*here.state;
     let image = state.topics.image();
     let steps = Steps::new(state);
@@ -285,7 +285,7 @@ impl TopicsSnapshot {
     }
 }
 
-pub(super) async fn partitions(here: Rc<Observed>, rows: Vec<PartitionRef>) -> Vec<PartitionStatus> {
+pub(crate) async fn partitions(here: Rc<Observed>, rows: Vec<PartitionRef>) -> Vec<PartitionStatus> {
     let state = &*here.state;
     let mut statuses = Vec::with_capacity(rows.len());
     for rows in rows.chunks(limits::ADMIN_SLICE_COUNT) {
@@ -296,7 +296,7 @@ pub(super) async fn partitions(here: Rc<Observed>, rows: Vec<PartitionRef>) -> V
 }
 
 /// Returns the shard's groups and their committed offsets, up to these numbers.
-pub(super) async fn all_groups(here: Rc<Observed>, count_max: usize, offset_count_max: usize) -> GroupsSnapshot {
+pub(crate) async fn all_groups(here: Rc<Observed>, count_max: usize, offset_count_max: usize) -> GroupsSnapshot {
     let Observed { state, groups, .. } = &*here;
     let mut found = GroupsSnapshot::default();
     let mut offsets_left = offset_count_max;
@@ -361,7 +361,7 @@ fn committed(groups: &GroupCoordinator, group_id: &str, count_max: usize) -> Vec
 }
 
 /// Returns `None` if no group has this name.
-pub(super) async fn group(here: Rc<Observed>, group_id: String) -> Result<Option<Box<GroupDetail>>, Unavailable> {
+pub(crate) async fn group(here: Rc<Observed>, group_id: String) -> Result<Option<Box<GroupDetail>>, Unavailable> {
     let (groups, group_id) = (&here.groups, group_id.as_str());
     let Some(topic) = groups::offsets_topic(&groups.state) else { return Ok(None) };
     let at = groups::partition_of(&topic, group_id);
@@ -374,7 +374,7 @@ pub(super) async fn group(here: Rc<Observed>, group_id: String) -> Result<Option
     })
 }
 
-pub(super) async fn some_connections(here: Rc<Observed>, count_max: usize) -> ConnectionsSnapshot {
+pub(crate) async fn some_connections(here: Rc<Observed>, count_max: usize) -> ConnectionsSnapshot {
     let Observed { state, connections, .. } = &*here;
     let (now, steps) = (state.shard.now(), Steps::new(state));
     let all = connections.all();

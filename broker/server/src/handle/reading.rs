@@ -11,7 +11,7 @@ use ouzel_protocol::{ErrorCode, Offset, OffsetSpec};
 use ouzel_runtime::remote_oneshot::Receiver;
 use ouzel_storage::StorageError;
 
-use super::lane::Observed;
+use super::snapshots::Observed;
 use crate::error_map;
 use crate::limits::ADMIN_READ_BYTES_MAX;
 use crate::partition_requests::PartitionRef;
@@ -41,7 +41,7 @@ pub(crate) struct ReadPart {
 
 /// Reads whole batches, up to [`ADMIN_READ_BYTES_MAX`] unless the first is larger. Counts their memory until the admin
 /// server closes `released`.
-pub(super) async fn read(
+pub(crate) async fn read(
     here: Rc<Observed>,
     at: PartitionRef,
     from: ReadFrom,

@@ -13,43 +13,43 @@ use crate::shard::state::ShardState;
 /// The knowledge of one shard at one moment.
 #[derive(Debug)]
 pub(crate) struct View {
-    pub(super) image: Arc<MetadataImage>,
-    pub(super) leaders: Arc<Leaders>,
-    pub(super) node: NodeId,
+    pub(crate) image: Arc<MetadataImage>,
+    pub(crate) leaders: Arc<Leaders>,
+    pub(crate) node: NodeId,
     shards: u16,
 }
 
 /// A replica set as its leader last reported it, without the nodes that are down.
 #[derive(Debug, Serialize)]
-pub(super) struct SetRow {
-    pub(super) id: u32,
-    pub(super) leader: Option<u32>,
-    pub(super) term: u64,
+pub(crate) struct SetRow {
+    pub(crate) id: u32,
+    pub(crate) leader: Option<u32>,
+    pub(crate) term: u64,
     /// The voters. Further nodes follow the metadata without a vote.
-    pub(super) replicas: Vec<u32>,
-    pub(super) in_sync: Vec<u32>,
-    pub(super) lag_entries: u64,
-    pub(super) partitions: usize,
+    pub(crate) replicas: Vec<u32>,
+    pub(crate) in_sync: Vec<u32>,
+    pub(crate) lag_entries: u64,
+    pub(crate) partitions: usize,
 }
 
 impl View {
-    pub(super) fn of(state: &ShardState) -> Self {
+    pub(crate) fn of(state: &ShardState) -> Self {
         let shards = state.links.len() as u16;
         Self { image: state.topics.image(), leaders: state.topics.leaders(), node: state.node, shards }
     }
 
     /// Returns a partition with its present leader, the leader's shard, and the leader epoch.
-    pub(super) fn resolve(&self, partition: &Partition) -> Partition {
+    pub(crate) fn resolve(&self, partition: &Partition) -> Partition {
         self.leaders.resolve(&self.image, partition)
     }
 
     /// Returns the shard that has this node's copy of a partition.
-    pub(super) fn shard_here(&self, partition: &Partition) -> Option<ShardIndex> {
+    pub(crate) fn shard_here(&self, partition: &Partition) -> Option<ShardIndex> {
         self.image.shard_on(partition, self.node, self.shards)
     }
 
     /// Returns the address of a member's first listener of a protocol.
-    pub(super) fn address(&self, node: NodeId, protocol: ListenerProtocol) -> Option<String> {
+    pub(crate) fn address(&self, node: NodeId, protocol: ListenerProtocol) -> Option<String> {
         let registration = &self.image.members().get(&node)?.registration;
         let endpoint = registration.endpoints.iter().find(|endpoint| endpoint.protocol == protocol)?;
         let (host, port) = (endpoint.host.as_deref().unwrap_or(registration.peer_address().0), endpoint.port);
@@ -57,7 +57,7 @@ impl View {
     }
 
     /// Returns all replica sets, that of the metadata first.
-    pub(super) fn sets(&self) -> impl Iterator<Item = SetRow> {
+    pub(crate) fn sets(&self) -> impl Iterator<Item = SetRow> {
         self.image.sets().map(|(id, set)| {
             let status = self.leaders.statuses.get(&id);
             let voters = self.image.plan(set).voters.into_iter().map(|voter| voter.node());
@@ -76,12 +76,12 @@ impl View {
     }
 
     /// Counts the replicated partitions with a replica that is down or behind.
-    pub(super) fn under_replicated_count(&self) -> usize {
+    pub(crate) fn under_replicated_count(&self) -> usize {
         self.sets().filter(|set| set.in_sync.len() < set.replicas.len()).map(|set| set.partitions).sum()
     }
 
     /// Counts the partitions without a leader, including those whose only copy is on a node that is down.
-    pub(super) fn leaderless_count(&self) -> usize {
+    pub(crate) fn leaderless_count(&self) -> usize {
         self.image.partitions().filter(|(_, _, partition)| self.resolve(partition).leader.is_none()).count()
     }
 }
