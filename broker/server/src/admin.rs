@@ -35,12 +35,10 @@ use std::time::SystemTime;
 use ouzel_protocol::NodeId;
 use tokio::sync::oneshot;
 
-use crate::addresses::Addresses;
 use crate::cluster_client::Connect;
 use crate::config::{BrokerConfig, ShownSetting};
-use shards::Shards;
-
-pub(crate) use shards::Mailboxes;
+use crate::handle::BrokerHandle;
+use shards::ShardCalls;
 
 /// The stack of the admin thread. Decoders recurse up to their depth limits, with large frames if not optimized.
 const STACK_BYTES: usize = 16 << 20;
@@ -48,9 +46,8 @@ const STACK_BYTES: usize = 16 << 20;
 /// State that all request handlers share.
 #[derive(Debug)]
 struct Admin {
-    shards: Shards,
+    broker: BrokerHandle,
     node: NodeId,
-    addresses: Addresses,
     started: SystemTime,
     last_known: metrics::LastKnown,
     settings: Vec<ShownSetting>,
@@ -59,10 +56,16 @@ struct Admin {
     connect: Option<Connect>,
 }
 
+impl Admin {
+    /// Starts the time limit for the calls of one request to the shards.
+    fn calls(&self) -> ShardCalls<'_> {
+        ShardCalls::new(self.broker.shards())
+    }
+}
+
 /// The thread of the admin server. Dropping it ends the thread.
 #[derive(Debug)]
 pub(crate) struct AdminServer {
-    admin: Arc<Admin>,
     /// Ends the thread when it is dropped.
     end: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
@@ -70,7 +73,7 @@ pub(crate) struct AdminServer {
 
 impl AdminServer {
     /// Starts the thread and handles requests on `listener`, while the broker still starts.
-    pub(crate) fn start(listener: TcpListener, config: &BrokerConfig, addresses: Addresses) -> io::Result<Self> {
+    pub(crate) fn start(listener: TcpListener, config: &BrokerConfig, broker: BrokerHandle) -> io::Result<Self> {
         listener.set_nonblocking(true)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let listener = {
@@ -78,9 +81,8 @@ impl AdminServer {
             tokio::net::TcpListener::from_std(listener)?
         };
         let admin = Arc::new(Admin {
-            shards: Shards::default(),
+            broker,
             node: config.node,
-            addresses,
             started: SystemTime::now(),
             last_known: metrics::LastKnown::default(),
             settings: config.settings.clone(),
@@ -89,22 +91,11 @@ impl AdminServer {
             connect: config.cluster_client,
         });
         let (end, ended) = oneshot::channel();
-        let of_thread = Arc::clone(&admin);
         let thread = std::thread::Builder::new().name("admin".to_owned()).stack_size(STACK_BYTES).spawn(move || {
-            runtime.spawn(history::record(Arc::clone(&of_thread)));
-            runtime.block_on(server::serve(listener, of_thread, ended));
+            runtime.spawn(history::record(Arc::clone(&admin)));
+            runtime.block_on(server::serve(listener, admin, ended));
         })?;
-        Ok(Self { admin, end: Some(end), thread: Some(thread) })
-    }
-
-    /// Lets the server ask the shards. Call it once the listeners of all shards are open.
-    pub(crate) fn serving(&self, shards: Vec<Mailboxes>) {
-        self.admin.shards.serve(shards);
-    }
-
-    /// Marks the broker as stopping. Call it when the broker accepts no new requests.
-    pub(crate) fn stopping(&self) {
-        self.admin.shards.stop();
+        Ok(Self { end: Some(end), thread: Some(thread) })
     }
 }
 

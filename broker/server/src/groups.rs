@@ -134,7 +134,7 @@ pub(crate) async fn is_any_group_kept(state: &ShardState) -> bool {
 }
 
 /// Returns the partition of `__consumer_offsets` that stores a group.
-pub(crate) fn partition_of(topic: &Topic, group_id: &str) -> PartitionRef {
+pub fn partition_of(topic: &Topic, group_id: &str) -> PartitionRef {
     let count = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
     PartitionRef { topic_id: topic.topic_id, partition: partition_for(group_id, count) }
 }

@@ -1,5 +1,111 @@
-//! The work that shards do for the admin server.
+//! The broker as another thread sees it: its phase, and a handle to each shard. The admin server has no other way to
+//! the shards. It sends them fixed kinds of calls and gets copies of their state, so none of its code runs on a shard.
 
 pub(crate) mod reading;
+pub(crate) mod shard_handle;
 pub(crate) mod snapshots;
 pub(crate) mod view;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+
+pub use reading::{ReadFrom, ReadPart};
+pub use shard_handle::{NoResponse, PendingResponse, ShardHandle};
+pub use snapshots::{
+    CommittedAt, ConnectionSnapshot, ConnectionsSnapshot, GroupDetail, GroupSnapshot, GroupsSnapshot, KeptTopics,
+    ShardSnapshot, TopicTotals, TopicsSnapshot,
+};
+pub use view::{SetRow, View};
+
+pub use crate::groups::errors::Unavailable;
+pub use crate::groups::partition_of;
+pub use crate::limits::{ADMIN_LANE_COUNT_MAX, ADMIN_READ_BYTES_MAX, ADMIN_RESPONSE_MS_MAX, ADMIN_ROW_COUNT_MAX};
+pub use crate::partition_requests::{PartitionRef, PartitionStatus};
+pub use crate::shard::leaders::Leaders;
+pub use crate::shard::meter::{Measures, ProtocolMeasures, Stage};
+pub use crate::shard::status::ShardStatus;
+pub use crate::wire_protocol::{RequestKind, WireProtocol};
+
+use crate::addresses::Addresses;
+
+/// A handle to a broker, for any thread. It exists before recovery begins.
+#[derive(Clone, Debug)]
+pub struct BrokerHandle(Arc<SharedState>);
+
+#[derive(Debug)]
+struct SharedState {
+    addresses: Addresses,
+    shards: OnceLock<Vec<ShardHandle>>,
+    is_stopping: AtomicBool,
+}
+
+/// The phase of the broker's life.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Phase {
+    /// The broker recovers.
+    Starting,
+    /// The listeners of all shards are open.
+    Serving,
+    /// The broker accepts no new requests.
+    Stopping,
+}
+
+impl BrokerHandle {
+    /// Returns the addresses that the broker listens on, with the ports that were bound.
+    pub fn addresses(&self) -> &Addresses {
+        &self.0.addresses
+    }
+
+    /// Returns the present phase.
+    pub fn phase(&self) -> Phase {
+        if self.0.is_stopping.load(Ordering::Relaxed) {
+            Phase::Stopping
+        } else if self.0.shards.get().is_some() {
+            Phase::Serving
+        } else {
+            Phase::Starting
+        }
+    }
+
+    /// Returns all shards, by index. There are none before the shards serve.
+    pub fn shards(&self) -> &[ShardHandle] {
+        self.0.shards.get().map_or(&[], Vec::as_slice)
+    }
+
+    pub(crate) fn new(addresses: Addresses) -> Self {
+        Self(Arc::new(SharedState { addresses, shards: OnceLock::new(), is_stopping: AtomicBool::new(false) }))
+    }
+
+    /// Publishes the shards. Call it once, when the listeners of all shards are open.
+    pub(crate) fn mark_serving(&self, shards: Vec<ShardHandle>) {
+        assert!(self.0.shards.set(shards).is_ok(), "a broker starts once");
+    }
+
+    /// Marks the broker as stopping. Call it when the broker accepts no new requests.
+    pub(crate) fn mark_stopping(&self) {
+        self.0.is_stopping.store(true, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_broker_starts_then_serves_then_stops() {
+        let native = ([127, 0, 0, 1], 0).into();
+        let broker = BrokerHandle::new(Addresses {
+            native,
+            shards: Vec::new(),
+            kafka: None,
+            admin: None,
+            listeners: Vec::new(),
+        });
+        assert_eq!(broker.phase(), Phase::Starting);
+        broker.mark_serving(Vec::new());
+        assert_eq!(broker.phase(), Phase::Serving);
+        broker.mark_stopping();
+        assert_eq!(broker.phase(), Phase::Stopping);
+    }
+}

@@ -30,7 +30,7 @@ mod error;
 mod error_map;
 mod fault;
 mod groups;
-mod handle;
+pub mod handle;
 mod kafka;
 mod limits;
 mod listeners;

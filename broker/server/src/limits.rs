@@ -201,9 +201,9 @@ pub(crate) const GROUP_SNAPSHOT_SLICE_RECORDS: usize = 512;
 /// Bytes of a snapshot that are written or read at once.
 pub(crate) const GROUP_SNAPSHOT_BUFFER_BYTES: usize = 256 * 1024;
 /// Requests of the admin server in the mailbox of one shard. Further ones are refused at the sender.
-pub(crate) const ADMIN_LANE_COUNT_MAX: usize = 32;
+pub const ADMIN_LANE_COUNT_MAX: usize = 32;
 /// Time that the admin server waits for a shard before it reports that the shard does not respond.
-pub(crate) const ADMIN_RESPONSE_MS_MAX: u64 = 1_000;
+pub const ADMIN_RESPONSE_MS_MAX: u64 = 1_000;
 /// Partitions, groups or connections that a shard reads for the admin server before other tasks run. They take a
 /// fraction of a millisecond.
 pub(crate) const ADMIN_SLICE_COUNT: usize = 256;
@@ -229,7 +229,7 @@ pub(crate) const METRIC_GROUP_PARTITION_COUNT_MAX: usize = 5_000;
 /// Groups of one coordinator that the admin server lists. If there are more, it only counts them.
 pub(crate) const ADMIN_COORDINATOR_GROUP_COUNT_MAX: usize = 10_000;
 /// Rows in one response of the admin server: topics, groups, connections or offsets.
-pub(crate) const ADMIN_ROW_COUNT_MAX: usize = 10_000;
+pub const ADMIN_ROW_COUNT_MAX: usize = 10_000;
 /// Time that the admin server waits for a shard that needs the disk or changes the metadata.
 pub(crate) const ADMIN_TASK_MS_MAX: u64 = 8_000;
 /// Largest body of a request to the admin server.
@@ -247,7 +247,7 @@ pub(crate) const ADMIN_RECORD_BYTES_DEFAULT: usize = 4 * 1024;
 /// Headers of a record that the admin server shows.
 pub(crate) const ADMIN_RECORD_HEADER_COUNT_MAX: usize = 256;
 /// Bytes of batches that the admin server reads for one response. The first batch may be larger.
-pub(crate) const ADMIN_READ_BYTES_MAX: usize = 1024 * 1024;
+pub const ADMIN_READ_BYTES_MAX: usize = 1024 * 1024;
 /// Bytes that one batch may have after it is decompressed for the admin server.
 pub(crate) const ADMIN_BATCH_OPENED_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Decompressed bytes after which no further batch is opened for a response.

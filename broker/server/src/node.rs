@@ -29,6 +29,7 @@ use crate::admin::AdminServer;
 use crate::config::BrokerConfig;
 use crate::data_dir::DataDir;
 use crate::error::{StartError, StopError};
+use crate::handle::BrokerHandle;
 use crate::listeners::{self, Bound};
 use crate::node::life::{Control, ShardUp};
 use crate::node::pulse::Pulse;
@@ -45,14 +46,15 @@ pub struct Broker;
 pub struct RunningBroker {
     shards: Vec<ShardUp>,
     threads: Vec<ShardThread>,
-    addresses: Arc<Addresses>,
+    handle: BrokerHandle,
     summary: RecoverySummary,
     incarnation: Incarnation,
     /// Receives the index of each shard that ends, once.
     exits: mpsc::Receiver<u16>,
     data_dir: DataDir,
     executor: ExecutorKind,
-    admin: Option<AdminServer>,
+    /// Ends after the shards.
+    _admin: Option<AdminServer>,
 }
 
 type ShardThread = JoinHandle<Result<(), StartError>>;
@@ -98,8 +100,9 @@ impl Broker {
             tracing::warn!(%warning, "host");
         }
         let Bound { addresses, shards: listeners, admin } = listeners::bind(&config)?;
+        let handle = BrokerHandle::new(addresses.clone());
         let admin = admin
-            .map(|listener| AdminServer::start(listener, &config, addresses.clone()))
+            .map(|listener| AdminServer::start(listener, &config, handle.clone()))
             .transpose()
             .map_err(StartError::Admin)?;
         let (exit, exits) = mpsc::channel();
@@ -109,11 +112,19 @@ impl Broker {
         let addresses = Arc::new(addresses);
         match block_on_thread(steps::bring_up(&shards, listeners, &addresses, progress)) {
             Ok((summary, incarnation)) => {
-                if let Some(admin) = &admin {
-                    admin.serving(shards.iter().map(|up| up.mailboxes.clone()).collect());
-                }
+                handle.mark_serving(shards.iter().map(|up| up.handle.clone()).collect());
                 let executor = config.executor;
-                Ok(RunningBroker { shards, threads, addresses, summary, incarnation, exits, data_dir, admin, executor })
+                Ok(RunningBroker {
+                    shards,
+                    threads,
+                    handle,
+                    summary,
+                    incarnation,
+                    exits,
+                    data_dir,
+                    executor,
+                    _admin: admin,
+                })
             }
             Err(error) => {
                 // A shard ends when the sender of its control messages is dropped.
@@ -178,7 +189,7 @@ fn spawn_shards(
 impl RunningBroker {
     /// Returns the addresses that the broker listens on, with the ports that were bound.
     pub fn addresses(&self) -> &Addresses {
-        &self.addresses
+        self.handle.addresses()
     }
 
     /// Returns the findings of recovery at this start.
@@ -190,8 +201,8 @@ impl RunningBroker {
     pub fn ready_line(&self) -> String {
         let or_dash =
             |address: Option<std::net::SocketAddr>| address.map_or("-".to_owned(), |address| address.to_string());
-        let Addresses { native, shards, kafka, admin, .. } = &*self.addresses;
-        let peer = self.addresses.peer().map(|peer| format!(" peer={peer}")).unwrap_or_default();
+        let Addresses { native, shards, kafka, admin, .. } = self.addresses();
+        let peer = self.addresses().peer().map(|peer| format!(" peer={peer}")).unwrap_or_default();
         format!(
             "ouzel ready kafka={} native={native} admin={} shards={}{peer}",
             or_dash(*kafka),
@@ -209,9 +220,7 @@ impl RunningBroker {
     /// Stops the broker: accepts no new requests, finishes those in flight, closes the logs. Blocks until all threads
     /// have ended. Returns the first failure, but stops all shards.
     pub fn stop(self) -> Result<(), StopError> {
-        if let Some(admin) = &self.admin {
-            admin.stopping();
-        }
+        self.handle.mark_stopping();
         let mut outcome = block_on_thread(steps::shut_down(&self.shards));
         for (ShardUp { index, .. }, thread) in self.shards.into_iter().zip(self.threads) {
             let ended = match thread.join() {

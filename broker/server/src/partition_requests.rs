@@ -10,7 +10,7 @@ use ouzel_storage::PartitionSegments;
 
 /// Names a partition across shards. The owner looks it up in its own metadata, at this version or a newer one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct PartitionRef {
+pub struct PartitionRef {
     /// Id of the topic.
     pub topic_id: TopicId,
     /// Number of the partition in that topic.
@@ -158,7 +158,7 @@ const NO_SEGMENTS: PartitionSegments =
 
 /// The status of one partition, from its owner.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct PartitionStatus {
+pub struct PartitionStatus {
     /// Offset of the oldest record.
     pub log_start: Offset,
     /// Offset after the last record that consumers can read.
@@ -173,11 +173,11 @@ pub(crate) struct PartitionStatus {
 
 impl PartitionStatus {
     /// The status of a partition whose owner is not known or does not respond.
-    pub(crate) const OFFLINE: Self =
+    pub const OFFLINE: Self =
         Self { log_start: Offset::ZERO, end_offset: Offset::ZERO, bytes: 0, segments: NO_SEGMENTS, state: "offline" };
 
     /// Returns whether the status is from the partition's owner.
-    pub(crate) fn is_known(&self) -> bool {
+    pub fn is_known(&self) -> bool {
         self.state != Self::OFFLINE.state
     }
 }

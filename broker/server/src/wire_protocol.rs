@@ -16,7 +16,7 @@ pub enum WireProtocol {
 
 /// The API of a request, in its protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RequestKind {
+pub enum RequestKind {
     /// A request of the native protocol.
     Native(Api),
     /// A request of Kafka's protocol.
@@ -25,7 +25,7 @@ pub(crate) enum RequestKind {
 
 impl RequestKind {
     /// Returns the name of the API.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Native(api) => api.name(),
             Self::Kafka(key) => key.api().name,
@@ -33,7 +33,7 @@ impl RequestKind {
     }
 
     /// Returns the protocol of the API.
-    pub(crate) fn protocol(self) -> WireProtocol {
+    pub fn protocol(self) -> WireProtocol {
         match self {
             Self::Native(_) => WireProtocol::Native,
             Self::Kafka(_) => WireProtocol::Kafka,

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::extract::State;
@@ -18,10 +17,7 @@ use super::Admin;
 use super::remote::Remote;
 use super::responses::{Handled, Named, Refusal, json_of, with_status};
 use crate::cluster_client::{Failure, NewRecord, Reset};
-use crate::handle::snapshots::Observed;
 use crate::limits;
-use crate::shard::calls::Call;
-use crate::shard::metadata_changes;
 
 /// A topic to create. Absent fields have their defaults.
 #[derive(Debug, Deserialize)]
@@ -105,9 +101,7 @@ fn parse<T: DeserializeOwned>(body: &[u8], purpose: &str) -> Result<T, Refusal> 
 /// Proposes a command. Returns the part of the change that failed after the commit, as text for a person, usually
 /// empty. If the response does not arrive in time, the change may still be made.
 async fn propose(admin: &Admin, command: Command, topic: &str, done: &str) -> Result<String, Refusal> {
-    let within = Duration::from_millis(limits::ADMIN_TASK_MS_MAX);
-    let question = Call::<Observed>::in_task(async |here| metadata_changes::propose(&here.state, command).await);
-    let response = admin.shards.ask_within(within, ShardIndex(0), question).await;
+    let response = admin.calls().one_slow(ShardIndex(0), |shard| shard.propose(command)).await;
     let refusal = |code, message| failed(&format!("topic {topic}"), done, Failure { code, message });
     response.map_err(|why| refusal(None, why.to_string()))?.map_err(|(error, why)| refusal(Some(error), why))
 }

@@ -10,22 +10,18 @@ use ouzel_broker_core::ListenerProtocol;
 use ouzel_protocol::NodeId;
 use serde_json::{Map, Value, json};
 
+use super::Admin;
 use super::responses::{Handled, json_of};
-use super::shards::NoResponse;
-use super::{Admin, metrics};
 use crate::addresses::BoundListener;
-use crate::admin::Mailboxes;
-use crate::handle::snapshots::{self, ShardSnapshot};
-use crate::handle::view::View;
+use crate::handle::{NoResponse, ShardHandle, ShardSnapshot, View};
 use crate::process;
-use crate::shard::calls::Call;
 
 type Reported = Result<Box<ShardSnapshot>, NoResponse>;
 
 pub(super) async fn cluster(State(admin): State<Arc<Admin>>) -> Handled {
-    let mut asking = admin.shards.asking();
-    let view = asking.view().await?;
-    let responses = asking.all(|| Call::in_turn(snapshots::shard)).await;
+    let mut calls = admin.calls();
+    let view = calls.view().await?;
+    let responses = calls.all(ShardHandle::snapshot).await;
     let uptime_ms = responses.iter().flatten().map(|shard| shard.uptime_ms).max().unwrap_or(0);
     let shards: Vec<Value> = (0u16..).zip(&responses).map(|(shard, response)| in_short(shard, response)).collect();
     let others = view.image.members().keys().filter(|node| **node != admin.node).map(|node| member(&view, *node));
@@ -56,11 +52,11 @@ fn member(view: &View, node: NodeId) -> Value {
 
 /// Returns this node, with the details that no other node knows.
 fn own(admin: &Admin, view: &View, uptime_ms: u64, shards: &[Value]) -> Value {
-    let addresses = &admin.addresses;
+    let addresses = admin.broker.addresses();
     let mut node = json!({
         "node": admin.node.0,
         "version": env!("CARGO_PKG_VERSION"),
-        "phase": admin.shards.phase().into_str(),
+        "phase": admin.broker.phase(),
         "uptime_ms": uptime_ms,
         "addresses": {
             "kafka": addresses.kafka,
@@ -105,8 +101,8 @@ fn in_short(shard: u16, response: &Reported) -> Value {
 }
 
 pub(super) async fn shards(State(admin): State<Arc<Admin>>) -> Response {
-    let responses = admin.shards.asking().all(|| Call::in_turn(snapshots::shard)).await;
-    let addresses = admin.shards.addresses();
+    let responses = admin.calls().all(ShardHandle::snapshot).await;
+    let addresses = admin.broker.shards();
     let rows: Vec<Value> = (0u16..)
         .zip(responses.iter().zip(addresses))
         .map(|(shard, (response, address))| at_length(shard, response, address))
@@ -114,11 +110,11 @@ pub(super) async fn shards(State(admin): State<Arc<Admin>>) -> Response {
     json_of(&json!({ "shards": rows }))
 }
 
-fn at_length(shard: u16, response: &Reported, address: &Mailboxes) -> Value {
+fn at_length(shard: u16, response: &Reported, address: &ShardHandle) -> Value {
     let mut row = in_short(shard, response);
     let Some(fields) = row.as_object_mut() else { return row };
     let queues: Map<String, Value> =
-        metrics::queues(address).into_iter().map(|(lane, queued)| (lane.to_owned(), queued.into())).collect();
+        address.queue_lengths().into_iter().map(|(lane, queued)| (lane.to_owned(), queued.into())).collect();
     fields.insert("queues".to_owned(), queues.into());
     if let Ok(ShardSnapshot { uptime_ms, stats, store, requests_in_flight, connection_bytes, .. }) = response.as_deref()
     {

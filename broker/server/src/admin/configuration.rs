@@ -13,7 +13,7 @@ use super::responses::json_of;
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Response {
     // Before the broker serves, there is no image, and the response has the settings of the start.
-    let image = admin.shards.asking().view().await.ok().map(|view| view.image);
+    let image = admin.calls().view().await.ok().map(|view| view.image);
     let mut settings = admin.settings.clone();
     for setting in &mut settings {
         if let Some(changed) = image.as_ref().and_then(|image| changed_value(image, &setting.key)) {

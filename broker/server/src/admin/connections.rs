@@ -8,14 +8,12 @@ use serde_json::json;
 
 use super::Admin;
 use super::responses::{Handled, Refusal, json_of};
-use crate::handle::snapshots::{self, ConnectionsSnapshot};
+use crate::handle::ConnectionsSnapshot;
 use crate::limits::ADMIN_ROW_COUNT_MAX;
-use crate::shard::calls::Call;
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Handled {
-    let count_max = ADMIN_ROW_COUNT_MAX / admin.shards.addresses().len().max(1);
-    let responses =
-        admin.shards.asking().all(|| Call::in_turn(move |here| snapshots::some_connections(here, count_max))).await;
+    let count_max = ADMIN_ROW_COUNT_MAX / admin.broker.shards().len().max(1);
+    let responses = admin.calls().all(|shard| shard.connections(count_max)).await;
     let (mut rows, mut left_out_count) = (Vec::new(), 0);
     for (shard, response) in (0..).map(ShardIndex).zip(responses) {
         let ConnectionsSnapshot { connections, left_out } = response.map_err(|why| Refusal::by_shard(shard, why))?;

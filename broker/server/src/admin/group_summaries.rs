@@ -12,7 +12,7 @@ use super::Admin;
 use super::groups::{Sources, lag, of_node};
 use super::remote::LOOK_MS_MAX;
 use super::responses::{Handled, Named, Refusal, json_of};
-use crate::handle::snapshots::GroupDetail;
+use crate::handle::GroupDetail;
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 
 /// Topics that the summary of one group names.
@@ -68,10 +68,10 @@ async fn summary(
     if topic.is_some_and(|topic| !topics.contains(topic)) {
         return None;
     }
-    let (mut asking, mut lags) = (admin.shards.asking(), Vec::new());
+    let (mut calls, mut lags) = (admin.calls(), Vec::new());
     for row in &committed {
         if topic.is_none_or(|topic| topic == row.topic.as_str()) {
-            lags.push(sources.end(&mut asking, row.at()).await.map(|end| lag(row.offset, end)));
+            lags.push(sources.end(&mut calls, row.at()).await.map(|end| lag(row.offset, end)));
         }
     }
     let total = lags.into_iter().reduce(|sum, lag| Some(sum?.saturating_add(lag?))).flatten();

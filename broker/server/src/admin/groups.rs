@@ -15,15 +15,10 @@ use serde_json::{Value, json};
 use super::Admin;
 use super::remote::{LOOK_MS_MAX, Remote};
 use super::responses::{Handled, Named, Refusal, json_of};
-use super::shards::Asking;
+use super::shards::ShardCalls;
 use super::topics::{of_topic, statuses};
-use crate::groups::errors::Unavailable;
-use crate::groups::partition_of;
-use crate::handle::snapshots::{self, CommittedAt, GroupDetail, GroupsSnapshot};
-use crate::handle::view::View;
+use crate::handle::{CommittedAt, GroupDetail, GroupsSnapshot, PartitionRef, Unavailable, View, partition_of};
 use crate::limits::ADMIN_ROW_COUNT_MAX;
-use crate::partition_requests::PartitionRef;
-use crate::shard::calls::Call;
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Handled {
     let GroupsSnapshot { groups, group_count, unread_count, .. } = of_node(&admin).await?;
@@ -33,8 +28,7 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Handled {
 
 /// Returns the groups that this node coordinates, sorted by id and without their offsets.
 pub(super) async fn of_node(admin: &Admin) -> Result<GroupsSnapshot, Refusal> {
-    let question = || Call::in_turn(|here| snapshots::all_groups(here, ADMIN_ROW_COUNT_MAX, 0));
-    let responses = admin.shards.asking().all(question).await;
+    let responses = admin.calls().all(|shard| shard.groups(ADMIN_ROW_COUNT_MAX, 0)).await;
     let mut groups = Vec::new();
     let (mut group_count, mut unread_count) = (0, 0);
     for (shard, response) in (0..).map(ShardIndex).zip(responses) {
@@ -59,7 +53,7 @@ pub(super) struct Sources<'a> {
 
 impl<'a> Sources<'a> {
     pub(super) async fn new(admin: &'a Admin) -> Result<Self, Refusal> {
-        let view = admin.shards.asking().view().await?;
+        let view = admin.calls().view().await?;
         Ok(Self { admin, view, remote: Remote::new(admin, LOOK_MS_MAX), ends: BTreeMap::new() })
     }
 
@@ -73,8 +67,7 @@ impl<'a> Sources<'a> {
         if leader != Some(self.view.node) {
             return self.remote_group(group_id).await;
         }
-        let asked = group_id.to_owned();
-        let response = self.admin.shards.asking().one(shard, Call::in_turn(|here| snapshots::group(here, asked))).await;
+        let response = self.admin.calls().one(shard, |shard| shard.group(group_id.to_owned())).await;
         let looked = response.map_err(|why| Refusal::by_shard(shard, why))?;
         let unread =
             |why: Unavailable| Refusal::unavailable(format!("group {group_id} cannot be shown now"), why.sentence());
@@ -98,11 +91,11 @@ impl<'a> Sources<'a> {
     /// Returns the high watermark of a partition; `None` if the partition is missing or offline.
     pub(super) async fn end(
         &mut self,
-        asking: &mut Asking<'_>,
+        calls: &mut ShardCalls<'_>,
         (name, partition): (&str, PartitionIndex),
     ) -> Option<Offset> {
         if !self.ends.contains_key(name) {
-            let statuses = of_topic(asking, &self.remote, &self.view, self.view.image.topic_named(name)?).await;
+            let statuses = of_topic(calls, &self.remote, &self.view, self.view.image.topic_named(name)?).await;
             let ends = statuses.iter().map(|status| status.is_known().then_some(status.end_offset));
             self.ends.insert(name.to_owned(), ends.collect());
         }
@@ -115,9 +108,9 @@ pub(super) async fn describe(State(admin): State<Arc<Admin>>, Named(group_id): N
     let GroupDetail { describe, committed, committed_count } = sources.group(&group_id).await?;
     let (described, members_left_out) = describe(&sources.view.image, ADMIN_ROW_COUNT_MAX);
     let (rows, left_out) = rows(&described.members, &committed, committed_count);
-    let (mut asking, mut ends) = (admin.shards.asking(), Vec::new());
+    let (mut calls, mut ends) = (admin.calls(), Vec::new());
     for at in rows.keys() {
-        ends.push(sources.end(&mut asking, *at).await);
+        ends.push(sources.end(&mut calls, *at).await);
     }
     let offsets: Vec<Value> = rows
         .iter()
@@ -207,7 +200,7 @@ pub(super) fn lag(committed: Offset, end: Offset) -> u64 {
 
 /// Returns the high watermark of each row's partition, from this node's copy; `None` if it has none.
 pub(super) async fn ends(
-    asking: &mut Asking<'_>,
+    calls: &mut ShardCalls<'_>,
     view: &View,
     rows: impl Iterator<Item = (&str, PartitionIndex)>,
 ) -> Vec<Option<Offset>> {
@@ -218,7 +211,7 @@ pub(super) async fn ends(
         (PartitionRef { topic_id, partition }, shard)
     });
     let placed: Vec<_> = placed.collect();
-    let statuses = statuses(asking, placed.into_iter()).await;
+    let statuses = statuses(calls, placed.into_iter()).await;
     statuses.into_iter().map(|status| status.is_known().then_some(status.end_offset)).collect()
 }
 

@@ -58,7 +58,7 @@ pub(super) async fn own_pages(
     next: Next,
 ) -> Result<Response, Refusal> {
     let configured = admin.settings.iter().find(|setting| setting.key == "admin").map(|setting| name(&setting.value));
-    let listeners = admin.addresses.listeners.iter().map(|listener| &listener.endpoint);
+    let listeners = admin.broker.addresses().listeners.iter().map(|listener| &listener.endpoint);
     let advertised = listeners.filter(|endpoint| endpoint.protocol == ListenerProtocol::Admin);
     let advertised = advertised.filter_map(|endpoint| endpoint.host.as_deref());
     let names: Vec<&str> = configured.into_iter().chain(advertised).collect();

@@ -13,13 +13,11 @@ use serde_json::{Value, json};
 
 use super::Admin;
 use super::responses::with_status;
-use super::shards::{NoResponse, Phase, Shards};
-use crate::handle::snapshots;
-use crate::shard::calls::Call;
+use crate::handle::{BrokerHandle, NoResponse, Phase, ShardHandle};
 
 /// Returns 200 if every shard responds, else 503. Lists the state of each shard.
 pub(super) async fn health(State(admin): State<Arc<Admin>>) -> Response {
-    let responses = admin.shards.asking().all(|| Call::in_task(snapshots::probe)).await;
+    let responses = admin.calls().all(ShardHandle::probe).await;
     let responses: Vec<_> = responses.into_iter().map(|probed| probed?.ok_or(NoResponse::Late)).collect();
     let is_healthy = responses.iter().all(Result::is_ok);
     let shards: Vec<Value> = (0..)
@@ -30,13 +28,13 @@ pub(super) async fn health(State(admin): State<Arc<Admin>>) -> Response {
         })
         .collect();
     let status = if is_healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    with_status(status, &json!({ "healthy": is_healthy, "phase": admin.shards.phase().into_str(), "shards": shards }))
+    with_status(status, &json!({ "healthy": is_healthy, "phase": admin.broker.phase(), "shards": shards }))
 }
 
 /// Returns the reason why the broker does not serve clients; `None` if it does.
-pub(super) fn unready(shards: &Shards) -> Option<String> {
-    let gone = shards.addresses().iter().position(|address| address.admin.is_closed());
-    match (shards.phase(), gone) {
+pub(super) fn unready(broker: &BrokerHandle) -> Option<String> {
+    let gone = broker.shards().iter().position(|shard| !shard.is_running());
+    match (broker.phase(), gone) {
         (Phase::Starting, _) => Some("the broker is recovering and has not opened its listeners yet".to_owned()),
         (Phase::Stopping, _) => Some("the broker is stopping".to_owned()),
         (Phase::Serving, Some(shard)) => Some(format!("shard {shard} is not running")),
@@ -46,7 +44,7 @@ pub(super) fn unready(shards: &Shards) -> Option<String> {
 
 /// Returns 200 if the broker serves clients, else 503 with the reason.
 pub(super) async fn ready(State(admin): State<Arc<Admin>>) -> Response {
-    match unready(&admin.shards) {
+    match unready(&admin.broker) {
         None => with_status(StatusCode::OK, &json!({ "ready": true })),
         Some(why) => {
             let refusal = json!({ "ready": false, "what": "the broker is not ready", "why": why });

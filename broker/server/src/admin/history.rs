@@ -13,8 +13,7 @@ use serde_json::json;
 
 use super::Admin;
 use super::responses::json_of;
-use crate::handle::snapshots::Observed;
-use crate::shard::calls::Call;
+use crate::handle::ShardHandle;
 
 const EVERY_MS: u64 = 5_000;
 const SAMPLE_COUNT_MAX: usize = (3_600_000 / EVERY_MS) as usize;
@@ -82,8 +81,7 @@ impl History {
 }
 
 async fn totals(admin: &Admin) -> Option<Totals> {
-    let shards =
-        admin.shards.asking().all(|| Call::<Observed>::in_turn(async |here| here.state.meter.measures())).await;
+    let shards = admin.calls().all(ShardHandle::measures).await;
     let mut totals = Totals::default();
     for measures in &shards {
         let measures = measures.as_ref().ok()?;

@@ -30,12 +30,8 @@ use ouzel_broker_core::MetadataImage;
 
 use super::Admin;
 use super::health::unready;
-use super::shards::NoResponse;
-use crate::admin::Mailboxes;
-use crate::handle::snapshots::{self, KeptTopics, ShardSnapshot, TopicsSnapshot};
+use crate::handle::{KeptTopics, NoResponse, ShardHandle, ShardSnapshot, TopicsSnapshot};
 use crate::limits;
-use crate::shard::calls::Call;
-use crate::shard::lanes::ShardAddress;
 use text::Text;
 
 /// The last response of each shard, by index. Only the admin thread locks it.
@@ -56,43 +52,25 @@ fn noted<T>(known: &Mutex<BTreeMap<usize, Arc<T>>>, responses: &[Result<Arc<T>, 
     known.values().cloned().collect()
 }
 
-/// Returns the name of each lane into a shard, and the number of messages that wait in it.
-pub(super) fn queues(address: &Mailboxes) -> [(&'static str, usize); 7] {
-    let Mailboxes { lanes: ShardAddress { produce, requests, parked, publish, plane }, groups, admin } = address;
-    [
-        ("produce", produce.queued()),
-        ("requests", requests.queued()),
-        ("parked", parked.queued()),
-        ("groups", groups.queued()),
-        ("admin", admin.queued()),
-        ("publish", publish.queued()),
-        ("plane", plane.queued()),
-    ]
-}
-
 /// Returns all metrics.
 pub(super) async fn respond(State(admin): State<Arc<Admin>>) -> Response {
     let mut text = Text::default();
-    let mut asking = admin.shards.asking();
-    let view = asking.view().await.ok();
+    let mut calls = admin.calls();
+    let view = calls.view().await.ok();
     node(&mut text, &admin, view.as_ref().map(|view| &*view.image));
     host::write(&mut text, admin.started);
-    let asked = asking.all(|| Call::in_turn(snapshots::shard)).await;
+    let asked = calls.all(ShardHandle::snapshot).await;
     let responses: Vec<_> = asked.into_iter().map(|response| response.map(Arc::from)).collect();
     let known = noted(&admin.last_known.shards, &responses);
-    shards::write(&mut text, &responses, admin.shards.addresses());
+    shards::write(&mut text, &responses, admin.broker.shards());
     requests::write(&mut text, &known);
     if let Some(view) = view {
         cluster::write(&mut text, &view);
         let kept = Arc::new(kept_topics(&view.image));
-        let question = || {
-            let kept = Arc::clone(&kept);
-            Call::in_turn(|here| snapshots::topics(here, kept))
-        };
-        let asked = asking.all(question).await;
+        let asked = calls.all(|shard| shard.topics(Arc::clone(&kept))).await;
         let responses: Vec<_> = asked.into_iter().map(|response| response.map(Arc::new)).collect();
         topics::write(&mut text, &kept, &noted(&admin.last_known.topics, &responses));
-        let lagging = groups::ask(&mut asking, &view).await;
+        let lagging = groups::ask(&mut calls, &view).await;
         groups::write(&mut text, &lagging);
         left_out(&mut text, &view.image, &lagging);
     }
@@ -101,7 +79,7 @@ pub(super) async fn respond(State(admin): State<Arc<Admin>>) -> Response {
 
 fn node(text: &mut Text, admin: &Admin, image: Option<&MetadataImage>) {
     text.family(&table::BUILD_INFO).sample(&[env!("CARGO_PKG_VERSION")], 1);
-    text.family(&table::READY).sample(&[], u8::from(unready(&admin.shards).is_none()));
+    text.family(&table::READY).sample(&[], u8::from(unready(&admin.broker).is_none()));
     let Some(image) = image else { return };
     if let Some(cluster_id) = image.cluster_id() {
         text.family(&table::NODE_INFO).sample(&[&cluster_id.to_string(), &admin.node.to_string()], 1);

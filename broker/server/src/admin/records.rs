@@ -23,11 +23,8 @@ use super::Admin;
 use super::remote::Remote;
 use super::responses::{Handled, Named, Refusal, json_of};
 use super::schemas::{Decoded, Registry};
-use crate::handle::reading::{self, ReadFrom, ReadPart};
-use crate::handle::view::View;
+use crate::handle::{PartitionRef, ReadFrom, ReadPart, View};
 use crate::limits;
-use crate::partition_requests::PartitionRef;
-use crate::shard::calls::Call;
 use query::{Filter, Query};
 
 /// The time after which a scan that skips or decodes records responds with the rows that it has.
@@ -61,7 +58,7 @@ pub(super) async fn list(
     RawQuery(query): RawQuery,
 ) -> Handled {
     let query = Query::parse(query.as_deref().unwrap_or_default())?;
-    let view = admin.shards.asking().view().await?;
+    let view = admin.calls().view().await?;
     let topic = view.image.topic_named(&name).ok_or_else(|| Refusal::no_topic(&name))?;
     let mut from = query.from;
     let mut gathered = Gathered::new(query, admin.registry.as_ref());
@@ -104,9 +101,7 @@ async fn read(
     let at = PartitionRef { topic_id: topic.topic_id, partition };
     let (letting_go, held) = remote_oneshot::channel();
     let mut part = if let Some(shard) = view.shard_here(placed) {
-        let question = Call::in_task(move |here| reading::read(here, at, from, held));
-        let within = Duration::from_millis(limits::ADMIN_TASK_MS_MAX);
-        let response = admin.shards.ask_within(within, shard, question).await;
+        let response = admin.calls().one_slow(shard, |shard| shard.read(at, from, held)).await;
         response.map_err(|why| Refusal::by_shard(shard, why))?.map_err(|error| refused(&place, error))?
     } else {
         let leader = view.resolve(placed).leader.and_then(|node| view.address(node, ListenerProtocol::Native));

@@ -46,7 +46,7 @@ impl<'a> Remote<'a> {
     ) -> Result<T, Failure> {
         let failure = |message: &str| Failure { code: None, message: message.to_owned() };
         let connect = self.admin.connect.ok_or_else(|| failure("this broker was started without a client"))?;
-        let mut address = self.admin.addresses.native;
+        let mut address = self.admin.broker.addresses().native;
         if address.ip().is_unspecified() {
             address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
         }

@@ -9,7 +9,7 @@ use ouzel_protocol::{ErrorCode, ShardIndex};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::shards::NoResponse;
+use crate::handle::NoResponse;
 
 /// An error response: its status, `what` failed, and `why`.
 #[derive(Debug)]

@@ -10,15 +10,12 @@ use serde_json::{Map, Value, json};
 use super::Admin;
 use super::remote::{LOOK_MS_MAX, Remote};
 use super::responses::{Handled, Named, Refusal, json_of};
-use super::shards::Asking;
-use crate::handle::snapshots;
-use crate::handle::view::View;
+use super::shards::ShardCalls;
+use crate::handle::{PartitionRef, PartitionStatus, ShardHandle, View};
 use crate::limits::ADMIN_ROW_COUNT_MAX;
-use crate::partition_requests::{PartitionRef, PartitionStatus};
-use crate::shard::calls::Call;
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Handled {
-    let image = admin.shards.asking().view().await?.image;
+    let image = admin.calls().view().await?.image;
     let topics: Vec<Value> = image
         .topics()
         .take(ADMIN_ROW_COUNT_MAX)
@@ -35,10 +32,10 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Handled {
 }
 
 pub(super) async fn describe(State(admin): State<Arc<Admin>>, Named(name): Named<String>) -> Handled {
-    let mut asking = admin.shards.asking();
-    let view = asking.view().await?;
+    let mut calls = admin.calls();
+    let view = calls.view().await?;
     let topic = view.image.topic_named(&name).ok_or_else(|| Refusal::no_topic(&name))?;
-    let statuses = of_topic(&mut asking, &Remote::new(&admin, LOOK_MS_MAX), &view, topic).await;
+    let statuses = of_topic(&mut calls, &Remote::new(&admin, LOOK_MS_MAX), &view, topic).await;
     let partitions = topic.indexed().zip(statuses).map(|((index, partition), status)| {
         let led = view.resolve(partition);
         let state = if led.leader.is_some() { status.state } else { PartitionStatus::OFFLINE.state };
@@ -69,7 +66,7 @@ pub(super) async fn describe(State(admin): State<Arc<Admin>>, Named(name): Named
 
 /// Returns each setting with its value and source, and with the default that holds unless the topic overrides it.
 pub(super) async fn settings(State(admin): State<Arc<Admin>>, Named(name): Named<String>) -> Handled {
-    let image = admin.shards.asking().view().await?.image;
+    let image = admin.calls().view().await?.image;
     let topic = image.topic_named(&name).ok_or_else(|| Refusal::no_topic(&name))?;
     let rows = TopicConfig::settings().iter().filter_map(|setting| {
         let values = || topic.config.values(setting, ConfigOrigin::Topic);
@@ -96,7 +93,7 @@ pub(super) async fn settings(State(admin): State<Arc<Admin>>, Named(name): Named
 /// Returns the status of each partition of a topic. A partition without a copy on this node has the state `remote` and
 /// the numbers of its leader, or is offline if the leader does not respond.
 pub(super) async fn of_topic(
-    asking: &mut Asking<'_>,
+    calls: &mut ShardCalls<'_>,
     remote: &Remote<'_>,
     view: &View,
     topic: &Topic,
@@ -105,7 +102,7 @@ pub(super) async fn of_topic(
         .indexed()
         .map(|(partition, placed)| (PartitionRef { topic_id: topic.topic_id, partition }, view.shard_here(placed)))
         .collect();
-    let mut statuses = statuses(asking, rows.into_iter()).await;
+    let mut statuses = statuses(calls, rows.into_iter()).await;
     let is_remote =
         |partition: &Partition| view.shard_here(partition).is_none() && view.resolve(partition).leader.is_some();
     if !topic.partitions.iter().any(is_remote) {
@@ -131,11 +128,10 @@ fn configs(topic: &Topic) -> Map<String, Value> {
 /// Returns the status of each partition, in the order of the rows. A partition is offline if it has no shard on this
 /// node, or if that shard does not respond.
 pub(super) async fn statuses(
-    asking: &mut Asking<'_>,
+    calls: &mut ShardCalls<'_>,
     rows: impl Iterator<Item = (PartitionRef, Option<ShardIndex>)>,
 ) -> Vec<PartitionStatus> {
-    let mut of_shards: Vec<(Vec<usize>, Vec<PartitionRef>)> =
-        vec![Default::default(); asking.shards().addresses().len()];
+    let mut of_shards: Vec<(Vec<usize>, Vec<PartitionRef>)> = vec![Default::default(); calls.shard_count()];
     let mut statuses = Vec::new();
     for (index, (at, shard)) in rows.enumerate() {
         statuses.push(PartitionStatus::OFFLINE);
@@ -145,14 +141,14 @@ pub(super) async fn statuses(
         }
     }
     let mut indices_of = Vec::new();
-    let mut questions = Vec::new();
+    let mut arguments = Vec::new();
     for (shard, (indices, rows)) in (0..).map(ShardIndex).zip(of_shards) {
         if !rows.is_empty() {
             indices_of.push(indices);
-            questions.push((shard, Call::in_turn(|here| snapshots::partitions(here, rows))));
+            arguments.push((shard, rows));
         }
     }
-    let responses = asking.each(questions).await;
+    let responses = calls.each(arguments, ShardHandle::partitions).await;
     for (indices, response) in indices_of.into_iter().zip(responses) {
         for (index, status) in indices.into_iter().zip(response.unwrap_or_default()) {
             if let Some(place) = statuses.get_mut(index) {

@@ -5,7 +5,7 @@ use ouzel_protocol::kafka::KafkaError;
 
 /// Reason why a group's coordinator is not available. All of these states pass.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Unavailable {
+pub enum Unavailable {
     /// The coordinator is not on this shard, or there is none yet. The client has to look for it again.
     NotHere,
     /// The coordinator reads its log.
@@ -16,7 +16,7 @@ pub(crate) enum Unavailable {
 
 impl Unavailable {
     /// Returns the reason as a sentence for people.
-    pub(crate) fn sentence(self) -> &'static str {
+    pub fn sentence(self) -> &'static str {
         match self {
             Self::NotHere => "its coordinator has moved or is moving to another shard",
             Self::Loading => "its coordinator is reading its log",

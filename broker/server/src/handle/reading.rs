@@ -20,7 +20,7 @@ use crate::shard::state::ShardState;
 
 /// The place where a read begins.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum ReadFrom {
+pub enum ReadFrom {
     /// This offset, which must be in the partition or at its end.
     Offset(Offset),
     /// The offset that the partition has for this specification.
@@ -31,12 +31,13 @@ pub(crate) enum ReadFrom {
 
 /// Records of one partition, with its offsets.
 #[derive(Debug)]
-pub(crate) struct ReadPart {
-    pub(crate) from: Offset,
-    pub(crate) log_start: Offset,
-    pub(crate) high_watermark: Offset,
+#[expect(missing_docs, reason = "the names of the fields suffice")]
+pub struct ReadPart {
+    pub from: Offset,
+    pub log_start: Offset,
+    pub high_watermark: Offset,
     /// Whole batches in one piece or several. The last batch may be cut.
-    pub(crate) records: Vec<Bytes>,
+    pub records: Vec<Bytes>,
 }
 
 /// Reads whole batches, up to [`ADMIN_READ_BYTES_MAX`] unless the first is larger. Counts their memory until the admin

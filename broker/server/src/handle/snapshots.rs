@@ -67,33 +67,36 @@ impl Callee for Observed {
 
 /// The counters of one shard at one moment.
 #[derive(Debug)]
-pub(crate) struct ShardSnapshot {
-    pub(crate) described: ShardStatus,
-    pub(crate) uptime_ms: u64,
-    pub(crate) stats: StoreStats,
-    pub(crate) store: StoreMeasures,
-    pub(crate) requests: Measures,
-    pub(crate) requests_in_flight: u64,
-    pub(crate) connection_bytes: u64,
+#[expect(missing_docs, reason = "the names of the fields suffice")]
+pub struct ShardSnapshot {
+    pub described: ShardStatus,
+    pub uptime_ms: u64,
+    pub stats: StoreStats,
+    pub store: StoreMeasures,
+    pub requests: Measures,
+    pub requests_in_flight: u64,
+    pub connection_bytes: u64,
 }
 
 /// The topics that have metrics of their own, with their names.
-pub(crate) type KeptTopics = BTreeMap<TopicId, String>;
+pub type KeptTopics = BTreeMap<TopicId, String>;
 
 /// Sums over a shard's partitions of one topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct TopicTotals {
-    pub(crate) partitions: u64,
-    pub(crate) bytes_in: u64,
-    pub(crate) records_in: u64,
-    pub(crate) bytes_out: u64,
-    pub(crate) stored_bytes: u64,
-    pub(crate) segments: u64,
-    pub(crate) uncompacted_bytes: u64,
+#[expect(missing_docs, reason = "the names of the fields suffice")]
+pub struct TopicTotals {
+    pub partitions: u64,
+    pub bytes_in: u64,
+    pub records_in: u64,
+    pub bytes_out: u64,
+    pub stored_bytes: u64,
+    pub segments: u64,
+    pub uncompacted_bytes: u64,
 }
 
 impl TopicTotals {
-    pub(crate) fn add(&mut self, other: &Self) {
+    /// Adds the sums of another shard or topic.
+    pub fn add(&mut self, other: &Self) {
         self.partitions += other.partitions;
         self.bytes_in += other.bytes_in;
         self.records_in += other.records_in;
@@ -106,49 +109,54 @@ impl TopicTotals {
 
 /// The sums of one shard for all topics.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct TopicsSnapshot {
-    pub(crate) kept: BTreeMap<TopicId, TopicTotals>,
+pub struct TopicsSnapshot {
+    /// The sums of each topic that has metrics of its own.
+    pub kept: BTreeMap<TopicId, TopicTotals>,
     /// The sum of all topics that have no metrics of their own.
-    pub(crate) others: TopicTotals,
+    pub others: TopicTotals,
 }
 
 /// A group's committed offset in one partition.
 #[derive(Clone, Debug)]
-pub(crate) struct CommittedAt {
-    pub(crate) topic: TopicName,
-    pub(crate) partition: PartitionIndex,
-    pub(crate) offset: Offset,
+#[expect(missing_docs, reason = "the names of the fields suffice")]
+pub struct CommittedAt {
+    pub topic: TopicName,
+    pub partition: PartitionIndex,
+    pub offset: Offset,
 }
 
 impl CommittedAt {
-    pub(crate) fn at(&self) -> (&str, PartitionIndex) {
+    /// Returns the topic and the partition.
+    pub fn at(&self) -> (&str, PartitionIndex) {
         (self.topic.as_str(), self.partition)
     }
 }
 
 /// The summary of one group.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct GroupSnapshot {
+#[expect(missing_docs, reason = "the names of the fields suffice")]
+pub struct GroupSnapshot {
     #[serde(rename = "group")]
-    pub(crate) group_id: String,
-    pub(crate) kind: &'static str,
-    pub(crate) protocol_type: String,
-    pub(crate) state: &'static str,
-    pub(crate) members: usize,
+    pub group_id: String,
+    pub kind: &'static str,
+    pub protocol_type: String,
+    pub state: &'static str,
+    pub members: usize,
     #[serde(skip)]
-    pub(crate) committed: Vec<CommittedAt>,
+    pub committed: Vec<CommittedAt>,
 }
 
 /// The groups of one shard.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct GroupsSnapshot {
-    pub(crate) groups: Vec<GroupSnapshot>,
+pub struct GroupsSnapshot {
+    /// The first groups.
+    pub groups: Vec<GroupSnapshot>,
     /// The number of all groups, including those left out of `groups`.
-    pub(crate) group_count: usize,
+    pub group_count: usize,
     /// Committed offsets of `groups` that are left out.
-    pub(crate) offsets_left_out: usize,
+    pub offsets_left_out: usize,
     /// Coordinators that have not read their log yet, or cannot read it.
-    pub(crate) unread_count: usize,
+    pub unread_count: usize,
 }
 
 /// Describes a group, using the metadata, with up to this many rows of each kind. Also returns the number of rows left
@@ -156,17 +164,18 @@ pub(crate) struct GroupsSnapshot {
 type DescribeGroup = Box<dyn FnOnce(&MetadataImage, usize) -> (GroupDescription, usize) + Send>;
 
 /// The details of one group.
-pub(crate) struct GroupDetail {
-    pub(crate) describe: DescribeGroup,
+pub struct GroupDetail {
+    /// Describes the group. The work grows with the group, so the caller does it on its own thread.
+    pub describe: DescribeGroup,
     /// The first committed offsets, by topic and partition.
-    pub(crate) committed: Vec<CommittedAt>,
+    pub committed: Vec<CommittedAt>,
     /// The number of all committed offsets.
-    pub(crate) committed_count: usize,
+    pub committed_count: usize,
 }
 
 /// The summary of one connection.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct ConnectionSnapshot {
+pub struct ConnectionSnapshot {
     shard: u16,
     peer: std::net::SocketAddr,
     protocol: &'static str,
@@ -178,9 +187,11 @@ pub(crate) struct ConnectionSnapshot {
 
 /// The connections of one shard.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ConnectionsSnapshot {
-    pub(crate) connections: Vec<ConnectionSnapshot>,
-    pub(crate) left_out: usize,
+pub struct ConnectionsSnapshot {
+    /// The first connections.
+    pub connections: Vec<ConnectionSnapshot>,
+    /// The number of further connections.
+    pub left_out: usize,
 }
 
 /// A counter of steps that yields to other tasks after every [`limits::ADMIN_SLICE_COUNT`] steps.

@@ -1,5 +1,5 @@
 //! The cluster as this node sees it: the metadata, with the leaders and running nodes that it has heard of. The admin
-//! server shows the local copy of a partition if there is one. Otherwise it asks the leader (`remote.rs`).
+//! server shows the local copy of a partition if there is one. Otherwise it asks the leader.
 
 use std::sync::Arc;
 
@@ -12,24 +12,28 @@ use crate::shard::state::ShardState;
 
 /// The knowledge of one shard at one moment.
 #[derive(Debug)]
-pub(crate) struct View {
-    pub(crate) image: Arc<MetadataImage>,
-    pub(crate) leaders: Arc<Leaders>,
-    pub(crate) node: NodeId,
+pub struct View {
+    /// The metadata.
+    pub image: Arc<MetadataImage>,
+    /// The leaders of the replica sets, and the nodes that run.
+    pub leaders: Arc<Leaders>,
+    /// This node.
+    pub node: NodeId,
     shards: u16,
 }
 
 /// A replica set as its leader last reported it, without the nodes that are down.
 #[derive(Debug, Serialize)]
-pub(crate) struct SetRow {
-    pub(crate) id: u32,
-    pub(crate) leader: Option<u32>,
-    pub(crate) term: u64,
+#[expect(missing_docs, reason = "the names of the fields suffice")]
+pub struct SetRow {
+    pub id: u32,
+    pub leader: Option<u32>,
+    pub term: u64,
     /// The voters. Further nodes follow the metadata without a vote.
-    pub(crate) replicas: Vec<u32>,
-    pub(crate) in_sync: Vec<u32>,
-    pub(crate) lag_entries: u64,
-    pub(crate) partitions: usize,
+    pub replicas: Vec<u32>,
+    pub in_sync: Vec<u32>,
+    pub lag_entries: u64,
+    pub partitions: usize,
 }
 
 impl View {
@@ -39,17 +43,17 @@ impl View {
     }
 
     /// Returns a partition with its present leader, the leader's shard, and the leader epoch.
-    pub(crate) fn resolve(&self, partition: &Partition) -> Partition {
+    pub fn resolve(&self, partition: &Partition) -> Partition {
         self.leaders.resolve(&self.image, partition)
     }
 
     /// Returns the shard that has this node's copy of a partition.
-    pub(crate) fn shard_here(&self, partition: &Partition) -> Option<ShardIndex> {
+    pub fn shard_here(&self, partition: &Partition) -> Option<ShardIndex> {
         self.image.shard_on(partition, self.node, self.shards)
     }
 
     /// Returns the address of a member's first listener of a protocol.
-    pub(crate) fn address(&self, node: NodeId, protocol: ListenerProtocol) -> Option<String> {
+    pub fn address(&self, node: NodeId, protocol: ListenerProtocol) -> Option<String> {
         let registration = &self.image.members().get(&node)?.registration;
         let endpoint = registration.endpoints.iter().find(|endpoint| endpoint.protocol == protocol)?;
         let (host, port) = (endpoint.host.as_deref().unwrap_or(registration.peer_address().0), endpoint.port);
@@ -57,7 +61,7 @@ impl View {
     }
 
     /// Returns all replica sets, that of the metadata first.
-    pub(crate) fn sets(&self) -> impl Iterator<Item = SetRow> {
+    pub fn sets(&self) -> impl Iterator<Item = SetRow> {
         self.image.sets().map(|(id, set)| {
             let status = self.leaders.statuses.get(&id);
             let voters = self.image.plan(set).voters.into_iter().map(|voter| voter.node());
@@ -76,12 +80,12 @@ impl View {
     }
 
     /// Counts the replicated partitions with a replica that is down or behind.
-    pub(crate) fn under_replicated_count(&self) -> usize {
+    pub fn under_replicated_count(&self) -> usize {
         self.sets().filter(|set| set.in_sync.len() < set.replicas.len()).map(|set| set.partitions).sum()
     }
 
     /// Counts the partitions without a leader, including those whose only copy is on a node that is down.
-    pub(crate) fn leaderless_count(&self) -> usize {
+    pub fn leaderless_count(&self) -> usize {
         self.image.partitions().filter(|(_, _, partition)| self.resolve(partition).leader.is_none()).count()
     }
 }

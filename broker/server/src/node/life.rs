@@ -16,12 +16,12 @@ use ouzel_runtime::{BoundListener, Inbox, Listener, Mailbox, Shard, timeout_at};
 use ouzel_storage::{NodeStateFile, RecoveredShard, RecoveryProgress, StorageError, Store};
 
 use crate::addresses::{Addresses, ShardListener};
-use crate::admin::Mailboxes;
 use crate::cluster::{self, member::Member};
 use crate::connection::connections::{self, Connections};
 use crate::data_dir;
 use crate::error::StartError;
 use crate::groups::{self, Groups};
+use crate::handle::shard_handle::ShardHandle;
 use crate::handle::snapshots::Observed;
 use crate::limits;
 use crate::node::accept;
@@ -77,7 +77,7 @@ pub(crate) struct Serving {
 #[derive(Debug)]
 pub(crate) struct ShardUp {
     pub(crate) index: u16,
-    pub(crate) mailboxes: Mailboxes,
+    pub(crate) handle: ShardHandle,
     pub(crate) control: Mailbox<Control>,
     /// For questions whether the shard's loop still turns.
     pub(crate) pulse: Mailbox<pulse::Question>,
@@ -93,17 +93,17 @@ pub(crate) fn begin(
     let (address, lanes) = lanes::open(&shard, setup.shards);
     let (groups, group_inbox) = shard.mailbox(limits::GROUP_CREDIT_COUNT * usize::from(setup.shards));
     let (admin, admin_inbox) = shard.mailbox(limits::ADMIN_LANE_COUNT_MAX);
-    let mailboxes = Mailboxes { lanes: address, groups, admin };
+    let handle = ShardHandle { lanes: address, groups, admin };
     let inboxes = Inboxes { lanes, groups: group_inbox, admin: admin_inbox };
     let (control, inbox) = shard.mailbox(limits::CONTROL_COUNT_MAX);
-    let up = ShardUp { index: setup.index.0, mailboxes: mailboxes.clone(), control, pulse: pulse::respond(&shard) };
+    let up = ShardUp { index: setup.index.0, handle: handle.clone(), control, pulse: pulse::respond(&shard) };
     let life = Life {
         watch: Box::new(watch),
         shard,
         setup,
         group_config,
         inboxes: Some(inboxes),
-        _mailboxes: mailboxes,
+        _handle: handle,
         plane: None,
         node_state: None,
         member: None,
@@ -148,7 +148,7 @@ struct Life {
     group_config: GroupConfig,
     inboxes: Option<Inboxes>,
     /// Keeps every lane open. Without an admin server, for example, the admin lane has no other sender.
-    _mailboxes: Mailboxes,
+    _handle: ShardHandle,
     plane: Option<MetadataPlane>,
     node_state: Option<(NodeStateFile, Identity)>,
     member: Option<Rc<Member>>,

@@ -10,7 +10,7 @@ use ouzel_protocol::{LeaderEpoch, NodeId, SetId};
 
 /// One shard's view of the cluster: which nodes it reaches, and who leads each replica set.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Leaders {
+pub struct Leaders {
     /// This node, and the number of its shards.
     own: (NodeId, u16),
     /// Set once the metadata has this start of the node. Before, partitions without replicas have an old epoch.
@@ -30,12 +30,12 @@ impl Leaders {
     }
 
     /// Returns whether `node` is this node, or has a link to it.
-    pub(crate) fn is_live(&self, node: NodeId) -> bool {
+    pub fn is_live(&self, node: NodeId) -> bool {
         node == self.own.0 || self.linked.contains(&node)
     }
 
     /// Returns the leader of a set, if it runs.
-    pub(crate) fn leader(&self, set: SetId) -> Option<NodeId> {
+    pub fn leader(&self, set: SetId) -> Option<NodeId> {
         self.statuses.get(&set)?.leader.filter(|node| self.is_live(*node))
     }
 
@@ -54,7 +54,7 @@ impl Leaders {
 
     /// Returns a partition of `image` with its present leader, the leader's shard, and the leader epoch (rule G10).
     #[inline]
-    pub(crate) fn resolve(&self, image: &MetadataImage, partition: &Partition) -> Partition {
+    pub fn resolve(&self, image: &MetadataImage, partition: &Partition) -> Partition {
         let Some(set) = partition.set else {
             let serves = |node: &NodeId| if *node == self.own.0 { self.is_started } else { self.is_live(*node) };
             return Partition { leader: partition.leader.filter(serves), ..*partition };
@@ -72,11 +72,7 @@ impl Leaders {
     }
 
     /// Returns the replicas of a partition of `image` that run and keep up, in the order of the replicas.
-    pub(crate) fn in_sync<'a>(
-        &'a self,
-        image: &'a MetadataImage,
-        partition: &'a Partition,
-    ) -> impl Iterator<Item = NodeId> {
+    pub fn in_sync<'a>(&'a self, image: &'a MetadataImage, partition: &'a Partition) -> impl Iterator<Item = NodeId> {
         let keeps_up = |node| {
             partition.set.is_none_or(|set| self.statuses.get(&set).is_some_and(|status| status.in_sync.contains(&node)))
         };

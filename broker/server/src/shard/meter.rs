@@ -248,7 +248,7 @@ impl Meter {
 
 /// A copy of a shard's counters.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Measures {
+pub struct Measures {
     /// The APIs that were used: requests received, and the durations of those with a response.
     pub apis: Vec<(RequestKind, u64, HistogramCounts)>,
     /// The durations of the stages, in the order of [`Stage::VARIANTS`].
@@ -265,7 +265,7 @@ pub(crate) struct Measures {
 
 /// The counters of one protocol.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ProtocolMeasures {
+pub struct ProtocolMeasures {
     /// Bytes of requests.
     pub received_bytes: u64,
     /// Bytes of responses.

@@ -8,18 +8,15 @@ use ouzel_storage::StoreStats;
 
 use crate::shard::state::ShardState;
 
-/// Counters by name, see [`counters`].
-pub(crate) type Counters = BTreeMap<String, u64>;
-
 /// The state and the counters of a shard.
 #[derive(Debug)]
-pub(crate) struct ShardStatus {
+pub struct ShardStatus {
     /// State in one word: `online`, `disk-full` or `poisoned`.
     pub state: &'static str,
     /// Reason why the shard is not online, for people. Empty if it is online.
     pub reason: String,
-    /// The counters, by name.
-    pub counters: Counters,
+    /// The counters, by the names in [`counters`].
+    pub counters: BTreeMap<String, u64>,
 }
 
 /// Returns the time for which the shard has served, in milliseconds.

@@ -3,7 +3,7 @@
 
 use super::table::{self, Metric};
 use super::text::Text;
-use crate::handle::view::{SetRow, View};
+use crate::handle::{SetRow, View};
 
 pub(super) fn write(text: &mut Text, view: &View) {
     let members = view.image.members();

@@ -5,13 +5,11 @@ use std::collections::BTreeMap;
 use ouzel_protocol::Offset;
 
 use super::super::groups::{ends, lag};
-use super::super::shards::Asking;
+use super::super::shards::ShardCalls;
 use super::table;
 use super::text::Text;
-use crate::handle::snapshots::{self, CommittedAt, GroupSnapshot};
-use crate::handle::view::View;
+use crate::handle::{CommittedAt, GroupSnapshot, View};
 use crate::limits::{METRIC_GROUP_COUNT_MAX, METRIC_GROUP_PARTITION_COUNT_MAX};
-use crate::shard::calls::Call;
 
 /// Groups, and the end offsets of the partitions that they have committed.
 #[derive(Debug, Default)]
@@ -32,13 +30,12 @@ impl Lagging {
 
 /// Asks the coordinators, then the owners of the partitions. Each shard has an equal share of the limits, so that
 /// groups of other shards cannot displace its own.
-pub(super) async fn ask(asking: &mut Asking<'_>, view: &View) -> Lagging {
-    let shard_count = asking.shards().addresses().len().max(1);
+pub(super) async fn ask(calls: &mut ShardCalls<'_>, view: &View) -> Lagging {
+    let shard_count = calls.shard_count().max(1);
     let count_max = METRIC_GROUP_COUNT_MAX.div_ceil(shard_count);
     let offset_count_max = METRIC_GROUP_PARTITION_COUNT_MAX.div_ceil(shard_count);
-    let question = || Call::in_turn(move |here| snapshots::all_groups(here, count_max, offset_count_max));
     let mut lagging = Lagging::default();
-    for of_shard in asking.all(question).await.into_iter().flatten() {
+    for of_shard in calls.all(|shard| shard.groups(count_max, offset_count_max)).await.into_iter().flatten() {
         lagging.groups.extend(of_shard.groups);
         lagging.group_count += of_shard.group_count;
         lagging.offsets_left_out += of_shard.offsets_left_out;
@@ -46,7 +43,7 @@ pub(super) async fn ask(asking: &mut Asking<'_>, view: &View) -> Lagging {
     }
     lagging.groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
     lagging.ends =
-        ends(asking, view, lagging.groups.iter().flat_map(|group| &group.committed).map(CommittedAt::at)).await;
+        ends(calls, view, lagging.groups.iter().flat_map(|group| &group.committed).map(CommittedAt::at)).await;
     lagging
 }
 

@@ -10,8 +10,7 @@ use strum::VariantArray;
 
 use super::table;
 use super::text::Text;
-use crate::handle::snapshots::ShardSnapshot;
-use crate::shard::meter::Stage;
+use crate::handle::{ShardSnapshot, Stage};
 
 pub(super) fn write(text: &mut Text, shards: &[Arc<ShardSnapshot>]) {
     by_api(text, shards);

@@ -5,12 +5,9 @@ use std::sync::Arc;
 
 use strum::VariantArray;
 
-use super::super::shards::NoResponse;
 use super::table::{self, Metric};
 use super::text::Text;
-use crate::admin::Mailboxes;
-use crate::handle::snapshots::ShardSnapshot;
-use crate::wire_protocol::WireProtocol;
+use crate::handle::{NoResponse, ProtocolMeasures, ShardHandle, ShardSnapshot, WireProtocol};
 
 /// The names of the states of a log.
 const LOG_STATES: [&str; 3] = ["online", "disk-full", "poisoned"];
@@ -53,7 +50,7 @@ static VALUES: &[(&Metric, Value)] = &[
 ];
 
 /// Metrics with one value for each shard and protocol.
-type OfProtocol = fn(&crate::shard::meter::ProtocolMeasures) -> u64;
+type OfProtocol = fn(&ProtocolMeasures) -> u64;
 static BY_PROTOCOL: &[(&Metric, OfProtocol)] = &[
     (&table::CONNECTIONS, |of_protocol| of_protocol.open),
     (&table::CONNECTIONS_OPENED, |of_protocol| of_protocol.opened),
@@ -61,14 +58,14 @@ static BY_PROTOCOL: &[(&Metric, OfProtocol)] = &[
     (&table::SENT_BYTES, |of_protocol| of_protocol.sent_bytes),
 ];
 
-pub(super) fn write(text: &mut Text, responses: &[Result<Arc<ShardSnapshot>, NoResponse>], addresses: &[Mailboxes]) {
+pub(super) fn write(text: &mut Text, responses: &[Result<Arc<ShardSnapshot>, NoResponse>], addresses: &[ShardHandle]) {
     let mut up = text.family(&table::SHARD_UP);
     for (shard, response) in responses.iter().enumerate() {
         up.sample(&[&shard.to_string()], u8::from(response.is_ok()));
     }
     let mut queues = text.family(&table::QUEUE_LENGTH);
     for (shard, address) in addresses.iter().enumerate() {
-        for (lane, queued) in super::queues(address) {
+        for (lane, queued) in address.queue_lengths() {
             queues.sample(&[&shard.to_string(), lane], queued);
         }
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::table::{self, Metric};
 use super::text::Text;
-use crate::handle::snapshots::{KeptTopics, TopicTotals, TopicsSnapshot};
+use crate::handle::{KeptTopics, TopicTotals, TopicsSnapshot};
 
 /// The label of all topics that have no series of their own. No topic can have this name.
 const OTHERS: &str = "(other)";

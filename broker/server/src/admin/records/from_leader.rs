@@ -4,9 +4,8 @@ use ouzel_protocol::native::{FetchPartition, FetchRequest};
 use ouzel_protocol::{ErrorCode, Offset, OffsetSpec};
 
 use crate::cluster_client::{ClusterClient, Failure};
-use crate::handle::reading::{ReadFrom, ReadPart};
+use crate::handle::{PartitionRef, ReadFrom, ReadPart};
 use crate::limits::ADMIN_READ_BYTES_MAX;
-use crate::partition_requests::PartitionRef;
 
 /// Reads whole batches from the native listener at `address`, up to [`ADMIN_READ_BYTES_MAX`] unless the first is
 /// larger.

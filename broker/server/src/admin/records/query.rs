@@ -6,7 +6,7 @@ use ouzel_protocol::{Offset, OffsetSpec};
 use percent_encoding::percent_decode_str;
 
 use super::super::responses::Refusal;
-use crate::handle::reading::ReadFrom;
+use crate::handle::ReadFrom;
 use crate::limits::{
     ADMIN_RECORD_BYTES_DEFAULT, ADMIN_RECORD_BYTES_MAX, ADMIN_RECORD_COUNT_DEFAULT, ADMIN_RECORD_COUNT_MAX,
 };

@@ -1,0 +1,166 @@
+//! The calls that another thread can send to one shard. Each goes into the shard's admin lane at once, or is refused.
+//! No call blocks. The caller sets its own time limit, and gives a call up by dropping the receiver.
+
+use std::sync::Arc;
+
+use ouzel_broker_core::Command;
+use ouzel_protocol::ErrorCode;
+use ouzel_runtime::remote_oneshot::Receiver;
+use ouzel_runtime::{Mailbox, SendError};
+
+use crate::groups::Groups;
+use crate::groups::errors::Unavailable;
+use crate::handle::reading::{self, ReadFrom, ReadPart};
+use crate::handle::snapshots::{
+    self, ConnectionsSnapshot, GroupDetail, GroupsSnapshot, KeptTopics, Observed, ShardSnapshot, TopicsSnapshot,
+};
+use crate::handle::view::View;
+use crate::limits;
+use crate::partition_requests::{PartitionRef, PartitionStatus};
+use crate::shard::calls::{Call, Prepared};
+use crate::shard::lanes::ShardAddress;
+use crate::shard::metadata_changes;
+use crate::shard::meter::Measures;
+use crate::shard::status::ShardStatus;
+
+/// The senders into one shard.
+#[derive(Clone, Debug)]
+pub struct ShardHandle {
+    pub(crate) lanes: ShardAddress,
+    pub(crate) groups: Mailbox<Call<Groups>>,
+    pub(crate) admin: Mailbox<Call<Observed>>,
+}
+
+/// The receiver of a call's result, or the reason why the shard did not take the call.
+pub type PendingResponse<R> = Result<Receiver<R>, NoResponse>;
+
+/// The reason why a shard did not respond.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages explain the variants")]
+pub enum NoResponse {
+    #[error("the shard is not running")]
+    Gone,
+    #[error("the shard already has {} admin requests queued", limits::ADMIN_LANE_COUNT_MAX)]
+    Busy,
+    #[error("the shard did not respond in time")]
+    Late,
+}
+
+impl ShardHandle {
+    /// Returns whether the shard still runs.
+    pub fn is_running(&self) -> bool {
+        !self.admin.is_closed()
+    }
+
+    /// Returns the name of each lane into the shard, and the number of messages that wait in it.
+    pub fn queue_lengths(&self) -> [(&'static str, usize); 7] {
+        let ShardAddress { produce, requests, parked, publish, plane } = &self.lanes;
+        [
+            ("produce", produce.queued()),
+            ("requests", requests.queued()),
+            ("parked", parked.queued()),
+            ("groups", self.groups.queued()),
+            ("admin", self.admin.queued()),
+            ("publish", publish.queued()),
+            ("plane", plane.queued()),
+        ]
+    }
+
+    /// Requests the shard's state after the same waits as a small request of a client. The result is `None` if those
+    /// take too long.
+    pub fn probe(&self) -> PendingResponse<Option<ShardStatus>> {
+        self.send(Call::in_task(snapshots::probe))
+    }
+
+    /// Requests the metadata, with the leaders and running nodes that the shard has heard of.
+    pub fn view(&self) -> PendingResponse<View> {
+        self.send(Call::<Observed>::in_turn(async |here| View::of(&here.state)))
+    }
+
+    /// Requests all counters of the shard, except those by topic.
+    pub fn snapshot(&self) -> PendingResponse<Box<ShardSnapshot>> {
+        self.send(Call::in_turn(snapshots::shard))
+    }
+
+    /// Requests the counters of requests alone. Their cost does not depend on the number of partitions.
+    pub fn measures(&self) -> PendingResponse<Measures> {
+        self.send(Call::<Observed>::in_turn(async |here| here.state.meter.measures()))
+    }
+
+    /// Requests traffic and size for each topic of `kept`, and one sum for all other topics.
+    pub fn topics(&self, kept: Arc<KeptTopics>) -> PendingResponse<TopicsSnapshot> {
+        self.send(Call::in_turn(|here| snapshots::topics(here, kept)))
+    }
+
+    /// Requests the status of each partition, in the same order.
+    pub fn partitions(&self, partitions: Vec<PartitionRef>) -> PendingResponse<Vec<PartitionStatus>> {
+        self.send(Call::in_turn(|here| snapshots::partitions(here, partitions)))
+    }
+
+    /// Requests the shard's groups and their committed offsets, up to these numbers.
+    pub fn groups(&self, count_max: usize, offset_count_max: usize) -> PendingResponse<GroupsSnapshot> {
+        self.send(Call::in_turn(move |here| snapshots::all_groups(here, count_max, offset_count_max)))
+    }
+
+    /// Requests one group from the shard that coordinates it. The result is `None` if no group has this name.
+    pub fn group(&self, group_id: String) -> PendingResponse<Result<Option<Box<GroupDetail>>, Unavailable>> {
+        self.send(Call::in_turn(|here| snapshots::group(here, group_id)))
+    }
+
+    /// Requests up to `count_max` connections of the shard.
+    pub fn connections(&self, count_max: usize) -> PendingResponse<ConnectionsSnapshot> {
+        self.send(Call::in_turn(move |here| snapshots::some_connections(here, count_max)))
+    }
+
+    /// Requests whole batches of a partition that the shard stores. May wait for the disk. The shard counts the memory
+    /// of the batches until the sender of `released` is dropped.
+    pub fn read(
+        &self,
+        at: PartitionRef,
+        from: ReadFrom,
+        released: Receiver<()>,
+    ) -> PendingResponse<Result<ReadPart, ErrorCode>> {
+        self.send(Call::in_task(move |here| reading::read(here, at, from, released)))
+    }
+
+    /// Proposes a change of the metadata. The result names the part of the change that failed after the commit, and is
+    /// usually empty. A change that the caller gives up may still be made.
+    pub fn propose(&self, command: Command) -> PendingResponse<Result<String, (ErrorCode, String)>> {
+        self.send(Call::<Observed>::in_task(async |here| metadata_changes::propose(&here.state, command).await))
+    }
+
+    fn send<R: Send>(&self, (call, response): Prepared<Observed, R>) -> PendingResponse<R> {
+        match self.admin.send(call) {
+            Ok(()) => Ok(response),
+            Err(SendError::Full(_)) => Err(NoResponse::Busy),
+            Err(SendError::Closed(_)) => Err(NoResponse::Gone),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ouzel_runtime::{RunConfig, run};
+
+    use super::*;
+    use crate::shard::lanes;
+
+    #[test]
+    fn a_shard_that_reads_no_calls_is_busy_once_its_queue_is_full_and_gone_once_it_ends() {
+        let ended = run(RunConfig::default(), |shard| async move {
+            let (lanes, _inboxes) = lanes::open(&shard, 1);
+            let (groups, _group_inbox) = shard.mailbox(1);
+            let (admin, inbox) = shard.mailbox(limits::ADMIN_LANE_COUNT_MAX);
+            let handle = ShardHandle { lanes, groups, admin };
+            for _ in 0..limits::ADMIN_LANE_COUNT_MAX {
+                assert_eq!(handle.view().err(), None);
+            }
+            assert_eq!(handle.view().err(), Some(NoResponse::Busy));
+            assert!(handle.is_running());
+            drop(inbox);
+            assert_eq!(handle.view().err(), Some(NoResponse::Gone));
+            assert!(!handle.is_running());
+        });
+        ended.expect("a clean end");
+    }
+}
