@@ -20,15 +20,16 @@ ALLOWED = {
     "ouzel-broker-core": "ouzel-protocol",
     "ouzel-groups": "ouzel-protocol ouzel-broker-core",
     "ouzel-broker": "ouzel-protocol ouzel-runtime ouzel-storage ouzel-broker-core ouzel-groups",
+    "ouzel-admin": "ouzel-protocol ouzel-runtime ouzel-broker-core ouzel-groups ouzel-broker ouzel-client",
     "ouzel-client": "ouzel-protocol",
     "ouzel-bench": "ouzel-client ouzel-protocol",
-    "ouzel": "ouzel-protocol ouzel-runtime ouzel-storage ouzel-broker-core ouzel-groups ouzel-broker ouzel-client ouzel-bench",
+    "ouzel": "ouzel-protocol ouzel-runtime ouzel-storage ouzel-broker-core ouzel-groups ouzel-broker ouzel-admin ouzel-client ouzel-bench",
     "ouzel-sim": "ouzel-broker ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol",
     "ouzel-fuzz": "ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol",
     "ouzel-vdisk": "",
 }
-# Further edges for tests and examples. The broker is tested through the client that its users have.
-ALLOWED_IN_TESTS = {("ouzel-broker", "ouzel-client", "dev")}
+# Further edges for tests and examples. The broker is tested through the client and the admin server that its users have.
+ALLOWED_IN_TESTS = {("ouzel-broker", "ouzel-client", "dev"), ("ouzel-broker", "ouzel-admin", "dev")}
 UNSAFE_CRATE = "ouzel-runtime"
 # A word in back quotes that looks like a path of this repository. It may be a glob.
 PATH = re.compile(r"(\.ci|bench|broker|ci|client|docs|protocol|runtime|storage|tools)/|[A-Za-z.-]+\.(md|toml|lock)$")

@@ -177,7 +177,7 @@ impl BrokerConfig {
 
     fn check_schema_registry(&self) -> Result<(), ImpossibleSetting> {
         let Some(url) = &self.schema_registry else { return Ok(()) };
-        if url.starts_with("http://") && !url.contains(['@', '?', '#', ',']) && url.parse::<hyper::Uri>().is_ok() {
+        if url.starts_with("http://") && !url.contains(['@', '?', '#', ',']) && url.parse::<http::Uri>().is_ok() {
             return Ok(());
         }
         let reason = "expected one URL like http://HOST:8081; for TLS or a password, use a proxy on this host";

@@ -19,7 +19,9 @@ pub use view::{SetRow, View};
 
 pub use crate::groups::errors::Unavailable;
 pub use crate::groups::partition_of;
-pub use crate::limits::{ADMIN_LANE_COUNT_MAX, ADMIN_READ_BYTES_MAX, ADMIN_RESPONSE_MS_MAX, ADMIN_ROW_COUNT_MAX};
+pub use crate::limits::{
+    ACCEPT_RETRY_MS, ADMIN_LANE_COUNT_MAX, ADMIN_READ_BYTES_MAX, ADMIN_RESPONSE_MS_MAX, ADMIN_ROW_COUNT_MAX,
+};
 pub use crate::partition_requests::{PartitionRef, PartitionStatus};
 pub use crate::shard::leaders::Leaders;
 pub use crate::shard::meter::{Measures, ProtocolMeasures, Stage};

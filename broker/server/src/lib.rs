@@ -18,7 +18,6 @@
 #![forbid(unsafe_code)]
 
 mod addresses;
-mod admin;
 mod advertise;
 mod budget;
 mod cluster;
@@ -40,7 +39,6 @@ mod node;
 mod partition_requests;
 mod partitions;
 mod peers;
-mod process;
 mod replication;
 mod settings;
 mod setup;
@@ -51,12 +49,13 @@ pub use addresses::{Addresses, BoundListener};
 pub use advertise::{Advertised, ListenerConfig};
 pub use config::{BrokerConfig, ImpossibleSetting, ShownSetting};
 pub use error::{MetadataMismatch, StartError, StopError};
+pub use log_limit::LogLimit;
 pub use node::pulse::{NoPulse, Pulse};
 pub use node::recovery::{RecoverySummary, StartedAfter};
 #[cfg(feature = "sim")]
 #[doc(hidden)]
 pub use node::simulated::{SimulatedNode, SimulatedShard};
-pub use node::{Broker, RunningBroker, ServeError, serve};
+pub use node::{Broker, RunningBroker, ServeError, StartAdmin, serve};
 pub use ouzel_broker_core::{Endpoint, ListenerProtocol};
 pub use ouzel_storage::RecoveryProgress;
 pub use settings::{Kind, SETTINGS, Scope, Setting};

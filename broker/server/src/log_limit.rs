@@ -10,7 +10,7 @@ use crate::limits::{LOG_INTERVAL, LOG_LINE_COUNT_MAX};
 
 /// The count of lines of one kind.
 #[derive(Debug, Default)]
-pub(crate) struct LogLimit {
+pub struct LogLimit {
     /// Start of the interval; `None` before the first line.
     began: Cell<Option<Instant>>,
     written: Cell<u32>,
@@ -19,7 +19,7 @@ pub(crate) struct LogLimit {
 
 impl LogLimit {
     /// Counts a line. Returns whether to write it.
-    pub(crate) fn admits(&self, now: Instant) -> bool {
+    pub fn admits(&self, now: Instant) -> bool {
         if self.began.get().is_none_or(|began| now >= began + LOG_INTERVAL) {
             self.began.set(Some(now));
             self.written.set(0);

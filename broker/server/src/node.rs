@@ -17,6 +17,9 @@ pub(crate) mod simulated;
 mod steps;
 pub(crate) mod supervise;
 
+use std::any::Any;
+use std::io;
+use std::net::TcpListener;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 
@@ -25,7 +28,6 @@ use ouzel_runtime::{ExecutorKind, RunConfig, Signals, block_on_thread, probe};
 use ouzel_storage::RecoveryProgress;
 
 use crate::addresses::Addresses;
-use crate::admin::AdminServer;
 use crate::config::BrokerConfig;
 use crate::data_dir::DataDir;
 use crate::error::{StartError, StopError};
@@ -53,9 +55,13 @@ pub struct RunningBroker {
     exits: mpsc::Receiver<u16>,
     data_dir: DataDir,
     executor: ExecutorKind,
-    /// Ends after the shards.
-    _admin: Option<AdminServer>,
+    /// The admin server, which ends after the shards.
+    _admin: Option<Box<dyn Any + Send>>,
 }
+
+/// A function that starts the admin server on its port. The broker calls it before recovery begins, if the settings have
+/// an admin address. The broker drops the returned server after the shards have ended.
+pub type StartAdmin<A> = fn(TcpListener, &BrokerConfig, BrokerHandle) -> io::Result<A>;
 
 type ShardThread = JoinHandle<Result<(), StartError>>;
 
@@ -86,12 +92,16 @@ impl Drop for AbortOnPanic {
 impl Broker {
     /// Starts a broker and returns when it serves. Blocks the calling thread meanwhile. After an error, nothing is left
     /// running.
-    pub fn start(config: BrokerConfig) -> Result<RunningBroker, StartError> {
-        Self::start_watched(config, Arc::default())
+    pub fn start<A: Any + Send>(config: BrokerConfig, start_admin: StartAdmin<A>) -> Result<RunningBroker, StartError> {
+        Self::start_watched(config, start_admin, Arc::default())
     }
 
     /// Starts a broker as [`Broker::start`] does. `progress` shows the progress of recovery meanwhile.
-    fn start_watched(mut config: BrokerConfig, progress: Arc<RecoveryProgress>) -> Result<RunningBroker, StartError> {
+    fn start_watched<A: Any + Send>(
+        mut config: BrokerConfig,
+        start_admin: StartAdmin<A>,
+        progress: Arc<RecoveryProgress>,
+    ) -> Result<RunningBroker, StartError> {
         config.check()?;
         let data_dir = DataDir::lock(&config.data_dir)?;
         let report = probe(data_dir.path(), config.executor)?;
@@ -102,9 +112,10 @@ impl Broker {
         let Bound { addresses, shards: listeners, admin } = listeners::bind(&config)?;
         let handle = BrokerHandle::new(addresses.clone());
         let admin = admin
-            .map(|listener| AdminServer::start(listener, &config, handle.clone()))
+            .map(|listener| start_admin(listener, &config, handle.clone()))
             .transpose()
-            .map_err(StartError::Admin)?;
+            .map_err(StartError::Admin)?
+            .map(|server| Box::new(server) as Box<dyn Any + Send>);
         let (exit, exits) = mpsc::channel();
         let (shards, threads): (Vec<_>, Vec<_>) =
             spawn_shards(&config, report.open_files_max, &exit)?.into_iter().unzip();
@@ -273,8 +284,9 @@ impl RunningBroker {
 ///
 /// If a signal arrives before the broker serves, returns without waiting for the start. The caller must then end the
 /// process, which ends the shards. The disk is in the same state as after a crash, and the next start recovers.
-pub fn serve(
+pub fn serve<A: Any + Send>(
     config: BrokerConfig,
+    start_admin: StartAdmin<A>,
     mut recovering: impl FnMut(&RecoveryProgress),
     ready: impl FnOnce(&RunningBroker),
     stopping: impl FnOnce(),
@@ -283,7 +295,7 @@ pub fn serve(
     let progress = Arc::new(RecoveryProgress::default());
     let told = Arc::clone(&progress);
     let started = supervise::start(
-        move || Broker::start_watched(config, progress),
+        move || Broker::start_watched(config, start_admin, progress),
         || signals.arrived(),
         || {
             recovery::log_progress(&told);
@@ -330,10 +342,11 @@ mod tests {
         let plain = BrokerConfig::new(dir.path());
         let config = BrokerConfig { native, shards: 2, memory_bytes_max, journal_bytes_max, ..plain };
         let progress = Arc::new(RecoveryProgress::default());
-        let first = Broker::start_watched(config.clone(), Arc::clone(&progress)).expect("it starts");
+        let no_admin: StartAdmin<()> = |_, _, _| unreachable!("there is no admin address");
+        let first = Broker::start_watched(config.clone(), no_admin, Arc::clone(&progress)).expect("it starts");
         assert_eq!((progress.journals_total(), progress.bytes_max()), (0, 0), "nothing is there to be read");
         first.stop().expect("a clean stop");
-        let second = Broker::start_watched(config, Arc::clone(&progress)).expect("it starts");
+        let second = Broker::start_watched(config, no_admin, Arc::clone(&progress)).expect("it starts");
         assert_eq!((progress.journals(), progress.journals_total()), (2, 2));
         assert!(progress.bytes() > second.recovery().bytes, "read once to see what is there, and what counts again");
         assert!(progress.bytes() <= progress.bytes_max());

@@ -7,6 +7,7 @@ use std::io::Read;
 use std::path::Path;
 
 use anyhow::{Result, anyhow, ensure};
+use ouzel_admin::AdminServer;
 use ouzel_broker::{Addresses, BrokerConfig, RecoveryProgress, RunningBroker, ServeError, StartError, serve};
 use ouzel_storage::StorageError;
 use rustix::process::{Signal, getpid, kill_process, set_parent_process_death_signal};
@@ -47,6 +48,7 @@ pub(crate) fn run(args: &ServeArgs, json: bool) -> Result<()> {
     let mut bytes_reported = 0;
     let served = serve(
         config,
+        AdminServer::start,
         |progress| {
             let word = recovering(progress, progress.bytes() > bytes_reported);
             bytes_reported = progress.bytes();

@@ -4,7 +4,7 @@
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 
-use ouzel_broker::{Broker, BrokerConfig, ClientLimits, RunningBroker};
+use ouzel_broker::{BrokerConfig, ClientLimits, RunningBroker};
 use ouzel_protocol::native::{Api, FRAME_HEADER_BYTES, FetchRequest, request_frame};
 use ouzel_protocol::{CorrelationId, ErrorCode, TopicId, counters};
 
@@ -23,7 +23,7 @@ fn patient() -> ClientLimits {
 
 /// Starts a broker with these limits, one shard and 64 MiB of memory.
 fn start(dir: &std::path::Path, clients: ClientLimits) -> RunningBroker {
-    Broker::start(BrokerConfig { clients, ..config(dir, 1) }).expect("the broker starts")
+    crate::support::try_start(BrokerConfig { clients, ..config(dir, 1) }).expect("the broker starts")
 }
 
 /// Returns the first `sent` bytes of a produce request with a body of `bytes` bytes.

@@ -13,6 +13,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ouzel_admin::AdminServer;
 use ouzel_broker::{Broker, BrokerConfig, RunningBroker, StartError};
 use ouzel_protocol::kafka::{
     CreatableConfig, CreatableTopic, CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
@@ -57,7 +58,7 @@ pub fn start(data_dir: &Path, shards: u16) -> RunningBroker {
 }
 
 pub fn try_start(config: BrokerConfig) -> Result<RunningBroker, StartError> {
-    Broker::start(config)
+    Broker::start(config, AdminServer::start)
 }
 
 /// The outcome of a request about a topic.

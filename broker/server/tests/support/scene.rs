@@ -3,7 +3,7 @@
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use ouzel_broker::{Broker, BrokerConfig, ClientLimits, RunningBroker};
+use ouzel_broker::{BrokerConfig, ClientLimits, RunningBroker};
 use ouzel_protocol::kafka::KafkaError;
 use ouzel_protocol::{Codec, counters};
 use tempfile::TempDir;
@@ -43,7 +43,7 @@ impl Scene {
         let directory = directory();
         let kafka = Some(SocketAddr::from(([127, 0, 0, 1], 0)));
         let config = BrokerConfig { clients, kafka, ..config(directory.path(), 1) };
-        let broker = Broker::start(config).expect("the broker starts");
+        let broker = super::try_start(config).expect("the broker starts");
         let mut honest = KafkaClient::connect(&broker);
         honest.create(TOPIC);
         let witness = Client::connect(broker.addresses().native);

@@ -26,11 +26,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
+use ouzel_broker::handle::{KeptTopics, NoResponse, ShardHandle, ShardSnapshot, TopicsSnapshot};
 use ouzel_broker_core::MetadataImage;
 
 use super::Admin;
 use super::health::unready;
-use crate::handle::{KeptTopics, NoResponse, ShardHandle, ShardSnapshot, TopicsSnapshot};
 use crate::limits;
 use text::Text;
 

@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ouzel_broker::handle::{ShardSnapshot, Stage};
 use ouzel_protocol::ErrorCode;
 use ouzel_runtime::HistogramCounts;
 use strum::VariantArray;
 
 use super::table;
 use super::text::Text;
-use crate::handle::{ShardSnapshot, Stage};
 
 pub(super) fn write(text: &mut Text, shards: &[Arc<ShardSnapshot>]) {
     by_api(text, shards);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::StatusCode;
+use ouzel_broker::cluster_client::{Failure, NewRecord, Reset};
 use ouzel_broker_core::Command;
 use ouzel_protocol::{ShardIndex, TopicId};
 use serde::Deserialize;
@@ -16,7 +17,6 @@ use serde_json::json;
 use super::Admin;
 use super::remote::Remote;
 use super::responses::{Handled, Named, Refusal, json_of, with_status};
-use crate::cluster_client::{Failure, NewRecord, Reset};
 use crate::limits;
 
 /// A topic to create. Absent fields have their defaults.

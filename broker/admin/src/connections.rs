@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use axum::extract::State;
+use ouzel_broker::handle::ConnectionsSnapshot;
 use ouzel_protocol::ShardIndex;
 use serde_json::json;
 
 use super::Admin;
 use super::responses::{Handled, Refusal, json_of};
-use crate::handle::ConnectionsSnapshot;
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Handled {

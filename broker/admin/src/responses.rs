@@ -5,11 +5,10 @@ use axum::extract::{FromRequestParts, Path};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use ouzel_broker::handle::NoResponse;
 use ouzel_protocol::{ErrorCode, ShardIndex};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-
-use crate::handle::NoResponse;
 
 /// An error response: its status, `what` failed, and `why`.
 #[derive(Debug)]

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::extract::State;
+use ouzel_broker::handle::GroupDetail;
 use serde_json::{Value, json};
 
 use super::Admin;
 use super::groups::{Sources, lag, of_node};
 use super::remote::LOOK_MS_MAX;
 use super::responses::{Handled, Named, Refusal, json_of};
-use crate::handle::GroupDetail;
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 
 /// Topics that the summary of one group names.

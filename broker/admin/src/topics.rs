@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use axum::extract::State;
+use ouzel_broker::handle::{PartitionRef, PartitionStatus, ShardHandle, View};
 use ouzel_broker_core::{ConfigOrigin, Partition, Topic, TopicConfig};
 use ouzel_protocol::ShardIndex;
 use serde_json::{Map, Value, json};
@@ -11,7 +12,6 @@ use super::Admin;
 use super::remote::{LOOK_MS_MAX, Remote};
 use super::responses::{Handled, Named, Refusal, json_of};
 use super::shards::ShardCalls;
-use crate::handle::{PartitionRef, PartitionStatus, ShardHandle, View};
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Handled {

@@ -2,11 +2,11 @@
 //! unknown parameters and values instead of ignoring them.
 
 use axum::http::StatusCode;
+use ouzel_broker::handle::ReadFrom;
 use ouzel_protocol::{Offset, OffsetSpec};
 use percent_encoding::percent_decode_str;
 
 use super::super::responses::Refusal;
-use crate::handle::ReadFrom;
 use crate::limits::{
     ADMIN_RECORD_BYTES_DEFAULT, ADMIN_RECORD_BYTES_MAX, ADMIN_RECORD_COUNT_DEFAULT, ADMIN_RECORD_COUNT_MAX,
 };

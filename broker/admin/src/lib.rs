@@ -4,6 +4,7 @@
 //!
 //! The server listens before recovery begins, so that monitoring sees a broker that starts and not one that is missing.
 //! It ends after the shards. Its router is made of parts (`routes.rs`): a new endpoint is a new part there.
+#![forbid(unsafe_code)]
 
 mod changes;
 mod cluster;
@@ -15,8 +16,10 @@ mod groups;
 mod guard;
 mod health;
 mod history;
+mod limits;
 mod metrics;
 mod open_connections;
+mod process;
 mod records;
 mod remote;
 mod responses;
@@ -32,12 +35,12 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::SystemTime;
 
+use ouzel_broker::cluster_client::Connect;
+use ouzel_broker::handle::BrokerHandle;
+use ouzel_broker::{BrokerConfig, ShownSetting};
 use ouzel_protocol::NodeId;
 use tokio::sync::oneshot;
 
-use crate::cluster_client::Connect;
-use crate::config::{BrokerConfig, ShownSetting};
-use crate::handle::BrokerHandle;
 use shards::ShardCalls;
 
 /// The stack of the admin thread. Decoders recurse up to their depth limits, with large frames if not optimized.
@@ -65,7 +68,7 @@ impl Admin {
 
 /// The thread of the admin server. Dropping it ends the thread.
 #[derive(Debug)]
-pub(crate) struct AdminServer {
+pub struct AdminServer {
     /// Ends the thread when it is dropped.
     end: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
@@ -73,7 +76,7 @@ pub(crate) struct AdminServer {
 
 impl AdminServer {
     /// Starts the thread and handles requests on `listener`, while the broker still starts.
-    pub(crate) fn start(listener: TcpListener, config: &BrokerConfig, broker: BrokerHandle) -> io::Result<Self> {
+    pub fn start(listener: TcpListener, config: &BrokerConfig, broker: BrokerHandle) -> io::Result<Self> {
         listener.set_nonblocking(true)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let listener = {

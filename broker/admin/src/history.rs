@@ -7,13 +7,13 @@ use std::time::{Duration, Instant, SystemTime};
 
 use axum::extract::State;
 use axum::response::Response;
+use ouzel_broker::handle::ShardHandle;
 use ouzel_runtime::HistogramCounts;
 use serde::Serialize;
 use serde_json::json;
 
 use super::Admin;
 use super::responses::json_of;
-use crate::handle::ShardHandle;
 
 const EVERY_MS: u64 = 5_000;
 const SAMPLE_COUNT_MAX: usize = (3_600_000 / EVERY_MS) as usize;

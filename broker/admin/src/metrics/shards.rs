@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
+use ouzel_broker::handle::{NoResponse, ProtocolMeasures, ShardHandle, ShardSnapshot, WireProtocol};
 use strum::VariantArray;
 
 use super::table::{self, Metric};
 use super::text::Text;
-use crate::handle::{NoResponse, ProtocolMeasures, ShardHandle, ShardSnapshot, WireProtocol};
 
 /// The names of the states of a log.
 const LOG_STATES: [&str; 3] = ["online", "disk-full", "poisoned"];

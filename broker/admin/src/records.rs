@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
+use ouzel_broker::handle::{PartitionRef, ReadFrom, ReadPart, View};
 use ouzel_broker_core::{ListenerProtocol, Topic};
 use ouzel_protocol::{
     BatchError, BatchHeader, DecodeLimits, DecodedBatch, ErrorCode, Offset, PartitionIndex, Record, batches,
@@ -23,7 +24,6 @@ use super::Admin;
 use super::remote::Remote;
 use super::responses::{Handled, Named, Refusal, json_of};
 use super::schemas::{Decoded, Registry};
-use crate::handle::{PartitionRef, ReadFrom, ReadPart, View};
 use crate::limits;
 use query::{Filter, Query};
 

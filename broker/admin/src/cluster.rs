@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::Response;
+use ouzel_broker::BoundListener;
+use ouzel_broker::handle::{NoResponse, ShardHandle, ShardSnapshot, View};
 use ouzel_broker_core::ListenerProtocol;
 use ouzel_protocol::NodeId;
 use serde_json::{Map, Value, json};
 
 use super::Admin;
 use super::responses::{Handled, json_of};
-use crate::addresses::BoundListener;
-use crate::handle::{NoResponse, ShardHandle, ShardSnapshot, View};
 use crate::process;
 
 type Reported = Result<Box<ShardSnapshot>, NoResponse>;

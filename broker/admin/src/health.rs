@@ -9,11 +9,11 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
+use ouzel_broker::handle::{BrokerHandle, NoResponse, Phase, ShardHandle};
 use serde_json::{Value, json};
 
 use super::Admin;
 use super::responses::with_status;
-use crate::handle::{BrokerHandle, NoResponse, Phase, ShardHandle};
 
 /// Returns 200 if every shard responds, else 503. Lists the state of each shard.
 pub(super) async fn health(State(admin): State<Arc<Admin>>) -> Response {

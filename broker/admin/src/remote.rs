@@ -4,13 +4,13 @@
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
+use ouzel_broker::cluster_client::{ClusterClient, Failure, Pending};
 use ouzel_protocol::ErrorCode;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout_at};
 
 use super::Admin;
 use super::responses::Refusal;
-use crate::cluster_client::{ClusterClient, Failure, Pending};
 
 /// The time limit for the requests behind a description. Pages ask again after a failure.
 pub(super) const LOOK_MS_MAX: u64 = 3_000;

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::select_ok;
+use ouzel_broker::handle::{NoResponse, PendingResponse, ShardHandle, View};
 use ouzel_protocol::ShardIndex;
 use tokio::time::{Instant, timeout_at};
 
-use crate::handle::{NoResponse, PendingResponse, ShardHandle, View};
 use crate::limits;
 
 /// The time limit for all calls of one request: twice the limit for one call.

@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn every_file_of_the_directory_is_served_and_names_no_other_host() {
-        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/admin/console");
+        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/console");
         let there: BTreeSet<String> = std::fs::read_dir(directory)
             .expect("the files of the console")
             .map(|entry| entry.expect("an entry").file_name().to_string_lossy().into_owned())

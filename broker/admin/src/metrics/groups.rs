@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use ouzel_broker::handle::{CommittedAt, GroupSnapshot, View};
 use ouzel_protocol::Offset;
 
 use super::super::groups::{ends, lag};
 use super::super::shards::ShardCalls;
 use super::table;
 use super::text::Text;
-use crate::handle::{CommittedAt, GroupSnapshot, View};
 use crate::limits::{METRIC_GROUP_COUNT_MAX, METRIC_GROUP_PARTITION_COUNT_MAX};
 
 /// Groups, and the end offsets of the partitions that they have committed.

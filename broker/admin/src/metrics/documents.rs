@@ -27,7 +27,7 @@ fn document() -> String {
         "# Metrics
 
 The admin port serves these metrics at `/metrics`, in Prometheus' text format. Times are in seconds and sizes in bytes; counters begin at 0 with every start
-of the broker. This page is generated from `broker/server/src/admin/metrics/table.rs`, and a test keeps the two in sync. For usage, see
+of the broker. This page is generated from `broker/admin/src/metrics/table.rs`, and a test keeps the two in sync. For usage, see
 [operations.md](operations.md).
 
 The number of series is bounded. The thousand oldest topics have series of their own, all others share `topic=\"(other)\"`, whose counters

@@ -1,9 +1,10 @@
 //! Metrics of nodes and replica sets. Every node reports the counts of the whole cluster as it sees them. Only the
 //! leader of a replica set reports its details, so the number of series grows with the nodes and not with their square.
 
+use ouzel_broker::handle::{SetRow, View};
+
 use super::table::{self, Metric};
 use super::text::Text;
-use crate::handle::{SetRow, View};
 
 pub(super) fn write(text: &mut Text, view: &View) {
     let members = view.image.members();

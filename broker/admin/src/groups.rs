@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::State;
+use ouzel_broker::handle::{CommittedAt, GroupDetail, GroupsSnapshot, PartitionRef, Unavailable, View, partition_of};
 use ouzel_broker_core::Partition;
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_groups::TopicName;
@@ -17,7 +18,6 @@ use super::remote::{LOOK_MS_MAX, Remote};
 use super::responses::{Handled, Named, Refusal, json_of};
 use super::shards::ShardCalls;
 use super::topics::{of_topic, statuses};
-use crate::handle::{CommittedAt, GroupDetail, GroupsSnapshot, PartitionRef, Unavailable, View, partition_of};
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Handled {

@@ -21,6 +21,7 @@ use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use ouzel_broker::LogLimit;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{sleep, timeout};
@@ -29,7 +30,6 @@ use super::open_connections::{InRequest, OpenConnections};
 use super::responses::Refusal;
 use super::{Admin, guard, routes};
 use crate::limits;
-use crate::log_limit::LogLimit;
 use delivery::{Held, Parts, Socket};
 
 /// Concurrent requests of supervisors, apart from other requests. A client that does not read its response must not

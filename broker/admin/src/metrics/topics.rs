@@ -4,9 +4,10 @@
 
 use std::sync::Arc;
 
+use ouzel_broker::handle::{KeptTopics, TopicTotals, TopicsSnapshot};
+
 use super::table::{self, Metric};
 use super::text::Text;
-use crate::handle::{KeptTopics, TopicTotals, TopicsSnapshot};
 
 /// The label of all topics that have no series of their own. No topic can have this name.
 const OTHERS: &str = "(other)";

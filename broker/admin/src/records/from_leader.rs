@@ -1,10 +1,10 @@
 //! Reads a partition of which this node has no copy, with a fetch to its leader.
 
+use ouzel_broker::cluster_client::{ClusterClient, Failure};
+use ouzel_broker::handle::{PartitionRef, ReadFrom, ReadPart};
 use ouzel_protocol::native::{FetchPartition, FetchRequest};
 use ouzel_protocol::{ErrorCode, Offset, OffsetSpec};
 
-use crate::cluster_client::{ClusterClient, Failure};
-use crate::handle::{PartitionRef, ReadFrom, ReadPart};
 use crate::limits::ADMIN_READ_BYTES_MAX;
 
 /// Reads whole batches from the native listener at `address`, up to [`ADMIN_READ_BYTES_MAX`] unless the first is

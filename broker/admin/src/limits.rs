@@ -1,0 +1,57 @@
+//! Every limit of the admin server, and the relations between them. Owns constants only. The broker has the limits of
+//! the work that shards do for this server.
+
+pub(crate) use ouzel_broker::handle::{
+    ACCEPT_RETRY_MS, ADMIN_LANE_COUNT_MAX, ADMIN_READ_BYTES_MAX, ADMIN_RESPONSE_MS_MAX, ADMIN_ROW_COUNT_MAX,
+};
+
+/// Connections of the admin server at once. For a further one, the oldest that has no request in progress is closed.
+pub(crate) const ADMIN_CONNECTION_COUNT_MAX: usize = 128;
+/// Requests that the admin server handles at once. Further ones wait.
+pub(crate) const ADMIN_REQUEST_COUNT_MAX: usize = 8;
+/// Time after which the admin server gives up a request.
+pub(crate) const ADMIN_REQUEST_MS_MAX: u64 = 10_000;
+/// Time in which the header of a request to the admin server must arrive.
+pub(crate) const ADMIN_HEADER_MS_MAX: u64 = 5_000;
+/// Largest header of a request to the admin server.
+pub(crate) const ADMIN_HEADER_BYTES_MAX: usize = 16 * 1024;
+/// Time after which a connection of the admin server accepts no further request. It ends once the current one is
+/// finished.
+pub(crate) const ADMIN_CONNECTION_MS_MAX: u64 = 600_000;
+/// Topics with metric series of their own. The others share one.
+pub(crate) const METRIC_TOPIC_COUNT_MAX: usize = 1_000;
+/// Groups with metric series of their own.
+pub(crate) const METRIC_GROUP_COUNT_MAX: usize = 1_000;
+/// Partitions of groups with metric series of their own.
+pub(crate) const METRIC_GROUP_PARTITION_COUNT_MAX: usize = 5_000;
+/// Time that the admin server waits for a shard that needs the disk or changes the metadata.
+pub(crate) const ADMIN_TASK_MS_MAX: u64 = 8_000;
+/// Largest body of a request to the admin server.
+pub(crate) const ADMIN_BODY_BYTES_MAX: usize = 64 * 1024;
+/// Records in one response of the admin server, at most.
+pub(crate) const ADMIN_RECORD_COUNT_MAX: usize = 500;
+/// Default for the records in one response.
+pub(crate) const ADMIN_RECORD_COUNT_DEFAULT: usize = 50;
+/// Bytes of JSON at which such a response accepts no further record.
+pub(crate) const ADMIN_RESPONSE_BYTES_MAX: usize = 1024 * 1024;
+/// Bytes that the response shows of one record at most: key, headers and value together.
+pub(crate) const ADMIN_RECORD_BYTES_MAX: usize = 448 * 1024;
+/// Default for the bytes that the response shows of one record.
+pub(crate) const ADMIN_RECORD_BYTES_DEFAULT: usize = 4 * 1024;
+/// Headers of a record that the admin server shows.
+pub(crate) const ADMIN_RECORD_HEADER_COUNT_MAX: usize = 256;
+/// Bytes that one batch may have after it is decompressed for the admin server.
+pub(crate) const ADMIN_BATCH_OPENED_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Decompressed bytes after which no further batch is opened for a response.
+pub(crate) const ADMIN_OPENED_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+// Each request of the admin server has one request at a shard at a time. The other half of the lane is for requests
+// that were given up.
+const _: () = assert!(2 * ADMIN_REQUEST_COUNT_MAX <= ADMIN_LANE_COUNT_MAX);
+// A whole record fits into a response: no byte becomes more than two characters, and the JSON around a header has less
+// than 128.
+const _: () = assert!(2 * ADMIN_RECORD_BYTES_MAX + 128 * ADMIN_RECORD_HEADER_COUNT_MAX < ADMIN_RESPONSE_BYTES_MAX);
+const _: () = assert!(ADMIN_TASK_MS_MAX + ADMIN_RESPONSE_MS_MAX < ADMIN_REQUEST_MS_MAX);
+// A request to the admin server asks shards up to three times in a row.
+const _: () = assert!(3 * ADMIN_RESPONSE_MS_MAX < ADMIN_REQUEST_MS_MAX);
+const _: () = assert!(METRIC_GROUP_PARTITION_COUNT_MAX <= ADMIN_ROW_COUNT_MAX);
