@@ -7,15 +7,15 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::StatusCode;
-use ouzel_broker::cluster_client::{Failure, NewRecord, Reset};
 use ouzel_broker_core::Command;
-use ouzel_protocol::{ShardIndex, TopicId};
-use serde::Deserialize;
+use ouzel_client::{Client, ClientError, ProducerConfig, Record, ResetTo};
+use ouzel_protocol::{Offset, PartitionIndex, ShardIndex, TopicId};
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::Admin;
-use super::remote::Remote;
+use super::remote::{CLIENT_TIMEOUT, Failure, Remote};
 use super::responses::{Handled, Named, Refusal, json_of, with_status};
 use crate::limits;
 
@@ -37,6 +37,54 @@ struct TopicChange {
     partitions: Option<u32>,
     #[serde(default)]
     configs: BTreeMap<String, Option<String>>,
+}
+
+/// A record to produce.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NewRecord {
+    /// The partition; `None` lets the key select it.
+    partition: Option<u32>,
+    /// The key, if any.
+    key: Option<String>,
+    /// The value. The field is required, so that only an explicit null makes a tombstone.
+    #[serde(deserialize_with = "Option::deserialize")]
+    value: Option<String>,
+    /// Names and values, in order.
+    #[serde(default)]
+    headers: Vec<(String, String)>,
+}
+
+/// A request to move the offsets of a group.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Reset {
+    /// The topic; `None` for all topics in which the group has offsets.
+    topic: Option<String>,
+    /// The target, which is limited to the offsets that each partition has.
+    to: ResetTarget,
+    /// Whether the offsets stay as they are.
+    dry_run: bool,
+}
+
+/// The target of a reset. A timestamp is in milliseconds since 1970, and a shift counts from the committed offset.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum ResetTarget {
+    Earliest,
+    Latest,
+    Offset(u64),
+    Timestamp(u64),
+    Shift(i64),
+}
+
+/// The committed offset of one partition before and after a reset.
+#[derive(Debug, Serialize)]
+struct MovedOffset {
+    topic: String,
+    partition: u32,
+    from: Option<u64>,
+    to: u64,
 }
 
 pub(super) async fn create(State(admin): State<Arc<Admin>>, body: Bytes) -> Handled {
@@ -70,7 +118,7 @@ pub(super) async fn alter(State(admin): State<Arc<Admin>>, Named(topic): Named<S
 pub(super) async fn produce(State(admin): State<Arc<Admin>>, Named(topic): Named<String>, body: Bytes) -> Handled {
     let record: NewRecord = parse(&body, "produce a record")?;
     let remote = Remote::new(&admin, limits::ADMIN_TASK_MS_MAX);
-    let produced = remote.ask(|client| client.produce(&topic, &record)).await;
+    let produced = remote.ask(|client| send_record(client, &topic, &record)).await;
     let (partition, offset) = produced.map_err(|failure| failed("the record", "produced", failure))?;
     Ok(with_status(StatusCode::CREATED, &json!({ "topic": topic, "partition": partition.0, "offset": offset.0 })))
 }
@@ -78,7 +126,7 @@ pub(super) async fn produce(State(admin): State<Arc<Admin>>, Named(topic): Named
 pub(super) async fn reset_group(State(admin): State<Arc<Admin>>, Named(group): Named<String>, body: Bytes) -> Handled {
     let reset: Reset = parse(&body, "reset offsets")?;
     let remote = Remote::new(&admin, limits::ADMIN_TASK_MS_MAX);
-    let moved = remote.ask(|client| client.reset_offsets(&group, &reset)).await;
+    let moved = remote.ask(|client| reset_offsets(client, &group, &reset)).await;
     let mut moved = moved.map_err(|failure| failed(&format!("group {group}"), "reset", failure))?;
     let left_out = moved.len().saturating_sub(limits::ADMIN_ROW_COUNT_MAX);
     moved.truncate(limits::ADMIN_ROW_COUNT_MAX);
@@ -87,9 +135,48 @@ pub(super) async fn reset_group(State(admin): State<Arc<Admin>>, Named(group): N
 
 pub(super) async fn delete_group(State(admin): State<Arc<Admin>>, Named(group): Named<String>) -> Handled {
     let remote = Remote::new(&admin, limits::ADMIN_TASK_MS_MAX);
-    let deleted = remote.ask(|client| client.delete_group(&group)).await;
+    let deleted = remote.ask(|client| async { client.admin().delete_group(&group).await }).await;
     deleted.map_err(|failure| failed(&format!("group {group}"), "deleted", failure))?;
     Ok(json_of(&json!({ "group": group, "deleted": true })))
+}
+
+/// Produces a record with `acks=all`. Returns its partition and its offset.
+async fn send_record(
+    client: &Client,
+    topic: &str,
+    record: &NewRecord,
+) -> Result<(PartitionIndex, Offset), ClientError> {
+    let headers: Vec<_> = record.headers.iter().map(|(name, value)| (&**name, Some(value.as_bytes()))).collect();
+    let record = Record {
+        partition: record.partition.map(PartitionIndex),
+        key: record.key.as_deref().map(str::as_bytes),
+        value: record.value.as_deref().map(str::as_bytes),
+        ..Record::to(topic).headers(&headers)
+    };
+    let producer = client.producer(ProducerConfig { delivery_timeout: CLIENT_TIMEOUT, ..ProducerConfig::default() })?;
+    producer.send(record).await.map(|sent| (sent.partition, sent.offset))
+}
+
+/// Plans a reset of a group without members. Commits the plan unless the reset is a dry run.
+async fn reset_offsets(client: &Client, group: &str, reset: &Reset) -> Result<Vec<MovedOffset>, ClientError> {
+    let to = match reset.to {
+        ResetTarget::Earliest => ResetTo::Earliest,
+        ResetTarget::Latest => ResetTo::Latest,
+        ResetTarget::Offset(offset) => ResetTo::Offset(Offset(offset)),
+        ResetTarget::Timestamp(ms) => ResetTo::Timestamp(i64::try_from(ms).unwrap_or(i64::MAX)),
+        ResetTarget::Shift(by) => ResetTo::Shift(by),
+    };
+    let plan = client.admin().plan_offset_reset(group, reset.topic.as_deref().as_slice(), to).await?;
+    if !reset.dry_run {
+        client.admin().reset_offsets(group, &plan).await?;
+    }
+    let moved = plan.iter().map(|change| MovedOffset {
+        topic: change.at.topic.to_string(),
+        partition: change.at.partition.0,
+        from: change.from.map(|offset| offset.0),
+        to: change.to.0,
+    });
+    Ok(moved.collect())
 }
 
 fn parse<T: DeserializeOwned>(body: &[u8], purpose: &str) -> Result<T, Refusal> {

@@ -36,9 +36,9 @@ async fn list(admin: &Admin, topic: Option<&str>) -> Handled {
     let mut is_complete = own.unread_count == 0 && own.group_count == own.groups.len();
     let mut names: BTreeSet<String> = own.groups.into_iter().map(|group| group.group_id).collect();
     if sources.view.image.members().len() > 1 {
-        let listed = sources.remote.ask(|client| client.list_groups()).await;
+        let listed = sources.remote.ask(|client| async { client.admin().list_groups(&[], &[]).await }).await;
         is_complete &= listed.is_ok() && sources.view.sets().all(|set| set.leader.is_some());
-        names.extend(listed.unwrap_or_default());
+        names.extend(listed.into_iter().flatten().map(|group| group.group_id));
     }
     is_complete &= names.len() <= ADMIN_ROW_COUNT_MAX;
     let (mut groups, mut unexamined) = (Vec::new(), Vec::new());

@@ -76,13 +76,15 @@ impl<'a> Sources<'a> {
 
     async fn remote_group(&self, group_id: &str) -> Result<GroupDetail, Refusal> {
         let subject = format!("group {group_id}");
-        let described = self.remote.look(&subject, |client| client.describe_group(group_id)).await?;
-        let offsets = self.remote.look(&subject, |client| client.committed_offsets(group_id)).await?;
+        let described =
+            self.remote.look(&subject, |client| async { client.admin().describe_group(group_id).await }).await?;
+        let offsets =
+            self.remote.look(&subject, |client| async { client.admin().committed_offsets(group_id).await }).await?;
         let committed_count = offsets.len();
         let committed = offsets.into_iter().take(ADMIN_ROW_COUNT_MAX);
-        let committed = committed.map(|(topic, partition, offset)| CommittedAt {
-            topic: TopicName::from(&*topic),
-            partition,
+        let committed = committed.map(|(at, offset)| CommittedAt {
+            topic: TopicName::from(&*at.topic),
+            partition: at.partition,
             offset,
         });
         Ok(GroupDetail { describe: Box::new(|_, _| (described, 0)), committed: committed.collect(), committed_count })

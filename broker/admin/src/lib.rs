@@ -1,6 +1,7 @@
 //! The admin server: metrics, health, JSON and the web console over HTTP, on a port and a thread of its own. Owns that
-//! thread and its tokio runtime, which never run the work of a shard. The server asks shards through their admin lane
-//! (`lane.rs`) and waits for them for a limited time. It can hold up no shard.
+//! thread and its tokio runtime, which never run the work of a shard. The server reaches the shards of its node through
+//! a [`BrokerHandle`] and waits for them for a limited time (`shards.rs`). It can hold up no shard. It reaches other
+//! nodes as a client (`remote.rs`).
 //!
 //! The server listens before recovery begins, so that monitoring sees a broker that starts and not one that is missing.
 //! It ends after the shards. Its router is made of parts (`routes.rs`): a new endpoint is a new part there.
@@ -35,7 +36,6 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::SystemTime;
 
-use ouzel_broker::cluster_client::Connect;
 use ouzel_broker::handle::BrokerHandle;
 use ouzel_broker::{BrokerConfig, ShownSetting};
 use ouzel_protocol::NodeId;
@@ -43,7 +43,8 @@ use tokio::sync::oneshot;
 
 use shards::ShardCalls;
 
-/// The stack of the admin thread. Decoders recurse up to their depth limits, with large frames if not optimized.
+/// The stack of the admin thread. Decoders recurse up to their depth limits,
+/// with large frames in the build of the tests.
 const STACK_BYTES: usize = 16 << 20;
 
 /// State that all request handlers share.
@@ -56,7 +57,6 @@ struct Admin {
     settings: Vec<ShownSetting>,
     history: history::History,
     registry: Option<schemas::Registry>,
-    connect: Option<Connect>,
 }
 
 impl Admin {
@@ -75,7 +75,8 @@ pub struct AdminServer {
 }
 
 impl AdminServer {
-    /// Starts the thread and handles requests on `listener`, while the broker still starts.
+    /// Starts the thread and handles requests on `listener`, while the broker still starts. Pass this function to
+    /// [`ouzel_broker::serve`] or [`ouzel_broker::Broker::start`].
     pub fn start(listener: TcpListener, config: &BrokerConfig, broker: BrokerHandle) -> io::Result<Self> {
         listener.set_nonblocking(true)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -91,7 +92,6 @@ impl AdminServer {
             settings: config.settings.clone(),
             history: history::History::default(),
             registry: config.schema_registry.as_deref().map(schemas::Registry::new),
-            connect: config.cluster_client,
         });
         let (end, ended) = oneshot::channel();
         let thread = std::thread::Builder::new().name("admin".to_owned()).stack_size(STACK_BYTES).spawn(move || {

@@ -1,4 +1,4 @@
-//! Records of one partition as JSON. Reads them part by part from the owner (`reading.rs`) and decodes them here. Owns
+//! Records of one partition as JSON. Reads them part by part from the owner and decodes them here. Owns
 //! the limits for records and bytes of a response, and for the decompressed size of batches. Runs on the admin thread,
 //! so that no shard decompresses batches for the admin server. A search is a series of such bounded responses: the
 //! browser continues at `next_offset`, and merges the partitions.
@@ -107,7 +107,7 @@ async fn read(
         let leader = view.resolve(placed).leader.and_then(|node| view.address(node, ListenerProtocol::Native));
         let leader = leader.ok_or_else(|| refused(&place, ErrorCode::LeaderNotAvailable))?;
         let remote = Remote::new(admin, limits::ADMIN_TASK_MS_MAX);
-        remote.look(&place, |client| Box::pin(from_leader::read(client, &leader, &topic.name, at, from))).await?
+        remote.look(&place, |client| from_leader::read(client, &leader, &topic.name, at, from)).await?
     };
     let opened = gathered.open(&part).await;
     part.records.clear();

@@ -4,7 +4,7 @@
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
-use ouzel_broker::cluster_client::{ClusterClient, Failure, Pending};
+use ouzel_client::{Client, ClientConfig, ClientError};
 use ouzel_protocol::ErrorCode;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout_at};
@@ -14,12 +14,25 @@ use super::responses::Refusal;
 
 /// The time limit for the requests behind a description. Pages ask again after a failure.
 pub(super) const LOOK_MS_MAX: u64 = 3_000;
+/// Less than the admin server waits for a change, so that the reader gets the client's reason.
+pub(super) const CLIENT_TIMEOUT: Duration = Duration::from_secs(6);
+/// Short, because a node may be unable to reach the address that it advertises. The client then uses the bound one.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The client of one HTTP request.
 pub(super) struct Remote<'a> {
     admin: &'a Admin,
-    client: OnceCell<Box<dyn ClusterClient>>,
+    client: OnceCell<Client>,
     ends: Instant,
+}
+
+/// The reason why a request failed.
+#[derive(Debug)]
+pub(super) struct Failure {
+    /// The code of a refusal; `None` if the outcome is not known.
+    pub(super) code: Option<ErrorCode>,
+    /// The reason for people.
+    pub(super) message: String,
 }
 
 impl<'a> Remote<'a> {
@@ -29,10 +42,10 @@ impl<'a> Remote<'a> {
     }
 
     /// Sends a request. A failure becomes a refusal that says that `subject` cannot be shown.
-    pub(super) async fn look<'r, T>(
+    pub(super) async fn look<'r, T, E: Into<Failure>, F: Future<Output = Result<T, E>>>(
         &'r self,
         subject: &str,
-        request: impl FnOnce(&'r dyn ClusterClient) -> Pending<'r, T>,
+        request: impl FnOnce(&'r Client) -> F,
     ) -> Result<T, Refusal> {
         self.ask(request).await.map_err(|Failure { code, message }| {
             Refusal::of_code(code.unwrap_or(ErrorCode::Unknown), format!("{subject} cannot be shown"), message)
@@ -40,18 +53,44 @@ impl<'a> Remote<'a> {
     }
 
     /// Sends a request.
-    pub(super) async fn ask<'r, T>(
+    pub(super) async fn ask<'r, T, E: Into<Failure>, F: Future<Output = Result<T, E>>>(
         &'r self,
-        request: impl FnOnce(&'r dyn ClusterClient) -> Pending<'r, T>,
+        request: impl FnOnce(&'r Client) -> F,
     ) -> Result<T, Failure> {
-        let failure = |message: &str| Failure { code: None, message: message.to_owned() };
-        let connect = self.admin.connect.ok_or_else(|| failure("this broker was started without a client"))?;
         let mut address = self.admin.broker.addresses().native;
         if address.ip().is_unspecified() {
             address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
         }
-        let late = |_| failure("a leader or coordinator did not respond in time");
-        let client = timeout_at(self.ends, self.client.get_or_try_init(|| connect(address))).await.map_err(late)??;
-        timeout_at(self.ends, request(&**client)).await.map_err(late)?
+        let late = |_| Failure { code: None, message: "a leader or coordinator did not respond in time".to_owned() };
+        let client = self.client.get_or_try_init(|| Client::connect(address.to_string(), client_config()));
+        let client = timeout_at(self.ends, client).await.map_err(late)??;
+        timeout_at(self.ends, request(client)).await.map_err(late)?.map_err(Into::into)
+    }
+}
+
+pub(super) fn client_config() -> ClientConfig {
+    ClientConfig {
+        name: "ouzel-console".to_owned(),
+        connect_timeout: CONNECT_TIMEOUT,
+        request_timeout: CLIENT_TIMEOUT,
+        operation_timeout: CLIENT_TIMEOUT,
+        ..ClientConfig::default()
+    }
+}
+
+impl From<ClientError> for Failure {
+    fn from(error: ClientError) -> Self {
+        let is_invalid = matches!(error, ClientError::TopicName(_) | ClientError::InvalidConfig { .. });
+        let code = error.code().or(is_invalid.then_some(ErrorCode::InvalidRequest));
+        // The response names the group itself.
+        let message = match error {
+            ClientError::Group { code, message, .. } if message.is_empty() => code.to_string(),
+            ClientError::Group { message, .. } => message,
+            ClientError::Partition { topic, code: ErrorCode::InvalidTopic, .. } => {
+                format!("topic {topic} is internal, and only the broker writes to it; choose another topic")
+            }
+            error => error.to_string(),
+        };
+        Self { code, message }
     }
 }

@@ -108,7 +108,8 @@ pub(super) async fn of_topic(
     if !topic.partitions.iter().any(is_remote) {
         return statuses;
     }
-    let Ok(described) = remote.ask(|client| client.describe_topic(&topic.name)).await else { return statuses };
+    let described = remote.ask(|client| async { client.admin().describe_topic(&topic.name).await }).await;
+    let Ok(described) = described else { return statuses };
     for ((status, partition), row) in statuses.iter_mut().zip(&topic.partitions).zip(described.partitions) {
         if is_remote(partition) && row.state != PartitionStatus::OFFLINE.state {
             (status.log_start, status.end_offset, status.bytes) = (row.log_start, row.end_offset, row.bytes);

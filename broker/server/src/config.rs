@@ -17,7 +17,6 @@ use ouzel_storage::{SEGMENT_DESCRIPTORS, StoreConfig};
 
 use crate::advertise::{Advertised, ListenerConfig, Planned};
 use crate::budget::ConnectionBudget;
-use crate::cluster_client::Connect;
 use crate::limits::RECV_BUFFER_BYTES_MIN;
 use crate::setup::{ClientLimits, ClusterConfig, ShardSetup, TopicDefaults};
 
@@ -85,8 +84,6 @@ pub struct BrokerConfig {
     pub accept_loss: bool,
     /// URL of the schema registry with which the console decodes records.
     pub schema_registry: Option<String>,
-    /// The client of the admin server. Without it, the console cannot produce, change groups or ask other nodes.
-    pub cluster_client: Option<Connect>,
     /// All settings as the operator gave them. They are only displayed.
     pub settings: Vec<ShownSetting>,
 }
@@ -160,7 +157,6 @@ impl BrokerConfig {
             groups: GroupConfig::default(),
             accept_loss: false,
             schema_registry: None,
-            cluster_client: None,
             settings: Vec::new(),
         }
     }

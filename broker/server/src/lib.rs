@@ -21,7 +21,6 @@ mod addresses;
 mod advertise;
 mod budget;
 mod cluster;
-pub mod cluster_client;
 mod config;
 mod connection;
 mod data_dir;

@@ -23,7 +23,6 @@ mod cluster_args;
 mod completions;
 mod config;
 mod connect;
-mod console_client;
 mod consume;
 mod doctor;
 mod escapes;

@@ -1,16 +1,17 @@
 //! Reads a partition of which this node has no copy, with a fetch to its leader.
 
-use ouzel_broker::cluster_client::{ClusterClient, Failure};
 use ouzel_broker::handle::{PartitionRef, ReadFrom, ReadPart};
+use ouzel_client::{Address, Client, Connection};
 use ouzel_protocol::native::{FetchPartition, FetchRequest};
 use ouzel_protocol::{ErrorCode, Offset, OffsetSpec};
 
 use crate::limits::ADMIN_READ_BYTES_MAX;
+use crate::remote::{CLIENT_TIMEOUT, Failure, client_config};
 
 /// Reads whole batches from the native listener at `address`, up to [`ADMIN_READ_BYTES_MAX`] unless the first is
 /// larger.
 pub(super) async fn read(
-    client: &dyn ClusterClient,
+    client: &Client,
     address: &str,
     topic: &str,
     at: PartitionRef,
@@ -18,7 +19,7 @@ pub(super) async fn read(
 ) -> Result<ReadPart, Failure> {
     let PartitionRef { topic_id, partition } = at;
     let found = |spec: OffsetSpec| async move {
-        client.list_offsets(topic, &[(partition, spec)]).await?.pop().ok_or_else(|| refused(ErrorCode::Unknown))
+        client.admin().list_offsets(topic, &[(partition, spec)]).await?.pop().ok_or_else(|| refused(ErrorCode::Unknown))
     };
     let from = match from {
         ReadFrom::Offset(offset) => offset,
@@ -30,7 +31,13 @@ pub(super) async fn read(
     let max_bytes = ADMIN_READ_BYTES_MAX as u32;
     let partitions = vec![FetchPartition { topic_id, partition, offset: from, max_bytes }];
     let request = FetchRequest { max_wait_ms: 0, min_bytes: 0, max_bytes, partitions };
-    let row = client.fetch(address, &request).await?.partitions.pop().ok_or_else(|| refused(ErrorCode::Unknown))?;
+    let connection = Connection::connect(Address::parse(address)?, &client_config()).await?;
+    let row = connection
+        .fetch(&request, CLIENT_TIMEOUT)
+        .await?
+        .partitions
+        .pop()
+        .ok_or_else(|| refused(ErrorCode::Unknown))?;
     if row.error != ErrorCode::None {
         return Err(refused(row.error));
     }

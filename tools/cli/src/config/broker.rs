@@ -21,7 +21,6 @@ impl EffectiveSettings {
         config.listeners = [more_kafka, more_native].concat();
         config.admin = Some(self.resolve("admin", &self.value("admin").text)?);
         config.schema_registry = Some(self.value("schema.registry.url").text.clone()).filter(|url| url != "none");
-        config.cluster_client = Some(crate::console_client::connect);
         self.set_cluster(&mut config)?;
         self.set_number("shards", &mut config.shards);
         config.cpus = self.cores("cpus");
