@@ -1,20 +1,26 @@
-//! The broker: its start and stop, the control plane, and the admin server.
+//! The broker: its shards, and the path of a request from a socket to storage and to other nodes.
 //!
-//! Produce and fetch requests do not pass through this crate, and the default build does not optimize it.
-//! `ouzel_data_plane` has the connections, partitions and replicas of a shard.
-//! Rules that need no I/O belong to `ouzel_broker_core` and `ouzel_groups`, and files belong to `ouzel_storage`.
+//! One shard is one thread with one ring. Shards share no partition and send each other messages. Rules that need no
+//! I/O belong to `ouzel_broker_core` and `ouzel_groups`, files to `ouzel_storage`, and HTTP to `ouzel_admin`.
 //!
 //! The folders are layers. Each imports only from those below it; `ci/deps` checks this.
 //!
 //! | Folder | Job |
 //! |---|---|
-//! | `node` | Starts and stops the broker and its shards. |
-//! | `admin` | Serves metrics, health, JSON and the web console on a thread of its own. |
-//! | `kafka` | Handles the requests of both protocols about topics, settings, groups and offsets. |
+//! | `node` | Starts and stops the broker and its shards, and accepts connections. |
+//! | `handle` | Gives the admin server copies of each shard's state. |
+//! | `native` | Handles the requests of the native protocol. Passes those that it shares with Kafka to `kafka`. |
+//! | `kafka` | Handles the requests of Kafka's protocol. |
 //! | `groups` | Runs the coordinators of consumer groups. |
+//! | `partitions` | Appends and reads, here or at the owner of a partition. Runs storage's background work. |
+//! | `connection` | Reads frames and sends responses; closes clients that are too slow. |
+//! | `cluster` | Joins a cluster, starts replicas and links, applies their entries, and spreads who leads. |
+//! | `shard` | Holds the state of one shard, and carries calls between shards. Runs the controller on shard 0. |
+//! | `replication` | Connects a replica to the journal and to the links. |
+//! | `peers` | Carries messages to the shards of other nodes. |
 //!
-//! Files outside of folders are below all of them: settings (`settings`, `config`, `limits`), addresses (`listeners`,
-//! `advertise`), errors (`error`), and small helpers.
+//! Files outside of folders are below all of them: settings and limits, addresses, errors, data that shards exchange,
+//! and small helpers.
 #![forbid(unsafe_code)]
 
 mod addresses;
