@@ -63,15 +63,15 @@ async fn summary(
 ) -> Option<Value> {
     let GroupDetail { describe, committed, committed_count } = detail;
     let (described, _) = describe(&sources.view.image, ADMIN_ROW_COUNT_MAX);
-    let mut topics: BTreeSet<&str> = committed.iter().map(|row| row.topic.as_str()).collect();
+    let mut topics: BTreeSet<&str> = committed.iter().map(|commit| commit.topic.as_str()).collect();
     topics.extend(described.members.iter().flat_map(|member| &member.assignment).map(|assigned| &*assigned.name));
     if topic.is_some_and(|topic| !topics.contains(topic)) {
         return None;
     }
     let (mut calls, mut lags) = (admin.calls(), Vec::new());
-    for row in &committed {
-        if topic.is_none_or(|topic| topic == row.topic.as_str()) {
-            lags.push(sources.end(&mut calls, row.at()).await.map(|end| lag(row.offset, end)));
+    for commit in &committed {
+        if topic.is_none_or(|topic| topic == commit.topic.as_str()) {
+            lags.push(sources.end(&mut calls, commit.at()).await.map(|end| lag(commit.offset, end)));
         }
     }
     let total = lags.into_iter().reduce(|sum, lag| Some(sum?.saturating_add(lag?))).flatten();

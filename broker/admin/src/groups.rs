@@ -163,7 +163,7 @@ fn rows<'a>(
     committed_count: usize,
 ) -> (Rows<'a>, usize) {
     let mut rows: Rows<'_> =
-        committed.iter().map(|row| (row.at(), Row { committed: Some(row.offset), member: None })).collect();
+        committed.iter().map(|commit| (commit.at(), Row { committed: Some(commit.offset), member: None })).collect();
     for member in members {
         for topic in &member.assignment {
             for partition in &topic.partitions {

@@ -98,11 +98,11 @@ pub(super) async fn of_topic(
     view: &View,
     topic: &Topic,
 ) -> Vec<PartitionStatus> {
-    let rows: Vec<_> = topic
+    let partitions: Vec<_> = topic
         .indexed()
         .map(|(partition, placed)| (PartitionRef { topic_id: topic.topic_id, partition }, view.shard_here(placed)))
         .collect();
-    let mut statuses = statuses(calls, rows.into_iter()).await;
+    let mut statuses = statuses(calls, partitions.into_iter()).await;
     let is_remote =
         |partition: &Partition| view.shard_here(partition).is_none() && view.resolve(partition).leader.is_some();
     if !topic.partitions.iter().any(is_remote) {
@@ -110,12 +110,13 @@ pub(super) async fn of_topic(
     }
     let described = remote.ask(|client| async { client.admin().describe_topic(&topic.name).await }).await;
     let Ok(described) = described else { return statuses };
-    for ((status, partition), row) in statuses.iter_mut().zip(&topic.partitions).zip(described.partitions) {
-        if is_remote(partition) && row.state != PartitionStatus::OFFLINE.state {
-            (status.log_start, status.end_offset, status.bytes) = (row.log_start, row.end_offset, row.bytes);
+    for ((status, partition), of_leader) in statuses.iter_mut().zip(&topic.partitions).zip(described.partitions) {
+        if is_remote(partition) && of_leader.state != PartitionStatus::OFFLINE.state {
+            (status.log_start, status.end_offset, status.bytes) =
+                (of_leader.log_start, of_leader.end_offset, of_leader.bytes);
             let segments = &mut status.segments;
-            (segments.count, segments.uncompacted_bytes) = (row.segments.into(), row.uncompacted_bytes);
-            (segments.oldest_ms, segments.newest_ms) = (row.oldest_ms, row.newest_ms);
+            (segments.count, segments.uncompacted_bytes) = (of_leader.segments.into(), of_leader.uncompacted_bytes);
+            (segments.oldest_ms, segments.newest_ms) = (of_leader.oldest_ms, of_leader.newest_ms);
             status.state = "remote";
         }
     }
@@ -126,27 +127,27 @@ fn configs(topic: &Topic) -> Map<String, Value> {
     topic.config.describe().into_iter().map(|entry| (entry.key.to_owned(), entry.value.into())).collect()
 }
 
-/// Returns the status of each partition, in the order of the rows. A partition is offline if it has no shard on this
+/// Returns the status of each partition, in the given order. A partition is offline if it has no shard on this
 /// node, or if that shard does not respond.
 pub(super) async fn statuses(
     calls: &mut ShardCalls<'_>,
-    rows: impl Iterator<Item = (PartitionRef, Option<ShardIndex>)>,
+    partitions: impl Iterator<Item = (PartitionRef, Option<ShardIndex>)>,
 ) -> Vec<PartitionStatus> {
     let mut of_shards: Vec<(Vec<usize>, Vec<PartitionRef>)> = vec![Default::default(); calls.shard_count()];
     let mut statuses = Vec::new();
-    for (index, (at, shard)) in rows.enumerate() {
+    for (index, (at, shard)) in partitions.enumerate() {
         statuses.push(PartitionStatus::OFFLINE);
-        if let Some((indices, rows)) = shard.and_then(|shard| of_shards.get_mut(usize::from(shard.0))) {
+        if let Some((indices, of_shard)) = shard.and_then(|shard| of_shards.get_mut(usize::from(shard.0))) {
             indices.push(index);
-            rows.push(at);
+            of_shard.push(at);
         }
     }
     let mut indices_of = Vec::new();
     let mut arguments = Vec::new();
-    for (shard, (indices, rows)) in (0..).map(ShardIndex).zip(of_shards) {
-        if !rows.is_empty() {
+    for (shard, (indices, of_shard)) in (0..).map(ShardIndex).zip(of_shards) {
+        if !of_shard.is_empty() {
             indices_of.push(indices);
-            arguments.push((shard, rows));
+            arguments.push((shard, of_shard));
         }
     }
     let responses = calls.each(arguments, ShardHandle::partitions).await;

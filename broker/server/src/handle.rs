@@ -15,7 +15,7 @@ pub use snapshots::{
     CommittedAt, ConnectionSnapshot, ConnectionsSnapshot, GroupDetail, GroupSnapshot, GroupsSnapshot, KeptTopics,
     ShardSnapshot, TopicTotals, TopicsSnapshot,
 };
-pub use view::{SetRow, View};
+pub use view::{SetSummary, View};
 
 pub use crate::groups::errors::Unavailable;
 pub use crate::groups::partition_of;

@@ -1,7 +1,7 @@
 //! Metrics of nodes and replica sets. Every node reports the counts of the whole cluster as it sees them. Only the
 //! leader of a replica set reports its details, so the number of series grows with the nodes and not with their square.
 
-use ouzel_broker::handle::{SetRow, View};
+use ouzel_broker::handle::{SetSummary, View};
 
 use super::table::{self, Metric};
 use super::text::Text;
@@ -13,8 +13,8 @@ pub(super) fn write(text: &mut Text, view: &View) {
     text.family(&table::UNDER_REPLICATED).sample(&[], view.under_replicated_count());
     text.family(&table::LEADERLESS).sample(&[], view.leaderless_count());
     text.family(&table::SETS_LEADERLESS).sample(&[], view.sets().filter(|set| set.leader.is_none()).count());
-    let led: Vec<SetRow> = view.sets().filter(|set| set.leader == Some(view.node.0)).collect();
-    let mut each = |metric: &'static Metric, value: fn(&SetRow) -> u64| {
+    let led: Vec<SetSummary> = view.sets().filter(|set| set.leader == Some(view.node.0)).collect();
+    let mut each = |metric: &'static Metric, value: fn(&SetSummary) -> u64| {
         let mut family = text.family(metric);
         led.iter().for_each(|set| family.sample(&[&set.id.to_string()], value(set)));
     };

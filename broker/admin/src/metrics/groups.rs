@@ -54,17 +54,18 @@ pub(super) fn write(text: &mut Text, lagging: &Lagging) {
     lagging.groups.iter().for_each(|group| states.sample(&[&group.group_id, group.state], 1));
     let mut members = text.family(&table::GROUP_MEMBERS);
     lagging.groups.iter().for_each(|group| members.sample(&[&group.group_id], group.members));
-    let rows = lagging.groups.iter().flat_map(|group| group.committed.iter().map(|row| (&*group.group_id, row)));
+    let commits =
+        lagging.groups.iter().flat_map(|group| group.committed.iter().map(|commit| (&*group.group_id, commit)));
     let mut offsets = text.family(&table::GROUP_OFFSET);
-    for (group, row) in rows.clone() {
-        offsets.sample(&[group, row.topic.as_str(), &row.partition.to_string()], row.offset.0);
+    for (group, commit) in commits.clone() {
+        offsets.sample(&[group, commit.topic.as_str(), &commit.partition.to_string()], commit.offset.0);
     }
     let mut sums: BTreeMap<&str, u64> = BTreeMap::new();
     let mut lags = text.family(&table::GROUP_LAG);
-    for ((group, row), end) in rows.zip(&lagging.ends) {
+    for ((group, commit), end) in commits.zip(&lagging.ends) {
         let Some(end) = end else { continue };
-        let lag = lag(row.offset, *end);
-        lags.sample(&[group, row.topic.as_str(), &row.partition.to_string()], lag);
+        let lag = lag(commit.offset, *end);
+        lags.sample(&[group, commit.topic.as_str(), &commit.partition.to_string()], lag);
         *sums.entry(group).or_default() += lag;
     }
     let mut family = text.family(&table::GROUP_LAG_SUM);

@@ -32,16 +32,21 @@ pub(super) async fn read(
     let partitions = vec![FetchPartition { topic_id, partition, offset: from, max_bytes }];
     let request = FetchRequest { max_wait_ms: 0, min_bytes: 0, max_bytes, partitions };
     let connection = Connection::connect(Address::parse(address)?, &client_config()).await?;
-    let row = connection
+    let result = connection
         .fetch(&request, CLIENT_TIMEOUT)
         .await?
         .partitions
         .pop()
         .ok_or_else(|| refused(ErrorCode::Unknown))?;
-    if row.error != ErrorCode::None {
-        return Err(refused(row.error));
+    if result.error != ErrorCode::None {
+        return Err(refused(result.error));
     }
-    Ok(ReadPart { from, log_start: row.log_start, high_watermark: row.high_watermark, records: row.records.to_vec() })
+    Ok(ReadPart {
+        from,
+        log_start: result.log_start,
+        high_watermark: result.high_watermark,
+        records: result.records.to_vec(),
+    })
 }
 
 fn refused(error: ErrorCode) -> Failure {

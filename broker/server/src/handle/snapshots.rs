@@ -159,8 +159,8 @@ pub struct GroupsSnapshot {
     pub unread_count: usize,
 }
 
-/// Describes a group, using the metadata, with up to this many rows of each kind. Also returns the number of rows left
-/// out.
+/// Describes a group, using the metadata, with up to this many entries of each kind. Also returns the number of entries
+/// left out.
 type DescribeGroup = Box<dyn FnOnce(&MetadataImage, usize) -> (GroupDescription, usize) + Send>;
 
 /// The details of one group.
@@ -296,11 +296,11 @@ impl TopicsSnapshot {
     }
 }
 
-pub(crate) async fn partitions(here: Rc<Observed>, rows: Vec<PartitionRef>) -> Vec<PartitionStatus> {
+pub(crate) async fn partitions(here: Rc<Observed>, partitions: Vec<PartitionRef>) -> Vec<PartitionStatus> {
     let state = &*here.state;
-    let mut statuses = Vec::with_capacity(rows.len());
-    for rows in rows.chunks(limits::ADMIN_SLICE_COUNT) {
-        statuses.extend(owner::status(state, rows));
+    let mut statuses = Vec::with_capacity(partitions.len());
+    for chunk in partitions.chunks(limits::ADMIN_SLICE_COUNT) {
+        statuses.extend(owner::status(state, chunk));
         state.shard.yield_now().await;
     }
     statuses
@@ -366,8 +366,9 @@ impl GroupsSnapshot {
 
 fn committed(groups: &GroupCoordinator, group_id: &str, count_max: usize) -> Vec<CommittedAt> {
     let Some(group) = groups.group(group_id) else { return Vec::new() };
-    let rows = group.offsets().iter().take(count_max);
-    rows.map(|(topic, partition, committed)| CommittedAt { topic: topic.clone(), partition, offset: committed.offset })
+    let commits = group.offsets().iter().take(count_max);
+    commits
+        .map(|(topic, partition, committed)| CommittedAt { topic: topic.clone(), partition, offset: committed.offset })
         .collect()
 }
 

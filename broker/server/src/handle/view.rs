@@ -25,7 +25,7 @@ pub struct View {
 /// A replica set as its leader last reported it, without the nodes that are down.
 #[derive(Debug, Serialize)]
 #[expect(missing_docs, reason = "the names of the fields suffice")]
-pub struct SetRow {
+pub struct SetSummary {
     pub id: u32,
     pub leader: Option<u32>,
     pub term: u64,
@@ -61,13 +61,13 @@ impl View {
     }
 
     /// Returns all replica sets, that of the metadata first.
-    pub fn sets(&self) -> impl Iterator<Item = SetRow> {
+    pub fn sets(&self) -> impl Iterator<Item = SetSummary> {
         self.image.sets().map(|(id, set)| {
             let status = self.leaders.statuses.get(&id);
             let voters = self.image.plan(set).voters.into_iter().map(|voter| voter.node());
             let keeps_up =
                 |node: &NodeId| self.leaders.is_live(*node) && status.is_some_and(|known| known.in_sync.contains(node));
-            SetRow {
+            SetSummary {
                 id: id.0,
                 leader: self.leaders.leader(id).map(|node| node.0),
                 term: status.map_or(0, |status| status.term),

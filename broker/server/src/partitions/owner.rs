@@ -362,7 +362,8 @@ async fn read_one(
                     | StorageError::OffsetOutOfRange { .. }
                     | StorageError::UnknownPartition { .. }
             ) {
-                tracing::error!(shard = state.index.0, partition = id.0, offset = request.offset.0, %error, "a read failed");
+                let offset = request.offset.0;
+                tracing::error!(shard = state.index.0, partition = id.0, offset, %error, "a read failed");
             }
             outcome.error = code(error);
         }

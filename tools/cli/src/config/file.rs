@@ -56,8 +56,8 @@ fn flatten(file_name: &str, text: &str, prefix: &str, table: &DeTable<'_>, entri
             None => {
                 let kind = value.get_ref().type_str();
                 bail!(
-                    "`{key}` in {file_name}:{line} is of type {kind}, but settings are text, numbers, switches or lists \
-                     of these"
+                    "`{key}` in {file_name}:{line} is of type {kind}, but settings are text, numbers, switches or \
+                     lists of these"
                 );
             }
         }
