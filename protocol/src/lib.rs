@@ -21,6 +21,7 @@
 //! | `counters` | Names the counters of the cluster status. |
 //! | `limits` | Lists the limits that broker and client share. |
 //! | `units` | Parses sizes and times such as `64MiB` and `7d`, and words counts. |
+//! | `mutation` | Lists the deliberate faults that test the tests. No released build has them. |
 #![forbid(unsafe_code)]
 
 pub mod batch;
@@ -34,6 +35,7 @@ pub mod group_description;
 pub mod ids;
 pub mod kafka;
 pub mod limits;
+pub mod mutation;
 pub mod native;
 pub mod offset_spec;
 pub mod partitioning;

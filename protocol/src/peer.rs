@@ -5,7 +5,7 @@ mod frame;
 mod message;
 mod operations;
 
-pub use frame::{PEER_HEADER_BYTES, PEER_VERSION, PeerHeader, decode_frame, decode_frame_trusting, encode_frame};
+pub use frame::{PEER_HEADER_BYTES, PEER_VERSION, PeerHeader, decode_frame, encode_frame};
 pub use message::{
     Call, CopyRequest, Extent, Gossip, Hello, LogEntry, Manifest, Members, Message, Payload, RaftKind, RaftMessage,
     Refusal, ReplicaState, Request, Response, SetStatus, Snapshot, Write,

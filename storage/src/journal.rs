@@ -18,13 +18,13 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::task::Waker;
 
+use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{Incarnation, Offset};
 use ouzel_runtime::sync::{Notify, Permit, Semaphore, oneshot};
 use ouzel_runtime::{File, Instant};
 
 use crate::config::StoreConfig;
 use crate::format::commit::EntryKind;
-use crate::mutation::{self, Mutation};
 use crate::space::admission::Reservation;
 use crate::space::capacity::ENTRY_OVERHEAD;
 use crate::state::entry::QueuedEntry;
@@ -222,10 +222,10 @@ impl Journal {
     pub(crate) fn note_written(&self, index: u64) {
         let mut state = self.state.borrow_mut();
         state.written_index = index;
-        if mutation::is(Mutation::AckAtWrite) {
+        if Mutation::AckAtWrite.is_active() {
             state.durable_index = index;
         }
-        if mutation::is(Mutation::AckOutOfOrder) {
+        if Mutation::AckOutOfOrder.is_active() {
             state.durable_index = state.queued_index;
         }
         drop(state);

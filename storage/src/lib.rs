@@ -21,7 +21,7 @@
 //! | `space/` | Computes the space that entries take, queues their permits, and holds disk space back. |
 //! | `state/` | Holds partitions, tails, producers and caches in memory. Does no I/O. |
 //! | `metadata_log/` | Stores the metadata log, without knowing its records. |
-//! | the other files | Settings, errors, metrics, the lifecycle, the limit for background I/O, mutations, helpers. |
+//! | the other files | Settings, errors, metrics, the lifecycle, the limit for background I/O, helpers. |
 //! | `format/` | Defines the files, one module for each format. |
 
 #![forbid(unsafe_code)]
@@ -37,7 +37,6 @@ mod journal;
 mod lifecycle;
 pub mod metadata_log;
 mod metrics;
-pub mod mutation;
 mod read;
 mod recovery;
 mod replicated;

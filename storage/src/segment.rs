@@ -16,6 +16,7 @@ use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
 
 use ouzel_protocol::batch::parse_header;
+use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{Offset, PartitionId};
 use ouzel_runtime::sync::Semaphore;
 use ouzel_runtime::{AlignedBuf, File, Fs, SharedSlice};
@@ -27,7 +28,6 @@ use crate::config::{BLOCK, INDEX_INTERVAL_BYTES};
 use crate::error::{IoContext, StorageError};
 use crate::format::check::{CHECK_RANGE_BYTES_MAX, CheckMap, CheckSlot, RangeCrc, SegmentId};
 use crate::format::index::{IndexMap, IndexSlot};
-use crate::mutation::{self, Mutation};
 use crate::state::partition::{BatchRef, Slices};
 
 pub(crate) use damage::ReadRequest;
@@ -274,7 +274,7 @@ impl OpenSegment {
 
     async fn sync_all(&self) -> Result<u64, StorageError> {
         let SideFiles { check: (check_file, check_path), index } = self.write_sides().await?;
-        if mutation::is(Mutation::NoFdatasync) {
+        if Mutation::NoFdatasync.is_active() {
             return Ok(0);
         }
         let stale = index.is_some();

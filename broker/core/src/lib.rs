@@ -17,8 +17,6 @@ mod endpoint;
 mod error;
 pub mod limits;
 pub mod metadata;
-#[cfg(ouzel_mutations)]
-pub mod mutation;
 pub mod replica;
 mod topic_config;
 

@@ -17,9 +17,9 @@ mod elections;
 mod leading;
 mod log;
 mod membership;
-pub mod mutation;
 mod writes;
 
+use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{LogEntry, Members, Payload, RaftKind, RaftMessage, ReplicaState, Write};
 use ouzel_protocol::{NodeId, ReplicaId, SetId};
 use raft::eraftpb::{self, EntryType, MessageType};
@@ -28,7 +28,6 @@ use raft::{RawNode, StateRole};
 use elections::{ELECTION_TICKS, Elections};
 use leading::Leading;
 use log::Log;
-use mutation::{Rule, is_broken};
 use writes::Writes;
 
 pub use writes::Mark;
@@ -186,7 +185,8 @@ impl Replica {
 
     /// Returns whether a leader that has gathered `open_bytes` for its next entry may take more (rule G12).
     pub fn has_room(&self, open_bytes: usize) -> bool {
-        self.node.store().pending_bytes + open_bytes < self.config.pending_bytes_max || is_broken(Rule::G12)
+        self.node.store().pending_bytes + open_bytes < self.config.pending_bytes_max
+            || Mutation::NoPendingLimit.is_active()
     }
 
     /// Returns the memory of the entries that are not applied, and of the applied ones.
@@ -262,7 +262,9 @@ impl Replica {
         let RaftMessage { kind, term, from, stamp_ms, is_copying, .. } = message;
         let may_campaign = self.may_campaign();
         match kind {
-            RaftKind::Heartbeat if message.commit > self.last() && !is_broken(Rule::G7) => return self.damage(),
+            RaftKind::Heartbeat if message.commit > self.last() && !Mutation::LostWritesIgnored.is_active() => {
+                return self.damage();
+            }
             RaftKind::Snapshot => {
                 self.offer.get_or_insert(message);
                 return;
@@ -314,7 +316,9 @@ impl Replica {
     fn may_campaign(&self) -> bool {
         let is_alone = self.members().voters.len() == 1;
         let is_flushing = self.writes.is_installing() || (is_alone && !self.writes.is_flushed());
-        self.node.raft.promotable() && (!is_flushing || is_broken(Rule::G6)) && !self.elections.is_retired
+        self.node.raft.promotable()
+            && (!is_flushing || Mutation::CampaignDuringFlush.is_active())
+            && !self.elections.is_retired
     }
 
     /// Notes that messages to a node were lost.
@@ -343,7 +347,9 @@ impl Replica {
     }
 
     fn append(&mut self, entry: &LogEntry) -> Result<u64, NotLeading> {
-        if (self.role() != Role::Leading && !is_broken(Rule::G14)) || self.node.raft.state != StateRole::Leader {
+        if (self.role() != Role::Leading && !Mutation::ProposeWithoutServing.is_active())
+            || self.node.raft.state != StateRole::Leader
+        {
             return Err(NotLeading);
         }
         self.append_unchecked(entry)
@@ -407,8 +413,9 @@ impl Replica {
 
     fn next_entry(&self) -> Option<&eraftpb::Entry> {
         let index = self.applied() + 1;
-        let is_due =
-            !self.is_damaged && index <= self.committed() && (index <= self.writes.begun || is_broken(Rule::G4));
+        let is_due = !self.is_damaged
+            && index <= self.committed()
+            && (index <= self.writes.begun || Mutation::ApplyBeforeWrite.is_active());
         self.node.store().entry(index).filter(|_| is_due)
     }
 
@@ -448,7 +455,7 @@ impl Replica {
         if !self.writes.is_installing() && !self.is_damaged {
             let settled = self.applied().min(self.settled);
             self.node.advance_apply_to(settled);
-            let settled = if is_broken(Rule::G11) { self.applied() } else { settled };
+            let settled = if Mutation::TrimBeforeFlush.is_active() { self.applied() } else { settled };
             self.node.mut_store().trim(settled, self.everywhere, self.config.window_bytes_max);
         }
     }
@@ -508,7 +515,9 @@ impl Replica {
         {
             let message = self.stamped(message);
             // Rule G1. The response to a heartbeat promises only the term, so a slow disk deposes no leader.
-            let is_free = is_of_leader || message.kind == RaftKind::HeartbeatResponse || is_broken(Rule::G1);
+            let is_free = is_of_leader
+                || message.kind == RaftKind::HeartbeatResponse
+                || Mutation::ResponseBeforeFlush.is_active();
             if is_free && self.writes.is_vote_flushed() { out.push(message) } else { held.push(message) }
         }
         self.writes.hold(ready.number(), held);

@@ -12,6 +12,7 @@ use bytes::Bytes;
 
 use super::message::Message;
 use crate::crc::crc32c;
+use crate::mutation::Mutation;
 use crate::native::{DecodeError, Field, Reader};
 
 /// Size of the header of a frame.
@@ -69,17 +70,15 @@ pub fn encode_frame(message: &mut Message, out: &mut Vec<u8>) {
 /// # Errors
 /// The frame is malformed or damaged.
 pub fn decode_frame(header: &PeerHeader, body: &Bytes) -> Result<Message, DecodeError> {
-    decode_frame_trusting(header, body, false)
-}
-
-/// Does the same as [`decode_frame`]. With `is_trusting`, breaks rule G8 for the simulator.
-#[doc(hidden)]
-pub fn decode_frame_trusting(header: &PeerHeader, body: &Bytes, is_trusting: bool) -> Result<Message, DecodeError> {
     let mut frame = Reader::new("frame of a peer", body);
     let mut checked = |what, length, checksum| {
         let bytes = frame.take(what, length)?;
         let got = crc32c(bytes);
-        if got == checksum || is_trusting { Ok(bytes) } else { Err(frame.unknown(what, "the sender's checksum", got)) }
+        if got == checksum || Mutation::NoPeerChecksum.is_active() {
+            Ok(bytes)
+        } else {
+            Err(frame.unknown(what, "the sender's checksum", got))
+        }
     };
     let mut reader = Reader::new("message of a peer", checked("message", header.message_bytes, header.checksum)?);
     let mut message: Message = reader.read("kind")?;

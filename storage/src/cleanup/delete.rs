@@ -5,13 +5,13 @@
 
 use std::rc::Rc;
 
+use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{Offset, PartitionId};
 
 use crate::core::Core;
 use crate::error::StorageError;
 use crate::format::check::SegmentId;
 use crate::format::commit::EntryKind;
-use crate::mutation::{self, Mutation};
 use crate::space::admission::Reservation;
 use crate::state::entry::QueuedEntry;
 use crate::state::partition::{Phase, SharedPartition, Slices};
@@ -57,7 +57,7 @@ pub(crate) async fn raise_log_start(
     };
     // The commit loop moves the log start.
     journal_entry(core, entry, permit).await?;
-    if mutation::is(Mutation::LateLogStart) {
+    if Mutation::LateLogStart.is_active() {
         core.shard.sleep(std::time::Duration::from_millis(5)).await;
         let mut partition = handle.borrow_mut();
         partition.log_start = partition.log_start.max(to);

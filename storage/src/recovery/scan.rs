@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use futures_util::{Stream, StreamExt, stream};
+use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{Incarnation, PartitionId};
 use ouzel_runtime::{AlignedBuf, File, OpenMode, Shard};
 
@@ -17,7 +18,6 @@ use crate::format::commit::{
     peek_header, salvage,
 };
 use crate::format::is_blank;
-use crate::mutation::{self, Mutation};
 use crate::segment::read_all;
 use crate::state::partition::align_down;
 use crate::state::recovered::{CutReport, RecoveryProgress};
@@ -203,7 +203,7 @@ impl Chain {
     /// Accepts the commits that continue the chain.
     fn follow(&mut self, found: &BTreeMap<u64, CommitRef>) {
         while let Some(commit) = next_commit(found, self.next) {
-            if commit.previous_checksum != self.previous_checksum && !mutation::is(Mutation::NoChainCheck) {
+            if commit.previous_checksum != self.previous_checksum && !Mutation::NoChainCheck.is_active() {
                 break;
             }
             (self.next, self.previous_checksum) = (commit.sequence + 1, commit.checksum);
@@ -429,7 +429,7 @@ fn is_ours(header: &CommitHeader, checkpoint: &Checkpoint) -> bool {
 
 /// Returns the commit with number `sequence`. If the chain is not checked, returns the first one from there on.
 fn next_commit(found: &BTreeMap<u64, CommitRef>, sequence: u64) -> Option<&CommitRef> {
-    if mutation::is(Mutation::NoChainCheck) {
+    if Mutation::NoChainCheck.is_active() {
         return found.range(sequence..).next().map(|(_, commit)| commit);
     }
     found.get(&sequence)

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
+use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{Offset, PartitionId};
 use ouzel_runtime::sync::{Notify, Permit, Semaphore};
 use ouzel_runtime::{File, FileSystem, Instant, OpenMode, Shard};
@@ -19,7 +20,6 @@ use super::{OpenSegment, SEGMENT_FILE_KINDS, partition_dir, read_all, segment_pa
 use crate::error::{IoContext, StorageError, if_there};
 use crate::format::check::{CheckMap, SegmentId};
 use crate::format::index::IndexMap;
-use crate::mutation::{self, Mutation};
 use crate::space::reserve::with_reserves_of_before;
 
 /// The open segments of a shard. The least recently used ones are closed first.
@@ -328,7 +328,7 @@ impl SegmentFiles {
     /// checkpoint may name them. Many new files need only a few syncs this way.
     pub(crate) async fn sync_directories(&self) -> Result<(), StorageError> {
         let directories = self.take_unsynced_directories();
-        if mutation::is(Mutation::NoFdatasync) {
+        if Mutation::NoFdatasync.is_active() {
             return Ok(());
         }
         let mut directories = directories.into_iter();

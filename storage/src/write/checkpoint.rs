@@ -3,13 +3,13 @@
 
 use std::rc::Rc;
 
+use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{Offset, ShardIndex};
 use ouzel_runtime::{AlignedBuf, OpenMode};
 
 use crate::core::Core;
 use crate::error::{IoContext, StorageError};
 use crate::format::checkpoint::{Checkpoint, PartitionCheckpoint, SegmentCheckpoint};
-use crate::mutation::{self, Mutation};
 use crate::state::partition::{Partition, align_up};
 
 /// Writes the state of every partition into the older checkpoint slot. Replay then starts after file `number`.
@@ -64,7 +64,7 @@ async fn checkpoint_after(core: &Rc<Core>, number: u64) -> Result<(), StorageErr
     image.chunks_exact_mut(bytes.len()).for_each(|copy| copy.copy_from_slice(&bytes));
     let (written, _) = file.write_at(image, 0).await;
     written.during("write checkpoint", &path)?;
-    if !mutation::is(Mutation::NoFdatasync) {
+    if !Mutation::NoFdatasync.is_active() {
         file.fdatasync().await.during("fdatasync checkpoint", &path)?;
     }
     core.journal.note_checkpoint(generation, image_bytes);
@@ -74,7 +74,7 @@ async fn checkpoint_after(core: &Rc<Core>, number: u64) -> Result<(), StorageErr
 }
 
 fn partition_checkpoint(core: &Core, partition: &Partition, number: u64) -> PartitionCheckpoint {
-    if !mutation::is(Mutation::RecycleBeforeCheckpoint) {
+    if !Mutation::RecycleBeforeCheckpoint.is_active() {
         assert!(!partition.is_pinned_by(number), "a file is given back only when nothing needs it");
     }
     PartitionCheckpoint {

@@ -17,6 +17,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use ouzel_protocol::mutation::Mutation;
 use ouzel_runtime::sync::Notify;
 use ouzel_runtime::{AlignedBuf, Instant, prefetch, timeout_at};
 
@@ -25,7 +26,6 @@ use crate::core::Core;
 use crate::error::{IoContext, StorageError};
 use crate::format::commit::EntryKind;
 use crate::journal::{Effect, JournalFile, LOOK_AHEAD};
-use crate::mutation::{self, Mutation};
 use crate::space::capacity::EntryTotals;
 use crate::write::direct::{plan_direct_writes, write_directly};
 use sync_way::SyncWay;
@@ -86,7 +86,7 @@ impl UnsyncedEntries {
     /// Returns whether the write of the commit that was just built can make all entries durable. That saves a round
     /// trip through the kernel.
     fn may_sync_with_write(&self) -> bool {
-        let is_mutated = [Mutation::NoFdatasync, Mutation::AckAtWrite].into_iter().any(mutation::is);
+        let is_mutated = [Mutation::NoFdatasync, Mutation::AckAtWrite].into_iter().any(Mutation::is_active);
         self.sequence == 0 && self.effects.iter().all(|effect| effect.sync_by.is_none()) && !is_mutated
     }
 }
@@ -307,7 +307,7 @@ async fn prepare(core: &Rc<Core>, flight: &CommitOrder, unsynced: &mut UnsyncedE
 async fn sync(core: &Rc<Core>, unsynced: &mut UnsyncedEntries) -> Result<(), StorageError> {
     let Some(journal_file) = &unsynced.file else { return Ok(()) };
     let issued = core.shard.now();
-    if !mutation::is(Mutation::NoFdatasync) {
+    if !Mutation::NoFdatasync.is_active() {
         journal_file.file.fdatasync().await.during("journal fdatasync", &journal_file.path)?;
     }
     note_synced(core, unsynced, issued);
@@ -369,7 +369,7 @@ fn apply(core: &Rc<Core>, effect: Effect) {
             }
             // The log start moves here and not in the task that waits, because a checkpoint that covers this commit
             // must contain it.
-            EntryKind::LogStart if mutation::is(Mutation::LateLogStart) => {}
+            EntryKind::LogStart if Mutation::LateLogStart.is_active() => {}
             EntryKind::LogStart => partition.log_start = partition.log_start.max(effect.end_offset),
             EntryKind::Drop | EntryKind::SetEntry | EntryKind::SetState | EntryKind::ReplicatedDirectWrite => {}
         }

@@ -14,6 +14,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use ouzel_protocol::SetId;
+use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{Operation, operations};
 use ouzel_runtime::TailChunk;
 
@@ -25,7 +26,6 @@ use crate::format::replicated_direct_write::{BatchLocation, ReplicatedDirectWrit
 use crate::format::sets::BatchOrigin;
 use crate::journal::replicated_direct_writes::{ReplicatedDirectWrite, Stage};
 use crate::journal::{DirectWrite, LargeEntry};
-use crate::mutation::{self, Mutation};
 use crate::segment::Growth;
 use crate::state::block_checksums;
 use crate::state::partition::{Phase, Slices, align_down};
@@ -199,10 +199,10 @@ async fn write_synced(core: &Core, id: SegmentId, position: u64, parts: Slices) 
     let bytes: usize = parts.iter().map(|part| part.len()).sum();
     let segment = core.open_segment(id).await?;
     segment.write_blocks(position, parts, Growth::Steps).await?;
-    if !mutation::is(Mutation::RunWithoutSync) {
+    if !Mutation::DirectWriteWithoutSync.is_active() {
         segment.sync_data().await?;
     }
-    if !mutation::is(Mutation::RunWithoutName) {
+    if !Mutation::DirectWriteWithoutName.is_active() {
         segment.sync_name(&core.shard.fs()).await?;
     }
     core.metrics.count(|stats| {

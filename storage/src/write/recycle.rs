@@ -11,12 +11,12 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{Durability, PartitionId};
 
 use crate::config::{BLOCK, CARRY_BYTES_MAX};
 use crate::core::Core;
 use crate::error::StorageError;
-use crate::mutation::{self, Mutation};
 use crate::space::capacity::EntryTotals;
 use crate::state::entry::QueuedEntry;
 use crate::state::partition::Phase;
@@ -92,7 +92,7 @@ pub(crate) async fn recycle(core: &Rc<Core>, number: u64) -> Result<(), StorageE
     // Partitions whose carry found no capacity. The next turn writes them back, even if its estimate says that they
     // fit.
     let mut refused = BTreeSet::new();
-    if mutation::is(Mutation::RecycleBeforeCheckpoint) {
+    if Mutation::RecycleBeforeCheckpoint.is_active() {
         core.journal.release(number);
     }
     Ack { core: core.clone(), index: core.sets.begin_release(number), durability: Durability::Disk }.await?;
@@ -120,7 +120,7 @@ pub(crate) async fn recycle(core: &Rc<Core>, number: u64) -> Result<(), StorageE
         core.lifecycle.check_poison()?;
     }
     write_checkpoint(core, number).await?;
-    if !mutation::is(Mutation::RecycleBeforeCheckpoint) {
+    if !Mutation::RecycleBeforeCheckpoint.is_active() {
         core.journal.release(number);
     }
     core.evict();
@@ -192,7 +192,7 @@ async fn carry_forward(
         let Some(entry) = QueuedEntry::carry(&partition) else { continue };
         let carried = entry.payload_bytes;
         let bytes = EntryTotals::one(carried).bytes();
-        let is_reckless = mutation::is(Mutation::CarryWithoutRoom);
+        let is_reckless = Mutation::CarryWithoutCapacity.is_active();
         let has_capacity = |_, bytes| is_reckless || core.has_journal_capacity(EntryTotals::one(bytes), 0);
         let is_within = is_reckless || bytes <= *carry_bytes_left;
         let permit = if is_within { core.permits.changes.take(carried, has_capacity) } else { None };

@@ -7,12 +7,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use ouzel_protocol::PartitionId;
+use ouzel_protocol::mutation::Mutation;
 use ouzel_runtime::sync::Semaphore;
 use ouzel_runtime::{File, FileSystem};
 
 use crate::core::Core;
 use crate::error::{IoContext, StorageError};
-use crate::mutation::{self, Mutation};
 use crate::segment::OpenSegment;
 use crate::state::partition::Partition;
 
@@ -117,7 +117,7 @@ async fn sync_file_system(
     })
     .await?;
     let Some(file) = last.take() else { return Ok(()) };
-    if !mutation::is(Mutation::NoFdatasync) {
+    if !Mutation::NoFdatasync.is_active() {
         let begun = core.shard.now();
         file_system.sync().await.during("sync file system", &core.data_dir)?;
         // If the file system had nothing to do, it may not have flushed the cache of the device.

@@ -16,17 +16,16 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use ouzel_broker_core::replica::mutation::{self, Rule};
+use ouzel_protocol::mutation::{self, Mutation};
 
+use crate::mutations::Simulator;
 use events::Counts;
 
 /// Seeds that have found a bug. They run first. A change of the code or of the scenario can change their schedules.
 const KEPT_SEEDS: &[u64] = &[2, 16, 54, 58, 67, 216, 218, 537, 1810, 403_085_980_509];
 /// The seed of `--catch-up` and of `--deadlines` that every run plays.
 const SCENARIO_SEED: u64 = 1;
-/// The rules that the broker keeps outside of the state machine of a replica.
-const RULES: [Rule; 6] = [Rule::G5, Rule::G8, Rule::G9, Rule::G10, Rule::G13, Rule::G15];
-/// Seeds in which a broken rule must be noticed.
+/// Seeds in which a mutation must be caught.
 const MUTATION_SEEDS: u64 = 500;
 /// One of this many seeds is played twice, to compare the traces.
 const REPLAY_EVERY: u64 = 50;
@@ -67,7 +66,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<bool> {
     if options.mutations {
         anyhow::ensure!(mutation::IS_AVAILABLE && cfg!(panic = "unwind"), "--mutations needs the dev profile");
         return Ok(std::thread::scope(|scope| {
-            let searches = RULES.map(|rule| scope.spawn(move || is_caught(rule, options)));
+            let search = |fault| scope.spawn(move || is_caught(fault, options));
+            let searches: Vec<_> = Simulator::Cluster.mutations().map(search).collect();
             searches.into_iter().all(|search| search.join().unwrap_or(false))
         }));
     }
@@ -111,10 +111,10 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<bool> {
     Ok(failed == 0)
 }
 
-fn is_caught(rule: Rule, options: &Options) -> bool {
-    let seed = (options.first..options.first + MUTATION_SEEDS).find(|seed| play(*seed, Some(rule), options).is_none());
+fn is_caught(fault: Mutation, options: &Options) -> bool {
+    let seed = (options.first..options.first + MUTATION_SEEDS).find(|seed| play(*seed, Some(fault), options).is_none());
     let is_caught = seed.is_some_and(|seed| play(seed, None, options).is_some());
-    println!("{rule:?}: {}", if is_caught { "caught" } else { "NOT CAUGHT" });
+    println!("{fault}: {}", if is_caught { "caught" } else { "NOT CAUGHT" });
     is_caught
 }
 
@@ -128,7 +128,7 @@ fn play_checked(seed: u64, options: &Options) -> Option<Counts> {
 }
 
 /// Returns the hash of the trace and the counts of events; `None` after a panic.
-fn play(seed: u64, broken: Option<Rule>, options: &Options) -> Option<(u64, Counts)> {
+fn play(seed: u64, fault: Option<Mutation>, options: &Options) -> Option<(u64, Counts)> {
     let scenario = if options.catch_up {
         catch_up::play
     } else if options.deadlines {
@@ -136,9 +136,9 @@ fn play(seed: u64, broken: Option<Rule>, options: &Options) -> Option<(u64, Coun
     } else {
         round::play
     };
-    let name = broken.map_or(format!("seed {seed}"), |rule| format!("seed {seed} without {rule:?}"));
+    let name = fault.map_or(format!("seed {seed}"), |fault| format!("seed {seed} with {fault}"));
     let thread = std::thread::Builder::new().name(name).spawn(move || {
-        mutation::set(broken);
+        mutation::select(fault);
         (scenario(seed), events::take())
     });
     thread.expect("there can be one more thread").join().ok()

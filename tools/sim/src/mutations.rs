@@ -1,11 +1,12 @@
-//! Rules broken on purpose (docs/rules.md M5), to show that the checker notices. Each fault runs in a process of its
-//! own, because the code under test may also notice the fault itself and abort. The faults are in the code under test,
-//! and not here.
+//! Says which simulator must catch each mutation (rule M5), and runs those of `ouzel-sim power-cut`. Each of these runs
+//! in a process of its own, because the code under test may also notice the fault itself and abort.
 
 use std::process::Command;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
+use ouzel_protocol::mutation::{self, Mutation};
 use serde_json::{Value, json};
+use strum::VariantArray;
 
 use crate::PowerCut;
 
@@ -15,46 +16,72 @@ const HUNT_ROUNDS_MIN: u64 = 500;
 /// Length of the shown part of a failure, in characters.
 const SHOWN_CHARS: usize = 140;
 
-const MISSING: &str = "this build has no mutations in it: build with RUSTFLAGS=\"--cfg ouzel_mutations\"";
+const MISSING: &str = "this build has no mutations: use the dev profile, or RUSTFLAGS=\"--cfg ouzel_mutations\"";
 
-/// Breaks the rule with this name in this process.
-#[cfg(ouzel_mutations)]
-pub(crate) fn select(name: &str) -> anyhow::Result<()> {
-    if name == ouzel_broker_core::mutation::EPOCH_NOT_RAISED {
-        ouzel_broker_core::mutation::set_epoch_not_raised(true);
-        return Ok(());
+/// A simulator that has the option `--mutations`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Simulator {
+    PowerCut,
+    Replicas,
+    Cluster,
+}
+
+impl Simulator {
+    /// Returns the mutations that this simulator must catch.
+    pub(crate) fn mutations(self) -> impl Iterator<Item = Mutation> {
+        Mutation::VARIANTS.iter().copied().filter(move |mutation| Self::catching(*mutation) == self)
     }
-    let known = ouzel_storage::mutation::Mutation::ALL.iter().find(|(known, _)| *known == name);
-    let Some((_, mutation)) = known else {
+
+    fn catching(mutation: Mutation) -> Self {
+        match mutation {
+            Mutation::NoFdatasync
+            | Mutation::AckAtWrite
+            | Mutation::AckOutOfOrder
+            | Mutation::NoChainCheck
+            | Mutation::RecycleBeforeCheckpoint
+            | Mutation::LateLogStart
+            | Mutation::CarryWithoutCapacity
+            | Mutation::DirectWriteWithoutSync
+            | Mutation::DirectWriteWithoutName
+            | Mutation::EpochNotRaised => Self::PowerCut,
+            Mutation::ResponseBeforeFlush
+            | Mutation::ReplicaIdReused
+            | Mutation::ServeBeforeFirstEntry
+            | Mutation::ApplyBeforeWrite
+            | Mutation::CampaignDuringFlush
+            | Mutation::LostWritesIgnored
+            | Mutation::TrimBeforeFlush
+            | Mutation::NoPendingLimit
+            | Mutation::ProposeWithoutServing
+            | Mutation::RandomElectionTimeout => Self::Replicas,
+            Mutation::StagedBatchesKept
+            | Mutation::NoPeerChecksum
+            | Mutation::BatchAppliedTwice
+            | Mutation::EpochWithoutTerms
+            | Mutation::DeletionByStaleMetadata
+            | Mutation::AckAfterLostTerm => Self::Cluster,
+        }
+    }
+}
+
+/// Selects the mutation with this name for this thread.
+pub(crate) fn select(name: &str) -> anyhow::Result<()> {
+    ensure!(mutation::IS_AVAILABLE, MISSING);
+    let Some(known) = Simulator::PowerCut.mutations().find(|known| known.to_string() == name) else {
         bail!("no mutation is called {name}; valid names are {}", names().join(", "))
     };
-    ouzel_storage::mutation::set(Some(*mutation));
+    mutation::select(Some(known));
     Ok(())
 }
 
-/// Breaks the rule with this name in this process.
-#[cfg(not(ouzel_mutations))]
-pub(crate) fn select(_name: &str) -> anyhow::Result<()> {
-    bail!(MISSING)
-}
-
-#[cfg(ouzel_mutations)]
-fn names() -> Vec<&'static str> {
-    let storage = ouzel_storage::mutation::Mutation::ALL.iter().map(|(name, _)| *name);
-    storage.chain([ouzel_broker_core::mutation::EPOCH_NOT_RAISED]).collect()
-}
-
-#[cfg(not(ouzel_mutations))]
-fn names() -> Vec<&'static str> {
-    Vec::new()
+fn names() -> Vec<String> {
+    Simulator::PowerCut.mutations().map(|mutation| mutation.to_string()).collect()
 }
 
 /// Runs the unchanged code, and then the code with each rule broken. Returns true if the unchanged code passes and
 /// every fault is caught.
 pub(crate) fn run_all(args: &PowerCut) -> anyhow::Result<bool> {
-    if cfg!(not(ouzel_mutations)) {
-        bail!(MISSING);
-    }
+    ensure!(mutation::IS_AVAILABLE, MISSING);
     let hunt_rounds = args.rounds.max(HUNT_ROUNDS_MIN);
     let sound = run(args, args.rounds, None)?;
     let mut all_good = sound.is_none();
@@ -66,11 +93,11 @@ pub(crate) fn run_all(args: &PowerCut) -> anyhow::Result<bool> {
     }
     let (mut caught, mut survived) = (0, Vec::new());
     for name in names() {
-        let line = run(args, hunt_rounds, Some(name))?;
+        let line = run(args, hunt_rounds, Some(&name))?;
         all_good &= line.is_some();
         match &line {
             Some(_) => caught += 1,
-            None => survived.push(name),
+            None => survived.push(name.clone()),
         }
         if !args.json {
             let result = match &line {

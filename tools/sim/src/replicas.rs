@@ -12,8 +12,9 @@ mod world;
 
 use std::time::Instant;
 
-use ouzel_broker_core::replica::mutation::{self, Rule};
+use ouzel_protocol::mutation;
 
+use crate::mutations::Simulator;
 use history::Counts;
 
 /// Seeds that have found a bug. They run before all others.
@@ -22,9 +23,6 @@ const KEPT_SEEDS: &[u64] = &[
     1_661, 2_506, 2_803, 12_634, 22_975, // Five voters split their votes after a kill.
     17_107, // Restarted followers had forgotten a promotion, and never had a majority again.
 ];
-/// The rules that `broker/core` keeps. `ouzel-sim cluster` breaks the others.
-const RULES: [Rule; 10] =
-    [Rule::G1, Rule::G2, Rule::G3, Rule::G4, Rule::G6, Rule::G7, Rule::G11, Rule::G12, Rule::G14, Rule::G16];
 /// One of this many seeds is played twice, to show that the seed decides everything.
 const REPLAY_STRIDE: u64 = 32;
 
@@ -90,21 +88,21 @@ fn play_all(options: &Options) -> bool {
 
 fn catch_mutations(options: &Options) -> bool {
     std::panic::set_hook(Box::new(|_| {}));
-    let play = |seed, rule| {
-        mutation::set(rule);
+    let play = |seed, fault| {
+        mutation::select(fault);
         std::panic::catch_unwind(|| schedule::play(seed, false))
     };
     let mut are_caught = true;
-    for rule in RULES {
-        let failure = options.seeds().find_map(|seed| Some((seed, play(seed, Some(rule)).err()?)));
+    for fault in Simulator::Replicas.mutations() {
+        let failure = options.seeds().find_map(|seed| Some((seed, play(seed, Some(fault)).err()?)));
         if let Some((seed, panic)) = failure.filter(|(seed, _)| play(*seed, None).is_ok()) {
             let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
-            println!("{rule:?}: caught by seed {seed}: {}", text.and_then(|text| text.lines().next()).unwrap_or(""));
+            println!("{fault}: caught by seed {seed}: {}", text.and_then(|text| text.lines().next()).unwrap_or(""));
         } else {
-            println!("FAILED: the mutation of {rule:?} was not caught");
+            println!("FAILED: the mutation {fault} was not caught");
             are_caught = false;
         }
     }
-    mutation::set(None);
+    mutation::select(None);
     are_caught
 }

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{Incarnation, LeaderEpoch, MetadataVersion, NodeId, PartitionId, ShardIndex, TopicId};
 
 use super::cluster::{Member, ReplicaSet};
@@ -165,8 +166,7 @@ impl MetadataImage {
         if partition.shard.0 >= shards {
             return Err(self.does_not_fit(format!("partition {} would have no shard", partition.partition_id)));
         }
-        #[cfg(ouzel_mutations)]
-        if crate::mutation::epoch_not_raised() {
+        if Mutation::EpochNotRaised.is_active() {
             return Ok(());
         }
         partition.leader_epoch = LeaderEpoch(leader_epoch);

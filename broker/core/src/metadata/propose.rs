@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{Incarnation, NodeId, PartitionId, ReplicaId, TopicId, check_topic_name};
 
 use super::cluster::{Member, Registration};
@@ -11,7 +12,6 @@ use super::{Command, MetadataImage, Topic, internal};
 use super::{placement, sets};
 use crate::error::MetadataError;
 use crate::limits;
-use crate::replica::mutation::{Rule, is_broken};
 use crate::topic_config::TopicConfig;
 
 impl MetadataImage {
@@ -82,7 +82,7 @@ impl MetadataImage {
         }
         let id = match self.members.get(&node) {
             Some(known) if known.registration.directory_id == registration.directory_id => known.id,
-            Some(known) if is_broken(Rule::G2) => known.id,
+            Some(known) if Mutation::ReplicaIdReused.is_active() => known.id,
             Some(known) if replaces == Some(known.id) => {
                 if !may_lose {
                     self.check_replicated(node)?;

@@ -1,13 +1,13 @@
 //! Decides when a follower campaigns. Time-outs follow from ranks and are never random (rule G16). If the leader's
 //! process is known to have ended, nobody waits for a time-out.
 
+use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::Members;
 use ouzel_protocol::{NodeId, ReplicaId};
 use raft::eraftpb::Message;
 use raft::{RawNode, StateRole};
 
 use super::log::Log;
-use super::mutation::{Rule, is_broken};
 
 /// Ticks after a leader's last message in which a follower votes for nobody else.
 pub(super) const ELECTION_TICKS: usize = 10;
@@ -66,7 +66,7 @@ impl Elections {
         let rank = self.rank(node, plan);
         let failed = node.raft.term - *self.leaderless_since.get_or_insert(node.raft.term);
         let patience = failed.clamp(1, PATIENCE_MAX) as usize;
-        if !is_broken(Rule::G16) {
+        if !Mutation::RandomElectionTimeout.is_active() {
             node.raft.set_randomized_election_timeout(patience * (ELECTION_TICKS + 1 + rank * RANK_TICKS));
         }
         node.tick();

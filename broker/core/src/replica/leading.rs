@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::Members;
 use ouzel_protocol::{NodeId, ReplicaId};
 use raft::{ProgressState, RawNode, SnapshotStatus};
 
 use super::log::Log;
-use super::mutation::{Rule, is_broken};
 
 /// Time after a message in which its receiver votes for nobody else. The receiver waits for at least 450 ms.
 const LEASE_MS: u64 = 400;
@@ -62,7 +62,7 @@ impl Leading {
     }
 
     pub(super) fn is_serving(&self, applied: u64) -> bool {
-        (applied >= self.serves_from || is_broken(Rule::G3)) && self.handover.is_none()
+        (applied >= self.serves_from || Mutation::ServeBeforeFirstEntry.is_active()) && self.handover.is_none()
     }
 
     pub(super) fn handover_until_ms(&self) -> Option<u64> {

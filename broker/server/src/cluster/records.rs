@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, try_join_all};
-use ouzel_broker_core::replica::mutation::{Rule, is_broken};
+use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::native::DecodeError;
 use ouzel_protocol::peer::{
     Call, CopyRequest, Extent, Manifest, Operation, SetStatus, operations, write_batch, write_log_start,
@@ -103,10 +103,15 @@ impl Records {
         for operation in operations(body) {
             let (id, operation) = operation?;
             // Only metadata that has seen a partition can say that it was deleted (rule G13).
-            state.topics.until(|| id < state.topics.image().next_partition_id() || is_broken(Rule::G13)).await;
+            state
+                .topics
+                .until(|| {
+                    id < state.topics.image().next_partition_id() || Mutation::DeletionByStaleMetadata.is_active()
+                })
+                .await;
             match operation {
                 Operation::Batch { mut header, bytes, position } => {
-                    if is_broken(Rule::G9) {
+                    if Mutation::BatchAppliedTwice.is_active() {
                         header.base_offset = state.store.end_offset(id).unwrap_or(header.base_offset);
                     }
                     let origin = BatchOrigin { set: self.set, index, position, bytes: bytes.len() };

@@ -6,8 +6,7 @@ use std::mem;
 use std::rc::Rc;
 
 use bytes::{Buf, BufMut, BytesMut};
-use ouzel_broker_core::replica::mutation::{Rule, is_broken};
-use ouzel_protocol::peer::{Message, PEER_HEADER_BYTES, PeerHeader, decode_frame_trusting, encode_frame};
+use ouzel_protocol::peer::{Message, PEER_HEADER_BYTES, PeerHeader, decode_frame, encode_frame};
 use ouzel_runtime::{Outgoing, Shard, Socket};
 
 use crate::peers::buffers::{Buffers, REUSED_BYTES};
@@ -66,7 +65,7 @@ impl Wire {
             self.is_heard.set(true);
             if body.len() == header.body_bytes {
                 let body = self.buffers.lend(body.freeze());
-                return decode_frame_trusting(&header, &body, is_broken(Rule::G8)).map_err(invalid);
+                return decode_frame(&header, &body).map_err(invalid);
             }
             let step = (header.body_bytes - body.len()).min(STEP_BYTES);
             body = self.socket.recv_exact(body, step).await?;

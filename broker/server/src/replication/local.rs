@@ -5,8 +5,8 @@ use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
-use ouzel_broker_core::replica::mutation::{Rule, is_broken};
 use ouzel_broker_core::replica::{ENTRY_BYTES_TARGET, Replica, ReplicaConfig, Role};
+use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{Message, Payload, RaftMessage, SetStatus};
 use ouzel_protocol::{ErrorCode, NodeId, ReplicaId, SetId};
 use ouzel_runtime::Shard;
@@ -175,7 +175,7 @@ impl LocalReplica {
         if was_leading {
             tracing::info!(set, term, "no longer the leader of a replica set");
             self.proposals.borrow_mut().abandon();
-            if !is_broken(Rule::G5) {
+            if !Mutation::StagedBatchesKept.is_active() {
                 self.store.unstage(self.config.set);
             }
             self.announce();

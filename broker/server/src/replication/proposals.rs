@@ -8,8 +8,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use ouzel_broker_core::replica::TICK_MS;
-use ouzel_broker_core::replica::mutation::{Rule, is_broken};
 use ouzel_protocol::ErrorCode;
+use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::Payload;
 use ouzel_runtime::Instant;
 use ouzel_runtime::sync::Event;
@@ -133,7 +133,7 @@ impl Proposals {
         while let Some((term, index, fate)) =
             self.closed.pop_front_if(|(term, index, _)| Some(*term) != leads_in || *index <= applied)
         {
-            fate.decide((Some(term) == leads_in || is_broken(Rule::G15)).then_some(index));
+            fate.decide((Some(term) == leads_in || Mutation::AckAfterLostTerm.is_active()).then_some(index));
         }
     }
 }

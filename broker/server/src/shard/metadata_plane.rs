@@ -14,11 +14,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use ouzel_broker_core::replica::mutation::{Rule, is_broken};
 use ouzel_broker_core::{
     Command, MetadataError, MetadataImage, Record, TopicConfig, decode_entry, encode_entry, limits as core_limits,
 };
 use ouzel_protocol::TopicId;
+use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::units::counted;
 use ouzel_runtime::{Inbox, Shard};
 use ouzel_storage::StorageError;
@@ -52,7 +52,7 @@ impl Draft {
         // The epochs of a deleted topic of this name included the terms of its sets (rule G10).
         if let Record::TopicCreated { leader_epoch, .. } | Record::TopicAltered { leader_epoch, .. } = &mut record
             && leader_epoch.0 > 0
-            && !is_broken(Rule::G10)
+            && !Mutation::EpochWithoutTerms.is_active()
         {
             leader_epoch.0 =
                 term_max.saturating_add(leader_epoch.0.into()).min(core_limits::FIRST_LEADER_EPOCH_MAX.0.into()) as u32;
