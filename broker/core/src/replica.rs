@@ -11,6 +11,9 @@
 //!
 //! An entry is applied once it is committed and its write has begun. So a leader does not wait for its own disk. The
 //! caller must store the effects of an entry behind that write, and before later writes.
+//!
+//! Every `advance` ends with a check of this order and of the other invariants. `tests/replica/` has the scripted
+//! tests.
 
 mod convert;
 mod elections;
@@ -457,6 +460,36 @@ impl Replica {
             self.node.advance_apply_to(settled);
             let settled = if Mutation::TrimBeforeFlush.is_active() { self.applied() } else { settled };
             self.node.mut_store().trim(settled, self.everywhere, self.config.window_bytes_max);
+        }
+        self.assert_invariants();
+    }
+
+    /// Checks the state that [`Self::advance`] leaves, in constant time. No check depends on the honesty of a peer.
+    fn assert_invariants(&self) {
+        let raft = &self.node.raft;
+        let log = self.node.store();
+        assert!(log.last_dropped() <= self.applied(), "entries stay in memory until they are applied");
+        assert!(self.applied() <= self.committed(), "only committed entries are applied (rule G4)");
+        assert!(self.committed() <= self.last(), "the commit lies within the log (rule G7)");
+
+        assert!(log.last_dropped() <= self.settled, "entries stay in memory until they are flushed (rule G11)");
+        assert!(self.settled <= self.committed(), "only committed entries are settled");
+        assert!(raft.raft_log.applied <= self.applied(), "the crate learns of applied entries afterwards");
+        assert!(log.state.commit <= self.committed(), "the stored commit is never ahead");
+        log.assert_invariants();
+        if self.is_damaged {
+            assert!(self.leading.is_none() && self.offer.is_none(), "a damaged replica neither leads nor copies");
+            return;
+        }
+
+        assert_eq!(log.last(), self.last(), "every entry has its write");
+        assert_eq!(log.state.term, raft.term, "the term has its write");
+        assert_eq!(log.state.vote.map_or(raft::INVALID_ID, |id| id.0), raft.vote, "the vote has its write");
+        self.writes.assert_invariants();
+        assert_eq!(self.leading.is_some(), raft.state == StateRole::Leader, "the role follows that of the crate");
+        if let Some(leading) = &self.leading {
+            assert_eq!(leading.term, raft.term, "the knowledge of a leader ends with its term");
+            assert_eq!(raft.raft_log.last_term(), raft.term, "a leader has an entry of its own term (rule G3)");
         }
     }
 

@@ -36,13 +36,23 @@ impl Log {
         self.entries.get(index.checked_sub(self.before.0 + 1)? as usize)
     }
 
+    /// Returns the index of the entry before the first one in memory.
+    pub(super) fn last_dropped(&self) -> u64 {
+        self.before.0
+    }
+
+    /// Returns the index of the last entry.
+    pub(super) fn last(&self) -> u64 {
+        self.before.0 + self.entries.len() as u64
+    }
+
     /// Adds an entry. It replaces all entries from its index on.
     pub(super) fn append(&mut self, entry: Entry) {
         assert!(entry.index > self.state.applied, "an applied entry is never replaced (rule G4)");
         while let Some(replaced) = self.entries.pop_back_if(|last| last.index >= entry.index) {
             self.pending_bytes -= bytes_of(&replaced);
         }
-        assert_eq!(entry.index, self.before.0 + self.entries.len() as u64 + 1, "the log has no gaps");
+        assert_eq!(entry.index, self.last() + 1, "the log has no gaps");
         self.pending_bytes += bytes_of(&entry);
         self.entries.push_back(entry);
     }
@@ -73,6 +83,13 @@ impl Log {
             self.before = (entry.index, entry.term);
             self.window_bytes -= bytes_of(&entry);
         }
+    }
+
+    pub(super) fn assert_invariants(&self) {
+        let ReplicaState { applied, commit, .. } = self.state;
+        assert!(applied <= commit && commit <= self.last(), "a restart accepts the stored state");
+        assert_eq!(self.window_bytes == 0, self.last_dropped() == applied, "the window counts the applied entries");
+        assert_eq!(self.pending_bytes == 0, self.last() == applied, "the other entries count as pending (rule G12)");
     }
 }
 
@@ -113,7 +130,7 @@ impl raft::Storage for Log {
     }
 
     fn last_index(&self) -> raft::Result<u64> {
-        Ok(self.before.0 + self.entries.len() as u64)
+        Ok(self.last())
     }
 
     fn snapshot(&self, _: u64, _: u64) -> raft::Result<Snapshot> {

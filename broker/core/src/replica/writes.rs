@@ -109,4 +109,15 @@ impl Writes {
     pub(super) fn is_installing(&self) -> bool {
         self.flushed < self.last_snapshot
     }
+
+    /// Checks the order of the marks. Call it after [`Self::release`].
+    pub(super) fn assert_invariants(&self) {
+        assert!(self.flushed.max(self.last_vote).max(self.last_snapshot) <= self.last, "every mark has a write");
+        if let Some((_, Some(next))) = self.queue.front() {
+            assert!(self.flushed < *next, "a write is taken before it is flushed");
+        }
+        if let Some((oldest, ..)) = self.held.front() {
+            assert!(self.flushed < *oldest, "a message waits only for a flush that has not ended (rule G1)");
+        }
+    }
 }

@@ -149,6 +149,7 @@ impl LocalReplica {
         if role != self.role() {
             self.change_role(role, term);
         }
+        self.proposals.borrow().assert_invariants(&self.state());
         if self.proposals.borrow().open_bytes() > 0 {
             self.has_operations.notify_all();
         }

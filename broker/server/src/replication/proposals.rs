@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ouzel_broker_core::replica::TICK_MS;
+use ouzel_broker_core::replica::{Replica, Role, TICK_MS};
 use ouzel_protocol::ErrorCode;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::Payload;
@@ -135,5 +135,22 @@ impl Proposals {
         {
             fate.decide((Some(term) == leads_in || Mutation::AckAfterLostTerm.is_active()).then_some(index));
         }
+    }
+
+    /// Checks the entries against their replica, in constant time. Call it at the end of each event.
+    pub(super) fn assert_invariants(&self, replica: &Replica) {
+        let role = replica.role();
+        assert!(self.open.is_empty() || role == Role::Leading, "only a serving leader has an open entry (rule G14)");
+        assert!(!self.open_fate.decided.is_set(), "an entry is closed before it is decided");
+        let Some((oldest_term, oldest_index, oldest)) = self.closed.front() else { return };
+        let (_, newest_index, newest) = &self.closed[self.closed.len() - 1];
+        assert!(matches!(role, Role::Leading | Role::Elected), "only a leader has closed entries");
+        assert_eq!(*oldest_term, replica.term(), "an entry is decided when its term ends (rule G15)");
+        assert!(replica.applied() < *oldest_index, "an entry is decided when it is applied (rule G15)");
+        assert!(oldest_index + self.closed.len() as u64 <= newest_index + 1, "each entry has an index of its own");
+        assert!(*newest_index <= replica.last(), "closed entries are in the log");
+        assert!(oldest.index.get().is_none(), "no entry is acknowledged before it is applied (rule G15)");
+        assert!(oldest.deadline.get() <= newest.deadline.get(), "deadlines are in the order of the entries");
+        assert_eq!(oldest.decided.is_set(), self.is_overdue(oldest), "only the deadline ends a wait early");
     }
 }
