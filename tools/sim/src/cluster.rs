@@ -1,5 +1,7 @@
 //! `ouzel-sim cluster`: three real nodes and their clients in a simulated world, from a seed. This file owns the
 //! command line and the output. A broken promise is a panic, so each seed has a thread of its own.
+//!
+//! A seed loses its schedule when the code changes. So a bug that a seed has found gets a test in `scripts.rs`.
 
 mod admin;
 mod catch_up;
@@ -11,6 +13,8 @@ mod ledger;
 mod nemesis;
 mod nodes;
 mod round;
+#[cfg(test)]
+mod scripts;
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -21,8 +25,6 @@ use ouzel_protocol::mutation::{self, Mutation};
 use crate::mutations::Simulator;
 use events::Counts;
 
-/// Seeds that have found a bug. They run first. A change of the code or of the scenario can change their schedules.
-const KEPT_SEEDS: &[u64] = &[2, 16, 54, 58, 67, 216, 218, 537, 1810, 403_085_980_509];
 /// The seed of `--catch-up` and of `--deadlines` that every run plays.
 const SCENARIO_SEED: u64 = 1;
 /// Seeds in which a mutation must be caught.
@@ -34,7 +36,7 @@ const FAILURE_COUNT_MAX: u64 = 12;
 
 #[derive(Args, Clone)]
 pub(crate) struct Options {
-    /// Seeds to play, besides those that have ever failed.
+    /// Seeds to play.
     #[arg(long, default_value_t = 100)]
     seeds: u64,
     /// The first of these seeds.
@@ -73,12 +75,9 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<bool> {
     }
     let (begun, totals) = (Instant::now(), Mutex::new((0_u64, 0, Counts::new())));
     let is_random = !options.catch_up && !options.deadlines;
-    let (kept, count) = match (options.seed, options.seconds) {
-        (Some(_), _) => (options.seed.as_slice(), 0),
-        (None, seconds) => (if is_random { KEPT_SEEDS } else { &[] }, seconds.map_or(options.seeds, |_| u64::MAX)),
-    };
-    let fresh = (options.first..options.first.saturating_add(count)).filter(|seed| !kept.contains(seed));
-    let seeds = Mutex::new(kept.iter().copied().chain(fresh));
+    let count = options.seconds.map_or(options.seeds, |_| u64::MAX);
+    let range = options.first..options.first.saturating_add(count);
+    let seeds = Mutex::new(options.seed.into_iter().chain(range.take_while(|_| options.seed.is_none())));
     let next = || seeds.lock().ok()?.next();
     let work = || {
         while let Some(seed) = next() {

@@ -17,12 +17,6 @@ use ouzel_protocol::mutation;
 use crate::mutations::Simulator;
 use history::Counts;
 
-/// Seeds that have found a bug. They run before all others.
-const KEPT_SEEDS: &[u64] = &[
-    3_767, // A leader had a lease while its successor was elected.
-    1_661, 2_506, 2_803, 12_634, 22_975, // Five voters split their votes after a kill.
-    17_107, // Restarted followers had forgotten a promotion, and never had a majority again.
-];
 /// One of this many seeds is played twice, to show that the seed decides everything.
 const REPLAY_STRIDE: u64 = 32;
 
@@ -40,7 +34,7 @@ pub(crate) struct Options {
     /// Break each rule in turn; passes only if every fault is caught and the unbroken code passes.
     #[arg(long)]
     mutations: bool,
-    /// Print every event, and leave out the seeds that always run.
+    /// Print every event.
     #[arg(long)]
     verbose: bool,
 }
@@ -49,7 +43,7 @@ impl Options {
     fn seeds(&self) -> impl Iterator<Item = u64> {
         let (begun, count) = (Instant::now(), self.seeds.unwrap_or(self.seconds.map_or(1_000, |_| u64::MAX)));
         let in_time = (0..count).take_while(move |_| self.seconds.is_none_or(|max| begun.elapsed().as_secs() < max));
-        KEPT_SEEDS.iter().copied().filter(|_| !self.verbose).chain(in_time.map(|index| self.seed.wrapping_add(index)))
+        in_time.map(|index| self.seed.wrapping_add(index))
     }
 }
 
@@ -68,7 +62,7 @@ fn play_all(options: &Options) -> bool {
         // The hook also runs in a build whose panics end the process.
         std::panic::set_hook(Box::new(move |panic| {
             println!("FAILED: {panic}\nto repeat: ouzel-sim replicas --seed {seed} --seeds 1 --verbose");
-            println!("add the seed to KEPT_SEEDS in {}", file!());
+            println!("then script the bug in broker/core/tests/replica, because a seed changes with the code");
         }));
         let play = || {
             let outcome = schedule::play(seed, options.verbose);

@@ -97,12 +97,13 @@ impl Clients {
     }
 
     /// Sends one batch to a node and waits for the response. Retries until it is acknowledged. Returns the first error.
-    pub(super) async fn produce_patiently(&self, ledger: &SharedLedger, node: usize) -> ErrorCode {
+    pub(super) async fn produce_patiently(&self, ledger: &SharedLedger, producer: u32, node: usize) -> ErrorCode {
         let mut connection = Connection::new(&self.shard);
         (connection.node, connection.patience) = (node, Duration::from_secs(60));
-        let batch = self.next_batch(&mut ledger.borrow_mut(), 0, Load::Steady { bytes: 100, every: Duration::ZERO });
+        let batch =
+            self.next_batch(&mut ledger.borrow_mut(), producer, Load::Steady { bytes: 100, every: Duration::ZERO });
         let response = connection.call(Api::Produce, std::slice::from_ref(&batch.request)).await.remove(0);
-        deliver(&mut connection, ledger, 0, [batch].into()).await;
+        deliver(&mut connection, ledger, producer, [batch].into()).await;
         ProduceResponse::decode(&response).expect("a produce response").partitions[0].error
     }
 

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ouzel_broker::{BrokerConfig, SimulatedShard};
+use ouzel_broker::BrokerConfig;
 use ouzel_broker_core::Command;
-use ouzel_protocol::{ErrorCode, NodeId, SetId};
+use ouzel_protocol::{ErrorCode, NodeId};
 use ouzel_runtime::sim::{MachineId, World};
 use ouzel_storage::StoreConfig;
 
@@ -49,12 +49,12 @@ fn a_batch_times_out(cluster: &mut Cluster, is_stalled: fn(usize, usize) -> bool
     let Ledger { topic_id, partition, .. } = *ledger.borrow();
     let set = cluster.nodes.shards()[0].image().partition(topic_id, partition).and_then(|partition| partition.set);
     let set = set.expect("the partition has replicas");
-    let leader = (0..NODE_COUNT).find(|node| led(cluster, *node).contains(&set)).expect("the cluster is whole");
+    let leader = (0..NODE_COUNT).find(|node| cluster.led(*node).contains(&set)).expect("the cluster is whole");
     for node in (0..NODE_COUNT).filter(|node| is_stalled(*node, leader)) {
         cluster.world.stall_disk(cluster.machines[node], STALL);
     }
     cluster.clients.spawn(async move |clients| {
-        assert_eq!(clients.produce_patiently(&ledger, leader).await, ErrorCode::RequestTimedOut);
+        assert_eq!(clients.produce_patiently(&ledger, 0, leader).await, ErrorCode::RequestTimedOut);
     });
     cluster.world.run_for(STALL);
 }
@@ -62,16 +62,16 @@ fn a_batch_times_out(cluster: &mut Cluster, is_stalled: fn(usize, usize) -> bool
 /// Takes the node with the most leaderships away. All shards of the other nodes must name each successor in time.
 fn nodes_hear_who_leads(cluster: &mut Cluster, fault: fn(&mut World, MachineId), limit: Duration) {
     cluster.settle();
-    let away = (0..NODE_COUNT).max_by_key(|node| led(cluster, *node).len()).expect("there are nodes");
+    let away = (0..NODE_COUNT).max_by_key(|node| cluster.led(*node).len()).expect("there are nodes");
     let others = [1, 2].map(|step| (away + step) % NODE_COUNT);
-    let (mut unheard, mut elected, begun) = (led(cluster, away), BTreeMap::new(), cluster.world.now());
+    let (mut unheard, mut elected, begun) = (cluster.led(away), BTreeMap::new(), cluster.world.now());
     fault(&mut cluster.world, cluster.machines[away]);
     while !unheard.is_empty() {
         cluster.world.run_for(Duration::from_millis(1));
         let now = cluster.world.now();
         assert!(now < begun + limit, "the sets {unheard:?} have no new leader");
         unheard.retain(|set| {
-            let Some(leader) = others.into_iter().find(|node| led(cluster, *node).contains(set)) else { return true };
+            let Some(leader) = others.into_iter().find(|node| cluster.led(*node).contains(set)) else { return true };
             assert!(now < *elected.entry(*set).or_insert(now) + NEWS, "a shard has not heard who leads set {set}");
             let mut shards = others.iter().flat_map(|node| cluster.nodes.of(*node).shards());
             shards.any(|shard| shard.leader(*set) != Some(NodeId(leader as u32)))
@@ -79,8 +79,4 @@ fn nodes_hear_who_leads(cluster: &mut Cluster, fault: fn(&mut World, MachineId),
     }
     cluster.world.thaw(cluster.machines[away]);
     cluster.start(away);
-}
-
-fn led(cluster: &Cluster, node: usize) -> Vec<SetId> {
-    cluster.nodes.of(node).shards().iter().flat_map(SimulatedShard::led).collect()
 }

@@ -26,7 +26,12 @@ pub(super) fn install(is_verbose: bool) -> anyhow::Result<()> {
             println!("{}: {}", std::thread::current().name().unwrap_or_default(), panic.to_string().replace('\n', " "));
         }));
     }
-    Ok(tracing::subscriber::set_global_default(tracing_subscriber::registry().with(Log { is_verbose }))?)
+    Ok(tracing::subscriber::set_global_default(subscriber(is_verbose))?)
+}
+
+/// Returns the subscriber that counts and checks the log lines.
+pub(super) fn subscriber(is_verbose: bool) -> impl Subscriber {
+    tracing_subscriber::registry().with(Log { is_verbose })
 }
 
 pub(super) fn count(name: &str, count: u64) {

@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use ouzel_broker::{BrokerConfig, SimulatedNode, SimulatedShard};
-use ouzel_protocol::{NodeId, Offset, PartitionId};
+use ouzel_protocol::{NodeId, Offset, PartitionId, SetId};
 use ouzel_runtime::sim::{MachineId, World};
 use ouzel_storage::{Store, StoreConfig};
 
@@ -156,8 +156,17 @@ impl Cluster {
 
     /// Runs until the cluster is whole and all clients have ended.
     pub(super) fn settle(&mut self) {
-        let busy = |cluster: &Self| (cluster.clients.busy.get() > 0).then(|| "a client still waits".to_owned());
-        self.expect(|cluster| cluster.flaw().or_else(|| busy(cluster)));
+        self.expect(|cluster| cluster.flaw().or_else(|| cluster.waiting_client()));
+    }
+
+    /// Returns a flaw if a client has not ended.
+    pub(super) fn waiting_client(&self) -> Option<String> {
+        (self.clients.busy.get() > 0).then(|| "a client still waits".to_owned())
+    }
+
+    /// Returns the replica sets that a node leads.
+    pub(super) fn led(&self, node: usize) -> Vec<SetId> {
+        self.nodes.of(node).shards().iter().flat_map(SimulatedShard::led).collect()
     }
 
     /// Checks that every partition takes records, and that every replica has them all. Returns the hash of the trace.

@@ -10,11 +10,11 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use strum::VariantArray;
 
+use super::admin;
 use super::clients::Load;
 use super::ledger::Kind;
 use super::nemesis::{self, Fault};
 use super::nodes::{Cluster, NODE_COUNT};
-use super::{KEPT_SEEDS, admin};
 
 const KIB: usize = 1024;
 const KINDS: [Kind; 6] = [Kind::Plain, Kind::Trimmed, Kind::Retained, Kind::Compacted, Kind::Single, Kind::Recreated];
@@ -52,11 +52,10 @@ pub(super) fn play(seed: u64) -> u64 {
 }
 
 fn has_direct_writes(seed: u64) -> bool {
-    // The kept seeds found their faults without direct writes.
-    seed.is_multiple_of(2) && !KEPT_SEEDS.contains(&seed)
+    seed.is_multiple_of(2)
 }
 
-fn draw_store(seed: u64, rng: &mut SmallRng) -> StoreConfig {
+pub(super) fn draw_store(seed: u64, rng: &mut SmallRng) -> StoreConfig {
     let (journal_file_bytes, dirty_bytes_max) = (64 * KIB as u64, rng.random_range(1..=6) * 64 * KIB);
     StoreConfig {
         journal_bytes_max: rng.random_range(4..=6) * journal_file_bytes,

@@ -1,0 +1,261 @@
+//! Scripted faults on three real nodes: the rules G that the broker keeps outside of a replica, and the bugs that
+//! random seeds have found. A script of a rule also runs with the mutation that breaks the rule, and must fail then.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use ouzel_broker::BrokerConfig;
+use ouzel_broker_core::{Command, Partition};
+use ouzel_protocol::ErrorCode;
+use ouzel_protocol::mutation::Mutation;
+use ouzel_storage::StoreConfig;
+use rand::SeedableRng;
+use rand::rngs::SmallRng;
+
+use super::clients::{Load, SharedLedger};
+use super::ledger::{Kind, Ledger};
+use super::nemesis::{self, Fault};
+use super::nodes::{Cluster, NODE_COUNT};
+use super::{admin, events, round};
+
+/// Rule G5. [`Cluster::finish`] compares the producers that the replicas remember.
+#[test]
+fn a_deposed_leader_forgets_the_batch_that_it_has_staged() {
+    Mutation::StagedBatchesKept.assert_caught_by(depose_a_leader_with_a_staged_batch);
+}
+
+/// Rule G15.
+#[test]
+fn a_deposed_leader_does_not_acknowledge_the_batch_that_it_has_staged() {
+    Mutation::AckAfterLostTerm.assert_caught_by(depose_a_leader_with_a_staged_batch);
+}
+
+fn depose_a_leader_with_a_staged_batch() {
+    play(|cluster| {
+        let ledger = create_topic(cluster, Kind::Plain);
+        let leader = await_leader(cluster, &ledger, None);
+        isolate(cluster, leader);
+        produce(cluster, &ledger, 0, leader, ErrorCode::NotLeader);
+        cluster.world.run_for(Duration::from_millis(50));
+        cluster.world.freeze(cluster.machines[leader]);
+
+        let successor = await_leader(cluster, &ledger, Some(leader));
+        produce(cluster, &ledger, 1, successor, ErrorCode::None);
+        cluster.expect(|_| (ledger.borrow().floor.end == 0).then(|| "the successor takes no batch".to_owned()));
+        cluster.world.heal_links();
+        cluster.world.thaw(cluster.machines[leader]);
+    });
+}
+
+/// Rule G9. Under load, a follower copies more batches than its snapshot has entries.
+#[test]
+fn a_follower_skips_the_entries_whose_batches_it_has_copied() {
+    Mutation::BatchAppliedTwice.assert_caught_by(|| {
+        play(|cluster| {
+            let ledger = create_topic(cluster, Kind::Plain);
+            let follower = (await_leader(cluster, &ledger, None) + 1) % NODE_COUNT;
+            let load = Load::Steady { bytes: 100, every: Duration::from_millis(2) };
+            cluster.clients.spawn(async move |clients| clients.produce(&ledger, 0, load).await);
+            cluster.world.run_for(Duration::from_millis(100));
+
+            cluster.world.replace_disk(cluster.machines[follower]);
+            cluster.start(follower);
+            cluster.expect(Cluster::flaw);
+        })
+    });
+}
+
+/// Rule G10.
+#[test]
+fn a_recreated_topic_begins_above_the_leader_epoch_of_its_predecessor() {
+    Mutation::EpochWithoutTerms.assert_caught_by(|| {
+        play(|cluster| {
+            let ledger = create_topic(cluster, Kind::Plain);
+            let leader = await_leader(cluster, &ledger, None);
+            cluster.world.kill(cluster.machines[leader]);
+            let successor = await_leader(cluster, &ledger, Some(leader));
+            produce(cluster, &ledger, 0, successor, ErrorCode::None);
+            cluster.start(leader);
+            cluster.settle();
+
+            let Ledger { topic_id, floor, .. } = *ledger.borrow();
+            ledger.borrow_mut().is_void = true;
+            let nodes = Rc::clone(&cluster.nodes);
+            cluster.clients.spawn(async move |clients| {
+                admin::change(&clients, &nodes, Command::DeleteTopicById { topic_id }, ErrorCode::UnknownTopicId).await;
+            });
+            cluster.settle();
+            let recreated = create_topic(cluster, Kind::Plain);
+            assert!(partition(cluster, &recreated).leader_epoch.0 > floor.epoch);
+        })
+    });
+}
+
+/// Rule G13.
+#[test]
+fn a_follower_with_old_metadata_keeps_the_batches_of_a_topic_that_it_does_not_know_yet() {
+    Mutation::DeletionByStaleMetadata.assert_caught_by(|| {
+        play(|cluster| {
+            create_topic(cluster, Kind::Trimmed);
+            let follower = NODE_COUNT - 1;
+            cluster.world.kill(cluster.machines[follower]);
+
+            let nodes = Rc::clone(&cluster.nodes);
+            cluster.clients.spawn(async move |clients| {
+                for ledger in admin::create(&clients, &nodes, Kind::Plain, 6).await {
+                    clients.produce_patiently(&ledger, 0, 0).await;
+                }
+            });
+            await_clients(cluster);
+            cluster.start(follower);
+        })
+    });
+}
+
+/// Rule G3. The error `OutOfOrderSequence` would make the producer reset its sequences.
+#[test]
+fn a_leader_that_wakes_from_a_freeze_does_not_judge_the_sequence_of_a_batch() {
+    play(|cluster| {
+        let ledger = create_topic(cluster, Kind::Plain);
+        let leader = await_leader(cluster, &ledger, None);
+        produce(cluster, &ledger, 0, leader, ErrorCode::None);
+        cluster.settle();
+        isolate(cluster, leader);
+        cluster.world.freeze(cluster.machines[leader]);
+
+        let successor = await_leader(cluster, &ledger, Some(leader));
+        produce(cluster, &ledger, 0, successor, ErrorCode::None);
+        await_clients(cluster);
+        produce(cluster, &ledger, 0, leader, ErrorCode::NotLeader);
+        cluster.world.thaw(cluster.machines[leader]);
+        await_clients(cluster);
+        cluster.world.heal_links();
+    });
+}
+
+/// Decision 9: a new shard has no reserve yet.
+#[test]
+fn a_start_with_more_shards_fails_on_a_full_disk_and_loses_nothing() {
+    play(|cluster| {
+        let ledger = create_topic(cluster, Kind::Plain);
+        let leader = await_leader(cluster, &ledger, None);
+        produce(cluster, &ledger, 0, leader, ErrorCode::None);
+        cluster.settle();
+
+        let machine = cluster.machines[leader];
+        cluster.world.kill(machine);
+        cluster.world.disk(machine).fill_at_nth(1);
+        cluster.shards[leader] = 2;
+        cluster.start(leader);
+        cluster.world.run_for(Duration::from_secs(2));
+        assert!(cluster.nodes.of(leader).has_failed());
+        cluster.world.disk(machine).heal();
+    });
+}
+
+#[test]
+fn a_node_catches_up_from_an_empty_disk_while_topics_are_trimmed_and_recreated() {
+    survive([1, 1, 1], &[Kind::Recreated, Kind::Retained, Kind::Trimmed], &[Fault::EmptyDisk]);
+}
+
+#[test]
+fn a_node_that_has_joined_with_an_empty_disk_survives_a_power_cut_in_a_start() {
+    survive([1, 2, 1], &[Kind::Plain, Kind::Recreated], &[Fault::EmptyDisk, Fault::PowerCutInStart]);
+}
+
+#[test]
+fn a_kill_and_a_stop_lose_nothing_in_either_order() {
+    survive([1, 2, 1], &[Kind::Compacted, Kind::Plain, Kind::Trimmed], &[Fault::Kill, Fault::Stop]);
+    survive([1, 1, 1], &[Kind::Compacted, Kind::Plain, Kind::Recreated], &[Fault::Stop, Fault::Kill]);
+}
+
+#[test]
+fn a_damaged_packet_changes_no_record() {
+    survive([1, 1, 1], &[Kind::Plain, Kind::Single], &[Fault::DamagedPacket]);
+}
+
+#[test]
+fn the_replicas_of_a_compacted_topic_agree_after_a_kill_or_an_isolation() {
+    survive([1, 1, 2], &[Kind::Compacted], &[Fault::Kill]);
+    survive([1, 1, 1], &[Kind::Compacted], &[Fault::Isolation]);
+}
+
+#[test]
+fn repeated_isolations_and_a_reset_lose_nothing() {
+    let faults = [Fault::Isolation, Fault::Isolation, Fault::Reset];
+    survive([2, 1, 1], &[Kind::Compacted, Kind::Plain, Kind::Recreated], &faults);
+}
+
+/// Lets faults strike topics under load, one after the other. Seeds choose the nodes, the moments and the sizes.
+fn survive(shards: [u16; NODE_COUNT], topics: &[Kind], faults: &[Fault]) {
+    let _log = tracing::subscriber::set_default(events::subscriber(false));
+    for seed in 1..=3 {
+        let rng = &mut SmallRng::seed_from_u64(seed);
+        let mut cluster = Cluster::found(seed, shards, round::draw_store(seed, rng));
+        let load = Load::Random { pause_ms_max: 200, large_every: 10 };
+        for &kind in topics {
+            let nodes = Rc::clone(&cluster.nodes);
+            cluster.clients.spawn(async move |clients| admin::run_topic(&clients, &nodes, kind, load).await);
+        }
+        for &fault in faults {
+            cluster.world.run_for(Duration::from_millis(400));
+            nemesis::strike(&mut cluster, rng, fault);
+            cluster.world.run_for(Duration::from_secs(1));
+            nemesis::heal(&mut cluster, rng);
+        }
+        cluster.finish();
+    }
+}
+
+/// Plays a script on a new cluster, and then checks that all replicas have all acknowledged records.
+fn play(script: impl FnOnce(&mut Cluster)) {
+    let _log = tracing::subscriber::set_default(events::subscriber(false));
+    let store = StoreConfig::for_shard(BrokerConfig::JOURNAL_BYTES_MIN, BrokerConfig::MEMORY_BYTES_MIN as usize);
+    let mut cluster = Cluster::found(1, [1; NODE_COUNT], store);
+    cluster.settle();
+    script(&mut cluster);
+    cluster.finish();
+}
+
+/// Creates a topic with one partition, and waits until all nodes have it.
+fn create_topic(cluster: &mut Cluster, kind: Kind) -> SharedLedger {
+    let nodes = Rc::clone(&cluster.nodes);
+    cluster.clients.spawn(async move |clients| drop(admin::create(&clients, &nodes, kind, 1).await));
+    cluster.settle();
+    Rc::clone(cluster.clients.ledgers.borrow().last().expect("the topic was created"))
+}
+
+fn partition(cluster: &Cluster, ledger: &SharedLedger) -> Partition {
+    let Ledger { topic_id, partition, .. } = *ledger.borrow();
+    *cluster.nodes.shards()[0].image().partition(topic_id, partition).expect("the topic exists")
+}
+
+/// Waits until a node other than `deposed` leads a partition, and returns that node.
+fn await_leader(cluster: &mut Cluster, ledger: &SharedLedger, deposed: Option<usize>) -> usize {
+    let set = partition(cluster, ledger).set.expect("the partition has replicas");
+    let leader =
+        |cluster: &Cluster| (0..NODE_COUNT).find(|node| Some(*node) != deposed && cluster.led(*node).contains(&set));
+    cluster.expect(|cluster| leader(cluster).is_none().then(|| "the partition has no leader".to_owned()));
+    leader(cluster).expect("the wait has ended")
+}
+
+fn await_clients(cluster: &mut Cluster) {
+    cluster.expect(Cluster::waiting_client);
+}
+
+/// Cuts the links between a node and its peers. Clients still reach the node.
+fn isolate(cluster: &mut Cluster, node: usize) {
+    let machine = cluster.machines[node];
+    for peer in cluster.machines.into_iter().filter(|peer| *peer != machine) {
+        cluster.world.cut_link(machine, peer);
+        cluster.world.cut_link(peer, machine);
+    }
+}
+
+/// Starts a client that sends one batch to a node, expects a response, and retries until the batch is acknowledged.
+fn produce(cluster: &Cluster, ledger: &SharedLedger, producer: u32, node: usize, expected: ErrorCode) {
+    let ledger = Rc::clone(ledger);
+    cluster.clients.spawn(async move |clients| {
+        assert_eq!(clients.produce_patiently(&ledger, producer, node).await, expected);
+    });
+}
