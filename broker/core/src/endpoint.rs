@@ -33,10 +33,10 @@ pub struct Endpoint {
     pub listener: String,
     /// Protocol of its clients.
     pub protocol: ListenerProtocol,
-    /// Host that clients are told. `None` if no host is advertised: the node then tells each client the address that
+    /// Advertised host. `None` if none is set: the node then tells each client the address that
     /// the client connected to. Only this node knows that address.
     pub host: Option<String>,
-    /// Port that clients are told.
+    /// Advertised port.
     pub port: u16,
     /// Port of each shard, by shard index. Empty unless the protocol is native or that of peers.
     pub shard_ports: Vec<u16>,

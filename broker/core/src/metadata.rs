@@ -60,7 +60,7 @@ pub struct MetadataImage {
     topics: RedBlackTreeMapSync<TopicId, Arc<Topic>>,
     names: RedBlackTreeMapSync<Arc<str>, TopicId>,
     /// Number of partitions by leader and shard.
-    placed: Counts<(NodeId, ShardIndex)>,
+    shard_sizes: Counts<(NodeId, ShardIndex)>,
     partition_count: usize,
     members: Arc<BTreeMap<NodeId, Member>>,
     /// The replica sets by their ids.
@@ -275,8 +275,8 @@ impl MetadataImage {
     }
 
     /// Returns the number of partitions that a shard of a node leads.
-    pub fn placed_on(&self, node: NodeId, shard: ShardIndex) -> usize {
-        self.placed.get((node, shard))
+    pub fn partition_count_on(&self, node: NodeId, shard: ShardIndex) -> usize {
+        self.shard_sizes.get((node, shard))
     }
 
     /// Returns the next id for an idempotent producer. Every lower id is taken.
@@ -288,7 +288,7 @@ impl MetadataImage {
     pub fn assert_invariants(&self) {
         assert_eq!(self.names.size(), self.topics.size(), "one name a topic");
         let mut ids = std::collections::BTreeSet::new();
-        let mut placed = Counts::default();
+        let mut shard_sizes = Counts::default();
         for (name, topic_id) in &self.names {
             let topic = self.topics.get(topic_id).expect("every name leads to a topic");
             assert_eq!(
@@ -303,12 +303,12 @@ impl MetadataImage {
                 if let Some(leader) = partition.leader {
                     let node = self.nodes.get(&leader).expect("leaders are known nodes");
                     assert!(partition.shard.0 < node.shards, "partition {} lies on no shard", partition.partition_id);
-                    placed.raise((leader, partition.shard));
+                    shard_sizes.raise((leader, partition.shard));
                 }
             }
         }
         assert_eq!(ids.len(), self.partition_count, "partitions are counted");
-        assert_eq!(placed, self.placed, "partitions are counted by shard");
+        assert_eq!(shard_sizes, self.shard_sizes, "partitions are counted by shard");
         assert!(self.first_leader_epoch <= limits::FIRST_LEADER_EPOCH_MAX, "new partitions leave room for starts");
     }
 }

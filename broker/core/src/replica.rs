@@ -29,7 +29,7 @@ use raft::eraftpb::{self, EntryType, MessageType};
 use raft::{RawNode, StateRole};
 
 use elections::{ELECTION_TICKS, Elections};
-use leading::Leading;
+use leading::Leadership;
 use log::Log;
 use writes::Writes;
 
@@ -51,7 +51,7 @@ const STALLED_TICKS_MAX: u64 = 2_000 / TICK_MS;
 pub struct ReplicaConfig {
     pub set: SetId,
     pub id: ReplicaId,
-    /// Bytes of entries that are not applied, at which a leader has no room (rule G12).
+    /// Bytes of entries that are not applied, at which a leader takes no more (rule G12).
     pub pending_bytes_max: usize,
     /// Bytes of applied entries that are kept for replicas that are behind (rule G11).
     pub window_bytes_max: usize,
@@ -72,7 +72,7 @@ pub enum Role {
 
 /// Error: the replica does not lead, and nothing was proposed (rule G14).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NotLeading;
+pub struct NotLeader;
 
 /// See the module.
 pub struct Replica {
@@ -81,7 +81,7 @@ pub struct Replica {
     now_ms: u64,
     writes: Writes,
     elections: Elections,
-    leading: Option<Leading>,
+    leadership: Option<Leadership>,
     /// The members that the metadata wants. The first voter is the preferred leader.
     plan: Members,
     /// The crate may be told of applied entries up to this index: they are committed and flushed.
@@ -139,7 +139,7 @@ impl Replica {
             now_ms: 0,
             writes: Writes::new(last),
             elections,
-            leading: None,
+            leadership: None,
             plan,
             settled: applied,
             everywhere: 0,
@@ -153,10 +153,10 @@ impl Replica {
 
     /// Returns the role as of the last [`Self::advance`].
     pub fn role(&self) -> Role {
-        match &self.leading {
+        match &self.leadership {
             _ if self.is_damaged => Role::Damaged,
             None => Role::Following,
-            Some(leading) if leading.is_serving(self.applied()) => Role::Leading,
+            Some(leadership) if leadership.is_serving(self.applied()) => Role::Leading,
             Some(_) => Role::Elected,
         }
     }
@@ -187,7 +187,7 @@ impl Replica {
     }
 
     /// Returns whether a leader that has gathered `open_bytes` for its next entry may take more (rule G12).
-    pub fn has_room(&self, open_bytes: usize) -> bool {
+    pub fn has_capacity(&self, open_bytes: usize) -> bool {
         self.node.store().pending_bytes + open_bytes < self.config.pending_bytes_max
             || Mutation::NoPendingLimit.is_active()
     }
@@ -199,13 +199,16 @@ impl Replica {
 
     /// Returns whether no other replica can lead at this time. A leader serves reads only then.
     pub fn has_lease(&self, now_ms: u64) -> bool {
-        self.leading.as_ref().is_some_and(|leading| leading.has_lease(&self.node, now_ms))
+        self.leadership.as_ref().is_some_and(|leadership| leadership.has_lease(&self.node, now_ms))
     }
 
     /// Returns the voters that keep up with this leader, itself included.
     pub fn in_sync(&self) -> impl Iterator<Item = ReplicaId> {
-        let is_in_sync =
-            |id| self.leading.as_ref().is_some_and(|led| id == self.config.id || led.is_in_sync(id, self.now_ms));
+        let is_in_sync = |id| {
+            self.leadership
+                .as_ref()
+                .is_some_and(|leadership| id == self.config.id || leadership.is_in_sync(id, self.now_ms))
+        };
         self.members().voters.iter().copied().filter(move |id| is_in_sync(*id))
     }
 
@@ -232,7 +235,7 @@ impl Replica {
 
     /// Ends the part of this replica in its set.
     pub fn damage(&mut self) {
-        (self.is_damaged, self.leading, self.offer) = (true, None, None);
+        (self.is_damaged, self.leadership, self.offer) = (true, None, None);
     }
 
     /// Queues a state that [`Self::new`] refuses, so that a restart does not bring a damaged replica back.
@@ -247,7 +250,7 @@ impl Replica {
         if self.is_damaged {
             return;
         }
-        if self.leading.is_some() {
+        if self.leadership.is_some() {
             self.lead();
             self.node.tick();
         } else {
@@ -285,10 +288,10 @@ impl Replica {
         }
         // The only error is a response from a replica that is no member any more.
         let _ = self.node.step(convert::to_raft(message));
-        if let Some(leading) = self.leading.as_mut().filter(|leading| leading.term == term)
+        if let Some(leadership) = self.leadership.as_mut().filter(|leadership| leadership.term == term)
             && matches!(kind, RaftKind::AppendResponse | RaftKind::HeartbeatResponse)
         {
-            leading.heard(&mut self.node, from, (stamp_ms, now_ms), is_copying);
+            leadership.heard(&mut self.node, from, (stamp_ms, now_ms), is_copying);
         }
     }
 
@@ -333,9 +336,9 @@ impl Replica {
     /// Notes that the process of a node has ended: its link broke, and then its port refused a connection.
     pub fn node_ended(&mut self, node: NodeId) {
         let may_campaign = self.may_campaign();
-        match &mut self.leading {
+        match &mut self.leadership {
             _ if self.is_damaged => {}
-            Some(leading) => leading.forget(node),
+            Some(leadership) => leadership.forget(node),
             None => self.elections.node_ended(&mut self.node, &self.plan, node, may_campaign),
         }
     }
@@ -344,33 +347,33 @@ impl Replica {
     ///
     /// # Errors
     /// The role is not [`Role::Leading`].
-    pub fn propose(&mut self, now_ms: u64, body: Payload) -> Result<u64, NotLeading> {
+    pub fn propose(&mut self, now_ms: u64, body: Payload) -> Result<u64, NotLeader> {
         self.now_ms = now_ms;
         self.append(&LogEntry { term: 0, is_membership: false, body })
     }
 
-    fn append(&mut self, entry: &LogEntry) -> Result<u64, NotLeading> {
+    fn append(&mut self, entry: &LogEntry) -> Result<u64, NotLeader> {
         if (self.role() != Role::Leading && !Mutation::ProposeWithoutServing.is_active())
             || self.node.raft.state != StateRole::Leader
         {
-            return Err(NotLeading);
+            return Err(NotLeader);
         }
         self.append_unchecked(entry)
     }
 
-    fn append_unchecked(&mut self, entry: &LogEntry) -> Result<u64, NotLeading> {
+    fn append_unchecked(&mut self, entry: &LogEntry) -> Result<u64, NotLeader> {
         let entries = vec![convert::to_entry(0, entry)].into();
         let proposal = eraftpb::Message { msg_type: MessageType::MsgPropose, entries, ..Default::default() };
-        self.node.raft.step(proposal).map_err(|_| NotLeading)?;
+        self.node.raft.step(proposal).map_err(|_| NotLeader)?;
         Ok(self.last())
     }
 
     /// Does the periodic work of a leader: changes one member, or begins to hand over.
     fn lead(&mut self) {
-        let Some(leading) = &mut self.leading else { return };
+        let Some(leadership) = &mut self.leadership else { return };
         let must_leave = self.elections.is_retired || !self.elections.is_fit;
-        leading.consider_handover(&mut self.node, &self.plan, must_leave, self.now_ms);
-        let is_in_sync = |id| leading.is_in_sync(id, self.now_ms);
+        leadership.consider_handover(&mut self.node, &self.plan, must_leave, self.now_ms);
+        let is_in_sync = |id| leadership.is_in_sync(id, self.now_ms);
         if !self.node.raft.has_pending_conf()
             && let Some(change) =
                 membership::next(self.config.id, &self.node.store().state.members, &self.plan, is_in_sync)
@@ -437,11 +440,11 @@ impl Replica {
     pub fn advance(&mut self, out: &mut Vec<RaftMessage>) {
         while !self.is_damaged {
             let is_leader = self.node.raft.state == StateRole::Leader;
-            let old = self.leading.take().filter(|leading| is_leader && leading.term == self.term());
-            self.leading = old.or_else(|| is_leader.then(|| Leading::new(self.term(), self.last())));
-            if let Some(leading) = &mut self.leading {
+            let old = self.leadership.take().filter(|leadership| is_leader && leadership.term == self.term());
+            self.leadership = old.or_else(|| is_leader.then(|| Leadership::new(self.term(), self.last())));
+            if let Some(leadership) = &mut self.leadership {
                 self.elections.heard_leader(self.config.id, 0);
-                leading.hand_over(&mut self.node, self.elections.is_fit);
+                leadership.hand_over(&mut self.node, self.elections.is_fit);
                 // A replica that has not responded in this term still has the entries that the last leader saw there.
                 let matched = self.node.raft.prs().iter().map(|(_, progress)| progress.matched);
                 self.everywhere =
@@ -478,7 +481,7 @@ impl Replica {
         assert!(log.state.commit <= self.committed(), "the stored commit is never ahead");
         log.assert_invariants();
         if self.is_damaged {
-            assert!(self.leading.is_none() && self.offer.is_none(), "a damaged replica neither leads nor copies");
+            assert!(self.leadership.is_none() && self.offer.is_none(), "a damaged replica neither leads nor copies");
             return;
         }
 
@@ -486,9 +489,9 @@ impl Replica {
         assert_eq!(log.state.term, raft.term, "the term has its write");
         assert_eq!(log.state.vote.map_or(raft::INVALID_ID, |id| id.0), raft.vote, "the vote has its write");
         self.writes.assert_invariants();
-        assert_eq!(self.leading.is_some(), raft.state == StateRole::Leader, "the role follows that of the crate");
-        if let Some(leading) = &self.leading {
-            assert_eq!(leading.term, raft.term, "the knowledge of a leader ends with its term");
+        assert_eq!(self.leadership.is_some(), raft.state == StateRole::Leader, "the role follows that of the crate");
+        if let Some(leadership) = &self.leadership {
+            assert_eq!(leadership.term, raft.term, "the knowledge of a leader ends with its term");
             assert_eq!(raft.raft_log.last_term(), raft.term, "a leader has an entry of its own term (rule G3)");
         }
     }
@@ -542,7 +545,7 @@ impl Replica {
             log.append(entry);
         }
         self.settled = ready.committed_entries().last().map_or(self.settled, |entry| entry.index);
-        let mut held = Vec::new();
+        let mut deferred = Vec::new();
         let of_leader = ready.take_messages().into_iter().map(|message| (message, true));
         for (message, is_of_leader) in of_leader.chain(ready.take_persisted_messages().into_iter().map(|m| (m, false)))
         {
@@ -551,9 +554,9 @@ impl Replica {
             let is_free = is_of_leader
                 || message.kind == RaftKind::HeartbeatResponse
                 || Mutation::ResponseBeforeFlush.is_active();
-            if is_free && self.writes.is_vote_flushed() { out.push(message) } else { held.push(message) }
+            if is_free && self.writes.is_vote_flushed() { out.push(message) } else { deferred.push(message) }
         }
-        self.writes.hold(ready.number(), held);
+        self.writes.defer(ready.number(), deferred);
         self.node.advance_append_async(ready);
     }
 
@@ -562,11 +565,11 @@ impl Replica {
         message.everywhere = self.everywhere;
         message.is_copying =
             self.offer.is_some() || self.writes.is_installing() || !self.elections.is_fit || self.elections.is_retired;
-        if let Some(leading) = &mut self.leading {
-            let until_ms = leading.handover_until_ms().filter(|_| message.kind == RaftKind::TimeoutNow);
+        if let Some(leadership) = &mut self.leadership {
+            let until_ms = leadership.handover_until_ms().filter(|_| message.kind == RaftKind::TimeoutNow);
             message.stamp_ms = until_ms.unwrap_or(self.now_ms);
             if message.kind == RaftKind::Snapshot {
-                leading.offered(message.to, self.now_ms);
+                leadership.offered(message.to, self.now_ms);
             }
         } else if message.is_handover {
             message.stamp_ms = self.handover_until_ms;

@@ -211,10 +211,10 @@ impl TopicConfig {
         let Some(position) = SETTINGS.iter().position(|setting| setting.name == key) else {
             return if value.is_none() { Ok(()) } else { Err(unknown(key)) };
         };
-        let place = self.overrides.binary_search_by_key(&position, |(position, _)| *position);
+        let slot = self.overrides.binary_search_by_key(&position, |(position, _)| *position);
         let Some(text) = value else {
-            if let Ok(place) = place {
-                self.overrides.remove(place);
+            if let Ok(slot) = slot {
+                self.overrides.remove(slot);
                 self.derive_rules();
             }
             return Ok(());
@@ -226,9 +226,9 @@ impl TopicConfig {
             expected,
         })?;
         (setting.apply)(&mut self.rules, &value);
-        match place {
-            Ok(place) => self.overrides[place].1 = value.text,
-            Err(place) => self.overrides.insert(place, (position, value.text)),
+        match slot {
+            Ok(slot) => self.overrides[slot].1 = value.text,
+            Err(slot) => self.overrides.insert(slot, (position, value.text)),
         }
         Ok(())
     }

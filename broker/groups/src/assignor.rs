@@ -13,7 +13,7 @@ mod uniform;
 
 use std::sync::Arc;
 
-/// Index of a member in [`Question::members`].
+/// Index of a member in [`AssignmentInput::members`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct MemberIndex(pub u32);
 
@@ -26,7 +26,7 @@ impl MemberIndex {
     }
 }
 
-/// Index of a topic in [`Question::topics`].
+/// Index of a topic in [`AssignmentInput::topics`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct TopicIndex(pub u32);
 
@@ -67,24 +67,24 @@ impl Assignor {
         Assignor::ALL.into_iter().find(|assignor| assignor.name() == name)
     }
 
-    /// Returns the owner of each partition, topic after topic, as in [`Question::previous`]. A partition has no owner
-    /// only if no member reads its topic.
+    /// Returns the owner of each partition, topic after topic, as in [`AssignmentInput::previous`]. A partition has no
+    /// owner only if no member reads its topic.
     #[must_use]
-    pub fn assign(self, question: &Question) -> Vec<MemberIndex> {
-        question.assert_invariants();
+    pub fn assign(self, input: &AssignmentInput) -> Vec<MemberIndex> {
+        input.assert_invariants();
         let owners = match self {
-            Assignor::Uniform if question.is_homogeneous() => uniform::assign(question),
-            Assignor::Uniform => general::assign(question),
-            Assignor::Range => range::assign(question),
+            Assignor::Uniform if input.is_homogeneous() => uniform::assign(input),
+            Assignor::Uniform => general::assign(input),
+            Assignor::Range => range::assign(input),
         };
-        assert_eq!(owners.len(), question.partition_count());
+        assert_eq!(owners.len(), input.partition_count());
         owners
     }
 }
 
 /// The topics and members of an assignment, with the previous owners.
 #[derive(Clone, Debug, Default)]
-pub struct Question {
+pub struct AssignmentInput {
     /// Number of partitions of each topic.
     pub topics: Vec<u32>,
     /// Topics that each member reads, ascending and without repetitions. Members that read the same topics may share
@@ -95,7 +95,7 @@ pub struct Question {
     pub previous: Vec<MemberIndex>,
 }
 
-impl Question {
+impl AssignmentInput {
     /// Returns the number of partitions in all topics.
     #[must_use]
     pub fn partition_count(&self) -> usize {

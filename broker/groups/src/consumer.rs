@@ -7,7 +7,7 @@
 //!
 //! There are three epochs. The group's epoch counts the changes of members, subscriptions and subscribed topics. The
 //! assignment epoch is the group's epoch for which the assignment was made. A member's epoch is that of the assignment
-//! that it has. No partition is held by two members ([`CurrentAssignment::held`]).
+//! that it has. No partition is held by two members ([`CurrentAssignment::owned`]).
 
 mod classic_members;
 mod config;
@@ -218,11 +218,11 @@ impl ConsumerGroup {
     /// Sets the current assignment of a member, and updates the holders of its partitions.
     fn set_current(&mut self, member_id: &MemberId, current: CurrentAssignment) {
         let member = self.members.get_mut(member_id.as_str()).expect("it is a member");
-        for partition in member.current.held() {
+        for partition in member.current.owned() {
             let holder = self.holders.remove(&partition);
             assert_eq!(holder.as_ref(), Some(member_id), "a partition has the holder that it was given");
         }
-        for partition in current.held() {
+        for partition in current.owned() {
             let other = self.holders.insert(partition, member_id.clone());
             assert_eq!(other, None, "no partition has two holders");
         }
@@ -262,17 +262,17 @@ impl ConsumerGroup {
 
     /// Panics if the state contradicts itself. This is always our own bug, never a caller's fault.
     pub fn assert_invariants(&self) {
-        let mut held = 0;
+        let mut owned_count = 0;
         for (member_id, member) in &self.members {
-            for partition in member.current.held() {
-                held += 1;
+            for partition in member.current.owned() {
+                owned_count += 1;
                 assert_eq!(self.holders.get(&partition), Some(member_id), "who has a partition is its holder");
             }
             assert!(member.current.epoch <= self.assignment_epoch, "no member is ahead of the assignment");
             assert!(member.current.state == MemberState::Unrevoked || member.current.revoking.is_empty());
             assert!(self.wake_at <= member.deadline(), "no deadline passes unseen");
         }
-        assert_eq!(self.holders.len(), held, "nobody holds what no member has");
+        assert_eq!(self.holders.len(), owned_count, "nobody holds what no member has");
         assert!(self.assignment_epoch <= self.epoch, "no assignment is ahead of the group");
         let mut targets: Vec<_> = self.targets.values().flat_map(PartitionSet::iter).collect();
         let count = targets.len();

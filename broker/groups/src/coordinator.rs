@@ -31,7 +31,7 @@ use super::now::{MonotonicMs, Now};
 use super::offsets::{GroupOffsets, RetentionStart};
 use super::pattern_pace::PatternPace;
 use super::record::GroupRecord;
-use super::request::{Caller, JoinRequest, Leaving, SyncRequest};
+use super::request::{Caller, JoinRequest, LeavingMember, SyncRequest};
 use super::topics::Topics;
 pub use listing::{GroupDescription, GroupListing};
 use ouzel_broker_core::MetadataImage;
@@ -275,7 +275,7 @@ impl GroupCoordinator {
     }
 
     /// Removes members from a group.
-    pub fn leave(&mut self, now: Now, waiter: Waiter, group_id: &str, leaving: &[Leaving<'_>]) -> Effects {
+    pub fn leave(&mut self, now: Now, waiter: Waiter, group_id: &str, leaving: &[LeavingMember<'_>]) -> Effects {
         let mut effects = Effects::new();
         let ctx = Context { now, config: &self.config };
         match self.groups.get_mut(group_id).map(|group| &mut group.kind) {
@@ -390,9 +390,9 @@ fn unknown_to(group_id: &str) -> GroupError {
 }
 
 /// Returns the outcome of a leave from a group that does not exist: the group knows none of the members.
-fn nobody_left(group_id: &str, leaving: &[Leaving<'_>]) -> Result<Vec<LeftMember>, GroupError> {
+fn nobody_left(group_id: &str, leaving: &[LeavingMember<'_>]) -> Result<Vec<LeftMember>, GroupError> {
     check_group_id(group_id, 1)?;
-    let to_member = |one: &Leaving<'_>| LeftMember {
+    let to_member = |one: &LeavingMember<'_>| LeftMember {
         member_id: one.member_id.into(),
         instance_id: one.instance_id.map(InstanceId::from),
         outcome: Err(GroupError::UnknownMember),

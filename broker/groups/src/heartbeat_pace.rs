@@ -19,14 +19,14 @@ pub struct HeartbeatPace {
     interval_ms: u32,
     window_begins: MonotonicMs,
     /// Sum of the intervals that members were told in this window, in ms.
-    told_ms: u64,
+    advertised_ms: u64,
 }
 
 impl HeartbeatPace {
     /// Begins with the shortest interval.
     #[must_use]
     pub fn new() -> HeartbeatPace {
-        HeartbeatPace { interval_ms: HEARTBEAT_INTERVAL_MS_MIN, window_begins: MonotonicMs(0), told_ms: 0 }
+        HeartbeatPace { interval_ms: HEARTBEAT_INTERVAL_MS_MIN, window_begins: MonotonicMs(0), advertised_ms: 0 }
     }
 
     /// Counts a heartbeat, and returns the time until the member's next one, in ms. `is_waiting` says whether the
@@ -36,16 +36,16 @@ impl HeartbeatPace {
         if elapsed_ms >= u64::from(WINDOW_MS) {
             // A member sends one heartbeat in each interval that it was told, so the intervals of one member add up to
             // the window.
-            let member_count = self.told_ms / elapsed_ms;
+            let member_count = self.advertised_ms / elapsed_ms;
             let interval_ms = member_count * 1000 / u64::from(HEARTBEATS_PER_S);
             self.interval_ms = u32::try_from(interval_ms).unwrap_or(u32::MAX).max(HEARTBEAT_INTERVAL_MS_MIN);
             self.window_begins = now;
-            self.told_ms = 0;
+            self.advertised_ms = 0;
         }
         let interval_ms = self.interval_ms.min(interval_ms_max);
-        let told_ms = if is_waiting { (interval_ms / WAITING_FACTOR).max(1) } else { interval_ms };
-        self.told_ms += u64::from(told_ms);
-        told_ms
+        let advertised_ms = if is_waiting { (interval_ms / WAITING_FACTOR).max(1) } else { interval_ms };
+        self.advertised_ms += u64::from(advertised_ms);
+        advertised_ms
     }
 }
 

@@ -28,7 +28,7 @@ mod request;
 mod subscription_pattern;
 mod topics;
 
-pub use assignor::{Assignor, MemberIndex, Question, TopicIndex};
+pub use assignor::{AssignmentInput, Assignor, MemberIndex, TopicIndex};
 pub use classic::{ClassicGroup, ClassicPhase};
 pub use config::GroupConfig;
 pub use consumer::{
@@ -51,7 +51,7 @@ pub use offsets::{GroupOffsets, RetentionStart};
 pub use partition_set::{PartitionSet, TopicPartition};
 pub use record::{ClassicGroupState, ClassicMemberState, CommittedOffset, GroupRecord};
 pub use request::{
-    Caller, ClassicProtocol, CommitPartition, CommitTopic, DeleteTopicOffsets, JoinRequest, Leaving,
+    Caller, ClassicProtocol, CommitPartition, CommitTopic, DeleteTopicOffsets, JoinRequest, LeavingMember,
     OffsetCommitRequest, SyncRequest,
 };
 pub use subscription_pattern::SubscriptionPattern;

@@ -36,21 +36,21 @@ struct Entry {
     leader_epoch: LeaderEpoch,
     offset: Offset,
     committed_at: WallMs,
-    rare: Option<Box<Rare>>,
+    rare: Option<Box<RareFields>>,
 }
 
 const _: () = assert!(size_of::<Entry>() == 32, "a committed offset stays small");
 
 /// The values that few commits have.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Rare {
+struct RareFields {
     metadata: Box<str>,
     expires_at: Option<WallMs>,
     /// Id of the topic at this commit, if it differs from the id at the latest commit.
     other_topic: Option<Option<TopicId>>,
 }
 
-impl Rare {
+impl RareFields {
     fn is_needed(&self) -> bool {
         !self.metadata.is_empty() || self.expires_at.is_some() || self.other_topic.is_some()
     }
@@ -69,7 +69,7 @@ pub(super) struct Slice<'a> {
 
 /// The result of one step.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Removed {
+pub(super) struct RemovalStep {
     pub(super) gone: Vec<(TopicName, PartitionIndex)>,
     /// Number of checked commits.
     pub(super) looked: usize,
@@ -132,7 +132,7 @@ impl TopicOffsets {
             return;
         }
         for entry in &mut self.entries {
-            let mut rare = entry.rare.take().map_or_else(Rare::none, |rare| *rare);
+            let mut rare = entry.rare.take().map_or_else(RareFields::none, |rare| *rare);
             let theirs = rare.other_topic.unwrap_or(old_id);
             rare.other_topic = (theirs != topic_id).then_some(theirs);
             entry.rare = rare.boxed();
@@ -159,7 +159,7 @@ impl TopicOffsets {
     }
 }
 
-impl Rare {
+impl RareFields {
     fn none() -> Self {
         Self { metadata: Box::default(), expires_at: None, other_topic: None }
     }
@@ -245,7 +245,7 @@ impl GroupOffsets {
             None => self.topics.entry(topic.clone()).or_default(),
         };
         offsets.set_topic(commit.topic_id);
-        let rare = Rare { metadata: commit.metadata, expires_at: commit.expires_at, other_topic: None };
+        let rare = RareFields { metadata: commit.metadata, expires_at: commit.expires_at, other_topic: None };
         let entry = Entry {
             partition,
             leader_epoch: commit.leader_epoch.unwrap_or(LeaderEpoch::NONE),
@@ -286,9 +286,9 @@ impl GroupOffsets {
         retention_ms: u64,
         is_used: impl Fn(&str) -> bool,
         slice: Slice<'_>,
-    ) -> Removed {
+    ) -> RemovalStep {
         if start == RetentionStart::Never {
-            return Removed { is_done: true, ..Removed::default() };
+            return RemovalStep { is_done: true, ..RemovalStep::default() };
         }
         let is_gone = |_: Option<TopicId>, entry: &Entry| entry.has_expired(now, start, retention_ms);
         let is_wanted = |topic: &str, offsets: &TopicOffsets| {
@@ -298,14 +298,19 @@ impl GroupOffsets {
     }
 
     /// Removes commits for topics whose ids `is_known` does not know. Commits without a topic id are kept.
-    pub(super) fn remove_unknown(&mut self, is_known: impl Fn(TopicId) -> bool, slice: Slice<'_>) -> Removed {
+    pub(super) fn remove_unknown(&mut self, is_known: impl Fn(TopicId) -> bool, slice: Slice<'_>) -> RemovalStep {
         let is_gone = |theirs: Option<TopicId>, _: &Entry| theirs.is_some_and(|theirs| !is_known(theirs));
         self.remove_slice(slice, |_, _| true, is_gone)
     }
 
     /// Removes commits for the topic that had this name and id. If one of the two ids is unknown, the name decides.
-    pub(super) fn remove_topic(&mut self, topic: &TopicName, topic_id: Option<TopicId>, gone_max: usize) -> Removed {
-        let mut removed = Removed { is_done: true, ..Removed::default() };
+    pub(super) fn remove_topic(
+        &mut self,
+        topic: &TopicName,
+        topic_id: Option<TopicId>,
+        gone_max: usize,
+    ) -> RemovalStep {
+        let mut removed = RemovalStep { is_done: true, ..RemovalStep::default() };
         if let Some(offsets) = self.topics.get_mut(topic.as_str()) {
             let is_gone = |theirs: Option<TopicId>, _: &Entry| {
                 theirs.zip(topic_id).is_none_or(|(theirs, dropped)| theirs == dropped)
@@ -325,8 +330,8 @@ impl GroupOffsets {
         slice: Slice<'_>,
         is_wanted: impl Fn(&str, &TopicOffsets) -> bool,
         is_gone: impl Fn(Option<TopicId>, &Entry) -> bool,
-    ) -> Removed {
-        let mut removed = Removed { is_done: true, ..Removed::default() };
+    ) -> RemovalStep {
+        let mut removed = RemovalStep { is_done: true, ..RemovalStep::default() };
         let from = slice.after.map_or(Bound::Unbounded, |topic| Bound::Excluded(topic.as_str()));
         for (topic, offsets) in self.topics.range_mut::<str, _>((from, Bound::Unbounded)) {
             if removed.looked >= slice.looked_max {

@@ -16,7 +16,7 @@ pub(crate) struct PatternPace {
 
 impl PatternPace {
     /// Returns whether another pattern may be parsed or matched now.
-    pub(crate) fn has_room(self, now: MonotonicMs) -> bool {
+    pub(crate) fn has_capacity(self, now: MonotonicMs) -> bool {
         self.spent_until_us <= now_us(now).saturating_add(cost_us(PATTERN_NAMES_BURST))
     }
 
@@ -44,7 +44,7 @@ mod tests {
     fn work_on_patterns_has_a_burst_and_then_a_fixed_rate() {
         let count = |pace: &mut PatternPace, at: u64, name_count: usize| {
             let mut count = 0;
-            while pace.has_room(MonotonicMs(at)) {
+            while pace.has_capacity(MonotonicMs(at)) {
                 pace.spend(MonotonicMs(at), name_count);
                 count += 1;
             }

@@ -68,7 +68,7 @@ pub struct SyncRequest<'a> {
 
 /// A member that is to leave.
 #[derive(Clone, Copy, Debug)]
-pub struct Leaving<'a> {
+pub struct LeavingMember<'a> {
     /// Member id; empty if only the instance id names the member.
     pub member_id: &'a str,
     /// Instance id of a static member.

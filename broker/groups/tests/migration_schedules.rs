@@ -20,27 +20,27 @@ use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use support::orders::{ORDERS, Orders};
 use support::snapshot::Snapshots;
-use support::{GROUP, Joining, Scene, caller, hasty, subscription};
+use support::{GROUP, JoinFields, Scene, caller, hasty, subscription};
 
 const PARTITIONS: i32 = 7;
 
-type Owned = BTreeSet<i32>;
+type OwnedPartitions = BTreeSet<i32>;
 
-fn assignment(partitions: &Owned) -> Vec<u8> {
+fn assignment(partitions: &OwnedPartitions) -> Vec<u8> {
     let topic = ConsumerProtocolTopic { topic: "orders", partitions: partitions.iter().copied().collect() };
     let mut bytes = Vec::new();
     ConsumerProtocolAssignment { assigned_partitions: [topic].into(), user_data: None }.encode(1, &mut bytes).unwrap();
     bytes
 }
 
-fn read(bytes: &[u8]) -> Owned {
+fn read(bytes: &[u8]) -> OwnedPartitions {
     let (_, assignment) = ConsumerProtocolAssignment::decode(bytes).unwrap();
     assignment.assigned_partitions.iter().flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>()).collect()
 }
 
 /// The next request of a classic member, or the one that it waits for.
 #[derive(Clone, Debug)]
-enum Next {
+enum NextRequest {
     Join(Option<Waiter>),
     Sync(Option<Waiter>, Vec<(String, Vec<u8>)>),
     Heartbeat,
@@ -53,8 +53,8 @@ struct Client {
     member_id: String,
     epoch: i32,
     /// The partitions that the client reads.
-    owned: Owned,
-    next: Next,
+    owned: OwnedPartitions,
+    next: NextRequest,
     is_alive: bool,
 }
 
@@ -66,7 +66,7 @@ impl Client {
         }
         self.epoch = 0;
         self.owned.clear();
-        self.next = Next::Join(None);
+        self.next = NextRequest::Join(None);
     }
 
     fn caller(&self) -> Caller<'_> {
@@ -133,8 +133,8 @@ impl World {
             instance,
             member_id,
             epoch: 0,
-            owned: Owned::new(),
-            next: Next::Join(None),
+            owned: OwnedPartitions::new(),
+            next: NextRequest::Join(None),
             is_alive: true,
         }
     }
@@ -183,11 +183,11 @@ impl World {
         match outcome {
             Ok(outcome) => {
                 client.epoch = outcome.epoch.0;
-                let told = outcome.assignment.expect("who says everything is told everything");
-                let goal: Owned = told.iter().map(|partition| partition.partition.0 as i32).collect();
+                let assigned = outcome.assignment.expect("who says everything is told everything");
+                let goal: OwnedPartitions = assigned.iter().map(|partition| partition.partition.0 as i32).collect();
                 // If partitions have to be given back, the client gives them back now, and its next heartbeat reports
                 // that.
-                let kept: Owned = client.owned.intersection(&goal).copied().collect();
+                let kept: OwnedPartitions = client.owned.intersection(&goal).copied().collect();
                 client.owned = if kept == client.owned { goal } else { kept };
             }
             Err(GroupError::FencedMemberEpoch { .. } | GroupError::UnknownMember) => client.forget(true),
@@ -216,7 +216,7 @@ impl World {
 
     fn act_classic(&mut self, client: &mut Client) {
         match client.next.clone() {
-            Next::Heartbeat => {
+            NextRequest::Heartbeat => {
                 let outcome = self.scene.heartbeat(client.caller());
                 if let Err(error) = outcome
                     && !self.is_lost()
@@ -224,47 +224,48 @@ impl World {
                     self.refused(client, &error);
                 }
             }
-            Next::Join(None) => {
+            NextRequest::Join(None) => {
                 if !self.is_cooperative {
                     client.owned.clear();
                 }
-                let mut told = subscription(&["orders"]);
+                let mut metadata = subscription(&["orders"]);
                 let encoded = assignment(&client.owned);
-                told.extend_from_slice(&encoded[2..encoded.len() - 4]);
-                let protocols = vec![("any", told)];
+                metadata.extend_from_slice(&encoded[2..encoded.len() - 4]);
+                let protocols = vec![("any", metadata)];
                 // A member with an id may leave out its instance id.
                 let is_named = client.member_id.is_empty() || self.rng.random_ratio(3, 4);
                 let instance_id = client.instance.as_deref().filter(|_| is_named);
-                let joining = Joining { member_id: &client.member_id, instance_id, protocols, ..Joining::default() };
+                let joining =
+                    JoinFields { member_id: &client.member_id, instance_id, protocols, ..JoinFields::default() };
                 let waiter = self.scene.ask_join(&joining);
-                client.next = Next::Join(Some(waiter));
+                client.next = NextRequest::Join(Some(waiter));
                 self.hear_join(client, waiter);
             }
-            Next::Join(Some(waiter)) => self.hear_join(client, waiter),
-            Next::Sync(None, parts) => {
+            NextRequest::Join(Some(waiter)) => self.hear_join(client, waiter),
+            NextRequest::Sync(None, parts) => {
                 let parts: Vec<(&str, &[u8])> = parts.iter().map(|(id, part)| (id.as_str(), part.as_slice())).collect();
                 let waiter = self.scene.ask_sync(client.caller(), &parts);
-                if let Next::Sync(asked, _) = &mut client.next {
-                    *asked = Some(waiter);
+                if let NextRequest::Sync(pending, _) = &mut client.next {
+                    *pending = Some(waiter);
                 }
                 self.hear_sync(client, waiter);
             }
-            Next::Sync(Some(waiter), _) => self.hear_sync(client, waiter),
+            NextRequest::Sync(Some(waiter), _) => self.hear_sync(client, waiter),
         }
     }
 
     fn hear_join(&mut self, client: &mut Client, waiter: Waiter) {
         match self.scene.responses.remove(&waiter) {
             None => assert!(self.scene.is_parked(waiter)),
-            Some(_) if self.is_lost() => client.next = Next::Join(None),
+            Some(_) if self.is_lost() => client.next = NextRequest::Join(None),
             Some(Response::Join(Ok(outcome))) => {
                 client.member_id = outcome.member_id.to_string();
                 client.epoch = outcome.generation.0;
-                client.next = Next::Sync(None, share(&outcome.members));
+                client.next = NextRequest::Sync(None, share(&outcome.members));
             }
             Some(Response::Join(Err(refusal))) if refusal.error == GroupError::MemberIdRequired => {
                 client.member_id = refusal.member_id.expect("an id").to_string();
-                client.next = Next::Join(None);
+                client.next = NextRequest::Join(None);
             }
             Some(Response::Join(Err(refusal))) => self.refused(client, &refusal.error),
             other => panic!("{other:?}"),
@@ -275,15 +276,15 @@ impl World {
         match self.scene.responses.remove(&waiter) {
             None => assert!(self.scene.is_parked(waiter)),
             Some(_) if self.is_lost() => {
-                if let Next::Sync(asked, _) = &mut client.next {
-                    *asked = None;
+                if let NextRequest::Sync(pending, _) = &mut client.next {
+                    *pending = None;
                 }
             }
             Some(Response::Sync(Ok(outcome))) => {
                 let goal = read(&outcome.assignment);
                 let gives_back = !client.owned.is_subset(&goal);
                 client.owned = goal;
-                client.next = if gives_back { Next::Join(None) } else { Next::Heartbeat };
+                client.next = if gives_back { NextRequest::Join(None) } else { NextRequest::Heartbeat };
             }
             Some(Response::Sync(Err(error))) => self.refused(client, &error),
             other => panic!("{other:?}"),
@@ -292,7 +293,7 @@ impl World {
 
     fn refused(&mut self, client: &mut Client, error: &GroupError) {
         match error {
-            GroupError::RebalanceInProgress => client.next = Next::Join(None),
+            GroupError::RebalanceInProgress => client.next = NextRequest::Join(None),
             GroupError::UnknownMember => client.forget(false),
             // If the coordinator restarted before the leader had assigned, the generation was not written, and neither
             // were the members that rejoined in it.
@@ -361,8 +362,8 @@ impl World {
         self.snapshots.restarted();
         for client in &mut self.clients {
             match &mut client.next {
-                Next::Join(waiter) | Next::Sync(waiter, _) => *waiter = None,
-                Next::Heartbeat => {}
+                NextRequest::Join(waiter) | NextRequest::Sync(waiter, _) => *waiter = None,
+                NextRequest::Heartbeat => {}
             }
         }
     }
@@ -418,14 +419,14 @@ impl World {
 /// Assigns the partitions as a leader does. A partition that another member still owns is left out: its owner gives it
 /// back and rejoins.
 fn share(members: &[JoinedMember]) -> Vec<(String, Vec<u8>)> {
-    let owned: Vec<Owned> = members
+    let owned: Vec<OwnedPartitions> = members
         .iter()
         .map(|member| {
-            let (_, told) = ConsumerProtocolSubscription::decode(&member.metadata).unwrap();
-            told.owned_partitions.iter().flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>()).collect()
+            let (_, embedded) = ConsumerProtocolSubscription::decode(&member.metadata).unwrap();
+            embedded.owned_partitions.iter().flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>()).collect()
         })
         .collect();
-    let mut parts = vec![Owned::new(); members.len()];
+    let mut parts = vec![OwnedPartitions::new(); members.len()];
     for partition in 0..PARTITIONS {
         let Some(wanted) = (partition as usize).checked_rem(members.len()) else { break };
         let has = owned.iter().position(|owned| owned.contains(&partition));

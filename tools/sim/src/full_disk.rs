@@ -10,11 +10,11 @@ use ouzel_runtime::{Shard, timeout_at};
 use ouzel_storage::StorageError;
 
 use crate::io_errors::read_all;
-use crate::ledger::Seen;
+use crate::ledger::ObservedBatch;
 use crate::load::Load;
-use crate::node::{Node, Open, Phase, World};
+use crate::node::{Node, OpenPartition, Phase, World};
 use crate::payload;
-use crate::plan::LifePlan;
+use crate::plan::IncarnationPlan;
 use crate::recorded::{Fork, Steps};
 
 /// After a topic is deleted, appends must be accepted within this time.
@@ -28,14 +28,14 @@ pub(crate) fn play(steps: Steps) -> Result<u64, String> {
 }
 
 /// Fills the disk at operation `n` of one run. Returns false if the run has fewer operations.
-fn fill(fork: &mut Fork, life: LifePlan, n: u64) -> Result<bool, String> {
+fn fill(fork: &mut Fork, incarnation: IncarnationPlan, n: u64) -> Result<bool, String> {
     let faults = fork.disk.stats().faults;
     fork.disk.fill_at_nth(n);
     fork.world.disk_fails.set(true);
     fork.world.disk_stays_full.set(true);
-    // Every second life ends without closing the store, and every fourth with a power cut.
+    // Every second incarnation ends without closing the store, and every fourth with a power cut.
     let closes = !n.is_multiple_of(2);
-    fork.run(life.seed, async |shard, world| loaded_life(shard, world, life, closes).await)?;
+    fork.run(incarnation.seed, async |shard, world| loaded_life(shard, world, incarnation, closes).await)?;
     if fork.disk.stats().faults == faults {
         return Ok(false);
     }
@@ -43,8 +43,8 @@ fn fill(fork: &mut Fork, life: LifePlan, n: u64) -> Result<bool, String> {
         fork.disk.cut_power();
         fork.world.ledger.borrow_mut().power_cut();
     }
-    let shards = life.shards;
-    fork.run(life.seed ^ n, async |shard, world| freed_life(shard, world, shards).await)
+    let shards = incarnation.shards;
+    fork.run(incarnation.seed ^ n, async |shard, world| freed_life(shard, world, shards).await)
         .map_err(|what| format!("started again: {what}"))?;
     fork.disk.heal();
     fork.world.disk_fails.set(false);
@@ -53,10 +53,16 @@ fn fill(fork: &mut Fork, life: LifePlan, n: u64) -> Result<bool, String> {
     Ok(true)
 }
 
-/// Runs the recorded life, in which the disk becomes full.
-async fn loaded_life(shard: &Shard, world: &Rc<World>, life: LifePlan, closes: bool) -> Result<(), String> {
-    let node = Node::start(shard.clone(), world.clone(), life.shards).await.map_err(|what| format!("start: {what}"))?;
-    Load::run(node.clone(), life).await;
+/// Runs the recorded incarnation, in which the disk becomes full.
+async fn loaded_life(
+    shard: &Shard,
+    world: &Rc<World>,
+    incarnation: IncarnationPlan,
+    closes: bool,
+) -> Result<(), String> {
+    let node =
+        Node::start(shard.clone(), world.clone(), incarnation.shards).await.map_err(|what| format!("start: {what}"))?;
+    Load::run(node.clone(), incarnation).await;
     shard.sleep(Duration::from_secs(2)).await;
     check_sound(&node)?;
     read_all(&node).await?;
@@ -92,7 +98,7 @@ async fn freed_life(shard: &Shard, world: &Rc<World>, shards: u16) -> Result<(),
 }
 
 /// Appends one batch as soon as the store accepts it.
-async fn probe(shard: &Shard, world: &World, open: &Open) -> Result<(), String> {
+async fn probe(shard: &Shard, world: &World, open: &OpenPartition) -> Result<(), String> {
     let reservation = loop {
         match open.store.reserve(PROBE_BYTES).await {
             Ok(reservation) => break reservation,
@@ -106,7 +112,7 @@ async fn probe(shard: &Shard, world: &World, open: &Open) -> Result<(), String> 
     let appended = open.store.append(reservation, open.partition, epoch, &header, &batch);
     let appended = appended.map_err(|error| format!("append: {error}"))?;
     let (base, end) = (appended.base_offset, appended.last_offset.next());
-    let seen = Seen { base, end, epoch, id, hash: payload::hash(&batch) };
+    let seen = ObservedBatch { base, end, epoch, id, hash: payload::hash(&batch) };
     world.ledger.borrow_mut().appended(open.partition, seen);
     let level = appended.ack.await.map_err(|error| format!("acknowledgement: {error}"))?;
     // At level `written`, readers see the batch after its producer gets the response.

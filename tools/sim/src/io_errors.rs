@@ -12,8 +12,8 @@ use ouzel_runtime::sim::{Fault, OpClass};
 use ouzel_storage::StorageError;
 
 use crate::load::Load;
-use crate::node::{Node, Phase, Visible, World};
-use crate::plan::LifePlan;
+use crate::node::{Node, Phase, VisibleLog, World};
+use crate::plan::IncarnationPlan;
 use crate::recorded::{Fork, Steps};
 
 /// A way for an operation to fail.
@@ -57,26 +57,33 @@ pub(crate) struct Tally {
 pub(crate) fn play(failure: Failure, steps: Steps) -> Result<Tally, String> {
     let mut tally = Tally::default();
     let fault = format!("failure {failure:?} of operation");
-    steps.play(&fault, |fork, life, n| fail_one(fork, life, failure, n, &mut tally))?;
+    steps.play(&fault, |fork, incarnation, n| fail_one(fork, incarnation, failure, n, &mut tally))?;
     Ok(tally)
 }
 
 /// Fails operation `n` of one run. Returns false if the run has fewer operations.
-fn fail_one(fork: &mut Fork, life: LifePlan, failure: Failure, n: u64, tally: &mut Tally) -> Result<bool, String> {
+fn fail_one(
+    fork: &mut Fork,
+    incarnation: IncarnationPlan,
+    failure: Failure,
+    n: u64,
+    tally: &mut Tally,
+) -> Result<bool, String> {
     let (class, fault) = failure.fault();
     let faults = fork.disk.stats().faults;
     fork.disk.fail_nth(class, n, fault);
     fork.world.disk_fails.set(failure != Failure::ShortWrite);
-    let ended = fork.run(life.seed, async |shard, world| life_of(shard, world, life, failure).await)?;
+    let outcome =
+        fork.run(incarnation.seed, async |shard, world| run_incarnation(shard, world, incarnation, failure).await)?;
     let happened = fork.disk.stats().faults > faults;
     fork.disk.heal();
     fork.world.disk_fails.set(false);
     if happened {
         tally.failed += 1;
-        tally.refused += u64::from(ended == Ended::Refused);
-        tally.poisoned += u64::from(ended == Ended::Poisoned);
-    } else if ended != Ended::Well {
-        return Err(format!("{ended:?} although nothing failed"));
+        tally.refused += u64::from(outcome == Outcome::Refused);
+        tally.poisoned += u64::from(outcome == Outcome::Poisoned);
+    } else if outcome != Outcome::Success {
+        return Err(format!("{outcome:?} although nothing failed"));
     }
     if n.is_multiple_of(2) {
         fork.disk.cut_power();
@@ -90,27 +97,32 @@ fn fail_one(fork: &mut Fork, life: LifePlan, failure: Failure, n: u64, tally: &m
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Ended {
-    Well,
+enum Outcome {
+    Success,
     Refused,
     Poisoned,
 }
 
-async fn life_of(shard: &Shard, world: &Rc<World>, life: LifePlan, failure: Failure) -> Result<Ended, String> {
-    let node = match Node::start(shard.clone(), world.clone(), life.shards).await {
+async fn run_incarnation(
+    shard: &Shard,
+    world: &Rc<World>,
+    incarnation: IncarnationPlan,
+    failure: Failure,
+) -> Result<Outcome, String> {
+    let node = match Node::start(shard.clone(), world.clone(), incarnation.shards).await {
         Ok(node) => node,
         // If a failing disk prevents the start, the error names the file. It must not claim that bytes are damaged.
         Err(what) if world.disk_fails.get() && what.contains("/data") && !what.contains("corrupt") => {
-            return Ok(Ended::Refused);
+            return Ok(Outcome::Refused);
         }
         Err(what) => return Err(format!("start: {what}")),
     };
-    Load::run(node.clone(), life).await;
+    Load::run(node.clone(), incarnation).await;
     shard.sleep(Duration::from_secs(2)).await;
-    let mut ended = Ended::Well;
+    let mut outcome = Outcome::Success;
     for store in &node.stores {
         let Some(error) = store.poisoned() else { continue };
-        ended = Ended::Poisoned;
+        outcome = Outcome::Poisoned;
         if failure == Failure::Read {
             return Err(format!("a failed read poisoned the log: {error}"));
         }
@@ -120,7 +132,7 @@ async fn life_of(shard: &Shard, world: &Rc<World>, life: LifePlan, failure: Fail
         }
     }
     read_all(&node).await?;
-    if ended == Ended::Well && !node.stores.iter().any(|store| store.stats().disk_full) {
+    if outcome == Outcome::Success && !node.stores.iter().any(|store| store.stats().disk_full) {
         world.phase.set(Phase::Closing);
         for store in &node.stores {
             match store.close().await {
@@ -128,10 +140,10 @@ async fn life_of(shard: &Shard, world: &Rc<World>, life: LifePlan, failure: Fail
                 _ => {}
             }
         }
-    } else if failure == Failure::Full && ended == Ended::Well {
+    } else if failure == Failure::Full && outcome == Outcome::Success {
         return Err("the disk has space again but the store has not noticed".to_owned());
     }
-    Ok(ended)
+    Ok(outcome)
 }
 
 /// Checks that all durable records are readable, even if the log is poisoned.
@@ -149,7 +161,7 @@ pub(crate) async fn read_all(node: &Node) -> Result<(), String> {
         if read.as_ref().is_err_and(|what| !what.contains("corrupt")) {
             read = node.read_visible(&open).await;
         }
-        let Visible { seen, .. } = read.map_err(|what| format!("durable records cannot be read: {what}"))?;
+        let VisibleLog { seen, .. } = read.map_err(|what| format!("durable records cannot be read: {what}"))?;
         node.world.ledger.borrow_mut().shown(open.partition, from, &expected, &seen);
     }
     Ok(())

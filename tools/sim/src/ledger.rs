@@ -15,9 +15,9 @@ use crate::payload::BatchId;
 
 /// Time for which a batch must be kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Must {
+enum Guarantee {
     /// Neither acknowledged nor shown to a reader: a crash may lose the batch.
-    No,
+    None,
     /// Acknowledged at `written`: a power cut may remove the batch, with everything after it.
     UntilPowerCut,
     /// Acknowledged at `disk`, or shown to a reader.
@@ -26,15 +26,15 @@ enum Must {
 
 #[derive(Clone, Copy, Debug)]
 struct Entry {
-    seen: Seen,
-    must: Must,
+    seen: ObservedBatch,
+    guarantee: Guarantee,
     shown: bool,
     acked: bool,
 }
 
 /// A batch as a reader got it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct ObservedBatch {
     pub(crate) base: Offset,
     pub(crate) end: Offset,
     pub(crate) epoch: LeaderEpoch,
@@ -44,10 +44,10 @@ pub(crate) struct Seen {
 
 /// The permitted result of a planned read.
 #[derive(Debug)]
-pub(crate) struct Expected {
+pub(crate) struct ExpectedRead {
     visible_end: Offset,
     generation: u64,
-    batches: BTreeMap<Offset, Seen>,
+    batches: BTreeMap<Offset, ObservedBatch>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -56,7 +56,7 @@ struct Log {
     end: Offset,
     log_start: Offset,
     /// The highest requested log start. It equals `log_start` if no move is in progress.
-    log_start_asked: Offset,
+    log_start_requested: Offset,
     /// Rises whenever batches are removed while readers run.
     generation: u64,
     /// Whether a drop is in progress. Then all promises are void.
@@ -82,7 +82,7 @@ pub(crate) struct Counts {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Ledger {
     logs: BTreeMap<PartitionId, Log>,
-    placed: BTreeMap<(PartitionId, LeaderEpoch, Offset), BatchId>,
+    claims: BTreeMap<(PartitionId, LeaderEpoch, Offset), BatchId>,
     next_id: u64,
     violation: Option<String>,
     /// Whether every event is printed, to help in the search for a fault.
@@ -125,13 +125,13 @@ impl Ledger {
     }
 
     /// Records a batch that storage has placed. Its offset must be the next one.
-    pub(crate) fn appended(&mut self, partition: PartitionId, seen: Seen) {
+    pub(crate) fn appended(&mut self, partition: PartitionId, seen: ObservedBatch) {
         self.tell(|| format!("{partition}: appended {seen:?}"));
         self.counts.sent += 1;
-        let taken = self.place(partition, seen);
+        let taken = self.claim_offset(partition, seen);
         let log = self.logs.entry(partition).or_default();
         let expected = log.end;
-        log.timeline.insert(seen.base, Entry { seen, must: Must::No, shown: false, acked: false });
+        log.timeline.insert(seen.base, Entry { seen, guarantee: Guarantee::None, shown: false, acked: false });
         log.end = seen.end;
         if let Some(taken) = taken {
             self.violate(taken);
@@ -163,7 +163,7 @@ impl Ledger {
         match level {
             Durability::Disk => {
                 self.counts.acked_disk += 1;
-                entry.must = Must::Always;
+                entry.guarantee = Guarantee::Always;
                 let end = entry.seen.end;
                 if visible_end < end {
                     self.violate(format!(
@@ -173,14 +173,14 @@ impl Ledger {
             }
             Durability::Written => {
                 self.counts.acked_written += 1;
-                entry.must = entry.must.max(Must::UntilPowerCut);
+                entry.guarantee = entry.guarantee.max(Guarantee::UntilPowerCut);
             }
         }
     }
 
     /// Returns the permitted result of a read that is planned now, at `from`.
-    pub(crate) fn expect(&mut self, partition: PartitionId, from: Offset, visible_end: Offset) -> Expected {
-        let mut expected = Expected { visible_end, generation: 0, batches: BTreeMap::new() };
+    pub(crate) fn expect(&mut self, partition: PartitionId, from: Offset, visible_end: Offset) -> ExpectedRead {
+        let mut expected = ExpectedRead { visible_end, generation: 0, batches: BTreeMap::new() };
         let mut beyond = None;
         if let Some(log) = self.logs.get(&partition) {
             expected.generation = log.generation;
@@ -199,7 +199,13 @@ impl Ledger {
 
     /// Checks the result of that read. If a new log start or a drop has overtaken the read, the result may be shorter,
     /// but its batches must not differ.
-    pub(crate) fn shown(&mut self, partition: PartitionId, from: Offset, expected: &Expected, seen: &[Seen]) {
+    pub(crate) fn shown(
+        &mut self,
+        partition: PartitionId,
+        from: Offset,
+        expected: &ExpectedRead,
+        seen: &[ObservedBatch],
+    ) {
         self.tell(|| {
             format!("{partition}: shown from {from}: {:?}", seen.iter().map(|seen| seen.base.0).collect::<Vec<_>>())
         });
@@ -211,7 +217,7 @@ impl Ledger {
         }
         self.counts.read += seen.len() as u64;
         for batch in seen {
-            if let Some(taken) = self.place(partition, *batch) {
+            if let Some(taken) = self.claim_offset(partition, *batch) {
                 self.violate(taken);
             }
             if let Some(log) = self.logs.get_mut(&partition)
@@ -219,16 +225,16 @@ impl Ledger {
                 && let Some(entry) = log.timeline.get_mut(&batch.base)
                 && entry.seen.id == batch.id
             {
-                entry.must = Must::Always;
+                entry.guarantee = Guarantee::Always;
                 entry.shown = true;
             }
         }
     }
 
     /// Returns whether batches were removed since a read was planned, or are being removed now.
-    pub(crate) fn overtaken(&self, partition: PartitionId, expected: &Expected) -> bool {
+    pub(crate) fn overtaken(&self, partition: PartitionId, expected: &ExpectedRead) -> bool {
         self.logs.get(&partition).is_none_or(|log| {
-            log.generation != expected.generation || log.is_dropping || log.log_start_asked > log.log_start
+            log.generation != expected.generation || log.is_dropping || log.log_start_requested > log.log_start
         })
     }
 
@@ -237,7 +243,7 @@ impl Ledger {
         self.tell(|| format!("{partition}: moving log start to {to}"));
         let Some(log) = self.logs.get_mut(&partition) else { return };
         log.generation += 1;
-        log.log_start_asked = log.log_start_asked.max(to);
+        log.log_start_requested = log.log_start_requested.max(to);
     }
 
     /// Records that a move of the log start has ended.
@@ -252,7 +258,7 @@ impl Ledger {
     /// Records that no move of the log start is in progress, so it stays where it is.
     pub(crate) fn log_start_stays(&mut self, partition: PartitionId) {
         if let Some(log) = self.logs.get_mut(&partition) {
-            log.log_start_asked = log.log_start;
+            log.log_start_requested = log.log_start;
         }
     }
 
@@ -261,10 +267,10 @@ impl Ledger {
         self.tell(|| format!("{partition}: dropping"));
         let Some(log) = self.logs.get_mut(&partition) else { return };
         log.generation += 1;
-        log.log_start_asked = Offset::MAX;
+        log.log_start_requested = Offset::MAX;
         log.is_dropping = true;
         for entry in log.timeline.values_mut() {
-            (entry.must, entry.acked) = (Must::No, false);
+            (entry.guarantee, entry.acked) = (Guarantee::None, false);
         }
     }
 
@@ -281,8 +287,8 @@ impl Ledger {
         self.tell(|| "power cut".to_owned());
         for log in self.logs.values_mut() {
             for entry in log.timeline.values_mut() {
-                if entry.must == Must::UntilPowerCut {
-                    entry.must = Must::No;
+                if entry.guarantee == Guarantee::UntilPowerCut {
+                    entry.guarantee = Guarantee::None;
                 }
             }
         }
@@ -290,11 +296,11 @@ impl Ledger {
 
     /// Checks a partition that was read completely after a restart: `seen` is its content from `log_start` to `end`.
     /// Settles the timeline.
-    pub(crate) fn recovered(&mut self, partition: PartitionId, log_start: Offset, end: Offset, seen: &[Seen]) {
+    pub(crate) fn recovered(&mut self, partition: PartitionId, log_start: Offset, end: Offset, seen: &[ObservedBatch]) {
         self.tell(|| format!("{partition}: recovered {log_start}..{end}, {} batches", seen.len()));
         self.counts.verified += seen.len() as u64;
         for batch in seen {
-            if let Some(taken) = self.place(partition, *batch) {
+            if let Some(taken) = self.claim_offset(partition, *batch) {
                 self.violate(taken);
             }
         }
@@ -314,9 +320,9 @@ impl Ledger {
     }
 
     /// Checks that a (partition, epoch, offset) always holds the same batch. Returns the violation, if there is one.
-    fn place(&mut self, partition: PartitionId, seen: Seen) -> Option<String> {
-        let Seen { base, epoch, id, .. } = seen;
-        let before = *self.placed.entry((partition, epoch, base)).or_insert(id);
+    fn claim_offset(&mut self, partition: PartitionId, seen: ObservedBatch) -> Option<String> {
+        let ObservedBatch { base, epoch, id, .. } = seen;
+        let before = *self.claims.entry((partition, epoch, base)).or_insert(id);
         (before != id).then(|| {
             format!(
                 "partition {partition}: two batches at epoch {epoch}, offset {base}: number {} and number {}",
@@ -329,15 +335,20 @@ impl Ledger {
 impl Log {
     /// Compares a whole log after a restart with the timeline, and then makes it the timeline. Returns the lost
     /// batches, about which nothing was promised, or nothing any more.
-    fn settle(&mut self, log_start: Offset, end: Offset, seen: &[Seen]) -> Result<BTreeMap<Offset, Entry>, String> {
-        if log_start < self.log_start || log_start > self.log_start_asked {
+    fn settle(
+        &mut self,
+        log_start: Offset,
+        end: Offset,
+        seen: &[ObservedBatch],
+    ) -> Result<BTreeMap<Offset, Entry>, String> {
+        if log_start < self.log_start || log_start > self.log_start_requested {
             return Err(format!(
                 "the log starts at {log_start}, it was moved to {} and asked to {}",
-                self.log_start, self.log_start_asked
+                self.log_start, self.log_start_requested
             ));
         }
         for (_, entry) in self.timeline.range(end..) {
-            if entry.must != Must::No {
+            if entry.guarantee != Guarantee::None {
                 return Err(format!("the log ends at {end}: lost {}", describe(entry)));
             }
         }
@@ -362,19 +373,19 @@ impl Log {
             }
             next = Some(batch.end);
         }
-        let first_wanted =
+        let first_expected =
             self.timeline.range(..end).find(|(_, entry)| entry.seen.end > log_start).map(|(base, _)| *base);
-        if first_wanted != seen.first().map(|batch| batch.base) || next.unwrap_or(end) != end {
+        if first_expected != seen.first().map(|batch| batch.base) || next.unwrap_or(end) != end {
             return Err(format!(
-                "read {:?}..{next:?} of the log {log_start}..{end} whose first batch is at {first_wanted:?}",
+                "read {:?}..{next:?} of the log {log_start}..{end} whose first batch is at {first_expected:?}",
                 seen.first().map(|batch| batch.base)
             ));
         }
         let lost = self.timeline.split_off(&end);
         for entry in self.timeline.values_mut() {
-            (entry.must, entry.shown) = (Must::Always, true);
+            (entry.guarantee, entry.shown) = (Guarantee::Always, true);
         }
-        (self.end, self.log_start, self.log_start_asked) = (end, log_start, log_start);
+        (self.end, self.log_start, self.log_start_requested) = (end, log_start, log_start);
         self.is_dropping = false;
         self.generation += 1;
         Ok(lost)
@@ -382,17 +393,22 @@ impl Log {
 }
 
 fn describe(entry: &Entry) -> String {
-    let promise = match (entry.must, entry.shown) {
+    let promise = match (entry.guarantee, entry.shown) {
         (_, true) => "shown to a reader",
-        (Must::Always, _) => "acked at disk",
-        (Must::UntilPowerCut, _) => "acked at written, and the power stayed on",
-        (Must::No, _) => "with no guarantee",
+        (Guarantee::Always, _) => "acked at disk",
+        (Guarantee::UntilPowerCut, _) => "acked at written, and the power stayed on",
+        (Guarantee::None, _) => "with no guarantee",
     };
-    let Seen { base, end, epoch, id, .. } = entry.seen;
+    let ObservedBatch { base, end, epoch, id, .. } = entry.seen;
     format!("batch {} at {base}..{end} of epoch {epoch}, {promise}", id.0)
 }
 
-fn check_read(from: Offset, expected: &Expected, seen: &[Seen], newer: Option<&Log>) -> Result<(), String> {
+fn check_read(
+    from: Offset,
+    expected: &ExpectedRead,
+    seen: &[ObservedBatch],
+    newer: Option<&Log>,
+) -> Result<(), String> {
     let mut next = None;
     for batch in seen {
         if next.is_some_and(|next| next != batch.base) {
@@ -400,9 +416,9 @@ fn check_read(from: Offset, expected: &Expected, seen: &[Seen], newer: Option<&L
         }
         let now = newer.and_then(|log| log.timeline.get(&batch.base)).map(|entry| entry.seen);
         match expected.batches.get(&batch.base) {
-            Some(wanted) if wanted == batch => {}
+            Some(planned) if planned == batch => {}
             _ if now == Some(*batch) => {}
-            Some(wanted) => return Err(format!("got {batch:?}, expected {wanted:?}")),
+            Some(planned) => return Err(format!("got {batch:?}, expected {planned:?}")),
             None => {
                 let end = expected.visible_end;
                 return Err(format!("got {batch:?}, which is not a visible batch (readers see up to {end})"));
@@ -426,10 +442,10 @@ mod tests {
     const PARTITION: PartitionId = PartitionId(7);
 
     /// Returns a ledger with `count` batches of ten records each, in epoch 1. None is acknowledged.
-    fn ledger_with(count: u64) -> (Ledger, Vec<Seen>) {
+    fn ledger_with(count: u64) -> (Ledger, Vec<ObservedBatch>) {
         let mut ledger = Ledger::default();
         ledger.created(PARTITION);
-        let seen: Vec<Seen> = (0..count).map(|index| batch(index, 1)).collect();
+        let seen: Vec<ObservedBatch> = (0..count).map(|index| batch(index, 1)).collect();
         for seen in &seen {
             assert_eq!(ledger.next_id(), seen.id);
             ledger.appended(PARTITION, *seen);
@@ -438,8 +454,8 @@ mod tests {
         (ledger, seen)
     }
 
-    fn batch(index: u64, epoch: u32) -> Seen {
-        Seen {
+    fn batch(index: u64, epoch: u32) -> ObservedBatch {
+        ObservedBatch {
             base: Offset(index * 10),
             end: Offset(index * 10 + 10),
             epoch: LeaderEpoch(epoch),
@@ -448,11 +464,11 @@ mod tests {
         }
     }
 
-    fn ack(ledger: &mut Ledger, seen: &Seen, level: Durability) {
+    fn ack(ledger: &mut Ledger, seen: &ObservedBatch, level: Durability) {
         ledger.acked(PARTITION, seen.base, seen.id, level, seen.end);
     }
 
-    fn restart(ledger: &mut Ledger, seen: &[Seen]) {
+    fn restart(ledger: &mut Ledger, seen: &[ObservedBatch]) {
         let end = seen.last().map_or(Offset::ZERO, |batch| batch.end);
         ledger.recovered(PARTITION, Offset::ZERO, end, seen);
     }
@@ -513,7 +529,7 @@ mod tests {
         for (name, indices, from, good) in cases {
             let (mut ledger, seen) = ledger_with(3);
             let expected = ledger.expect(PARTITION, Offset(from), Offset(20));
-            let read: Vec<Seen> = indices.iter().map(|index| seen[*index]).collect();
+            let read: Vec<ObservedBatch> = indices.iter().map(|index| seen[*index]).collect();
             ledger.shown(PARTITION, Offset(from), &expected, &read);
             assert_eq!(ledger.violation().is_none(), good, "{name}: {:?}", ledger.violation());
         }

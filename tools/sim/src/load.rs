@@ -13,15 +13,15 @@ use ouzel_storage::{Retention, StorageError};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::ledger::Seen;
-use crate::node::{Node, Open, parse};
+use crate::ledger::ObservedBatch;
+use crate::node::{Node, OpenPartition, parse};
 use crate::payload;
-use crate::plan::LifePlan;
+use crate::plan::IncarnationPlan;
 
-/// The load of one life.
+/// The load of one incarnation.
 pub(crate) struct Load {
     node: Rc<Node>,
-    plan: LifePlan,
+    plan: IncarnationPlan,
     batches_left: Cell<u32>,
     changes_left: Cell<u32>,
     /// Number of tasks that still make changes.
@@ -30,7 +30,7 @@ pub(crate) struct Load {
 
 impl Load {
     /// Runs the load to its end: every batch is sent and has a response, and every change is made.
-    pub(crate) async fn run(node: Rc<Node>, plan: LifePlan) {
+    pub(crate) async fn run(node: Rc<Node>, plan: IncarnationPlan) {
         let shard = node.shard.clone();
         let load = Rc::new(Load {
             node,
@@ -72,7 +72,7 @@ impl Load {
         self.node.world.violate(what);
     }
 
-    fn pick(&self, rng: &mut SmallRng) -> Option<Rc<Open>> {
+    fn pick(&self, rng: &mut SmallRng) -> Option<Rc<OpenPartition>> {
         let open = self.node.open.borrow();
         let index = rng.random_range(0..open.len().max(1));
         open.values().nth(index).cloned()
@@ -129,16 +129,16 @@ impl Load {
             let base = appended.base_offset;
             // The stored batch differs from the sent one only in its first 16 bytes, and the hash leaves these out.
             debug_assert_eq!(patched_prefix(&header, base, epoch).len(), 16);
-            let seen = Seen { base, end: appended.last_offset.next(), epoch, id, hash: payload::hash(&batch) };
+            let seen = ObservedBatch { base, end: appended.last_offset.next(), epoch, id, hash: payload::hash(&batch) };
             if seen.end.0 - base.0 != u64::from(records) {
                 self.violate(format!("{records} records were given offsets {base}..{}", seen.end));
             }
             world.ledger.borrow_mut().appended(open.partition, seen);
             let load = self.clone();
             let ack = appended.ack;
-            let asked = open.config.borrow().durability;
+            let requested = open.config.borrow().durability;
             self.node.shard.spawn(async move {
-                load.settle(&open, &seen, asked, ack.await);
+                load.settle(&open, &seen, requested, ack.await);
                 drop(permit);
             });
         }
@@ -155,11 +155,19 @@ impl Load {
         self.batches_left.set(self.batches_left.get().saturating_sub(1));
     }
 
-    fn settle(&self, open: &Open, seen: &Seen, asked: Durability, ack: Result<Durability, StorageError>) {
+    fn settle(
+        &self,
+        open: &OpenPartition,
+        seen: &ObservedBatch,
+        requested: Durability,
+        ack: Result<Durability, StorageError>,
+    ) {
         self.node.world.note_stats(open.shard_index, open.store.stats());
         match ack {
             Ok(level) => {
-                if asked == Durability::Disk && level == Durability::Written && open.config.borrow().durability == asked
+                if requested == Durability::Disk
+                    && level == Durability::Written
+                    && open.config.borrow().durability == requested
                 {
                     self.violate(format!("partition {}: asked for disk, acknowledged at written", open.partition));
                 }
@@ -202,7 +210,7 @@ impl Load {
         }
     }
 
-    async fn read_at(&self, open: &Open, from: Offset, bytes_max: usize) {
+    async fn read_at(&self, open: &OpenPartition, from: Offset, bytes_max: usize) {
         let id = open.partition;
         let visible = open.visible();
         let expected = self.node.world.ledger.borrow_mut().expect(id, from, visible);
@@ -235,9 +243,9 @@ impl Load {
     /// a destination.
     async fn change(self: &Rc<Self>, is_first: bool, mut rng: SmallRng) {
         let mut result = Ok(());
-        let wanted = self.node.world.plan.topics as usize;
+        let planned = self.node.world.plan.topics as usize;
         let present = self.node.image.borrow().topics().count();
-        for _ in present..wanted {
+        for _ in present..planned {
             if is_first && result.is_ok() {
                 result = self.create_topic(&mut rng).await;
             }
@@ -267,8 +275,8 @@ impl Load {
     async fn create_topic(&self, rng: &mut SmallRng) -> Result<(), String> {
         let world = &self.node.world;
         let most = world.plan.partitions_max;
-        let room = most.saturating_sub(self.node.open.borrow().len());
-        if room == 0 {
+        let capacity = most.saturating_sub(self.node.open.borrow().len());
+        if capacity == 0 {
             return Ok(());
         }
         let number = world.next_topic.get();
@@ -278,7 +286,7 @@ impl Load {
         let command = Command::CreateTopic {
             name: name.clone(),
             topic_id: TopicId(u128::from(number) + 1),
-            partitions: rng.random_range(1..=most / 4).min(room) as u32,
+            partitions: rng.random_range(1..=most / 4).min(capacity) as u32,
             replication_factor: 1,
             configs: vec![("ouzel.durability".to_owned(), level.to_owned())],
         };
@@ -316,7 +324,7 @@ impl Load {
             altered => altered?,
         };
         let topic = image.topic_named(&open.topic).ok_or("a topic that was altered is not there")?;
-        let all: Vec<Rc<Open>> = self.node.open.borrow().values().cloned().collect();
+        let all: Vec<Rc<OpenPartition>> = self.node.open.borrow().values().cloned().collect();
         for open in all.iter().filter(|open| open.topic == topic.name) {
             let config = self.node.world.partition_config(&topic.config);
             open.store.set_config(open.partition, config.clone()).map_err(|error| error.to_string())?;
@@ -327,7 +335,7 @@ impl Load {
 
     /// Moves the log starts of all partitions at once, as one DeleteRecords request does.
     async fn move_all_log_starts(self: &Rc<Self>, rng: &mut SmallRng) -> Result<(), String> {
-        let all: Vec<Rc<Open>> = self.node.open.borrow().values().cloned().collect();
+        let all: Vec<Rc<OpenPartition>> = self.node.open.borrow().values().cloned().collect();
         let failure: Rc<RefCell<Option<String>>> = Rc::default();
         let moves = all.into_iter().map(|open| {
             let (load, failure, mut rng) = (self.clone(), failure.clone(), fork(rng));
@@ -344,7 +352,7 @@ impl Load {
     }
 
     /// Moves the log start of a partition: to a random offset, or as far as retention requires.
-    async fn move_log_start(&self, open: &Open, rng: &mut SmallRng) -> Result<(), String> {
+    async fn move_log_start(&self, open: &OpenPartition, rng: &mut SmallRng) -> Result<(), String> {
         if open.gone.get() {
             return Ok(());
         }
@@ -384,7 +392,7 @@ impl Load {
 impl Node {
     /// Deletes a topic, and its partitions with their files.
     pub(crate) async fn drop_topic(&self, name: &str) -> Result<(), String> {
-        let going: Vec<Rc<Open>> = {
+        let going: Vec<Rc<OpenPartition>> = {
             let mut all = self.open.borrow_mut();
             let going: Vec<_> = all.values().filter(|open| open.topic == name).cloned().collect();
             all.retain(|_, open| open.topic != name);
@@ -408,7 +416,7 @@ impl Node {
     }
 }
 
-impl Open {
+impl OpenPartition {
     /// Returns the stamp for a producer's next batch. The batch must be sent, because its sequences are taken now.
     fn stamp(&self, id: ProducerId, records: u32) -> ProducerStamp {
         let mut sequences = self.sequences.borrow_mut();

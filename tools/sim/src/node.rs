@@ -1,6 +1,6 @@
-//! One life of a simulated node until it serves: the metadata log, recovery, the stores of all shards, the switch to
-//! the new incarnation, and then the read-back of all records. The order is that of the broker. The stores of all
-//! shards share one simulated run. Everything that is found goes to the ledger.
+//! One incarnation of a simulated node until it serves: the metadata log, recovery, the stores of all shards, the
+//! switch to the new incarnation, and then the read-back of all records. The order is that of the broker. The stores of
+//! all shards share one simulated run. Everything that is found goes to the ledger.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -25,13 +25,13 @@ use ouzel_storage::{
 use rand::RngExt;
 use rand::rngs::SmallRng;
 
-use crate::ledger::{Ledger, Seen};
+use crate::ledger::{Ledger, ObservedBatch};
 use crate::payload;
 use crate::plan::RoundPlan;
 
 pub(crate) const NODE: NodeId = NodeId(1);
 
-/// Progress of a life, and so the phase that a cut interrupts.
+/// Progress of an incarnation, and so the phase that a cut interrupts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
     Starting,
@@ -41,28 +41,29 @@ pub(crate) enum Phase {
     Closing,
 }
 
-/// State that outlives the lives of a round: the ledger, and certain knowledge about the metadata.
+/// State that outlives the incarnations of a round: the ledger, and certain knowledge about the metadata.
 #[derive(Clone)]
 pub(crate) struct World {
     pub(crate) plan: RoundPlan,
     pub(crate) ledger: RefCell<Ledger>,
     pub(crate) phase: Cell<Phase>,
-    /// Newest metadata version whose append has returned. `metadata_asked` is the newest one whose append was started.
+    /// Newest metadata version whose append has returned. `metadata_requested` is the newest one whose append was
+    /// started.
     pub(crate) metadata_durable: Cell<u64>,
-    pub(crate) metadata_asked: Cell<u64>,
+    pub(crate) metadata_requested: Cell<u64>,
     pub(crate) reports: RefCell<Vec<RecoveryReport>>,
-    /// The latest counters of each shard in this life.
+    /// The latest counters of each shard in this incarnation.
     pub(crate) stats: RefCell<Vec<StoreStats>>,
     pub(crate) next_topic: Cell<u64>,
     pub(crate) journal_ids: RefCell<SmallRng>,
-    /// Whether the disk was told to fail in this life. Then an I/O error breaks no promise.
+    /// Whether the disk was told to fail in this incarnation. Then an I/O error breaks no promise.
     pub(crate) disk_fails: Cell<bool>,
     /// Whether nobody will free space. Then a producer gives up if the disk is full.
     pub(crate) disk_stays_full: Cell<bool>,
 }
 
 /// A partition as the load sees it.
-pub(crate) struct Open {
+pub(crate) struct OpenPartition {
     pub(crate) partition: PartitionId,
     pub(crate) topic: String,
     pub(crate) shard_index: usize,
@@ -80,7 +81,7 @@ pub(crate) struct Node {
     pub(crate) shard: Shard,
     pub(crate) world: Rc<World>,
     pub(crate) stores: Vec<Store>,
-    pub(crate) open: RefCell<BTreeMap<PartitionId, Rc<Open>>>,
+    pub(crate) open: RefCell<BTreeMap<PartitionId, Rc<OpenPartition>>>,
     pub(crate) image: RefCell<MetadataImage>,
     /// `None` during a metadata change, and after a failed one.
     pub(crate) log: RefCell<Option<MetadataLog>>,
@@ -93,10 +94,10 @@ pub(crate) fn data_dir() -> PathBuf {
 }
 
 /// A partition as its readers see it.
-pub(crate) struct Visible {
+pub(crate) struct VisibleLog {
     pub(crate) log_start: Offset,
     /// The batches, in order.
-    pub(crate) seen: Vec<Seen>,
+    pub(crate) seen: Vec<ObservedBatch>,
     /// The producer state that results from the batches.
     producers: ProducerState,
 }
@@ -165,7 +166,7 @@ impl Node {
             stores.push(store.await.map_err(|error| format!("create store {index}: {error}"))?);
         }
         node_state.write(&state_of(incarnation, shards, image.version())).await.map_err(|error| error.to_string())?;
-        world.metadata_asked.set(next.version().0);
+        world.metadata_requested.set(next.version().0);
         log.append(&started.encode()).await.map_err(|error| error.to_string())?;
         world.metadata_durable.set(next.version().0);
 
@@ -198,7 +199,7 @@ impl Node {
         for (topic, _, partition) in image.partitions() {
             self.adopt(&topic.name, partition, &topic.config);
         }
-        let all: Vec<Rc<Open>> = self.open.borrow().values().cloned().collect();
+        let all: Vec<Rc<OpenPartition>> = self.open.borrow().values().cloned().collect();
         for open in all {
             self.read_back(&open).await?;
         }
@@ -213,7 +214,7 @@ impl Node {
         partition: &ouzel_broker_core::Partition,
         config: &ouzel_broker_core::TopicConfig,
     ) {
-        let open = Open {
+        let open = OpenPartition {
             partition: partition.partition_id,
             topic: topic.to_owned(),
             shard_index: usize::from(partition.shard.0),
@@ -230,21 +231,21 @@ impl Node {
     }
 
     /// Reads a partition from its log start to its end after a start, and checks it.
-    async fn read_back(&self, open: &Open) -> Result<(), String> {
+    async fn read_back(&self, open: &OpenPartition) -> Result<(), String> {
         let (id, store) = (open.partition, &open.store);
         let (visible, end) = (store.durable_end(id), store.end_offset(id));
         let (Ok(visible), Ok(end)) = (visible, end) else { return Err(format!("partition {id} is not open")) };
         if visible != end {
             return Err(format!("partition {id} after a restart: readers see {visible}, the log ends at {end}"));
         }
-        let Visible { log_start, seen, producers } = self.read_visible(open).await?;
+        let VisibleLog { log_start, seen, producers } = self.read_visible(open).await?;
         check_producers(open, log_start, &producers)?;
         self.world.ledger.borrow_mut().recovered(id, log_start, end, &seen);
         Ok(())
     }
 
     /// Returns everything of a partition that readers may see.
-    pub(crate) async fn read_visible(&self, open: &Open) -> Result<Visible, String> {
+    pub(crate) async fn read_visible(&self, open: &OpenPartition) -> Result<VisibleLog, String> {
         let (id, store) = (open.partition, &open.store);
         let positions = || Ok::<_, StorageError>((store.log_start(id)?, store.durable_end(id)?));
         let (log_start, end) = positions().map_err(|error| format!("read back: {error}"))?;
@@ -270,14 +271,14 @@ impl Node {
             from = last.end;
             seen.extend(batches);
         }
-        Ok(Visible { log_start, seen, producers })
+        Ok(VisibleLog { log_start, seen, producers })
     }
 
     /// Checks that every segment file belongs to a log. A power cut may bring deleted files back; they are removed soon
     /// after a start.
     pub(crate) async fn check_files(&self) -> Result<(), String> {
         const LOOKS: u32 = 10;
-        let all: Vec<Rc<Open>> = self.open.borrow().values().cloned().collect();
+        let all: Vec<Rc<OpenPartition>> = self.open.borrow().values().cloned().collect();
         for open in all {
             let mut looks = 0;
             loop {
@@ -295,7 +296,7 @@ impl Node {
         Ok(())
     }
 
-    async fn strays(&self, open: &Open) -> Result<Vec<String>, String> {
+    async fn strays(&self, open: &OpenPartition) -> Result<Vec<String>, String> {
         let directory = data_dir().join("partitions").join(format!("{:016x}", open.partition.0));
         let entries = match self.shard.fs().read_dir(&directory).await {
             Ok(entries) => entries,
@@ -315,7 +316,7 @@ impl Node {
         let mut next = self.image.borrow().clone();
         next.apply(&record).map_err(|error| error.to_string())?;
         let mut log = self.log.borrow_mut().take().ok_or("an earlier metadata change failed")?;
-        self.world.metadata_asked.set(next.version().0);
+        self.world.metadata_requested.set(next.version().0);
         let result = log.append(&record.encode()).await;
         result.map_err(|error| error.to_string())?;
         self.world.metadata_durable.set(next.version().0);
@@ -340,7 +341,7 @@ impl World {
             ledger: RefCell::new(Ledger::new(verbose)),
             phase: Cell::new(Phase::Starting),
             metadata_durable: Cell::new(0),
-            metadata_asked: Cell::new(0),
+            metadata_requested: Cell::new(0),
             reports: RefCell::default(),
             stats: RefCell::default(),
             next_topic: Cell::new(0),
@@ -388,12 +389,13 @@ impl World {
     }
 
     fn check_metadata(&self, image: &MetadataImage) {
-        let (version, durable, asked) = (image.version().0, self.metadata_durable.get(), self.metadata_asked.get());
-        if version < durable || version > asked {
-            self.violate(format!("metadata is at version {version}; {durable} was durable, {asked} asked for"));
+        let (version, durable, requested) =
+            (image.version().0, self.metadata_durable.get(), self.metadata_requested.get());
+        if version < durable || version > requested {
+            self.violate(format!("metadata is at version {version}; {durable} was durable, {requested} asked for"));
         }
         self.metadata_durable.set(version);
-        self.metadata_asked.set(version);
+        self.metadata_requested.set(version);
     }
 }
 
@@ -417,12 +419,12 @@ fn batches_of(part: &[u8]) -> impl Iterator<Item = (BatchHeader, &[u8])> {
 }
 
 /// Checks that the producer state of a partition agrees with its log, as far as the log goes back.
-fn check_producers(open: &Open, log_start: Offset, log: &ProducerState) -> Result<(), String> {
+fn check_producers(open: &OpenPartition, log_start: Offset, log: &ProducerState) -> Result<(), String> {
     let found = open.store.producers(open.partition).map_err(|error| error.to_string())?;
     for (id, producer) in &found.producers {
-        let mut held = producer.batches().iter().filter(|batch| batch.last_offset() >= log_start).peekable();
+        let mut retained = producer.batches().iter().filter(|batch| batch.last_offset() >= log_start).peekable();
         let known = log.producer(*id);
-        if held.peek().is_some() && known.is_none() {
+        if retained.peek().is_some() && known.is_none() {
             return Err(format!(
                 "partition {}: remembers {producer:?} of {id}, which its log does not hold",
                 open.partition
@@ -445,7 +447,7 @@ fn check_producers(open: &Open, log_start: Offset, log: &ProducerState) -> Resul
     Ok(())
 }
 
-impl Open {
+impl OpenPartition {
     /// Sets the next sequence of each producer from the state of the partition.
     fn learn_sequences(&self) {
         let known = self.store.producers(self.partition).map(|known| known.producers).unwrap_or_default();
@@ -455,7 +457,7 @@ impl Open {
 }
 
 /// Returns the batches of a read, and checks each one completely.
-pub(crate) fn parse(parts: &[impl AsRef<[u8]>]) -> Result<Vec<Seen>, String> {
+pub(crate) fn parse(parts: &[impl AsRef<[u8]>]) -> Result<Vec<ObservedBatch>, String> {
     let joined: Vec<u8> = parts.iter().flat_map(|part| part.as_ref()).copied().collect();
     let mut seen = Vec::new();
     let mut bytes = 0;
@@ -463,7 +465,7 @@ pub(crate) fn parse(parts: &[impl AsRef<[u8]>]) -> Result<Vec<Seen>, String> {
         let (_, batch) = batch.map_err(|error| error.to_string())?;
         let header = check_batch(batch).map_err(|error| error.to_string())?;
         bytes += batch.len();
-        seen.push(Seen {
+        seen.push(ObservedBatch {
             base: header.base_offset,
             end: header.end_offset(),
             epoch: header.leader_epoch,

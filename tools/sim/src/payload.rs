@@ -23,7 +23,7 @@ pub(crate) fn id(header: &BatchHeader) -> BatchId {
     BatchId(header.base_timestamp.cast_unsigned())
 }
 
-/// Builds a batch of `records` records with `bytes` bytes in total. Its filler depends on its id and partition.
+/// Builds a batch of `records` records with `bytes` bytes in total. Its padding depends on its id and partition.
 pub(crate) fn build(
     id: BatchId,
     partition: PartitionId,

@@ -1,5 +1,5 @@
 //! The plan of one round, drawn from its seed: limits that are so small that all segments roll and all journals wrap,
-//! the load, and the end of each life of the node. Runs nothing.
+//! the load, and the end of each incarnation of the node. Runs nothing.
 
 use ouzel_storage::{ProducerLimits, StoreConfig};
 use rand::rngs::SmallRng;
@@ -7,7 +7,7 @@ use rand::{RngExt, SeedableRng};
 
 const KIB: usize = 1024;
 
-/// End of one life of the node.
+/// End of one incarnation of the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
     /// The power is cut at this disk event, or when the load has ended.
@@ -17,13 +17,13 @@ pub(crate) enum End {
     Close,
 }
 
-/// One life of the node, from start to end.
+/// One incarnation of the node, from start to end.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct LifePlan {
+pub(crate) struct IncarnationPlan {
     pub(crate) seed: u64,
     pub(crate) shards: u16,
     pub(crate) end: End,
-    /// Number of batches to send. With 0, the life only reads.
+    /// Number of batches to send. With 0, the incarnation only reads.
     pub(crate) batches: u32,
     pub(crate) producers: u32,
     pub(crate) readers: u32,
@@ -49,7 +49,7 @@ pub(crate) struct RoundPlan {
     pub(crate) large_of_64: u32,
     /// Number of topics out of 8 at level `written`.
     pub(crate) written_of_8: u32,
-    pub(crate) lives: Vec<LifePlan>,
+    pub(crate) incarnations: Vec<IncarnationPlan>,
 }
 
 impl RoundPlan {
@@ -81,14 +81,14 @@ impl RoundPlan {
             producers: ProducerLimits::default(),
         };
         store.assert_sane();
-        let lives = rng.random_range(4..=8usize);
+        let incarnations = rng.random_range(4..=8usize);
         let mut shards = rng.random_range(1..=3u16);
-        let lives = (0..lives)
+        let incarnations = (0..incarnations)
             .map(|_| {
                 if rng.random_bool(0.3) {
                     shards = rng.random_range(1..=4);
                 }
-                LifePlan::draw(&mut rng, shards)
+                IncarnationPlan::draw(&mut rng, shards)
             })
             .collect();
         RoundPlan {
@@ -99,7 +99,7 @@ impl RoundPlan {
             batch_bytes_typical: [200, 2 * KIB, 6 * KIB][rng.random_range(0..3usize)],
             large_of_64: [0, 1, 4][rng.random_range(0..3usize)],
             written_of_8: [0, 2, 4, 8][rng.random_range(0..4usize)],
-            lives,
+            incarnations,
         }
     }
 
@@ -118,8 +118,8 @@ impl RoundPlan {
     }
 }
 
-impl LifePlan {
-    fn draw(rng: &mut SmallRng, shards: u16) -> LifePlan {
+impl IncarnationPlan {
+    fn draw(rng: &mut SmallRng, shards: u16) -> IncarnationPlan {
         let event = match rng.random_range(0..8u32) {
             // During a start, and often enough in its very first steps.
             0 | 1 => rng.random_range(1..=250),
@@ -131,7 +131,7 @@ impl LifePlan {
             5 | 6 => End::Kill(event),
             _ => End::Close,
         };
-        LifePlan {
+        IncarnationPlan {
             seed: rng.random(),
             shards,
             end,
@@ -145,9 +145,10 @@ impl LifePlan {
         }
     }
 
-    /// Returns a life for the end of a round: it starts, reads everything, sends a few batches and stops in good order.
-    pub(crate) fn last(seed: u64, shards: u16) -> LifePlan {
-        LifePlan {
+    /// Returns an incarnation for the end of a round: it starts, reads everything, sends a few batches and stops in
+    /// good order.
+    pub(crate) fn last(seed: u64, shards: u16) -> IncarnationPlan {
+        IncarnationPlan {
             seed,
             shards,
             end: End::Close,

@@ -1,6 +1,6 @@
-//! A recorded run: a node with a history on its disk, and the life that follows, from one seed. The life can be played
-//! again and again from the same disk, each time with one fault at another place. `steps.rs`, `io_errors.rs` and
-//! `full_disk.rs` choose the fault.
+//! A recorded run: a node with a history on its disk, and the incarnation that follows, from one seed. The incarnation
+//! can be played again and again from the same disk, each time with one fault at another step. `steps.rs`,
+//! `io_errors.rs` and `full_disk.rs` choose the fault.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -12,16 +12,16 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use crate::node::World;
-use crate::plan::{End, LifePlan, RoundPlan};
-use crate::round::{RoundReport, live};
+use crate::plan::{End, IncarnationPlan, RoundPlan};
+use crate::round::{RoundReport, play_incarnation};
 
 const KIB: usize = 1024;
-/// An event number that no life reaches.
+/// An event number that no incarnation reaches.
 const NEVER: u64 = 1 << 40;
-/// Largest duration of a life in simulated time. A life that has not ended by then never will.
-const LIFE_MAX: Duration = Duration::from_secs(300);
+/// Largest duration of an incarnation in simulated time. An incarnation that has not ended by then never will.
+const INCARNATION_MAX: Duration = Duration::from_secs(300);
 
-/// The places of the fault, one for each copy of a recorded run.
+/// The steps of the fault, one for each copy of a recorded run.
 #[derive(clap::Args, Clone, Copy, Debug)]
 pub(crate) struct Steps {
     /// Seed of the recorded run.
@@ -36,18 +36,18 @@ pub(crate) struct Steps {
 }
 
 impl Steps {
-    /// Plays a copy of the recorded run for each place, until `play` returns false because the run has no such place.
+    /// Plays a copy of the recorded run for each step, until `play` returns false because the run has no such step.
     /// Returns the number of copies before that. `fault` begins the message about a broken promise.
     pub(crate) fn play(
         self,
         fault: &str,
-        mut play: impl FnMut(&mut Fork, LifePlan, u64) -> Result<bool, String>,
+        mut play: impl FnMut(&mut Fork, IncarnationPlan, u64) -> Result<bool, String>,
     ) -> Result<u64, String> {
-        let recorded = Recorded::record(self.seed)?;
-        let places = self.only.map_or(1..=u64::MAX, |only| only.max(1)..=only);
+        let recorded = Recording::record(self.seed)?;
+        let steps = self.only.map_or(1..=u64::MAX, |only| only.max(1)..=only);
         let mut played = 0;
-        for n in places.step_by(self.stride.max(1)) {
-            let is_there = play(&mut recorded.fork(n), recorded.life, n);
+        for n in steps.step_by(self.stride.max(1)) {
+            let is_there = play(&mut recorded.fork(n), recorded.incarnation, n);
             if !is_there.map_err(|what| format!("{fault} {n}, seed {}: {what}", self.seed))? {
                 break;
             }
@@ -57,12 +57,12 @@ impl Steps {
     }
 }
 
-/// A recorded run. [`Recorded::fork`] copies it.
-struct Recorded {
+/// A recorded run. [`Recording::fork`] copies it.
+struct Recording {
     world: Rc<World>,
     disk: SimDisk,
-    /// The life to be played from here.
-    life: LifePlan,
+    /// The incarnation to be played from here.
+    incarnation: IncarnationPlan,
     rng: SmallRng,
 }
 
@@ -74,22 +74,22 @@ pub(crate) struct Fork {
     pub(crate) report: RoundReport,
 }
 
-impl Recorded {
-    /// Records a run: plays a first life and kills it without closing the store, so that the journal has every kind of
-    /// content.
-    fn record(seed: u64) -> Result<Recorded, String> {
+impl Recording {
+    /// Records a run: plays a first incarnation and kills it without closing the store, so that the journal has every
+    /// kind of content.
+    fn record(seed: u64) -> Result<Recording, String> {
         let mut rng = SmallRng::seed_from_u64(seed ^ 0x7ec0_4ded);
         let disk = SimDisk::new(rng.random());
         let world = Rc::new(World::new(plan(), false, SmallRng::seed_from_u64(rng.random())));
         let shards = rng.random_range(1..=2);
-        let first = life(rng.random(), shards, 150, 6);
+        let first = incarnation(rng.random(), shards, 150, 6);
         let mut report = RoundReport::default();
-        live(&world, &disk, first, &mut report);
+        play_incarnation(&world, &disk, first, &mut report);
         if let Some(what) = world.ledger.borrow().violation() {
             return Err(format!("{what} [while recording]"));
         }
-        let life = life(rng.random(), shards, 110, 8);
-        Ok(Recorded { world, disk, life, rng })
+        let incarnation = incarnation(rng.random(), shards, 110, 8);
+        Ok(Recording { world, disk, incarnation, rng })
     }
 
     /// Returns a copy of the world and its disk. `step` changes all later random choices.
@@ -108,23 +108,23 @@ impl Recorded {
 }
 
 impl Fork {
-    /// Plays one more life on this fork.
-    pub(crate) fn live(&mut self, life: LifePlan) -> Result<(), String> {
-        live(&self.world, &self.disk, life, &mut self.report);
+    /// Plays one more incarnation on this fork.
+    pub(crate) fn play_incarnation(&mut self, incarnation: IncarnationPlan) -> Result<(), String> {
+        play_incarnation(&self.world, &self.disk, incarnation, &mut self.report);
         self.verdict()
     }
 
-    /// Plays a life with its own code, and returns its result. It fails if it does not end.
+    /// Plays an incarnation with its own code, and returns its result. It fails if it does not end.
     pub(crate) fn run<T>(
         &self,
         seed: u64,
-        life: impl AsyncFnOnce(&Shard, &Rc<World>) -> Result<T, String>,
+        incarnation: impl AsyncFnOnce(&Shard, &Rc<World>) -> Result<T, String>,
     ) -> Result<T, String> {
         let world = self.world.clone();
         let outcome = run_sim(seed, self.disk.clone(), |shard| async move {
-            let deadline = shard.now() + LIFE_MAX;
-            let ended = timeout_at(&shard, deadline, life(&shard, &world)).await;
-            ended.unwrap_or_else(|_| Err(format!("stuck: no end after {} s of fake time", LIFE_MAX.as_secs())))
+            let deadline = shard.now() + INCARNATION_MAX;
+            let ended = timeout_at(&shard, deadline, incarnation(&shard, &world)).await;
+            ended.unwrap_or_else(|_| Err(format!("stuck: no end after {} s of fake time", INCARNATION_MAX.as_secs())))
         });
         let SimOutcome::Done(ended) = outcome else {
             return Err("stalled: no task is ready, no timer set, no operation in flight".to_owned());
@@ -134,11 +134,11 @@ impl Fork {
         Ok(ended)
     }
 
-    /// Plays two more lives. Each reads everything back, appends a few batches and stops in good order.
+    /// Plays two more incarnations. Each reads everything back, appends a few batches and stops in good order.
     pub(crate) fn settle(&mut self) -> Result<(), String> {
         for _ in 0..2 {
-            let life = LifePlan::last(self.rng.random(), self.rng.random_range(1..=3));
-            self.live(life)?;
+            let incarnation = IncarnationPlan::last(self.rng.random(), self.rng.random_range(1..=3));
+            self.play_incarnation(incarnation)?;
         }
         Ok(())
     }
@@ -156,9 +156,9 @@ impl Fork {
     }
 }
 
-/// Returns a life whose process is killed when its load has ended.
-fn life(seed: u64, shards: u16, batches: u32, changes: u32) -> LifePlan {
-    LifePlan {
+/// Returns an incarnation whose process is killed when its load has ended.
+fn incarnation(seed: u64, shards: u16, batches: u32, changes: u32) -> IncarnationPlan {
+    IncarnationPlan {
         seed,
         shards,
         end: End::Kill(NEVER),
@@ -200,6 +200,6 @@ fn plan() -> RoundPlan {
         batch_bytes_typical: 4 * KIB,
         large_of_64: 1,
         written_of_8: 3,
-        lives: Vec::new(),
+        incarnations: Vec::new(),
     }
 }

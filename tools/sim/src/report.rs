@@ -18,7 +18,7 @@ impl Totals {
         self.rounds += 1;
         let (sum, counts, disk) = (&mut self.sum, &report.counts, &report.disk);
         for (total, more) in [
-            (&mut sum.lives, report.lives),
+            (&mut sum.incarnations, report.incarnations),
             (&mut sum.recoveries_cut, report.recoveries_cut),
             (&mut sum.torn_tails, report.torn_tails),
             (&mut sum.unsealed, report.unsealed),
@@ -58,7 +58,10 @@ impl Totals {
 
     fn print_table(&self) {
         let (sum, counts, disk) = (&self.sum, &self.sum.counts, &self.sum.disk);
-        println!("rounds           {} ({} lives of a node, {} disk operations)", self.rounds, sum.lives, disk.ops);
+        println!(
+            "rounds           {} ({} incarnations of a node, {} disk operations)",
+            self.rounds, sum.incarnations, disk.ops
+        );
         println!("power cuts       {} ({} kills)", disk.cuts, disk.kills);
         println!("recoveries cut   {}", sum.recoveries_cut);
         println!("unsynced writes  {} kept, {} dropped, {} torn", disk.kept, disk.dropped, disk.torn);
@@ -84,7 +87,7 @@ impl Totals {
             "result": result,
             "rounds": self.rounds,
             "seed": seed,
-            "lives": sum.lives,
+            "lives": sum.incarnations,
             "cuts": disk.cuts,
             "kills": disk.kills,
             "recoveries_cut": sum.recoveries_cut,

@@ -1,5 +1,5 @@
-//! One round: a node on one simulated disk through several lives. Each life ends with a power cut, a kill or an orderly
-//! stop, and the next one reads everything back. The same seed always gives the same round.
+//! One round: a node on one simulated disk through several incarnations. Each incarnation ends with a power cut, a kill
+//! or an orderly stop, and the next one reads everything back. The same seed always gives the same round.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -13,10 +13,10 @@ use rand::{RngExt, SeedableRng};
 use crate::ledger::Counts;
 use crate::load::Load;
 use crate::node::{Node, Phase, World};
-use crate::plan::{End, LifePlan, RoundPlan};
+use crate::plan::{End, IncarnationPlan, RoundPlan};
 
-/// Largest duration of a life in simulated time. A life that has not ended by then never will.
-const LIFE_MAX: Duration = Duration::from_secs(3_600);
+/// Largest duration of an incarnation in simulated time. An incarnation that has not ended by then never will.
+const INCARNATION_MAX: Duration = Duration::from_secs(3_600);
 
 /// Longest time without a commit under load, in simulated time. A node that is quiet for longer never commits again.
 const QUIET_MAX: Duration = Duration::from_secs(20);
@@ -25,7 +25,7 @@ const QUIET_MAX: Duration = Duration::from_secs(20);
 pub(crate) struct RoundReport {
     pub(crate) counts: Counts,
     pub(crate) disk: DiskStats,
-    pub(crate) lives: u64,
+    pub(crate) incarnations: u64,
     pub(crate) recoveries_cut: u64,
     pub(crate) torn_tails: u64,
     pub(crate) unsealed: u64,
@@ -56,47 +56,52 @@ pub(crate) fn play(seed: u64, verbose: bool) -> Result<RoundReport, String> {
     }
     let mut rng = SmallRng::seed_from_u64(seed ^ 0x5eed);
     let disk = SimDisk::new(rng.random());
-    let mut lives = plan.lives.clone();
+    let mut incarnations = plan.incarnations.clone();
     let shards = rng.random_range(1..=3);
-    // Two more lives: the first reads back the remains of the last life, and the second reads everything again after an
-    // orderly stop.
-    lives.push(LifePlan::last(rng.random(), shards));
-    lives.push(LifePlan::last(rng.random(), shards));
+    // Two more incarnations: the first reads back the remains of the last one, and the second reads everything again
+    // after an orderly stop.
+    incarnations.push(IncarnationPlan::last(rng.random(), shards));
+    incarnations.push(IncarnationPlan::last(rng.random(), shards));
     let world = Rc::new(World::new(plan, verbose, SmallRng::seed_from_u64(rng.random())));
     let mut report = RoundReport::default();
-    for (number, life) in lives.iter().enumerate() {
-        world.ledger.borrow().tell(|| format!("life {} {life:?}", number + 1));
-        live(&world, &disk, *life, &mut report);
+    for (number, incarnation) in incarnations.iter().enumerate() {
+        world.ledger.borrow().tell(|| format!("incarnation {} {incarnation:?}", number + 1));
+        play_incarnation(&world, &disk, *incarnation, &mut report);
         if let Some(what) = world.ledger.borrow().violation() {
-            let (number, count, phase) = (number + 1, lives.len(), world.phase.get());
-            return Err(format!("{what} [{phase:?} in life {number} of {count}: {life:?}]"));
+            let (number, count, phase) = (number + 1, incarnations.len(), world.phase.get());
+            return Err(format!("{what} [{phase:?} in incarnation {number} of {count}: {incarnation:?}]"));
         }
     }
     report.finish(&world, &disk);
     Ok(report)
 }
 
-/// Plays one life, and applies its end to the disk and to the promises.
-pub(crate) fn live(world: &Rc<World>, disk: &SimDisk, life: LifePlan, report: &mut RoundReport) {
-    match life.end {
+/// Plays one incarnation, and applies its end to the disk and to the promises.
+pub(crate) fn play_incarnation(
+    world: &Rc<World>,
+    disk: &SimDisk,
+    incarnation: IncarnationPlan,
+    report: &mut RoundReport,
+) {
+    match incarnation.end {
         End::PowerCut(event) => disk.cut_power_after(event),
         End::Kill(event) => disk.kill_after(event),
         End::Close => {}
     }
     let main_world = world.clone();
-    let outcome = run_sim(life.seed, disk.clone(), |shard| async move {
-        let deadline = shard.now() + LIFE_MAX;
-        let ended = timeout_at(&shard, deadline, life_of(&shard, &main_world, life)).await;
+    let outcome = run_sim(incarnation.seed, disk.clone(), |shard| async move {
+        let deadline = shard.now() + INCARNATION_MAX;
+        let ended = timeout_at(&shard, deadline, run_incarnation(&shard, &main_world, incarnation)).await;
         match ended {
             Ok(Ok(())) => {}
             Ok(Err(what)) => main_world.violate(what),
-            Err(_) => main_world.violate(format!("stuck: no end after {} s of fake time", LIFE_MAX.as_secs())),
+            Err(_) => main_world.violate(format!("stuck: no end after {} s of fake time", INCARNATION_MAX.as_secs())),
         }
     });
     disk.spare();
     let started = world.phase.get() >= Phase::Serving;
     world.ledger.borrow().tell(|| format!("ended {outcome:?} in {:?}, {:?}", world.phase.get(), disk.stats()));
-    let cut = match (&outcome, life.end) {
+    let cut = match (&outcome, incarnation.end) {
         (SimOutcome::PowerCut, _) => true,
         (SimOutcome::Done(()), End::PowerCut(_)) => {
             disk.cut_power();
@@ -108,7 +113,7 @@ pub(crate) fn live(world: &Rc<World>, disk: &SimDisk, life: LifePlan, report: &m
         }
         _ => false,
     };
-    report.lives += 1;
+    report.incarnations += 1;
     report.recoveries_cut += u64::from(!started);
     for stats in world.stats.take() {
         report.wraps += stats.wraps;
@@ -121,11 +126,11 @@ pub(crate) fn live(world: &Rc<World>, disk: &SimDisk, life: LifePlan, report: &m
     }
 }
 
-async fn life_of(shard: &Shard, world: &Rc<World>, life: LifePlan) -> Result<(), String> {
-    let node = Node::start(shard.clone(), world.clone(), life.shards).await?;
-    under_load(shard, world, &node, life).await?;
+async fn run_incarnation(shard: &Shard, world: &Rc<World>, incarnation: IncarnationPlan) -> Result<(), String> {
+    let node = Node::start(shard.clone(), world.clone(), incarnation.shards).await?;
+    under_load(shard, world, &node, incarnation).await?;
     // This is sometimes long enough for idle seals and lazy syncs.
-    let idle_ms = SmallRng::seed_from_u64(life.seed).random_range(0..300);
+    let idle_ms = SmallRng::seed_from_u64(incarnation.seed).random_range(0..300);
     shard.sleep(Duration::from_millis(idle_ms)).await;
     for (index, store) in node.stores.iter().enumerate() {
         world.note_stats(index, store.stats());
@@ -133,7 +138,7 @@ async fn life_of(shard: &Shard, world: &Rc<World>, life: LifePlan) -> Result<(),
     if !world.disk_fails.get() {
         node.check_files().await?;
     }
-    if life.end == End::Close {
+    if incarnation.end == End::Close {
         world.phase.set(Phase::Closing);
         for store in &node.stores {
             store.close().await.map_err(|error| format!("close: {error}"))?;
@@ -143,9 +148,9 @@ async fn life_of(shard: &Shard, world: &Rc<World>, life: LifePlan) -> Result<(),
 }
 
 /// Runs the load to its end. Fails if the node stops committing before that.
-async fn under_load(shard: &Shard, world: &World, node: &Rc<Node>, life: LifePlan) -> Result<(), String> {
+async fn under_load(shard: &Shard, world: &World, node: &Rc<Node>, incarnation: IncarnationPlan) -> Result<(), String> {
     let commits = || node.stores.iter().map(|store| store.stats().journal_commits).sum::<u64>();
-    let mut load = Box::pin(Load::run(node.clone(), life));
+    let mut load = Box::pin(Load::run(node.clone(), incarnation));
     let mut before = commits();
     while timeout_at(shard, shard.now() + QUIET_MAX, &mut load).await.is_err() {
         let now = commits();

@@ -1,22 +1,22 @@
-//! Power cuts at every step of a recorded run: after disk event 1, 2, 3, ... of a life. Unsynced writes are kept,
-//! dropped, torn or reordered. Then the node recovers and appends, and the power is cut again.
+//! Power cuts at every step of a recorded run: after disk event 1, 2, 3, ... of an incarnation. Unsynced writes are
+//! kept, dropped, torn or reordered. Then the node recovers and appends, and the power is cut again.
 
 use rand::RngExt;
 
-use crate::plan::{End, LifePlan};
+use crate::plan::{End, IncarnationPlan};
 use crate::recorded::Steps;
 use crate::round::RoundReport;
 
 /// Cuts the power at each step. Passes the report of every step to `each`, and returns the number of steps.
 pub(crate) fn play(steps: Steps, mut each: impl FnMut(&RoundReport)) -> Result<u64, String> {
-    steps.play("power cut at step", |fork, life, step| {
+    steps.play("power cut at step", |fork, incarnation, step| {
         let before = fork.disk.stats();
-        fork.live(LifePlan { end: End::PowerCut(step), ..life })?;
+        fork.play_incarnation(IncarnationPlan { end: End::PowerCut(step), ..incarnation })?;
         let is_over = fork.disk.stats().events - before.events < step;
         assert_eq!(fork.disk.stats().cuts, before.cuts + 1, "the power went once");
         let second = fork.rng.random_range(1..1_000);
-        let again = LifePlan { end: End::PowerCut(second), seed: fork.rng.random(), ..life };
-        fork.live(again)?;
+        let again = IncarnationPlan { end: End::PowerCut(second), seed: fork.rng.random(), ..incarnation };
+        fork.play_incarnation(again)?;
         fork.settle()?;
         fork.finish();
         each(&fork.report);

@@ -140,7 +140,7 @@ impl MetadataImage {
             return Err(self.does_not_fit(format!("partition {stranger} is not led by node {node}")));
         }
         self.topics = topics;
-        (self.placed, self.set_sizes) = Default::default();
+        (self.shard_sizes, self.set_sizes) = Default::default();
         for topic in self.topics.clone().values() {
             self.count_in(&topic.partitions);
         }
@@ -196,7 +196,7 @@ impl MetadataImage {
                 self.set_sizes.lower(set);
             }
             if let Some(leader) = partition.leader {
-                self.placed.lower((leader, partition.shard));
+                self.shard_sizes.lower((leader, partition.shard));
             }
         }
         Ok(())
@@ -232,7 +232,7 @@ impl MetadataImage {
                 self.set_sizes.raise(set);
             }
             if let Some(leader) = partition.leader {
-                self.placed.raise((leader, partition.shard));
+                self.shard_sizes.raise((leader, partition.shard));
             }
         }
     }

@@ -17,7 +17,7 @@ pub(super) fn place(image: &MetadataImage, topic: Option<&Topic>, first: Partiti
     let mut load: BTreeMap<(NodeId, ShardIndex), (usize, usize)> = image
         .nodes()
         .flat_map(|(node, state)| (0..state.shards).map(move |shard| (node, ShardIndex(shard))))
-        .map(|(node, shard)| ((node, shard), (0, image.placed_on(node, shard))))
+        .map(|(node, shard)| ((node, shard), (0, image.partition_count_on(node, shard))))
         .collect();
     assert!(!load.is_empty(), "proposals without a node are refused before placement");
     for partition in topic.map_or(&[][..], |topic| &topic.partitions) {

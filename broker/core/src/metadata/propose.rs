@@ -58,11 +58,11 @@ impl MetadataImage {
         (!sets.is_empty()).then_some(Record::SetsFounded { sets })
     }
 
-    fn replication_factor(&self, asked: u16) -> Result<u16, MetadataError> {
-        match asked {
+    fn replication_factor(&self, requested: u16) -> Result<u16, MetadataError> {
+        match requested {
             0 => Ok(self.replication_factor_default()),
             1 => Ok(1),
-            3 | 5 if usize::from(asked) <= self.members.len() => Ok(asked),
+            3 | 5 if usize::from(requested) <= self.members.len() => Ok(requested),
             got => {
                 Err(MetadataError::InvalidReplicationFactor { got, nodes: self.members.len().max(self.nodes.len()) })
             }
@@ -147,7 +147,7 @@ impl MetadataImage {
         let replication_factor = self.replication_factor(replication_factor)?;
         let count = match partitions {
             0 => self.partition_count_default.unwrap_or(limits::TOPIC_PARTITION_COUNT_DEFAULT),
-            asked => asked,
+            requested => requested,
         };
         let partitions = self.place_partitions(None, replication_factor, count)?;
         let leader_epoch = self.first_leader_epoch;
@@ -169,7 +169,7 @@ impl MetadataImage {
         }
         let added = match partitions {
             None => Vec::new(),
-            Some(wanted) => self.place_partitions(Some(topic), topic.replication_factor, wanted)?,
+            Some(requested) => self.place_partitions(Some(topic), topic.replication_factor, requested)?,
         };
         let leader_epoch = self.first_leader_epoch;
         Ok(Record::TopicAltered { topic_id: topic.topic_id, config, leader_epoch, added })
@@ -193,19 +193,19 @@ impl MetadataImage {
         Ok(Record::ClusterConfigured { topic_defaults, partition_count })
     }
 
-    /// Places new partitions until the topic has `wanted` of them.
+    /// Places new partitions until the topic has `requested` of them.
     fn place_partitions(
         &self,
         topic: Option<&Topic>,
         replicas: u16,
-        wanted: u32,
+        requested: u32,
     ) -> Result<Vec<Placement>, MetadataError> {
-        let has = topic.map_or(0, |topic| topic.partitions.len() as u32);
-        if wanted <= has || wanted > limits::TOPIC_PARTITION_COUNT_MAX {
+        let present = topic.map_or(0, |topic| topic.partitions.len() as u32);
+        if requested <= present || requested > limits::TOPIC_PARTITION_COUNT_MAX {
             let max = limits::TOPIC_PARTITION_COUNT_MAX;
-            return Err(MetadataError::InvalidPartitions { got: wanted, min: has + 1, max });
+            return Err(MetadataError::InvalidPartitions { got: requested, min: present + 1, max });
         }
-        let missing = wanted - has;
+        let missing = requested - present;
         if self.partition_count + missing as usize > limits::PARTITION_COUNT_MAX {
             return Err(MetadataError::LimitReached { what: "partitions", limit: limits::PARTITION_COUNT_MAX });
         }

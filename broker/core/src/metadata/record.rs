@@ -96,7 +96,7 @@ pub enum Record {
     SetsFounded { sets: Vec<ReplicaSet> },
 }
 
-/// The place of a new partition.
+/// The id, shard and leader of a new partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names of the fields suffice")]
 pub struct Placement {

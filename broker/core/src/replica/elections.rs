@@ -108,7 +108,7 @@ impl Elections {
         }
     }
 
-    /// Returns the place of this replica among the successors of the last leader, from 0.
+    /// Returns the position of this replica among the successors of the last leader, from 0.
     fn rank(&self, node: &RawNode<Log>, plan: &Members) -> usize {
         let mut successors = plan.voters.iter().filter(|id| Some(**id) != self.leader);
         let rank = successors.position(|id| id.0 == node.raft.id).unwrap_or(plan.voters.len());

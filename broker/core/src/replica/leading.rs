@@ -18,7 +18,7 @@ const RETURN_MS: u64 = 5_000;
 /// Time after which a handover is given up.
 const HANDOVER_MS: u64 = 500;
 
-pub(super) struct Leading {
+pub(super) struct Leadership {
     pub(super) term: u64,
     /// The leader serves once this entry is applied (rule G3).
     serves_from: u64,
@@ -55,7 +55,7 @@ impl Follower {
     }
 }
 
-impl Leading {
+impl Leadership {
     pub(super) fn new(term: u64, first_index: u64) -> Self {
         let retry = (0, 0);
         Self { term, serves_from: first_index, followers: BTreeMap::new(), handover: None, retry, lease_from_ms: 0 }

@@ -15,7 +15,7 @@ pub struct Mark(u64);
 pub(super) struct Writes {
     queue: VecDeque<(Write, Option<Mark>)>,
     /// The flush that each `Ready` of the crate waits for, its number, and its messages.
-    held: VecDeque<(Mark, u64, Vec<RaftMessage>)>,
+    deferred: VecDeque<(Mark, u64, Vec<RaftMessage>)>,
     last: Mark,
     last_vote: Mark,
     last_snapshot: Mark,
@@ -72,14 +72,14 @@ impl Writes {
         Some(taken)
     }
 
-    /// Holds messages until all writes so far are durable.
-    pub(super) fn hold(&mut self, number: u64, mut messages: Vec<RaftMessage>) {
-        match self.held.back_mut() {
+    /// Defers messages until all writes so far are durable.
+    pub(super) fn defer(&mut self, number: u64, mut messages: Vec<RaftMessage>) {
+        match self.deferred.back_mut() {
             Some((mark, last, earlier)) if *mark == self.last => {
                 *last = number;
                 earlier.append(&mut messages);
             }
-            _ => self.held.push_back((self.last, number, messages)),
+            _ => self.deferred.push_back((self.last, number, messages)),
         }
     }
 
@@ -91,7 +91,7 @@ impl Writes {
     /// Adds the messages whose writes are durable to `out`. Returns the number of the last such `Ready`.
     pub(super) fn release(&mut self, out: &mut Vec<RaftMessage>) -> Option<u64> {
         let mut last = None;
-        while let Some((_, number, messages)) = self.held.pop_front_if(|(mark, ..)| *mark <= self.flushed) {
+        while let Some((_, number, messages)) = self.deferred.pop_front_if(|(mark, ..)| *mark <= self.flushed) {
             out.extend(messages);
             last = Some(number);
         }
@@ -116,7 +116,7 @@ impl Writes {
         if let Some((_, Some(next))) = self.queue.front() {
             assert!(self.flushed < *next, "a write is taken before it is flushed");
         }
-        if let Some((oldest, ..)) = self.held.front() {
+        if let Some((oldest, ..)) = self.deferred.front() {
             assert!(self.flushed < *oldest, "a message waits only for a flush that has not ended (rule G1)");
         }
     }

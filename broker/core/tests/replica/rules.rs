@@ -1,7 +1,7 @@
 //! Tests of the rules G in `docs/rules.md`, one script each. A script also runs with the mutation that breaks its rule,
 //! and must fail then.
 
-use ouzel_broker_core::replica::{NotLeading, Role};
+use ouzel_broker_core::replica::{NotLeader, Role};
 use ouzel_broker_core::{Command, Endpoint, ListenerProtocol, MetadataImage, Registration};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{Message, PEER_HEADER_BYTES, PeerHeader, RaftKind, decode_frame, encode_frame};
@@ -180,7 +180,7 @@ fn a_leader_without_a_majority_takes_entries_only_up_to_its_limit() {
     Mutation::NoPendingLimit.assert_caught_by(|| {
         let mut set = Set::of_three();
         set.isolate(A);
-        while set[A].has_room(0) {
+        while set[A].has_capacity(0) {
             let (pending_bytes, _) = set[A].memory_bytes();
             assert!(pending_bytes < PENDING_BYTES_MAX);
             set.propose(A).unwrap();
@@ -188,8 +188,8 @@ fn a_leader_without_a_majority_takes_entries_only_up_to_its_limit() {
 
         set.heal();
         set.tick(2);
-        assert!(set[A].has_room(0));
-        assert!(!set[A].has_room(PENDING_BYTES_MAX), "the open entry counts too");
+        assert!(set[A].has_capacity(0));
+        assert!(!set[A].has_capacity(PENDING_BYTES_MAX), "the open entry counts too");
     });
 }
 
@@ -203,7 +203,7 @@ fn a_replica_that_does_not_serve_refuses_a_proposal_and_keeps_nothing_of_it() {
         for (node, role) in [(C, Role::Following), (B, Role::Elected)] {
             let last = set[node].last();
             assert_eq!(set[node].role(), role);
-            assert_eq!(set.propose(node), Err(NotLeading));
+            assert_eq!(set.propose(node), Err(NotLeader));
             assert_eq!(set[node].last(), last);
         }
     });

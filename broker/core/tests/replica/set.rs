@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Index;
 
-use ouzel_broker_core::replica::{Mark, NotLeading, Replica, ReplicaConfig, Role, TICK_MS, first_state};
+use ouzel_broker_core::replica::{Mark, NotLeader, Replica, ReplicaConfig, Role, TICK_MS, first_state};
 use ouzel_protocol::peer::{LogEntry, Members, Payload, RaftKind, RaftMessage, ReplicaState, Write};
 use ouzel_protocol::{NodeId, ReplicaId, SetId};
 
@@ -156,7 +156,7 @@ impl Set {
         self.settle();
     }
 
-    pub(crate) fn propose(&mut self, node: NodeId) -> Result<u64, NotLeading> {
+    pub(crate) fn propose(&mut self, node: NodeId) -> Result<u64, NotLeader> {
         let now_ms = self.now_ms;
         let result = self.node(node).replica.propose(now_ms, Payload::new("records"));
         self.settle();

@@ -11,14 +11,14 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use super::{MemberIndex, Question, TopicIndex};
+use super::{AssignmentInput, MemberIndex, TopicIndex};
 
 /// Largest number of rounds over the topics with single moves, before the search for chains.
 const ROUNDS_MAX: usize = 4;
 
-pub(super) fn assign(question: &Question) -> Vec<MemberIndex> {
-    let mut state = State::keep(question);
-    let mut order: Vec<TopicIndex> = (0..question.topics.len() as u32).map(TopicIndex).collect();
+pub(super) fn assign(input: &AssignmentInput) -> Vec<MemberIndex> {
+    let mut state = State::keep(input);
+    let mut order: Vec<TopicIndex> = (0..input.topics.len() as u32).map(TopicIndex).collect();
     order.sort_by_key(|topic| (state.readers[topic.index()].len(), *topic));
     for &topic in &order {
         state.fill(topic);
@@ -35,36 +35,36 @@ pub(super) fn assign(question: &Question) -> Vec<MemberIndex> {
 
 /// An assignment in progress.
 struct State<'q> {
-    question: &'q Question,
+    input: &'q AssignmentInput,
     starts: Vec<usize>,
     readers: Vec<Vec<MemberIndex>>,
     /// Partitions of each topic that have no owner.
     open: Vec<Vec<usize>>,
     /// For each member, its topics in ascending order, with its partitions of each.
-    held: Vec<Vec<(TopicIndex, Vec<usize>)>>,
+    assignments: Vec<Vec<(TopicIndex, Vec<usize>)>>,
     /// Number of partitions of each member.
     load: Vec<usize>,
 }
 
 impl<'q> State<'q> {
     /// Begins with the partitions that members had in topics that they still read.
-    fn keep(question: &'q Question) -> State<'q> {
-        let member_count = question.members.len();
+    fn keep(input: &'q AssignmentInput) -> State<'q> {
+        let member_count = input.members.len();
         let mut state = State {
-            question,
-            starts: question.starts(),
-            readers: question.readers(),
-            open: vec![Vec::new(); question.topics.len()],
-            held: vec![Vec::new(); member_count],
+            input,
+            starts: input.starts(),
+            readers: input.readers(),
+            open: vec![Vec::new(); input.topics.len()],
+            assignments: vec![Vec::new(); member_count],
             load: vec![0; member_count],
         };
-        for topic in (0..question.topics.len() as u32).map(TopicIndex) {
+        for topic in (0..input.topics.len() as u32).map(TopicIndex) {
             // In descending order, because partitions are taken from the end of the list, and the first ones must be
             // taken first.
             for partition in (state.starts[topic.index()]..state.starts[topic.index() + 1]).rev() {
-                let owner = question.previous[partition];
+                let owner = input.previous[partition];
                 let reads = |topics: &std::sync::Arc<[TopicIndex]>| topics.binary_search(&topic).is_ok();
-                if question.members.get(owner.index()).is_some_and(reads) {
+                if input.members.get(owner.index()).is_some_and(reads) {
                     state.give(owner, topic, partition);
                 } else {
                     state.open[topic.index()].push(partition);
@@ -75,28 +75,28 @@ impl<'q> State<'q> {
     }
 
     fn give(&mut self, member: MemberIndex, topic: TopicIndex, partition: usize) {
-        let held = &mut self.held[member.index()];
-        match held.binary_search_by_key(&topic, |(topic, _)| *topic) {
-            Ok(at) => held[at].1.push(partition),
-            Err(at) => held.insert(at, (topic, vec![partition])),
+        let assignments = &mut self.assignments[member.index()];
+        match assignments.binary_search_by_key(&topic, |(topic, _)| *topic) {
+            Ok(at) => assignments[at].1.push(partition),
+            Err(at) => assignments.insert(at, (topic, vec![partition])),
         }
         self.load[member.index()] += 1;
     }
 
     /// Takes the partition of the topic that the member got last.
     fn take(&mut self, member: MemberIndex, topic: TopicIndex) -> usize {
-        let held = &mut self.held[member.index()];
-        let at = held.binary_search_by_key(&topic, |(topic, _)| *topic).expect("it has partitions of the topic");
-        let partition = held[at].1.pop().expect("topics without partitions are not kept");
-        if held[at].1.is_empty() {
-            held.remove(at);
+        let assignments = &mut self.assignments[member.index()];
+        let at = assignments.binary_search_by_key(&topic, |(topic, _)| *topic).expect("it has partitions of the topic");
+        let partition = assignments[at].1.pop().expect("topics without partitions are not kept");
+        if assignments[at].1.is_empty() {
+            assignments.remove(at);
         }
         self.load[member.index()] -= 1;
         partition
     }
 
     fn holds(&self, member: MemberIndex, topic: TopicIndex) -> bool {
-        self.held[member.index()].binary_search_by_key(&topic, |(topic, _)| *topic).is_ok()
+        self.assignments[member.index()].binary_search_by_key(&topic, |(topic, _)| *topic).is_ok()
     }
 
     /// Gives the partitions without an owner to the readers with the fewest partitions.
@@ -157,7 +157,7 @@ impl<'q> State<'q> {
         let mut order: Vec<MemberIndex> = (0..self.load.len() as u32).map(MemberIndex).collect();
         order.sort_by_key(|member| (Reverse(self.load[member.index()]), *member));
         let mut settled = vec![false; order.len()];
-        let mut search = Search::new(order.len(), self.question.topics.len());
+        let mut search = Search::new(order.len(), self.input.topics.len());
         let mut moved = false;
         for member in order {
             while !settled[member.index()] {
@@ -192,9 +192,9 @@ impl<'q> State<'q> {
     }
 
     fn owners(self) -> Vec<MemberIndex> {
-        let mut owners = vec![MemberIndex::NONE; self.question.partition_count()];
-        for (member, held) in (0..).map(MemberIndex).zip(&self.held) {
-            for &partition in held.iter().flat_map(|(_, partitions)| partitions) {
+        let mut owners = vec![MemberIndex::NONE; self.input.partition_count()];
+        for (member, assignments) in (0..).map(MemberIndex).zip(&self.assignments) {
+            for &partition in assignments.iter().flat_map(|(_, partitions)| partitions) {
                 owners[partition] = member;
             }
         }
@@ -226,7 +226,7 @@ impl Search {
             let end = self.reached.len();
             for at in layer..end {
                 let from = self.reached[at];
-                for &(topic, _) in &state.held[from.index()] {
+                for &(topic, _) in &state.assignments[from.index()] {
                     if std::mem::replace(&mut self.topic_done[topic.index()], true) {
                         continue;
                     }

@@ -4,16 +4,16 @@
 //! topics of equal size with the same readers are cut at the same places. Previous owners do not matter: a member that
 //! keeps its place keeps its range.
 
-use super::{MemberIndex, Question};
+use super::{AssignmentInput, MemberIndex};
 
-pub(super) fn assign(question: &Question) -> Vec<MemberIndex> {
-    let mut owners = Vec::with_capacity(question.partition_count());
-    for (readers, &count) in question.readers().iter().zip(&question.topics) {
+pub(super) fn assign(input: &AssignmentInput) -> Vec<MemberIndex> {
+    let mut owners = Vec::with_capacity(input.partition_count());
+    for (readers, &count) in input.readers().iter().zip(&input.topics) {
         let end = owners.len() + count as usize;
         let reader_count = readers.len().max(1);
         let (least, extra) = (count as usize / reader_count, count as usize % reader_count);
-        for (place, &reader) in readers.iter().enumerate() {
-            owners.extend(std::iter::repeat_n(reader, least + usize::from(place < extra)));
+        for (position, &reader) in readers.iter().enumerate() {
+            owners.extend(std::iter::repeat_n(reader, least + usize::from(position < extra)));
         }
         owners.resize(end, MemberIndex::NONE);
     }

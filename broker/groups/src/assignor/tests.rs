@@ -13,15 +13,15 @@ fn topics(indexes: impl IntoIterator<Item = u32>) -> Arc<[TopicIndex]> {
     indexes.into_iter().map(TopicIndex).collect()
 }
 
-fn question(topic_sizes: &[u32], members: &[&[u32]]) -> Question {
+fn input(topic_sizes: &[u32], members: &[&[u32]]) -> AssignmentInput {
     let members = members.iter().map(|indexes| topics(indexes.iter().copied())).collect();
-    let mut question = Question { topics: topic_sizes.to_vec(), members, previous: Vec::new() };
-    question.previous = vec![MemberIndex::NONE; question.partition_count()];
-    question
+    let mut input = AssignmentInput { topics: topic_sizes.to_vec(), members, previous: Vec::new() };
+    input.previous = vec![MemberIndex::NONE; input.partition_count()];
+    input
 }
 
-fn loads(question: &Question, owners: &[MemberIndex]) -> Vec<usize> {
-    let mut loads = vec![0; question.members.len()];
+fn loads(input: &AssignmentInput, owners: &[MemberIndex]) -> Vec<usize> {
+    let mut loads = vec![0; input.members.len()];
     owners.iter().filter(|owner| **owner != MemberIndex::NONE).for_each(|owner| loads[owner.index()] += 1);
     loads
 }
@@ -35,9 +35,9 @@ fn moved(before: &[MemberIndex], after: &[MemberIndex]) -> usize {
 }
 
 /// Checks that every partition is assigned to a reader of its topic, if the topic has readers.
-fn check_whole(question: &Question, owners: &[MemberIndex]) {
-    let starts = question.starts();
-    for (topic, readers) in question.readers().iter().enumerate() {
+fn check_whole(input: &AssignmentInput, owners: &[MemberIndex]) {
+    let starts = input.starts();
+    for (topic, readers) in input.readers().iter().enumerate() {
         for owner in &owners[starts[topic]..starts[topic + 1]] {
             assert!(if readers.is_empty() { *owner == MemberIndex::NONE } else { readers.contains(owner) });
         }
@@ -46,13 +46,13 @@ fn check_whole(question: &Question, owners: &[MemberIndex]) {
 
 /// Checks that no chain of moves would make the assignment more even: every member that another one reaches has at most
 /// one partition less.
-fn check_fair(question: &Question, owners: &[MemberIndex]) {
-    let (loads, starts, readers) = (loads(question, owners), question.starts(), question.readers());
-    for start in 0..question.members.len() {
+fn check_fair(input: &AssignmentInput, owners: &[MemberIndex]) {
+    let (loads, starts, readers) = (loads(input, owners), input.starts(), input.readers());
+    for start in 0..input.members.len() {
         let mut reached = BTreeSet::from([start]);
         let mut todo = vec![start];
         while let Some(member) = todo.pop() {
-            for topic in 0..question.topics.len() {
+            for topic in 0..input.topics.len() {
                 if owners[starts[topic]..starts[topic + 1]].contains(&MemberIndex(member as u32)) {
                     todo.extend(
                         readers[topic].iter().map(|reader| reader.index()).filter(|reader| reached.insert(*reader)),
@@ -65,7 +65,7 @@ fn check_fair(question: &Question, owners: &[MemberIndex]) {
     }
 }
 
-fn random(rng: &mut SmallRng) -> Question {
+fn random(rng: &mut SmallRng) -> AssignmentInput {
     let sizes: Vec<u32> = (0..rng.random_range(1..6)).map(|_| rng.random_range(0..9)).collect();
     let alike = rng.random_bool(0.3);
     let read = |rng: &mut SmallRng| {
@@ -76,29 +76,29 @@ fn random(rng: &mut SmallRng) -> Question {
     };
     let first = read(rng);
     let members: Vec<_> = (0..rng.random_range(0..8)).map(|_| if alike { first.clone() } else { read(rng) }).collect();
-    let mut question = Question { topics: sizes, previous: Vec::new(), members };
+    let mut input = AssignmentInput { topics: sizes, previous: Vec::new(), members };
     let owner = |rng: &mut SmallRng| {
-        let drawn = rng.random_range(0..=question.members.len() as u32);
-        if drawn as usize == question.members.len() { MemberIndex::NONE } else { MemberIndex(drawn) }
+        let drawn = rng.random_range(0..=input.members.len() as u32);
+        if drawn as usize == input.members.len() { MemberIndex::NONE } else { MemberIndex(drawn) }
     };
-    question.previous = (0..question.partition_count()).map(|_| owner(rng)).collect();
-    question
+    input.previous = (0..input.partition_count()).map(|_| owner(rng)).collect();
+    input
 }
 
 #[test]
 fn random_assignments_are_complete_even_and_stable() {
     for seed in 0..4_000 {
-        let mut question = random(&mut SmallRng::seed_from_u64(seed));
+        let mut input = random(&mut SmallRng::seed_from_u64(seed));
         println!("seed {seed}");
         for assignor in Assignor::ALL {
-            let owners = assignor.assign(&question);
-            check_whole(&question, &owners);
+            let owners = assignor.assign(&input);
+            check_whole(&input, &owners);
             if assignor == Assignor::Uniform {
-                check_fair(&question, &owners);
+                check_fair(&input, &owners);
             }
-            let before = std::mem::replace(&mut question.previous, owners);
-            assert_eq!(assignor.assign(&question), question.previous, "nothing changed, and nothing moves");
-            question.previous = before;
+            let before = std::mem::replace(&mut input.previous, owners);
+            assert_eq!(assignor.assign(&input), input.previous, "nothing changed, and nothing moves");
+            input.previous = before;
         }
     }
 }
@@ -108,18 +108,18 @@ fn members_with_equal_subscriptions_move_as_few_partitions_as_possible() {
     for seed in 0..2_000 {
         println!("seed {seed}");
         let mut rng = SmallRng::seed_from_u64(seed);
-        let mut question = random(&mut rng);
-        question.members.iter_mut().for_each(|member| *member = topics(0..question.topics.len() as u32));
-        let member_count = question.members.len();
+        let mut input = random(&mut rng);
+        input.members.iter_mut().for_each(|member| *member = topics(0..input.topics.len() as u32));
+        let member_count = input.members.len();
         if member_count == 0 {
             continue;
         }
-        let owners = Assignor::Uniform.assign(&question);
+        let owners = Assignor::Uniform.assign(&input);
         let (least, extra) = (owners.len() / member_count, owners.len() % member_count);
-        let had = loads(&question, &question.previous);
+        let had = loads(&input, &input.previous);
         let over = had.iter().filter(|had| **had > least).count();
         let surplus: usize = had.iter().map(|had| had.saturating_sub(least)).sum();
-        assert_eq!(moved(&question.previous, &owners), surplus - over.min(extra));
+        assert_eq!(moved(&input.previous, &owners), surplus - over.min(extra));
     }
 }
 
@@ -132,27 +132,27 @@ fn small_groups_have_the_expected_loads() {
         (3, 5, vec![1, 1, 1, 0, 0]),
         (6, 1, vec![6]),
     ] {
-        let question = question(&[partitions], &vec![&[0][..]; members]);
+        let input = input(&[partitions], &vec![&[0][..]; members]);
         for assignor in Assignor::ALL {
-            assert_eq!(loads(&question, &assignor.assign(&question)), expected, "{assignor:?}");
+            assert_eq!(loads(&input, &assignor.assign(&input)), expected, "{assignor:?}");
         }
     }
 }
 
 #[test]
 fn a_new_member_gets_partitions_from_the_most_loaded_members() {
-    let mut question = question(&[9], &[&[0], &[0]]);
-    question.previous = Assignor::Uniform.assign(&question);
-    question.members.push(topics([0]));
-    let owners = Assignor::Uniform.assign(&question);
-    assert_eq!(loads(&question, &owners), [3, 3, 3]);
-    assert_eq!(moved(&question.previous, &owners), 3);
+    let mut input = input(&[9], &[&[0], &[0]]);
+    input.previous = Assignor::Uniform.assign(&input);
+    input.members.push(topics([0]));
+    let owners = Assignor::Uniform.assign(&input);
+    assert_eq!(loads(&input, &owners), [3, 3, 3]);
+    assert_eq!(moved(&input.previous, &owners), 3);
 }
 
 #[test]
 fn the_range_assignor_splits_topics_of_equal_size_alike() {
-    let question = question(&[5, 5, 2], &[&[0, 1, 2], &[0, 1, 2], &[0, 1, 2]]);
-    let owners = Assignor::Range.assign(&question);
+    let input = input(&[5, 5, 2], &[&[0, 1, 2], &[0, 1, 2], &[0, 1, 2]]);
+    let owners = Assignor::Range.assign(&input);
     assert_eq!(owned(&owners, 0), [0, 1, 5, 6, 10]);
     assert_eq!(owned(&owners, 1), [2, 3, 7, 8, 11]);
     assert_eq!(owned(&owners, 2), [4, 9]);
@@ -160,8 +160,8 @@ fn the_range_assignor_splits_topics_of_equal_size_alike() {
 
 #[test]
 fn the_range_assignor_splits_a_topic_among_its_subscribers() {
-    let question = question(&[3, 2], &[&[0], &[0, 1], &[1]]);
-    let owners = Assignor::Range.assign(&question);
+    let input = input(&[3, 2], &[&[0], &[0, 1], &[1]]);
+    let owners = Assignor::Range.assign(&input);
     assert_eq!(owned(&owners, 0), [0, 1]);
     assert_eq!(owned(&owners, 1), [2, 3]);
     assert_eq!(owned(&owners, 2), [4]);
@@ -170,11 +170,11 @@ fn the_range_assignor_splits_a_topic_among_its_subscribers() {
 #[test]
 fn a_chain_of_moves_evens_out_loads_that_single_moves_cannot() {
     // Members 0 and 1 read topic 0, members 1 and 2 read topic 1. Member 0 can relieve itself only through member 1.
-    let mut question = question(&[4, 2], &[&[0], &[0, 1], &[1]]);
-    question.previous = [0, 0, 0, 1, 1, 1].map(MemberIndex).to_vec();
-    let owners = Assignor::Uniform.assign(&question);
-    assert_eq!(loads(&question, &owners), [2, 2, 2]);
-    check_fair(&question, &owners);
+    let mut input = input(&[4, 2], &[&[0], &[0, 1], &[1]]);
+    input.previous = [0, 0, 0, 1, 1, 1].map(MemberIndex).to_vec();
+    let owners = Assignor::Uniform.assign(&input);
+    assert_eq!(loads(&input, &owners), [2, 2, 2]);
+    check_fair(&input, &owners);
 }
 
 #[test]
@@ -189,7 +189,7 @@ fn assignor_names_match_the_wire_protocol() {
 #[test]
 fn ten_thousand_partitions_are_assigned_to_a_thousand_members() {
     let everything = topics(0..100);
-    let alike = Question {
+    let alike = AssignmentInput {
         topics: vec![100; 100],
         members: vec![everything; 1_000],
         previous: vec![MemberIndex::NONE; 10_000],
@@ -205,14 +205,14 @@ fn ten_thousand_partitions_are_assigned_to_a_thousand_members() {
     let mut crowded = differ.clone();
     crowded.members[0] = topics(0..100);
     crowded.previous = vec![MemberIndex(0); 10_000];
-    for (name, question) in [("alike", alike), ("differ", differ), ("crowded", crowded)] {
+    for (name, input) in [("alike", alike), ("differ", differ), ("crowded", crowded)] {
         for assignor in Assignor::ALL {
             let start = Instant::now();
-            let owners = assignor.assign(&question);
+            let owners = assignor.assign(&input);
             println!("{name} {}: {:?}", assignor.name(), start.elapsed());
-            check_whole(&question, &owners);
+            check_whole(&input, &owners);
             if assignor == Assignor::Uniform {
-                assert!(loads(&question, &owners).iter().all(|load| *load == 10));
+                assert!(loads(&input, &owners).iter().all(|load| *load == 10));
             }
         }
     }

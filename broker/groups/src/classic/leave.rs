@@ -8,11 +8,17 @@ use crate::effects::{Effects, LeftMember, Response, Waiter};
 use crate::error::GroupError;
 use crate::ids::{InstanceId, MemberId};
 use crate::record::{ClassicGroupState, ClassicMemberState, GroupRecord};
-use crate::request::Leaving;
+use crate::request::LeavingMember;
 
 impl ClassicGroup {
     /// Removes members, each on its own: an unknown member does not keep the others from leaving.
-    pub(crate) fn leave(&mut self, ctx: Context<'_>, waiter: Waiter, leaving: &[Leaving<'_>], effects: &mut Effects) {
+    pub(crate) fn leave(
+        &mut self,
+        ctx: Context<'_>,
+        waiter: Waiter,
+        leaving: &[LeavingMember<'_>],
+        effects: &mut Effects,
+    ) {
         let member_count = self.members.len();
         let mut results = Vec::with_capacity(leaving.len());
         for one in leaving {
@@ -54,7 +60,7 @@ impl ClassicGroup {
         effects.record(GroupRecord::ClassicGroup { group_id: self.group_id.clone(), state });
     }
 
-    fn leave_one(&mut self, leaving: Leaving<'_>, effects: &mut Effects) -> Result<(), GroupError> {
+    fn leave_one(&mut self, leaving: LeavingMember<'_>, effects: &mut Effects) -> Result<(), GroupError> {
         if leaving.member_id.is_empty() {
             // An operator removes a static member by its instance id.
             let member_id = leaving.instance_id.and_then(|instance_id| self.instances.get(instance_id)).cloned();

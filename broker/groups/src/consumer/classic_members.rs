@@ -9,7 +9,7 @@ use ouzel_protocol::PartitionIndex;
 use ouzel_protocol::kafka::consumer_protocol::PROTOCOL_TYPE;
 use ouzel_protocol::kafka::{ConsumerProtocolAssignment, ConsumerProtocolSubscription, ConsumerProtocolTopic};
 
-use super::heartbeat::{Speaker, reads_other};
+use super::heartbeat::{HeartbeatSender, reads_other};
 use super::member::{Member, sorted};
 use super::record::{ClassicSubscription, Subscription};
 use super::{ConsumerContext, ConsumerGroup, MemberState};
@@ -19,7 +19,7 @@ use crate::error::GroupError;
 use crate::ids::{InstanceId, MemberId};
 use crate::now::{MonotonicMs, Now};
 use crate::partition_set::{PartitionSet, TopicPartition};
-use crate::request::{Caller, JoinRequest, Leaving, SyncRequest};
+use crate::request::{Caller, JoinRequest, LeavingMember, SyncRequest};
 use crate::topics::Topics;
 
 impl ConsumerGroup {
@@ -36,35 +36,35 @@ impl ConsumerGroup {
         let refusal = |error| JoinRefusal { member_id: own_id(), error };
         let response = match self.classic_speaker(&request) {
             Err(refusal) => Err(refusal),
-            Ok(speaker) => self.seat_classic(ctx, speaker, &request, effects).map_err(refusal),
+            Ok(sender) => self.seat_classic(ctx, sender, &request, effects).map_err(refusal),
         };
         effects.respond(waiter, Response::Join(response));
     }
 
     /// Returns the member that a join comes from, or refuses the join.
-    fn classic_speaker(&self, request: &JoinRequest<'_>) -> Result<Speaker, JoinRefusal> {
+    fn classic_speaker(&self, request: &JoinRequest<'_>) -> Result<HeartbeatSender, JoinRefusal> {
         let is_new = request.member_id.is_empty();
         let refuse =
             |error| Err(JoinRefusal { member_id: (!is_new).then(|| MemberId::from(request.member_id)), error });
         let known = self.members.get_key_value(request.member_id).map(|(member_id, _)| member_id.clone());
         let Some(instance_id) = request.instance_id else {
             return match known {
-                Some(member_id) => Ok(Speaker::Known(member_id)),
-                None if !is_new => Ok(Speaker::New(MemberId::from(request.member_id))),
+                Some(member_id) => Ok(HeartbeatSender::Known(member_id)),
+                None if !is_new => Ok(HeartbeatSender::New(MemberId::from(request.member_id))),
                 None if request.takes_id_first => {
                     let member_id = Some(new_member_id(request));
                     Err(JoinRefusal { member_id, error: GroupError::MemberIdRequired })
                 }
-                None => Ok(Speaker::New(new_member_id(request))),
+                None => Ok(HeartbeatSender::New(new_member_id(request))),
             };
         };
         match self.instances.get(instance_id) {
-            None if is_new => Ok(Speaker::New(new_member_id(request))),
+            None if is_new => Ok(HeartbeatSender::New(new_member_id(request))),
             None => refuse(GroupError::UnknownMember),
             Some(before) if is_new => {
-                Ok(Speaker::Returned { member_id: new_member_id(request), before: before.clone() })
+                Ok(HeartbeatSender::Returned { member_id: new_member_id(request), before: before.clone() })
             }
-            Some(member_id) if known.as_ref() == Some(member_id) => Ok(Speaker::Known(member_id.clone())),
+            Some(member_id) if known.as_ref() == Some(member_id) => Ok(HeartbeatSender::Known(member_id.clone())),
             Some(_) => refuse(GroupError::FencedInstance),
         }
     }
@@ -72,13 +72,15 @@ impl ConsumerGroup {
     fn seat_classic(
         &mut self,
         ctx: ConsumerContext<'_>,
-        speaker: Speaker,
+        sender: HeartbeatSender,
         request: &JoinRequest<'_>,
         effects: &mut Effects,
     ) -> Result<JoinOutcome, GroupError> {
-        let before_id = match &speaker {
-            Speaker::Known(member_id) | Speaker::Returned { before: member_id, .. } => Some(member_id.clone()),
-            Speaker::New(_) => None,
+        let before_id = match &sender {
+            HeartbeatSender::Known(member_id) | HeartbeatSender::Returned { before: member_id, .. } => {
+                Some(member_id.clone())
+            }
+            HeartbeatSender::New(_) => None,
         };
         if before_id.is_none() && self.members.len() >= ctx.config.member_count_max {
             return Err(GroupError::GroupFull { max: ctx.config.member_count_max });
@@ -94,7 +96,7 @@ impl ConsumerGroup {
         let after = Arc::new(classic_subscription(before.as_deref(), request, &subscription));
         let is_changed = reads_other(before.as_deref(), &after);
         let after = (before.as_ref() != Some(&after)).then_some(after);
-        let member_id = self.seat(speaker, before, after, effects);
+        let member_id = self.seat(sender, before, after, effects);
         self.refresh(ctx, is_changed, effects);
         self.assign(ctx, effects);
         self.step(ctx.now.monotonic, &member_id, Some(&owned), effects);
@@ -175,7 +177,7 @@ impl ConsumerGroup {
     pub(crate) fn leave_classic(
         &mut self,
         now: Now,
-        leaving: &[Leaving<'_>],
+        leaving: &[LeavingMember<'_>],
         effects: &mut Effects,
     ) -> Vec<LeftMember> {
         let mut gone = Vec::new();
@@ -196,7 +198,7 @@ impl ConsumerGroup {
 
     /// Returns the member that a leave names. An operator may name a member of either protocol by its instance id
     /// alone.
-    fn leaving(&self, one: Leaving<'_>) -> Result<MemberId, GroupError> {
+    fn leaving(&self, one: LeavingMember<'_>) -> Result<MemberId, GroupError> {
         let by_instance =
             one.instance_id.map(|id| self.instances.get(id).ok_or(GroupError::UnknownMember)).transpose()?;
         match by_instance {
@@ -253,17 +255,17 @@ impl ConsumerGroup {
 fn classic_subscription(
     before: Option<&Subscription>,
     request: &JoinRequest<'_>,
-    told: &ConsumerProtocolSubscription<'_>,
+    embedded: &ConsumerProtocolSubscription<'_>,
 ) -> Subscription {
     let session_timeout_ms = u32::try_from(request.session_timeout_ms).unwrap_or(0);
     let protocols = request.protocols.iter().map(|one| (Arc::clone(&one.name), Arc::clone(&one.metadata))).collect();
     Subscription {
         // A member keeps its instance id, whether later requests repeat it or not.
         instance_id: request.instance_id.map(InstanceId::from).or_else(|| before.and_then(|b| b.instance_id.clone())),
-        rack_id: told.rack_id.map(Arc::from),
+        rack_id: embedded.rack_id.map(Arc::from),
         client_id: Arc::from(request.client_id),
         client_host: Arc::from(request.client_host),
-        topics: sorted(&told.topics),
+        topics: sorted(&embedded.topics),
         pattern: None,
         rebalance_timeout_ms: u32::try_from(request.rebalance_timeout_ms).unwrap_or(session_timeout_ms),
         server_assignor: None,

@@ -36,7 +36,7 @@ pub struct HeartbeatOutcome {
 }
 
 /// The sender of a heartbeat.
-pub(super) enum Speaker {
+pub(super) enum HeartbeatSender {
     /// A present member.
     Known(MemberId),
     /// A new member.
@@ -58,12 +58,12 @@ impl ConsumerGroup {
         if request.member_epoch < 0 {
             return self.leave(ctx.now, request, effects);
         }
-        let speaker = self.speaker(request, caller)?;
-        let known = match &speaker {
-            Speaker::Known(member_id) | Speaker::Returned { before: member_id, .. } => {
+        let sender = self.sender(request, caller)?;
+        let known = match &sender {
+            HeartbeatSender::Known(member_id) | HeartbeatSender::Returned { before: member_id, .. } => {
                 self.members.get(member_id.as_str())
             }
-            Speaker::New(_) => None,
+            HeartbeatSender::New(_) => None,
         };
         if known.is_none() && self.members.len() >= ctx.config.member_count_max {
             return Err(GroupError::GroupFull { max: ctx.config.member_count_max });
@@ -73,7 +73,7 @@ impl ConsumerGroup {
         self.check_pattern(ctx, before.as_deref(), after.as_deref())?;
 
         let is_changed = after.as_deref().is_some_and(|after| reads_other(before.as_deref(), after));
-        let member_id = self.seat(speaker, before, after, effects);
+        let member_id = self.seat(sender, before, after, effects);
         self.refresh(ctx, is_changed, effects);
         self.assign(ctx, effects);
         let has_changed = self.reconcile(ctx, &member_id, request.topic_partitions.as_ref(), effects);
@@ -84,22 +84,22 @@ impl ConsumerGroup {
         let is_full = request.rebalance_timeout_ms >= 0
             && (request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some())
             && request.topic_partitions.is_some();
-        let is_told = has_changed || is_full || request.member_epoch != current.epoch.0;
+        let sends_assignment = has_changed || is_full || request.member_epoch != current.epoch.0;
         Ok(HeartbeatOutcome {
             epoch: current.epoch,
             interval_ms: ctx.config.heartbeat_interval_ms,
             is_waiting: current.state == MemberState::Unreleased,
-            assignment: is_told.then(|| current.assigned.clone()),
+            assignment: sends_assignment.then(|| current.assigned.clone()),
             member_id,
         })
     }
 
     /// Returns the member that a heartbeat comes from, or refuses the heartbeat.
-    fn speaker(
+    fn sender(
         &self,
         request: &ConsumerGroupHeartbeatRequest<'_>,
         caller: HeartbeatCaller<'_>,
-    ) -> Result<Speaker, GroupError> {
+    ) -> Result<HeartbeatSender, GroupError> {
         let joins = request.member_epoch == 0;
         let of_instance = request.instance_id.map(|instance_id| self.instances.get(instance_id));
         let fresh = || {
@@ -120,16 +120,16 @@ impl ConsumerGroup {
                 if self.members.contains_key(request.member_id) {
                     return Err(GroupError::FencedInstance);
                 }
-                Ok(Speaker::Returned { member_id: fresh(), before: before.clone() })
+                Ok(HeartbeatSender::Returned { member_id: fresh(), before: before.clone() })
             }
             Some(None) | None if self.members.contains_key(request.member_id) => self.known(request),
-            Some(None) | None if joins => Ok(Speaker::New(fresh())),
+            Some(None) | None if joins => Ok(HeartbeatSender::New(fresh())),
             Some(None) | None => Err(GroupError::UnknownMember),
         }
     }
 
     /// Returns the sender, if the member may have the epoch of the request.
-    fn known(&self, request: &ConsumerGroupHeartbeatRequest<'_>) -> Result<Speaker, GroupError> {
+    fn known(&self, request: &ConsumerGroupHeartbeatRequest<'_>) -> Result<HeartbeatSender, GroupError> {
         let (member_id, member) = self.members.get_key_value(request.member_id).expect("it was found");
         let (got, current) = (Generation(request.member_epoch), &member.current);
         let had = member.subscription.instance_id.as_ref();
@@ -150,7 +150,7 @@ impl ConsumerGroup {
             return Err(GroupError::UnknownMember);
         }
         match fits {
-            true => Ok(Speaker::Known(member_id.clone())),
+            true => Ok(HeartbeatSender::Known(member_id.clone())),
             false => Err(GroupError::FencedMemberEpoch { expected: current.epoch, got }),
         }
     }
@@ -167,7 +167,7 @@ impl ConsumerGroup {
             return Ok(());
         }
         let mut pace = ctx.pattern_pace.get();
-        if !pace.has_room(ctx.now.monotonic) {
+        if !pace.has_capacity(ctx.now.monotonic) {
             return Err(GroupError::PatternsBusy);
         }
         // Parsing costs time even if the pattern is not valid.
@@ -181,15 +181,15 @@ impl ConsumerGroup {
     /// Adds or updates a member and writes its subscription. Returns its id.
     pub(super) fn seat(
         &mut self,
-        speaker: Speaker,
+        sender: HeartbeatSender,
         before: Option<Arc<Subscription>>,
         after: Option<Arc<Subscription>>,
         effects: &mut Effects,
     ) -> MemberId {
         let is_changed = after.is_some();
         let subscription = after.or(before).expect("one that is new asks for something");
-        let member_id = match speaker {
-            Speaker::Known(member_id) => {
+        let member_id = match sender {
+            HeartbeatSender::Known(member_id) => {
                 self.members.get_mut(member_id.as_str()).expect("it is a member").subscription = subscription;
                 if is_changed {
                     self.write_subscription(&member_id, effects);
@@ -197,12 +197,12 @@ impl ConsumerGroup {
                 self.welcome_back(&member_id);
                 return member_id;
             }
-            Speaker::New(member_id) => {
+            HeartbeatSender::New(member_id) => {
                 self.members.insert(member_id.clone(), Member::new(subscription, CurrentAssignment::new()));
                 self.write_subscription(&member_id, effects);
                 member_id
             }
-            Speaker::Returned { member_id, before } => {
+            HeartbeatSender::Returned { member_id, before } => {
                 self.replace(&before, &member_id, subscription, effects);
                 member_id
             }
@@ -277,8 +277,8 @@ impl ConsumerGroup {
         let nothing = PartitionSet::default();
         let target = self.targets.get(member_id.as_str()).unwrap_or(&nothing);
         let has = |partition| owned.is_none_or(|owned| owned.contains(partition));
-        let is_held = |partition| self.holders.contains_key(&partition);
-        let Some(next) = member.current.next(self.assignment_epoch, target, has, is_held) else { return false };
+        let is_owned = |partition| self.holders.contains_key(&partition);
+        let Some(next) = member.current.next(self.assignment_epoch, target, has, is_owned) else { return false };
         let has_changed = next.assigned != member.current.assigned;
         let timeout_ms = member.subscription.rebalance_timeout_ms;
         self.record(ConsumerRecord::Current(member_id.clone(), Some(next.clone())), effects);

@@ -120,8 +120,8 @@ impl ConsumerGroup {
             let current = &member.current;
             let is_one = current.assigned.and(&current.revoking).is_empty()
                 && (current.revoking.is_empty() || current.state == MemberState::Unrevoked);
-            if is_whole && is_one && epoch <= self.assignment_epoch && current.held().all(is_free) {
-                self.holders.extend(member.current.held().map(|partition| (partition, member_id.clone())));
+            if is_whole && is_one && epoch <= self.assignment_epoch && current.owned().all(is_free) {
+                self.holders.extend(member.current.owned().map(|partition| (partition, member_id.clone())));
             } else {
                 member.current = CurrentAssignment { epoch: Generation(0), ..CurrentAssignment::new() };
                 wrong.push(member_id.clone());

@@ -39,10 +39,10 @@ impl ConsumerGroup {
         {
             return Err(GroupError::UnknownGroup);
         }
-        let mut told = Vec::new();
+        let mut assignments = Vec::new();
         for (state, protocols) in classic.members_with_protocols() {
             let (member, owned) = upgraded(&state, protocols, classic.generation(), ctx.topics)?;
-            for partition in member.current.held() {
+            for partition in member.current.owned() {
                 if group.holders.insert(partition, state.member_id.clone()).is_some() {
                     return Err(GroupError::UnknownGroup);
                 }
@@ -51,12 +51,12 @@ impl ConsumerGroup {
                 group.instances.insert(instance_id.clone(), state.member_id.clone());
             }
             group.targets.insert(state.member_id.clone(), member.current.assigned.clone());
-            told.push((state.member_id.clone(), owned));
+            assignments.push((state.member_id.clone(), owned));
             group.members.insert(state.member_id, member);
         }
         // A member that has not synced yet still reads its earlier partitions. No other member gets them until it
         // reports that it has given them up.
-        for (member_id, owned) in told {
+        for (member_id, owned) in assignments {
             let still = owned.filter(|partition| !group.holders.contains_key(&partition));
             group.holders.extend(still.iter().map(|partition| (partition, member_id.clone())));
             let member = group.members.get_mut(member_id.as_str()).expect("it was added");
@@ -156,14 +156,14 @@ fn upgraded(
     let unreadable = |_| GroupError::UnknownGroup;
     // The metadata of a consumer is the same for all of its protocols.
     let metadata = &protocols.first().ok_or(GroupError::UnknownGroup)?.metadata;
-    let (_, told) = ConsumerProtocolSubscription::decode(metadata).map_err(unreadable)?;
+    let (_, embedded) = ConsumerProtocolSubscription::decode(metadata).map_err(unreadable)?;
     let (_, given) = ConsumerProtocolAssignment::decode(&state.assignment).map_err(unreadable)?;
     let subscription = Subscription {
         instance_id: state.instance_id.clone(),
-        rack_id: told.rack_id.map(Arc::from),
+        rack_id: embedded.rack_id.map(Arc::from),
         client_id: Arc::clone(&state.client_id),
         client_host: Arc::clone(&state.client_host),
-        topics: sorted(&told.topics),
+        topics: sorted(&embedded.topics),
         pattern: None,
         rebalance_timeout_ms: state.rebalance_timeout_ms,
         server_assignor: None,
@@ -178,6 +178,6 @@ fn upgraded(
         assigned: partitions(given.assigned_partitions.iter(), topics),
         ..CurrentAssignment::new()
     };
-    let owned = partitions(told.owned_partitions.iter(), topics);
+    let owned = partitions(embedded.owned_partitions.iter(), topics);
     Ok((Member::new(Arc::new(subscription), current), owned))
 }

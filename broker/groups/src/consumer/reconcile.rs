@@ -64,20 +64,20 @@ impl CurrentAssignment {
     }
 
     /// Returns all partitions that no other member may get because of this one.
-    pub fn held(&self) -> impl Iterator<Item = TopicPartition> + '_ {
+    pub fn owned(&self) -> impl Iterator<Item = TopicPartition> + '_ {
         self.assigned.iter().chain(self.revoking.iter())
     }
 
     /// Returns the next step towards `target`; `None` if no step is possible now. `owned` says whether the member
-    /// reports that it has a partition; if the member reports nothing, it is `true` for all. `is_held` says whether any
-    /// member has a partition.
+    /// reports that it has a partition; if the member reports nothing, it is `true` for all. `is_owned` says whether
+    /// any member has a partition.
     #[must_use]
     pub fn next(
         &self,
         target_epoch: Generation,
         target: &PartitionSet,
         owned: impl Fn(TopicPartition) -> bool,
-        is_held: impl Fn(TopicPartition) -> bool,
+        is_owned: impl Fn(TopicPartition) -> bool,
     ) -> Option<CurrentAssignment> {
         let waits = match self.state {
             MemberState::Stable => self.epoch == target_epoch,
@@ -94,7 +94,7 @@ impl CurrentAssignment {
         }
         let wanted = target.minus(&kept);
         // A member may get partitions back at once that it has just revoked.
-        let free = wanted.filter(|partition| !is_held(partition) || self.revoking.contains(partition));
+        let free = wanted.filter(|partition| !is_owned(partition) || self.revoking.contains(partition));
         let state = if free.len() < wanted.len() { MemberState::Unreleased } else { MemberState::Stable };
         self.changed(target_epoch, state, kept.or(&free), PartitionSet::default())
     }
@@ -144,11 +144,11 @@ mod tests {
     #[test]
     fn free_partitions_are_assigned_at_once_and_the_others_when_they_are_released() {
         let member = CurrentAssignment::new();
-        let held = set([1]);
-        let next = member.next(Generation(2), &set([0, 1]), NOBODY, |p| held.contains(p)).unwrap();
+        let owned = set([1]);
+        let next = member.next(Generation(2), &set([0, 1]), NOBODY, |p| owned.contains(p)).unwrap();
         assert_eq!((next.epoch, next.state), (Generation(2), MemberState::Unreleased));
         assert_eq!((&next.assigned, next.previous_epoch), (&set([0]), Generation(0)));
-        assert_eq!(next.next(Generation(2), &set([0, 1]), EVERYTHING, |p| held.contains(p)), None, "still held");
+        assert_eq!(next.next(Generation(2), &set([0, 1]), EVERYTHING, |p| owned.contains(p)), None, "still held");
         let next = next.next(Generation(2), &set([0, 1]), EVERYTHING, NOBODY).unwrap();
         assert_eq!((next.state, &next.assigned), (MemberState::Stable, &set([0, 1])));
     }
@@ -170,9 +170,9 @@ mod tests {
     #[test]
     fn a_member_can_get_a_partition_back_that_it_has_just_revoked() {
         let member = current(3, MemberState::Unrevoked, &set([0]), &set([1]));
-        let held = set([0, 1]);
+        let owned = set([0, 1]);
         let done = set([0]);
-        let next = member.next(Generation(5), &set([0, 1]), |p| done.contains(p), |p| held.contains(p)).unwrap();
+        let next = member.next(Generation(5), &set([0, 1]), |p| done.contains(p), |p| owned.contains(p)).unwrap();
         assert_eq!((next.state, &next.assigned), (MemberState::Stable, &set([0, 1])));
     }
 

@@ -9,7 +9,7 @@ use ouzel_protocol::{PartitionIndex, TopicId};
 
 use super::record::{ConsumerRecord, ResolvedPattern, Subscription};
 use super::{ConsumerContext, ConsumerGroup};
-use crate::assignor::{Assignor, MemberIndex, Question, TopicIndex};
+use crate::assignor::{AssignmentInput, Assignor, MemberIndex, TopicIndex};
 use crate::effects::Effects;
 use crate::ids::{MemberId, TopicName};
 use crate::limits::PATTERN_REFRESH_INTERVAL_MS;
@@ -18,10 +18,10 @@ use crate::subscription_pattern::SubscriptionPattern;
 use crate::topics::Topics;
 
 /// Topic names and a pattern, which members with the same subscription have in common.
-type Reads<'g> = (&'g [TopicName], Option<&'g str>);
+type SubscriptionKey<'g> = (&'g [TopicName], Option<&'g str>);
 
 /// The topics of an assignment by id, with their numbers of partitions.
-struct Known {
+struct KnownTopics {
     ids: Vec<TopicId>,
     counts: Vec<u32>,
 }
@@ -79,8 +79,8 @@ impl ConsumerGroup {
             return;
         }
         let members = self.assignment_order();
-        let (known, question) = self.question(&members, ctx.topics);
-        let owners = self.assignor().assign(&question);
+        let (known, input) = self.input(&members, ctx.topics);
+        let owners = self.assignor().assign(&input);
         let mut targets = vec![Vec::new(); members.len()];
         let mut owner = owners.into_iter();
         for (&topic_id, &count) in known.ids.iter().zip(&known.counts) {
@@ -109,32 +109,32 @@ impl ConsumerGroup {
         self.instances.values().chain(dynamic.map(|(member_id, _)| member_id)).cloned().collect()
     }
 
-    fn question(&self, members: &[MemberId], topics: &dyn Topics) -> (Known, Question) {
+    fn input(&self, members: &[MemberId], topics: &dyn Topics) -> (KnownTopics, AssignmentInput) {
         let subscriptions = || members.iter().map(|member_id| &self.members[member_id.as_str()].subscription);
         // Most members have the same subscription, so each subscription is looked up once.
-        let mut reads: BTreeMap<Reads<'_>, BTreeMap<TopicId, u32>> = BTreeMap::new();
+        let mut reads: BTreeMap<SubscriptionKey<'_>, BTreeMap<TopicId, u32>> = BTreeMap::new();
         for subscription in subscriptions() {
             reads.entry(key(subscription)).or_insert_with(|| self.topics_of(subscription, topics));
         }
         let all: BTreeMap<TopicId, u32> = reads.values().flatten().map(|(&id, &count)| (id, count)).collect();
-        let known = Known { ids: all.keys().copied().collect(), counts: all.values().copied().collect() };
+        let known = KnownTopics { ids: all.keys().copied().collect(), counts: all.values().copied().collect() };
         let index = |id: &TopicId| TopicIndex(known.ids.binary_search(id).expect("it is one of them") as u32);
         let lists: BTreeMap<_, Arc<[TopicIndex]>> =
             reads.iter().map(|(key, ids)| (*key, ids.keys().map(index).collect())).collect();
 
-        let mut question = Question { topics: known.counts.clone(), ..Question::default() };
-        question.members = subscriptions().map(|subscription| Arc::clone(&lists[&key(subscription)])).collect();
-        question.previous = vec![MemberIndex::NONE; question.partition_count()];
-        let starts = question.starts();
+        let mut input = AssignmentInput { topics: known.counts.clone(), ..AssignmentInput::default() };
+        input.members = subscriptions().map(|subscription| Arc::clone(&lists[&key(subscription)])).collect();
+        input.previous = vec![MemberIndex::NONE; input.partition_count()];
+        let starts = input.starts();
         for (member, member_id) in (0..).map(MemberIndex).zip(members) {
             for partition in self.targets.get(member_id.as_str()).into_iter().flat_map(PartitionSet::iter) {
                 let Ok(topic) = known.ids.binary_search(&partition.topic_id) else { continue };
                 if partition.partition.0 < known.counts[topic] {
-                    question.previous[starts[topic] + partition.partition.0 as usize] = member;
+                    input.previous[starts[topic] + partition.partition.0 as usize] = member;
                 }
             }
         }
-        (known, question)
+        (known, input)
     }
 
     /// Returns the topics that a member subscribes to and that exist, with their numbers of partitions.
@@ -168,7 +168,7 @@ impl ConsumerGroup {
             let is_wanted = match self.patterns.get(&pattern) {
                 None => true,
                 Some(resolved) if resolved.version == ctx.topics.version() => false,
-                Some(_) => all && ctx.pattern_pace.get().has_room(ctx.now.monotonic),
+                Some(_) => all && ctx.pattern_pace.get().has_capacity(ctx.now.monotonic),
             };
             if is_wanted {
                 self.resolve_pattern(pattern, ctx, effects);
@@ -225,6 +225,6 @@ impl ConsumerGroup {
 }
 
 /// Returns the key that members with the same subscription have in common.
-fn key(subscription: &Subscription) -> Reads<'_> {
+fn key(subscription: &Subscription) -> SubscriptionKey<'_> {
     (&subscription.topics, subscription.pattern.as_deref())
 }

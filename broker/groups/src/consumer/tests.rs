@@ -20,9 +20,9 @@ fn pair() -> Scene {
     assert_eq!(first.assignment, Some(scene.topics.partitions("orders", 0..6)));
     let second = scene.hear(&join("two", &["orders"])).unwrap();
     assert_eq!((second.epoch.0, second.assignment), (2, Some(PartitionSet::default())), "the other still has them");
-    let told = scene.hear(&beat("one", 1)).unwrap();
-    let kept = told.assignment.expect("it is to give some back");
-    assert_eq!((told.epoch.0, kept.len()), (1, 3), "it stays in its epoch until it has");
+    let outcome = scene.hear(&beat("one", 1)).unwrap();
+    let kept = outcome.assignment.expect("it is to give some back");
+    assert_eq!((outcome.epoch.0, kept.len()), (1, 3), "it stays in its epoch until it has");
     assert_eq!(scene.group.phase(), ConsumerGroupPhase::Reconciling);
     assert_eq!(scene.hear(&beat("two", 2)).unwrap().assignment, None);
     assert_eq!(epoch(scene.hear(&owning("one", 1, &kept))), 2);
@@ -226,8 +226,8 @@ fn a_member_may_join_without_topics() {
     use ouzel_protocol::kafka::ConsumerGroupHeartbeatRequest as Request;
     let mut scene = pair();
     let nothing = || Request { subscribed_topic_names: Some(Array::EMPTY), ..join("three", &[]) };
-    let told = scene.hear(&nothing()).unwrap();
-    assert_eq!((told.epoch.0, told.assignment), (3, Some(PartitionSet::default())));
+    let outcome = scene.hear(&nothing()).unwrap();
+    assert_eq!((outcome.epoch.0, outcome.assignment), (3, Some(PartitionSet::default())));
     let pattern = Request { subscribed_topic_names: None, subscribed_topic_regex: Some(""), ..join("four", &[]) };
     assert_eq!(scene.hear(&pattern).unwrap().assignment, Some(PartitionSet::default()));
     for member in ["one", "two"] {

@@ -33,23 +33,23 @@ impl GroupCoordinator {
         for topic in &request.topics {
             let name = self.shared_name(topic.topic);
             let mut partitions = Vec::with_capacity(topic.partitions.len());
-            for asked in &topic.partitions {
-                let commit = asked.offset.map(|offset| CommittedOffset {
+            for requested in &topic.partitions {
+                let commit = requested.offset.map(|offset| CommittedOffset {
                     offset,
-                    leader_epoch: asked.leader_epoch,
-                    metadata: asked.metadata.into(),
+                    leader_epoch: requested.leader_epoch,
+                    metadata: requested.metadata.into(),
                     committed_at: now.wall,
                     expires_at,
                     topic_id: topic.topic_id,
                 });
                 let outcome = match commit {
-                    Some(commit) => self.commit_one(&key, &name, asked, commit, &mut effects),
+                    Some(commit) => self.commit_one(&key, &name, requested, commit, &mut effects),
                     None => {
-                        self.uncommit_one(&key, &name, asked.partition, &mut effects);
+                        self.uncommit_one(&key, &name, requested.partition, &mut effects);
                         Ok(())
                     }
                 };
-                partitions.push(PartitionOutcome { partition: asked.partition, outcome });
+                partitions.push(PartitionOutcome { partition: requested.partition, outcome });
             }
             results.push(TopicOutcomes { topic: name, partitions });
         }
@@ -73,15 +73,15 @@ impl GroupCoordinator {
         &mut self,
         group_id: &GroupId,
         topic: &TopicName,
-        asked: &CommitPartition<'_>,
+        requested: &CommitPartition<'_>,
         commit: CommittedOffset,
         effects: &mut Effects,
     ) -> Result<(), GroupError> {
-        let (got, max) = (asked.metadata.len(), OFFSET_METADATA_BYTES_MAX);
+        let (got, max) = (requested.metadata.len(), OFFSET_METADATA_BYTES_MAX);
         if got > max {
             return Err(GroupError::OffsetMetadataTooLarge { got, max });
         }
-        let partition = asked.partition;
+        let partition = requested.partition;
         let offsets = &mut self.groups.get_mut(group_id).expect("it was found").offsets;
         // A commit that replaces an earlier one always has room: a consumer that reads on must be able to commit.
         if self.offset_count >= OFFSET_COUNT_MAX && !offsets.has(topic, partition) {
@@ -131,12 +131,12 @@ impl GroupCoordinator {
             }
         };
         let mut results = Vec::with_capacity(topics.len());
-        for asked in topics {
+        for requested in topics {
             let group = self.groups.get_mut(&key).expect("it was found");
-            let topic = group.offsets.known_name(asked.topic).cloned().unwrap_or_else(|| asked.topic.into());
-            let is_used = group.is_subscribed_to(asked.topic);
-            let mut partitions = Vec::with_capacity(asked.partitions.len());
-            for partition in asked.partitions.iter().copied() {
+            let topic = group.offsets.known_name(requested.topic).cloned().unwrap_or_else(|| requested.topic.into());
+            let is_used = group.is_subscribed_to(requested.topic);
+            let mut partitions = Vec::with_capacity(requested.partitions.len());
+            for partition in requested.partitions.iter().copied() {
                 let outcome = if is_used { Err(GroupError::SubscribedToTopic) } else { Ok(()) };
                 if !is_used {
                     self.uncommit_one(&key, &topic, partition, &mut effects);

@@ -24,10 +24,10 @@ use crate::record::GroupRecord;
 
 /// The position of a snapshot.
 #[derive(Clone, Debug)]
-pub struct SnapshotCursor(Place);
+pub struct SnapshotCursor(Position);
 
 #[derive(Clone, Debug)]
-enum Place {
+enum Position {
     Start,
     /// Within a group. The group may be gone when the snapshot continues.
     In(GroupId, Part),
@@ -47,12 +47,12 @@ enum Part {
 impl SnapshotCursor {
     /// Creates a cursor at the start.
     pub fn new() -> Self {
-        Self(Place::Start)
+        Self(Position::Start)
     }
 
     /// Returns whether the snapshot is complete.
     pub fn is_done(&self) -> bool {
-        matches!(self.0, Place::End)
+        matches!(self.0, Position::End)
     }
 }
 
@@ -71,15 +71,15 @@ impl GroupCoordinator {
     /// since before the first slice. The result is the same as from the whole log.
     pub fn snapshot_slice(&self, cursor: &mut SnapshotCursor, count_max: usize) -> Vec<GroupRecord> {
         let mut slice = Slice { records: Vec::new(), left: count_max.max(1) };
-        let (from, mut resumed) = match std::mem::replace(&mut cursor.0, Place::End) {
-            Place::Start => (Bound::Unbounded, None),
-            Place::In(group_id, part) => (Bound::Included(group_id.clone()), Some((group_id, part))),
-            Place::End => return Vec::new(),
+        let (from, mut resumed) = match std::mem::replace(&mut cursor.0, Position::End) {
+            Position::Start => (Bound::Unbounded, None),
+            Position::In(group_id, part) => (Bound::Included(group_id.clone()), Some((group_id, part))),
+            Position::End => return Vec::new(),
         };
         for (group_id, group) in self.groups.range::<GroupId, _>((from, Bound::Unbounded)) {
             let part = resumed.take().filter(|(resumed, _)| resumed == group_id).map_or(Part::Own, |(_, part)| part);
             if let Some(part) = slice.take(group_id, group, part) {
-                cursor.0 = Place::In(group_id.clone(), part);
+                cursor.0 = Position::In(group_id.clone(), part);
                 break;
             }
         }

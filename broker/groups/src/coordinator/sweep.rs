@@ -11,13 +11,13 @@ use crate::effects::Effects;
 use crate::ids::{GroupId, TopicName};
 use crate::limits::{SWEEP_COUNT_MAX, SWEEP_OFFSETS_MAX, SWEEP_TOMBSTONES_MAX};
 use crate::now::{MonotonicMs, Now};
-use crate::offsets::{Removed, Slice};
+use crate::offsets::{RemovalStep, Slice};
 use crate::record::GroupRecord;
 
 /// One search through all groups.
 #[derive(Clone, Debug)]
 pub(super) struct Sweep {
-    what: Wanted,
+    what: SweepTarget,
     /// The last group that is finished.
     done: Option<GroupId>,
     /// The group in progress, and its last topic that is finished.
@@ -25,14 +25,14 @@ pub(super) struct Sweep {
 }
 
 impl Sweep {
-    fn new(what: Wanted) -> Sweep {
+    fn new(what: SweepTarget) -> Sweep {
         Sweep { what, done: None, within: None }
     }
 }
 
 /// The offsets that a search removes.
 #[derive(Clone, Debug)]
-enum Wanted {
+enum SweepTarget {
     /// Offsets that have expired, and groups that have neither members nor offsets any more.
     Expired,
     /// Offsets of a deleted topic.
@@ -47,7 +47,7 @@ impl GroupCoordinator {
     pub fn drop_topic(&mut self, topic: &str, topic_id: Option<TopicId>) {
         if self.sweeps.len() < SWEEP_COUNT_MAX {
             let topic = self.shared_name(topic);
-            self.sweeps.push_back(Sweep::new(Wanted::Topic { topic, topic_id }));
+            self.sweeps.push_back(Sweep::new(SweepTarget::Topic { topic, topic_id }));
         }
         // With more deleted topics than that, their offsets stay until they expire.
     }
@@ -56,13 +56,13 @@ impl GroupCoordinator {
     /// has read the log, because its predecessor may have ended before it had removed the offsets of a deleted topic.
     /// [`GroupCoordinator::set_topics`] must have been called.
     pub fn drop_unknown_topics(&mut self) {
-        self.sweeps.push_back(Sweep::new(Wanted::Unknown));
+        self.sweeps.push_back(Sweep::new(SweepTarget::Unknown));
     }
 
     pub(super) fn sweep(&mut self, now: Now, effects: &mut Effects) {
         if self.expiry_at <= now.monotonic {
             self.expiry_at = MonotonicMs::NEVER;
-            self.sweeps.push_back(Sweep::new(Wanted::Expired));
+            self.sweeps.push_back(Sweep::new(SweepTarget::Expired));
         }
         let mut offsets_left = SWEEP_OFFSETS_MAX;
         let mut tombstones_left = SWEEP_TOMBSTONES_MAX;
@@ -93,7 +93,7 @@ impl GroupCoordinator {
     }
 
     fn finish_sweep(&mut self, sweep: &Sweep, now: Now) {
-        if matches!(sweep.what, Wanted::Expired) {
+        if matches!(sweep.what, SweepTarget::Expired) {
             self.expiry_at = now.monotonic.after(self.config.offsets_retention_check_interval_ms);
             self.names.retain(TopicName::is_shared);
         }
@@ -103,16 +103,18 @@ impl GroupCoordinator {
     fn sweep_group(
         &mut self,
         now: Now,
-        wanted: &Wanted,
+        target: &SweepTarget,
         group_id: &GroupId,
         slice: Slice<'_>,
         effects: &mut Effects,
-    ) -> Swept {
+    ) -> SweepStep {
         let group = self.groups.get_mut(group_id).expect("it was found");
-        let removed = match wanted {
-            Wanted::Topic { topic, topic_id } => group.offsets.remove_topic(topic, *topic_id, slice.gone_max),
-            Wanted::Unknown => group.offsets.remove_unknown(|topic_id| self.topics.name(topic_id).is_some(), slice),
-            Wanted::Expired => {
+        let removed = match target {
+            SweepTarget::Topic { topic, topic_id } => group.offsets.remove_topic(topic, *topic_id, slice.gone_max),
+            SweepTarget::Unknown => {
+                group.offsets.remove_unknown(|topic_id| self.topics.name(topic_id).is_some(), slice)
+            }
+            SweepTarget::Expired => {
                 let (start, retention_ms) = (group.retention_start(), self.config.offsets_retention_ms);
                 let mut offsets = std::mem::take(&mut group.offsets);
                 let is_used = |topic: &str| group.is_subscribed_to(topic);
@@ -122,7 +124,7 @@ impl GroupCoordinator {
             }
         };
         let is_over = group.offsets.count() == 0 && group.is_vacant();
-        let Removed { gone, looked, until, is_done } = removed;
+        let RemovalStep { gone, looked, until, is_done } = removed;
         let gone_count = gone.len();
         self.offset_count -= gone_count;
         for (topic, partition) in gone {
@@ -131,12 +133,12 @@ impl GroupCoordinator {
         if is_over {
             self.remove_group(group_id, effects);
         }
-        Swept { gone_count, looked, until, is_done }
+        SweepStep { gone_count, looked, until, is_done }
     }
 }
 
 /// The result of a slice whose tombstones are written.
-struct Swept {
+struct SweepStep {
     gone_count: usize,
     looked: usize,
     until: Option<TopicName>,

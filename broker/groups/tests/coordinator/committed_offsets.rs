@@ -4,7 +4,7 @@
 use ouzel_groups::{GroupConfig, GroupError, GroupRecord, WallMs};
 use ouzel_protocol::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 
-use crate::support::{GROUP, Joining, Scene, WALL_START, again, caller, hasty, subscription};
+use crate::support::{GROUP, JoinFields, Scene, WALL_START, again, caller, hasty, subscription};
 
 const NOBODY: i32 = -1;
 
@@ -15,7 +15,7 @@ fn a_consumer_that_is_no_member_commits_to_an_empty_group_only() {
     assert_eq!((scene.state(), scene.offset("orders", 0)), ("Empty", Some(7)));
     let illegal = scene.commit(caller("a", 1), "orders", 0, 8);
     assert_eq!(illegal, Err(GroupError::UnknownMember), "who claims a generation has to be in it");
-    let ids = scene.stable(&[Joining::default()]);
+    let ids = scene.stable(&[JoinFields::default()]);
     assert_eq!(scene.commit(caller("", NOBODY), "orders", 0, 8), Err(GroupError::UnknownMember));
     assert_eq!(scene.offset("orders", 0), Some(7), "a refusal changes nothing");
     scene.leave(&[(&ids[0], None)]);
@@ -28,7 +28,7 @@ fn a_commit_needs_the_current_generation_and_counts_as_a_heartbeat() {
     let unknown = scene.commit(caller("a", 3), "orders", 0, 1);
     assert_eq!(unknown, Err(GroupError::UnknownGroup), "no such group, and none is made");
     assert_eq!(scene.coordinator.group_count(), 0);
-    let ids = scene.stable(&[Joining::default(), Joining::default()]);
+    let ids = scene.stable(&[JoinFields::default(), JoinFields::default()]);
     assert_eq!(scene.commit(caller(&ids[0], 2), "orders", 0, 5), Ok(()));
     for generation in [NOBODY, 1, 3] {
         let refused = scene.commit(caller(&ids[0], generation), "orders", 0, 6);
@@ -40,9 +40,9 @@ fn a_commit_needs_the_current_generation_and_counts_as_a_heartbeat() {
         assert_eq!(scene.heartbeat(caller(&ids[1], 2)), Ok(()));
         assert_eq!(scene.commit(caller(&ids[0], 2), "orders", 0, 6), Ok(()));
     }
-    let waiter = scene.ask_join(&again(&ids[0], &Joining::default()));
+    let waiter = scene.ask_join(&again(&ids[0], &JoinFields::default()));
     assert_eq!(scene.commit(caller(&ids[1], 2), "orders", 1, 9), Ok(()), "before it joins again it says how far it is");
-    let other = scene.ask_join(&again(&ids[1], &Joining::default()));
+    let other = scene.ask_join(&again(&ids[1], &JoinFields::default()));
     assert!(scene.joined(waiter).is_ok() && scene.joined(other).is_ok());
     assert_eq!(scene.commit(caller(&ids[1], 3), "orders", 1, 9), Err(GroupError::RebalanceInProgress));
 }
@@ -102,7 +102,7 @@ fn offsets_in_use_are_not_deleted() {
     for topic in ["orders", "bills"] {
         scene.commit(caller("", NOBODY), topic, 0, 7).expect("anybody may");
     }
-    let ids = scene.stable(&[Joining::default()]);
+    let ids = scene.stable(&[JoinFields::default()]);
     let results = scene.delete_offsets("orders", &[0, 1]).expect("a group of consumers says what it uses");
     assert!(results[0].partitions.iter().all(|partition| partition.outcome == Err(GroupError::SubscribedToTopic)));
     let written = scene.log.len();
@@ -122,10 +122,10 @@ fn offsets_in_use_are_not_deleted() {
     scene.leave(&[(&ids[0], None)]);
     assert!(scene.delete_offsets("orders", &[0]).is_ok_and(|results| results[0].partitions[0].outcome.is_ok()));
 
-    let of_type = |protocol_type, metadata: &[u8]| Joining {
+    let of_type = |protocol_type, metadata: &[u8]| JoinFields {
         protocol_type,
         protocols: vec![("range", metadata.to_vec())],
-        ..Joining::default()
+        ..JoinFields::default()
     };
     let mut scene = Scene::new(hasty());
     scene.stable(&[of_type("connect", b"")]);
@@ -162,7 +162,7 @@ fn offsets_of_a_consumer_that_is_no_member_expire_by_their_commits_and_the_group
 #[test]
 fn the_retention_of_offsets_begins_when_the_group_is_empty() {
     let mut scene = Scene::new(brief());
-    let ids = scene.stable(&[Joining { session_ms: 1_800_000, ..Joining::default() }]);
+    let ids = scene.stable(&[JoinFields { session_ms: 1_800_000, ..JoinFields::default() }]);
     scene.commit(caller(&ids[0], 1), "orders", 0, 1).expect("a member commits");
     for _ in 0..5 {
         scene.pass(1_700_000);
@@ -182,7 +182,7 @@ fn the_retention_of_offsets_begins_when_the_group_is_empty() {
 #[test]
 fn offsets_of_topics_that_nobody_subscribes_to_expire_under_a_live_group() {
     let mut scene = Scene::new(brief());
-    let joining = Joining { session_ms: 1_800_000, ..Joining::default() };
+    let joining = JoinFields { session_ms: 1_800_000, ..JoinFields::default() };
     let ids = scene.stable(std::slice::from_ref(&joining));
     let mut opaque = scene.clone();
     for topic in ["orders", "bills"] {
@@ -198,7 +198,7 @@ fn offsets_of_topics_that_nobody_subscribes_to_expire_under_a_live_group() {
     // matter, so the offset is kept.
     opaque.commit(caller(&ids[0], 1), "bills", 0, 1).expect("a member commits");
     let protocols = vec![("range", subscription(&["bills"]))];
-    let waiter = opaque.ask_join(&Joining { protocols, ..again(&ids[0], &joining) });
+    let waiter = opaque.ask_join(&JoinFields { protocols, ..again(&ids[0], &joining) });
     assert!(opaque.joined(waiter).is_ok());
     let waiter = opaque.ask_sync(caller(&ids[0], 2), &[]);
     assert!(opaque.synced(waiter).is_ok());

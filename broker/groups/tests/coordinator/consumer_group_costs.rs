@@ -75,7 +75,7 @@ fn a_large_group_settles_and_its_heartbeats_do_not_allocate() {
     let mut log = Vec::new();
     let ids: Vec<String> = (0..MEMBERS).map(|number| format!("member-{number}")).collect();
     let start = Instant::now();
-    let mut told: Vec<HeartbeatOutcome> = Vec::new();
+    let mut outcomes: Vec<HeartbeatOutcome> = Vec::new();
     for id in &ids {
         let first = ConsumerGroupHeartbeatRequest {
             rebalance_timeout_ms: 60_000,
@@ -83,7 +83,7 @@ fn a_large_group_settles_and_its_heartbeats_do_not_allocate() {
             topic_partitions: Some(Array::EMPTY),
             ..beat(id, 0, None)
         };
-        told.push(hear(&mut groups, &mut log, &first));
+        outcomes.push(hear(&mut groups, &mut log, &first));
     }
     println!(
         "{MEMBERS} members of {PARTITIONS} partitions have joined in {:?}, {} records",
@@ -92,7 +92,7 @@ fn a_large_group_settles_and_its_heartbeats_do_not_allocate() {
     );
     let start = Instant::now();
     for _ in 0..4 {
-        for (id, last) in ids.iter().zip(&mut told) {
+        for (id, last) in ids.iter().zip(&mut outcomes) {
             let owned = last.assignment.clone();
             let outcome = hear(&mut groups, &mut log, &beat(id, last.epoch.0, owned.as_ref()));
             last.epoch = outcome.epoch;
@@ -101,12 +101,12 @@ fn a_large_group_settles_and_its_heartbeats_do_not_allocate() {
     }
     println!("they have settled in {:?}, {} records", start.elapsed(), log.len());
     assert_eq!(groups.list(&["Stable"], &["Consumer"]).len(), 1);
-    assert!(told.iter().all(|outcome| outcome.assignment.as_ref().unwrap().len() == PARTITIONS as usize / MEMBERS));
+    assert!(outcomes.iter().all(|outcome| outcome.assignment.as_ref().unwrap().len() == PARTITIONS as usize / MEMBERS));
 
     let mut effects = Effects::new();
     effects.responses.reserve(MEMBERS);
     let caller = HeartbeatCaller { client_id: "c", client_host: "/h", drawn: 0, makes_its_id: true };
-    let requests: Vec<_> = ids.iter().zip(&told).map(|(id, last)| beat(id, last.epoch.0, None)).collect();
+    let requests: Vec<_> = ids.iter().zip(&outcomes).map(|(id, last)| beat(id, last.epoch.0, None)).collect();
     let start = Instant::now();
     let taken = allocation_counter::measure(|| {
         for request in &requests {

@@ -8,7 +8,7 @@ use ouzel_protocol::TopicId;
 
 use crate::support::consumer::{beat, first, hear};
 use crate::support::orders::{ORDERS, Orders};
-use crate::support::{self, GROUP, Joining, Scene, again, caller, hasty};
+use crate::support::{self, GROUP, JoinFields, Scene, again, caller, hasty};
 
 fn scene(config: GroupConfig) -> Scene {
     let mut scene = Scene::new(config);
@@ -96,15 +96,15 @@ fn members_whose_requests_were_refused_by_the_broker_do_not_expire() {
 #[test]
 fn a_classic_rebalance_waits_for_members_whose_requests_were_refused() {
     let mut scene = scene(hasty());
-    let ids = scene.stable(&[Joining::default(), Joining::default()]);
-    let waiter = scene.ask_join(&again(&ids[0], &Joining::default()));
+    let ids = scene.stable(&[JoinFields::default(), JoinFields::default()]);
+    let waiter = scene.ask_join(&again(&ids[0], &JoinFields::default()));
     assert!(scene.is_parked(waiter));
     scene.coordinator.turned_away();
     scene.now = support::at(scene.now.monotonic.0 + 120_000);
     let effects = scene.coordinator.tick(scene.now);
     scene.take(effects);
     assert!(scene.is_parked(waiter), "the other could not join");
-    let other = scene.ask_join(&again(&ids[1], &Joining::default()));
+    let other = scene.ask_join(&again(&ids[1], &JoinFields::default()));
     for waiter in [waiter, other] {
         assert_eq!(scene.joined(waiter).expect("both are in").generation, Generation(3));
     }

@@ -3,7 +3,7 @@
 
 use ouzel_groups::{Caller, ClassicGroupState, Generation, GroupConfig, GroupError, GroupRecord, partition_for};
 
-use crate::support::{GROUP, Joining, Scene, again, caller, fixed, hasty};
+use crate::support::{GROUP, JoinFields, Scene, again, caller, fixed, hasty};
 
 #[test]
 fn an_illegal_join_is_refused_and_creates_no_group() {
@@ -11,18 +11,18 @@ fn an_illegal_join_is_refused_and_creates_no_group() {
     let big = vec![("range", vec![0; 4 * 1024 * 1024])];
     let many = (0..33).map(|_| ("range", Vec::new())).collect();
     let cases = [
-        (Joining { group: "", ..Joining::default() }, "illegal group id"),
-        (Joining { group: &long[..1_025], ..Joining::default() }, "illegal group id"),
-        (Joining { session_ms: 5_999, ..Joining::default() }, "expected 6000 to 1800000 ms"),
-        (Joining { session_ms: 1_800_001, ..Joining::default() }, "expected 6000 to 1800000 ms"),
-        (Joining { session_ms: -1, ..Joining::default() }, "expected 6000 to 1800000 ms"),
-        (Joining { member_id: &long, ..Joining::default() }, "a member id of 4097 bytes"),
-        (Joining { instance_id: Some(&long), ..Joining::default() }, "a group instance id of 4097 bytes"),
-        (Joining { protocol_type: &long, ..Joining::default() }, "a protocol type of 4097 bytes"),
-        (Joining { protocols: vec![(&long, Vec::new())], ..Joining::default() }, "a protocol name of 4097 bytes"),
-        (Joining { protocols: big, ..Joining::default() }, "a member's metadata of 4194309 bytes"),
-        (Joining { protocols: many, ..Joining::default() }, "are incompatible with"),
-        (Joining { member_id: "a", ..Joining::default() }, "no such member"),
+        (JoinFields { group: "", ..JoinFields::default() }, "illegal group id"),
+        (JoinFields { group: &long[..1_025], ..JoinFields::default() }, "illegal group id"),
+        (JoinFields { session_ms: 5_999, ..JoinFields::default() }, "expected 6000 to 1800000 ms"),
+        (JoinFields { session_ms: 1_800_001, ..JoinFields::default() }, "expected 6000 to 1800000 ms"),
+        (JoinFields { session_ms: -1, ..JoinFields::default() }, "expected 6000 to 1800000 ms"),
+        (JoinFields { member_id: &long, ..JoinFields::default() }, "a member id of 4097 bytes"),
+        (JoinFields { instance_id: Some(&long), ..JoinFields::default() }, "a group instance id of 4097 bytes"),
+        (JoinFields { protocol_type: &long, ..JoinFields::default() }, "a protocol type of 4097 bytes"),
+        (JoinFields { protocols: vec![(&long, Vec::new())], ..JoinFields::default() }, "a protocol name of 4097 bytes"),
+        (JoinFields { protocols: big, ..JoinFields::default() }, "a member's metadata of 4194309 bytes"),
+        (JoinFields { protocols: many, ..JoinFields::default() }, "are incompatible with"),
+        (JoinFields { member_id: "a", ..JoinFields::default() }, "no such member"),
     ];
     let mut scene = Scene::new(hasty());
     for (joining, expected) in cases {
@@ -35,7 +35,8 @@ fn an_illegal_join_is_refused_and_creates_no_group() {
 
 #[test]
 fn the_stored_metadata_of_a_group_has_a_limit() {
-    let joining = Joining { protocols: vec![("range", vec![0; 3 * 1024 * 1024])], version: 3, ..Joining::default() };
+    let joining =
+        JoinFields { protocols: vec![("range", vec![0; 3 * 1024 * 1024])], version: 3, ..JoinFields::default() };
     let mut scene = Scene::new(GroupConfig::default());
     let mut waiters: Vec<_> = (0..6).map(|_| scene.ask_join(&joining)).collect();
     let last = waiters.pop().expect("there are six");
@@ -46,7 +47,7 @@ fn the_stored_metadata_of_a_group_has_a_limit() {
     let part = vec![0; 16 * 1024 * 1024 + 1];
     let waiter = scene.ask_sync(caller(&ids[0], 1), &[(&ids[0], &part)]);
     assert!(matches!(scene.synced(waiter), Err(GroupError::TooLarge { what: "the group's assignment", .. })));
-    let changed = Joining { protocols: vec![("range", vec![1; 3 * 1024 * 1024])], ..joining };
+    let changed = JoinFields { protocols: vec![("range", vec![1; 3 * 1024 * 1024])], ..joining };
     let waiter = scene.ask_join(&again(&ids[0], &changed));
     assert!(scene.is_parked(waiter), "what it said before counts no more");
 }
@@ -54,7 +55,7 @@ fn the_stored_metadata_of_a_group_has_a_limit() {
 #[test]
 fn a_restarted_coordinator_continues_from_its_log() {
     let mut scene = Scene::new(hasty());
-    let ids = scene.stable(&[Joining::default(), fixed("b")]);
+    let ids = scene.stable(&[JoinFields::default(), fixed("b")]);
     scene.commit(caller(&ids[0], 2), "orders", 3, 77).expect("a member commits");
     let before = scene.coordinator.describe_classic(GROUP);
     scene.pass(8_000);
@@ -74,7 +75,7 @@ fn a_restarted_coordinator_continues_from_its_log() {
     assert_eq!(scene.state(), "Empty");
     scene.restart();
     assert_eq!(scene.state(), "Empty");
-    let waiter = scene.join_twice(&Joining::default());
+    let waiter = scene.join_twice(&JoinFields::default());
     assert_eq!(scene.joined(waiter).expect("it begins anew").generation, Generation(4), "generations go on");
 }
 
@@ -100,7 +101,7 @@ fn a_record_that_contradicts_itself_is_refused() {
 #[test]
 fn a_group_that_was_stored_with_too_many_members_rebalances() {
     let mut scene = Scene::new(hasty());
-    let ids = scene.stable(&[Joining::default(), Joining::default()]);
+    let ids = scene.stable(&[JoinFields::default(), JoinFields::default()]);
     let mut scene = Scene::restarted(GroupConfig { member_count_max: 1, ..hasty() }, scene.log, 0, 100);
     assert_eq!(scene.heartbeat(caller(&ids[0], 2)), Err(GroupError::RebalanceInProgress));
 }
@@ -111,8 +112,8 @@ fn groups_are_listed_described_and_deleted() {
     scene.commit(caller("", -1), "orders", 0, 1).expect("anybody may");
     assert_eq!(scene.delete_group(), Ok(()));
     assert_eq!(scene.delete_group(), Err(GroupError::UnknownGroup));
-    let ids = scene.stable(&[Joining::default()]);
-    scene.join_twice(&Joining { group: "a", protocol_type: "connect", ..Joining::default() });
+    let ids = scene.stable(&[JoinFields::default()]);
+    scene.join_twice(&JoinFields { group: "a", protocol_type: "connect", ..JoinFields::default() });
     let list = |scene: &Scene, states: &[&str], kinds: &[&str]| {
         let listed = scene.coordinator.list(states, kinds);
         listed.iter().map(|group| format!("{}:{}", group.group_id, group.state)).collect::<Vec<_>>().join(" ")

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ouzel_groups::{
     ClassicGroupState, ClassicMemberState, ClassicProtocol, ClassicSubscription, CommittedOffset, ConsumerRecord,
     CurrentAssignment, Effects, Generation, GroupConfig, GroupCoordinator, GroupRecord, HeartbeatCaller, JoinRequest,
-    Leaving, MemberState, MonotonicMs, Now, PartitionSet, ResolvedPattern, SnapshotCursor, StoredConsumerGroup,
+    LeavingMember, MemberState, MonotonicMs, Now, PartitionSet, ResolvedPattern, SnapshotCursor, StoredConsumerGroup,
     Subscription, TopicPartition, Waiter, WallMs,
 };
 use ouzel_protocol::kafka::ConsumerGroupHeartbeatRequest;
@@ -24,9 +24,9 @@ const GROUPS: [&str; 2] = ["a", "b"];
 const MEMBERS: [&str; 4] = ["", "one", "two", "three"];
 const NUMBERS: [i32; 6] = [i32::MIN, -2, -1, 0, 3, i32::MAX];
 
-struct Any(SmallRng);
+struct Generator(SmallRng);
 
-impl Any {
+impl Generator {
     fn of<T: Copy>(&mut self, of: &[T]) -> T {
         of[self.0.random_range(0..of.len())]
     }
@@ -150,7 +150,7 @@ impl Any {
 }
 
 /// Sends a random request from a random member to a random group: a heartbeat, a join, a leave or a KIP-848 heartbeat.
-fn ask(groups: &mut GroupCoordinator, now: Now, any: &mut Any, waiter: &mut u64) -> Effects {
+fn ask(groups: &mut GroupCoordinator, now: Now, any: &mut Generator, waiter: &mut u64) -> Effects {
     *waiter += 1;
     let (group_id, member_id) = (any.of(&GROUPS), any.of(&MEMBERS));
     let number = any.of(&NUMBERS);
@@ -176,7 +176,7 @@ fn ask(groups: &mut GroupCoordinator, now: Now, any: &mut Any, waiter: &mut u64)
             };
             groups.join(now, Waiter(*waiter), group_id, request)
         }
-        2 => groups.leave(now, Waiter(*waiter), group_id, &[Leaving { member_id, instance_id: None }]),
+        2 => groups.leave(now, Waiter(*waiter), group_id, &[LeavingMember { member_id, instance_id: None }]),
         _ => {
             let request = ConsumerGroupHeartbeatRequest {
                 group_id,
@@ -202,7 +202,7 @@ fn a_log_that_contradicts_itself_is_loaded_and_served() {
     let (mut refused, mut loaded) = (0, 0);
     for seed in seeds(SCHEDULES) {
         let _seed = SeedOnPanic(seed);
-        let mut any = Any(SmallRng::seed_from_u64(seed));
+        let mut any = Generator(SmallRng::seed_from_u64(seed));
         let mut groups = GroupCoordinator::new(GroupConfig::default());
         groups.set_topics(Arc::new(Orders(3)));
         for _ in 0..any.0.random_range(1..40) {

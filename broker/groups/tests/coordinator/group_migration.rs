@@ -11,7 +11,7 @@ use ouzel_protocol::kafka::{
 
 use crate::support::consumer::{beat, first, hear};
 use crate::support::orders::{ORDERS, Orders};
-use crate::support::{GROUP, Joining, Scene, again, caller, fixed, hasty, subscription};
+use crate::support::{GROUP, JoinFields, Scene, again, caller, fixed, hasty, subscription};
 
 fn scene(config: GroupConfig) -> Scene {
     let mut scene = Scene::new(config);
@@ -44,16 +44,16 @@ fn read(assignment: &[u8]) -> Vec<i32> {
 
 /// Returns the subscription of a cooperative consumer that owns `partitions`.
 fn having(partitions: &[i32]) -> Vec<(&'static str, Vec<u8>)> {
-    let mut told = subscription(&["orders"]);
+    let mut metadata = subscription(&["orders"]);
     // A list of owned partitions has the same format as the list in an assignment.
     let encoded = bytes(partitions);
-    told.extend_from_slice(&encoded[2..encoded.len() - 4]);
-    vec![("range", told)]
+    metadata.extend_from_slice(&encoded[2..encoded.len() - 4]);
+    vec![("range", metadata)]
 }
 
 /// Creates a classic group with one member, which has all partitions. Returns the id of the member.
 fn classic_group(scene: &mut Scene) -> String {
-    let joining = Joining { protocols: having(&[]), ..Joining::default() };
+    let joining = JoinFields { protocols: having(&[]), ..JoinFields::default() };
     let waiter = scene.join_twice(&joining);
     scene.pass(0);
     let member_id = scene.joined(waiter).expect("it joins").member_id.to_string();
@@ -64,7 +64,7 @@ fn classic_group(scene: &mut Scene) -> String {
 }
 
 fn rejoin(scene: &mut Scene, member_id: &str, owned: &[i32]) -> JoinOutcome {
-    let waiter = scene.ask_join(&again(member_id, &Joining { protocols: having(owned), ..Joining::default() }));
+    let waiter = scene.ask_join(&again(member_id, &JoinFields { protocols: having(owned), ..JoinFields::default() }));
     scene.joined(waiter).expect("it joins")
 }
 
@@ -88,7 +88,7 @@ fn an_empty_group_takes_the_protocol_of_its_next_member_and_keeps_its_epochs_ris
     assert_eq!(scene.coordinator.describe_consumer(GROUP).unwrap().members.len(), 1);
 
     hear(&mut scene, &beat("new", -1)).unwrap();
-    let waiter = scene.join_twice(&Joining::default());
+    let waiter = scene.join_twice(&JoinFields::default());
     scene.pass(0);
     assert!(scene.joined(waiter).unwrap().generation > outcome.epoch);
     assert_eq!((scene.coordinator.describe_consumer(GROUP), scene.offset("orders", 3)), (None, Some(77)));
@@ -105,8 +105,8 @@ fn a_live_group_is_upgraded_and_its_members_read_on() {
     // The old member keeps its partitions until it gives them back, even if the coordinator restarts.
     restart(&mut scene);
     let members = scene.coordinator.describe_consumer(GROUP).unwrap().members;
-    let held: Vec<_> = members.iter().map(|member| member.current.assigned.len()).collect();
-    assert_eq!(held.iter().sum::<usize>(), 6);
+    let counts: Vec<_> = members.iter().map(|member| member.current.assigned.len()).collect();
+    assert_eq!(counts.iter().sum::<usize>(), 6);
     assert_eq!(scene.heartbeat(caller(&old, 1)), Err(GroupError::RebalanceInProgress));
     assert_eq!(sync(&mut scene, &old, Generation(1)), Err(GroupError::RebalanceInProgress));
 
@@ -169,17 +169,17 @@ fn a_group_is_downgraded_when_a_classic_member_replaces_its_last_consumer_protoc
     let mut scene = scene(hasty());
     let old = classic_group(&mut scene);
     hear(&mut scene, &ConsumerGroupHeartbeatRequest { instance_id: Some("instance"), ..first("new") }).unwrap();
-    let waiter = scene.join_twice(&Joining { protocols: having(&[]), ..Joining::default() });
+    let waiter = scene.join_twice(&JoinFields { protocols: having(&[]), ..JoinFields::default() });
     let third = scene.joined(waiter).expect("it joins").member_id.to_string();
     let joined = rejoin(&mut scene, &old, &[]);
     assert_eq!((joined.generation.0, sync(&mut scene, &old, joined.generation).unwrap().len()), (3, 2));
     // A new epoch has begun, and no member has reached it yet.
     scene.leave(&[(&third, None)]);
-    let waiter = scene.ask_join(&Joining { protocols: having(&[]), ..fixed("instance") });
+    let waiter = scene.ask_join(&JoinFields { protocols: having(&[]), ..fixed("instance") });
     assert!(scene.is_parked(waiter), "it waits for the others");
     assert_eq!(scene.heartbeat(caller(&old, 3)), Err(GroupError::RebalanceInProgress));
     assert_eq!(scene.commit(caller(&old, 3), "orders", 0, 7), Ok(()));
-    let again = scene.ask_join(&again(&old, &Joining { protocols: having(&[]), ..Joining::default() }));
+    let again = scene.ask_join(&again(&old, &JoinFields { protocols: having(&[]), ..JoinFields::default() }));
     for waiter in [waiter, again] {
         assert_eq!(scene.joined(waiter).expect("all are in").generation, Generation(4));
     }
@@ -189,7 +189,7 @@ fn a_group_is_downgraded_when_a_classic_member_replaces_its_last_consumer_protoc
 #[test]
 fn members_that_wait_when_a_group_is_upgraded_join_again() {
     let mut scene = scene(GroupConfig::default());
-    let waiting = scene.join_twice(&Joining { protocols: having(&[]), ..Joining::default() });
+    let waiting = scene.join_twice(&JoinFields { protocols: having(&[]), ..JoinFields::default() });
     assert!(scene.is_parked(waiting));
     let outcome = hear(&mut scene, &first("new")).unwrap();
     assert_eq!(numbers(&outcome).len(), 3, "nobody had anything");
@@ -215,7 +215,7 @@ fn a_group_that_cannot_be_upgraded_stays_classic() {
     }
     // The leader's assignment bytes cannot be decoded, so the group cannot be upgraded.
     let mut scene = scene(hasty());
-    scene.stable(&[Joining { protocols: having(&[]), ..Joining::default() }]);
+    scene.stable(&[JoinFields { protocols: having(&[]), ..JoinFields::default() }]);
     assert_eq!(hear(&mut scene, &first("new")), Err(GroupError::UnknownGroup));
     assert_eq!(scene.state(), "Stable");
     let written = scene.log.len();
@@ -228,9 +228,9 @@ fn a_group_that_cannot_be_upgraded_stays_classic() {
 fn members_of_the_classic_protocol_follow_its_rules() {
     let mut scene = scene(hasty());
     hear(&mut scene, &first("new")).unwrap();
-    let waiter = scene.ask_join(&Joining { protocol_type: "connect", version: 3, ..Joining::default() });
+    let waiter = scene.ask_join(&JoinFields { protocol_type: "connect", version: 3, ..JoinFields::default() });
     assert_eq!(scene.refused(waiter), GroupError::InconsistentProtocol);
-    let waiter = scene.ask_join(&Joining { protocols: having(&[]), ..Joining::default() });
+    let waiter = scene.ask_join(&JoinFields { protocols: having(&[]), ..JoinFields::default() });
     let refusal = scene.joined(waiter).expect_err("it gets an id first");
     assert_eq!(refusal.error, GroupError::MemberIdRequired);
     let member_id = refusal.member_id.unwrap().to_string();
@@ -238,10 +238,10 @@ fn members_of_the_classic_protocol_follow_its_rules() {
     assert!(sync(&mut scene, &member_id, joined.generation).unwrap().is_empty());
     assert_eq!(scene.heartbeat(caller("new", 2)), Err(GroupError::UnknownMember), "it speaks the other protocol");
     // A new member must have a protocol in common with the classic member.
-    let waiter = scene.ask_join(&Joining {
+    let waiter = scene.ask_join(&JoinFields {
         protocols: vec![("sticky", having(&[])[0].1.clone())],
         version: 3,
-        ..Joining::default()
+        ..JoinFields::default()
     });
     assert_eq!(scene.refused(waiter), GroupError::InconsistentProtocol);
 
@@ -278,7 +278,7 @@ fn a_member_that_ignores_a_request_to_rejoin_is_removed() {
 fn a_consumer_protocol_member_replaces_a_static_classic_member() {
     let mut scene = scene(hasty());
     hear(&mut scene, &first("new")).unwrap();
-    let waiter = scene.ask_join(&Joining { protocols: having(&[]), ..fixed("instance") });
+    let waiter = scene.ask_join(&JoinFields { protocols: having(&[]), ..fixed("instance") });
     let old = scene.joined(waiter).unwrap().member_id.to_string();
     let upgraded = ConsumerGroupHeartbeatRequest { instance_id: Some("instance"), ..first("upgraded") };
     hear(&mut scene, &upgraded).unwrap();
@@ -291,7 +291,7 @@ fn a_consumer_protocol_member_replaces_a_static_classic_member() {
 fn a_static_member_of_the_classic_protocol_that_joins_again_without_its_instance_keeps_it() {
     let mut scene = scene(hasty());
     hear(&mut scene, &first("new")).unwrap();
-    let waiter = scene.ask_join(&Joining { protocols: having(&[]), ..fixed("instance") });
+    let waiter = scene.ask_join(&JoinFields { protocols: having(&[]), ..fixed("instance") });
     let old = scene.joined(waiter).unwrap().member_id.to_string();
     rejoin(&mut scene, &old, &[]);
     let instances = |scene: &Scene| {
@@ -308,10 +308,10 @@ fn a_static_member_of_the_classic_protocol_that_joins_again_without_its_instance
     let members = scene.coordinator.describe_consumer(GROUP).unwrap().members;
     assert_eq!(members.iter().map(|member| member.target.len()).sum::<usize>(), 6);
     assert!(scene.leave(&[(&old, None)]).iter().all(|member| member.outcome.is_ok()));
-    let told = hear(&mut scene, &first("other")).unwrap();
-    assert!(told.epoch > Generation(3), "without it");
+    let outcome = hear(&mut scene, &first("other")).unwrap();
+    assert!(outcome.epoch > Generation(3), "without it");
     // The instance id is free again, so another member can join with it.
-    let waiter = scene.ask_join(&Joining { protocols: having(&[]), ..fixed("instance") });
+    let waiter = scene.ask_join(&JoinFields { protocols: having(&[]), ..fixed("instance") });
     assert!(scene.joined(waiter).is_ok());
 }
 
@@ -321,7 +321,7 @@ fn an_upgrade_reassigns_no_partition_before_its_owner_is_asked_to_revoke_it() {
     let old = classic_group(&mut scene);
     // The member is its own leader and assigns itself only three partitions, so three have no owner in the new
     // generation. The response is lost.
-    let joining = Joining { protocols: having(&[0, 1, 2, 3, 4, 5]), ..Joining::default() };
+    let joining = JoinFields { protocols: having(&[0, 1, 2, 3, 4, 5]), ..JoinFields::default() };
     let waiter = scene.ask_join(&again(&old, &joining));
     let generation = scene.joined(waiter).expect("it joins").generation;
     let _ = scene.ask_sync(caller(&old, generation.0), &[(&old, &bytes(&[0, 1, 2]))]);

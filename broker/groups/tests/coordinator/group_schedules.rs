@@ -7,7 +7,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use crate::support::seeds::{SeedOnPanic, seeds};
-use crate::support::shard::{Commanded, Shard};
+use crate::support::shard::{Coverage, Shard};
 
 const SCHEDULES: u64 = 3_000;
 const EVENTS: usize = 250;
@@ -32,7 +32,7 @@ fn random_event(rng: &mut SmallRng, shard: &mut Shard) {
 
 #[test]
 fn every_schedule_keeps_the_invariants_and_ends_in_a_stable_group() {
-    let mut done = Commanded::default();
+    let mut done = Coverage::default();
     for seed in seeds(SCHEDULES) {
         let _seed = SeedOnPanic(seed);
         let mut rng = SmallRng::seed_from_u64(seed);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ouzel_groups::{
     Caller, CommitPartition, CommitTopic, DeleteTopicOffsets, Effects, Generation, GroupConfig, GroupRecord,
-    HeartbeatCaller, Leaving, OffsetCommitRequest, Response, SnapshotCursor, SyncRequest, TopicView, Topics,
+    HeartbeatCaller, LeavingMember, OffsetCommitRequest, Response, SnapshotCursor, SyncRequest, TopicView, Topics,
 };
 use ouzel_protocol::kafka::{Array, ConsumerGroupHeartbeatRequest, MemberTopic};
 use ouzel_protocol::{MetadataVersion, Offset, PartitionIndex, TopicId};
@@ -14,7 +14,7 @@ use rand::{RngExt, SeedableRng};
 
 use crate::support::seeds::{SeedOnPanic, seeds};
 use crate::support::snapshot::{Snapshots, all};
-use crate::support::{Joining, Scene, hasty, subscription};
+use crate::support::{JoinFields, Scene, hasty, subscription};
 
 const SCHEDULES: u64 = 400;
 const EVENTS: usize = 300;
@@ -126,7 +126,7 @@ impl Schedule {
         let known = known.filter(|_| self.rng.random_bool(0.7));
         let member_id = known.map(|at| self.members[at].member_id.clone()).unwrap_or_default();
         let protocols = vec![("range", subscription(&[self.pick(&TOPICS)]))];
-        let joining = Joining { group, member_id: &member_id, protocols, ..Joining::default() };
+        let joining = JoinFields { group, member_id: &member_id, protocols, ..JoinFields::default() };
         self.scene.join_twice(&joining);
     }
 
@@ -214,7 +214,7 @@ impl Schedule {
             return;
         }
         let waiter = self.scene.waiter();
-        let leaving = [Leaving { member_id: &member.member_id, instance_id: None }];
+        let leaving = [LeavingMember { member_id: &member.member_id, instance_id: None }];
         let effects = self.scene.coordinator.leave(self.scene.now, waiter, member.group, &leaving);
         self.scene.take(effects);
     }
@@ -222,8 +222,8 @@ impl Schedule {
     fn delete_offsets(&mut self, group: &str) {
         let waiter = self.scene.waiter();
         let topic = self.pick(&TOPICS);
-        let asked = [DeleteTopicOffsets { topic, partitions: (0..4).map(PartitionIndex).collect() }];
-        let effects = self.scene.coordinator.delete_offsets(waiter, group, &asked);
+        let topics = [DeleteTopicOffsets { topic, partitions: (0..4).map(PartitionIndex).collect() }];
+        let effects = self.scene.coordinator.delete_offsets(waiter, group, &topics);
         self.scene.take(effects);
     }
 

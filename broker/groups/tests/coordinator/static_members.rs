@@ -2,7 +2,7 @@
 
 use ouzel_groups::{Generation, GroupConfig, GroupError, GroupRecord};
 
-use crate::support::{Joining, Scene, again, caller, fixed, hasty, instance};
+use crate::support::{JoinFields, Scene, again, caller, fixed, hasty, instance};
 
 #[test]
 fn a_static_member_that_restarts_causes_no_rebalance_and_fences_its_old_member_id() {
@@ -37,7 +37,7 @@ fn a_static_leader_that_restarts_does_not_assign_again() {
     for version in [8, 9] {
         let mut scene = Scene::new(hasty());
         let ids = scene.stable(&[fixed("a"), fixed("b")]);
-        let waiter = scene.ask_join(&Joining { version, ..fixed("a") });
+        let waiter = scene.ask_join(&JoinFields { version, ..fixed("a") });
         let outcome = scene.joined(waiter).expect("it takes its own place");
         assert_eq!(outcome.skip_assignment, version == 9);
         if version == 9 {
@@ -60,7 +60,7 @@ fn a_static_leader_that_restarts_does_not_assign_again() {
 
 #[test]
 fn a_static_member_that_changes_the_protocol_causes_a_rebalance() {
-    let both = |first: &'static str, second: &'static str| Joining {
+    let both = |first: &'static str, second: &'static str| JoinFields {
         protocols: vec![(first, Vec::new()), (second, Vec::new())],
         ..fixed("a")
     };
@@ -90,7 +90,7 @@ fn a_static_member_that_restarts_while_the_leader_assigns_causes_a_rebalance() {
 
 #[test]
 fn a_static_member_may_miss_a_rebalance_but_not_its_session() {
-    let joining = |name| Joining { rebalance_ms: 5_000, session_ms: 20_000, ..fixed(name) };
+    let joining = |name| JoinFields { rebalance_ms: 5_000, session_ms: 20_000, ..fixed(name) };
     let mut scene = Scene::new(hasty());
     let ids = scene.stable(&[joining("a"), joining("b")]);
     let leader = scene.ask_join(&again(&ids[0], &joining("a")));
@@ -110,15 +110,15 @@ fn a_static_member_may_miss_a_rebalance_but_not_its_session() {
 
 #[test]
 fn a_group_of_static_members_that_are_all_away_waits_for_their_sessions() {
-    let joining = Joining { rebalance_ms: 2_000, session_ms: 20_000, ..fixed("a") };
+    let joining = JoinFields { rebalance_ms: 2_000, session_ms: 20_000, ..fixed("a") };
     let mut scene = Scene::new(hasty());
     scene.stable(&[joining]);
-    let waiter = scene.ask_join(&Joining { version: 3, rebalance_ms: 2_000, ..Joining::default() });
+    let waiter = scene.ask_join(&JoinFields { version: 3, rebalance_ms: 2_000, ..JoinFields::default() });
     assert!(scene.is_parked(waiter));
     scene.pass(2_000);
     assert!(scene.joined(waiter).is_ok());
 
-    let both = |name| Joining { rebalance_ms: 2_000, session_ms: 20_000, ..fixed(name) };
+    let both = |name| JoinFields { rebalance_ms: 2_000, session_ms: 20_000, ..fixed(name) };
     let mut scene = Scene::new(hasty());
     let ids = scene.stable(&[both("a"), both("b")]);
     assert_eq!(scene.leave(&[(&ids[0], Some("a"))])[0].outcome, Ok(()));

@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use ouzel_groups::{
     Caller, ClassicProtocol, CommitPartition, CommitTopic, DeleteTopicOffsets, Effects, Generation, GroupConfig,
-    GroupCoordinator, GroupError, GroupRecord, JoinOutcome, JoinRefusal, JoinRequest, Leaving, LeftMember, MonotonicMs,
-    Now, OffsetCommitRequest, Response, SyncOutcome, SyncRequest, TopicOutcomes, Waiter, WallMs,
+    GroupCoordinator, GroupError, GroupRecord, JoinOutcome, JoinRefusal, JoinRequest, LeavingMember, LeftMember,
+    MonotonicMs, Now, OffsetCommitRequest, Response, SyncOutcome, SyncRequest, TopicOutcomes, Waiter, WallMs,
 };
 use ouzel_protocol::{Offset, PartitionIndex, TopicId};
 
@@ -33,7 +33,7 @@ pub struct Scene {
     pub log: Vec<GroupRecord>,
     /// Responses that no test has taken yet.
     pub responses: BTreeMap<Waiter, Response>,
-    asked: BTreeSet<Waiter>,
+    waiters: BTreeSet<Waiter>,
     responded: BTreeSet<Waiter>,
     config: GroupConfig,
     drawn: u128,
@@ -41,7 +41,7 @@ pub struct Scene {
 
 /// The fields of a join request. By default a consumer joins with version 5 and the protocol `range`.
 #[derive(Clone, Debug)]
-pub struct Joining<'a> {
+pub struct JoinFields<'a> {
     pub group: &'a str,
     pub member_id: &'a str,
     pub instance_id: Option<&'a str>,
@@ -52,7 +52,7 @@ pub struct Joining<'a> {
     pub version: i16,
 }
 
-impl Default for Joining<'_> {
+impl Default for JoinFields<'_> {
     fn default() -> Self {
         Self {
             group: GROUP,
@@ -68,13 +68,13 @@ impl Default for Joining<'_> {
 }
 
 /// Returns the same join for a member that has an id.
-pub fn again<'a>(member_id: &'a str, joining: &Joining<'a>) -> Joining<'a> {
-    Joining { member_id, ..joining.clone() }
+pub fn again<'a>(member_id: &'a str, joining: &JoinFields<'a>) -> JoinFields<'a> {
+    JoinFields { member_id, ..joining.clone() }
 }
 
 /// Returns the join of a static member.
-pub fn fixed(instance_id: &str) -> Joining<'_> {
-    Joining { instance_id: Some(instance_id), ..Joining::default() }
+pub fn fixed(instance_id: &str) -> JoinFields<'_> {
+    JoinFields { instance_id: Some(instance_id), ..JoinFields::default() }
 }
 
 /// Returns the identity of a static member in its requests.
@@ -83,7 +83,7 @@ pub fn instance<'a>(member_id: &'a str, instance_id: &'a str, generation: i32) -
 }
 
 /// A topic with its id, and its partitions with offsets and metadata.
-pub type Committing<'a> = (&'a str, Option<u128>, &'a [(u32, u64, &'a str)]);
+pub type CommitFields<'a> = (&'a str, Option<u128>, &'a [(u32, u64, &'a str)]);
 
 /// Returns the subscription to these topics, as a consumer sends it to its leader.
 pub fn subscription(topics: &[&str]) -> Vec<u8> {
@@ -118,7 +118,7 @@ impl Scene {
             now: at(monotonic_ms),
             log: log.clone(),
             responses: BTreeMap::new(),
-            asked: BTreeSet::new(),
+            waiters: BTreeSet::new(),
             responded: BTreeSet::new(),
             config,
             drawn,
@@ -145,19 +145,19 @@ impl Scene {
     pub fn take(&mut self, effects: Effects) {
         self.log.extend(effects.records);
         for (waiter, response) in effects.responses {
-            assert!(self.asked.contains(&waiter), "{waiter:?} never asked");
+            assert!(self.waiters.contains(&waiter), "{waiter:?} never asked");
             assert!(self.responded.insert(waiter), "{waiter:?} has two responses: {response:?}");
             self.responses.insert(waiter, response);
         }
         self.coordinator.assert_invariants();
         let parked: BTreeSet<Waiter> = self.coordinator.parked().collect();
-        let owed: BTreeSet<Waiter> = self.asked.difference(&self.responded).copied().collect();
+        let owed: BTreeSet<Waiter> = self.waiters.difference(&self.responded).copied().collect();
         assert_eq!(parked, owed, "who is owed a response is parked, and nobody else");
     }
 
     pub fn waiter(&mut self) -> Waiter {
-        let waiter = Waiter(self.asked.len() as u64);
-        self.asked.insert(waiter);
+        let waiter = Waiter(self.waiters.len() as u64);
+        self.waiters.insert(waiter);
         waiter
     }
 
@@ -177,7 +177,7 @@ impl Scene {
         self.now = at(end);
     }
 
-    pub fn ask_join(&mut self, joining: &Joining<'_>) -> Waiter {
+    pub fn ask_join(&mut self, joining: &JoinFields<'_>) -> Waiter {
         let waiter = self.waiter();
         self.drawn += 1;
         let protocols = joining.protocols.iter().map(|(name, metadata)| ClassicProtocol {
@@ -203,13 +203,13 @@ impl Scene {
     }
 
     /// Sends a join as `ask_join` does. If the client is given an id, it joins again with the id.
-    pub fn join_twice(&mut self, joining: &Joining<'_>) -> Waiter {
+    pub fn join_twice(&mut self, joining: &JoinFields<'_>) -> Waiter {
         let waiter = self.ask_join(joining);
         match self.responses.get(&waiter) {
             Some(Response::Join(Err(JoinRefusal { member_id: Some(given), error: GroupError::MemberIdRequired }))) => {
                 let given = given.clone();
                 self.responses.remove(&waiter);
-                self.ask_join(&Joining { member_id: given.as_str(), ..joining.clone() })
+                self.ask_join(&JoinFields { member_id: given.as_str(), ..joining.clone() })
             }
             _ => waiter,
         }
@@ -240,8 +240,10 @@ impl Scene {
 
     pub fn leave(&mut self, leaving: &[(&str, Option<&str>)]) -> Vec<LeftMember> {
         let waiter = self.waiter();
-        let leaving: Vec<_> =
-            leaving.iter().map(|(member_id, instance_id)| Leaving { member_id, instance_id: *instance_id }).collect();
+        let leaving: Vec<_> = leaving
+            .iter()
+            .map(|(member_id, instance_id)| LeavingMember { member_id, instance_id: *instance_id })
+            .collect();
         let effects = self.coordinator.leave(self.now, waiter, GROUP, &leaving);
         self.take(effects);
         match self.responses.remove(&waiter) {
@@ -250,7 +252,7 @@ impl Scene {
         }
     }
 
-    pub fn ask_commit(&mut self, caller: Caller<'_>, topics: &[Committing<'_>]) -> Waiter {
+    pub fn ask_commit(&mut self, caller: Caller<'_>, topics: &[CommitFields<'_>]) -> Waiter {
         self.ask_commit_for(caller, None, topics)
     }
 
@@ -258,10 +260,10 @@ impl Scene {
         &mut self,
         caller: Caller<'_>,
         retention_ms: Option<u64>,
-        topics: &[Committing<'_>],
+        topics: &[CommitFields<'_>],
     ) -> Waiter {
         let waiter = self.waiter();
-        let mut asked = Vec::new();
+        let mut commit_topics = Vec::new();
         for (topic, topic_id, partitions) in topics {
             let partitions: Vec<CommitPartition<'_>> = partitions
                 .iter()
@@ -272,9 +274,9 @@ impl Scene {
                     metadata,
                 })
                 .collect();
-            asked.push(CommitTopic { topic, topic_id: topic_id.map(TopicId), partitions });
+            commit_topics.push(CommitTopic { topic, topic_id: topic_id.map(TopicId), partitions });
         }
-        let request = OffsetCommitRequest { caller, retention_ms, topics: asked };
+        let request = OffsetCommitRequest { caller, retention_ms, topics: commit_topics };
         let effects = self.coordinator.commit_offsets(self.now, waiter, GROUP, request);
         self.take(effects);
         waiter
@@ -321,7 +323,7 @@ impl Scene {
     }
 
     pub fn is_parked(&self, waiter: Waiter) -> bool {
-        assert!(self.asked.contains(&waiter));
+        assert!(self.waiters.contains(&waiter));
         !self.responded.contains(&waiter)
     }
 
@@ -356,7 +358,7 @@ impl Scene {
 
     /// Brings `members` into one stable generation and returns their ids in the same order, the leader first. The
     /// assignment of each member is one byte: its index.
-    pub fn stable(&mut self, members: &[Joining<'_>]) -> Vec<String> {
+    pub fn stable(&mut self, members: &[JoinFields<'_>]) -> Vec<String> {
         let mut waiters = vec![self.join_twice(&members[0])];
         self.pass(u64::from(self.config.initial_rebalance_delay_ms));
         let mut ids = vec![self.joined(waiters[0]).expect("the first joins").member_id.to_string()];
@@ -364,7 +366,7 @@ impl Scene {
             waiters.push(self.join_twice(member));
             // The new member has begun a rebalance, so the earlier members rejoin.
             for (at, id) in ids.clone().iter().enumerate() {
-                waiters[at] = self.ask_join(&Joining { member_id: id, ..members[at].clone() });
+                waiters[at] = self.ask_join(&JoinFields { member_id: id, ..members[at].clone() });
             }
             let outcomes: Vec<_> = waiters.iter().map(|waiter| self.responses.remove(waiter)).collect();
             let last = outcomes.into_iter().next_back().flatten();

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use ouzel_groups::{
     Caller, ClassicProtocol, CommitPartition, CommitTopic, Effects, Generation, GroupConfig, GroupCoordinator,
-    GroupError, GroupKind, GroupRecord, JoinRequest, Leaving, Now, OffsetCommitRequest, Response, SyncRequest, Waiter,
+    GroupError, GroupKind, GroupRecord, JoinRequest, LeavingMember, Now, OffsetCommitRequest, Response, SyncRequest,
+    Waiter,
 };
 use ouzel_protocol::{Offset, PartitionIndex};
 use rand::RngExt;
@@ -19,7 +20,7 @@ const TOPIC: &str = "orders";
 
 /// Counts of the events that the schedules are meant to reach.
 #[derive(Clone, Debug, Default)]
-pub struct Commanded {
+pub struct Coverage {
     pub assignments: usize,
     pub commits: usize,
     pub fenced: usize,
@@ -28,7 +29,7 @@ pub struct Commanded {
     pub rebalances: usize,
 }
 
-impl Commanded {
+impl Coverage {
     pub fn add(&mut self, other: &Self) {
         self.assignments += other.assignments;
         self.commits += other.commits;
@@ -45,7 +46,7 @@ impl Commanded {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-enum Place {
+enum ClientState {
     Out,
     Waits,
     /// In a generation. `members` has the member ids for the leader, and is empty for the others.
@@ -63,17 +64,17 @@ struct Client {
     version: i16,
     offer: usize,
     /// Raised by every crash. Responses to requests of an earlier life are ignored.
-    life: u32,
+    incarnation: u32,
     member_id: String,
     generation: i32,
-    place: Place,
+    state: ClientState,
     assigned: Vec<u8>,
     /// The last offset that the client has committed.
     consumed: u64,
 }
 
 #[derive(Clone, Debug)]
-enum Asked {
+enum PendingRequest {
     Join,
     Sync,
     Leave,
@@ -82,9 +83,9 @@ enum Asked {
 
 /// A member whose process has crashed, but which may still send requests.
 #[derive(Clone, Debug)]
-struct Ghost {
+struct CrashedMember {
     slot: usize,
-    life: u32,
+    incarnation: u32,
     member_id: String,
     generation: i32,
 }
@@ -95,11 +96,11 @@ pub struct Shard {
     now: Now,
     log: Vec<GroupRecord>,
     queue: VecDeque<Effects>,
-    owed: BTreeMap<Waiter, (usize, u32, Asked)>,
+    owed: BTreeMap<Waiter, (usize, u32, PendingRequest)>,
     next_waiter: u64,
     drawn: u128,
     clients: Vec<Client>,
-    ghosts: Vec<Ghost>,
+    crashed_members: Vec<CrashedMember>,
     /// The owner of each partition, by generation.
     given: BTreeMap<(i32, u8), String>,
     /// The assignment of each member by generation. The key is the instance id, or the member id if there is none.
@@ -109,7 +110,7 @@ pub struct Shard {
     /// Lives of static members whose successors have joined.
     replaced: BTreeSet<(usize, u32)>,
     last_generation: i32,
-    pub done: Commanded,
+    pub done: Coverage,
 }
 
 /// Returns the protocols of a client. Each client has `range` and `sticky`, because the log keeps only the chosen
@@ -132,7 +133,7 @@ impl Client {
     /// Handles an error of the coordinator as a client does. The client leaves its generation. It also forgets its
     /// member id, unless the error only asks it to rejoin.
     fn stumble(&mut self, error: &GroupError) {
-        self.place = Place::Out;
+        self.state = ClientState::Out;
         self.assigned.clear();
         match error {
             GroupError::RebalanceInProgress | GroupError::IllegalGeneration { .. } => {}
@@ -154,10 +155,10 @@ impl Shard {
             rebalance_ms: rng.random_range(4_000..30_000),
             version: rng.random_range(3..10),
             offer: rng.random_range(0..3),
-            life: 0,
+            incarnation: 0,
             member_id: String::new(),
             generation: -1,
-            place: Place::Out,
+            state: ClientState::Out,
             assigned: Vec::new(),
             consumed: 0,
         });
@@ -172,13 +173,13 @@ impl Shard {
             next_waiter: 0,
             drawn: 0,
             clients,
-            ghosts: Vec::new(),
+            crashed_members: Vec::new(),
             given: BTreeMap::new(),
             dealt: BTreeMap::new(),
             acknowledged: BTreeMap::new(),
             replaced: BTreeSet::new(),
             last_generation: 0,
-            done: Commanded::default(),
+            done: Coverage::default(),
         };
         let effects = shard.coordinator.start(shard.now);
         shard.queue.push_back(effects);
@@ -201,21 +202,21 @@ impl Shard {
         self.coordinator.describe_classic(GROUP).map_or(0, |group| group.generation.0)
     }
 
-    fn owe(&mut self, slot: usize, asked: Asked) -> Waiter {
+    fn owe(&mut self, slot: usize, request: PendingRequest) -> Waiter {
         let waiter = Waiter(self.next_waiter);
         self.next_waiter += 1;
-        self.owed.insert(waiter, (slot, self.clients[slot].life, asked));
+        self.owed.insert(waiter, (slot, self.clients[slot].incarnation, request));
         waiter
     }
 
     /// Sends the next request of a client.
     pub fn act(&mut self, slot: usize, commits: bool) {
-        match self.clients[slot].place.clone() {
-            Place::Out => self.join(slot),
-            Place::Waits => {}
-            Place::Joined { members } => self.sync(slot, &members),
-            Place::Assigned if commits => self.commit(slot),
-            Place::Assigned => {
+        match self.clients[slot].state.clone() {
+            ClientState::Out => self.join(slot),
+            ClientState::Waits => {}
+            ClientState::Joined { members } => self.sync(slot, &members),
+            ClientState::Assigned if commits => self.commit(slot),
+            ClientState::Assigned => {
                 let client = &self.clients[slot];
                 let (now, generation) = (self.now, self.coordinator_generation());
                 let outcome = self.coordinator.heartbeat(now, GROUP, client.caller());
@@ -237,10 +238,10 @@ impl Shard {
     }
 
     fn join(&mut self, slot: usize) {
-        let waiter = self.owe(slot, Asked::Join);
+        let waiter = self.owe(slot, PendingRequest::Join);
         self.drawn += 1;
         let client = &mut self.clients[slot];
-        client.place = Place::Waits;
+        client.state = ClientState::Waits;
         client.assigned.clear();
         let request = JoinRequest {
             member_id: &client.member_id,
@@ -261,9 +262,9 @@ impl Shard {
 
     /// Sends a sync. A leader assigns the partitions to the members that it was told.
     fn sync(&mut self, slot: usize, members: &[String]) {
-        let waiter = self.owe(slot, Asked::Sync);
+        let waiter = self.owe(slot, PendingRequest::Sync);
         let client = &mut self.clients[slot];
-        client.place = Place::Waits;
+        client.state = ClientState::Waits;
         let part = |at: usize| -> Arc<[u8]> {
             (0..PARTITIONS).filter(|partition| usize::from(*partition) % members.len() == at).collect()
         };
@@ -280,7 +281,7 @@ impl Shard {
         // Committed offsets of a partition rise with time, also across clients.
         let offset = self.now.monotonic.0 + self.next_waiter;
         self.clients[slot].consumed = offset;
-        let waiter = self.owe(slot, Asked::Commit { partition, offset });
+        let waiter = self.owe(slot, PendingRequest::Commit { partition, offset });
         let effects =
             send_commit(&mut self.coordinator, self.now, waiter, self.clients[slot].caller(), partition, offset);
         self.queue.push_back(effects);
@@ -291,43 +292,43 @@ impl Shard {
     pub fn crash(&mut self, slot: usize) {
         let client = &mut self.clients[slot];
         if !client.member_id.is_empty() {
-            let (life, member_id) = (client.life, client.member_id.clone());
-            self.ghosts.push(Ghost { slot, life, member_id, generation: client.generation });
+            let (incarnation, member_id) = (client.incarnation, client.member_id.clone());
+            self.crashed_members.push(CrashedMember { slot, incarnation, member_id, generation: client.generation });
         }
-        client.life += 1;
+        client.incarnation += 1;
         client.member_id.clear();
         client.generation = -1;
-        client.place = Place::Out;
+        client.state = ClientState::Out;
         client.assigned.clear();
     }
 
     /// Sends a heartbeat of a crashed member. It must be refused if a static member has taken its place.
     pub fn act_as_ghost(&mut self, which: usize) {
-        if self.ghosts.is_empty() {
+        if self.crashed_members.is_empty() {
             return;
         }
-        let ghost = self.ghosts[which % self.ghosts.len()].clone();
-        let instance_id = self.clients[ghost.slot].instance_id.clone();
+        let crashed = self.crashed_members[which % self.crashed_members.len()].clone();
+        let instance_id = self.clients[crashed.slot].instance_id.clone();
         let caller = Caller {
-            member_id: &ghost.member_id,
+            member_id: &crashed.member_id,
             instance_id: instance_id.as_deref(),
-            generation: Generation(ghost.generation),
+            generation: Generation(crashed.generation),
         };
         let outcome = self.coordinator.heartbeat(self.now, GROUP, caller);
-        if self.replaced.contains(&(ghost.slot, ghost.life)) {
+        if self.replaced.contains(&(crashed.slot, crashed.incarnation)) {
             let is_refused = matches!(outcome, Err(GroupError::FencedInstance | GroupError::UnknownMember));
-            assert!(is_refused, "{ghost:?} was replaced and is heard: {outcome:?}");
+            assert!(is_refused, "{crashed:?} was replaced and is heard: {outcome:?}");
             self.done.fenced += 1;
         }
     }
 
     pub fn leave(&mut self, slot: usize) {
-        if self.clients[slot].member_id.is_empty() || self.clients[slot].place == Place::Waits {
+        if self.clients[slot].member_id.is_empty() || self.clients[slot].state == ClientState::Waits {
             return;
         }
-        let waiter = self.owe(slot, Asked::Leave);
+        let waiter = self.owe(slot, PendingRequest::Leave);
         let client = &mut self.clients[slot];
-        let leaving = Leaving { member_id: &client.member_id, instance_id: client.instance_id.as_deref() };
+        let leaving = LeavingMember { member_id: &client.member_id, instance_id: client.instance_id.as_deref() };
         let effects = self.coordinator.leave(self.now, waiter, GROUP, &[leaving]);
         self.queue.push_back(effects);
         self.clients[slot].stumble(&GroupError::UnknownMember);
@@ -335,7 +336,7 @@ impl Shard {
 
     /// Changes the protocols of a client, which rejoins because of that.
     pub fn change(&mut self, slot: usize, offer: usize) {
-        if self.clients[slot].place == Place::Assigned {
+        if self.clients[slot].state == ClientState::Assigned {
             self.clients[slot].offer = offer;
             self.join(slot);
         }
@@ -366,10 +367,10 @@ impl Shard {
     }
 
     fn deliver(&mut self, waiter: Waiter, response: Response) {
-        let (slot, life, asked) = self.owed.remove(&waiter).expect("a waiter has one response");
-        let is_present = self.clients[slot].life == life;
-        match (asked, response) {
-            (Asked::Join, Response::Join(outcome)) if is_present => {
+        let (slot, incarnation, request) = self.owed.remove(&waiter).expect("a waiter has one response");
+        let is_present = self.clients[slot].incarnation == incarnation;
+        match (request, response) {
+            (PendingRequest::Join, Response::Join(outcome)) if is_present => {
                 let client = &mut self.clients[slot];
                 match outcome {
                     Ok(outcome) => {
@@ -378,9 +379,10 @@ impl Shard {
                         let is_leader = outcome.leader == outcome.member_id && !outcome.skip_assignment;
                         let members = outcome.members.iter().filter(|_| is_leader);
                         let members = members.map(|member| member.member_id.to_string()).collect();
-                        client.place = Place::Joined { members };
-                        self.replaced
-                            .extend((0..life).map(|earlier| (slot, earlier)).filter(|_| client.instance_id.is_some()));
+                        client.state = ClientState::Joined { members };
+                        self.replaced.extend(
+                            (0..incarnation).map(|earlier| (slot, earlier)).filter(|_| client.instance_id.is_some()),
+                        );
                     }
                     Err(refusal) => {
                         client.stumble(&refusal.error);
@@ -390,22 +392,22 @@ impl Shard {
                     }
                 }
             }
-            (Asked::Sync, Response::Sync(outcome)) => {
+            (PendingRequest::Sync, Response::Sync(outcome)) => {
                 if let Ok(outcome) = &outcome {
                     // `check_given` ignores members that have crashed since.
-                    self.check_given(slot, life, &outcome.assignment);
+                    self.check_given(slot, incarnation, &outcome.assignment);
                 }
                 let client = &mut self.clients[slot];
                 match outcome {
                     _ if !is_present => {}
                     Ok(outcome) => {
                         client.assigned = outcome.assignment.to_vec();
-                        client.place = Place::Assigned;
+                        client.state = ClientState::Assigned;
                     }
                     Err(error) => client.stumble(&error),
                 }
             }
-            (Asked::Commit { partition, offset }, Response::OffsetCommit(outcome)) => match outcome {
+            (PendingRequest::Commit { partition, offset }, Response::OffsetCommit(outcome)) => match outcome {
                 Ok(results) => {
                     assert_eq!(results[0].partitions[0].outcome, Ok(()));
                     let acknowledged = self.acknowledged.entry(partition).or_default();
@@ -413,22 +415,22 @@ impl Shard {
                     *acknowledged = offset;
                     self.done.commits += 1;
                 }
-                Err(error) if is_present && self.clients[slot].place == Place::Assigned => {
+                Err(error) if is_present && self.clients[slot].state == ClientState::Assigned => {
                     self.clients[slot].stumble(&error);
                 }
                 Err(_) => {}
             },
-            (Asked::Leave, Response::Leave(_)) => {}
-            (Asked::Join, Response::Join(_)) => {}
-            (asked, response) => panic!("{asked:?} has the response {response:?}"),
+            (PendingRequest::Leave, Response::Leave(_)) => {}
+            (PendingRequest::Join, Response::Join(_)) => {}
+            (request, response) => panic!("{request:?} has the response {response:?}"),
         }
     }
 
     /// Checks that no other member was given these partitions in the same generation. A static member that restarts
     /// counts as the same member.
-    fn check_given(&mut self, slot: usize, life: u32, assignment: &[u8]) {
+    fn check_given(&mut self, slot: usize, incarnation: u32, assignment: &[u8]) {
         let client = &self.clients[slot];
-        if client.life != life {
+        if client.incarnation != incarnation {
             return;
         }
         let who = client.instance_id.clone().unwrap_or_else(|| client.member_id.clone());
@@ -448,10 +450,13 @@ impl Shard {
         }
         self.done.lost_batches += self.queue.iter().filter(|effects| !effects.records.is_empty()).count();
         self.queue.clear();
-        for (slot, life, asked) in std::mem::take(&mut self.owed).into_values() {
+        for (slot, incarnation, request) in std::mem::take(&mut self.owed).into_values() {
             let client = &mut self.clients[slot];
-            if client.life == life && matches!(asked, Asked::Join | Asked::Sync) && client.place == Place::Waits {
-                client.place = Place::Out;
+            if client.incarnation == incarnation
+                && matches!(request, PendingRequest::Join | PendingRequest::Sync)
+                && client.state == ClientState::Waits
+            {
+                client.state = ClientState::Out;
             }
         }
         self.coordinator = self.rebuilt();
@@ -530,14 +535,14 @@ impl Shard {
             self.flush(usize::MAX);
             self.check();
         }
-        let places: Vec<_> = self.clients.iter().map(|client| (&client.member_id, &client.place)).collect();
-        panic!("not everybody is in: {places:?} {:?}", self.coordinator.describe_classic(GROUP));
+        let states: Vec<_> = self.clients.iter().map(|client| (&client.member_id, &client.state)).collect();
+        panic!("not everybody is in: {states:?} {:?}", self.coordinator.describe_classic(GROUP));
     }
 
     fn is_at_rest(&self) -> bool {
         let group = self.coordinator.describe_classic(GROUP);
         let is_whole = group.is_some_and(|group| group.state == "Stable" && group.members.len() == self.clients.len());
-        is_whole && self.clients.iter().all(|client| client.place == Place::Assigned)
+        is_whole && self.clients.iter().all(|client| client.state == ClientState::Assigned)
     }
 
     fn check_rest(&self) {

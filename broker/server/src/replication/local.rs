@@ -234,7 +234,7 @@ impl LocalReplica {
 
     /// Returns whether the leader takes more operations now (rule G12).
     pub(crate) fn has_room(&self) -> bool {
-        self.state().has_room(self.proposals.borrow().open_bytes())
+        self.state().has_capacity(self.proposals.borrow().open_bytes())
     }
 
     /// Waits until there is room, or this replica does not lead. Fails without a majority that keeps up, because

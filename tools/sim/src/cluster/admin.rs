@@ -85,9 +85,9 @@ async fn delete_records(clients: &Clients, nodes: &Processes, ledger: &SharedLed
     let Ledger { topic_id, partition, floor, log_start_max, .. } = *ledger.borrow();
     let to = floor.end.saturating_sub(clients.draw(3) * clients.draw(8));
     ledger.borrow_mut().log_start_max = log_start_max.max(to);
-    let asked: Vec<_> =
+    let responses: Vec<_> =
         nodes.shards().iter().map(|shard| shard.delete_records(topic_id, partition, Offset(to))).collect();
-    for response in asked {
+    for response in responses {
         if let Ok(Some(log_start)) = response.await {
             assert!(log_start.0 >= to, "DeleteRecords up to {to} returned {log_start}");
             let floor = &mut ledger.borrow_mut().floor;

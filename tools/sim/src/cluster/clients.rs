@@ -40,7 +40,7 @@ pub(super) struct Clients {
 }
 
 /// A batch that is not acknowledged.
-struct Pending {
+struct PendingBatch {
     sequence: u32,
     records: u32,
     request: Vec<u8>,
@@ -107,7 +107,7 @@ impl Clients {
         ProduceResponse::decode(&response).expect("a produce response").partitions[0].error
     }
 
-    fn next_batch(&self, ledger: &mut Ledger, producer: u32, load: Load) -> Pending {
+    fn next_batch(&self, ledger: &mut Ledger, producer: u32, load: Load) -> PendingBatch {
         let bytes = match load {
             Load::Random { large_every, .. } => {
                 self.draw(if self.draw(large_every) == 0 { 24_000 } else { 1_500 }) as usize
@@ -119,7 +119,7 @@ impl Clients {
         let partition =
             ProducePartition { topic_id: ledger.topic_id, partition: ledger.partition, batch: batch.into() };
         let request = ProduceRequest { acks: -1, timeout_ms: 30_000, timings: false, partitions: vec![partition] };
-        Pending { sequence, records, request: encoded(|out| request.encode(out)) }
+        PendingBatch { sequence, records, request: encoded(|out| request.encode(out)) }
     }
 
     /// Follows a partition, and sometimes goes back.
@@ -150,7 +150,12 @@ impl Clients {
 }
 
 /// Sends batches until all are acknowledged.
-async fn deliver(connection: &mut Connection, ledger: &SharedLedger, producer: u32, mut pending: VecDeque<Pending>) {
+async fn deliver(
+    connection: &mut Connection,
+    ledger: &SharedLedger,
+    producer: u32,
+    mut pending: VecDeque<PendingBatch>,
+) {
     let floor = ledger.borrow().floor;
     connection.misses = 0;
     loop {
@@ -165,7 +170,7 @@ async fn deliver(connection: &mut Connection, ledger: &SharedLedger, producer: u
                 check_refusal(result.error);
                 break;
             }
-            let Pending { sequence, records, .. } = pending.pop_front().expect("each response has a request");
+            let PendingBatch { sequence, records, .. } = pending.pop_front().expect("each response has a request");
             let (mut ledger, offset, node) = (ledger.borrow_mut(), result.base_offset.0, connection.node);
             tracing::debug!(kind = ?ledger.kind, producer, sequence, offset, node, "batch acknowledged");
             (0..records).for_each(|at| ledger.note(offset + u64::from(at), (producer, sequence + at)));

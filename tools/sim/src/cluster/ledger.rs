@@ -106,18 +106,18 @@ impl Ledger {
     }
 
     /// Notes the epoch in which a node has acknowledged a new batch.
-    pub(super) fn note_leader(&mut self, asked: Floor, node: usize, epoch: u32) {
+    pub(super) fn note_leader(&mut self, at_request: Floor, node: usize, epoch: u32) {
         let kind = self.kind;
-        assert!(epoch >= asked.epoch, "{kind:?}: the epoch has fallen from {} to {epoch}", asked.epoch);
+        assert!(epoch >= at_request.epoch, "{kind:?}: the epoch has fallen from {} to {epoch}", at_request.epoch);
         assert_eq!(*self.leaders.entry(epoch).or_insert(node), node, "{kind:?}: epoch {epoch} has two leaders");
         self.floor.epoch = self.floor.epoch.max(epoch);
     }
 
     /// Notes the log start and the high watermark of a response.
-    pub(super) fn note_range(&mut self, asked: Floor, log_start: u64, end: u64) {
+    pub(super) fn note_range(&mut self, at_request: Floor, log_start: u64, end: u64) {
         let kind = self.kind;
-        assert!(end >= asked.end, "{kind:?}: the high watermark has fallen from {} to {end}", asked.end);
-        let allowed = asked.log_start..=self.log_start_max.min(end);
+        assert!(end >= at_request.end, "{kind:?}: the high watermark has fallen from {} to {end}", at_request.end);
+        let allowed = at_request.log_start..=self.log_start_max.min(end);
         assert!(allowed.contains(&log_start), "{kind:?}: log start {log_start} is not in {allowed:?}");
         (self.floor.log_start, self.floor.end) = (self.floor.log_start.max(log_start), self.floor.end.max(end));
     }

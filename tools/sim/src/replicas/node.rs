@@ -13,8 +13,8 @@ pub(super) struct Node {
     pub(super) plan: Members,
     pub(super) disk: Disk,
     pub(super) process: Option<Process>,
-    /// Number of crashes. The events of earlier lives are void.
-    pub(super) life: u32,
+    /// Number of crashes. The events of earlier incarnations are void.
+    pub(super) incarnation: u32,
     /// Set if the disk has lost durable writes.
     pub(super) is_rolled_back: bool,
 }
@@ -61,7 +61,7 @@ impl Disk {
 
 impl Node {
     pub(super) fn new(config: ReplicaConfig, plan: Members) -> Self {
-        Self { config, plan, disk: Disk::default(), process: None, life: 0, is_rolled_back: false }
+        Self { config, plan, disk: Disk::default(), process: None, incarnation: 0, is_rolled_back: false }
     }
 
     pub(super) fn start(&mut self, now: u64, founders: &[ReplicaId]) {

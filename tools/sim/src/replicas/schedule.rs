@@ -41,7 +41,7 @@ pub(super) fn play(seed: u64, is_verbose: bool) -> (Counts, u64) {
 fn disturb(world: &mut World) {
     let faults: Vec<Fault> = Fault::ALL.into_iter().filter(|_| world.dice.chance(40)).collect();
     let (fault_percent, pause_max) = (world.dice.pick(&[5, 15, 40]), world.dice.pick(&[40 * MS, 150 * MS, 300 * MS]));
-    let (load_percent, nodes_wanted) = (world.dice.pick(&[10, 40, 80]), world.dice.pick(&[1, 2, 3, 3, 3, 4, 5, 5, 6]));
+    let (load_percent, node_count) = (world.dice.pick(&[10, 40, 80]), world.dice.pick(&[1, 2, 3, 3, 3, 4, 5, 5, 6]));
     for _ in 0..60 {
         // Short pauses let a fault hit the work that the step before has caused.
         let longest = world.dice.pick(&[MS, pause_max, pause_max]);
@@ -56,7 +56,7 @@ fn disturb(world: &mut World) {
             let fault = world.dice.pick(&faults);
             faults::inject(world, fault);
         }
-        if world.nodes.len() < nodes_wanted && world.dice.chance(20) {
+        if world.nodes.len() < node_count && world.dice.chance(20) {
             faults::grow(world);
         }
     }

@@ -55,7 +55,7 @@ pub(super) struct World {
     pub(super) history: History,
     /// A hash of the course of the schedule.
     pub(super) trace: u64,
-    /// The node, its life and the event, by time and number.
+    /// The node, its incarnation and the event, by time and number.
     events: BTreeMap<(u64, u64), (usize, u32, Event)>,
     event_count: u64,
     outbox: Vec<RaftMessage>,
@@ -117,7 +117,7 @@ impl World {
     pub(super) fn at(&mut self, time: u64, node: usize, event: Event) {
         self.event_count += 1;
         assert!(self.event_count < EVENTS_MAX, "the replicas never come to rest");
-        self.events.insert((time, self.event_count), (node, self.nodes[node].life, event));
+        self.events.insert((time, self.event_count), (node, self.nodes[node].incarnation, event));
     }
 
     pub(super) fn after_outage(&mut self, node: usize, event: Event) {
@@ -134,10 +134,10 @@ impl World {
     pub(super) fn run(&mut self, duration: u64) {
         let end = self.now + duration;
         while let Some(next) = self.events.first_entry().filter(|next| next.key().0 <= end) {
-            let ((time, _), (node, life, event)) = next.remove_entry();
+            let ((time, _), (node, incarnation, event)) = next.remove_entry();
             self.now = time;
             match (&self.nodes[node].process, event) {
-                _ if life != self.nodes[node].life => {}
+                _ if incarnation != self.nodes[node].incarnation => {}
                 (None, Event::Start) => self.start(node),
                 (None, _) => {}
                 (Some(process), _) if process.frozen_until > time => self.at(process.frozen_until, node, event),
@@ -163,7 +163,7 @@ impl World {
         let unflushed = self.process(node).unflushed.len();
         self.nodes[node].flush(self.dice.index(unflushed + 1));
         self.nodes[node].process = None;
-        self.nodes[node].life += 1;
+        self.nodes[node].incarnation += 1;
         self.history.count("crashes");
         for peer in (0..self.nodes.len()).filter(|peer| *peer != node) {
             self.links[peer][node].queue.clear();
@@ -177,7 +177,7 @@ impl World {
 
     /// Proposes an entry to a node, which may have any role.
     pub(super) fn propose(&mut self, node: usize) {
-        if !self.is_awake(node) || !self.process(node).replica.has_room(0) {
+        if !self.is_awake(node) || !self.process(node).replica.has_capacity(0) {
             return;
         }
         let body = Payload::new(self.dice.below(u64::MAX).to_le_bytes().repeat(self.dice.pick(&[1, 64])));

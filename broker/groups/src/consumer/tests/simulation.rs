@@ -47,7 +47,7 @@ struct Client {
 }
 
 #[derive(Clone, Debug)]
-struct Sent {
+struct SentHeartbeat {
     client: usize,
     starts: u32,
     request: u64,
@@ -59,8 +59,8 @@ struct Sent {
 }
 
 enum Message {
-    Request(Sent),
-    Response(Sent, Result<HeartbeatOutcome, GroupError>),
+    Request(SentHeartbeat),
+    Response(SentHeartbeat, Result<HeartbeatOutcome, GroupError>),
 }
 
 struct World {
@@ -121,7 +121,7 @@ impl World {
     }
 
     /// Lets the coordinator handle a request.
-    fn respond(&mut self, sent: Sent) {
+    fn respond(&mut self, sent: SentHeartbeat) {
         let before = self.scene.records.len();
         let names = sent.subscription.as_ref().map(|(names, _)| names.as_slice());
         let request = ouzel_protocol::kafka::ConsumerGroupHeartbeatRequest {
@@ -163,7 +163,7 @@ impl World {
     }
 
     /// Lets a client handle a response, unless the client has given up on it.
-    fn hear(&mut self, sent: Sent, outcome: Result<HeartbeatOutcome, GroupError>) {
+    fn hear(&mut self, sent: SentHeartbeat, outcome: Result<HeartbeatOutcome, GroupError>) {
         let now = self.scene.now;
         let slow = if self.rng.random_ratio(1, 12) { 80_000 } else { 6_000 };
         let delay = self.rng.random_range(0..slow);
@@ -177,7 +177,7 @@ impl World {
         match outcome {
             Ok(outcome) => {
                 // The coordinator asked for partitions back at some time since it last heard this client.
-                let asked_since = std::mem::replace(&mut client.heard_at, sent_at);
+                let revoked_since = std::mem::replace(&mut client.heard_at, sent_at);
                 // Changes since the request was sent must still be reported.
                 let said_all = sent.owned.as_ref() == Some(&client.owned)
                     && sent.subscription == Some((client.names.clone(), client.pattern));
@@ -195,7 +195,7 @@ impl World {
                     }
                 } else if client.revokes_at.is_none() {
                     client.revokes_at = Some(now + delay);
-                    client.revoked_until.get_or_insert(asked_since + REBALANCE_MS);
+                    client.revoked_until.get_or_insert(revoked_since + REBALANCE_MS);
                 }
             }
             Err(GroupError::UnreleasedInstance { .. }) => {}
@@ -286,7 +286,7 @@ impl World {
             return;
         }
         let epoch = if client.instance.is_some() { -2 } else { -1 };
-        let sent = Sent { epoch, owned: None, subscription: None, ..client.request(index, self.sequence) };
+        let sent = SentHeartbeat { epoch, owned: None, subscription: None, ..client.request(index, self.sequence) };
         client.is_alive = false;
         self.send(Message::Request(sent));
     }
@@ -401,9 +401,9 @@ impl Client {
         self.is_full = true;
     }
 
-    fn request(&self, client: usize, request: u64) -> Sent {
+    fn request(&self, client: usize, request: u64) -> SentHeartbeat {
         let is_full = self.is_full || self.epoch == 0;
-        Sent {
+        SentHeartbeat {
             client,
             starts: self.starts,
             request,

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use ouzel_groups::{
-    Caller, ClassicProtocol, Generation, GroupError, InstanceId, JoinOutcome, JoinRefusal, JoinRequest, Leaving,
+    Caller, ClassicProtocol, Generation, GroupError, InstanceId, JoinOutcome, JoinRefusal, JoinRequest, LeavingMember,
     MemberId, Response, SyncOutcome, SyncRequest,
 };
 use ouzel_protocol::kafka::{
@@ -164,11 +164,13 @@ pub(super) async fn leave(connection: &KafkaConnection, request: &KafkaRequest, 
 async fn leave_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded {
     let asked: LeaveGroupRequest<'_> = frame.message()?;
     let is_single = frame.version < SEVERAL_LEAVE_FROM;
-    let leaving: Vec<Leaving<'_>> = if is_single {
-        vec![Leaving { member_id: asked.member_id, instance_id: None }]
+    let leaving: Vec<LeavingMember<'_>> = if is_single {
+        vec![LeavingMember { member_id: asked.member_id, instance_id: None }]
     } else {
         let members = asked.members.iter();
-        members.map(|member| Leaving { member_id: member.member_id, instance_id: member.group_instance_id }).collect()
+        members
+            .map(|member| LeavingMember { member_id: member.member_id, instance_id: member.group_instance_id })
+            .collect()
     };
     let left = match coordinator.ask(|groups, now, waiter| groups.leave(now, waiter, asked.group_id, &leaving)).await {
         Ok(Response::Leave(Ok(left))) => left,
