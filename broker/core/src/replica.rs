@@ -17,7 +17,7 @@
 
 mod convert;
 mod elections;
-mod leading;
+mod leadership;
 mod log;
 mod membership;
 mod writes;
@@ -29,7 +29,7 @@ use raft::eraftpb::{self, EntryType, MessageType};
 use raft::{RawNode, StateRole};
 
 use elections::{ELECTION_TICKS, Elections};
-use leading::Leadership;
+use leadership::Leadership;
 use log::Log;
 use writes::Writes;
 
