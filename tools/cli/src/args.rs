@@ -225,7 +225,7 @@ pub(crate) struct SettingArgs {
     /// Number of shards, one thread and one core each [default: the number of cores]
     #[arg(long, value_name = "N")]
     pub(crate) shards: Option<String>,
-    /// Executor of a shard: own (io_uring if allowed, else epoll), io_uring, epoll, glommio if built in [default: own]
+    /// Executor of a shard: own (io_uring if allowed, else epoll), io_uring, epoll, glommio [default: own]
     #[arg(long, value_name = "NAME")]
     pub(crate) executor: Option<String>,
     /// TOML file with settings

@@ -42,7 +42,7 @@ mod tests {
     #[test]
     fn a_filter_has_a_default_level_and_levels_of_modules() {
         let parsed = filter("info, ouzel_storage=debug,").expect("it is valid");
-        assert!(parsed.would_enable("ouzel_storage::commit", &Level::DEBUG));
+        assert!(parsed.would_enable("ouzel_storage::write::commit", &Level::DEBUG));
         assert!(parsed.would_enable("ouzel_broker", &Level::INFO));
         assert!(!parsed.would_enable("ouzel_broker", &Level::DEBUG));
         assert!(["?", "ouzel_storage=loud"].iter().all(|text| filter(text).is_none()));

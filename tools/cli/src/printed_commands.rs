@@ -16,7 +16,7 @@ const SOURCES: [&str; 11] = [
     "tools/cli/src",
     "client/src",
     "broker/core/src",
-    "broker/server/src",
+    "broker/admin/src",
     "broker/groups/src",
     "broker/server/src",
     "runtime/src",
