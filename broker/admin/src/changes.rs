@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::Admin;
-use super::remote::{CLIENT_TIMEOUT, Failure, Remote};
-use super::responses::{Handled, Named, Refusal, json_of, with_status};
+use super::remote::{CLIENT_TIMEOUT, Failure, RemoteClient};
+use super::responses::{HandlerResult, PathParams, Refusal, json_of, with_status};
 use crate::limits;
 
 /// A topic to create. Absent fields have their defaults.
@@ -87,7 +87,7 @@ struct MovedOffset {
     to: u64,
 }
 
-pub(super) async fn create(State(admin): State<Arc<Admin>>, body: Bytes) -> Handled {
+pub(super) async fn create(State(admin): State<Arc<Admin>>, body: Bytes) -> HandlerResult {
     let NewTopic { topic, partitions, configs } = parse(&body, "create a topic")?;
     let topic_id = TopicId(rand::random::<u128>().max(1));
     let command = Command::CreateTopic {
@@ -102,30 +102,42 @@ pub(super) async fn create(State(admin): State<Arc<Admin>>, body: Bytes) -> Hand
     Ok(with_status(StatusCode::CREATED, &created))
 }
 
-pub(super) async fn delete(State(admin): State<Arc<Admin>>, Named(topic): Named<String>) -> Handled {
+pub(super) async fn delete(State(admin): State<Arc<Admin>>, PathParams(topic): PathParams<String>) -> HandlerResult {
     let command = Command::DeleteTopic { name: topic.clone() };
     let shortfall = propose(&admin, command, &topic, "deleted").await?;
     Ok(json_of(&json!({ "topic": topic, "deleted": true, "shortfall": shortfall })))
 }
 
-pub(super) async fn alter(State(admin): State<Arc<Admin>>, Named(topic): Named<String>, body: Bytes) -> Handled {
+pub(super) async fn alter(
+    State(admin): State<Arc<Admin>>,
+    PathParams(topic): PathParams<String>,
+    body: Bytes,
+) -> HandlerResult {
     let TopicChange { partitions, configs } = parse(&body, "change a topic")?;
     let command = Command::AlterTopic { name: topic.clone(), partitions, configs: configs.into_iter().collect() };
     let shortfall = propose(&admin, command, &topic, "changed").await?;
     Ok(json_of(&json!({ "topic": topic, "changed": true, "shortfall": shortfall })))
 }
 
-pub(super) async fn produce(State(admin): State<Arc<Admin>>, Named(topic): Named<String>, body: Bytes) -> Handled {
+pub(super) async fn produce(
+    State(admin): State<Arc<Admin>>,
+    PathParams(topic): PathParams<String>,
+    body: Bytes,
+) -> HandlerResult {
     let record: NewRecord = parse(&body, "produce a record")?;
-    let remote = Remote::new(&admin, limits::ADMIN_TASK_MS_MAX);
+    let remote = RemoteClient::new(&admin, limits::ADMIN_TASK_MS_MAX);
     let produced = remote.ask(|client| send_record(client, &topic, &record)).await;
     let (partition, offset) = produced.map_err(|failure| failed("the record", "produced", failure))?;
     Ok(with_status(StatusCode::CREATED, &json!({ "topic": topic, "partition": partition.0, "offset": offset.0 })))
 }
 
-pub(super) async fn reset_group(State(admin): State<Arc<Admin>>, Named(group): Named<String>, body: Bytes) -> Handled {
+pub(super) async fn reset_group(
+    State(admin): State<Arc<Admin>>,
+    PathParams(group): PathParams<String>,
+    body: Bytes,
+) -> HandlerResult {
     let reset: Reset = parse(&body, "reset offsets")?;
-    let remote = Remote::new(&admin, limits::ADMIN_TASK_MS_MAX);
+    let remote = RemoteClient::new(&admin, limits::ADMIN_TASK_MS_MAX);
     let moved = remote.ask(|client| reset_offsets(client, &group, &reset)).await;
     let mut moved = moved.map_err(|failure| failed(&format!("group {group}"), "reset", failure))?;
     let left_out = moved.len().saturating_sub(limits::ADMIN_ROW_COUNT_MAX);
@@ -133,8 +145,11 @@ pub(super) async fn reset_group(State(admin): State<Arc<Admin>>, Named(group): N
     Ok(json_of(&json!({ "group": group, "dry_run": reset.dry_run, "offsets": moved, "left_out": left_out })))
 }
 
-pub(super) async fn delete_group(State(admin): State<Arc<Admin>>, Named(group): Named<String>) -> Handled {
-    let remote = Remote::new(&admin, limits::ADMIN_TASK_MS_MAX);
+pub(super) async fn delete_group(
+    State(admin): State<Arc<Admin>>,
+    PathParams(group): PathParams<String>,
+) -> HandlerResult {
+    let remote = RemoteClient::new(&admin, limits::ADMIN_TASK_MS_MAX);
     let deleted = remote.ask(|client| async { client.admin().delete_group(&group).await }).await;
     deleted.map_err(|failure| failed(&format!("group {group}"), "deleted", failure))?;
     Ok(json_of(&json!({ "group": group, "deleted": true })))

@@ -13,12 +13,12 @@ use ouzel_protocol::NodeId;
 use serde_json::{Map, Value, json};
 
 use super::Admin;
-use super::responses::{Handled, json_of};
+use super::responses::{HandlerResult, json_of};
 use crate::process;
 
-type Reported = Result<Box<ShardSnapshot>, NoResponse>;
+type SnapshotResult = Result<Box<ShardSnapshot>, NoResponse>;
 
-pub(super) async fn cluster(State(admin): State<Arc<Admin>>) -> Handled {
+pub(super) async fn cluster(State(admin): State<Arc<Admin>>) -> HandlerResult {
     let mut calls = admin.calls();
     let view = calls.view().await?;
     let responses = calls.all(ShardHandle::snapshot).await;
@@ -88,7 +88,7 @@ fn listener_of(listener: &BoundListener) -> Value {
     })
 }
 
-fn in_short(shard: u16, response: &Reported) -> Value {
+fn in_short(shard: u16, response: &SnapshotResult) -> Value {
     match response.as_deref() {
         Ok(ShardSnapshot { described, .. }) => json!({
             "shard": shard,
@@ -110,7 +110,7 @@ pub(super) async fn shards(State(admin): State<Arc<Admin>>) -> Response {
     json_of(&json!({ "shards": rows }))
 }
 
-fn at_length(shard: u16, response: &Reported, address: &ShardHandle) -> Value {
+fn at_length(shard: u16, response: &SnapshotResult, address: &ShardHandle) -> Value {
     let mut row = in_short(shard, response);
     let Some(fields) = row.as_object_mut() else { return row };
     let queues: Map<String, Value> =

@@ -8,10 +8,10 @@ use ouzel_protocol::ShardIndex;
 use serde_json::json;
 
 use super::Admin;
-use super::responses::{Handled, Refusal, json_of};
+use super::responses::{HandlerResult, Refusal, json_of};
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 
-pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Handled {
+pub(super) async fn list(State(admin): State<Arc<Admin>>) -> HandlerResult {
     let count_max = ADMIN_ROW_COUNT_MAX / admin.broker.shards().len().max(1);
     let responses = admin.calls().all(|shard| shard.connections(count_max)).await;
     let (mut rows, mut left_out_count) = (Vec::new(), 0);

@@ -12,22 +12,22 @@ use serde_json::{Value, json};
 use super::Admin;
 use super::groups::{Sources, lag, of_node};
 use super::remote::LOOK_MS_MAX;
-use super::responses::{Handled, Named, Refusal, json_of};
+use super::responses::{HandlerResult, PathParams, Refusal, json_of};
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 
 /// Topics that the summary of one group names.
 const TOPIC_COUNT_MAX: usize = 8;
 
-pub(super) async fn all(State(admin): State<Arc<Admin>>) -> Handled {
+pub(super) async fn all(State(admin): State<Arc<Admin>>) -> HandlerResult {
     list(&admin, None).await
 }
 
 /// Returns the groups that have offsets or members in a topic, with their lag in that topic.
-pub(super) async fn of_topic(State(admin): State<Arc<Admin>>, Named(topic): Named<String>) -> Handled {
+pub(super) async fn of_topic(State(admin): State<Arc<Admin>>, PathParams(topic): PathParams<String>) -> HandlerResult {
     list(&admin, Some(&topic)).await
 }
 
-async fn list(admin: &Admin, topic: Option<&str>) -> Handled {
+async fn list(admin: &Admin, topic: Option<&str>) -> HandlerResult {
     let mut sources = Sources::new(admin).await?;
     if let Some(name) = topic {
         sources.view.image.topic_named(name).ok_or_else(|| Refusal::no_topic(name))?;

@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::State;
-use ouzel_broker::handle::{CommittedAt, GroupDetail, GroupsSnapshot, PartitionRef, Unavailable, View, partition_of};
+use ouzel_broker::handle::{
+    CoordinatorError, GroupDetail, GroupsSnapshot, PartitionCommit, PartitionRef, View, partition_of,
+};
 use ouzel_broker_core::Partition;
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_groups::TopicName;
@@ -14,13 +16,13 @@ use ouzel_protocol::{AssignedTopic, MemberDescription, Offset, PartitionIndex, S
 use serde_json::{Value, json};
 
 use super::Admin;
-use super::remote::{LOOK_MS_MAX, Remote};
-use super::responses::{Handled, Named, Refusal, json_of};
+use super::remote::{LOOK_MS_MAX, RemoteClient};
+use super::responses::{HandlerResult, PathParams, Refusal, json_of};
 use super::shards::ShardCalls;
 use super::topics::{of_topic, statuses};
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 
-pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Handled {
+pub(super) async fn list(State(admin): State<Arc<Admin>>) -> HandlerResult {
     let GroupsSnapshot { groups, group_count, unread_count, .. } = of_node(&admin).await?;
     let left_out = group_count - groups.len();
     Ok(json_of(&json!({ "groups": groups, "left_out": left_out, "coordinators_not_loaded": unread_count })))
@@ -46,7 +48,7 @@ pub(super) async fn of_node(admin: &Admin) -> Result<GroupsSnapshot, Refusal> {
 pub(super) struct Sources<'a> {
     admin: &'a Admin,
     pub(super) view: View,
-    pub(super) remote: Remote<'a>,
+    pub(super) remote: RemoteClient<'a>,
     /// The high watermarks of the topics that were looked up.
     ends: BTreeMap<String, Vec<Option<Offset>>>,
 }
@@ -54,7 +56,7 @@ pub(super) struct Sources<'a> {
 impl<'a> Sources<'a> {
     pub(super) async fn new(admin: &'a Admin) -> Result<Self, Refusal> {
         let view = admin.calls().view().await?;
-        Ok(Self { admin, view, remote: Remote::new(admin, LOOK_MS_MAX), ends: BTreeMap::new() })
+        Ok(Self { admin, view, remote: RemoteClient::new(admin, LOOK_MS_MAX), ends: BTreeMap::new() })
     }
 
     /// Asks the coordinator of a group.
@@ -69,8 +71,9 @@ impl<'a> Sources<'a> {
         }
         let response = self.admin.calls().one(shard, |shard| shard.group(group_id.to_owned())).await;
         let looked = response.map_err(|why| Refusal::by_shard(shard, why))?;
-        let unread =
-            |why: Unavailable| Refusal::unavailable(format!("group {group_id} cannot be shown now"), why.sentence());
+        let unread = |why: CoordinatorError| {
+            Refusal::unavailable(format!("group {group_id} cannot be shown now"), why.sentence())
+        };
         Ok(*looked.map_err(unread)?.ok_or_else(unknown)?)
     }
 
@@ -82,7 +85,7 @@ impl<'a> Sources<'a> {
             self.remote.look(&subject, |client| async { client.admin().committed_offsets(group_id).await }).await?;
         let committed_count = offsets.len();
         let committed = offsets.into_iter().take(ADMIN_ROW_COUNT_MAX);
-        let committed = committed.map(|(at, offset)| CommittedAt {
+        let committed = committed.map(|(at, offset)| PartitionCommit {
             topic: TopicName::from(&*at.topic),
             partition: at.partition,
             offset,
@@ -105,7 +108,10 @@ impl<'a> Sources<'a> {
     }
 }
 
-pub(super) async fn describe(State(admin): State<Arc<Admin>>, Named(group_id): Named<String>) -> Handled {
+pub(super) async fn describe(
+    State(admin): State<Arc<Admin>>,
+    PathParams(group_id): PathParams<String>,
+) -> HandlerResult {
     let mut sources = Sources::new(&admin).await?;
     let GroupDetail { describe, committed, committed_count } = sources.group(&group_id).await?;
     let (described, members_left_out) = describe(&sources.view.image, ADMIN_ROW_COUNT_MAX);
@@ -117,7 +123,7 @@ pub(super) async fn describe(State(admin): State<Arc<Admin>>, Named(group_id): N
     let offsets: Vec<Value> = rows
         .iter()
         .zip(ends)
-        .map(|((&(topic, partition), &Row { committed, member }), end)| {
+        .map(|((&(topic, partition), &GroupPartition { committed, member }), end)| {
             json!({
                 "topic": topic,
                 "partition": partition.0,
@@ -146,24 +152,26 @@ pub(super) async fn describe(State(admin): State<Arc<Admin>>, Named(group_id): N
 
 /// One partition of a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Row<'a> {
+struct GroupPartition<'a> {
     committed: Option<Offset>,
     /// The assigned member. If the leader of a classic group assigned the partition to several members, this is the
     /// first.
     member: Option<&'a str>,
 }
 
-type Rows<'a> = BTreeMap<(&'a str, PartitionIndex), Row<'a>>;
+type GroupPartitions<'a> = BTreeMap<(&'a str, PartitionIndex), GroupPartition<'a>>;
 
 /// Returns the partitions that have a committed offset or a member, up to [`ADMIN_ROW_COUNT_MAX`], and the number of
 /// partitions left out. `committed` has the first of `committed_count` offsets.
 fn rows<'a>(
     members: &'a [MemberDescription],
-    committed: &'a [CommittedAt],
+    committed: &'a [PartitionCommit],
     committed_count: usize,
-) -> (Rows<'a>, usize) {
-    let mut rows: Rows<'_> =
-        committed.iter().map(|commit| (commit.at(), Row { committed: Some(commit.offset), member: None })).collect();
+) -> (GroupPartitions<'a>, usize) {
+    let mut rows: GroupPartitions<'_> = committed
+        .iter()
+        .map(|commit| (commit.at(), GroupPartition { committed: Some(commit.offset), member: None }))
+        .collect();
     for member in members {
         for topic in &member.assignment {
             for partition in &topic.partitions {
@@ -223,8 +231,8 @@ mod tests {
 
     use super::*;
 
-    fn committed(topic: &str, partition: u32) -> CommittedAt {
-        CommittedAt { topic: TopicName::from(topic), partition: PartitionIndex(partition), offset: Offset(7) }
+    fn committed(topic: &str, partition: u32) -> PartitionCommit {
+        PartitionCommit { topic: TopicName::from(topic), partition: PartitionIndex(partition), offset: Offset(7) }
     }
 
     fn reader(member_id: &str, partitions: std::ops::Range<u32>) -> MemberDescription {
@@ -252,10 +260,10 @@ mod tests {
         // The rows are sorted: "a", then all partitions of "m" but one. That one and "z" are left out.
         assert_eq!((found.len(), left_out), (ADMIN_ROW_COUNT_MAX, 2));
         let row = |topic, partition| found.get(&(topic, PartitionIndex(partition))).copied();
-        assert_eq!(row("a", 0), Some(Row { committed: Some(Offset(7)), member: None }));
-        assert_eq!(row("m", 1), Some(Row { committed: Some(Offset(7)), member: Some("one") }));
-        assert_eq!(row("m", 2), Some(Row { committed: None, member: Some("one") }));
-        assert_eq!(row("m", 3), Some(Row { committed: None, member: Some("two") }));
+        assert_eq!(row("a", 0), Some(GroupPartition { committed: Some(Offset(7)), member: None }));
+        assert_eq!(row("m", 1), Some(GroupPartition { committed: Some(Offset(7)), member: Some("one") }));
+        assert_eq!(row("m", 2), Some(GroupPartition { committed: None, member: Some("one") }));
+        assert_eq!(row("m", 3), Some(GroupPartition { committed: None, member: Some("two") }));
         assert_eq!((row("m", most - 1), row("z", 0)), (None, None));
         let (found, left_out) = rows(&[], &offsets, 1_000);
         assert_eq!((found.len(), left_out), (3, 997));

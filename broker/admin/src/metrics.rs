@@ -36,7 +36,7 @@ use text::Text;
 
 /// The last response of each shard, by index. Only the admin thread locks it.
 #[derive(Debug, Default)]
-pub(super) struct LastKnown {
+pub(super) struct SnapshotCache {
     shards: Mutex<BTreeMap<usize, Arc<ShardSnapshot>>>,
     topics: Mutex<BTreeMap<usize, Arc<TopicsSnapshot>>>,
 }
@@ -96,7 +96,7 @@ fn kept_topics(image: &MetadataImage) -> KeptTopics {
     topics.into_iter().map(|topic| (topic.topic_id, topic.name.clone())).collect()
 }
 
-fn left_out(text: &mut Text, image: &MetadataImage, lagging: &groups::Lagging) {
+fn left_out(text: &mut Text, image: &MetadataImage, lagging: &groups::GroupLags) {
     let topics = image.topics().count().saturating_sub(limits::METRIC_TOPIC_COUNT_MAX);
     let mut family = text.family(&table::LEFT_OUT);
     family.sample(&["topics"], topics);

@@ -12,12 +12,15 @@ use crate::limits::ADMIN_CONNECTION_COUNT_MAX;
 
 /// All open connections, the oldest first.
 #[derive(Default)]
-pub(super) struct OpenConnections(VecDeque<(JoinHandle<()>, InRequest)>);
+pub(super) struct OpenConnections(VecDeque<(JoinHandle<()>, ActiveRequests)>);
 
 impl OpenConnections {
     /// Runs `connection`. If too many are open, closes the oldest idle one. If none is idle, closes the new one
     /// instead.
-    pub(super) fn admit<F: Future<Output = ()> + Send + 'static>(&mut self, connection: impl FnOnce(InRequest) -> F) {
+    pub(super) fn admit<F: Future<Output = ()> + Send + 'static>(
+        &mut self,
+        connection: impl FnOnce(ActiveRequests) -> F,
+    ) {
         self.0.retain(|(task, _)| !task.is_finished());
         if self.0.len() >= ADMIN_CONNECTION_COUNT_MAX {
             let Some(idle) = self.0.iter().position(|(_, in_request)| !in_request.is_busy()) else { return };
@@ -25,20 +28,20 @@ impl OpenConnections {
                 task.abort();
             }
         }
-        let in_request = InRequest::default();
+        let in_request = ActiveRequests::default();
         self.0.push_back((tokio::spawn(connection(in_request.clone())), in_request));
     }
 }
 
 /// The number of a connection's requests that are being handled. A connection is busy if there is one, else idle.
 #[derive(Clone, Debug, Default)]
-pub(super) struct InRequest(Arc<AtomicUsize>);
+pub(super) struct ActiveRequests(Arc<AtomicUsize>);
 
-impl InRequest {
+impl ActiveRequests {
     /// Marks the connection as busy until the returned guard is dropped.
-    pub(super) fn begin(&self) -> Busy {
+    pub(super) fn begin(&self) -> RequestGuard {
         self.0.fetch_add(1, Ordering::Relaxed);
-        Busy(self.clone())
+        RequestGuard(self.clone())
     }
 
     pub(super) fn is_busy(&self) -> bool {
@@ -47,9 +50,9 @@ impl InRequest {
 }
 
 /// A guard for a request that is being handled. It is dropped when the response is written.
-pub(super) struct Busy(InRequest);
+pub(super) struct RequestGuard(ActiveRequests);
 
-impl Drop for Busy {
+impl Drop for RequestGuard {
     fn drop(&mut self) {
         self.0.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -76,7 +79,7 @@ mod tests {
         open.admit(|_| std::future::pending());
         assert_eq!(open.0.len(), ADMIN_CONNECTION_COUNT_MAX);
         assert!(open.0.front().is_some_and(|(_, in_request)| in_request.is_busy()), "the oldest asks something");
-        let held: Vec<Busy> = open.0.iter().map(|(_, in_request)| in_request.begin()).collect();
+        let held: Vec<RequestGuard> = open.0.iter().map(|(_, in_request)| in_request.begin()).collect();
         open.admit(|_| -> std::future::Pending<()> { panic!("there is no place for it") });
         drop(held);
     }

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
-use ouzel_broker::handle::{PartitionRef, ReadFrom, ReadPart, View};
+use ouzel_broker::handle::{PartitionRef, ReadPart, ReadStart, View};
 use ouzel_broker_core::{ListenerProtocol, Topic};
 use ouzel_protocol::{
     BatchError, BatchHeader, DecodeLimits, DecodedBatch, ErrorCode, Offset, PartitionIndex, Record, batches,
@@ -21,9 +21,9 @@ use ouzel_runtime::remote_oneshot;
 use serde_json::{Value, json};
 
 use super::Admin;
-use super::remote::Remote;
-use super::responses::{Handled, Named, Refusal, json_of};
-use super::schemas::{Decoded, Registry};
+use super::remote::RemoteClient;
+use super::responses::{HandlerResult, PathParams, Refusal, json_of};
+use super::schemas::{DecodedPayload, Registry};
 use crate::limits;
 use query::{Filter, Query};
 
@@ -33,7 +33,7 @@ const SCAN_TIME_MAX: Duration = Duration::from_secs(1);
 const TURN_TIME_MAX: Duration = Duration::from_millis(5);
 
 /// The rows of one response, and the counts that its limits apply to.
-struct Gathered<'a> {
+struct RecordPage<'a> {
     filter: Filter,
     registry: Option<&'a Registry>,
     limit: usize,
@@ -54,14 +54,14 @@ struct Gathered<'a> {
 
 pub(super) async fn list(
     State(admin): State<Arc<Admin>>,
-    Named((name, partition)): Named<(String, u32)>,
+    PathParams((name, partition)): PathParams<(String, u32)>,
     RawQuery(query): RawQuery,
-) -> Handled {
+) -> HandlerResult {
     let query = Query::parse(query.as_deref().unwrap_or_default())?;
     let view = admin.calls().view().await?;
     let topic = view.image.topic_named(&name).ok_or_else(|| Refusal::no_topic(&name))?;
     let mut from = query.from;
-    let mut gathered = Gathered::new(query, admin.registry.as_ref());
+    let mut gathered = RecordPage::new(query, admin.registry.as_ref());
     let mut first = None;
     loop {
         let part = read(&admin, &view, topic, PartitionIndex(partition), from, &mut gathered).await?;
@@ -81,7 +81,7 @@ pub(super) async fn list(
                 "records": gathered.rows,
             })));
         }
-        from = ReadFrom::Offset(gathered.next);
+        from = ReadStart::Offset(gathered.next);
     }
 }
 
@@ -91,8 +91,8 @@ async fn read(
     view: &View,
     topic: &Topic,
     partition: PartitionIndex,
-    from: ReadFrom,
-    gathered: &mut Gathered<'_>,
+    from: ReadStart,
+    gathered: &mut RecordPage<'_>,
 ) -> Result<ReadPart, Refusal> {
     let place = format!("partition {} of {}", partition.0, topic.name);
     let placed = topic.partition(partition).ok_or_else(|| {
@@ -106,7 +106,7 @@ async fn read(
     } else {
         let leader = view.resolve(placed).leader.and_then(|node| view.address(node, ListenerProtocol::Native));
         let leader = leader.ok_or_else(|| refused(&place, ErrorCode::LeaderNotAvailable))?;
-        let remote = Remote::new(admin, limits::ADMIN_TASK_MS_MAX);
+        let remote = RemoteClient::new(admin, limits::ADMIN_TASK_MS_MAX);
         remote.look(&place, |client| from_leader::read(client, &leader, &topic.name, at, from)).await?
     };
     let opened = gathered.open(&part).await;
@@ -126,7 +126,7 @@ fn refused(place: &str, error: ErrorCode) -> Refusal {
     Refusal::of(status, what, error.sentence())
 }
 
-impl<'a> Gathered<'a> {
+impl<'a> RecordPage<'a> {
     fn new(Query { limit, record_bytes, filter, .. }: Query, registry: Option<&'a Registry>) -> Self {
         let began = Instant::now();
         Self {
@@ -237,7 +237,7 @@ impl<'a> Gathered<'a> {
             None => [None, None],
         };
         let is_found = decoded.iter().zip([record.key, record.value]).any(|(decoded, bytes)| match decoded {
-            Some(Decoded { json: Ok((_, text)), .. }) => self.filter.finds(text.as_bytes()),
+            Some(DecodedPayload { json: Ok((_, text)), .. }) => self.filter.finds(text.as_bytes()),
             _ => self.filter.finds(bytes.unwrap_or_default()),
         });
         !is_found || self.push(row::of(record, &decoded, self.record_bytes))

@@ -20,7 +20,7 @@ pub(super) const CLIENT_TIMEOUT: Duration = Duration::from_secs(6);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The client of one HTTP request.
-pub(super) struct Remote<'a> {
+pub(super) struct RemoteClient<'a> {
     admin: &'a Admin,
     client: OnceCell<Client>,
     ends: Instant,
@@ -35,7 +35,7 @@ pub(super) struct Failure {
     pub(super) message: String,
 }
 
-impl<'a> Remote<'a> {
+impl<'a> RemoteClient<'a> {
     /// Starts the time limit for all requests of this client.
     pub(super) fn new(admin: &'a Admin, within_ms: u64) -> Self {
         Self { admin, client: OnceCell::new(), ends: Instant::now() + Duration::from_millis(within_ms) }

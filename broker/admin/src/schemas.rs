@@ -31,7 +31,7 @@ const REASON_CHARACTERS_MAX: usize = 300;
 type Reason = Box<dyn std::error::Error + Send + Sync>;
 
 /// A key or a value that names a schema.
-pub(super) struct Decoded {
+pub(super) struct DecodedPayload {
     pub(super) id: u32,
     /// The name of the format and the payload as JSON, or the reason why it was not decoded.
     pub(super) json: Result<(&'static str, String), String>,
@@ -67,11 +67,11 @@ impl Registry {
     }
 
     /// Returns `None` if the bytes are not in the wire format. No schema has the id 0.
-    pub(super) async fn decode(&self, bytes: Option<&[u8]>) -> Option<Decoded> {
+    pub(super) async fn decode(&self, bytes: Option<&[u8]>) -> Option<DecodedPayload> {
         let (id, payload) = bytes?.strip_prefix(&[0])?.split_first_chunk()?;
         let id = Some(u32::from_be_bytes(*id)).filter(|id| *id != 0)?;
         let json = self.schema(id).await.and_then(|schema| schema.decode(payload).map_err(|why| shortened(&why)));
-        Some(Decoded { id, json })
+        Some(DecodedPayload { id, json })
     }
 
     async fn schema(&self, id: u32) -> Result<Arc<Schema>, String> {

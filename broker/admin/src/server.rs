@@ -26,11 +26,11 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{sleep, timeout};
 
-use super::open_connections::{InRequest, OpenConnections};
+use super::open_connections::{ActiveRequests, OpenConnections};
 use super::responses::Refusal;
 use super::{Admin, guard, routes};
 use crate::limits;
-use delivery::{Held, Parts, Socket};
+use delivery::{Parts, ResponseGuards, Socket};
 
 /// Concurrent requests of supervisors, apart from other requests. A client that does not read its response must not
 /// make the broker look dead.
@@ -94,7 +94,7 @@ impl Server {
 
     /// Handles the requests of one connection. Once `aged` completes, accepts no new request and ends after the current
     /// one.
-    async fn connection(self, stream: TcpStream, in_request: InRequest, aged: impl Future<Output = ()>) {
+    async fn connection(self, stream: TcpStream, in_request: ActiveRequests, aged: impl Future<Output = ()>) {
         let (socket, handing) = Socket::new(stream, self.part);
         let service = service_fn(move |request: Request<Incoming>| {
             let (server, in_request, handing) = (self.clone(), in_request.clone(), handing.clone());
@@ -124,7 +124,7 @@ impl Server {
     /// Returns the response, and the guards to keep until it is written. The connection is busy once its request has
     /// its turn. Clients that send half a request or wait for their turn are idle, so they cannot keep a supervisor
     /// out.
-    async fn respond(self, request: Request<Incoming>, in_request: &InRequest) -> (Response, Held) {
+    async fn respond(self, request: Request<Incoming>, in_request: &ActiveRequests) -> (Response, ResponseGuards) {
         let Self { router, turns, probe_turns, .. } = self;
         let path = request.uri().path().to_owned();
         let turns = if routes::PROBES.contains(&path.as_str()) { probe_turns } else { turns };
@@ -181,7 +181,7 @@ mod tests {
 
     async fn connected(
         server: &Server,
-        in_request: InRequest,
+        in_request: ActiveRequests,
         aged: impl Future<Output = ()> + Send + 'static,
     ) -> (TcpStream, JoinHandle<()>) {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port");
@@ -207,7 +207,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_keeps_its_turn_and_its_connection_busy_until_its_response_is_written() {
-        let (server, in_request) = (large(), InRequest::default());
+        let (server, in_request) = (large(), ActiveRequests::default());
         let (mut client, _connection) = connected(&server, in_request.clone(), pending()).await;
         for _ in 0..2 {
             ask(&mut client).await;
@@ -224,7 +224,7 @@ mod tests {
     #[tokio::test]
     async fn a_client_that_does_not_read_is_disconnected() {
         let server = Server { part: Duration::from_millis(1), ..large() };
-        let (mut client, connection) = connected(&server, InRequest::default(), pending()).await;
+        let (mut client, connection) = connected(&server, ActiveRequests::default(), pending()).await;
         ask(&mut client).await;
         timeout(PATIENCE, connection).await.expect("it ends").expect("no panic");
         assert_eq!(server.turns.available_permits(), limits::ADMIN_REQUEST_COUNT_MAX);
@@ -242,7 +242,7 @@ mod tests {
                 "all of it"
             }),
         ));
-        let (mut client, connection) = connected(&server, InRequest::default(), async move {
+        let (mut client, connection) = connected(&server, ActiveRequests::default(), async move {
             asked.notified().await;
             go_on.notify_one();
         })

@@ -9,12 +9,12 @@ use ouzel_protocol::ShardIndex;
 use serde_json::{Map, Value, json};
 
 use super::Admin;
-use super::remote::{LOOK_MS_MAX, Remote};
-use super::responses::{Handled, Named, Refusal, json_of};
+use super::remote::{LOOK_MS_MAX, RemoteClient};
+use super::responses::{HandlerResult, PathParams, Refusal, json_of};
 use super::shards::ShardCalls;
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 
-pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Handled {
+pub(super) async fn list(State(admin): State<Arc<Admin>>) -> HandlerResult {
     let image = admin.calls().view().await?.image;
     let topics: Vec<Value> = image
         .topics()
@@ -31,11 +31,11 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Handled {
     Ok(json_of(&json!({ "topics": topics, "left_out": left_out })))
 }
 
-pub(super) async fn describe(State(admin): State<Arc<Admin>>, Named(name): Named<String>) -> Handled {
+pub(super) async fn describe(State(admin): State<Arc<Admin>>, PathParams(name): PathParams<String>) -> HandlerResult {
     let mut calls = admin.calls();
     let view = calls.view().await?;
     let topic = view.image.topic_named(&name).ok_or_else(|| Refusal::no_topic(&name))?;
-    let statuses = of_topic(&mut calls, &Remote::new(&admin, LOOK_MS_MAX), &view, topic).await;
+    let statuses = of_topic(&mut calls, &RemoteClient::new(&admin, LOOK_MS_MAX), &view, topic).await;
     let partitions = topic.indexed().zip(statuses).map(|((index, partition), status)| {
         let led = view.resolve(partition);
         let state = if led.leader.is_some() { status.state } else { PartitionStatus::OFFLINE.state };
@@ -65,7 +65,7 @@ pub(super) async fn describe(State(admin): State<Arc<Admin>>, Named(name): Named
 }
 
 /// Returns each setting with its value and source, and with the default that holds unless the topic overrides it.
-pub(super) async fn settings(State(admin): State<Arc<Admin>>, Named(name): Named<String>) -> Handled {
+pub(super) async fn settings(State(admin): State<Arc<Admin>>, PathParams(name): PathParams<String>) -> HandlerResult {
     let image = admin.calls().view().await?.image;
     let topic = image.topic_named(&name).ok_or_else(|| Refusal::no_topic(&name))?;
     let rows = TopicConfig::settings().iter().filter_map(|setting| {
@@ -94,7 +94,7 @@ pub(super) async fn settings(State(admin): State<Arc<Admin>>, Named(name): Named
 /// the numbers of its leader, or is offline if the leader does not respond.
 pub(super) async fn of_topic(
     calls: &mut ShardCalls<'_>,
-    remote: &Remote<'_>,
+    remote: &RemoteClient<'_>,
     view: &View,
     topic: &Topic,
 ) -> Vec<PartitionStatus> {

@@ -25,7 +25,7 @@ pub struct ListenerConfig {
 
 /// An address that clients are told instead of the bound one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Advertised {
+pub struct AdvertisedAddress {
     /// Name of the listener. `None` applies to every listener that has no entry of its own.
     pub listener: Option<String>,
     /// Name or address of the host. An IPv6 address has no brackets.
@@ -36,7 +36,7 @@ pub struct Advertised {
 
 /// A listener to bind, with the host and port that its clients are told.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Planned {
+pub(crate) struct ListenerPlan {
     pub(crate) name: String,
     pub(crate) protocol: ListenerProtocol,
     pub(crate) bind: SocketAddr,
@@ -46,7 +46,7 @@ pub(crate) struct Planned {
     pub(crate) port: Option<u16>,
 }
 
-impl Planned {
+impl ListenerPlan {
     /// Returns how many ports above its own the listener takes for the shards.
     pub(crate) fn ports_above(&self, shards: u16) -> u32 {
         match self.protocol {
@@ -59,7 +59,7 @@ impl Planned {
 
 impl BrokerConfig {
     /// Returns every listener. The first listener of each protocol precedes those with names of their own.
-    pub(crate) fn planned_listeners(&self) -> Vec<Planned> {
+    pub(crate) fn planned_listeners(&self) -> Vec<ListenerPlan> {
         let first = [
             (ListenerProtocol::Native, Some(self.native)),
             (ListenerProtocol::Kafka, self.kafka),
@@ -83,17 +83,17 @@ impl BrokerConfig {
     }
 
     /// Returns the entry of this listener, or else the common one.
-    fn advertised_by(&self, listener: &str) -> Option<&Advertised> {
+    fn advertised_by(&self, listener: &str) -> Option<&AdvertisedAddress> {
         let entry = |name: Option<&str>| self.advertised.iter().find(|entry| entry.listener.as_deref() == name);
         entry(Some(listener)).or_else(|| entry(None))
     }
 
-    fn planned(&self, name: &str, protocol: ListenerProtocol, bind: SocketAddr) -> Planned {
+    fn planned(&self, name: &str, protocol: ListenerProtocol, bind: SocketAddr) -> ListenerPlan {
         let advertised = self.advertised_by(name);
         // A port in an entry without a listener applies to Kafka only.
-        let is_its_port = |entry: &&Advertised| entry.listener.is_some() || protocol == ListenerProtocol::Kafka;
+        let is_its_port = |entry: &&AdvertisedAddress| entry.listener.is_some() || protocol == ListenerProtocol::Kafka;
         let port = advertised.filter(is_its_port).and_then(|entry| entry.port);
-        Planned { name: name.to_owned(), protocol, bind, host: advertised.map(|entry| entry.host.clone()), port }
+        ListenerPlan { name: name.to_owned(), protocol, bind, host: advertised.map(|entry| entry.host.clone()), port }
     }
 
     /// Checks the names of the listeners and the advertised addresses.
@@ -136,8 +136,12 @@ impl BrokerConfig {
         Ok(())
     }
 
-    fn check_advertised(&self, advertised: &Advertised, planned: &[Planned]) -> Result<(), ImpossibleSetting> {
-        let Advertised { listener, host, port } = advertised;
+    fn check_advertised(
+        &self,
+        advertised: &AdvertisedAddress,
+        planned: &[ListenerPlan],
+    ) -> Result<(), ImpossibleSetting> {
+        let AdvertisedAddress { listener, host, port } = advertised;
         if let Some(name) = listener.as_ref().filter(|name| planned.iter().all(|planned| planned.name != **name)) {
             let names: Vec<String> = planned.iter().map(|planned| format!("`{}`", planned.name)).collect();
             return impossible(
@@ -174,15 +178,15 @@ impl BrokerConfig {
 mod tests {
     use super::*;
 
-    fn advertised(listener: Option<&str>, host: &str, port: Option<u16>) -> Advertised {
-        Advertised { listener: listener.map(str::to_owned), host: host.to_owned(), port }
+    fn advertised(listener: Option<&str>, host: &str, port: Option<u16>) -> AdvertisedAddress {
+        AdvertisedAddress { listener: listener.map(str::to_owned), host: host.to_owned(), port }
     }
 
     fn external(name: &str, protocol: ListenerProtocol) -> ListenerConfig {
         ListenerConfig { name: name.to_owned(), protocol, bind: SocketAddr::from(([0, 0, 0, 0], 9094)) }
     }
 
-    fn config(listeners: Vec<ListenerConfig>, advertised: Vec<Advertised>) -> BrokerConfig {
+    fn config(listeners: Vec<ListenerConfig>, advertised: Vec<AdvertisedAddress>) -> BrokerConfig {
         let kafka = Some(SocketAddr::from(([0, 0, 0, 0], 9092)));
         BrokerConfig { shards: 2, kafka, listeners, advertised, ..BrokerConfig::new("d") }
     }

@@ -22,8 +22,8 @@ use ouzel_storage::StoredSet;
 use crate::replication::local::LocalReplica;
 use crate::replication::machine::Machine;
 use crate::replication::tasks;
-use crate::shard::metadata_messages::PlaneMessage;
-use crate::shard::metadata_plane::MetadataPlane;
+use crate::shard::metadata_messages::ControllerMessage;
+use crate::shard::metadata_plane::Controller;
 
 use member::Member;
 
@@ -31,7 +31,7 @@ use member::Member;
 const HANDOVER_WAIT: Duration = Duration::from_secs(1);
 
 /// Starts the tasks of a shard. Only shard 0 has the metadata plane.
-pub(crate) fn start(member: &Rc<Member>, listener: Listener, plane: Option<(MetadataPlane, Inbox<PlaneMessage>)>) {
+pub(crate) fn start(member: &Rc<Member>, listener: Listener, plane: Option<(Controller, Inbox<ControllerMessage>)>) {
     let metadata = plane.map(|(plane, inbox)| {
         member.spawn(proposing::serve(Rc::clone(member), inbox));
         member.spawn(join::announce_start(Rc::clone(member)));

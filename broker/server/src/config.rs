@@ -15,7 +15,7 @@ use ouzel_protocol::{NodeId, ShardIndex};
 use ouzel_runtime::ExecutorKind;
 use ouzel_storage::{SEGMENT_DESCRIPTORS, StoreConfig};
 
-use crate::advertise::{Advertised, ListenerConfig, Planned};
+use crate::advertise::{AdvertisedAddress, ListenerConfig, ListenerPlan};
 use crate::budget::ConnectionBudget;
 use crate::limits::RECV_BUFFER_BYTES_MIN;
 use crate::setup::{ClientLimits, ClusterConfig, ShardSetup, TopicDefaults};
@@ -56,7 +56,7 @@ pub struct BrokerConfig {
     /// Additional listeners.
     pub listeners: Vec<ListenerConfig>,
     /// Addresses that clients are told instead of the bound ones.
-    pub advertised: Vec<Advertised>,
+    pub advertised: Vec<AdvertisedAddress>,
     /// Number of shards. Each is one thread with one ring.
     pub shards: u16,
     /// Memory of all shards together, in bytes.
@@ -273,7 +273,7 @@ impl BrokerConfig {
 
     /// Refuses two listeners on the same port. A native listener also has a port for each shard, above its own.
     fn check_ports(&self) -> Result<(), ImpossibleSetting> {
-        let mut taken: Vec<(Planned, u32)> = Vec::new();
+        let mut taken: Vec<(ListenerPlan, u32)> = Vec::new();
         for listener in self.planned_listeners() {
             let first = u32::from(listener.bind.port());
             let last = first + listener.ports_above(self.shards);
@@ -285,7 +285,7 @@ impl BrokerConfig {
             if first == 0 {
                 continue;
             }
-            let meets = |(other, other_last): &&(Planned, u32)| {
+            let meets = |(other, other_last): &&(ListenerPlan, u32)| {
                 is_on_one_host(other.bind, listener.bind)
                     && first <= *other_last
                     && u32::from(other.bind.port()) <= last

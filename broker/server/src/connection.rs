@@ -31,10 +31,10 @@ use ouzel_runtime::{Instant, PeerProgress, Socket, TaskHandle, counting};
 
 use crate::addresses::BoundListener;
 use crate::connection::frame_reader::FrameReader;
-use crate::connection::request::{Arrived, BodyPermits, RequestResources, ResponseBytes};
+use crate::connection::request::{BodyPermits, ReceivedRequest, RequestResources, ResponseBytes};
 use crate::connection::response_queue::ResponseQueue;
-use crate::connection::watch::{Receiving, Watch};
-use crate::fault::Fault;
+use crate::connection::watch::{ReceiveState, Watch};
+use crate::fault::ConnectionError;
 use crate::limits;
 use crate::shard::state::ShardState;
 use crate::wire_protocol::WireProtocol;
@@ -121,7 +121,7 @@ impl Connection {
     }
 
     /// Ends the connection once its client sends nothing more, or `read` says why it has to end.
-    pub(crate) async fn finish(&self, read: Result<(), Fault>, sender: TaskHandle) {
+    pub(crate) async fn finish(&self, read: Result<(), ConnectionError>, sender: TaskHandle) {
         match read {
             Ok(()) => {
                 // The client may still read. Its requests get their responses, long polls at once.
@@ -173,10 +173,10 @@ impl Connection {
 
     /// Waits until another request may be in flight. Fails once the connection is closed, so that requests that still
     /// arrive are not handled.
-    pub(crate) async fn place(&self) -> Result<Permit, Fault> {
+    pub(crate) async fn place(&self) -> Result<Permit, ConnectionError> {
         self.rank_task();
         let place = self.places.acquire(1).await;
-        if self.closed.is_set() { Err(Fault::Closed) } else { Ok(place) }
+        if self.closed.is_set() { Err(ConnectionError::Closed) } else { Ok(place) }
     }
 
     /// Frees the place of a dispatched produce request with `bytes` of batches, if it can have a bulk place instead.
@@ -216,15 +216,20 @@ impl Connection {
 
     /// Waits for a resource of the shard, such as memory, unless the connection is closed meanwhile. The request of a
     /// client that is gone must not wait in line before others.
-    pub(crate) async fn unless_closed<T>(&self, waiting: impl Future<Output = T>) -> Result<T, Fault> {
+    pub(crate) async fn unless_closed<T>(&self, waiting: impl Future<Output = T>) -> Result<T, ConnectionError> {
         match select(pin!(waiting), pin!(self.closed.wait())).await {
             Either::Left((output, _)) => Ok(output),
-            Either::Right(_) => Err(Fault::Closed),
+            Either::Right(_) => Err(ConnectionError::Closed),
         }
     }
 
     /// Takes the memory for the next part of a body. `taken` bytes of the body are in memory already.
-    async fn body_memory(&self, frames: &FrameReader, taken: usize, body_bytes: usize) -> Result<Permit, Fault> {
+    async fn body_memory(
+        &self,
+        frames: &FrameReader,
+        taken: usize,
+        body_bytes: usize,
+    ) -> Result<Permit, ConnectionError> {
         let ShardState { memory, shard, .. } = &*self.state;
         if let Some(permit) = memory.body_at_once(taken + frames.here(), body_bytes) {
             return Ok(permit);
@@ -254,21 +259,22 @@ impl Connection {
     }
 
     /// Ends the connection at once, and logs the reason within the limits of [`LogLimit`](crate::log_limit::LogLimit).
-    pub(crate) fn fail(&self, fault: &Fault) {
+    pub(crate) fn fail(&self, fault: &ConnectionError) {
         if !self.ended.is_set() {
             self.ended.set();
             let shard = self.state.index.0;
             // A client that disconnects is no error.
-            let is_lost = matches!(fault, Fault::Socket(_) | Fault::Cut { .. } | Fault::Closed);
+            let is_lost =
+                matches!(fault, ConnectionError::Socket(_) | ConnectionError::Cut { .. } | ConnectionError::Closed);
             if is_lost || !self.state.lines.closed.admits(self.state.shard.now()) {
                 tracing::debug!(shard, peer = %self.peer, %fault, "connection closed");
-            } else if matches!(fault, Fault::Idle) {
+            } else if matches!(fault, ConnectionError::Idle) {
                 tracing::info!(shard, peer = %self.peer, %fault, "connection closed");
             } else {
                 tracing::warn!(shard, peer = %self.peer, %fault, "connection closed");
             }
         }
-        if matches!(fault, Fault::Slow(_)) {
+        if matches!(fault, ConnectionError::Slow(_)) {
             self.socket.abort();
         }
         self.end();
@@ -291,10 +297,10 @@ impl Connection {
 pub(crate) async fn read_request<H>(
     connection: &Connection,
     frames: &mut FrameReader,
-    mut arrived: Arrived<H>,
+    mut arrived: ReceivedRequest<H>,
     body_bytes: usize,
-    at_once: impl Fn(Arrived<H>, &[u8]) -> Result<Option<Arrived<H>>, Fault>,
-) -> Result<Option<(Arrived<H>, Bytes)>, Fault> {
+    at_once: impl Fn(ReceivedRequest<H>, &[u8]) -> Result<Option<ReceivedRequest<H>>, ConnectionError>,
+) -> Result<Option<(ReceivedRequest<H>, Bytes)>, ConnectionError> {
     let mut is_offered = false;
     if let Some(body) = frames.whole(body_bytes) {
         let Some(left) = at_once(arrived, body)? else {
@@ -323,7 +329,7 @@ pub(crate) async fn read_body(
     connection: &Connection,
     frames: &mut FrameReader,
     body_bytes: usize,
-) -> Result<(BytesMut, BodyPermits), Fault> {
+) -> Result<(BytesMut, BodyPermits), ConnectionError> {
     let (state, watch) = (&connection.state, &connection.watch);
     let of_connection_bytes = body_bytes.min(limits::CONNECTION_REQUEST_BYTES_MAX);
     watch.frame(state.shard.now(), frames.position(), body_bytes);
@@ -332,17 +338,17 @@ pub(crate) async fn read_body(
         && let Some(of_connection) = connection.body_bytes.try_acquire(of_connection_bytes)
     {
         let body = frames.body(state.spare_bodies.take(body_bytes), body_bytes).await?;
-        watch.receiving(Receiving::Nothing);
+        watch.receiving(ReceiveState::Nothing);
         return Ok((body, BodyPermits { _of_connection: of_connection, _of_shard: of_shard }));
     }
     if body_bytes > 0 && frames.here() == 0 && !frames.begins().await? {
-        return Err(Fault::Cut { expected: body_bytes, got: 0 });
+        return Err(ConnectionError::Cut { expected: body_bytes, got: 0 });
     }
     let of_connection = match connection.body_bytes.try_acquire(of_connection_bytes) {
         Some(permit) => permit,
         None => {
             // Earlier requests of this connection must be finished first. That is not the client's fault.
-            watch.receiving(Receiving::Nothing);
+            watch.receiving(ReceiveState::Nothing);
             let permit = connection.unless_closed(connection.body_bytes.acquire(of_connection_bytes)).await?;
             watch.frame(state.shard.now(), frames.position(), body_bytes);
             permit
@@ -359,6 +365,6 @@ pub(crate) async fn read_body(
         of_shard = granted;
         body = frames.body(larger, of_shard.count()).await?;
     }
-    watch.receiving(Receiving::Nothing);
+    watch.receiving(ReceiveState::Nothing);
     Ok((body, BodyPermits { _of_connection: of_connection, _of_shard: of_shard }))
 }

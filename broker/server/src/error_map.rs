@@ -8,7 +8,7 @@ use ouzel_protocol::kafka::{KafkaError, RecordsError};
 use ouzel_protocol::{BatchError, CodecError, ErrorCode};
 use ouzel_storage::StorageError;
 
-use crate::wire_protocol::TopicsBy;
+use crate::wire_protocol::TopicNaming;
 
 /// Refuses requests that need transactions, which this broker does not have.
 ///
@@ -104,9 +104,9 @@ pub(crate) fn without_coordinator(cause: ErrorCode) -> KafkaError {
 
 /// Maps the error of a partition in a fetch response. Kafka's own consumer ends with an exception at any code that it
 /// does not expect there, even at a retriable one (`FetchCollector.handleInitializeErrors`).
-pub(crate) fn of_fetch(code: ErrorCode, topics_by: TopicsBy) -> KafkaError {
+pub(crate) fn of_fetch(code: ErrorCode, topics_by: TopicNaming) -> KafkaError {
     match code {
-        ErrorCode::UnknownTopicId if topics_by == TopicsBy::Id => KafkaError::UNKNOWN_TOPIC_ID,
+        ErrorCode::UnknownTopicId if topics_by == TopicNaming::Id => KafkaError::UNKNOWN_TOPIC_ID,
         ErrorCode::None
         | ErrorCode::OffsetOutOfRange
         | ErrorCode::CorruptMessage
@@ -316,7 +316,11 @@ mod tests {
         for (error, code, waiting_helps) in told(of_storage_errors(), of_storage) {
             // Producers send a damaged batch again. Consumers end with an exception that names the offset.
             let is_fetched_again = |error: KafkaError| error.is_retriable() && error != KafkaError::CORRUPT_MESSAGE;
-            assert_eq!(is_fetched_again(of_fetch(code, TopicsBy::Name)), waiting_helps, "{error} is told as {code:?}");
+            assert_eq!(
+                is_fetched_again(of_fetch(code, TopicNaming::Name)),
+                waiting_helps,
+                "{error} is told as {code:?}"
+            );
         }
     }
 
@@ -333,12 +337,12 @@ mod tests {
             (ErrorCode::InvalidRequest, KafkaError::UNKNOWN_SERVER_ERROR),
         ];
         for (code, expected) in cases {
-            assert_eq!(of_fetch(code, TopicsBy::Name), expected, "{code:?}");
+            assert_eq!(of_fetch(code, TopicNaming::Name), expected, "{code:?}");
         }
-        assert_eq!(of_fetch(ErrorCode::UnknownTopicId, TopicsBy::Id), KafkaError::UNKNOWN_TOPIC_ID);
+        assert_eq!(of_fetch(ErrorCode::UnknownTopicId, TopicNaming::Id), KafkaError::UNKNOWN_TOPIC_ID);
         for &code in ErrorCode::ALL {
             // KAFKA_STORAGE_ERROR is 56. Our other codes above 3 map to NOT_LEADER_OR_FOLLOWER (6) or to unknown (-1).
-            let KafkaError(number) = of_fetch(code, TopicsBy::Name);
+            let KafkaError(number) = of_fetch(code, TopicNaming::Name);
             assert!(matches!(number, -1 | 0 | 1 | 2 | 3 | 6 | 56), "{code:?} is told as {number}");
         }
     }

@@ -7,7 +7,7 @@ use ouzel_protocol::native::FrameError;
 
 /// Reason why a connection ends early. Except for a failed socket, the client is at fault.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Fault {
+pub(crate) enum ConnectionError {
     #[error("not a frame: {0}")]
     Frame(#[from] FrameError),
     #[error("a frame of {got} bytes exceeds the limit of {max} bytes")]

@@ -28,7 +28,7 @@ use ouzel_protocol::{ErrorCode, MetadataVersion, Offset, PartitionIndex, ShardIn
 use ouzel_runtime::sync::{Notify, Semaphore};
 use ouzel_runtime::{Mailbox, Shard};
 
-use crate::groups::errors::Unavailable;
+use crate::groups::errors::CoordinatorError;
 use crate::limits;
 use crate::partition_requests::PartitionRef;
 use crate::shard::calls::{Call, CallLink, Callee};
@@ -140,16 +140,16 @@ pub fn partition_of(topic: &Topic, group_id: &str) -> PartitionRef {
 }
 
 /// Runs `work` with the coordinator of a group, on the shard that has it.
-pub(crate) async fn at_coordinator<R, W, F>(groups: &Rc<Groups>, group_id: &str, work: W) -> Result<R, Unavailable>
+pub(crate) async fn at_coordinator<R, W, F>(groups: &Rc<Groups>, group_id: &str, work: W) -> Result<R, CoordinatorError>
 where
     R: Send + 'static,
     W: FnOnce(CoordinatorRef) -> F + Send + 'static,
     F: Future<Output = R> + 'static,
 {
     let state = &groups.state;
-    let topic = offsets_topic(state).ok_or(Unavailable::NotHere)?;
+    let topic = offsets_topic(state).ok_or(CoordinatorError::NotHere)?;
     let at = partition_of(&topic, group_id);
-    let shard = state.topics.route(at).map_err(|_| Unavailable::NotHere)?.shard;
+    let shard = state.topics.route(at).map_err(|_| CoordinatorError::NotHere)?.shard;
     let call = async move |groups: Rc<Groups>| Ok(work(CoordinatorRef::open(&groups, at).await?).await);
     at_shard(groups, shard, call).await?
 }
@@ -161,7 +161,7 @@ pub(crate) fn heartbeat_interval_ms(groups: &Groups, outcome: &HeartbeatOutcome)
 }
 
 /// Runs `work` on a shard.
-pub(crate) async fn at_shard<R, W, F>(groups: &Rc<Groups>, shard: ShardIndex, work: W) -> Result<R, Unavailable>
+pub(crate) async fn at_shard<R, W, F>(groups: &Rc<Groups>, shard: ShardIndex, work: W) -> Result<R, CoordinatorError>
 where
     R: Send + 'static,
     W: FnOnce(Rc<Groups>) -> F + Send + 'static,
@@ -170,13 +170,13 @@ where
     if shard == groups.state.index {
         return Ok(work(Rc::clone(groups)).await);
     }
-    let link = groups.links.get(usize::from(shard.0)).ok_or(Unavailable::NotHere)?;
-    link.call(groups.state.topics.version(), work).await.map_err(|_| Unavailable::NotHere)
+    let link = groups.links.get(usize::from(shard.0)).ok_or(CoordinatorError::NotHere)?;
+    link.call(groups.state.topics.version(), work).await.map_err(|_| CoordinatorError::NotHere)
 }
 
 /// Returns the coordinators of this shard, in the order of their partitions. Waits for those that are still loading,
 /// for [`limits::GROUP_LOAD_WAIT_MS_MAX`] at most.
-pub(crate) async fn serving_here(groups: &Rc<Groups>) -> Result<Vec<CoordinatorRef>, Unavailable> {
+pub(crate) async fn serving_here(groups: &Rc<Groups>) -> Result<Vec<CoordinatorRef>, CoordinatorError> {
     let state = &groups.state;
     let Some(topic) = offsets_topic(state) else { return Ok(Vec::new()) };
     let deadline = state.shard.now() + Duration::from_millis(limits::GROUP_LOAD_WAIT_MS_MAX);

@@ -9,22 +9,22 @@ pub(crate) mod view;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-pub use reading::{ReadFrom, ReadPart};
+pub use reading::{ReadPart, ReadStart};
 pub use shard_handle::{NoResponse, PendingResponse, ShardHandle};
 pub use snapshots::{
-    CommittedAt, ConnectionSnapshot, ConnectionsSnapshot, GroupDetail, GroupSnapshot, GroupsSnapshot, KeptTopics,
+    ConnectionSnapshot, ConnectionsSnapshot, GroupDetail, GroupSnapshot, GroupsSnapshot, KeptTopics, PartitionCommit,
     ShardSnapshot, TopicTotals, TopicsSnapshot,
 };
 pub use view::{SetSummary, View};
 
-pub use crate::groups::errors::Unavailable;
+pub use crate::groups::errors::CoordinatorError;
 pub use crate::groups::partition_of;
 pub use crate::limits::{
     ACCEPT_RETRY_MS, ADMIN_LANE_COUNT_MAX, ADMIN_READ_BYTES_MAX, ADMIN_RESPONSE_MS_MAX, ADMIN_ROW_COUNT_MAX,
 };
 pub use crate::partition_requests::{PartitionRef, PartitionStatus};
 pub use crate::shard::leaders::Leaders;
-pub use crate::shard::meter::{Measures, ProtocolMeasures, Stage};
+pub use crate::shard::meter::{MetricsSnapshot, ProtocolMetrics, Stage};
 pub use crate::shard::status::ShardStatus;
 pub use crate::wire_protocol::{RequestKind, WireProtocol};
 

@@ -44,29 +44,34 @@ use ouzel_protocol::kafka::{ApiKey, ApiVersionsResponse, FRAME_LENGTH_BYTES, Hea
 
 use crate::connection::frame_reader::FrameReader;
 use crate::connection::read_request;
-use crate::connection::request::{Arrived, RequestResources};
-use crate::fault::Fault;
+use crate::connection::request::{ReceivedRequest, RequestResources};
+use crate::fault::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::fetch::Waiting;
+use crate::kafka::fetch::PendingFetch;
 use crate::kafka::request::{Header, KafkaRequest, Ticket};
 use crate::wire_protocol::{RequestKind, WireProtocol};
 
 /// Handles requests until the client ends the connection.
-pub(crate) async fn read_requests(connection: &Rc<KafkaConnection>, frames: &mut FrameReader) -> Result<(), Fault> {
+pub(crate) async fn read_requests(
+    connection: &Rc<KafkaConnection>,
+    frames: &mut FrameReader,
+) -> Result<(), ConnectionError> {
     let state = &connection.state;
     connection.close_at_end();
     loop {
         let place = connection.place().await?;
         let Some(bytes) = frames.kafka_frame(&state.shard, connection.watch()).await? else { return Ok(()) };
         if bytes > state.budget.frame_bytes_max {
-            return Err(Fault::TooLarge { got: bytes, max: state.budget.frame_bytes_max });
+            return Err(ConnectionError::TooLarge { got: bytes, max: state.budget.frame_bytes_max });
         }
         state.meter.received(WireProtocol::Kafka, FRAME_LENGTH_BYTES + bytes);
         let started = state.shard.now();
-        let arrived = Arrived { header: None, received: started, held: RequestResources::new(place, state, started) };
-        let at_once = |arrived: Arrived<Option<Header>>, frame: &[u8]| handle_at_once(connection, arrived, frame);
+        let arrived =
+            ReceivedRequest { header: None, received: started, held: RequestResources::new(place, state, started) };
+        let at_once =
+            |arrived: ReceivedRequest<Option<Header>>, frame: &[u8]| handle_at_once(connection, arrived, frame);
         let Some((arrived, frame)) = read_request(connection, frames, arrived, bytes, at_once).await? else { continue };
-        let Arrived { header, received, mut held } = arrived;
+        let ReceivedRequest { header, received, mut held } = arrived;
         let header = match header.map_or_else(|| Header::parse(connection, &frame), Ok) {
             Ok(header) => header,
             Err(HeaderError::UnknownVersion { api: ApiKey::ApiVersions, correlation_id, .. }) => {
@@ -85,7 +90,7 @@ pub(crate) async fn read_requests(connection: &Rc<KafkaConnection>, frames: &mut
         }
         let ticket = Ticket::new(header, held);
         if header.api == ApiKey::Fetch {
-            fetch::queue(connection, Waiting::Request(request, ticket));
+            fetch::queue(connection, PendingFetch::Request(request, ticket));
             continue;
         }
         connection.in_order.turn_of(request.place).await;
@@ -96,12 +101,12 @@ pub(crate) async fn read_requests(connection: &Rc<KafkaConnection>, frames: &mut
 /// Handles or dispatches a request if that takes no waiting. Otherwise returns the request, and nothing has happened.
 fn handle_at_once(
     connection: &Rc<KafkaConnection>,
-    arrived: Arrived<Option<Header>>,
+    arrived: ReceivedRequest<Option<Header>>,
     frame: &[u8],
-) -> Result<Option<Arrived<Option<Header>>>, Fault> {
+) -> Result<Option<ReceivedRequest<Option<Header>>>, ConnectionError> {
     // The loop reports an invalid header.
     let Ok(header) = Header::parse(connection, frame) else { return Ok(Some(arrived)) };
-    let mut arrived = Arrived { header: Some(header), ..arrived };
+    let mut arrived = ReceivedRequest { header: Some(header), ..arrived };
     arrived.held.asks(RequestKind::Kafka(header.api));
     match header.api {
         ApiKey::Produce => produce::dispatch_at_once(connection, header, arrived, frame),

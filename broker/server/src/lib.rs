@@ -51,12 +51,12 @@ mod shard;
 mod wire_protocol;
 
 pub use addresses::{Addresses, BoundListener};
-pub use advertise::{Advertised, ListenerConfig};
+pub use advertise::{AdvertisedAddress, ListenerConfig};
 pub use config::{BrokerConfig, ImpossibleSetting, ShownSetting};
 pub use error::{MetadataMismatch, StartError, StopError};
 pub use log_limit::LogLimit;
 pub use node::pulse::{NoPulse, Pulse};
-pub use node::recovery::{RecoverySummary, StartedAfter};
+pub use node::recovery::{PreviousShutdown, RecoverySummary};
 #[cfg(feature = "sim")]
 #[doc(hidden)]
 pub use node::simulated::{SimulatedNode, SimulatedShard};

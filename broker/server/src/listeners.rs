@@ -11,7 +11,7 @@ use ouzel_runtime::BoundListener as Listening;
 use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 
 use crate::addresses::{Addresses, BoundListener, ShardListener};
-use crate::advertise::Planned;
+use crate::advertise::ListenerPlan;
 use crate::config::BrokerConfig;
 use crate::error::StartError;
 use crate::limits::{
@@ -22,7 +22,7 @@ use crate::wire_protocol::WireProtocol;
 
 /// All addresses and sockets that are bound.
 #[derive(Debug)]
-pub(crate) struct Bound {
+pub(crate) struct BoundSockets {
     pub(crate) addresses: Addresses,
     /// The sockets of each shard, by index.
     pub(crate) shards: Vec<Vec<ShardListener>>,
@@ -32,7 +32,7 @@ pub(crate) struct Bound {
 /// Binds all listeners, or returns the reason why one cannot be bound. Waits a while for ports in use: when a broker is
 /// killed, its ring releases the sockets a moment after the process has ended, and the broker may be started again at
 /// once.
-pub(crate) fn bind(config: &BrokerConfig) -> Result<Bound, StartError> {
+pub(crate) fn bind(config: &BrokerConfig) -> Result<BoundSockets, StartError> {
     let deadline = Instant::now() + Duration::from_millis(PORT_WAIT_MS_MAX);
     loop {
         let has_time = Instant::now() < deadline;
@@ -45,10 +45,14 @@ pub(crate) fn bind(config: &BrokerConfig) -> Result<Bound, StartError> {
 }
 
 /// A way to bind a socket. It takes the listener's name, the address, and whether other sockets may share the port.
-type Listen<'a> = &'a dyn Fn(&str, SocketAddr, bool) -> Result<Listening, StartError>;
+type BindFn<'a> = &'a dyn Fn(&str, SocketAddr, bool) -> Result<Listening, StartError>;
 
 /// Binds all listeners once. With `wants_both`, the loopback address of the other family must be free as well.
-pub(crate) fn bind_with(config: &BrokerConfig, listen: Listen<'_>, wants_both: bool) -> Result<Bound, StartError> {
+pub(crate) fn bind_with(
+    config: &BrokerConfig,
+    listen: BindFn<'_>,
+    wants_both: bool,
+) -> Result<BoundSockets, StartError> {
     let mut binding = Binding { shards: (0..config.shards).map(|_| Vec::new()).collect(), ..Binding::default() };
     for planned in config.planned_listeners() {
         match planned.protocol {
@@ -70,7 +74,7 @@ pub(crate) fn bind_with(config: &BrokerConfig, listen: Listen<'_>, wants_both: b
         admin: first(ListenerProtocol::Admin),
         listeners,
     };
-    Ok(Bound { addresses, shards, admin })
+    Ok(BoundSockets { addresses, shards, admin })
 }
 
 /// The sockets that are bound so far.
@@ -85,7 +89,7 @@ struct Binding {
 
 impl Binding {
     /// Binds the public port for every shard, and one more port above it for each shard.
-    fn native(&mut self, listen: Listen<'_>, planned: Planned) -> Result<(), StartError> {
+    fn native(&mut self, listen: BindFn<'_>, planned: ListenerPlan) -> Result<(), StartError> {
         let wanted = planned.bind;
         let (bound, public) = shared(listen, &planned.name, wanted, self.shards.len())?;
         self.hand_out(public, WireProtocol::Native);
@@ -110,7 +114,7 @@ impl Binding {
         Ok(())
     }
 
-    fn kafka(&mut self, listen: Listen<'_>, planned: Planned, wants_both: bool) -> Result<(), StartError> {
+    fn kafka(&mut self, listen: BindFn<'_>, planned: ListenerPlan, wants_both: bool) -> Result<(), StartError> {
         let (bound, sockets) = shared(listen, &planned.name, planned.bind, self.shards.len())?;
         self.hand_out(sockets, WireProtocol::Kafka);
         // Clients that are told `localhost` try either family, and some give up at once if nothing listens on it.
@@ -125,7 +129,7 @@ impl Binding {
     }
 
     /// Binds one port for each shard.
-    fn peer(&mut self, listen: Listen<'_>, mut planned: Planned) -> Result<(), StartError> {
+    fn peer(&mut self, listen: BindFn<'_>, mut planned: ListenerPlan) -> Result<(), StartError> {
         let (wanted, mut sockets, mut bound) = (planned.bind, Vec::new(), Vec::new());
         for shard in (0u16..).take(self.shards.len()) {
             let address = SocketAddr::new(wanted.ip(), if wanted.port() == 0 { 0 } else { wanted.port() + shard });
@@ -141,7 +145,7 @@ impl Binding {
         Ok(())
     }
 
-    fn admin(&mut self, planned: Planned) -> Result<(), StartError> {
+    fn admin(&mut self, planned: ListenerPlan) -> Result<(), StartError> {
         let socket = listen(&planned.name, planned.bind, false)?;
         let bound = socket.local_addr().map_err(|source| StartError::Bind {
             what: planned.name.clone(),
@@ -162,8 +166,8 @@ impl Binding {
         }
     }
 
-    fn add(&mut self, planned: Planned, bound: SocketAddr, shard_ports: Vec<u16>) {
-        let Planned { name, protocol, host, port, .. } = planned;
+    fn add(&mut self, planned: ListenerPlan, bound: SocketAddr, shard_ports: Vec<u16>) {
+        let ListenerPlan { name, protocol, host, port, .. } = planned;
         let is_one_for_all = !bound.ip().is_unspecified() && other_loopback(bound).is_none();
         let host = host.or_else(|| is_one_for_all.then(|| bound.ip().to_string()));
         let endpoint = Endpoint { listener: name, protocol, host, port: port.unwrap_or(bound.port()), shard_ports };
@@ -183,7 +187,7 @@ fn other_loopback(address: SocketAddr) -> Option<SocketAddr> {
 
 /// Binds the same port once for each shard. Returns the address with the port that was bound.
 fn shared(
-    listen: Listen<'_>,
+    listen: BindFn<'_>,
     what: &str,
     wanted: SocketAddr,
     shards: usize,
@@ -259,7 +263,7 @@ mod tests {
 
     #[test]
     fn port_zero_gives_one_public_port_and_one_port_a_shard() {
-        let Bound { addresses, shards: listeners, .. } = bind(&config(0)).expect("ephemeral ports are free");
+        let BoundSockets { addresses, shards: listeners, .. } = bind(&config(0)).expect("ephemeral ports are free");
         assert_eq!((addresses.shards.len(), listeners.len()), (3, 3));
         for (of_shard, own) in listeners.iter().zip(&addresses.shards) {
             let bound: Vec<_> = of_shard.iter().map(|of| of.socket.local_addr().expect("bound")).collect();

@@ -22,9 +22,9 @@ use ouzel_runtime::timeout_at;
 
 use crate::connection::frame_reader::FrameReader;
 use crate::connection::read_request;
-use crate::connection::request::{Arrived, Request, RequestResources};
+use crate::connection::request::{ReceivedRequest, Request, RequestResources};
 use crate::connection::told_nodes::await_elections;
-use crate::fault::Fault;
+use crate::fault::ConnectionError;
 use crate::limits;
 use crate::native::connection::NativeConnection;
 use crate::wire_protocol::{RequestKind, WireProtocol};
@@ -33,9 +33,9 @@ use crate::wire_protocol::{RequestKind, WireProtocol};
 /// the request, and nothing has happened.
 pub(crate) fn handle_at_once(
     connection: &Rc<NativeConnection>,
-    arrived: Arrived<FrameHeader>,
+    arrived: ReceivedRequest<FrameHeader>,
     body: &[u8],
-) -> Result<Option<Arrived<FrameHeader>>, Fault> {
+) -> Result<Option<ReceivedRequest<FrameHeader>>, ConnectionError> {
     match arrived.header.api {
         _ if arrived.header.version != PROTOCOL_VERSION => Ok(Some(arrived)),
         Api::Produce => produce::dispatch_at_once(connection, arrived, body),
@@ -46,7 +46,7 @@ pub(crate) fn handle_at_once(
 
 /// Handles every request except Hello and Produce. The responses of one connection leave in the order in which they
 /// become ready.
-pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<(), Fault> {
+pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<(), ConnectionError> {
     match request.header.api {
         Api::Fetch => return fetch::handle(connection, request).await,
         Api::Control => return control::handle(connection, request).await,
@@ -68,13 +68,16 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
 }
 
 /// Handles requests until the client ends the connection.
-pub(crate) async fn read_requests(connection: &Rc<NativeConnection>, frames: &mut FrameReader) -> Result<(), Fault> {
+pub(crate) async fn read_requests(
+    connection: &Rc<NativeConnection>,
+    frames: &mut FrameReader,
+) -> Result<(), ConnectionError> {
     let shard = &connection.state.shard;
     let deadline = shard.now() + Duration::from_millis(connection.state.limits.hello_ms);
     let greeted = timeout_at(shard, deadline, read_hello(connection, frames)).await;
-    let Some(request) = greeted.map_err(|_| Fault::Slow("no hello"))?? else { return Ok(()) };
+    let Some(request) = greeted.map_err(|_| ConnectionError::Slow("no hello"))?? else { return Ok(()) };
     if request.header.api != Api::Hello {
-        return Err(Fault::Protocol("the first request must be a hello"));
+        return Err(ConnectionError::Protocol("the first request must be a hello"));
     }
     if !hello::handle(connection, request)? {
         return Ok(());
@@ -86,7 +89,7 @@ pub(crate) async fn read_requests(connection: &Rc<NativeConnection>, frames: &mu
                 let message = format!("this connection speaks version {PROTOCOL_VERSION}, not {}", header.version);
                 connection.refuse(&header, ErrorCode::UnsupportedVersion, &message, request.held);
             }
-            Api::Hello => return Err(Fault::Protocol("a second hello")),
+            Api::Hello => return Err(ConnectionError::Protocol("a second hello")),
             // Awaited, so that the order of produce requests is fixed before the next frame is read.
             Api::Produce => produce::dispatch(connection, request).await?,
             _ => {
@@ -104,13 +107,16 @@ pub(crate) async fn read_requests(connection: &Rc<NativeConnection>, frames: &mu
 
 /// Returns the next request that needs a task of its own; `None` if the client ended the connection. Simpler requests
 /// are handled here.
-async fn next_request(connection: &Rc<NativeConnection>, frames: &mut FrameReader) -> Result<Option<Request>, Fault> {
-    let at_once = |arrived: Arrived<FrameHeader>, body: &[u8]| handle_at_once(connection, arrived, body);
+async fn next_request(
+    connection: &Rc<NativeConnection>,
+    frames: &mut FrameReader,
+) -> Result<Option<Request>, ConnectionError> {
+    let at_once = |arrived: ReceivedRequest<FrameHeader>, body: &[u8]| handle_at_once(connection, arrived, body);
     while let Some((arrived, body_bytes)) =
         read_header(connection, frames, connection.state.budget.frame_bytes_max).await?
     {
         if let Some((arrived, body)) = read_request(connection, frames, arrived, body_bytes, at_once).await? {
-            let Arrived { header, received, held } = arrived;
+            let ReceivedRequest { header, received, held } = arrived;
             return Ok(Some(Request { header, body, received, held }));
         }
     }
@@ -118,12 +124,15 @@ async fn next_request(connection: &Rc<NativeConnection>, frames: &mut FrameReade
 }
 
 /// Returns the first request; `None` if the client ended the connection.
-async fn read_hello(connection: &Rc<NativeConnection>, frames: &mut FrameReader) -> Result<Option<Request>, Fault> {
+async fn read_hello(
+    connection: &Rc<NativeConnection>,
+    frames: &mut FrameReader,
+) -> Result<Option<Request>, ConnectionError> {
     let Some((arrived, body_bytes)) = read_header(connection, frames, limits::HELLO_FRAME_BYTES_MAX).await? else {
         return Ok(None);
     };
     let request = read_request(connection, frames, arrived, body_bytes, |arrived, _| Ok(Some(arrived))).await?;
-    Ok(request.map(|(Arrived { header, received, held }, body)| Request { header, body, received, held }))
+    Ok(request.map(|(ReceivedRequest { header, received, held }, body)| Request { header, body, received, held }))
 }
 
 /// Returns the next request without its body, and the size of that body; `None` if the client ended the connection.
@@ -131,16 +140,16 @@ async fn read_header(
     connection: &Rc<NativeConnection>,
     frames: &mut FrameReader,
     frame_bytes_max: usize,
-) -> Result<Option<(Arrived<FrameHeader>, usize)>, Fault> {
+) -> Result<Option<(ReceivedRequest<FrameHeader>, usize)>, ConnectionError> {
     let shard = &connection.state.shard;
     let place = connection.place().await?;
     let Some(header) = frames.header(shard, connection.watch()).await? else { return Ok(None) };
     let started = shard.now();
     if header.is_response() {
-        return Err(Fault::Protocol("a response was sent as a request"));
+        return Err(ConnectionError::Protocol("a response was sent as a request"));
     }
     if header.frame_bytes() > frame_bytes_max {
-        return Err(Fault::TooLarge { got: header.frame_bytes(), max: frame_bytes_max });
+        return Err(ConnectionError::TooLarge { got: header.frame_bytes(), max: frame_bytes_max });
     }
     let mut held = RequestResources::new(place, &connection.state, started);
     if header.api != Api::Control {
@@ -148,5 +157,5 @@ async fn read_header(
         held.asks(RequestKind::Native(header.api));
     }
     connection.state.meter.received(WireProtocol::Native, header.frame_bytes());
-    Ok(Some((Arrived { header, received: started, held }, header.body_bytes())))
+    Ok(Some((ReceivedRequest { header, received: started, held }, header.body_bytes())))
 }

@@ -32,11 +32,11 @@ use crate::config::BrokerConfig;
 use crate::data_dir::DataDir;
 use crate::error::{StartError, StopError};
 use crate::handle::BrokerHandle;
-use crate::listeners::{self, Bound};
-use crate::node::life::{Control, ShardUp};
+use crate::listeners::{self, BoundSockets};
+use crate::node::life::{Control, ShardSenders};
 use crate::node::pulse::Pulse;
 use crate::node::recovery::RecoverySummary;
-use crate::node::supervise::Started;
+use crate::node::supervise::StartOutcome;
 
 /// Starts brokers.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ pub struct Broker;
 /// acknowledged record is lost then.
 #[derive(Debug)]
 pub struct RunningBroker {
-    shards: Vec<ShardUp>,
+    shards: Vec<ShardSenders>,
     threads: Vec<ShardThread>,
     handle: BrokerHandle,
     summary: RecoverySummary,
@@ -59,19 +59,19 @@ pub struct RunningBroker {
     _admin: Option<Box<dyn Any + Send>>,
 }
 
-/// A function that starts the admin server on its port. The broker calls it before recovery begins, if the settings have
-/// an admin address. The broker drops the returned server after the shards have ended.
+/// A function that starts the admin server on its port. The broker calls it before recovery begins, if the settings
+/// have an admin address. The broker drops the returned server after the shards have ended.
 pub type StartAdmin<A> = fn(TcpListener, &BrokerConfig, BrokerHandle) -> io::Result<A>;
 
 type ShardThread = JoinHandle<Result<(), StartError>>;
 
 /// Reports the end of a shard when it is dropped, after a panic too.
-struct TellOfEnd {
+struct ExitNotifier {
     index: u16,
     exits: mpsc::Sender<u16>,
 }
 
-impl Drop for TellOfEnd {
+impl Drop for ExitNotifier {
     fn drop(&mut self) {
         // Nothing receives this after a stop or a failed start.
         let _ = self.exits.send(self.index);
@@ -109,7 +109,7 @@ impl Broker {
         for warning in &report.warnings {
             tracing::warn!(%warning, "host");
         }
-        let Bound { addresses, shards: listeners, admin } = listeners::bind(&config)?;
+        let BoundSockets { addresses, shards: listeners, admin } = listeners::bind(&config)?;
         let handle = BrokerHandle::new(addresses.clone());
         let admin = admin
             .map(|listener| start_admin(listener, &config, handle.clone()))
@@ -152,7 +152,7 @@ fn spawn_shards(
     config: &BrokerConfig,
     open_files_max: u64,
     exits: &mpsc::Sender<u16>,
-) -> Result<Vec<(ShardUp, ShardThread)>, StartError> {
+) -> Result<Vec<(ShardSenders, ShardThread)>, StartError> {
     let mut shards = Vec::with_capacity(usize::from(config.shards));
     let connections = Arc::default();
     for index in 0..config.shards {
@@ -169,7 +169,7 @@ fn spawn_shards(
             ..RunConfig::default()
         };
         let (up, ups) = mpsc::channel();
-        let tell = TellOfEnd { index, exits: exits.clone() };
+        let tell = ExitNotifier { index, exits: exits.clone() };
         let thread = std::thread::Builder::new().name(format!("shard-{index}")).spawn(move || {
             let _tell = tell;
             let _abort = AbortOnPanic;
@@ -233,7 +233,7 @@ impl RunningBroker {
     pub fn stop(self) -> Result<(), StopError> {
         self.handle.mark_stopping();
         let mut outcome = block_on_thread(steps::shut_down(&self.shards));
-        for (ShardUp { index, .. }, thread) in self.shards.into_iter().zip(self.threads) {
+        for (ShardSenders { index, .. }, thread) in self.shards.into_iter().zip(self.threads) {
             let ended = match thread.join() {
                 Ok(Ok(())) => Ok(()),
                 Ok(Err(error)) => Err(StopError::ShardEnded { shard: index, detail: error.to_string() }),
@@ -303,12 +303,12 @@ pub fn serve<A: Any + Send>(
         },
     );
     match started {
-        Started::Ended(broker) => {
+        StartOutcome::Ended(broker) => {
             let broker = broker?;
             ready(&broker);
             Ok(broker.stop_on(signals, stopping)?)
         }
-        Started::Signalled(signal) => {
+        StartOutcome::Signalled(signal) => {
             tracing::info!(?signal, "signal received during startup: aborting the start");
             stopping();
             Ok(())

@@ -19,7 +19,7 @@ use ouzel_protocol::kafka::Gap;
 #[derive(Default)]
 pub(crate) struct Scratch {
     /// The records that a fetch has read.
-    pub(crate) gathered: RefCell<gathered::Gathered>,
+    pub(crate) gathered: RefCell<gathered::FetchResults>,
     /// The batches of a produce request.
     pub(crate) targets: produce::TargetScratch,
     /// A response of the Kafka protocol without its records, and the places of the records.

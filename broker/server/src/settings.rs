@@ -52,7 +52,7 @@ pub enum Kind {
     /// The URL of an HTTP server, or `none`.
     Url,
     /// Hosts, with optional ports and names of listeners.
-    Advertised,
+    AdvertisedAddress,
     /// A whole number. Its unit is shown beside the value.
     Number { unit: &'static str, least: u64, most: u64 },
     /// A number of bytes.
@@ -194,7 +194,7 @@ const OF_BROKERS: &[Setting] = &[
     Setting::of_node("schema.registry.url", Kind::Url, "none")
         .explain("Schema registry with Confluent's API, with which the console decodes Avro, Protobuf and JSON records")
         .why("the broker contacts no other server unless the operator names one"),
-    Setting::of_node("advertise", Kind::Advertised, "auto")
+    Setting::of_node("advertise", Kind::AdvertisedAddress, "auto")
         .explain(
             "Host advertised to clients, for use behind a published port, NAT or a load balancer; an optional port \
              applies to the Kafka listener",

@@ -43,14 +43,14 @@ impl RequestKind {
 
 /// How a request names topics. Its response does the same.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum TopicsBy {
+pub(crate) enum TopicNaming {
     /// By their names.
     Name,
     /// By their ids. A topic that was deleted and created again has another id.
     Id,
 }
 
-impl TopicsBy {
+impl TopicNaming {
     /// Returns how a request of `version` names topics. Versions from `ids_from` on use ids.
     pub(crate) fn of(version: i16, ids_from: i16) -> Self {
         if version >= ids_from { Self::Id } else { Self::Name }

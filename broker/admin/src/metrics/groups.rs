@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ouzel_broker::handle::{CommittedAt, GroupSnapshot, View};
+use ouzel_broker::handle::{GroupSnapshot, PartitionCommit, View};
 use ouzel_protocol::Offset;
 
 use super::super::groups::{ends, lag};
@@ -13,7 +13,7 @@ use crate::limits::{METRIC_GROUP_COUNT_MAX, METRIC_GROUP_PARTITION_COUNT_MAX};
 
 /// Groups, and the end offsets of the partitions that they have committed.
 #[derive(Debug, Default)]
-pub(super) struct Lagging {
+pub(super) struct GroupLags {
     groups: Vec<GroupSnapshot>,
     /// The end offset for each committed offset of each group above, in their order.
     ends: Vec<Option<Offset>>,
@@ -22,7 +22,7 @@ pub(super) struct Lagging {
     unread_count: usize,
 }
 
-impl Lagging {
+impl GroupLags {
     pub(super) fn groups_left_out(&self) -> usize {
         self.group_count - self.groups.len()
     }
@@ -30,11 +30,11 @@ impl Lagging {
 
 /// Asks the coordinators, then the owners of the partitions. Each shard has an equal share of the limits, so that
 /// groups of other shards cannot displace its own.
-pub(super) async fn ask(calls: &mut ShardCalls<'_>, view: &View) -> Lagging {
+pub(super) async fn ask(calls: &mut ShardCalls<'_>, view: &View) -> GroupLags {
     let shard_count = calls.shard_count().max(1);
     let count_max = METRIC_GROUP_COUNT_MAX.div_ceil(shard_count);
     let offset_count_max = METRIC_GROUP_PARTITION_COUNT_MAX.div_ceil(shard_count);
-    let mut lagging = Lagging::default();
+    let mut lagging = GroupLags::default();
     for of_shard in calls.all(|shard| shard.groups(count_max, offset_count_max)).await.into_iter().flatten() {
         lagging.groups.extend(of_shard.groups);
         lagging.group_count += of_shard.group_count;
@@ -43,11 +43,11 @@ pub(super) async fn ask(calls: &mut ShardCalls<'_>, view: &View) -> Lagging {
     }
     lagging.groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
     lagging.ends =
-        ends(calls, view, lagging.groups.iter().flat_map(|group| &group.committed).map(CommittedAt::at)).await;
+        ends(calls, view, lagging.groups.iter().flat_map(|group| &group.committed).map(PartitionCommit::at)).await;
     lagging
 }
 
-pub(super) fn write(text: &mut Text, lagging: &Lagging) {
+pub(super) fn write(text: &mut Text, lagging: &GroupLags) {
     text.family(&table::GROUPS).sample(&[], lagging.group_count);
     text.family(&table::GROUP_LOGS_UNREAD).sample(&[], lagging.unread_count);
     let mut states = text.family(&table::GROUP_STATE);

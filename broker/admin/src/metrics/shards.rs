@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ouzel_broker::handle::{NoResponse, ProtocolMeasures, ShardHandle, ShardSnapshot, WireProtocol};
+use ouzel_broker::handle::{NoResponse, ProtocolMetrics, ShardHandle, ShardSnapshot, WireProtocol};
 use strum::VariantArray;
 
 use super::table::{self, Metric};
@@ -50,8 +50,8 @@ static VALUES: &[(&Metric, Value)] = &[
 ];
 
 /// Metrics with one value for each shard and protocol.
-type OfProtocol = fn(&ProtocolMeasures) -> u64;
-static BY_PROTOCOL: &[(&Metric, OfProtocol)] = &[
+type ProtocolValue = fn(&ProtocolMetrics) -> u64;
+static BY_PROTOCOL: &[(&Metric, ProtocolValue)] = &[
     (&table::CONNECTIONS, |of_protocol| of_protocol.open),
     (&table::CONNECTIONS_OPENED, |of_protocol| of_protocol.opened),
     (&table::RECEIVED_BYTES, |of_protocol| of_protocol.received_bytes),

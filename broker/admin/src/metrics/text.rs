@@ -25,7 +25,7 @@ impl Text {
     /// Starts the samples of a metric. Call it once for each metric.
     pub(super) fn family(&mut self, metric: &'static Metric) -> Family<'_> {
         let Metric { name, help, kind, .. } = metric;
-        push(&mut self.0, format_args!("# HELP {name} {}\n# TYPE {name} {}\n", Escaped(help, false), kind.word()));
+        push(&mut self.0, format_args!("# HELP {name} {}\n# TYPE {name} {}\n", EscapedText(help, false), kind.word()));
         Family { out: &mut self.0, metric }
     }
 
@@ -61,7 +61,7 @@ impl Family<'_> {
         let labels = self.metric.labels.iter().zip(values).map(|(label, value)| (*label, *value));
         for (index, (label, value)) in labels.chain(bound.map(|bound| ("le", bound))).enumerate() {
             let before = if index == 0 { '{' } else { ',' };
-            push(self.out, format_args!("{before}{label}=\"{}\"", Escaped(value, true)));
+            push(self.out, format_args!("{before}{label}=\"{}\"", EscapedText(value, true)));
         }
         let end = if values.is_empty() && bound.is_none() { "" } else { "}" };
         push(self.out, format_args!("{end} {value}\n"));
@@ -73,9 +73,9 @@ fn push(out: &mut String, text: std::fmt::Arguments<'_>) {
 }
 
 /// Text with the escapes of a help line, or of a label's value if the second field is true.
-struct Escaped<'a>(&'a str, bool);
+struct EscapedText<'a>(&'a str, bool);
 
-impl Display for Escaped<'_> {
+impl Display for EscapedText<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self(text, is_value) = *self;
         for c in text.chars() {

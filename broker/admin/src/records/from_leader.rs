@@ -1,6 +1,6 @@
 //! Reads a partition of which this node has no copy, with a fetch to its leader.
 
-use ouzel_broker::handle::{PartitionRef, ReadFrom, ReadPart};
+use ouzel_broker::handle::{PartitionRef, ReadPart, ReadStart};
 use ouzel_client::{Address, Client, Connection};
 use ouzel_protocol::native::{FetchPartition, FetchRequest};
 use ouzel_protocol::{ErrorCode, Offset, OffsetSpec};
@@ -15,16 +15,16 @@ pub(super) async fn read(
     address: &str,
     topic: &str,
     at: PartitionRef,
-    from: ReadFrom,
+    from: ReadStart,
 ) -> Result<ReadPart, Failure> {
     let PartitionRef { topic_id, partition } = at;
     let found = |spec: OffsetSpec| async move {
         client.admin().list_offsets(topic, &[(partition, spec)]).await?.pop().ok_or_else(|| refused(ErrorCode::Unknown))
     };
     let from = match from {
-        ReadFrom::Offset(offset) => offset,
-        ReadFrom::At(spec) => found(spec).await?,
-        ReadFrom::Last(count) => {
+        ReadStart::Offset(offset) => offset,
+        ReadStart::At(spec) => found(spec).await?,
+        ReadStart::Last(count) => {
             Offset(found(OffsetSpec::Latest).await?.0.saturating_sub(count)).max(found(OffsetSpec::Earliest).await?)
         }
     };

@@ -2,7 +2,7 @@
 //! unknown parameters and values instead of ignoring them.
 
 use axum::http::StatusCode;
-use ouzel_broker::handle::ReadFrom;
+use ouzel_broker::handle::ReadStart;
 use ouzel_protocol::{Offset, OffsetSpec};
 use percent_encoding::percent_decode_str;
 
@@ -14,7 +14,7 @@ use crate::limits::{
 /// A parsed query.
 #[derive(Debug)]
 pub(super) struct Query {
-    pub(super) from: ReadFrom,
+    pub(super) from: ReadStart,
     pub(super) limit: usize,
     /// The limit for the shown bytes of one record: key, headers and value together.
     pub(super) record_bytes: usize,
@@ -70,15 +70,15 @@ impl Query {
                 continue;
             }
             let begin = match (key, value) {
-                ("from", "earliest") => ReadFrom::At(OffsetSpec::Earliest),
+                ("from", "earliest") => ReadStart::At(OffsetSpec::Earliest),
                 ("from", "latest") => {
                     latest = true;
-                    ReadFrom::At(OffsetSpec::Latest)
+                    ReadStart::At(OffsetSpec::Latest)
                 }
-                ("offset", value) => ReadFrom::Offset(Offset(number(key, value, 0, Offset::MAX.0)?)),
+                ("offset", value) => ReadStart::Offset(Offset(number(key, value, 0, Offset::MAX.0)?)),
                 ("timestamp", value) => {
                     let ms = number(key, value, 0, i64::MAX as u64)?;
-                    ReadFrom::At(OffsetSpec::Timestamp(i64::try_from(ms).unwrap_or(i64::MAX)))
+                    ReadStart::At(OffsetSpec::Timestamp(i64::try_from(ms).unwrap_or(i64::MAX)))
                 }
                 ("limit", value) => {
                     limit = size(key, value, ADMIN_RECORD_COUNT_MAX)?;
@@ -101,7 +101,7 @@ impl Query {
             }
         }
         let from =
-            if latest { ReadFrom::Last(limit as u64) } else { from.unwrap_or(ReadFrom::At(OffsetSpec::Earliest)) };
+            if latest { ReadStart::Last(limit as u64) } else { from.unwrap_or(ReadStart::At(OffsetSpec::Earliest)) };
         Ok(Self { from, limit, record_bytes, filter })
     }
 }
@@ -139,7 +139,7 @@ mod tests {
     fn latest_reads_the_last_records_in_any_order_of_the_parameters() {
         for text in ["from=latest&limit=7", "limit=7&from=latest"] {
             let query = Query::parse(text).expect("legal");
-            assert!(matches!(query.from, ReadFrom::Last(7)), "{text}");
+            assert!(matches!(query.from, ReadStart::Last(7)), "{text}");
         }
     }
 }

@@ -4,11 +4,11 @@
 use ouzel_protocol::{BatchError, BatchHeader, Record};
 use serde_json::{Value, json};
 
-use super::super::schemas::Decoded;
+use super::super::schemas::DecodedPayload;
 use crate::limits::ADMIN_RECORD_HEADER_COUNT_MAX;
 
 /// Returns a record as JSON. Key, headers and value share `bytes_max`, in this order.
-pub(super) fn of(record: &Record<'_>, [key, value]: &[Option<Decoded>; 2], bytes_max: usize) -> Value {
+pub(super) fn of(record: &Record<'_>, [key, value]: &[Option<DecodedPayload>; 2], bytes_max: usize) -> Value {
     let mut left = bytes_max;
     let key = payload(record.key, key.as_ref(), &mut left);
     let header_count = record.headers.len();
@@ -38,8 +38,8 @@ pub(super) fn unreadable(header: &BatchHeader, why: &BatchError) -> Value {
 }
 
 /// Returns a key or a value: the JSON that its schema gives, or else its bytes.
-fn payload(bytes: Option<&[u8]>, decoded: Option<&Decoded>, left: &mut usize) -> Value {
-    let Some(Decoded { id, json }) = decoded else { return field(bytes, left) };
+fn payload(bytes: Option<&[u8]>, decoded: Option<&DecodedPayload>, left: &mut usize) -> Value {
+    let Some(DecodedPayload { id, json }) = decoded else { return field(bytes, left) };
     let (mut shown, schema) = match json {
         Ok((format, text)) => (field(Some(escaped(text).as_bytes()), left), json!({ "id": id, "format": format })),
         Err(why) => (field(bytes, left), json!({ "id": id, "error": why })),

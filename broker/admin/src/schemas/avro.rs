@@ -48,7 +48,7 @@ impl Decoder {
         if !payload.is_empty() {
             return Err("the payload is longer than its schema says".into());
         }
-        json::text(|out| Typed { value: &value, schema: &self.root, names: &names }.serialize(out))
+        json::text(|out| TypedValue { value: &value, schema: &self.root, names: &names }.serialize(out))
     }
 }
 
@@ -64,15 +64,15 @@ fn reason(error: apache_avro::Error) -> Reason {
 }
 
 /// A value with its schema, which has the scale of decimals.
-struct Typed<'a> {
+struct TypedValue<'a> {
     value: &'a Value,
     schema: &'a Schema,
     names: &'a NamesRef<'a>,
 }
 
-impl Serialize for Typed<'_> {
+impl Serialize for TypedValue<'_> {
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
-        let typed = |value, schema| Typed { value, schema, names: self.names };
+        let typed = |value, schema| TypedValue { value, schema, names: self.names };
         let unknown = || S::Error::custom("the schema lacks a type");
         match (self.value, self.schema) {
             (value, Schema::Ref { name }) => typed(value, *self.names.get(name).ok_or_else(unknown)?).serialize(out),

@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::super::open_connections::Busy;
+use super::super::open_connections::RequestGuard;
 
 /// Bytes of a response that are passed to the socket at once.
 const PART_BYTES: usize = 64 * 1024;
@@ -29,10 +29,10 @@ pub(super) const PART_MS_MAX: u64 = 10_000;
 const RESPONSE_MS_MAX: u64 = 60_000;
 
 /// The guards that are kept until a response is written. An error response may have no turn.
-pub(super) type Held = (Option<OwnedSemaphorePermit>, Busy);
+pub(super) type ResponseGuards = (Option<OwnedSemaphorePermit>, RequestGuard);
 
 /// The channel on which a body passes its guards to the socket.
-pub(super) type Handing = Sender<Held>;
+pub(super) type GuardSender = Sender<ResponseGuards>;
 
 /// The body of a response, in parts.
 pub(super) struct Parts {
@@ -40,12 +40,12 @@ pub(super) struct Parts {
     /// The rest of the last frame of `whole`.
     left: Bytes,
     until: Instant,
-    held: Option<Held>,
-    handing: Handing,
+    held: Option<ResponseGuards>,
+    handing: GuardSender,
 }
 
 impl Parts {
-    pub(super) fn of(whole: Body, held: Held, handing: Handing) -> Self {
+    pub(super) fn of(whole: Body, held: ResponseGuards, handing: GuardSender) -> Self {
         let until = Instant::now() + Duration::from_millis(RESPONSE_MS_MAX);
         Self { whole, left: Bytes::new(), until, held: Some(held), handing }
     }
@@ -104,11 +104,11 @@ pub(super) struct Socket {
     within: Duration,
     /// Runs from the first write that had to wait until everything is flushed.
     late: Option<Pin<Box<Sleep>>>,
-    handed: Receiver<Held>,
+    handed: Receiver<ResponseGuards>,
 }
 
 impl Socket {
-    pub(super) fn new(stream: TcpStream, within: Duration) -> (Self, Handing) {
+    pub(super) fn new(stream: TcpStream, within: Duration) -> (Self, GuardSender) {
         let (handing, handed) = mpsc::channel();
         (Self { stream, within, late: None, handed }, handing)
     }

@@ -12,7 +12,7 @@ use ouzel_protocol::{ErrorCode, SetId, ShardIndex};
 use ouzel_runtime::{Listener, Shard, timeout_at};
 
 use super::member::Member;
-use crate::peers::link::{Responded, opened};
+use crate::peers::link::{PeerResponse, opened};
 use crate::peers::wire::{HELLO_BYTES_MAX, Wire};
 use crate::setup::ShardSetup;
 use crate::shard::metadata_changes::propose;
@@ -103,7 +103,7 @@ async fn ask(
     (host, port): (&str, u16),
     hello: Hello,
     request: Vec<u8>,
-) -> io::Result<Option<Responded>> {
+) -> io::Result<Option<PeerResponse>> {
     let mut wire = Wire::connect(shard, host, port).await?;
     wire.send(Message::Hello(hello)).await?;
     match wire.receive(HELLO_BYTES_MAX).await? {
@@ -143,7 +143,7 @@ pub(crate) async fn greet_as_empty(shard: &Shard, listener: &Listener) -> Infall
 ///
 /// `greeted` is the metadata from before this node's hello. The joining process still ran after that hello. It may have
 /// ended since, so a member that is newer than `greeted` may be its successor, and is not replaced.
-pub(super) async fn admit(member: &Member, greeted: &MetadataImage, request: &[u8]) -> Responded {
+pub(super) async fn admit(member: &Member, greeted: &MetadataImage, request: &[u8]) -> PeerResponse {
     let (state, read) = (&member.state, Reader::new("request to join", request).read("node"));
     let ((node, registration), may_lose) = read.map_err(|error| (ErrorCode::InvalidRequest, error.to_string()))?;
     if state.topics.leaders().is_live(node) {

@@ -15,23 +15,23 @@ use ouzel_protocol::peer::SetStatus;
 
 use crate::peers::link::Link;
 use crate::replication::machine::{ApplyError, Machine};
-use crate::shard::metadata_plane::{Draft, MetadataPlane};
+use crate::shard::metadata_plane::{Controller, Draft};
 use crate::shard::state::ShardState;
 
 struct Metadata {
     state: Rc<ShardState>,
     /// `None` during a change.
-    plane: Cell<Option<MetadataPlane>>,
+    plane: Cell<Option<Controller>>,
 }
 
-pub(super) fn machine(state: &Rc<ShardState>, plane: MetadataPlane) -> Rc<dyn Machine> {
+pub(super) fn machine(state: &Rc<ShardState>, plane: Controller) -> Rc<dyn Machine> {
     Rc::new(Metadata { state: Rc::clone(state), plane: Cell::new(Some(plane)) })
 }
 
 impl Metadata {
     async fn change(
         &self,
-        work: impl AsyncFnOnce(&mut MetadataPlane) -> Result<(), ApplyError>,
+        work: impl AsyncFnOnce(&mut Controller) -> Result<(), ApplyError>,
     ) -> Result<(), ApplyError> {
         let mut plane = self.plane.take().expect("one change at a time");
         let outcome = work(&mut plane).await;

@@ -15,8 +15,8 @@ use ouzel_protocol::{ErrorCode, MetadataVersion, SetId, ShardIndex};
 use ouzel_runtime::{Inbox, timeout_at};
 
 use super::member::Member;
-use crate::peers::link::Responded;
-use crate::shard::metadata_messages::{Changed, PlaneMessage, ProposeError};
+use crate::peers::link::PeerResponse;
+use crate::shard::metadata_messages::{AppliedChange, ControllerMessage, ProposeError};
 use crate::shard::metadata_plane::Draft;
 use crate::{error_map, limits};
 
@@ -28,15 +28,15 @@ const OUTCOME_WAIT: Duration = Duration::from_secs(15);
 const SPREAD_WAIT: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(20);
 
-type Outcomes = Vec<Result<Changed, ProposeError>>;
+type Outcomes = Vec<Result<AppliedChange, ProposeError>>;
 
 /// Handles the messages of this node's shards.
-pub(super) async fn serve(member: Rc<Member>, mut inbox: Inbox<PlaneMessage>) {
+pub(super) async fn serve(member: Rc<Member>, mut inbox: Inbox<ControllerMessage>) {
     while let Some(message) = inbox.recv().await {
         match message {
             // A response to a change waits for every node that can be reached, so the leader need not be asked.
-            PlaneMessage::Newest { response } => drop(response.send(member.state.topics.version())),
-            PlaneMessage::Propose { commands, response } => {
+            ControllerMessage::Newest { response } => drop(response.send(member.state.topics.version())),
+            ControllerMessage::Propose { commands, response } => {
                 let member = Rc::clone(&member);
                 // The caller may have stopped waiting.
                 member.state.shard.clone().spawn(async move { drop(response.send(propose(&member, commands).await)) });
@@ -102,7 +102,9 @@ fn read_outcomes(response: &[u8], count: usize) -> Result<(MetadataVersion, Outc
     for _ in 0..count {
         let (code, length) = reader.read("outcome")?;
         outcomes.push(match (code, reader.take("outcome", length)?) {
-            (ErrorCode::None, record) => Ok(Changed { record: Record::decode(record)?, shortfall: String::new() }),
+            (ErrorCode::None, record) => {
+                Ok(AppliedChange { record: Record::decode(record)?, shortfall: String::new() })
+            }
             (code, text) => Err(ProposeError::Cluster(code, String::from_utf8_lossy(text).into_owned())),
         });
     }
@@ -110,7 +112,7 @@ fn read_outcomes(response: &[u8], count: usize) -> Result<(MetadataVersion, Outc
 }
 
 /// Handles the request of another node.
-pub(super) async fn handle(member: &Rc<Member>, request: &[u8]) -> Result<Responded, DecodeError> {
+pub(super) async fn handle(member: &Rc<Member>, request: &[u8]) -> Result<PeerResponse, DecodeError> {
     let mut reader = Reader::new("proposal", request);
     let count = reader.count("commands", Command::BYTES_MIN, limits::CHANGE_COUNT_MAX)?;
     let commands = (0..count).map(|_| reader.read("command")).collect::<Result<_, _>>()?;
@@ -118,7 +120,7 @@ pub(super) async fn handle(member: &Rc<Member>, request: &[u8]) -> Result<Respon
 }
 
 /// Decides commands as the leader, and commits their records as one entry. Cancel-safe.
-async fn decide(member: &Member, commands: Vec<Command>) -> Responded {
+async fn decide(member: &Member, commands: Vec<Command>) -> PeerResponse {
     let state = &member.state;
     let replica = state.replica(SetId::METADATA).ok_or_else(leaderless)?;
     let turn = timeout_at(&state.shard, state.shard.now() + LEADER_WAIT, member.deciding.acquire(1))

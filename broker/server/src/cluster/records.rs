@@ -25,7 +25,7 @@ use ouzel_storage::{BatchOrigin, StorageError, Store};
 
 use crate::cluster::member::Member;
 use crate::error_map;
-use crate::peers::link::{Link, Responded};
+use crate::peers::link::{Link, PeerResponse};
 use crate::replication::machine::{ApplyError, Machine};
 use crate::shard::state::ShardState;
 
@@ -172,7 +172,7 @@ async fn raise_log_starts(store: &Store, log_starts: &[(PartitionId, Offset)]) -
 }
 
 /// Handles a request for records. Any replica can, because its partitions have only committed records.
-pub(super) async fn handle(member: &Member, request: &[u8]) -> Result<Responded, DecodeError> {
+pub(super) async fn handle(member: &Member, request: &[u8]) -> Result<PeerResponse, DecodeError> {
     let (state, CopyRequest { bytes_max, partitions }) = (&member.state, CopyRequest::decode(request)?);
     let appended = state.store.stats().payload_bytes;
     let needed = (appended - member.appended_at_copy.replace(appended)).saturating_mul(COPY_GAIN);

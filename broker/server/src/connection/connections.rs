@@ -14,7 +14,7 @@ use futures_util::future::select_all;
 use ouzel_runtime::sync::Notify;
 
 use crate::connection::Connection;
-use crate::connection::count::{ConnectionCount, TooMany};
+use crate::connection::count::{ConnectionCount, TooManyConnections};
 use crate::limits;
 use crate::shard::state::ShardState;
 use crate::wire_protocol::WireProtocol;
@@ -42,9 +42,9 @@ impl Connections {
     }
 
     /// Counts a connection until the guard is dropped. Returns `None` if there are too many.
-    pub(crate) fn open(self: &Rc<Self>, source: IpAddr, protocol: WireProtocol) -> Option<ConnectionOpen> {
+    pub(crate) fn open(self: &Rc<Self>, source: IpAddr, protocol: WireProtocol) -> Option<ConnectionGuard> {
         let state = &self.state;
-        if let Err(TooMany { of_node, of_source }) = self.count.enter(source) {
+        if let Err(TooManyConnections { of_node, of_source }) = self.count.enter(source) {
             state.meter.connection_refused();
             if state.lines.refused.admits(state.shard.now()) {
                 let shard = state.index.0;
@@ -55,7 +55,7 @@ impl Connections {
         state.meter.connection_opened(protocol);
         let id = self.next_id.replace(self.next_id.get() + 1);
         self.open.borrow_mut().insert(id, None);
-        Some(ConnectionOpen { connections: Rc::clone(self), id, source, protocol })
+        Some(ConnectionGuard { connections: Rc::clone(self), id, source, protocol })
     }
 
     /// Returns the connections that are served now.
@@ -72,14 +72,14 @@ impl Connections {
 }
 
 /// Counts one connection as open until it is dropped.
-pub(crate) struct ConnectionOpen {
+pub(crate) struct ConnectionGuard {
     connections: Rc<Connections>,
     id: u64,
     source: IpAddr,
     protocol: WireProtocol,
 }
 
-impl ConnectionOpen {
+impl ConnectionGuard {
     /// Adds the connection to [`Connections::all`], and counts it for its protocol.
     pub(crate) fn serves(&mut self, connection: &Rc<Connection>) {
         if connection.protocol != self.protocol {
@@ -91,7 +91,7 @@ impl ConnectionOpen {
     }
 }
 
-impl Drop for ConnectionOpen {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         let connection = self.connections.open.borrow_mut().remove(&self.id);
         drop(connection);

@@ -19,7 +19,7 @@ pub(crate) struct ConnectionCount {
 
 /// Error: too many connections. Holds the counts without the refused connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct TooMany {
+pub(crate) struct TooManyConnections {
     /// Connections of the node.
     pub(crate) of_node: usize,
     /// Connections from the same address at this shard.
@@ -33,14 +33,14 @@ impl ConnectionCount {
 
     /// Counts a connection. When it ends, call [`leave`](Self::leave). Too many connections are refused, and not
     /// counted.
-    pub(crate) fn enter(&self, source: IpAddr) -> Result<(), TooMany> {
+    pub(crate) fn enter(&self, source: IpAddr) -> Result<(), TooManyConnections> {
         let mut sources = self.of_sources.borrow_mut();
         let of_source = sources.get(&source).copied().unwrap_or(0);
         let of_node = self.of_node.fetch_add(1, Ordering::Relaxed);
         let is_refused = of_node >= self.limits.count_max || of_source >= self.limits.count_per_source_max;
         if is_refused {
             self.of_node.fetch_sub(1, Ordering::Relaxed);
-            return Err(TooMany { of_node, of_source });
+            return Err(TooManyConnections { of_node, of_source });
         }
         sources.insert(source, of_source + 1);
         Ok(())
@@ -68,9 +68,9 @@ mod tests {
         let elsewhere = ConnectionCount::new(of_node, limits);
         let (one, two) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
         assert!(count.enter(one).is_ok() && count.enter(one).is_ok());
-        assert_eq!(count.enter(one), Err(TooMany { of_node: 2, of_source: 2 }), "one address has two");
+        assert_eq!(count.enter(one), Err(TooManyConnections { of_node: 2, of_source: 2 }), "one address has two");
         assert!(elsewhere.enter(two).is_ok(), "another shard counts addresses for itself");
-        assert_eq!(count.enter(two), Err(TooMany { of_node: 3, of_source: 0 }), "the node has three");
+        assert_eq!(count.enter(two), Err(TooManyConnections { of_node: 3, of_source: 0 }), "the node has three");
         elsewhere.leave(two);
         assert!(count.enter(two).is_ok());
         count.leave(one);

@@ -12,8 +12,8 @@ use ouzel_protocol::kafka::FRAME_LENGTH_BYTES;
 use ouzel_protocol::native::{FRAME_HEADER_BYTES, FrameHeader};
 use ouzel_runtime::{PoolBuf, Shard, Socket, counting};
 
-use crate::connection::watch::{Receiving, Watch};
-use crate::fault::Fault;
+use crate::connection::watch::{ReceiveState, Watch};
+use crate::fault::ConnectionError;
 use crate::limits::RECV_BUFFER_BYTES_MIN;
 
 /// Smallest frame that is received past the buffers of the ring. That takes two receives for each frame, while one
@@ -50,23 +50,27 @@ impl FrameReader {
     }
 
     /// Returns the next header; `None` if the client ended the connection between two frames.
-    pub(crate) async fn header(&mut self, shard: &Shard, watch: &Watch) -> Result<Option<FrameHeader>, Fault> {
+    pub(crate) async fn header(
+        &mut self,
+        shard: &Shard,
+        watch: &Watch,
+    ) -> Result<Option<FrameHeader>, ConnectionError> {
         let bytes: Option<[u8; FRAME_HEADER_BYTES]> = self.prefix(shard, watch).await?;
         Ok(bytes.map(|bytes| FrameHeader::parse(&bytes)).transpose()?)
     }
 
     /// Returns the length of the next frame of the Kafka protocol; `None` if the client ended the connection between
     /// two frames.
-    pub(crate) async fn kafka_frame(&mut self, shard: &Shard, watch: &Watch) -> Result<Option<usize>, Fault> {
+    pub(crate) async fn kafka_frame(&mut self, shard: &Shard, watch: &Watch) -> Result<Option<usize>, ConnectionError> {
         let Some(length) = self.prefix::<FRAME_LENGTH_BYTES>(shard, watch).await? else { return Ok(None) };
         let length = i32::from_be_bytes(length);
-        usize::try_from(length).map(Some).map_err(|_| Fault::Protocol("a frame has a negative length"))
+        usize::try_from(length).map(Some).map_err(|_| ConnectionError::Protocol("a frame has a negative length"))
     }
 
     /// Waits for the first bytes, and returns whether they begin a native Hello. Consumes nothing.
-    pub(crate) async fn begins_with_hello(&mut self, shard: &Shard, watch: &Watch) -> Result<bool, Fault> {
-        watch.receiving(Receiving::Next { since: shard.now() });
-        let mut first = self.socket.recv().await?.ok_or(Fault::Closed)?;
+    pub(crate) async fn begins_with_hello(&mut self, shard: &Shard, watch: &Watch) -> Result<bool, ConnectionError> {
+        watch.receiving(ReceiveState::Next { since: shard.now() });
+        let mut first = self.socket.recv().await?.ok_or(ConnectionError::Closed)?;
         let is_hello = loop {
             if let Some(is_hello) = FrameHeader::is_hello(&first) {
                 break is_hello;
@@ -81,9 +85,13 @@ impl FrameReader {
     }
 
     /// Reads the bytes before the body of the next frame: a native header or a Kafka length.
-    async fn prefix<const N: usize>(&mut self, shard: &Shard, watch: &Watch) -> Result<Option<[u8; N]>, Fault> {
+    async fn prefix<const N: usize>(
+        &mut self,
+        shard: &Shard,
+        watch: &Watch,
+    ) -> Result<Option<[u8; N]>, ConnectionError> {
         if self.chunk.is_none() {
-            watch.receiving(Receiving::Next { since: shard.now() });
+            watch.receiving(ReceiveState::Next { since: shard.now() });
         }
         if self.chunk.is_none() && self.is_steady {
             return self.prefix_alone(watch).await;
@@ -92,7 +100,7 @@ impl FrameReader {
         let mut got = 0;
         while got < bytes.len() {
             let Some(chunk) = self.chunk().await? else {
-                return if got == 0 { Ok(None) } else { Err(Fault::Cut { expected: bytes.len(), got }) };
+                return if got == 0 { Ok(None) } else { Err(ConnectionError::Cut { expected: bytes.len(), got }) };
             };
             let taken = chunk.len().min(bytes.len() - got);
             for (to, from) in bytes.iter_mut().skip(got).zip(chunk.iter()) {
@@ -104,20 +112,20 @@ impl FrameReader {
                 watch.frame(shard.now(), self.position, bytes.len() - got);
             }
         }
-        watch.receiving(Receiving::Nothing);
+        watch.receiving(ReceiveState::Nothing);
         Ok(Some(bytes))
     }
 
-    async fn prefix_alone<const N: usize>(&mut self, watch: &Watch) -> Result<Option<[u8; N]>, Fault> {
+    async fn prefix_alone<const N: usize>(&mut self, watch: &Watch) -> Result<Option<[u8; N]>, ConnectionError> {
         self.header.clear();
         let header = std::mem::take(&mut self.header);
         self.header = self.socket.recv_direct(header, N).await?;
         self.position += self.header.len() as u64;
-        watch.receiving(Receiving::Nothing);
+        watch.receiving(ReceiveState::Nothing);
         match self.header.first_chunk() {
             Some(bytes) => Ok(Some(*bytes)),
             None if self.header.is_empty() => Ok(None),
-            None => Err(Fault::Cut { expected: N, got: self.header.len() }),
+            None => Err(ConnectionError::Cut { expected: N, got: self.header.len() }),
         }
     }
 
@@ -127,16 +135,16 @@ impl FrameReader {
     }
 
     /// Waits until a byte of the body has arrived. Returns false if the client ended the connection instead.
-    pub(crate) async fn begins(&mut self) -> Result<bool, Fault> {
+    pub(crate) async fn begins(&mut self) -> Result<bool, ConnectionError> {
         Ok(self.chunk().await?.is_some())
     }
 
     /// Reads into `body` until it has `body_bytes`, for which the caller holds memory. Connections that hold all ring
     /// buffers cannot hold this one up: a receive then uses other memory.
-    pub(crate) async fn body(&mut self, mut body: BytesMut, body_bytes: usize) -> Result<BytesMut, Fault> {
+    pub(crate) async fn body(&mut self, mut body: BytesMut, body_bytes: usize) -> Result<BytesMut, ConnectionError> {
         // The receive that brings the rest of a small frame also brings the next frames.
         while body.len() < body_bytes && (self.chunk.is_some() || body_bytes < LARGE_BYTES_MIN) {
-            let chunk = self.chunk().await?.ok_or(Fault::Cut { expected: body_bytes, got: body.len() })?;
+            let chunk = self.chunk().await?.ok_or(ConnectionError::Cut { expected: body_bytes, got: body.len() })?;
             let taken = chunk.len().min(body_bytes - body.len());
             body.extend_from_slice(chunk.get(..taken).unwrap_or_default());
             counting::copied(taken);
@@ -147,8 +155,8 @@ impl FrameReader {
         if missing > 0 {
             let got = body.len();
             body = self.socket.recv_exact(body, missing).await.map_err(|error| match error.kind() {
-                io::ErrorKind::UnexpectedEof => Fault::Cut { expected: body_bytes, got },
-                _ => Fault::Socket(error),
+                io::ErrorKind::UnexpectedEof => ConnectionError::Cut { expected: body_bytes, got },
+                _ => ConnectionError::Socket(error),
             })?;
             self.position += missing as u64;
         }
@@ -160,7 +168,7 @@ impl FrameReader {
         self.chunk.as_ref().map_or(0, |chunk| chunk.len())
     }
 
-    async fn chunk(&mut self) -> Result<Option<&PoolBuf>, Fault> {
+    async fn chunk(&mut self) -> Result<Option<&PoolBuf>, ConnectionError> {
         while self.chunk.as_ref().is_none_or(|chunk| chunk.is_empty()) {
             self.chunk = None;
             match self.socket.recv().await? {

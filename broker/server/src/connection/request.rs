@@ -85,7 +85,7 @@ impl Drop for ResponseBytes {
 }
 
 /// A request whose body is still in the receive buffer, with the header of its protocol.
-pub(crate) struct Arrived<H> {
+pub(crate) struct ReceivedRequest<H> {
     pub(crate) header: H,
     /// Time at which the last byte was read.
     pub(crate) received: Instant,

@@ -11,7 +11,7 @@ use ouzel_runtime::{Outgoing, Shard, Socket};
 
 use crate::connection::request::RequestResources;
 use crate::connection::watch::Watch;
-use crate::fault::Fault;
+use crate::fault::ConnectionError;
 use crate::limits::{MESSAGE_BYTES_MAX, MESSAGE_PART_COUNT_MAX, MESSAGE_SPARE_BYTES, PREFERRED_MESSAGE_COUNT};
 use crate::shard::state::ShardState;
 use crate::wire_protocol::WireProtocol;
@@ -85,7 +85,7 @@ impl ResponseQueue {
         protocol: WireProtocol,
         socket: &Socket,
         watch: &Watch,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), ConnectionError> {
         let ShardState { shard, meter, .. } = state;
         while !self.is_closed.get() {
             let Some(Message { outgoing, mut held }) = self.take() else {

@@ -18,7 +18,7 @@ const ELECTION_WAIT: Duration = Duration::from_millis(250);
 const NOTICE_WAIT: Duration = Duration::from_millis(5);
 
 /// A node as one client reaches it.
-pub(crate) struct ToldNode {
+pub(crate) struct AdvertisedNode {
     /// Id of the node.
     pub id: NodeId,
     /// Host that the client connects to.
@@ -32,20 +32,20 @@ pub(crate) struct ToldNode {
 
 /// Returns the nodes that run and have the listener of this connection, ordered by id. A node that is cut off from the
 /// majority cannot know which nodes run. It names all of them, so that its clients can find the majority.
-pub(crate) fn told_nodes(connection: &Connection) -> Vec<ToldNode> {
+pub(crate) fn told_nodes(connection: &Connection) -> Vec<AdvertisedNode> {
     nodes_where(connection, Leaders::is_live)
 }
 
 /// Returns the nodes of [`told_nodes`], and those that have just departed. If one response moves a partition and omits
 /// its old leader, librdkafka forgets the new leader for up to a second.
-pub(crate) fn told_and_departed_nodes(connection: &Connection) -> Vec<ToldNode> {
+pub(crate) fn told_and_departed_nodes(connection: &Connection) -> Vec<AdvertisedNode> {
     nodes_where(connection, |leaders, node| leaders.is_live(node) || leaders.departed.contains(&node))
 }
 
-fn nodes_where(connection: &Connection, is_told: fn(&Leaders, NodeId) -> bool) -> Vec<ToldNode> {
+fn nodes_where(connection: &Connection, is_told: fn(&Leaders, NodeId) -> bool) -> Vec<AdvertisedNode> {
     let (state, own) = (&connection.state, &connection.listener().endpoint);
     let (image, leaders) = (state.topics.image(), state.topics.leaders());
-    let told = |id, host, endpoint: &Endpoint| ToldNode {
+    let told = |id, host, endpoint: &Endpoint| AdvertisedNode {
         id,
         host,
         port: endpoint.port,

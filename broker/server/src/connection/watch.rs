@@ -15,14 +15,14 @@ use std::time::Duration;
 
 use ouzel_runtime::{Instant, PeerProgress};
 
-use crate::fault::Fault;
+use crate::fault::ConnectionError;
 use crate::limits;
 use crate::setup::ClientLimits;
 use crate::shard::memory::Shortage;
 
 /// The bytes that a connection waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Receiving {
+pub(crate) enum ReceiveState {
     /// None: the requests of the client are being handled.
     Nothing,
     /// The next frame.
@@ -46,7 +46,7 @@ pub(crate) struct Frame {
 /// The notes of one connection.
 #[derive(Debug)]
 pub(crate) struct Watch {
-    receiving: Cell<Receiving>,
+    receiving: Cell<ReceiveState>,
     /// Start of the current send, and its bytes.
     sending: Cell<Option<(Instant, usize)>>,
     /// Bytes that had arrived when the frame began, or at a later check.
@@ -61,37 +61,38 @@ type Mark = Option<(Instant, u64)>;
 impl Watch {
     pub(crate) fn new() -> Self {
         Self {
-            receiving: Cell::new(Receiving::Nothing),
+            receiving: Cell::new(ReceiveState::Nothing),
             sending: Cell::new(None),
             received: Cell::new(None),
             acked: Cell::new(None),
         }
     }
 
-    pub(crate) fn receiving(&self, receiving: Receiving) {
+    pub(crate) fn receiving(&self, receiving: ReceiveState) {
         self.receiving.set(receiving);
     }
 
     /// Notes that the next `bytes` bytes of the stream, from `position` on, belong to one frame.
     pub(crate) fn frame(&self, now: Instant, position: u64, bytes: usize) {
         let ends_at = position + bytes as u64;
-        self.receiving.set(Receiving::Frame(Frame { since: now, bytes, ends_at, waits_since: None }));
+        self.receiving.set(ReceiveState::Frame(Frame { since: now, bytes, ends_at, waits_since: None }));
         self.received.set(Some((now, position)));
     }
 
     /// Notes that the frame waits for memory. The client may be unable to send more meanwhile.
     pub(crate) fn waits_for_memory(&self, now: Instant) {
-        if let Receiving::Frame(frame) = self.receiving.get() {
-            self.receiving.set(Receiving::Frame(Frame { waits_since: Some(now), ..frame }));
+        if let ReceiveState::Frame(frame) = self.receiving.get() {
+            self.receiving.set(ReceiveState::Frame(Frame { waits_since: Some(now), ..frame }));
         }
     }
 
     /// Notes that the frame has its memory. The time that the frame has waited does not count against the client.
     pub(crate) fn has_memory(&self, now: Instant, position: u64) {
-        if let Receiving::Frame(Frame { since, waits_since: Some(waits_since), bytes, ends_at }) = self.receiving.get()
+        if let ReceiveState::Frame(Frame { since, waits_since: Some(waits_since), bytes, ends_at }) =
+            self.receiving.get()
         {
             let since = since + now.saturating_duration_since(waits_since);
-            self.receiving.set(Receiving::Frame(Frame { since, bytes, ends_at, waits_since: None }));
+            self.receiving.set(ReceiveState::Frame(Frame { since, bytes, ends_at, waits_since: None }));
             self.received.set(Some((now, position)));
         }
     }
@@ -110,7 +111,7 @@ impl Watch {
         limits: &ClientLimits,
         shortage: Shortage,
         progress: impl FnOnce() -> PeerProgress,
-    ) -> Option<Fault> {
+    ) -> Option<ConnectionError> {
         let seen = self.seen(is_asking);
         let progress = if seen.needs_progress(shortage) { progress() } else { PeerProgress::default() };
         match judge(now, &seen, limits, shortage, progress) {
@@ -123,8 +124,8 @@ impl Watch {
         }
     }
 
-    fn seen(&self, is_asking: bool) -> Seen {
-        Seen {
+    fn seen(&self, is_asking: bool) -> Observation {
+        Observation {
             receiving: self.receiving.get(),
             sending: self.sending.get(),
             is_asking,
@@ -136,8 +137,8 @@ impl Watch {
 
 /// The notes of a connection at one check.
 #[derive(Clone, Copy, Debug)]
-struct Seen {
-    receiving: Receiving,
+struct Observation {
+    receiving: ReceiveState,
     sending: Option<(Instant, usize)>,
     /// Whether requests are in flight.
     is_asking: bool,
@@ -145,12 +146,12 @@ struct Seen {
     acked: Mark,
 }
 
-impl Seen {
+impl Observation {
     /// Returns whether the kernel's counts matter. They do if a frame or a response is being transferred. While memory
     /// for responses is short, they also do if a client with requests in flight may have unread responses in the
     /// socket's buffer.
     fn needs_progress(&self, shortage: Shortage) -> bool {
-        let is_moving = matches!(self.receiving, Receiving::Frame(_)) || self.sending.is_some();
+        let is_moving = matches!(self.receiving, ReceiveState::Frame(_)) || self.sending.is_some();
         is_moving || (shortage.responses && self.is_asking)
     }
 }
@@ -163,25 +164,35 @@ enum Verdict {
         received: Mark,
         acked: Mark,
     },
-    Close(Fault),
+    Close(ConnectionError),
 }
 
-fn judge(now: Instant, seen: &Seen, limits: &ClientLimits, shortage: Shortage, progress: PeerProgress) -> Verdict {
+fn judge(
+    now: Instant,
+    seen: &Observation,
+    limits: &ClientLimits,
+    shortage: Shortage,
+    progress: PeerProgress,
+) -> Verdict {
     if let Some(fault) = overdue(now, seen, limits) {
         return Verdict::Close(fault);
     }
     let received = match seen.receiving {
-        Receiving::Frame(frame) if frame.waits_since.is_some() && has_sent_all_it_can(&frame, progress) => Pace::Moving,
-        Receiving::Frame(_) => measure(now, seen.received, progress.received, limits),
+        ReceiveState::Frame(frame) if frame.waits_since.is_some() && has_sent_all_it_can(&frame, progress) => {
+            Pace::Moving
+        }
+        ReceiveState::Frame(_) => measure(now, seen.received, progress.received, limits),
         _ => Pace::Open,
     };
     if received == Pace::Stalled && shortage.requests {
-        return Verdict::Close(Fault::Slow("a frame arrives too slowly while other connections wait for memory"));
+        return Verdict::Close(ConnectionError::Slow(
+            "a frame arrives too slowly while other connections wait for memory",
+        ));
     }
     let is_taking = seen.sending.is_some() || (seen.is_asking && progress.unsent > 0);
     let acked = if is_taking { measure(now, seen.acked, progress.acked, limits) } else { Pace::Open };
     if acked == Pace::Stalled && shortage.responses {
-        return Verdict::Close(Fault::Slow(
+        return Verdict::Close(ConnectionError::Slow(
             "the client reads responses too slowly while other connections wait for memory",
         ));
     }
@@ -193,20 +204,20 @@ fn judge(now: Instant, seen: &Seen, limits: &ClientLimits, shortage: Shortage, p
 }
 
 /// Returns the reason for closing a connection whose time is over, whether memory is short or not.
-fn overdue(now: Instant, seen: &Seen, limits: &ClientLimits) -> Option<Fault> {
+fn overdue(now: Instant, seen: &Observation, limits: &ClientLimits) -> Option<ConnectionError> {
     if let Some((since, bytes)) = seen.sending
         && now > since + limits.wait(bytes)
     {
-        return Some(Fault::Slow("the client does not read its responses"));
+        return Some(ConnectionError::Slow("the client does not read its responses"));
     }
     match seen.receiving {
-        Receiving::Frame(Frame { since, bytes, waits_since: None, .. }) if now > since + limits.wait(bytes) => {
-            Some(Fault::Slow("a frame did not arrive completely"))
+        ReceiveState::Frame(Frame { since, bytes, waits_since: None, .. }) if now > since + limits.wait(bytes) => {
+            Some(ConnectionError::Slow("a frame did not arrive completely"))
         }
-        Receiving::Next { since }
+        ReceiveState::Next { since }
             if seen.sending.is_none() && !seen.is_asking && now > since + Duration::from_millis(limits.idle_ms) =>
         {
-            Some(Fault::Idle)
+            Some(ConnectionError::Idle)
         }
         _ => None,
     }
@@ -249,23 +260,23 @@ mod tests {
         ClientLimits { idle_ms: 1000, wait_ms: 100, shortage_ms: 10, ..ClientLimits::default() }
     }
 
-    fn verdict(after_ms: u64, seen: Seen, shortage: Shortage, progress: u64) -> Verdict {
+    fn verdict(after_ms: u64, seen: Observation, shortage: Shortage, progress: u64) -> Verdict {
         let progress = PeerProgress { acked: progress, received: progress, ..PeerProgress::default() };
         judge(START + Duration::from_millis(after_ms), &seen, &limits(), shortage, progress)
     }
 
-    fn seen() -> Seen {
-        Seen { receiving: Receiving::Nothing, sending: None, is_asking: false, received: None, acked: None }
+    fn seen() -> Observation {
+        Observation { receiving: ReceiveState::Nothing, sending: None, is_asking: false, received: None, acked: None }
     }
 
     /// Returns a connection in a frame of `bytes` bytes, which begins at position 0.
-    fn in_frame(bytes: usize) -> Seen {
+    fn in_frame(bytes: usize) -> Observation {
         let watch = Watch::new();
         watch.frame(START, 0, bytes);
         watch.seen(false)
     }
 
-    fn waiting_for_memory(bytes: usize) -> Seen {
+    fn waiting_for_memory(bytes: usize) -> Observation {
         let watch = Watch::new();
         watch.frame(START, 0, bytes);
         watch.waits_for_memory(START);
@@ -274,13 +285,13 @@ mod tests {
 
     #[test]
     fn idle_connections_and_slow_transfers_are_closed_after_their_time() {
-        let idle = Seen { receiving: Receiving::Next { since: START }, ..seen() };
-        let untaken = Seen { sending: Some((START, 0)), ..seen() };
+        let idle = Observation { receiving: ReceiveState::Next { since: START }, ..seen() };
+        let untaken = Observation { sending: Some((START, 0)), ..seen() };
         for (case, last_ms) in [(idle, 1000), (in_frame(0), 100), (untaken, 100)] {
             assert!(matches!(verdict(last_ms, case, ENOUGH, 0), Verdict::Mark { .. }), "{case:?}");
             assert!(matches!(verdict(last_ms + 1, case, ENOUGH, 0), Verdict::Close(_)), "{case:?}");
         }
-        let asking = Seen { is_asking: true, ..idle };
+        let asking = Observation { is_asking: true, ..idle };
         assert!(matches!(verdict(5000, asking, ENOUGH, 0), Verdict::Mark { .. }), "a long poll is not idle");
         assert!(matches!(verdict(5000, seen(), SHORT, 0), Verdict::Mark { .. }), "the shard is busy, not the peer");
         let waiting = waiting_for_memory(0);
@@ -325,19 +336,19 @@ mod tests {
 
     #[test]
     fn under_shortage_a_client_that_takes_no_responses_is_closed() {
-        let sending = Seen { sending: Some((START, 1 << 20)), ..seen() };
-        let asking = Seen { is_asking: true, ..seen() };
+        let sending = Observation { sending: Some((START, 1 << 20)), ..seen() };
+        let asking = Observation { is_asking: true, ..seen() };
         let untaken = PeerProgress { unsent: 1, ..PeerProgress::default() };
         for case in [sending, asking] {
-            let at = |ms, case: Seen, shortage| {
+            let at = |ms, case: Observation, shortage| {
                 judge(START + Duration::from_millis(ms), &case, &limits(), shortage, untaken)
             };
             let Verdict::Mark { acked: Some(mark), .. } = at(1, case, SHORT) else { panic!("the first look notes") };
-            let marked = Seen { acked: Some(mark), ..case };
+            let marked = Observation { acked: Some(mark), ..case };
             assert!(matches!(at(11, marked, SHORT), Verdict::Close(_)), "{case:?}");
             assert!(matches!(at(11, marked, ENOUGH), Verdict::Mark { .. }), "{case:?}");
         }
-        let taken = Seen { acked: Some((START, 0)), ..asking };
+        let taken = Observation { acked: Some((START, 0)), ..asking };
         assert!(matches!(verdict(50, taken, SHORT, 0), Verdict::Mark { acked: None, .. }), "nothing is left to take");
     }
 }

@@ -21,9 +21,9 @@ use ouzel_protocol::{ErrorCode, LeaderEpoch};
 use ouzel_runtime::sync::{Event, oneshot};
 use ouzel_runtime::{Instant, timeout_at};
 
-use super::load::{self, Loaded};
-use super::snapshot::{self, Stored};
-use super::{Unavailable, clock, records};
+use super::load::{self, LoadedGroups};
+use super::snapshot::{self, StoredSizes};
+use super::{CoordinatorError, clock, records};
 use crate::groups::Groups;
 use crate::limits;
 use crate::partition_requests::{AppendRequest, NO_STAMP, PartitionRef};
@@ -38,27 +38,27 @@ pub(crate) struct Coordinator {
     phase: RefCell<Phase>,
     /// Set when the log was read, or when the coordinator was given up.
     loaded: Event,
-    pub(super) stored: Stored,
+    pub(super) stored: StoredSizes,
 }
 
 enum Phase {
     Loading,
-    Serving(Box<Serving>),
+    Serving(Box<LoadedCoordinator>),
     Gone,
 }
 
-struct Serving {
+struct LoadedCoordinator {
     groups: GroupCoordinator,
     waiting: BTreeMap<Waiter, oneshot::Sender<Response>>,
     next_waiter: u64,
-    queue: VecDeque<Pending>,
+    queue: VecDeque<PendingEffects>,
     /// Whether a task is appending the queued effects.
     is_writing: bool,
 }
 
 /// Effects to make durable, and a reader to notify afterwards.
 #[derive(Default)]
-struct Pending {
+struct PendingEffects {
     effects: Effects,
     /// A caller of [`CoordinatorRef::read`] that waits until the state that it saw is durable.
     reader: Option<oneshot::Sender<()>>,
@@ -85,21 +85,21 @@ impl CoordinatorRef {
     }
 
     /// Returns how many bytes a start would read for this coordinator.
-    pub(super) fn stored(&self) -> &Stored {
+    pub(super) fn stored(&self) -> &StoredSizes {
         &self.coordinator.stored
     }
 
     /// Returns the coordinator of a partition that this shard owns, after its log was read. Waits for that at most
     /// [`limits::GROUP_LOAD_WAIT_MS_MAX`].
-    pub(super) async fn open(groups: &Rc<Groups>, at: PartitionRef) -> Result<Self, Unavailable> {
+    pub(super) async fn open(groups: &Rc<Groups>, at: PartitionRef) -> Result<Self, CoordinatorError> {
         let deadline = groups.state.shard.now() + Duration::from_millis(limits::GROUP_LOAD_WAIT_MS_MAX);
-        groups.state.readable(at).map_err(|_| Unavailable::NotHere)?;
+        groups.state.readable(at).map_err(|_| CoordinatorError::NotHere)?;
         Self::begin(groups, at)?.loaded(deadline).await
     }
 
     /// Returns the coordinator of a partition that this shard owns. A new coordinator starts to read its log.
-    pub(super) fn begin(groups: &Rc<Groups>, at: PartitionRef) -> Result<Self, Unavailable> {
-        let epoch = groups.state.topics.owned(at).map_err(|_| Unavailable::NotHere)?.leader_epoch;
+    pub(super) fn begin(groups: &Rc<Groups>, at: PartitionRef) -> Result<Self, CoordinatorError> {
+        let epoch = groups.state.topics.owned(at).map_err(|_| CoordinatorError::NotHere)?.leader_epoch;
         let known = groups.coordinators.borrow().get(&at.partition).cloned();
         let coordinator = match known {
             Some(known) if (known.at, known.epoch) == (at, epoch) && !known.is_gone() => known,
@@ -109,18 +109,18 @@ impl CoordinatorRef {
     }
 
     /// Waits until the coordinator has read its log, at most until `deadline`.
-    pub(super) async fn loaded(self, deadline: Instant) -> Result<Self, Unavailable> {
+    pub(super) async fn loaded(self, deadline: Instant) -> Result<Self, CoordinatorError> {
         let loaded = timeout_at(&self.state().shard, deadline, self.coordinator.loaded.wait()).await;
         match (loaded, &*self.coordinator.phase.borrow()) {
-            (Err(_), Phase::Loading) => return Err(Unavailable::Loading),
-            (_, Phase::Gone) => return Err(Unavailable::Failed),
+            (Err(_), Phase::Loading) => return Err(CoordinatorError::Loading),
+            (_, Phase::Gone) => return Err(CoordinatorError::Failed),
             _ => {}
         }
         Ok(self)
     }
 
     fn load(groups: &Rc<Groups>, at: PartitionRef, epoch: LeaderEpoch) -> Rc<Coordinator> {
-        let (phase, loaded, stored) = (RefCell::new(Phase::Loading), Event::new(), Stored::default());
+        let (phase, loaded, stored) = (RefCell::new(Phase::Loading), Event::new(), StoredSizes::default());
         let coordinator = Rc::new(Coordinator { at, epoch, phase, loaded, stored });
         let earlier = groups.coordinators.borrow_mut().insert(at.partition, Rc::clone(&coordinator));
         if let Some(earlier) = earlier {
@@ -144,9 +144,9 @@ impl CoordinatorRef {
         match groups {
             _ if self.coordinator.is_gone() => {}
             _ if !self.coordinator.is_current(self.state()) => self.coordinator.give_up(),
-            Ok(Loaded { mut groups, tail_bytes, snapshot_bytes, snapshot_offset, .. }) => {
+            Ok(LoadedGroups { mut groups, tail_bytes, snapshot_bytes, snapshot_offset, .. }) => {
                 groups.set_topics(self.state().topics.image());
-                let serving = Serving {
+                let serving = LoadedCoordinator {
                     groups,
                     waiting: BTreeMap::new(),
                     next_waiter: 0,
@@ -197,13 +197,13 @@ impl CoordinatorRef {
 
     /// Runs `work` on the state. Then starts to write the effects that `work` queued, and tells the clock the next
     /// deadline.
-    fn with<R>(&self, work: impl FnOnce(&mut Serving) -> R) -> Result<R, Unavailable> {
+    fn with<R>(&self, work: impl FnOnce(&mut LoadedCoordinator) -> R) -> Result<R, CoordinatorError> {
         let (result, starts_writing, due_at) = {
             let mut phase = self.coordinator.phase.borrow_mut();
             let serving = match &mut *phase {
                 Phase::Serving(serving) => serving,
-                Phase::Loading => return Err(Unavailable::Loading),
-                Phase::Gone => return Err(Unavailable::Failed),
+                Phase::Loading => return Err(CoordinatorError::Loading),
+                Phase::Gone => return Err(CoordinatorError::Failed),
             };
             let result = work(serving);
             let starts_writing = !serving.is_writing && !serving.queue.is_empty();
@@ -224,13 +224,13 @@ impl CoordinatorRef {
     pub(crate) async fn ask(
         &self,
         event: impl FnOnce(&mut GroupCoordinator, Now, Waiter) -> Effects,
-    ) -> Result<Response, Unavailable> {
+    ) -> Result<Response, CoordinatorError> {
         if self.state().stopping.is_set() {
-            return Err(Unavailable::Failed);
+            return Err(CoordinatorError::Failed);
         }
         if self.state().store.refuses_appends() {
             self.turn_away();
-            return Err(Unavailable::Failed);
+            return Err(CoordinatorError::Failed);
         }
         let now = clock::now(self.state());
         let response = self.with(|serving| {
@@ -242,7 +242,7 @@ impl CoordinatorRef {
             serving.take(effects, None);
             receiver
         })?;
-        response.await.map_err(|_| Unavailable::Failed)
+        response.await.map_err(|_| CoordinatorError::Failed)
     }
 
     /// Notes that the log accepts no appends, so that requests are refused and deadlines are postponed. At the next
@@ -266,13 +266,13 @@ impl CoordinatorRef {
     }
 
     /// Handles an event whose result waits neither for the log nor for other members.
-    pub(crate) fn direct<R>(&self, event: impl FnOnce(&mut GroupCoordinator, Now) -> R) -> Result<R, Unavailable> {
+    pub(crate) fn direct<R>(&self, event: impl FnOnce(&mut GroupCoordinator, Now) -> R) -> Result<R, CoordinatorError> {
         let now = clock::now(self.state());
         self.with(|serving| event(&mut serving.groups, now))
     }
 
     /// Reads the state, and waits until every change in it is durable.
-    pub(crate) async fn read<R>(&self, question: impl FnOnce(&GroupCoordinator) -> R) -> Result<R, Unavailable> {
+    pub(crate) async fn read<R>(&self, question: impl FnOnce(&GroupCoordinator) -> R) -> Result<R, CoordinatorError> {
         let (response, settled) = self.with(|serving| {
             let response = question(&serving.groups);
             if !serving.is_writing {
@@ -283,17 +283,17 @@ impl CoordinatorRef {
             (response, Some(receiver))
         })?;
         if let Some(settled) = settled {
-            settled.await.map_err(|_| Unavailable::Failed)?;
+            settled.await.map_err(|_| CoordinatorError::Failed)?;
         }
         Ok(response)
     }
 
     /// Reads the state with changes that are not durable yet. For observers only.
-    pub(crate) fn look<R>(&self, question: impl FnOnce(&GroupCoordinator) -> R) -> Result<R, Unavailable> {
+    pub(crate) fn look<R>(&self, question: impl FnOnce(&GroupCoordinator) -> R) -> Result<R, CoordinatorError> {
         match &*self.coordinator.phase.borrow() {
             Phase::Serving(serving) => Ok(question(&serving.groups)),
-            Phase::Loading => Err(Unavailable::Loading),
-            Phase::Gone => Err(Unavailable::Failed),
+            Phase::Loading => Err(CoordinatorError::Loading),
+            Phase::Gone => Err(CoordinatorError::Failed),
         }
     }
 
@@ -351,7 +351,7 @@ impl CoordinatorRef {
     }
 
     /// Makes the records of a batch durable.
-    async fn append(&self, batch: &[Pending]) -> Result<(), ErrorCode> {
+    async fn append(&self, batch: &[PendingEffects]) -> Result<(), ErrorCode> {
         if batch.iter().all(|pending| pending.effects.records.is_empty()) {
             return Ok(());
         }
@@ -404,8 +404,8 @@ impl Coordinator {
         self.loaded.set();
     }
 
-    fn respond(&self, batch: Vec<Pending>) {
-        for Pending { effects, reader } in batch {
+    fn respond(&self, batch: Vec<PendingEffects>) {
+        for PendingEffects { effects, reader } in batch {
             for (waiter, response) in effects.responses {
                 let sender = match &mut *self.phase.borrow_mut() {
                     Phase::Serving(serving) => serving.waiting.remove(&waiter),
@@ -419,7 +419,7 @@ impl Coordinator {
     }
 }
 
-impl Serving {
+impl LoadedCoordinator {
     /// Queues effects. If there is nothing to write or to wait for, sends the responses at once.
     fn take(&mut self, effects: Effects, reader: Option<oneshot::Sender<()>>) {
         if effects.records.is_empty() && !self.is_writing && self.queue.is_empty() {
@@ -428,13 +428,13 @@ impl Serving {
             }
             let _ = reader.map(|reader| reader.send(()));
         } else if !effects.is_empty() || reader.is_some() {
-            self.queue.push_back(Pending { effects, reader });
+            self.queue.push_back(PendingEffects { effects, reader });
         }
     }
 
     /// Takes the effects of the next append out of the queue: at most [`limits::GROUP_BATCH_RECORD_COUNT_MAX`] records,
     /// or a single event with more.
-    fn next_batch(&mut self) -> Vec<Pending> {
+    fn next_batch(&mut self) -> Vec<PendingEffects> {
         let mut batch = Vec::new();
         let mut record_count = 0;
         while let Some(next) = self.queue.front() {

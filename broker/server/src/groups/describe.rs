@@ -29,12 +29,12 @@ pub(crate) fn described(
 }
 
 /// The entries of one kind that a description can still hold.
-struct Room {
+struct EntryBudget {
     left: usize,
     left_out: usize,
 }
 
-impl Room {
+impl EntryBudget {
     /// Takes room for up to `wanted` entries. Returns for how many there was room.
     fn take(&mut self, wanted: usize) -> usize {
         let taken = wanted.min(self.left);
@@ -60,14 +60,14 @@ impl Room {
 
 /// The room in the description of one group.
 struct DescriptionBudget {
-    topics: Room,
-    assigned: Room,
-    target: Room,
+    topics: EntryBudget,
+    assigned: EntryBudget,
+    target: EntryBudget,
 }
 
 impl DescriptionBudget {
     fn at_most(count: usize) -> Self {
-        let room = || Room { left: count, left_out: 0 };
+        let room = || EntryBudget { left: count, left_out: 0 };
         Self { topics: room(), assigned: room(), target: room() }
     }
 
@@ -152,7 +152,7 @@ fn classic_member(
     }
 }
 
-fn fitting(room: &mut Room, topics: impl IntoIterator<Item = AssignedTopic>) -> Vec<AssignedTopic> {
+fn fitting(room: &mut EntryBudget, topics: impl IntoIterator<Item = AssignedTopic>) -> Vec<AssignedTopic> {
     topics.into_iter().filter_map(|topic| room.assigned(topic)).collect()
 }
 

@@ -5,7 +5,7 @@ use ouzel_protocol::kafka::KafkaError;
 
 /// Reason why a group's coordinator is not available. All of these states pass.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Unavailable {
+pub enum CoordinatorError {
     /// The coordinator is not on this shard, or there is none yet. The client has to look for it again.
     NotHere,
     /// The coordinator reads its log.
@@ -14,7 +14,7 @@ pub enum Unavailable {
     Failed,
 }
 
-impl Unavailable {
+impl CoordinatorError {
     /// Returns the reason as a sentence for people.
     pub fn sentence(self) -> &'static str {
         match self {
@@ -25,11 +25,11 @@ impl Unavailable {
     }
 }
 
-pub(crate) fn of_unavailable(error: Unavailable) -> KafkaError {
+pub(crate) fn of_unavailable(error: CoordinatorError) -> KafkaError {
     match error {
-        Unavailable::NotHere => KafkaError::NOT_COORDINATOR,
-        Unavailable::Loading => KafkaError::COORDINATOR_LOAD_IN_PROGRESS,
-        Unavailable::Failed => KafkaError::COORDINATOR_NOT_AVAILABLE,
+        CoordinatorError::NotHere => KafkaError::NOT_COORDINATOR,
+        CoordinatorError::Loading => KafkaError::COORDINATOR_LOAD_IN_PROGRESS,
+        CoordinatorError::Failed => KafkaError::COORDINATOR_NOT_AVAILABLE,
     }
 }
 
@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     fn members_retry_if_their_coordinator_is_unavailable() {
-        use Unavailable::{Failed, Loading, NotHere};
+        use CoordinatorError::{Failed, Loading, NotHere};
         for error @ (NotHere | Loading | Failed) in [NotHere, Loading, Failed] {
             assert!(of_unavailable(error).is_retriable(), "{error:?}");
         }

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use ouzel_groups::GroupListing;
 use ouzel_protocol::ShardIndex;
 
-use super::{Unavailable, at_shard, offsets_topic, serving_here};
+use super::{CoordinatorError, at_shard, offsets_topic, serving_here};
 use crate::groups::Groups;
 
 /// Lists the groups in one of `states` and of one of `kinds`, in no order. An empty filter matches all groups. Also
@@ -15,12 +15,12 @@ pub(crate) async fn list(
     groups: &Rc<Groups>,
     states: &[String],
     kinds: &[String],
-) -> (Vec<GroupListing>, Option<Unavailable>) {
+) -> (Vec<GroupListing>, Option<CoordinatorError>) {
     let mut listed = Vec::new();
     let (topics, topic) = (&groups.state.topics, offsets_topic(&groups.state));
     let is_partial =
         topic.is_some_and(|topic| topic.partitions.iter().any(|partition| topics.resolve(partition).leader.is_none()));
-    let mut failed = is_partial.then_some(Unavailable::Failed);
+    let mut failed = is_partial.then_some(CoordinatorError::Failed);
     for shard in 0..groups.state.links.len() {
         let shard = ShardIndex(u16::try_from(shard).unwrap_or(u16::MAX));
         let (states, kinds) = (states.to_vec(), kinds.to_vec());

@@ -29,7 +29,7 @@ pub(super) enum LoadError {
 }
 
 /// The groups of a partition, and counts of the data that was read for them.
-pub(super) struct Loaded {
+pub(super) struct LoadedGroups {
     pub(super) groups: GroupCoordinator,
     /// Bytes that were read from the log, after the snapshot.
     pub(super) tail_bytes: u64,
@@ -45,18 +45,22 @@ pub(super) struct Loaded {
 
 /// Loads the groups from the snapshot and the log after it, or from the whole log. Skips records that have no meaning
 /// here, and logs how many. Skips damaged batches as well, and logs an error for each.
-pub(super) async fn groups(state: &ShardState, at: PartitionRef, config: GroupConfig) -> Result<Loaded, LoadError> {
+pub(super) async fn groups(
+    state: &ShardState,
+    at: PartitionRef,
+    config: GroupConfig,
+) -> Result<LoadedGroups, LoadError> {
     let partition_id = state.topics.owned(at).map_err(LoadError::NotHere)?.partition_id;
     let (start, end) = (state.store.log_start(partition_id)?, state.store.durable_end(partition_id)?);
     let (mut loaded, from) = match from_snapshot(state, partition_id, (start, end), config).await {
         Ok(Some(from_snapshot)) => from_snapshot,
-        Ok(None) => (Loaded::new(config), start),
+        Ok(None) => (LoadedGroups::new(config), start),
         Err(error) => {
             let (shard, partition) = (state.index.0, at.partition.0);
             tracing::warn!(shard, partition, %error, "removing a group snapshot: reading the whole log instead");
             // Otherwise a later start might accept the snapshot, after the log has grown beyond its offset.
             snapshot::remove(state, vec![partition_id]).await;
-            (Loaded::new(config), start)
+            (LoadedGroups::new(config), start)
         }
     };
     let snapshot_records = loaded.record_count;
@@ -84,7 +88,7 @@ async fn from_snapshot(
     partition_id: PartitionId,
     (start, end): (Offset, Offset),
     config: GroupConfig,
-) -> Result<Option<(Loaded, Offset)>, SnapshotError> {
+) -> Result<Option<(LoadedGroups, Offset)>, SnapshotError> {
     let opened = SnapshotReader::open(&state.shard.fs(), state.store.data_dir(), partition_id).await?;
     let Some(mut reader) = opened else { return Ok(None) };
     let offset = reader.offset();
@@ -95,7 +99,7 @@ async fn from_snapshot(
         // The log start is after the snapshot's offset. The records between them are gone, and so are their changes.
         return Err(FormatError::new("offset of a snapshot of groups, at least", start.0, offset.0).into());
     }
-    let mut loaded = Loaded::new(config);
+    let mut loaded = LoadedGroups::new(config);
     loaded.snapshot_bytes = reader.file_bytes();
     loaded.snapshot_offset = offset;
     let mut batch_count = 0;
@@ -114,7 +118,7 @@ async fn from_snapshot(
     }
 }
 
-impl Loaded {
+impl LoadedGroups {
     fn new(config: GroupConfig) -> Self {
         let groups = GroupCoordinator::new(config);
         Self {

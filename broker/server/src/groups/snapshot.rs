@@ -34,7 +34,7 @@ pub(super) use file::{SnapshotError, SnapshotReader};
 
 /// Bytes that a start would read for one coordinator.
 #[derive(Default)]
-pub(super) struct Stored {
+pub(super) struct StoredSizes {
     /// Bytes of the log after the snapshot.
     pub(super) tail_bytes: Cell<u64>,
     /// Bytes of the snapshot.

@@ -11,7 +11,7 @@ use ouzel_protocol::{ErrorCode, Offset, OffsetSpec};
 use ouzel_runtime::remote_oneshot::Receiver;
 use ouzel_storage::StorageError;
 
-use super::snapshots::Observed;
+use super::snapshots::ShardParts;
 use crate::error_map;
 use crate::limits::ADMIN_READ_BYTES_MAX;
 use crate::partition_requests::PartitionRef;
@@ -20,7 +20,7 @@ use crate::shard::state::ShardState;
 
 /// The place where a read begins.
 #[derive(Clone, Copy, Debug)]
-pub enum ReadFrom {
+pub enum ReadStart {
     /// This offset, which must be in the partition or at its end.
     Offset(Offset),
     /// The offset that the partition has for this specification.
@@ -43,9 +43,9 @@ pub struct ReadPart {
 /// Reads whole batches, up to [`ADMIN_READ_BYTES_MAX`] unless the first is larger. Counts their memory until the admin
 /// server closes `released`.
 pub(crate) async fn read(
-    here: Rc<Observed>,
+    here: Rc<ShardParts>,
     at: PartitionRef,
-    from: ReadFrom,
+    from: ReadStart,
     released: Receiver<()>,
 ) -> Result<ReadPart, ErrorCode> {
     let (state, bytes_max) = (&*here.state, ADMIN_READ_BYTES_MAX);
@@ -57,9 +57,9 @@ pub(crate) async fn read(
     let found = async |spec| owner::offset_in(state, partition, spec).await.map(|outcome| outcome.offset);
     let (log_start, high_watermark) = (found(OffsetSpec::Earliest).await?, found(OffsetSpec::Latest).await?);
     let from = match from {
-        ReadFrom::Offset(offset) => offset,
-        ReadFrom::At(spec) => found(spec).await?,
-        ReadFrom::Last(count) => Offset(high_watermark.0.saturating_sub(count)).max(log_start),
+        ReadStart::Offset(offset) => offset,
+        ReadStart::At(spec) => found(spec).await?,
+        ReadStart::Last(count) => Offset(high_watermark.0.saturating_sub(count)).max(log_start),
     };
     let largest = bytes_max.max(topic.config.rules().message_bytes_max as usize).min(state.budget.record_bytes);
     let mut permit = state.memory.records_at_once(largest).ok_or(ErrorCode::Overloaded)?;

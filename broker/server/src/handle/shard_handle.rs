@@ -9,18 +9,18 @@ use ouzel_runtime::remote_oneshot::Receiver;
 use ouzel_runtime::{Mailbox, SendError};
 
 use crate::groups::Groups;
-use crate::groups::errors::Unavailable;
-use crate::handle::reading::{self, ReadFrom, ReadPart};
+use crate::groups::errors::CoordinatorError;
+use crate::handle::reading::{self, ReadPart, ReadStart};
 use crate::handle::snapshots::{
-    self, ConnectionsSnapshot, GroupDetail, GroupsSnapshot, KeptTopics, Observed, ShardSnapshot, TopicsSnapshot,
+    self, ConnectionsSnapshot, GroupDetail, GroupsSnapshot, KeptTopics, ShardParts, ShardSnapshot, TopicsSnapshot,
 };
 use crate::handle::view::View;
 use crate::limits;
 use crate::partition_requests::{PartitionRef, PartitionStatus};
-use crate::shard::calls::{Call, Prepared};
+use crate::shard::calls::{Call, PreparedCall};
 use crate::shard::lanes::ShardAddress;
 use crate::shard::metadata_changes;
-use crate::shard::meter::Measures;
+use crate::shard::meter::MetricsSnapshot;
 use crate::shard::status::ShardStatus;
 
 /// The senders into one shard.
@@ -28,7 +28,7 @@ use crate::shard::status::ShardStatus;
 pub struct ShardHandle {
     pub(crate) lanes: ShardAddress,
     pub(crate) groups: Mailbox<Call<Groups>>,
-    pub(crate) admin: Mailbox<Call<Observed>>,
+    pub(crate) admin: Mailbox<Call<ShardParts>>,
 }
 
 /// The receiver of a call's result, or the reason why the shard did not take the call.
@@ -74,7 +74,7 @@ impl ShardHandle {
 
     /// Requests the metadata, with the leaders and running nodes that the shard has heard of.
     pub fn view(&self) -> PendingResponse<View> {
-        self.send(Call::<Observed>::in_turn(async |here| View::of(&here.state)))
+        self.send(Call::<ShardParts>::in_turn(async |here| View::of(&here.state)))
     }
 
     /// Requests all counters of the shard, except those by topic.
@@ -83,8 +83,8 @@ impl ShardHandle {
     }
 
     /// Requests the counters of requests alone. Their cost does not depend on the number of partitions.
-    pub fn measures(&self) -> PendingResponse<Measures> {
-        self.send(Call::<Observed>::in_turn(async |here| here.state.meter.measures()))
+    pub fn measures(&self) -> PendingResponse<MetricsSnapshot> {
+        self.send(Call::<ShardParts>::in_turn(async |here| here.state.meter.measures()))
     }
 
     /// Requests traffic and size for each topic of `kept`, and one sum for all other topics.
@@ -103,7 +103,7 @@ impl ShardHandle {
     }
 
     /// Requests one group from the shard that coordinates it. The result is `None` if no group has this name.
-    pub fn group(&self, group_id: String) -> PendingResponse<Result<Option<Box<GroupDetail>>, Unavailable>> {
+    pub fn group(&self, group_id: String) -> PendingResponse<Result<Option<Box<GroupDetail>>, CoordinatorError>> {
         self.send(Call::in_turn(|here| snapshots::group(here, group_id)))
     }
 
@@ -117,7 +117,7 @@ impl ShardHandle {
     pub fn read(
         &self,
         at: PartitionRef,
-        from: ReadFrom,
+        from: ReadStart,
         released: Receiver<()>,
     ) -> PendingResponse<Result<ReadPart, ErrorCode>> {
         self.send(Call::in_task(move |here| reading::read(here, at, from, released)))
@@ -126,10 +126,10 @@ impl ShardHandle {
     /// Proposes a change of the metadata. The result names the part of the change that failed after the commit, and is
     /// usually empty. A change that the caller gives up may still be made.
     pub fn propose(&self, command: Command) -> PendingResponse<Result<String, (ErrorCode, String)>> {
-        self.send(Call::<Observed>::in_task(async |here| metadata_changes::propose(&here.state, command).await))
+        self.send(Call::<ShardParts>::in_task(async |here| metadata_changes::propose(&here.state, command).await))
     }
 
-    fn send<R: Send>(&self, (call, response): Prepared<Observed, R>) -> PendingResponse<R> {
+    fn send<R: Send>(&self, (call, response): PreparedCall<ShardParts, R>) -> PendingResponse<R> {
         match self.admin.send(call) {
             Ok(()) => Ok(response),
             Err(SendError::Full(_)) => Err(NoResponse::Busy),

@@ -29,12 +29,12 @@ use serde::Serialize;
 use crate::connection::connections::Connections;
 use crate::groups;
 use crate::groups::Groups;
-use crate::groups::errors::Unavailable;
+use crate::groups::errors::CoordinatorError;
 use crate::limits;
 use crate::partition_requests::{PartitionRef, PartitionStatus};
 use crate::partitions::owner;
 use crate::shard::calls::Callee;
-use crate::shard::meter::Measures;
+use crate::shard::meter::MetricsSnapshot;
 use crate::shard::state::ShardState;
 use crate::shard::status::{self, ShardStatus};
 
@@ -43,19 +43,19 @@ const PROBE_BYTES: usize = 100;
 
 /// The parts of one shard that the admin server's calls can use.
 #[derive(Clone)]
-pub(crate) struct Observed {
+pub(crate) struct ShardParts {
     pub(crate) state: Rc<ShardState>,
     pub(crate) groups: Rc<Groups>,
     pub(crate) connections: Rc<Connections>,
 }
 
-impl fmt::Debug for Observed {
+impl fmt::Debug for ShardParts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Observed").field("shard", &self.state.index).finish_non_exhaustive()
     }
 }
 
-impl Callee for Observed {
+impl Callee for ShardParts {
     fn shard(&self) -> &Shard {
         self.state.shard()
     }
@@ -73,7 +73,7 @@ pub struct ShardSnapshot {
     pub uptime_ms: u64,
     pub stats: StoreStats,
     pub store: StoreMeasures,
-    pub requests: Measures,
+    pub requests: MetricsSnapshot,
     pub requests_in_flight: u64,
     pub connection_bytes: u64,
 }
@@ -119,13 +119,13 @@ pub struct TopicsSnapshot {
 /// A group's committed offset in one partition.
 #[derive(Clone, Debug)]
 #[expect(missing_docs, reason = "the names of the fields suffice")]
-pub struct CommittedAt {
+pub struct PartitionCommit {
     pub topic: TopicName,
     pub partition: PartitionIndex,
     pub offset: Offset,
 }
 
-impl CommittedAt {
+impl PartitionCommit {
     /// Returns the topic and the partition.
     pub fn at(&self) -> (&str, PartitionIndex) {
         (self.topic.as_str(), self.partition)
@@ -143,7 +143,7 @@ pub struct GroupSnapshot {
     pub state: &'static str,
     pub members: usize,
     #[serde(skip)]
-    pub committed: Vec<CommittedAt>,
+    pub committed: Vec<PartitionCommit>,
 }
 
 /// The groups of one shard.
@@ -168,7 +168,7 @@ pub struct GroupDetail {
     /// Describes the group. The work grows with the group, so the caller does it on its own thread.
     pub describe: DescribeGroup,
     /// The first committed offsets, by topic and partition.
-    pub committed: Vec<CommittedAt>,
+    pub committed: Vec<PartitionCommit>,
     /// The number of all committed offsets.
     pub committed_count: usize,
 }
@@ -217,7 +217,7 @@ impl<'a> Steps<'a> {
 /// Responds after the same waits as a small request of a client: for the memory of the request, for one of the few
 /// places among requests for descriptions, for room among unsent responses, and for the shard's queue. Gives up soon
 /// after the admin server does.
-pub(crate) async fn probe(here: Rc<Observed>) -> Option<ShardStatus> {
+pub(crate) async fn probe(here: Rc<ShardParts>) -> Option<ShardStatus> {
     let state = &*here.state;
     let deadline = state.shard.now() + Duration::from_millis(2 * limits::ADMIN_RESPONSE_MS_MAX);
     let described = timeout_at(&state.shard, deadline, async {
@@ -233,7 +233,7 @@ pub(crate) async fn probe(here: Rc<Observed>) -> Option<ShardStatus> {
 }
 
 /// Returns the shard's counters.
-pub(crate) async fn shard(here: Rc<Observed>) -> Box<ShardSnapshot> {
+pub(crate) async fn shard(here: Rc<ShardParts>) -> Box<ShardSnapshot> {
     let state = &*here.state;
     Box::new(ShardSnapshot {
         described: status::describe(state),
@@ -247,7 +247,7 @@ pub(crate) async fn shard(here: Rc<Observed>) -> Box<ShardSnapshot> {
 }
 
 /// Returns traffic and size of the shard's partitions, summed by topic. The copies of followers count too.
-pub(crate) async fn topics(here: Rc<Observed>, kept: Arc<KeptTopics>) -> TopicsSnapshot {
+pub(crate) async fn topics(here: Rc<ShardParts>, kept: Arc<KeptTopics>) -> TopicsSnapshot {
     let state = &*here.state;
     let image = state.topics.image();
     let steps = Steps::new(state);
@@ -296,7 +296,7 @@ impl TopicsSnapshot {
     }
 }
 
-pub(crate) async fn partitions(here: Rc<Observed>, partitions: Vec<PartitionRef>) -> Vec<PartitionStatus> {
+pub(crate) async fn partitions(here: Rc<ShardParts>, partitions: Vec<PartitionRef>) -> Vec<PartitionStatus> {
     let state = &*here.state;
     let mut statuses = Vec::with_capacity(partitions.len());
     for chunk in partitions.chunks(limits::ADMIN_SLICE_COUNT) {
@@ -307,8 +307,8 @@ pub(crate) async fn partitions(here: Rc<Observed>, partitions: Vec<PartitionRef>
 }
 
 /// Returns the shard's groups and their committed offsets, up to these numbers.
-pub(crate) async fn all_groups(here: Rc<Observed>, count_max: usize, offset_count_max: usize) -> GroupsSnapshot {
-    let Observed { state, groups, .. } = &*here;
+pub(crate) async fn all_groups(here: Rc<ShardParts>, count_max: usize, offset_count_max: usize) -> GroupsSnapshot {
+    let ShardParts { state, groups, .. } = &*here;
     let mut found = GroupsSnapshot::default();
     let mut offsets_left = offset_count_max;
     for coordinator in groups::coordinators(groups) {
@@ -364,21 +364,28 @@ impl GroupsSnapshot {
     }
 }
 
-fn committed(groups: &GroupCoordinator, group_id: &str, count_max: usize) -> Vec<CommittedAt> {
+fn committed(groups: &GroupCoordinator, group_id: &str, count_max: usize) -> Vec<PartitionCommit> {
     let Some(group) = groups.group(group_id) else { return Vec::new() };
     let commits = group.offsets().iter().take(count_max);
     commits
-        .map(|(topic, partition, committed)| CommittedAt { topic: topic.clone(), partition, offset: committed.offset })
+        .map(|(topic, partition, committed)| PartitionCommit {
+            topic: topic.clone(),
+            partition,
+            offset: committed.offset,
+        })
         .collect()
 }
 
 /// Returns `None` if no group has this name.
-pub(crate) async fn group(here: Rc<Observed>, group_id: String) -> Result<Option<Box<GroupDetail>>, Unavailable> {
+pub(crate) async fn group(
+    here: Rc<ShardParts>,
+    group_id: String,
+) -> Result<Option<Box<GroupDetail>>, CoordinatorError> {
     let (groups, group_id) = (&here.groups, group_id.as_str());
     let Some(topic) = groups::offsets_topic(&groups.state) else { return Ok(None) };
     let at = groups::partition_of(&topic, group_id);
     let coordinator = groups::coordinators(groups).into_iter().find(|coordinator| coordinator.partition() == at);
-    coordinator.ok_or(Unavailable::NotHere)?.look(|groups| {
+    coordinator.ok_or(CoordinatorError::NotHere)?.look(|groups| {
         let describe = Box::new(groups::described(groups, group_id)?);
         let committed_count = groups.group(group_id)?.offsets().count();
         let committed = committed(groups, group_id, limits::ADMIN_ROW_COUNT_MAX);
@@ -386,8 +393,8 @@ pub(crate) async fn group(here: Rc<Observed>, group_id: String) -> Result<Option
     })
 }
 
-pub(crate) async fn some_connections(here: Rc<Observed>, count_max: usize) -> ConnectionsSnapshot {
-    let Observed { state, connections, .. } = &*here;
+pub(crate) async fn some_connections(here: Rc<ShardParts>, count_max: usize) -> ConnectionsSnapshot {
+    let ShardParts { state, connections, .. } = &*here;
     let (now, steps) = (state.shard.now(), Steps::new(state));
     let all = connections.all();
     let left_out = all.len().saturating_sub(count_max);

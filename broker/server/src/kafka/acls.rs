@@ -7,25 +7,25 @@ use ouzel_protocol::kafka::{
 };
 
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 
 const ERROR: KafkaError = KafkaError::SECURITY_DISABLED;
 const MESSAGE: Option<&str> = Some("This broker has no access control: every client may do everything.");
 
-pub(super) fn describe(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) fn describe(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let _: DescribeAclsRequest<'_> = request.message()?;
     let response =
         DescribeAclsResponse { error_code: ERROR, error_message: MESSAGE, ..DescribeAclsResponse::default() };
     ticket.respond(connection, &response)
 }
 
-pub(super) fn create(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) fn create(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: CreateAclsRequest<'_> = request.message()?;
     let results = asked.creations.iter().map(|_| CreatedAcl { error_code: ERROR, error_message: MESSAGE });
     ticket.respond(connection, &CreateAclsResponse { results: results.collect(), ..CreateAclsResponse::default() })
 }
 
-pub(super) fn delete(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) fn delete(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: DeleteAclsRequest<'_> = request.message()?;
     let refused = AclFilterResult { error_code: ERROR, error_message: MESSAGE, ..AclFilterResult::default() };
     let filter_results = asked.filters.iter().map(|_| refused.clone()).collect();

@@ -14,7 +14,7 @@ use ouzel_protocol::kafka::{
 use super::metadata;
 use super::refusal::{Refusal, change_all, error_code, error_message, known_topic, repeated};
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 
@@ -24,9 +24,9 @@ type Changes = Vec<(String, Option<String>)>;
 /// A resource by kind and name.
 type Resource<'a> = (i8, &'a str);
 
-type Altered<'a> = (Resource<'a>, Result<(), Refusal>);
+type AlterResult<'a> = (Resource<'a>, Result<(), Refusal>);
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: AlterConfigsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
@@ -44,7 +44,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     )
 }
 
-pub(super) async fn incremental(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn incremental(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: IncrementalAlterConfigsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
@@ -63,7 +63,7 @@ pub(super) async fn incremental(connection: &KafkaConnection, request: &KafkaReq
     ticket.respond(connection, &response)
 }
 
-fn responses<'a>(outcomes: &'a [Altered<'a>]) -> Array<'a, AlteredResource<'a>> {
+fn responses<'a>(outcomes: &'a [AlterResult<'a>]) -> Array<'a, AlteredResource<'a>> {
     let results = outcomes.iter().map(|((resource_type, resource_name), outcome)| AlteredResource {
         error_code: error_code(outcome),
         error_message: error_message(outcome),

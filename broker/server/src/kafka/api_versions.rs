@@ -4,12 +4,12 @@ use ouzel_protocol::kafka::{ApiVersionsRequest, ApiVersionsResponse, KafkaError,
 
 use super::features;
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 
 /// First version in which a client sends its name and version.
 const NAMED_FROM: i16 = 3;
 
-pub(super) fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: ApiVersionsRequest<'_> = request.message()?;
     let is_nameless = request.version >= NAMED_FROM
         && !(is_software_name(asked.client_software_name) && is_software_name(asked.client_software_version));

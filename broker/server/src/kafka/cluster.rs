@@ -8,13 +8,13 @@ use ouzel_protocol::kafka::{
 use super::metadata::{self, CLUSTER_OPERATIONS};
 use crate::connection::told_nodes::told_nodes;
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 
 /// Endpoint types that a request can ask for.
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-pub(super) fn describe(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) fn describe(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: DescribeClusterRequest = request.message()?;
     let state = &connection.state;
     let refused = match asked.endpoint_type {
@@ -56,7 +56,11 @@ pub(super) fn describe(connection: &KafkaConnection, request: &KafkaRequest, tic
     ticket.respond(connection, &response)
 }
 
-pub(super) fn list_reassignments(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) fn list_reassignments(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    ticket: Ticket,
+) -> HandlerResult {
     let _: ListPartitionReassignmentsRequest<'_> = request.message()?;
     let response =
         ListPartitionReassignmentsResponse { error_message: None, ..ListPartitionReassignmentsResponse::default() };

@@ -7,7 +7,7 @@ use ouzel_protocol::kafka::{
 use super::metadata;
 use crate::connection::told_nodes::told_nodes;
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::shard::metadata_changes::refresh;
 
 /// First version that lists resources of all types. Version 0 lists only telemetry subscriptions, which this broker
@@ -22,7 +22,7 @@ const TYPES: [i8; 5] = [
     resource_type::GROUP,
 ];
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: ListConfigResourcesRequest<'_> = request.message()?;
     if asked.resource_types.iter().any(|kind| !TYPES.contains(&kind)) {
         let error_code = KafkaError::UNSUPPORTED_VERSION;

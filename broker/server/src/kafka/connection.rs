@@ -9,11 +9,11 @@ use std::rc::Rc;
 use crate::connection::Connection;
 use crate::connection::work_queue::WorkQueue;
 use crate::groups::Groups;
-use crate::kafka::fetch::{SessionSlot, Waiting};
-use crate::kafka::in_order::InOrder;
-use crate::kafka::produce::{Produced, Topics};
+use crate::kafka::fetch::{PendingFetch, SessionSlot};
+use crate::kafka::in_order::ResponseOrder;
+use crate::kafka::produce::{ProduceContext, Topics};
 use crate::partitions::Scratch;
-use crate::partitions::producing::ProducingQueues;
+use crate::partitions::producing::ProduceQueues;
 
 /// A connection, as the handlers of Kafka requests use it.
 pub(crate) struct KafkaConnection {
@@ -21,13 +21,13 @@ pub(crate) struct KafkaConnection {
     /// The consumer groups of the connection's shard.
     pub(super) groups: Rc<Groups>,
     /// Holds each response back until the earlier ones are ready.
-    pub(super) in_order: Rc<InOrder>,
+    pub(super) in_order: Rc<ResponseOrder>,
     /// The partitions that a fetch request need not name again.
     pub(super) fetch_session: SessionSlot,
     /// Its fetch requests that wait for their turn.
-    pub(super) fetches: Rc<WorkQueue<Waiting>>,
+    pub(super) fetches: Rc<WorkQueue<PendingFetch>>,
     /// Its produce requests between dispatch and response.
-    pub(super) producing: Rc<ProducingQueues<Produced>>,
+    pub(super) producing: Rc<ProduceQueues<ProduceContext>>,
     /// Memory for the topics of the next produce requests.
     pub(super) spare_topics: RefCell<Vec<Topics>>,
     pub(super) scratch: Rc<Scratch>,

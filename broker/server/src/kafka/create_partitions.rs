@@ -10,11 +10,11 @@ use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
 use super::replicas;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
-use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: CreatePartitionsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;

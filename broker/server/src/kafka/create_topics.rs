@@ -11,7 +11,7 @@ use ouzel_protocol::{TopicId, check_topic_name};
 use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
 use super::{config_keys, replicas};
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 
@@ -19,14 +19,14 @@ use crate::shard::state::ShardState;
 const BROKERS_CHOICE: i32 = -1;
 
 /// A topic that was created, or that would have been without `validate_only`.
-struct Created {
+struct NewTopic {
     topic_id: TopicId,
     partitions: u32,
     replication_factor: u16,
     configs: Vec<ConfigEntry>,
 }
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: CreateTopicsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
@@ -42,7 +42,7 @@ fn to_create(
     asked: &CreatableTopic<'_>,
     repeated: &BTreeSet<&str>,
     validate_only: bool,
-) -> Result<(Created, Command), Refusal> {
+) -> Result<(NewTopic, Command), Refusal> {
     let name = asked.name;
     if repeated.contains(name) {
         return Err(Refusal::new(KafkaError::INVALID_REQUEST, "Duplicate topic name."));
@@ -62,7 +62,7 @@ fn to_create(
     let effective = TopicConfig::from_entries(entries).unwrap_or_default();
     let effective = effective.following(state.topics.image().topic_defaults()).describe();
     let command = Command::CreateTopic { name: name.to_owned(), topic_id, partitions, replication_factor, configs };
-    let created = Created {
+    let created = NewTopic {
         topic_id: if validate_only { TopicId(0) } else { topic_id },
         partitions,
         replication_factor,
@@ -134,7 +134,7 @@ fn configs(asked: &CreatableTopic<'_>) -> Result<Vec<(String, String)>, Refusal>
     Ok(configs)
 }
 
-fn topic_response<'a>(name: &'a str, outcome: &'a Result<Created, Refusal>) -> CreatedTopic<'a> {
+fn topic_response<'a>(name: &'a str, outcome: &'a Result<NewTopic, Refusal>) -> CreatedTopic<'a> {
     let response = CreatedTopic {
         name,
         error_code: error_code(outcome),

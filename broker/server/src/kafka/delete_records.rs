@@ -9,14 +9,14 @@ use ouzel_protocol::kafka::{
 use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
-use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::partitions::owner;
 use crate::partitions::owners::of_owners;
 
 /// Offset that stands for the high watermark, and so for all records.
 const HIGH_WATERMARK: i64 = -1;
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: DeleteRecordsRequest<'_> = request.message()?;
     let state = &connection.state;
     names::look_up(state, asked.topics.iter().map(|topic| topic.name)).await;

@@ -7,7 +7,7 @@ use ouzel_protocol::kafka::{DeletableTopic, DeleteTopicsRequest, DeleteTopicsRes
 
 use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 
@@ -15,13 +15,13 @@ use crate::shard::state::ShardState;
 const TOPIC_IDS_FROM: i16 = 6;
 
 /// The outcome for one topic, with the name and id for the response.
-struct Deleted<'a> {
+struct DeleteResult<'a> {
     name: Option<&'a str>,
     topic_id: TopicId,
     outcome: Result<(), Refusal>,
 }
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: DeleteTopicsRequest<'_> = request.message()?;
     let state = &connection.state;
     let topics: Vec<DeletableTopic<'_>> = if request.version >= TOPIC_IDS_FROM {
@@ -33,14 +33,14 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     refresh(state).await;
     let named: Vec<_> = topics.iter().map(|topic| named(state, topic)).collect();
     let repeated = repeated(named.iter().flatten().map(|(_, topic_id)| *topic_id));
-    let to_change = |(topic, named): (&DeletableTopic<'_>, &Named)| match named {
+    let to_change = |(topic, named): (&DeletableTopic<'_>, &TopicLookup)| match named {
         Ok((_, topic_id)) if repeated.contains(topic_id) => Err(duplicate(topic)),
         Ok((name, topic_id)) => Ok(((), to_delete(topic, name, *topic_id))),
         Err(refusal) => Err(refusal.clone()),
     };
     let outcomes = change_all(state, topics.iter().zip(&named).map(to_change).collect(), false).await;
-    let results: Vec<Deleted<'_>> = topics.iter().zip(&named).zip(outcomes).map(deleted).collect();
-    let responses = results.iter().map(|Deleted { name, topic_id, outcome }| DeletedTopic {
+    let results: Vec<DeleteResult<'_>> = topics.iter().zip(&named).zip(outcomes).map(deleted).collect();
+    let responses = results.iter().map(|DeleteResult { name, topic_id, outcome }| DeletedTopic {
         name: *name,
         topic_id: *topic_id,
         error_code: error_code(outcome),
@@ -53,7 +53,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
 }
 
 /// Finds the topic that a request means. Returns its name and id.
-fn named(state: &ShardState, asked: &DeletableTopic<'_>) -> Named {
+fn named(state: &ShardState, asked: &DeletableTopic<'_>) -> TopicLookup {
     let refused = |error, message: &str| Err(Refusal::new(error, message));
     let image = state.topics.image();
     let topic = match (asked.name, asked.topic_id) {
@@ -84,14 +84,16 @@ fn to_delete(asked: &DeletableTopic<'_>, name: &str, topic_id: TopicId) -> Comma
     }
 }
 
-type Named = Result<(String, TopicId), Refusal>;
+type TopicLookup = Result<(String, TopicId), Refusal>;
 
 /// Returns the result of one topic. If the topic was refused before the proposal, the result has the name or id that
 /// the client sent.
-fn deleted<'a>(((asked, named), outcome): ((&DeletableTopic<'a>, &'a Named), Result<(), Refusal>)) -> Deleted<'a> {
+fn deleted<'a>(
+    ((asked, named), outcome): ((&DeletableTopic<'a>, &'a TopicLookup), Result<(), Refusal>),
+) -> DeleteResult<'a> {
     let is_duplicate = outcome.as_ref().is_err_and(|refusal| refusal.error == KafkaError::INVALID_REQUEST);
     let Some((name, topic_id)) = named.as_ref().ok().filter(|_| !is_duplicate) else {
-        return Deleted { name: asked.name, topic_id: asked.topic_id, outcome };
+        return DeleteResult { name: asked.name, topic_id: asked.topic_id, outcome };
     };
     let outcome = outcome.map_err(|refusal| match refusal.error {
         // The topic was deleted after it was looked up. A client that sent an id gets the error for ids.
@@ -100,5 +102,5 @@ fn deleted<'a>(((asked, named), outcome): ((&DeletableTopic<'a>, &'a Named), Res
         }
         _ => refusal,
     });
-    Deleted { name: Some(name), topic_id: *topic_id, outcome }
+    DeleteResult { name: Some(name), topic_id: *topic_id, outcome }
 }

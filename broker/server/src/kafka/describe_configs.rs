@@ -11,10 +11,10 @@ use super::config_keys::{ConfigEntry, broker_entries, cluster_entries, topic_ent
 use super::metadata;
 use super::refusal::{Refusal, error_code, error_message, known_topic, repeated};
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::shard::metadata_changes::refresh;
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: DescribeConfigsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;

@@ -10,7 +10,7 @@ use ouzel_protocol::kafka::{
 use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
-use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::partition_requests::{KnownProducer, PartitionRef};
 use crate::partitions::owner;
 use crate::partitions::owners::of_owners;
@@ -22,7 +22,7 @@ const PRODUCER_COUNT_MAX: usize = 100_000;
 /// Partitions whose producers are looked up together. The last of these groups can take a response over its limit.
 const AT_ONCE_COUNT: usize = 64;
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: DescribeProducersRequest<'_> = request.message()?;
     let state = &connection.state;
     names::look_up(state, asked.topics.iter().map(|topic| topic.name)).await;

@@ -9,7 +9,7 @@ use ouzel_protocol::kafka::{
 };
 
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 
 /// A feature and the only version that this broker has of it.
 const FEATURES: [(&str, i16); 1] = [
@@ -43,7 +43,7 @@ fn refusal(name: &str, version: i16) -> Option<String> {
     }
 }
 
-pub(super) fn update(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) fn update(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: UpdateFeaturesRequest<'_> = request.message()?;
     // The request changes all features or none, so the first refusal applies to all of them.
     let refused = asked.feature_updates.iter().find_map(|update| refusal(update.feature, update.max_version_level));

@@ -15,20 +15,20 @@ use ouzel_runtime::{Instant, Outgoing};
 use smallvec::SmallVec;
 
 use super::convert;
-use super::fetch_session::{FetchSession, Finding, News, read_request};
+use super::fetch_session::{ChangedResults, FetchSession, PartitionResult, read_request};
 use super::leader_hint::LeaderHints;
 use super::names;
 use super::request::{Header, KafkaRequest, Ticket};
-use crate::connection::request::Arrived;
+use crate::connection::request::ReceivedRequest;
 use crate::error_map;
-use crate::fault::Fault;
+use crate::fault::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
 use crate::limits;
 use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
-use crate::partitions::fetch::{Wanted, collect, trim};
-use crate::partitions::gathered::{Gathered, Gathering, gather, next_of};
+use crate::partitions::fetch::{FetchLimits, collect, trim};
+use crate::partitions::gathered::{FetchResults, FetchResultsGuard, gather, next_of};
 use crate::shard::state::ShardState;
-use crate::wire_protocol::TopicsBy;
+use crate::wire_protocol::TopicNaming;
 
 /// First version in which requests name topics by id (KIP-516).
 const IDS_FROM: i16 = 13;
@@ -38,7 +38,7 @@ const HINTS_FROM: i16 = 16;
 const NO_SESSION: (i32, i32) = (0, -1);
 
 /// A list that needs no allocation for the few partitions of a usual consumer.
-type Few<T> = SmallVec<[T; 4]>;
+type PartitionList<T> = SmallVec<[T; 4]>;
 
 /// The session of a connection, except while a request uses it, and the permit for the session's memory.
 #[derive(Default)]
@@ -53,7 +53,7 @@ impl SessionSlot {
         &self,
         state: &ShardState,
         fetch: &FetchRequest<'_>,
-        topics_by: TopicsBy,
+        topics_by: TopicNaming,
     ) -> Result<Option<FetchSession>, KafkaError> {
         let mut kept = self.kept.borrow_mut();
         let had = self.memory.take();
@@ -84,22 +84,22 @@ impl SessionSlot {
 }
 
 /// A fetch for the task of its connection.
-pub(crate) enum Waiting {
+pub(crate) enum PendingFetch {
     Request(KafkaRequest, Ticket),
     /// The session has all names, so a long poll need not hold the memory of its request.
-    WithinSession(FetchSession, Wanted, Ticket),
+    WithinSession(FetchSession, FetchLimits, Ticket),
 }
 
 /// Queues a request behind the connection's earlier fetches. One task handles them, because they share a session.
-pub(crate) fn queue(connection: &Rc<KafkaConnection>, waiting: Waiting) {
+pub(crate) fn queue(connection: &Rc<KafkaConnection>, waiting: PendingFetch) {
     if connection.fetches.push(waiting) {
         let connection = Rc::clone(connection);
         connection.state.shard.clone().spawn(async move {
             while let Some(waiting) = connection.fetches.next().await {
                 connection.rank_task();
                 let responded = match waiting {
-                    Waiting::Request(request, ticket) => handle(&connection, request, ticket).await,
-                    Waiting::WithinSession(session, wanted, ticket) => {
+                    PendingFetch::Request(request, ticket) => handle(&connection, request, ticket).await,
+                    PendingFetch::WithinSession(session, wanted, ticket) => {
                         handle_within(&connection, session, wanted, ticket).await
                     }
                 };
@@ -116,9 +116,9 @@ pub(crate) fn queue(connection: &Rc<KafkaConnection>, waiting: Waiting) {
 pub(crate) fn handle_at_once(
     connection: &Rc<KafkaConnection>,
     header: Header,
-    arrived: Arrived<Option<Header>>,
+    arrived: ReceivedRequest<Option<Header>>,
     frame: &[u8],
-) -> Result<Option<Arrived<Option<Header>>>, Fault> {
+) -> Result<Option<ReceivedRequest<Option<Header>>>, ConnectionError> {
     let fetch: FetchRequest<'_> = header.message(frame)?;
     let is_turn = connection.in_order.is_turn_of(header.place);
     if is_turn && (fetch.session_id, fetch.session_epoch) == NO_SESSION {
@@ -127,10 +127,10 @@ pub(crate) fn handle_at_once(
     if !is_turn || !connection.fetch_session.is_steady(&fetch) {
         return Ok(Some(arrived));
     }
-    let Arrived { received, mut held, .. } = arrived;
+    let ReceivedRequest { received, mut held, .. } = arrived;
     held.body = None;
     let ticket = Ticket::new(header, held);
-    let topics_by = TopicsBy::of(header.version, IDS_FROM);
+    let topics_by = TopicNaming::of(header.version, IDS_FROM);
     let taken = connection.fetch_session.take_up(&connection.state, &fetch, topics_by);
     let session = match taken.and_then(|session| session.ok_or(KafkaError::FETCH_SESSION_ID_NOT_FOUND)) {
         Ok(session) => session,
@@ -141,16 +141,20 @@ pub(crate) fn handle_at_once(
     };
     let wanted = wanted(&fetch, received);
     if let Some((session, ticket)) = respond_gathered(connection, session, &wanted, ticket)? {
-        queue(connection, Waiting::WithinSession(session, wanted, ticket));
+        queue(connection, PendingFetch::WithinSession(session, wanted, ticket));
     }
     Ok(None)
 }
 
-async fn handle(connection: &Rc<KafkaConnection>, request: KafkaRequest, mut ticket: Ticket) -> Result<(), Fault> {
+async fn handle(
+    connection: &Rc<KafkaConnection>,
+    request: KafkaRequest,
+    mut ticket: Ticket,
+) -> Result<(), ConnectionError> {
     // Requests of other kinds come first. They must not wait for memory that this one holds.
     connection.in_order.turn_of(request.place).await;
     let fetch: FetchRequest<'_> = request.message()?;
-    let topics_by = TopicsBy::of(request.version, IDS_FROM);
+    let topics_by = TopicNaming::of(request.version, IDS_FROM);
     let wanted = wanted(&fetch, request.received);
     match connection.fetch_session.take_up(&connection.state, &fetch, topics_by) {
         Err(error_code) => ticket.respond(connection, &FetchResponse { error_code, ..FetchResponse::default() }),
@@ -163,9 +167,9 @@ async fn handle(connection: &Rc<KafkaConnection>, request: KafkaRequest, mut tic
     }
 }
 
-fn wanted(fetch: &FetchRequest<'_>, received: Instant) -> Wanted {
+fn wanted(fetch: &FetchRequest<'_>, received: Instant) -> FetchLimits {
     let wait_ms = u64::try_from(fetch.max_wait_ms).unwrap_or(0).min(limits::FETCH_WAIT_MS_MAX.into());
-    Wanted {
+    FetchLimits {
         bytes_min: usize::try_from(fetch.min_bytes).unwrap_or(0),
         bytes_max: u32::try_from(fetch.max_bytes).unwrap_or(0),
         deadline: received + Duration::from_millis(wait_ms),
@@ -177,13 +181,13 @@ fn wanted(fetch: &FetchRequest<'_>, received: Instant) -> Wanted {
 async fn handle_outside(
     connection: &Rc<KafkaConnection>,
     request: &KafkaRequest,
-    topics_by: TopicsBy,
-    wanted: Wanted,
+    topics_by: TopicNaming,
+    wanted: FetchLimits,
     mut ticket: Ticket,
-) -> Result<(), Fault> {
+) -> Result<(), ConnectionError> {
     let fetch: FetchRequest<'_> = request.message()?;
     let state = &connection.state;
-    if topics_by == TopicsBy::Name {
+    if topics_by == TopicNaming::Name {
         names::look_up(state, fetch.topics.iter().map(|topic| topic.topic)).await;
     }
     let (reads, epochs) = read_requests(state, &fetch, topics_by);
@@ -204,9 +208,9 @@ fn gather_outside(
     connection: &KafkaConnection,
     header: Header,
     fetch: &FetchRequest<'_>,
-    arrived: Arrived<Option<Header>>,
-) -> Result<Option<Arrived<Option<Header>>>, Fault> {
-    let topics_by = TopicsBy::of(header.version, IDS_FROM);
+    arrived: ReceivedRequest<Option<Header>>,
+) -> Result<Option<ReceivedRequest<Option<Header>>>, ConnectionError> {
+    let topics_by = TopicNaming::of(header.version, IDS_FROM);
     let (reads, epochs) = read_requests(&connection.state, fetch, topics_by);
     let wanted = wanted(fetch, arrived.received);
     let Some((mut gathered, permits)) = gather_for_kafka(connection, reads.iter().copied(), epochs, &wanted) else {
@@ -214,20 +218,24 @@ fn gather_outside(
     };
     let mut ticket = Ticket::new(header, arrived.held);
     ticket.held.records = Some(permits);
-    let Gathered { results, pieces } = &mut *gathered;
+    let FetchResults { results, pieces } = &mut *gathered;
     let findings = results.iter().map(|result| finding_of(result, topics_by));
     respond_outside(connection, fetch, findings, ticket, next_of(pieces.drain(..), Outgoing::share)).map(|()| None)
 }
 
 /// Returns the partitions that a request names, and the leader epochs that the client knows of them.
-fn read_requests(state: &ShardState, fetch: &FetchRequest<'_>, topics_by: TopicsBy) -> (Few<ReadRequest>, Few<i32>) {
+fn read_requests(
+    state: &ShardState,
+    fetch: &FetchRequest<'_>,
+    topics_by: TopicNaming,
+) -> (PartitionList<ReadRequest>, PartitionList<i32>) {
     let reads = fetch.topics.iter().flat_map(|topic| {
-        let topic_id = if topics_by == TopicsBy::Id { topic.topic_id } else { names::topic_id(state, topic.topic) };
+        let topic_id = if topics_by == TopicNaming::Id { topic.topic_id } else { names::topic_id(state, topic.topic) };
         topic
             .partitions
             .iter()
             .map(|asked| (read_request(topic_id, &asked), asked.current_leader_epoch))
-            .collect::<Few<_>>()
+            .collect::<PartitionList<_>>()
     });
     reads.unzip()
 }
@@ -236,11 +244,11 @@ fn read_requests(state: &ShardState, fetch: &FetchRequest<'_>, topics_by: Topics
 fn respond_outside(
     connection: &KafkaConnection,
     fetch: &FetchRequest<'_>,
-    mut findings: impl Iterator<Item = Finding>,
+    mut findings: impl Iterator<Item = PartitionResult>,
     ticket: Ticket,
     records: impl FnMut(&mut Outgoing, usize),
-) -> Result<(), Fault> {
-    let (mut responses, mut hints) = (Few::new(), LeaderHints::default());
+) -> Result<(), ConnectionError> {
+    let (mut responses, mut hints) = (PartitionList::new(), LeaderHints::default());
     for topic in &fetch.topics {
         responses.extend(topic.partitions.iter().zip(&mut findings).map(|(asked, found)| {
             let mut response = found.response(asked.partition);
@@ -256,7 +264,7 @@ fn respond_outside(
         let partitions = rest.split_off(..topic.partitions.len()).unwrap_or_default().into();
         FetchTopicResponse { topic: topic.topic, topic_id: topic.topic_id, partitions }
     });
-    let topics: Few<_> = topics.collect();
+    let topics: PartitionList<_> = topics.collect();
     let response = FetchResponse {
         responses: topics.as_slice().into(),
         node_endpoints: hints.endpoints(),
@@ -270,8 +278,8 @@ fn gather_for_kafka<'c>(
     connection: &'c KafkaConnection,
     reads: impl Iterator<Item = ReadRequest> + Clone,
     epochs: impl IntoIterator<Item = i32>,
-    wanted: &Wanted,
-) -> Option<(Gathering<'c>, (Permit, Permit))> {
+    wanted: &FetchLimits,
+) -> Option<(FetchResultsGuard<'c>, (Permit, Permit))> {
     let image = connection.state.topics.image();
     if reads.clone().zip(epochs).any(|(read, epoch)| epoch_error(&connection.state, &image, (read.at, epoch)).is_some())
     {
@@ -280,8 +288,8 @@ fn gather_for_kafka<'c>(
     gather(connection, &connection.scratch.gathered, reads, wanted, |pieces| !convert::has_native(pieces))
 }
 
-fn finding_of(result: &FetchResultHeader, topics_by: TopicsBy) -> Finding {
-    Finding::new(
+fn finding_of(result: &FetchResultHeader, topics_by: TopicNaming) -> PartitionResult {
+    PartitionResult::new(
         error_map::of_fetch(result.error, topics_by),
         result.high_watermark,
         result.log_start,
@@ -294,9 +302,9 @@ fn finding_of(result: &FetchResultHeader, topics_by: TopicsBy) -> Finding {
 async fn handle_within(
     connection: &Rc<KafkaConnection>,
     mut session: FetchSession,
-    wanted: Wanted,
+    wanted: FetchLimits,
     mut ticket: Ticket,
-) -> Result<(), Fault> {
+) -> Result<(), ConnectionError> {
     let state = &connection.state;
     if !session.is_found_at(state.topics.version()) {
         names::look_up(state, session.names()).await;
@@ -304,7 +312,7 @@ async fn handle_within(
     }
     let refused = epoch_errors(state, session.partitions().iter().map(|cached| (cached.at(), cached.leader_epoch())));
     let (outcomes, permits) = read(connection, session.partitions(), &refused, wanted).await?;
-    let (mut records, mut news) = (Vec::new(), News::new());
+    let (mut records, mut news) = (Vec::new(), ChangedResults::new());
     for (position, (outcome, refused)) in outcomes.into_iter().zip(refused).enumerate() {
         let finding = found(state, outcome, refused, session.topics_by(), &mut records).await;
         if session.note(position, &finding) {
@@ -320,9 +328,9 @@ async fn handle_within(
 fn respond_gathered(
     connection: &Rc<KafkaConnection>,
     mut session: FetchSession,
-    wanted: &Wanted,
+    wanted: &FetchLimits,
     mut ticket: Ticket,
-) -> Result<Option<(FetchSession, Ticket)>, Fault> {
+) -> Result<Option<(FetchSession, Ticket)>, ConnectionError> {
     if !session.is_found_at(connection.state.topics.version()) {
         return Ok(Some((session, ticket)));
     }
@@ -331,7 +339,7 @@ fn respond_gathered(
     let Some((mut gathered, permits)) = gather_for_kafka(connection, reads, epochs, wanted) else {
         return Ok(Some((session, ticket)));
     };
-    let mut news = News::new();
+    let mut news = ChangedResults::new();
     for (position, result) in gathered.results.iter().enumerate() {
         let finding = finding_of(result, session.topics_by());
         if session.note(position, &finding) {
@@ -348,10 +356,10 @@ fn respond_gathered(
 fn respond_news(
     connection: &KafkaConnection,
     mut session: FetchSession,
-    news: &News,
+    news: &ChangedResults,
     ticket: Ticket,
     records: impl FnMut(&mut Outgoing, usize),
-) -> Result<(), Fault> {
+) -> Result<(), ConnectionError> {
     let responded = {
         let (mut partitions, mut hints) = (session.partition_responses(news), LeaderHints::default());
         if ticket.version() >= HINTS_FROM {
@@ -378,8 +386,8 @@ async fn read<Read: AsRef<ReadRequest>>(
     connection: &Rc<KafkaConnection>,
     reads: &[Read],
     refused: &[Option<KafkaError>],
-    mut wanted: Wanted,
-) -> Result<(Vec<ReadOutcome>, (Permit, Permit)), Fault> {
+    mut wanted: FetchLimits,
+) -> Result<(Vec<ReadOutcome>, (Permit, Permit)), ConnectionError> {
     if refused.iter().any(Option::is_some) {
         wanted.deadline = connection.state.shard.now();
     }
@@ -391,9 +399,9 @@ async fn found(
     state: &ShardState,
     outcome: ReadOutcome,
     refused: Option<KafkaError>,
-    topics_by: TopicsBy,
+    topics_by: TopicNaming,
     records: &mut Vec<Bytes>,
-) -> Finding {
+) -> PartitionResult {
     let ReadOutcome { error, high_watermark, log_start, records: stored, .. } = outcome;
     let (error, pieces) = match refused {
         Some(error) => (error, Vec::new()),
@@ -407,7 +415,7 @@ async fn found(
     };
     let records_bytes = pieces.iter().map(Bytes::len).sum();
     records.extend(pieces);
-    Finding::new(error, high_watermark, log_start, records_bytes)
+    PartitionResult::new(error, high_watermark, log_start, records_bytes)
 }
 
 /// Compares the leader epochs that a client knows with the current ones. Returns an error for each one that differs.

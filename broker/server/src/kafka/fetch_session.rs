@@ -25,7 +25,7 @@ use smallvec::SmallVec;
 use super::names;
 use crate::limits::SESSION_PARTITION_COUNT_MAX;
 use crate::partition_requests::{PartitionRef, ReadRequest};
-use crate::wire_protocol::TopicsBy;
+use crate::wire_protocol::TopicNaming;
 
 /// Epoch of a request without a session. If the request names a session, that session ends.
 const FINAL_EPOCH: i32 = -1;
@@ -99,7 +99,7 @@ pub(crate) struct CachedPartition {
 
 /// The state of a partition after a read, for the response.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Finding {
+pub(crate) struct PartitionResult {
     pub(crate) error: KafkaError,
     /// -1 if it is unknown.
     pub(crate) high_watermark: i64,
@@ -109,17 +109,17 @@ pub(crate) struct Finding {
 }
 
 /// The findings that are news for the client, with the positions of their partitions.
-pub(crate) type News = SmallVec<[(usize, Finding); 4]>;
+pub(crate) type ChangedResults = SmallVec<[(usize, PartitionResult); 4]>;
 
 /// The error of a session that has no room for another partition.
 #[derive(Debug)]
-struct Full;
+struct SessionFull;
 
 impl Topics {
-    fn new(topics_by: TopicsBy) -> Self {
+    fn new(topics_by: TopicNaming) -> Self {
         match topics_by {
-            TopicsBy::Name => Self::Named(BTreeMap::new()),
-            TopicsBy::Id => Self::Identified(BTreeMap::new()),
+            TopicNaming::Name => Self::Named(BTreeMap::new()),
+            TopicNaming::Id => Self::Identified(BTreeMap::new()),
         }
     }
 
@@ -200,7 +200,7 @@ impl CachedPartition {
     }
 }
 
-impl Finding {
+impl PartitionResult {
     /// Creates a finding. The offsets of a partition that is not here are unknown.
     pub(crate) fn new(error: KafkaError, high_watermark: Offset, log_start: Offset, records_bytes: usize) -> Self {
         let is_known = !matches!(
@@ -243,7 +243,7 @@ impl FetchSession {
     pub(crate) fn take_up(
         kept: &mut Option<Self>,
         fetch: &FetchRequest<'_>,
-        topics_by: TopicsBy,
+        topics_by: TopicNaming,
         new_id: i32,
         bytes_max: usize,
     ) -> Result<Option<Self>, KafkaError> {
@@ -268,12 +268,12 @@ impl FetchSession {
             return Err(KafkaError::FETCH_SESSION_TOPIC_ID_ERROR);
         }
         session.epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
-        session.add(fetch, bytes_max).map_err(|Full| KafkaError::FETCH_SESSION_ID_NOT_FOUND)?;
+        session.add(fetch, bytes_max).map_err(|SessionFull| KafkaError::FETCH_SESSION_ID_NOT_FOUND)?;
         session.forget(fetch.forgotten_topics_data.iter());
         Ok(if session.partitions.is_empty() { None } else { Some(session) })
     }
 
-    fn new(id: i32, topics_by: TopicsBy) -> Self {
+    fn new(id: i32, topics_by: TopicNaming) -> Self {
         Self {
             id,
             epoch: 1,
@@ -290,10 +290,10 @@ impl FetchSession {
         self.id
     }
 
-    pub(crate) fn topics_by(&self) -> TopicsBy {
+    pub(crate) fn topics_by(&self) -> TopicNaming {
         match self.topics {
-            Topics::Named(_) => TopicsBy::Name,
-            Topics::Identified(_) => TopicsBy::Id,
+            Topics::Named(_) => TopicNaming::Name,
+            Topics::Identified(_) => TopicNaming::Id,
         }
     }
 
@@ -312,7 +312,7 @@ impl FetchSession {
     }
 
     /// Adds the partitions that a request names, or updates those that the session has already.
-    fn add(&mut self, fetch: &FetchRequest<'_>, bytes_max: usize) -> Result<(), Full> {
+    fn add(&mut self, fetch: &FetchRequest<'_>, bytes_max: usize) -> Result<(), SessionFull> {
         for topic in &fetch.topics {
             let named = NamedTopic { name: topic.topic, topic_id: topic.topic_id };
             for asked in &topic.partitions {
@@ -332,11 +332,11 @@ impl FetchSession {
         cached.leader_epoch = asked.current_leader_epoch;
     }
 
-    fn insert(&mut self, topic: NamedTopic<'_>, asked: &FetchPartition, bytes_max: usize) -> Result<(), Full> {
+    fn insert(&mut self, topic: NamedTopic<'_>, asked: &FetchPartition, bytes_max: usize) -> Result<(), SessionFull> {
         let is_new = self.topics.get(topic).is_none();
         let needed = PARTITION_BYTES + KEY_BYTES + if is_new { TOPIC_BYTES + topic.name.len() } else { 0 };
         if self.partitions.len() >= SESSION_PARTITION_COUNT_MAX || self.bytes() + needed > bytes_max {
-            return Err(Full);
+            return Err(SessionFull);
         }
         let position = small(self.partitions.len());
         let key = self.keys_free.pop().unwrap_or_else(|| {
@@ -388,7 +388,7 @@ impl FetchSession {
 
     /// Returns whether every name was looked up in this version of the metadata.
     pub(crate) fn is_found_at(&self, version: MetadataVersion) -> bool {
-        self.topics_by() == TopicsBy::Id || self.found_at == Some(version)
+        self.topics_by() == TopicNaming::Id || self.found_at == Some(version)
     }
 
     /// Returns the names of the session's topics, or none if the session has ids.
@@ -419,9 +419,9 @@ impl FetchSession {
 
     /// Notes the finding for the partition at `position`. Returns whether the finding is news for the client: records,
     /// an error, or an offset that the client does not know. The first finding after an error is always news.
-    pub(crate) fn note(&mut self, position: usize, finding: &Finding) -> bool {
+    pub(crate) fn note(&mut self, position: usize, finding: &PartitionResult) -> bool {
         let cached = self.partitions.get_mut(position).expect("a finding is of a partition that was read");
-        let Finding { error, high_watermark, log_start, records_bytes } = *finding;
+        let PartitionResult { error, high_watermark, log_start, records_bytes } = *finding;
         cached.had_records = records_bytes > 0;
         let is_known = (cached.high_watermark, cached.log_start) == (high_watermark, log_start);
         cached.high_watermark = if error.is_none() { high_watermark } else { UNTOLD };
@@ -431,7 +431,7 @@ impl FetchSession {
 
     pub(crate) fn partition_responses(
         &self,
-        news: &[(usize, Finding)],
+        news: &[(usize, PartitionResult)],
     ) -> SmallVec<[FetchPartitionResponse<'static>; 4]> {
         news.iter().map(|(position, finding)| finding.response(self.cached(*position).partition)).collect()
     }
@@ -440,13 +440,13 @@ impl FetchSession {
     /// [`partition_responses`](Self::partition_responses).
     pub(crate) fn responses<'s>(
         &'s self,
-        news: &[(usize, Finding)],
+        news: &[(usize, PartitionResult)],
         mut responses: &'s [FetchPartitionResponse<'static>],
     ) -> SmallVec<[FetchTopicResponse<'s>; 2]> {
-        let is_same = |(one, _): &(usize, Finding), (next, _): &(usize, Finding)| {
+        let is_same = |(one, _): &(usize, PartitionResult), (next, _): &(usize, PartitionResult)| {
             self.cached(*one).is_of_same_topic(self.cached(*next))
         };
-        let of_topic = |findings: &[(usize, Finding)]| {
+        let of_topic = |findings: &[(usize, PartitionResult)]| {
             let (first, _) = findings.first().expect("a chunk has findings");
             let NamedTopic { name, topic_id } = self.cached(*first).topic();
             let partitions = responses.split_off(..findings.len()).expect("each finding has a response");

@@ -15,11 +15,11 @@ use ouzel_protocol::kafka::{ApiKey, KafkaError, Message, RequestHeader, append_r
 
 use crate::connection::Connection;
 use crate::error_map;
-use crate::fault::Fault;
+use crate::fault::ConnectionError;
 use crate::groups::errors::{self};
 use crate::groups::{CoordinatorRef, at_coordinator, ensure_offsets_topic};
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{Handled, KafkaRequest, Ticket, unspeakable};
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket, unspeakable};
 
 /// Returns whether a request is about groups. Such a request may wait for other members. So it never takes a permit
 /// that requests with an immediate response share.
@@ -47,7 +47,7 @@ pub(super) fn is_of_member(api: ApiKey) -> bool {
     matches!(api, ApiKey::Heartbeat | ApiKey::ConsumerGroupHeartbeat | ApiKey::OffsetCommit | ApiKey::LeaveGroup)
 }
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     match request.api {
         ApiKey::FindCoordinator => find::handle(connection, request, ticket).await,
         ApiKey::JoinGroup => members::join(connection, request, ticket).await,
@@ -62,12 +62,12 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         ApiKey::DeleteGroups => admin::delete(connection, request, ticket).await,
         ApiKey::ConsumerGroupHeartbeat => consumer::heartbeat(connection, request, ticket).await,
         ApiKey::ConsumerGroupDescribe => consumer::describe(connection, request, ticket).await,
-        _ => Err(Fault::Protocol("an api without a handler")),
+        _ => Err(ConnectionError::Protocol("an api without a handler")),
     }
 }
 
 /// The bytes of a response, or the reason why the connection ends without one.
-type Encoded = Result<Vec<u8>, Fault>;
+type EncodeResult = Result<Vec<u8>, ConnectionError>;
 
 /// A request on its way to the shard of its coordinator, and the client that sent it.
 struct Frame {
@@ -81,7 +81,7 @@ struct Frame {
 }
 
 impl Frame {
-    fn of(connection: &Connection, request: &KafkaRequest) -> Result<Self, Fault> {
+    fn of(connection: &Connection, request: &KafkaRequest) -> Result<Self, ConnectionError> {
         let (RequestHeader { client_id, .. }, _) = RequestHeader::decode(&request.frame)?;
         Ok(Self {
             api: request.api,
@@ -94,13 +94,13 @@ impl Frame {
     }
 
     /// Decodes the message. Its strings borrow from the frame.
-    fn message<'a, M: Message<'a>>(&'a self) -> Result<M, Fault> {
+    fn message<'a, M: Message<'a>>(&'a self) -> Result<M, ConnectionError> {
         Ok(M::decode_from(&self.body, self.version)?)
     }
 
     /// Encodes a response. If the version of the request cannot express the response, the broker has a bug, and the
     /// connection ends.
-    fn response<'a>(&self, response: &impl Message<'a>) -> Encoded {
+    fn response<'a>(&self, response: &impl Message<'a>) -> EncodeResult {
         let mut out = Vec::new();
         append_response(&mut out, self.version, self.correlation_id, response)
             .map_err(|error| unspeakable(self.api, &error))?;
@@ -111,15 +111,15 @@ impl Frame {
 /// Sends a request to the coordinator of its group, and responds with the result. If no coordinator is available,
 /// `refused` makes the response. If the request may create its group, it may also create `__consumer_offsets`, because
 /// native clients do not look for a coordinator first.
-async fn at_group<F: Future<Output = Encoded> + 'static>(
+async fn at_group<F: Future<Output = EncodeResult> + 'static>(
     connection: &KafkaConnection,
     request: &KafkaRequest,
     ticket: Ticket,
     group_id: &str,
     may_create: bool,
     work: impl FnOnce(CoordinatorRef, Arc<Frame>) -> F + Send + 'static,
-    refused: impl FnOnce(&Frame, KafkaError) -> Encoded,
-) -> Handled {
+    refused: impl FnOnce(&Frame, KafkaError) -> EncodeResult,
+) -> HandlerResult {
     let frame = Arc::new(Frame::of(connection, request)?);
     let ready = if may_create { ensure_offsets_topic(&connection.state).await } else { Ok(()) };
     let responded = match ready {

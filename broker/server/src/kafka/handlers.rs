@@ -5,9 +5,9 @@ use futures_util::future::LocalBoxFuture;
 use ouzel_protocol::kafka::ApiKey;
 
 use crate::connection::told_nodes::await_elections;
-use crate::fault::Fault;
+use crate::fault::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::kafka::{
     acls, alter_configs, api_versions, cluster, config_resources, create_partitions, create_topics, delete_records,
     delete_topics, describe_configs, describe_producers, features, groups, init_producer_id, leader_epoch,
@@ -20,11 +20,11 @@ pub(crate) fn handle<'a>(
     connection: &'a KafkaConnection,
     request: &'a KafkaRequest,
     ticket: Ticket,
-) -> LocalBoxFuture<'a, Handled> {
+) -> LocalBoxFuture<'a, HandlerResult> {
     Box::pin(dispatch(connection, request, ticket))
 }
 
-async fn dispatch(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+async fn dispatch(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let state = &connection.state;
     if request.api == ApiKey::ApiVersions {
         // Every client begins with this request, and the response has a few hundred bytes, so it does not wait until
@@ -72,12 +72,12 @@ async fn dispatch(connection: &KafkaConnection, request: &KafkaRequest, ticket: 
         ApiKey::DescribeCluster => cluster::describe(connection, request, ticket),
         ApiKey::DescribeLogDirs => log_dirs::handle(connection, request, ticket).await,
         ApiKey::ListPartitionReassignments => cluster::list_reassignments(connection, request, ticket),
-        _ => Err(Fault::Protocol("an api without a handler")),
+        _ => Err(ConnectionError::Protocol("an api without a handler")),
     }
 }
 
 /// Returns whether a request asks for a change that a majority of the nodes must commit.
-fn is_change(connection: &KafkaConnection, request: &KafkaRequest) -> Result<bool, Fault> {
+fn is_change(connection: &KafkaConnection, request: &KafkaRequest) -> Result<bool, ConnectionError> {
     Ok(match request.api {
         ApiKey::Metadata => metadata::creates_topics(&connection.state, &request.message()?),
         ApiKey::CreateTopics

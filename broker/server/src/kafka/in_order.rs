@@ -14,7 +14,7 @@ use crate::connection::response_queue::ResponseQueue;
 
 /// The place of a response. A request takes its place when it is read.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Place {
+pub(crate) enum ResponseSlot {
     /// After the responses with lower numbers.
     InOrder(u64),
     /// In a native frame with this correlation id, as soon as the response is ready.
@@ -33,7 +33,7 @@ enum Slot {
 
 /// The places of one connection whose responses are not sent yet.
 #[derive(Default)]
-pub(crate) struct InOrder {
+pub(crate) struct ResponseOrder {
     /// The places from number `first` on.
     waiting: RefCell<VecDeque<Slot>>,
     first: Cell<u64>,
@@ -41,7 +41,7 @@ pub(crate) struct InOrder {
     is_closed: Cell<bool>,
 }
 
-impl InOrder {
+impl ResponseOrder {
     /// Takes the next place and returns its number.
     pub(crate) fn take(&self) -> u64 {
         let mut waiting = self.waiting.borrow_mut();
@@ -51,13 +51,13 @@ impl InOrder {
     }
 
     /// Returns whether every earlier request has its response.
-    pub(crate) fn is_turn_of(&self, place: Place) -> bool {
-        matches!(place, Place::InOrder(place) if place == self.first.get())
+    pub(crate) fn is_turn_of(&self, place: ResponseSlot) -> bool {
+        matches!(place, ResponseSlot::InOrder(place) if place == self.first.get())
     }
 
     /// Waits until every earlier request has its response, or until the connection is closed.
-    pub(crate) async fn turn_of(&self, place: Place) {
-        let Place::InOrder(place) = place else { return };
+    pub(crate) async fn turn_of(&self, place: ResponseSlot) {
+        let ResponseSlot::InOrder(place) = place else { return };
         while self.first.get() < place && !self.is_closed.get() {
             self.moved.notified().await;
         }

@@ -5,10 +5,10 @@ use ouzel_protocol::kafka::{InitProducerIdRequest, InitProducerIdResponse, Kafka
 
 use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::shard::metadata_changes::new_producer_id;
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: InitProducerIdRequest<'_> = request.message()?;
     let state = &connection.state;
     let taken = if asked.transactional_id.is_some() {

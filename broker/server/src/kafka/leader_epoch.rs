@@ -11,12 +11,12 @@ use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::fetch;
 use crate::kafka::names;
-use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::partition_requests::EpochEnd;
 use crate::partitions::epoch_ends;
 use crate::partitions::owners::of_owners;
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: OffsetForLeaderEpochRequest<'_> = request.message()?;
     let state = &connection.state;
     names::look_up(state, asked.topics.iter().map(|topic| topic.topic)).await;

@@ -4,14 +4,14 @@
 use ouzel_protocol::kafka::{Array, CurrentLeader, KafkaError, NodeEndpoint};
 
 use crate::connection::Connection;
-use crate::connection::told_nodes::{ToldNode, told_nodes};
+use crate::connection::told_nodes::{AdvertisedNode, told_nodes};
 use crate::partition_requests::PartitionRef;
 
 /// The leaders that one response names.
 #[derive(Default)]
 pub(super) struct LeaderHints {
     /// Each node, and whether a partition result names it. Empty until the first hint.
-    nodes: Vec<(ToldNode, bool)>,
+    nodes: Vec<(AdvertisedNode, bool)>,
 }
 
 impl LeaderHints {

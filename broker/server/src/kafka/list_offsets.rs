@@ -10,7 +10,7 @@ use ouzel_protocol::{ErrorCode, OffsetSpec};
 use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
-use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::partition_requests::OffsetOutcome;
 use crate::partitions::owners;
 
@@ -32,7 +32,7 @@ const EARLIEST_PENDING_UPLOAD_FROM: i16 = 11;
 /// First version whose response has the leader epoch (KIP-320).
 const EPOCH_FROM: i16 = 4;
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: ListOffsetsRequest<'_> = request.message()?;
     let state = &connection.state;
     names::look_up(state, asked.topics.iter().map(|topic| topic.name)).await;

@@ -12,7 +12,7 @@ use ouzel_protocol::kafka::{
 
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
-use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::partition_requests::{PartitionRef, PartitionStatus};
 use crate::partitions::owners::statuses;
 use crate::shard::metadata_changes::refresh;
@@ -20,7 +20,7 @@ use crate::shard::metadata_changes::refresh;
 /// First version that describes the volume.
 const WITH_VOLUME: i16 = 4;
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: DescribeLogDirsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;

@@ -11,11 +11,11 @@ use ouzel_protocol::kafka::{
 };
 use ouzel_protocol::{NodeId, PartitionIndex, SetId, TopicId, check_topic_name};
 
-use crate::connection::told_nodes::{ToldNode, told_and_departed_nodes};
+use crate::connection::told_nodes::{AdvertisedNode, told_and_departed_nodes};
 use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
-use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::shard::metadata_changes::{create_with_defaults, refresh};
 use crate::shard::state::ShardState;
 
@@ -23,12 +23,12 @@ use crate::shard::state::ShardState;
 const EMPTY_IS_ALL: i16 = 0;
 
 /// The result of looking up one topic.
-enum Found {
+enum TopicLookup {
     Known(Arc<Topic>),
     Refused { error: KafkaError, name: Option<String>, topic_id: TopicId },
 }
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: MetadataRequest<'_> = request.message()?;
     let state = &connection.state;
     let found = match &asked.topics {
@@ -92,33 +92,33 @@ pub(super) fn node(node: NodeId) -> i32 {
 }
 
 /// Returns the node for administrative requests: the leader of the metadata, or else this node, which forwards them.
-pub(super) fn controller(state: &ShardState, nodes: &[ToldNode]) -> i32 {
+pub(super) fn controller(state: &ShardState, nodes: &[AdvertisedNode]) -> i32 {
     let leader = state.topics.leaders().leader(SetId::METADATA);
     node(leader.filter(|leader| nodes.iter().any(|told| told.id == *leader)).unwrap_or(state.node))
 }
 
-fn broker(told: &ToldNode) -> MetadataBroker<'_> {
+fn broker(told: &AdvertisedNode) -> MetadataBroker<'_> {
     MetadataBroker { node_id: node(told.id), host: &told.host, port: told.port.into(), rack: told.rack.as_deref() }
 }
 
-async fn all(state: &ShardState) -> Vec<Found> {
+async fn all(state: &ShardState) -> Vec<TopicLookup> {
     refresh(state).await;
-    state.topics.image().topics().cloned().map(Found::Known).collect()
+    state.topics.image().topics().cloned().map(TopicLookup::Known).collect()
 }
 
-async fn find(state: &ShardState, asked: &MetadataRequestTopic<'_>, may_create: bool) -> Found {
-    let refused = |error| Found::Refused { error, name: asked.name.map(str::to_owned), topic_id: asked.topic_id };
+async fn find(state: &ShardState, asked: &MetadataRequestTopic<'_>, may_create: bool) -> TopicLookup {
+    let refused = |error| TopicLookup::Refused { error, name: asked.name.map(str::to_owned), topic_id: asked.topic_id };
     let Some(name) = asked.name else {
         let known = state.topics.image().topic(asked.topic_id).cloned();
         if let Some(topic) = known {
-            return Found::Known(topic);
+            return TopicLookup::Known(topic);
         }
         refresh(state).await;
         let known = state.topics.image().topic(asked.topic_id).cloned();
-        return known.map_or_else(|| refused(KafkaError::UNKNOWN_TOPIC_ID), Found::Known);
+        return known.map_or_else(|| refused(KafkaError::UNKNOWN_TOPIC_ID), TopicLookup::Known);
     };
     if let Some(topic) = names::topic(state, name) {
-        return Found::Known(topic);
+        return TopicLookup::Known(topic);
     }
     if check_topic_name(name).is_err() {
         return refused(KafkaError::INVALID_TOPIC_EXCEPTION);
@@ -135,19 +135,19 @@ async fn find(state: &ShardState, asked: &MetadataRequestTopic<'_>, may_create: 
         return refused(KafkaError::LEADER_NOT_AVAILABLE);
     }
     match create_with_defaults(state, name).await {
-        Ok(topic) => Found::Known(topic),
+        Ok(topic) => TopicLookup::Known(topic),
         Err(error) => refused(error_map::kafka(error)),
     }
 }
 
 fn topic_metadata<'a>(
     state: &ShardState,
-    nodes: &[ToldNode],
-    found: &'a Found,
+    nodes: &[AdvertisedNode],
+    found: &'a TopicLookup,
     operations: Option<i32>,
 ) -> MetadataTopic<'a> {
     match found {
-        Found::Known(topic) => MetadataTopic {
+        TopicLookup::Known(topic) => MetadataTopic {
             error_code: KafkaError::NONE,
             name: Some(&topic.name),
             topic_id: topic.topic_id,
@@ -158,7 +158,7 @@ fn topic_metadata<'a>(
                 .collect(),
             topic_authorized_operations: operations.unwrap_or(AUTHORIZED_OPERATIONS_NONE),
         },
-        Found::Refused { error, name, topic_id } => MetadataTopic {
+        TopicLookup::Refused { error, name, topic_id } => MetadataTopic {
             error_code: *error,
             name: Some(name.as_deref().unwrap_or_default()),
             topic_id: *topic_id,
@@ -170,7 +170,7 @@ fn topic_metadata<'a>(
 /// Describes a partition of the metadata. A leader that is not among `nodes` counts as none.
 pub(super) fn partition_metadata<'a>(
     state: &ShardState,
-    nodes: &[ToldNode],
+    nodes: &[AdvertisedNode],
     index: PartitionIndex,
     partition: &Partition,
 ) -> MetadataPartition<'a> {

@@ -14,12 +14,12 @@ use smallvec::SmallVec;
 use super::leader_hint::LeaderHints;
 use super::names;
 use super::request::{Header, KafkaRequest, Ticket};
-use crate::connection::request::{Arrived, RequestResources};
+use crate::connection::request::{ReceivedRequest, RequestResources};
 use crate::error_map;
-use crate::fault::Fault;
+use crate::fault::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
 use crate::partitions::produce::{self, Batch, Targets};
-use crate::partitions::producing::{Asked, PartitionAppend, ProduceConnection, ProducingQueues, may_keep_spare};
+use crate::partitions::producing::{PartitionAppend, PendingProduce, ProduceConnection, ProduceQueues, may_keep_spare};
 
 const ACKS: [i16; 3] = [-1, 0, 1];
 
@@ -44,20 +44,20 @@ impl Topics {
 }
 
 /// A request between dispatch and response.
-pub(crate) struct Produced {
+pub(crate) struct ProduceContext {
     header: Header,
     topics: Topics,
 }
 
 impl ProduceConnection for KafkaConnection {
-    type Request = Produced;
+    type Request = ProduceContext;
 
-    fn producing(&self) -> &ProducingQueues<Produced> {
+    fn producing(&self) -> &ProduceQueues<ProduceContext> {
         &self.producing
     }
 
-    fn respond(&self, asked: Asked<Produced>, appends: &[PartitionAppend]) {
-        let Asked { acks, held, request: Produced { header, topics }, .. } = asked;
+    fn respond(&self, asked: PendingProduce<ProduceContext>, appends: &[PartitionAppend]) {
+        let PendingProduce { acks, held, request: ProduceContext { header, topics }, .. } = asked;
         let ticket = Ticket::new(header, held);
         if acks == 0 {
             ticket.respond_nothing(self);
@@ -109,9 +109,9 @@ impl KafkaConnection {
 pub(crate) fn dispatch_at_once(
     connection: &Rc<KafkaConnection>,
     header: Header,
-    arrived: Arrived<Option<Header>>,
+    arrived: ReceivedRequest<Option<Header>>,
     frame: &[u8],
-) -> Result<Option<Arrived<Option<Header>>>, Fault> {
+) -> Result<Option<ReceivedRequest<Option<Header>>>, ConnectionError> {
     let produce: ProduceRequest<'_> = header.message(frame)?;
     if refusal(&produce).is_some() {
         return Ok(Some(arrived));
@@ -132,7 +132,7 @@ pub(crate) fn dispatch_at_once(
     }
     let asked = asked(&produce, header, topics, arrived);
     let left = produce::dispatch_at_once(connection, asked, targets, frame, parse(header.version));
-    Ok(left.map(|Asked { received, held, .. }| Arrived { header: Some(header), received, held }))
+    Ok(left.map(|PendingProduce { received, held, .. }| ReceivedRequest { header: Some(header), received, held }))
 }
 
 /// Dispatches any request.
@@ -140,7 +140,7 @@ pub(crate) async fn dispatch(
     connection: &Rc<KafkaConnection>,
     request: KafkaRequest,
     held: RequestResources,
-) -> Result<(), Fault> {
+) -> Result<(), ConnectionError> {
     let produce: ProduceRequest<'_> = request.message()?;
     let state = &connection.state;
     names::look_up(state, produce.topic_data.iter().map(|topic| topic.name)).await;
@@ -156,7 +156,8 @@ pub(crate) async fn dispatch(
         }
     }
     let header = request.header;
-    let asked = asked(&produce, header, topics, Arrived { header: Some(header), received: request.received, held });
+    let asked =
+        asked(&produce, header, topics, ReceivedRequest { header: Some(header), received: request.received, held });
     produce::dispatch(connection, asked, batches, parse(header.version)).await;
     Ok(())
 }
@@ -177,11 +178,11 @@ fn asked(
     produce: &ProduceRequest<'_>,
     header: Header,
     topics: Topics,
-    arrived: Arrived<Option<Header>>,
-) -> Asked<Produced> {
-    let Arrived { received, held, .. } = arrived;
+    arrived: ReceivedRequest<Option<Header>>,
+) -> PendingProduce<ProduceContext> {
+    let ReceivedRequest { received, held, .. } = arrived;
     let acks = produce.acks.signum() as i8;
-    Asked { acks, received, held, request: Produced { header, topics } }
+    PendingProduce { acks, received, held, request: ProduceContext { header, topics } }
 }
 
 /// Returns the check of a batch by the rules of the Kafka protocol.

@@ -11,12 +11,12 @@ use ouzel_protocol::{NodeId, SetId};
 
 use super::metadata::node;
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::shard::state::ShardState;
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: DescribeQuorumRequest<'_> = request.message()?;
     let state = &connection.state;
     let members =

@@ -12,14 +12,14 @@ use ouzel_protocol::native::{Api, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, error_fra
 use ouzel_protocol::{CorrelationId, ErrorCode};
 use ouzel_runtime::{Instant, Outgoing};
 
-use super::in_order::Place;
+use super::in_order::ResponseSlot;
 use crate::connection::request::{RequestResources, ResponseBytes};
-use crate::fault::Fault;
+use crate::fault::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
 use crate::wire_protocol::RequestKind;
 
 /// The result of a handler. A fault ends the connection.
-pub(crate) type Handled = Result<(), Fault>;
+pub(crate) type HandlerResult = Result<(), ConnectionError>;
 
 /// The header of a request, and the place of its response.
 #[derive(Clone, Copy)]
@@ -30,7 +30,7 @@ pub(crate) struct Header {
     pub version: i16,
     /// The number that the response repeats.
     pub correlation_id: i32,
-    pub(crate) place: Place,
+    pub(crate) place: ResponseSlot,
     body_at: usize,
 }
 
@@ -38,15 +38,15 @@ impl Header {
     /// Parses the header of a request that was just read. Takes the next place in the order of responses. Takes no
     /// place if the header is invalid.
     pub(crate) fn parse(connection: &KafkaConnection, frame: &[u8]) -> Result<Self, HeaderError> {
-        Self::parse_at(frame, || Place::InOrder(connection.in_order.take()))
+        Self::parse_at(frame, || ResponseSlot::InOrder(connection.in_order.take()))
     }
 
     /// Parses the header of a request that came in a native frame with this correlation id.
     pub(crate) fn in_frame(correlation: CorrelationId, body: &[u8]) -> Result<Self, HeaderError> {
-        Self::parse_at(body, || Place::InFrame(correlation))
+        Self::parse_at(body, || ResponseSlot::InFrame(correlation))
     }
 
-    fn parse_at(frame: &[u8], place: impl FnOnce() -> Place) -> Result<Self, HeaderError> {
+    fn parse_at(frame: &[u8], place: impl FnOnce() -> ResponseSlot) -> Result<Self, HeaderError> {
         let (header, body) = RequestHeader::decode(frame)?;
         let RequestHeader { api, version, correlation_id, .. } = header;
         if !api.is_offered(version) {
@@ -56,7 +56,7 @@ impl Header {
     }
 
     /// Decodes the message of the request. Its strings and records borrow from the frame.
-    pub(crate) fn message<'a, M: Message<'a>>(&self, frame: &'a [u8]) -> Result<M, Fault> {
+    pub(crate) fn message<'a, M: Message<'a>>(&self, frame: &'a [u8]) -> Result<M, ConnectionError> {
         Ok(M::decode_from(frame.get(self.body_at..).unwrap_or_default(), self.version)?)
     }
 }
@@ -85,7 +85,7 @@ impl KafkaRequest {
     }
 
     /// Decodes the message, see `Header::message`.
-    pub(crate) fn message<'a, M: Message<'a>>(&'a self) -> Result<M, Fault> {
+    pub(crate) fn message<'a, M: Message<'a>>(&'a self) -> Result<M, ConnectionError> {
         self.header.message(&self.frame)
     }
 }
@@ -109,9 +109,13 @@ impl Ticket {
 
     /// Sends a response. If the version of the request cannot express the response, the broker has a bug, and the
     /// connection ends.
-    pub(crate) fn respond<'a>(self, connection: &KafkaConnection, response: &impl Message<'a>) -> Result<(), Fault> {
+    pub(crate) fn respond<'a>(
+        self,
+        connection: &KafkaConnection,
+        response: &impl Message<'a>,
+    ) -> Result<(), ConnectionError> {
         let Header { api, version, correlation_id, place, .. } = self.header;
-        if let Place::InFrame(correlation) = place {
+        if let ResponseSlot::InFrame(correlation) = place {
             let mut bytes = Vec::new();
             append_response(&mut bytes, version, correlation_id, response).map_err(|error| unspeakable(api, &error))?;
             self.respond_in_frame(connection, correlation, &bytes);
@@ -127,8 +131,8 @@ impl Ticket {
     /// Sends a response that was encoded elsewhere.
     pub(crate) fn respond_bytes(self, connection: &KafkaConnection, response: Vec<u8>) {
         match self.header.place {
-            Place::InOrder(_) => self.fill(connection, 0, |out| out.push(Bytes::from(response))),
-            Place::InFrame(correlation) => self.respond_in_frame(connection, correlation, &response),
+            ResponseSlot::InOrder(_) => self.fill(connection, 0, |out| out.push(Bytes::from(response))),
+            ResponseSlot::InFrame(correlation) => self.respond_in_frame(connection, correlation, &response),
         }
     }
 
@@ -151,7 +155,7 @@ impl Ticket {
         connection: &KafkaConnection,
         response: &impl Message<'a>,
         mut records: impl FnMut(&mut Outgoing, usize),
-    ) -> Result<(), Fault> {
+    ) -> Result<(), ConnectionError> {
         let Header { api, version, correlation_id, .. } = self.header;
         let (own, gaps) = &mut *connection.scratch.response.borrow_mut();
         own.clear();
@@ -172,7 +176,7 @@ impl Ticket {
 
     /// Ends a request that wants no response.
     pub(crate) fn respond_nothing(self, connection: &KafkaConnection) {
-        if let Place::InOrder(place) = self.header.place {
+        if let ResponseSlot::InOrder(place) = self.header.place {
             connection.in_order.skip(&connection.responses, place);
         }
     }
@@ -180,7 +184,9 @@ impl Ticket {
     /// Sends the response that `write` appends. `records_bytes` of it are counted elsewhere.
     fn fill(self, connection: &KafkaConnection, records_bytes: usize, write: impl FnOnce(&mut Outgoing)) {
         let Self { header, held } = self;
-        let Place::InOrder(place) = header.place else { unreachable!("no response in a native frame has records") };
+        let ResponseSlot::InOrder(place) = header.place else {
+            unreachable!("no response in a native frame has records")
+        };
         connection.in_order.fill(&connection.responses, place, |out| {
             let before = out.len();
             write(out);
@@ -191,7 +197,7 @@ impl Ticket {
 }
 
 /// Logs that a response cannot be encoded, and returns the fault that ends the connection.
-pub(crate) fn unspeakable(api: ApiKey, error: &EncodeError) -> Fault {
+pub(crate) fn unspeakable(api: ApiKey, error: &EncodeError) -> ConnectionError {
     tracing::error!(?api, %error, "a response could not be written");
-    Fault::Protocol("the response cannot be encoded in this version")
+    ConnectionError::Protocol("the response cannot be encoded in this version")
 }

@@ -13,16 +13,16 @@ use ouzel_protocol::kafka::{
 };
 
 use super::metadata::{self, TOPIC_OPERATIONS};
-use crate::connection::told_nodes::{ToldNode, told_nodes};
+use crate::connection::told_nodes::{AdvertisedNode, told_nodes};
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 
 /// Most partitions of one page: Kafka's `max.request.partition.size.limit`.
 const PAGE_PARTITION_COUNT_MAX: usize = 2000;
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: DescribeTopicPartitionsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
@@ -93,7 +93,7 @@ fn cut<'a>(
 
 fn known<'a>(
     state: &ShardState,
-    nodes: &[ToldNode],
+    nodes: &[AdvertisedNode],
     topic: &'a Topic,
     partitions: &Range<usize>,
 ) -> DescribedTopic<'a> {

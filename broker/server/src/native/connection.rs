@@ -8,9 +8,9 @@ use std::rc::Rc;
 use crate::connection::Connection;
 use crate::groups::Groups;
 use crate::kafka::connection::KafkaConnection;
-use crate::native::produce::Produced;
+use crate::native::produce::ProduceContext;
 use crate::partitions::Scratch;
-use crate::partitions::producing::ProducingQueues;
+use crate::partitions::producing::ProduceQueues;
 
 /// The state of one native connection.
 pub(crate) struct NativeConnection {
@@ -19,13 +19,13 @@ pub(crate) struct NativeConnection {
     /// The same connection for the handlers of Kafka's requests, once it sends one.
     kafka: OnceCell<Rc<KafkaConnection>>,
     /// Its produce requests between dispatch and response.
-    pub(crate) producing: Rc<ProducingQueues<Produced>>,
+    pub(crate) producing: Rc<ProduceQueues<ProduceContext>>,
     pub(crate) scratch: Rc<Scratch>,
 }
 
 impl NativeConnection {
     pub(crate) fn new(connection: &Rc<Connection>, groups: &Rc<Groups>, scratch: &Rc<Scratch>) -> Rc<Self> {
-        let producing = Rc::new(ProducingQueues::default());
+        let producing = Rc::new(ProduceQueues::default());
         connection.at_end({
             let producing = Rc::clone(&producing);
             move || producing.close()

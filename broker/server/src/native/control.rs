@@ -7,12 +7,12 @@ use ouzel_protocol::ErrorCode;
 use ouzel_protocol::kafka::{ApiKey, HeaderError};
 
 use crate::connection::request::Request;
-use crate::fault::Fault;
+use crate::fault::ConnectionError;
 use crate::kafka::handlers;
 use crate::kafka::request::{Header, KafkaRequest, Ticket};
 use crate::native::connection::NativeConnection;
 
-pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<(), Fault> {
+pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<(), ConnectionError> {
     let Request { header, body, received, held } = request;
     let parsed = match Header::in_frame(header.correlation, &body) {
         Ok(parsed) if !matches!(parsed.api, ApiKey::Produce | ApiKey::Fetch) => parsed,

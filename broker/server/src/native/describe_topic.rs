@@ -9,14 +9,14 @@ use ouzel_protocol::{ErrorCode, TopicId};
 
 use crate::connection::request::Request;
 use crate::error_map;
-use crate::fault::Fault;
+use crate::fault::ConnectionError;
 use crate::native::connection::NativeConnection;
 use crate::partition_requests::{PartitionRef, PartitionStatus};
 use crate::partitions::owners::statuses;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 
-pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<(), Fault> {
+pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<(), ConnectionError> {
     let DescribeTopicRequest { name } = DescribeTopicRequest::decode(&request.body)?;
     let state = &connection.state;
     if state.topics.image().topic_named(&name).is_none() {

@@ -7,21 +7,21 @@ use std::time::Duration;
 use ouzel_protocol::native::{FetchRequest, FetchResultHeader, FetchView, FrameHeader, append_fetch_response};
 use ouzel_runtime::{Instant, Outgoing};
 
-use crate::connection::request::{Arrived, Request, RequestResources};
-use crate::fault::Fault;
+use crate::connection::request::{ReceivedRequest, Request, RequestResources};
+use crate::fault::ConnectionError;
 use crate::limits;
 use crate::native::connection::NativeConnection;
 use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
-use crate::partitions::fetch::{Wanted, collect, trim};
+use crate::partitions::fetch::{FetchLimits, collect, trim};
 use crate::partitions::gathered::gather;
 
 /// Handles a fetch if all of its records are in this shard's memory and they are enough for a response. Otherwise
 /// returns the request.
 pub(crate) fn handle_at_once(
     connection: &Rc<NativeConnection>,
-    arrived: Arrived<FrameHeader>,
+    arrived: ReceivedRequest<FrameHeader>,
     body: &[u8],
-) -> Result<Option<Arrived<FrameHeader>>, Fault> {
+) -> Result<Option<ReceivedRequest<FrameHeader>>, ConnectionError> {
     let fetch = FetchView::parse(body)?;
     let reads = fetch.partitions().map(|partition_request| ReadRequest {
         at: PartitionRef { topic_id: partition_request.topic_id, partition: partition_request.partition },
@@ -33,7 +33,7 @@ pub(crate) fn handle_at_once(
     else {
         return Ok(Some(arrived));
     };
-    let Arrived { header, mut held, .. } = arrived;
+    let ReceivedRequest { header, mut held, .. } = arrived;
     held.body = None;
     held.records = Some(permits);
     let gathered = &mut *gathered;
@@ -43,7 +43,7 @@ pub(crate) fn handle_at_once(
     Ok(None)
 }
 
-pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<(), Fault> {
+pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<(), ConnectionError> {
     let Request { header, body, received, mut held, .. } = request;
     let fetch = FetchRequest::decode(&body)?;
     drop(body);
@@ -75,9 +75,9 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
     Ok(())
 }
 
-fn wanted((bytes_min, bytes_max): (u32, u32), wait_ms: u32, received: Instant) -> Wanted {
+fn wanted((bytes_min, bytes_max): (u32, u32), wait_ms: u32, received: Instant) -> FetchLimits {
     let deadline = received + Duration::from_millis(wait_ms.min(limits::FETCH_WAIT_MS_MAX).into());
-    Wanted { bytes_min: bytes_min as usize, bytes_max, deadline }
+    FetchLimits { bytes_min: bytes_min as usize, bytes_max, deadline }
 }
 
 /// Sends a response. `records` appends the records of all partitions.

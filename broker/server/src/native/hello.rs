@@ -6,12 +6,12 @@ use ouzel_protocol::ErrorCode;
 use ouzel_protocol::native::{Api, HelloRequest, HelloResponse, PROTOCOL_VERSION, response_frame};
 
 use crate::connection::request::Request;
-use crate::fault::Fault;
+use crate::fault::ConnectionError;
 use crate::limits;
 use crate::native::connection::NativeConnection;
 
 /// Handles a Hello. Returns `false` if there is no common version. The connection ends after the response then.
-pub(crate) fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<bool, Fault> {
+pub(crate) fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<bool, ConnectionError> {
     let hello = HelloRequest::decode(&request.body)?;
     let state = &connection.state;
     if !(hello.version_min..=hello.version_max).contains(&PROTOCOL_VERSION) {

@@ -11,13 +11,13 @@ use ouzel_protocol::native::{
 use ouzel_protocol::{ErrorCode, TopicId, check_topic_name};
 
 use crate::connection::request::Request;
-use crate::connection::told_nodes::{ToldNode, told_nodes};
-use crate::fault::Fault;
+use crate::connection::told_nodes::{AdvertisedNode, told_nodes};
+use crate::fault::ConnectionError;
 use crate::native::connection::NativeConnection;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 
-pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<(), Fault> {
+pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<(), ConnectionError> {
     let asked = MetadataRequest::decode(&request.body)?;
     let state = &connection.state;
     let is_unknown = |name: &String| check_topic_name(name).is_ok() && state.topics.image().topic_named(name).is_none();
@@ -34,7 +34,7 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
             names.iter().filter(|name| seen.insert(name.as_str())).map(|name| named(state, name)).collect()
         }
     };
-    let node = |ToldNode { id, host, port, shard_ports, .. }| NodeInfo { node: id, host, port, shard_ports };
+    let node = |AdvertisedNode { id, host, port, shard_ports, .. }| NodeInfo { node: id, host, port, shard_ports };
     let nodes = told_nodes(connection).into_iter().map(node).collect();
     let response = MetadataResponse { version: image.version(), nodes, topics };
     connection

@@ -13,28 +13,28 @@ use ouzel_protocol::native::{
 use ouzel_protocol::{BatchHeader, ErrorCode, check_produced};
 use ouzel_runtime::Instant;
 
-use crate::connection::request::{Arrived, Request};
-use crate::fault::Fault;
+use crate::connection::request::{ReceivedRequest, Request};
+use crate::fault::ConnectionError;
 use crate::native::connection::NativeConnection;
 use crate::partition_requests::{AppendOutcome, PartitionRef};
 use crate::partitions::produce::{self, Batch, Targets, refused};
-use crate::partitions::producing::{Asked, PartitionAppend, ProduceConnection, ProducingQueues};
+use crate::partitions::producing::{PartitionAppend, PendingProduce, ProduceConnection, ProduceQueues};
 
 /// The part of a request that its response needs.
-pub(crate) struct Produced {
+pub(crate) struct ProduceContext {
     header: FrameHeader,
     wants_timings: bool,
 }
 
 impl ProduceConnection for NativeConnection {
-    type Request = Produced;
+    type Request = ProduceContext;
 
-    fn producing(&self) -> &ProducingQueues<Produced> {
+    fn producing(&self) -> &ProduceQueues<ProduceContext> {
         &self.producing
     }
 
-    fn respond(&self, asked: Asked<Produced>, appends: &[PartitionAppend]) {
-        let Asked { acks, received, held, request: Produced { header, wants_timings } } = asked;
+    fn respond(&self, asked: PendingProduce<ProduceContext>, appends: &[PartitionAppend]) {
+        let PendingProduce { acks, received, held, request: ProduceContext { header, wants_timings } } = asked;
         if acks == 0 {
             return;
         }
@@ -57,9 +57,9 @@ impl ProduceConnection for NativeConnection {
 /// Dispatches a request if `partitions/produce.rs` can do that at once. Otherwise returns the request.
 pub(crate) fn dispatch_at_once(
     connection: &Rc<NativeConnection>,
-    arrived: Arrived<FrameHeader>,
+    arrived: ReceivedRequest<FrameHeader>,
     body: &[u8],
-) -> Result<Option<Arrived<FrameHeader>>, Fault> {
+) -> Result<Option<ReceivedRequest<FrameHeader>>, ConnectionError> {
     let view = ProduceView::parse(body)?;
     let mut targets = Targets::new(&connection.scratch.targets);
     for partition_request in view.partitions() {
@@ -70,14 +70,18 @@ pub(crate) fn dispatch_at_once(
     }
     let asked = asked(arrived, view.acks, view.timings);
     let left = produce::dispatch_at_once(connection, asked, targets, body, parse);
-    Ok(left.map(|Asked { received, held, request, .. }| Arrived { header: request.header, received, held }))
+    Ok(left.map(|PendingProduce { received, held, request, .. }| ReceivedRequest {
+        header: request.header,
+        received,
+        held,
+    }))
 }
 
 /// Dispatches any produce request.
-pub(crate) async fn dispatch(connection: &Rc<NativeConnection>, request: Request) -> Result<(), Fault> {
+pub(crate) async fn dispatch(connection: &Rc<NativeConnection>, request: Request) -> Result<(), ConnectionError> {
     let Request { header, body, received, held } = request;
     let decoded = ProduceRequest::decode(body)?;
-    let asked = asked(Arrived { header, received, held }, decoded.acks, decoded.timings);
+    let asked = asked(ReceivedRequest { header, received, held }, decoded.acks, decoded.timings);
     let batches = decoded.partitions.into_iter().map(|partition_request| Batch {
         at: PartitionRef { topic_id: partition_request.topic_id, partition: partition_request.partition },
         bytes: partition_request.batch,
@@ -87,9 +91,9 @@ pub(crate) async fn dispatch(connection: &Rc<NativeConnection>, request: Request
     Ok(())
 }
 
-fn asked(arrived: Arrived<FrameHeader>, acks: i8, wants_timings: bool) -> Asked<Produced> {
-    let Arrived { header, received, held } = arrived;
-    Asked { acks, received, held, request: Produced { header, wants_timings } }
+fn asked(arrived: ReceivedRequest<FrameHeader>, acks: i8, wants_timings: bool) -> PendingProduce<ProduceContext> {
+    let ReceivedRequest { header, received, held } = arrived;
+    PendingProduce { acks, received, held, request: ProduceContext { header, wants_timings } }
 }
 
 /// Checks a batch by the rules of the native protocol.

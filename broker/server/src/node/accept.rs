@@ -8,7 +8,7 @@ use ouzel_runtime::{Listener, TaskHandle};
 
 use crate::addresses::ShardListener;
 use crate::connection::Connection;
-use crate::connection::connections::{ConnectionOpen, Connections};
+use crate::connection::connections::{ConnectionGuard, Connections};
 use crate::connection::frame_reader::FrameReader;
 use crate::groups::Groups;
 use crate::kafka;
@@ -21,7 +21,7 @@ use crate::shard::state::ShardState;
 use crate::wire_protocol::WireProtocol;
 
 /// The accept loops of a shard.
-pub(crate) struct Accepting {
+pub(crate) struct AcceptLoops {
     listeners: Vec<Rc<Listener>>,
     tasks: Vec<TaskHandle>,
 }
@@ -32,8 +32,8 @@ pub(crate) fn start(
     groups: &Rc<Groups>,
     connections: &Rc<Connections>,
     listeners: Vec<ShardListener>,
-) -> Accepting {
-    let mut accepting = Accepting { listeners: Vec::new(), tasks: Vec::new() };
+) -> AcceptLoops {
+    let mut accepting = AcceptLoops { listeners: Vec::new(), tasks: Vec::new() };
     let scratch = Rc::default();
     for ShardListener { socket, listener: came_by, protocol } in listeners {
         let protocol = protocol.expect("the listener of peers was taken out");
@@ -52,7 +52,7 @@ pub(crate) fn start(
     accepting
 }
 
-impl Accepting {
+impl AcceptLoops {
     /// Stops accepting connections. Open connections stay open.
     pub(crate) fn stop(self) {
         self.tasks.iter().for_each(TaskHandle::cancel);
@@ -91,7 +91,7 @@ async fn accept(
 
 /// Serves a connection until it ends. A Kafka listener serves native clients too, so one published port is enough.
 async fn serve(
-    mut open: ConnectionOpen,
+    mut open: ConnectionGuard,
     mut connection: Rc<Connection>,
     groups: Rc<Groups>,
     scratch: Rc<Scratch>,

@@ -14,7 +14,7 @@ use crate::addresses::Addresses;
 use crate::cluster::join::{JoinError, greet_as_empty, join};
 use crate::error::{MetadataMismatch, StartError};
 use crate::setup::ShardSetup;
-use crate::shard::metadata_plane::MetadataPlane;
+use crate::shard::metadata_plane::Controller;
 
 /// Refuses a start as another node, or with a metadata log that the last start did not leave.
 fn check(state: &NodeState, setup: &ShardSetup, image: &MetadataImage) -> Result<(), StartError> {
@@ -50,7 +50,7 @@ pub(crate) async fn establish(
     addresses: &Addresses,
     peer: Option<&Listener>,
     file: &NodeStateFile,
-    plane: &mut MetadataPlane,
+    plane: &mut Controller,
 ) -> Result<Identity, StartError> {
     let (path, members) = (setup.data_dir.clone(), plane.image().members());
     file.state().map_or(Ok(()), |state| check(&state, setup, plane.image()))?;

@@ -22,18 +22,18 @@ use crate::data_dir;
 use crate::error::StartError;
 use crate::groups::{self, Groups};
 use crate::handle::shard_handle::ShardHandle;
-use crate::handle::snapshots::Observed;
+use crate::handle::snapshots::ShardParts;
 use crate::limits;
 use crate::node::accept;
 use crate::node::identity::{self, Identity};
 use crate::node::pulse;
-use crate::node::recovery::{self, NodeRecovered};
+use crate::node::recovery::{self, NodeRecovery};
 use crate::partitions::{compacting, owner, retention, scrubbing};
 use crate::setup::ShardSetup;
 use crate::shard::calls;
 use crate::shard::calls::Call;
-use crate::shard::lanes::{self, Publish, ShardInboxes};
-use crate::shard::metadata_plane::{MetadataPlane, OpenError};
+use crate::shard::lanes::{self, MetadataUpdate, ShardInboxes};
+use crate::shard::metadata_plane::{Controller, OpenError};
 use crate::shard::state::{ShardState, StartedNode};
 
 /// The steps of a shard, in the order in which the thread that starts and stops the broker requests them. Each gets one
@@ -46,14 +46,14 @@ pub(crate) enum Control {
         /// The socket for peers. A node needs it while it waits to join a cluster.
         peer: Option<BoundListener>,
         progress: Arc<RecoveryProgress>,
-        response: Sender<Result<NodeRecovered, StartError>>,
+        response: Sender<Result<NodeRecovery, StartError>>,
     },
     /// Create this start's journal with these partitions in it. Nothing of earlier starts is touched.
     OpenStore { incarnation: Incarnation, partitions: RecoveredShard, response: Sender<Result<(), StartError>> },
     /// Shard 0 only: switch from the old journals to the new ones, and commit `NodeStarted`.
     CommitStart { incarnation: Incarnation, response: Sender<Result<Arc<MetadataImage>, StartError>> },
     /// Take calls of other shards and messages of peers.
-    Serve { serving: Box<Serving>, response: Sender<Result<(), StartError>> },
+    Serve { serving: Box<ServeSetup>, response: Sender<Result<(), StartError>> },
     /// Take requests of clients.
     Accept { response: Sender<Result<(), StartError>> },
     /// Hand leaderships over, take no more requests and finish those in flight.
@@ -66,7 +66,7 @@ pub(crate) enum Control {
 
 /// The data that a shard needs to serve, known once every shard is up.
 #[derive(Debug)]
-pub(crate) struct Serving {
+pub(crate) struct ServeSetup {
     pub(crate) node: StartedNode,
     /// The senders to the groups of each shard, by index.
     pub(crate) groups: Vec<Mailbox<Call<Groups>>>,
@@ -75,7 +75,7 @@ pub(crate) struct Serving {
 
 /// The senders into a shard, for the thread that starts the broker. Sent once the shard's ring runs.
 #[derive(Debug)]
-pub(crate) struct ShardUp {
+pub(crate) struct ShardSenders {
     pub(crate) index: u16,
     pub(crate) handle: ShardHandle,
     pub(crate) control: Mailbox<Control>,
@@ -89,15 +89,15 @@ pub(crate) fn begin(
     setup: ShardSetup,
     group_config: GroupConfig,
     watch: impl Fn(Weak<ShardState>) + 'static,
-) -> (ShardUp, impl Future<Output = ()>) {
+) -> (ShardSenders, impl Future<Output = ()>) {
     let (address, lanes) = lanes::open(&shard, setup.shards);
     let (groups, group_inbox) = shard.mailbox(limits::GROUP_CREDIT_COUNT * usize::from(setup.shards));
     let (admin, admin_inbox) = shard.mailbox(limits::ADMIN_LANE_COUNT_MAX);
     let handle = ShardHandle { lanes: address, groups, admin };
     let inboxes = Inboxes { lanes, groups: group_inbox, admin: admin_inbox };
     let (control, inbox) = shard.mailbox(limits::CONTROL_COUNT_MAX);
-    let up = ShardUp { index: setup.index.0, handle: handle.clone(), control, pulse: pulse::respond(&shard) };
-    let life = Life {
+    let up = ShardSenders { index: setup.index.0, handle: handle.clone(), control, pulse: pulse::respond(&shard) };
+    let life = Lifecycle {
         watch: Box::new(watch),
         shard,
         setup,
@@ -119,7 +119,7 @@ pub(crate) fn begin(
 }
 
 /// Follows `Control` until the shard closes or fails, or until nobody can send `Control` any more.
-async fn run(mut life: Life, mut inbox: Inbox<Control>) {
+async fn run(mut life: Lifecycle, mut inbox: Inbox<Control>) {
     let failed = life.failed.clone();
     loop {
         let step = match select(pin!(inbox.recv()), pin!(failed.wait())).await {
@@ -138,10 +138,10 @@ async fn run(mut life: Life, mut inbox: Inbox<Control>) {
 struct Inboxes {
     lanes: ShardInboxes,
     groups: Inbox<Call<Groups>>,
-    admin: Inbox<Call<Observed>>,
+    admin: Inbox<Call<ShardParts>>,
 }
 
-struct Life {
+struct Lifecycle {
     watch: Box<dyn Fn(Weak<ShardState>)>,
     shard: Shard,
     setup: ShardSetup,
@@ -149,7 +149,7 @@ struct Life {
     inboxes: Option<Inboxes>,
     /// Keeps every lane open. Without an admin server, for example, the admin lane has no other sender.
     _handle: ShardHandle,
-    plane: Option<MetadataPlane>,
+    plane: Option<Controller>,
     node_state: Option<(NodeStateFile, Identity)>,
     member: Option<Rc<Member>>,
     /// The listener for peers of shard 0, until the shard serves.
@@ -159,12 +159,12 @@ struct Life {
     store: Option<Store>,
     running: Option<(Rc<Groups>, Rc<Connections>)>,
     tasks: Vec<ouzel_runtime::TaskHandle>,
-    accepting: Option<accept::Accepting>,
+    accepting: Option<accept::AcceptLoops>,
     /// Set when a task has ended that must not end.
     failed: Rc<Event>,
 }
 
-impl Life {
+impl Lifecycle {
     /// Spawns a task that the shard cannot work without. If the task ends before the stop, the shard ends, and with it
     /// the broker. The thread that waits for the shard notices this.
     fn spawn_vital(&mut self, state: &Rc<ShardState>, name: &'static str, task: impl Future<Output = ()> + 'static) {
@@ -221,10 +221,10 @@ impl Life {
         &mut self,
         addresses: &Addresses,
         progress: &RecoveryProgress,
-    ) -> Result<NodeRecovered, StartError> {
+    ) -> Result<NodeRecovery, StartError> {
         let mut plane = {
             let node_defaults = self.setup.topic_config.clone();
-            MetadataPlane::open(&self.shard, &data_dir::metadata_dir(&self.setup.data_dir), node_defaults).await?
+            Controller::open(&self.shard, &data_dir::metadata_dir(&self.setup.data_dir), node_defaults).await?
         };
         let node_state = NodeStateFile::open(&self.shard, &self.setup.data_dir).await?;
         if node_state.state().is_none() {
@@ -266,10 +266,10 @@ impl Life {
         Ok(Arc::new(plane.image().clone()))
     }
 
-    fn serve(&mut self, serving: Serving) -> Result<(), StartError> {
+    fn serve(&mut self, serving: ServeSetup) -> Result<(), StartError> {
         let store = self.store.clone().expect("a shard serves from an open store");
         let inboxes = self.inboxes.take().expect("a shard serves once");
-        let Serving { node, groups: group_links, mut listeners } = serving;
+        let ServeSetup { node, groups: group_links, mut listeners } = serving;
         let state = ShardState::new(&self.shard, &self.setup, store, node);
         (self.watch)(Rc::downgrade(&state));
         let groups = Groups::new(&state, self.group_config, group_links);
@@ -291,7 +291,7 @@ impl Life {
         self.spawn_vital(&state, "group lane", calls::serve(Rc::clone(&groups), calls));
         self.spawn_vital(&state, "clock of groups", groups::clock(Rc::clone(&groups)));
         let observed =
-            Observed { state: Rc::clone(&state), groups: Rc::clone(&groups), connections: Rc::clone(&connections) };
+            ShardParts { state: Rc::clone(&state), groups: Rc::clone(&groups), connections: Rc::clone(&connections) };
         self.spawn_vital(&state, "admin lane", calls::serve(Rc::new(observed), admin));
         self.spawn_vital(&state, "publish lane", publish_lane(Rc::clone(&groups), publish));
         self.tasks.extend((0..state.links.len()).map(|link| self.shard.spawn(send_batches(Rc::clone(&state), link))));
@@ -379,9 +379,9 @@ async fn send_batches(state: Rc<ShardState>, link: usize) {
 }
 
 /// Applies new versions of the metadata, one after another.
-async fn publish_lane(groups: Rc<Groups>, mut inbox: Inbox<Publish>) {
+async fn publish_lane(groups: Rc<Groups>, mut inbox: Inbox<MetadataUpdate>) {
     let state = Rc::clone(&groups.state);
-    while let Some(Publish { image, changed, response }) = inbox.recv().await {
+    while let Some(MetadataUpdate { image, changed, response }) = inbox.recv().await {
         let before = state.topics.image();
         let gone = changed.iter().filter(|topic_id| image.topic(**topic_id).is_none());
         let gone: Vec<_> = gone.filter_map(|topic_id| before.topic(*topic_id)).collect();

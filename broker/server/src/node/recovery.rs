@@ -21,13 +21,13 @@ use crate::node::identity::Identity;
 use crate::node::{clean_mark, identity};
 use crate::setup::ShardSetup;
 use crate::shard::metadata_messages::ProposeError;
-use crate::shard::metadata_plane::MetadataPlane;
+use crate::shard::metadata_plane::Controller;
 use crate::shard::topic_table::partition_config;
 
 /// The way in which the start before this one ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::IntoStaticStr)]
 #[strum(serialize_all = "kebab-case")]
-pub enum StartedAfter {
+pub enum PreviousShutdown {
     /// There was no start before this one.
     #[default]
     Nothing,
@@ -41,7 +41,7 @@ pub enum StartedAfter {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoverySummary {
     /// How the start before this one ended. Recovery checks the same bytes in each case.
-    pub after: StartedAfter,
+    pub after: PreviousShutdown,
     /// Journals replayed: one for each shard of the start before.
     pub journals: usize,
     /// Commits accepted.
@@ -87,7 +87,7 @@ impl RecoverySummary {
 
 /// The outcome of recovery, from shard 0 to the thread that starts the broker.
 #[derive(Debug)]
-pub(crate) struct NodeRecovered {
+pub(crate) struct NodeRecovery {
     pub(crate) summary: RecoverySummary,
     /// The incarnation that this start takes.
     pub(crate) incarnation: Incarnation,
@@ -102,7 +102,7 @@ pub(crate) async fn recover(
     node_state: &NodeStateFile,
     image: &MetadataImage,
     progress: &RecoveryProgress,
-) -> Result<NodeRecovered, StartError> {
+) -> Result<NodeRecovery, StartError> {
     let committed = committed_start(shard, setup, node_state, image).await?;
     match &committed {
         None => check_space(shard, setup).await?,
@@ -133,13 +133,13 @@ pub(crate) async fn recover(
         );
     }
     let after = match &committed {
-        None => StartedAfter::Nothing,
+        None => PreviousShutdown::Nothing,
         Some(last) if clean_mark::read(shard, &setup.data_dir).await == Some(last.incarnation) => {
-            StartedAfter::CleanStop
+            PreviousShutdown::CleanStop
         }
-        Some(_) => StartedAfter::Crash,
+        Some(_) => PreviousShutdown::Crash,
     };
-    if after == StartedAfter::CleanStop && (report.torn_tails() > 0 || report.unsealed > 0) {
+    if after == PreviousShutdown::CleanStop && (report.torn_tails() > 0 || report.unsealed > 0) {
         tracing::warn!("the broker had stopped cleanly, but its journals do not end as expected");
     }
     let summary = RecoverySummary {
@@ -160,7 +160,7 @@ pub(crate) async fn recover(
     let command = start_command(setup, incarnation);
     let mut started = image.clone();
     started.apply(&started.propose(command)?)?;
-    Ok(NodeRecovered { summary, incarnation, shards: by_shard(setup, &started, recovered) })
+    Ok(NodeRecovery { summary, incarnation, shards: by_shard(setup, &started, recovered) })
 }
 
 /// Gives each partition and each replica set to its shard.
@@ -205,7 +205,7 @@ async fn committed_start(
 
 /// Names the cluster if it has no name yet. Call it before journals are created: journals beside a metadata log without
 /// a name then prove that the real log is missing.
-pub(crate) async fn name_cluster(shard: &Shard, plane: &mut MetadataPlane) -> Result<(), StartError> {
+pub(crate) async fn name_cluster(shard: &Shard, plane: &mut Controller) -> Result<(), StartError> {
     if plane.image().cluster_id().is_some() {
         return Ok(());
     }
@@ -215,7 +215,7 @@ pub(crate) async fn name_cluster(shard: &Shard, plane: &mut MetadataPlane) -> Re
 /// Switches to the new journals, and commits `NodeStarted`. That record raises every leader epoch (rule J10: never a
 /// second byte at an offset).
 pub(crate) async fn commit_start(
-    plane: &mut MetadataPlane,
+    plane: &mut Controller,
     (node_state, identity): (NodeStateFile, Identity),
     setup: &ShardSetup,
     incarnation: Incarnation,
@@ -242,7 +242,7 @@ pub(crate) async fn commit_start(
     identity::record(node_state, &identity, setup, plane.image(), incarnation).await.map(drop)
 }
 
-async fn commit(plane: &mut MetadataPlane, command: Command) -> Result<(), StartError> {
+async fn commit(plane: &mut Controller, command: Command) -> Result<(), StartError> {
     match plane.commit(command).await {
         Ok(_) => Ok(()),
         Err(ProposeError::Refused(error)) => Err(StartError::Metadata(error)),

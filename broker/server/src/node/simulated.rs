@@ -41,7 +41,7 @@ impl SimulatedNode {
     pub fn start(world: &mut World, machine: MachineId, config: &BrokerConfig, store: &StoreConfig) -> Rc<Self> {
         config.check().expect("the settings are possible");
         let bound = listeners::bind_with(config, &|_, address, _| Ok(world.listen(address)), false);
-        let listeners::Bound { addresses, shards: listeners, .. } = bound.expect("simulated ports are free");
+        let listeners::BoundSockets { addresses, shards: listeners, .. } = bound.expect("simulated ports are free");
         let (node, connections, mut shards) = (Rc::<Self>::default(), Arc::default(), Vec::new());
         for index in 0..config.shards {
             let setup = ShardSetup { store: store.clone(), ..config.shard_setup(ShardIndex(index), &connections) };

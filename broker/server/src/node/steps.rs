@@ -9,20 +9,20 @@ use ouzel_storage::RecoveryProgress;
 
 use crate::addresses::{Addresses, ShardListener};
 use crate::error::{StartError, StopError};
-use crate::node::life::{Control, Serving, ShardUp};
-use crate::node::recovery::{NodeRecovered, RecoverySummary};
+use crate::node::life::{Control, ServeSetup, ShardSenders};
+use crate::node::recovery::{NodeRecovery, RecoverySummary};
 use crate::shard::state::StartedNode;
 
 /// Starts all shards, and returns when they serve.
 pub(crate) async fn bring_up(
-    shards: &[ShardUp],
+    shards: &[ShardSenders],
     mut listeners: Vec<Vec<ShardListener>>,
     addresses: &Arc<Addresses>,
     progress: Arc<RecoveryProgress>,
 ) -> Result<(RecoverySummary, Incarnation), StartError> {
     let first = shards.first().expect("a broker has a shard");
     let peer = ShardListener::take_peer(&mut listeners[0]);
-    let NodeRecovered { summary, incarnation, shards: of_shards } =
+    let NodeRecovery { summary, incarnation, shards: of_shards } =
         step(first, |response| Control::Recover { addresses: Arc::clone(addresses), peer, progress, response }).await?;
     summary.log(incarnation);
     // The stores open at the same time. Each carries the tails of its partitions into its new journal.
@@ -41,7 +41,7 @@ pub(crate) async fn bring_up(
             shard_addresses: shard_addresses.clone(),
             addresses: Arc::clone(addresses),
         };
-        let serving = Box::new(Serving { node, groups: groups.clone(), listeners });
+        let serving = Box::new(ServeSetup { node, groups: groups.clone(), listeners });
         step(shard, |response| Control::Serve { serving, response }).await?;
     }
     for shard in shards {
@@ -51,7 +51,7 @@ pub(crate) async fn bring_up(
 }
 
 /// Finishes the requests in flight and closes the logs. Returns the first failure, but stops all shards.
-pub(crate) async fn shut_down(shards: &[ShardUp]) -> Result<(), StopError> {
+pub(crate) async fn shut_down(shards: &[ShardSenders]) -> Result<(), StopError> {
     // All shards drain before any closes, because a request of one may wait for another.
     for draining in shards.iter().map(|shard| ask(shard, |response| Control::Drain { response })).collect::<Vec<_>>() {
         // A shard that has ended has nothing to drain.
@@ -69,7 +69,7 @@ pub(crate) async fn shut_down(shards: &[ShardUp]) -> Result<(), StopError> {
 
 /// Begins a step of a start at once. The future waits for its end.
 fn step<T: Send>(
-    up: &ShardUp,
+    up: &ShardSenders,
     request: impl FnOnce(Sender<Result<T, StartError>>) -> Control,
 ) -> impl Future<Output = Result<T, StartError>> {
     let response = ask(up, request);
@@ -77,7 +77,7 @@ fn step<T: Send>(
 }
 
 /// Sends a request. If the shard has ended, the response is cancelled.
-fn ask<T: Send>(up: &ShardUp, request: impl FnOnce(Sender<T>) -> Control) -> Receiver<T> {
+fn ask<T: Send>(up: &ShardSenders, request: impl FnOnce(Sender<T>) -> Control) -> Receiver<T> {
     let (sender, response) = remote_oneshot::channel();
     drop(up.control.send(request(sender)));
     response

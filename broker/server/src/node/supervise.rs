@@ -21,7 +21,7 @@ const LOOKS_PER_WORD: u32 = 100;
 
 /// The result of the wait for a start.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Started<T> {
+pub(crate) enum StartOutcome<T> {
     /// The start has ended.
     Ended(T),
     /// A signal arrived first.
@@ -34,7 +34,7 @@ pub(crate) fn start<T: Send + 'static>(
     start: impl FnOnce() -> T + Send + 'static,
     arrived: impl FnMut() -> Option<Signal>,
     tell: impl FnMut(),
-) -> Started<T> {
+) -> StartOutcome<T> {
     watch(Duration::from_millis(LOOK_MS), start, arrived, tell)
 }
 
@@ -43,7 +43,7 @@ fn watch<T: Send + 'static>(
     start: impl FnOnce() -> T + Send + 'static,
     mut arrived: impl FnMut() -> Option<Signal>,
     mut tell: impl FnMut(),
-) -> Started<T> {
+) -> StartOutcome<T> {
     let (done, ended) = mpsc::channel();
     let thread = std::thread::Builder::new().name("start".to_owned()).spawn(move || {
         let _abort = AbortOnPanic;
@@ -54,12 +54,12 @@ fn watch<T: Send + 'static>(
     let mut looks = 0;
     loop {
         match ended.recv_timeout(look) {
-            Ok(outcome) => return Started::Ended(outcome),
+            Ok(outcome) => return StartOutcome::Ended(outcome),
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => unreachable!("a start that panics ends the process"),
         }
         if let Some(signal) = arrived() {
-            return Started::Signalled(signal);
+            return StartOutcome::Signalled(signal);
         }
         looks = (looks + 1) % LOOKS_PER_WORD;
         if looks == 0 {
@@ -172,13 +172,13 @@ mod tests {
             let _ = told.send(());
         };
         let outcome = watch(Duration::from_micros(1), start, || None, tell);
-        assert_eq!(outcome, Started::Ended([true; 3]));
+        assert_eq!(outcome, StartOutcome::Ended([true; 3]));
     }
 
     #[test]
     fn a_signal_ends_the_wait_for_a_start_that_hangs() {
         let (_kept, waits) = mpsc::channel::<()>();
         let outcome = watch(Duration::from_micros(1), move || waits.recv().is_ok(), || Some(Signal::Terminate), || {});
-        assert_eq!(outcome, Started::Signalled(Signal::Terminate));
+        assert_eq!(outcome, StartOutcome::Signalled(Signal::Terminate));
     }
 }

@@ -15,7 +15,7 @@ use crate::limits;
 use crate::shard::state::ShardState;
 
 /// A partition that is worth compacting.
-struct Due {
+struct CompactionCandidate {
     id: PartitionId,
     /// Name of the topic, and the partition index.
     name: (String, u32),
@@ -50,7 +50,10 @@ pub(crate) async fn compactor(state: Rc<ShardState>, snapshot_offset: impl Fn(Pa
 }
 
 /// Returns the partitions that are worth compacting, the one with the largest share of new bytes first.
-async fn look(state: &ShardState, snapshot_offset: &impl Fn(PartitionIndex) -> Option<Offset>) -> Vec<Due> {
+async fn look(
+    state: &ShardState,
+    snapshot_offset: &impl Fn(PartitionIndex) -> Option<Offset>,
+) -> Vec<CompactionCandidate> {
     let image = state.topics.image();
     let (mut found, mut asked) = (Vec::new(), 0_usize);
     for topic in image.topics() {
@@ -79,7 +82,7 @@ async fn look(state: &ShardState, snapshot_offset: &impl Fn(PartitionIndex) -> O
             let id = partition.partition_id;
             // A partition that is not open any more has nothing to compact.
             if let Ok(Some(dirty_ratio)) = state.store.compaction_due(id, rules) {
-                found.push(Due { id, name: (topic.name.clone(), index), rules, dirty_ratio });
+                found.push(CompactionCandidate { id, name: (topic.name.clone(), index), rules, dirty_ratio });
             }
         }
     }
@@ -93,7 +96,12 @@ fn rules_of(topic: &Topic) -> Option<CompactionRules> {
     if topic.is_internal() { Some(rules.compaction_if_compacted()) } else { rules.compaction }
 }
 
-fn tell(state: &ShardState, due: &Due, took: Duration, outcome: Result<CompactionResult, StorageError>) {
+fn tell(
+    state: &ShardState,
+    due: &CompactionCandidate,
+    took: Duration,
+    outcome: Result<CompactionResult, StorageError>,
+) {
     let (shard, (topic, partition)) = (state.index.0, &due.name);
     match outcome {
         Ok(CompactionResult { bytes_before, bytes_after, records_removed, keys }) => {

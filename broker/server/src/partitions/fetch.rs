@@ -13,7 +13,7 @@ use ouzel_runtime::Instant;
 use ouzel_runtime::sync::Permit;
 
 use crate::connection::Connection;
-use crate::fault::Fault;
+use crate::fault::ConnectionError;
 use crate::limits;
 use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::partitions::owner;
@@ -23,7 +23,7 @@ use crate::shard::topic_table::Route;
 
 /// The limits of a fetch: when it gets its response, and how many bytes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Wanted {
+pub(crate) struct FetchLimits {
     pub(crate) bytes_min: usize,
     pub(crate) bytes_max: u32,
     pub(crate) deadline: Instant,
@@ -35,8 +35,8 @@ pub(crate) struct Wanted {
 pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
     connection: &Connection,
     requests: &[Read],
-    wanted: Wanted,
-) -> Result<(Vec<ReadOutcome>, (Permit, Permit)), Fault> {
+    wanted: FetchLimits,
+) -> Result<(Vec<ReadOutcome>, (Permit, Permit)), ConnectionError> {
     let (state, deadline) = (&connection.state, wanted.deadline);
     let bytes_most = bytes_most(state, wanted.bytes_max);
     let bytes_min = wanted.bytes_min.min(bytes_most);
@@ -94,7 +94,7 @@ async fn read_within_memory<Read: AsRef<ReadRequest>>(
     routes: &[Result<Route, ErrorCode>],
     requests: &[Read],
     bytes_max: usize,
-) -> Result<(Vec<ReadOutcome>, (Permit, Permit), bool), Fault> {
+) -> Result<(Vec<ReadOutcome>, (Permit, Permit), bool), ConnectionError> {
     let (state, memory) = (&connection.state, &connection.state.memory);
     let bytes = bytes_max.max(first_batch_bytes(state, routes));
     let of_connection = connection.response_bytes.acquire(bytes.min(limits::CONNECTION_RESPONSE_BYTES_MAX));

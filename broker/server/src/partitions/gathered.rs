@@ -11,42 +11,42 @@ use ouzel_runtime::{Outgoing, SharedSlice};
 use crate::connection::Connection;
 use crate::limits;
 use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
-use crate::partitions::fetch::{Wanted, bytes_most, trim};
+use crate::partitions::fetch::{FetchLimits, bytes_most, trim};
 use crate::partitions::owner;
 use crate::shard::state::ShardState;
 
 /// The results and records of a fetch for its response.
 #[derive(Default)]
-pub(crate) struct Gathered {
+pub(crate) struct FetchResults {
     pub(crate) results: Vec<FetchResultHeader>,
     pub(crate) pieces: Vec<SharedSlice>,
 }
 
 /// The result of [`gather`]. Empties the lists when it is dropped.
-pub(crate) struct Gathering<'s>(RefMut<'s, Gathered>);
+pub(crate) struct FetchResultsGuard<'s>(RefMut<'s, FetchResults>);
 
-impl Deref for Gathering<'_> {
-    type Target = Gathered;
+impl Deref for FetchResultsGuard<'_> {
+    type Target = FetchResults;
 
-    fn deref(&self) -> &Gathered {
+    fn deref(&self) -> &FetchResults {
         &self.0
     }
 }
 
-impl DerefMut for Gathering<'_> {
-    fn deref_mut(&mut self) -> &mut Gathered {
+impl DerefMut for FetchResultsGuard<'_> {
+    fn deref_mut(&mut self) -> &mut FetchResults {
         &mut self.0
     }
 }
 
-impl Drop for Gathering<'_> {
+impl Drop for FetchResultsGuard<'_> {
     fn drop(&mut self) {
         self.results.clear();
         self.pieces.clear();
     }
 }
 
-impl Gathered {
+impl FetchResults {
     /// Reads partitions in order until `bytes_max` is used up. Returns the bytes of the records; `None` if the disk is
     /// needed.
     fn read(
@@ -83,11 +83,11 @@ impl Gathered {
 /// [`collect`](super::fetch::collect) can tell.
 pub(crate) fn gather<'s>(
     connection: &Connection,
-    scratch: &'s RefCell<Gathered>,
+    scratch: &'s RefCell<FetchResults>,
     requests: impl Iterator<Item = ReadRequest> + Clone,
-    wanted: &Wanted,
+    wanted: &FetchLimits,
     suits: impl FnOnce(&[SharedSlice]) -> bool,
-) -> Option<(Gathering<'s>, (Permit, Permit))> {
+) -> Option<(FetchResultsGuard<'s>, (Permit, Permit))> {
     let state = &connection.state;
     let mut largest = 0;
     for request in requests.clone() {
@@ -100,7 +100,7 @@ pub(crate) fn gather<'s>(
     let memory = bytes_max.max(largest.min(state.budget.record_bytes));
     let of_connection = connection.response_bytes.try_acquire(memory.min(limits::CONNECTION_RESPONSE_BYTES_MAX))?;
     let of_shard = state.memory.records_at_once(memory)?;
-    let mut gathered = Gathering(scratch.borrow_mut());
+    let mut gathered = FetchResultsGuard(scratch.borrow_mut());
     let used = gathered.read(state, requests, bytes_max)?;
     let has_error = || gathered.results.iter().any(|result| !result.error.is_none());
     if !suits(&gathered.pieces) || (used < bytes_min && !has_error() && state.shard.now() < wanted.deadline) {

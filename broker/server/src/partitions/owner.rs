@@ -23,28 +23,28 @@ use crate::partition_requests::{
     AppendOutcome, AppendRequest, AppendTimes, KnownProducer, OffsetOutcome, PartitionRef, PartitionStatus,
     ReadOutcome, ReadRequest,
 };
-use crate::replication::local::Proposed;
+use crate::replication::local::PendingProposal;
 use crate::shard::lanes::ProduceMessage;
 use crate::shard::state::ShardState;
 use crate::shard::status;
 
 /// A batch that is dispatched, or was refused. Without an `ack`, its outcome is final.
 #[derive(Debug)]
-pub(crate) struct Dispatched {
+pub(crate) struct DispatchedBatch {
     /// The result as far as it is known.
     pub outcome: AppendOutcome,
-    pub(crate) ack: Option<Awaited>,
+    pub(crate) ack: Option<PendingAck>,
 }
 
 /// The event that acknowledges a batch.
 #[derive(Debug)]
-pub(crate) enum Awaited {
+pub(crate) enum PendingAck {
     Journal(Ack),
-    Majority(Proposed),
+    Majority(PendingProposal),
 }
 
 /// The place of a batch, once there is room for it.
-pub(crate) enum Room {
+pub(crate) enum AppendReservation {
     Journal(Reservation),
     Set(SetId),
 }
@@ -57,21 +57,21 @@ pub(crate) struct Destination<'a> {
     pub(crate) copies_min: usize,
 }
 
-impl Dispatched {
+impl DispatchedBatch {
     pub(crate) fn refused(error: ErrorCode, now: Instant) -> Self {
         Self { outcome: AppendOutcome::refused(error, now), ack: None }
     }
 }
 
-impl AsMut<Dispatched> for Dispatched {
-    fn as_mut(&mut self) -> &mut Dispatched {
+impl AsMut<DispatchedBatch> for DispatchedBatch {
+    fn as_mut(&mut self) -> &mut DispatchedBatch {
         self
     }
 }
 
 /// Appends batches in order. When this returns, their places in the log are fixed (dispatched). Waits only for room in
 /// the journal and in memory.
-pub(crate) async fn append(state: &ShardState, requests: Vec<AppendRequest>) -> Vec<Dispatched> {
+pub(crate) async fn append(state: &ShardState, requests: Vec<AppendRequest>) -> Vec<DispatchedBatch> {
     let mut dispatched = Vec::with_capacity(requests.len());
     let mut refused = Vec::new();
     for request in requests {
@@ -81,8 +81,8 @@ pub(crate) async fn append(state: &ShardState, requests: Vec<AppendRequest>) -> 
             append_reserved(state, reservation?, &request, taken)
         });
         dispatched.push(match appended {
-            Ok(batch) => Dispatched { outcome: batch.outcome.appended_at(state.shard.now()), ..batch },
-            Err(error) => Dispatched::refused(error, taken),
+            Ok(batch) => DispatchedBatch { outcome: batch.outcome.appended_at(state.shard.now()), ..batch },
+            Err(error) => DispatchedBatch::refused(error, taken),
         });
     }
     dispatched
@@ -103,22 +103,27 @@ pub(crate) fn append_in_order<T>(
     append().inspect_err(|_| refused.push(producer))
 }
 
-async fn reserve(state: &ShardState, request: &AppendRequest) -> Result<Room, ErrorCode> {
+async fn reserve(state: &ShardState, request: &AppendRequest) -> Result<AppendReservation, ErrorCode> {
     if let Some(set) = state.topics.owned(request.at)?.set {
         state.replica(set).ok_or(ErrorCode::NotLeader)?.room().await?;
-        return Ok(Room::Set(set));
+        return Ok(AppendReservation::Set(set));
     }
-    state.store.reserve(request.batch.len()).await.map(Room::Journal).map_err(|error| refused(state, &error))
+    state
+        .store
+        .reserve(request.batch.len())
+        .await
+        .map(AppendReservation::Journal)
+        .map_err(|error| refused(state, &error))
 }
 
 /// Appends a batch for which there is room. The wait for room may have taken long, so the owner of the partition is
 /// checked here again.
 fn append_reserved(
     state: &ShardState,
-    room: Room,
+    room: AppendReservation,
     request: &AppendRequest,
     taken: Instant,
-) -> Result<Dispatched, ErrorCode> {
+) -> Result<DispatchedBatch, ErrorCode> {
     let partition = state.topics.owned(request.at)?;
     let handle = state.store.find(partition.partition_id).map_err(|error| refused(state, &error))?;
     let to = Destination { partition, handle: &handle, copies_min: request.copies_min };
@@ -129,21 +134,21 @@ fn append_reserved(
 /// returns, the batch has its place in the log. The caller notes the time of that.
 pub(crate) fn append_to(
     state: &ShardState,
-    room: Room,
+    room: AppendReservation,
     to: Destination<'_>,
     (header, batch): (&BatchHeader, &[u8]),
     log_append_ms: i64,
     taken: Instant,
-) -> Result<Dispatched, ErrorCode> {
+) -> Result<DispatchedBatch, ErrorCode> {
     let epoch = to.partition.leader_epoch;
     let (base_offset, log_start, ack) = match room {
-        Room::Set(set) => propose(state, set, &to, header, batch)?,
-        Room::Journal(reservation) => {
+        AppendReservation::Set(set) => propose(state, set, &to, header, batch)?,
+        AppendReservation::Journal(reservation) => {
             let appended = state
                 .store
                 .append_to(reservation, to.handle, epoch, header, batch)
                 .map_err(|error| refused(state, &error))?;
-            (appended.base_offset, appended.log_start, Awaited::Journal(appended.ack))
+            (appended.base_offset, appended.log_start, PendingAck::Journal(appended.ack))
         }
     };
     let outcome = AppendOutcome {
@@ -155,7 +160,7 @@ pub(crate) fn append_to(
         times: AppendTimes { taken, appended: taken, committed: taken },
         log_append_ms,
     };
-    Ok(Dispatched { outcome, ack: Some(ack) })
+    Ok(DispatchedBatch { outcome, ack: Some(ack) })
 }
 
 /// Adds a batch to the open entry of its replica set. Returns its offset and the log start.
@@ -165,7 +170,7 @@ fn propose(
     to: &Destination<'_>,
     header: &BatchHeader,
     batch: &[u8],
-) -> Result<(Offset, Offset, Awaited), ErrorCode> {
+) -> Result<(Offset, Offset, PendingAck), ErrorCode> {
     let replica = state.replica(set).ok_or(ErrorCode::NotLeader)?;
     if to.copies_min > 1 && replica.state().in_sync().count() < to.copies_min {
         return Err(replica.refuse());
@@ -191,7 +196,7 @@ fn propose(
         Ok(staged)
     })?;
     proposed.copies_min = to.copies_min;
-    Ok((staged.header.base_offset, staged.log_start, Awaited::Majority(proposed)))
+    Ok((staged.header.base_offset, staged.log_start, PendingAck::Majority(proposed)))
 }
 
 /// Raises the log start on all replicas of a partition that this shard leads.
@@ -219,14 +224,14 @@ fn refused(state: &ShardState, error: &StorageError) -> ErrorCode {
 }
 
 /// Waits until each batch has reached its durability level (produced) or failed. Then every outcome is final.
-pub(crate) async fn produced(state: &ShardState, batches: &mut [impl AsMut<Dispatched>]) {
+pub(crate) async fn produced(state: &ShardState, batches: &mut [impl AsMut<DispatchedBatch>]) {
     let mut has_waited = false;
     for batch in batches.iter_mut().map(AsMut::as_mut) {
         let Some(ack) = batch.ack.take() else { continue };
         has_waited = true;
         let outcome = match ack {
-            Awaited::Journal(ack) => ack.await.map_err(|error| error_map::of_storage(&error)),
-            Awaited::Majority(proposed) => proposed.committed().await.map(|()| Durability::Disk),
+            PendingAck::Journal(ack) => ack.await.map_err(|error| error_map::of_storage(&error)),
+            PendingAck::Majority(proposed) => proposed.committed().await.map(|()| Durability::Disk),
         };
         match outcome {
             Ok(durability) => batch.outcome.durability = durability,
@@ -480,8 +485,8 @@ pub(crate) fn producers(
 /// Waits until one of the partitions has visible records beyond its offset, is dropped or changes its owner, until the
 /// deadline, or until the broker stops.
 pub(crate) async fn park(state: &ShardState, partitions: &[(PartitionRef, Offset)], deadline: Instant) {
-    type Waiting<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
-    let mut waiting: Vec<Waiting<'_>> = Vec::with_capacity(partitions.len() + 3);
+    type WaitFuture<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
+    let mut waiting: Vec<WaitFuture<'_>> = Vec::with_capacity(partitions.len() + 3);
     if !state.replicas.borrow().is_empty() {
         waiting.push(Box::pin(state.topics.resigned.notified()));
     }

@@ -23,10 +23,10 @@ use ouzel_storage::PartitionHandle;
 
 use crate::error_map;
 use crate::partition_requests::{AppendRequest, NO_STAMP, PartitionRef};
-use crate::partitions::owner::{self, Destination, Dispatched, Room};
+use crate::partitions::owner::{self, AppendReservation, Destination, DispatchedBatch};
 use crate::partitions::owners::{by_shard, routes};
 use crate::partitions::producing::{
-    Asked, PartitionAppend, ProduceConnection, Producing, Remote, respond_when_produced,
+    DispatchedProduce, PartitionAppend, PendingProduce, ProduceConnection, RemoteAppend, respond_when_produced,
 };
 use crate::shard::inspecting::Turn;
 use crate::shard::lanes::ProducePart;
@@ -107,11 +107,11 @@ impl<'s> Targets<'s> {
 /// and nothing has happened to it. `parse` checks the protocol's rules for the bytes of a batch, except its records.
 pub(crate) fn dispatch_at_once<C: ProduceConnection>(
     connection: &Rc<C>,
-    mut asked: Asked<C::Request>,
+    mut asked: PendingProduce<C::Request>,
     mut targets: Targets<'_>,
     body: &[u8],
     parse: impl Fn(&[u8]) -> Result<BatchHeader, ErrorCode>,
-) -> Option<Asked<C::Request>> {
+) -> Option<PendingProduce<C::Request>> {
     let state = &connection.state;
     let Some(mut reservation) = state.store.try_reserve(targets.bytes) else { return Some(asked) };
     if !targets.inspect(state, body) {
@@ -128,7 +128,9 @@ pub(crate) fn dispatch_at_once<C: ProduceConnection>(
             target.partition.expect_append(target.batch.len());
         }
         let batch = &body[batch.clone()];
-        let room = owned.set.map_or_else(|| Room::Journal(reservation.split(batch.len())), Room::Set);
+        let room = owned
+            .set
+            .map_or_else(|| AppendReservation::Journal(reservation.split(batch.len())), AppendReservation::Set);
         let to = Destination { partition: *owned, handle: partition, copies_min: copies_min(topic, asked.acks) };
         let admitted = check(state, topic, batch, &parse)
             .and_then(|header| admit(topic, header, batch, inspected, now_ms))
@@ -137,7 +139,7 @@ pub(crate) fn dispatch_at_once<C: ProduceConnection>(
                     owner::append_to(state, room, to, (&header, batch), log_append_ms, taken)
                 })
             });
-        let dispatched = admitted.unwrap_or_else(|error| Dispatched::refused(error, taken));
+        let dispatched = admitted.unwrap_or_else(|error| DispatchedBatch::refused(error, taken));
         appends.push(PartitionAppend { at: *at, bytes: batch.len(), batch: dispatched });
     }
     drop(targets);
@@ -145,7 +147,10 @@ pub(crate) fn dispatch_at_once<C: ProduceConnection>(
     appends.iter_mut().for_each(|append| append.batch.outcome = append.batch.outcome.appended_at(appended));
     // The batches were copied, so the body's memory can be released.
     asked.held.body = None;
-    respond_when_produced(connection, Producing { asked, appends, remote: Vec::new(), _compressed: Vec::new() });
+    respond_when_produced(
+        connection,
+        DispatchedProduce { asked, appends, remote: Vec::new(), _compressed: Vec::new() },
+    );
     None
 }
 
@@ -162,7 +167,7 @@ pub(crate) struct Batch {
 /// lane to its owner. `parse` checks the protocol's rules for the bytes of a batch, except its records.
 pub(crate) async fn dispatch<C: ProduceConnection>(
     connection: &Rc<C>,
-    mut asked: Asked<C::Request>,
+    mut asked: PendingProduce<C::Request>,
     batches: Vec<Batch>,
     parse: impl Fn(&[u8]) -> Result<BatchHeader, ErrorCode>,
 ) {
@@ -180,7 +185,7 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
             Err(error) => Err(error),
         };
         let error = request.as_ref().err().copied().unwrap_or(ErrorCode::Unknown);
-        appends.push(PartitionAppend { at, bytes: length, batch: Dispatched::refused(error, state.shard.now()) });
+        appends.push(PartitionAppend { at, bytes: length, batch: DispatchedBatch::refused(error, state.shard.now()) });
         checked.push(request.ok());
     }
     let (mut local, mut remote) = ((Vec::new(), Vec::new()), Vec::new());
@@ -196,7 +201,7 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
             let (response, outcomes) = remote_oneshot::channel();
             state.meter.hopped();
             state.link(shard).dispatch(ProducePart { appends: batches, response });
-            remote.push(Remote { indices, outcomes });
+            remote.push(RemoteAppend { indices, outcomes });
         }
     }
     // This is the last step, because waiting for room on this shard must not hold up batches for other shards.
@@ -210,7 +215,7 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
         asked.held.body = None;
         compressed.clear();
     }
-    respond_when_produced(connection, Producing { asked, appends, remote, _compressed: compressed });
+    respond_when_produced(connection, DispatchedProduce { asked, appends, remote, _compressed: compressed });
 }
 
 /// Checks a batch and its records. Returns the batch in the form in which it is appended. The check of a long batch

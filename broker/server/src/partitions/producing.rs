@@ -18,9 +18,9 @@ use ouzel_runtime::sync::Permit;
 use crate::connection::Connection;
 use crate::connection::request::RequestResources;
 use crate::connection::work_queue::WorkQueue;
-use crate::fault::Fault;
+use crate::fault::ConnectionError;
 use crate::partition_requests::{AppendOutcome, PartitionRef};
-use crate::partitions::owner::{self, Awaited, Dispatched};
+use crate::partitions::owner::{self, DispatchedBatch, PendingAck};
 
 /// Returns whether a connection that keeps `count` lists for its next requests may keep one more, with `bytes` of
 /// memory. A deep pipeline needs many small lists.
@@ -33,14 +33,14 @@ pub(crate) trait ProduceConnection: Deref<Target = Connection> + 'static {
     /// The fields of a request that only its protocol's response needs.
     type Request;
 
-    fn producing(&self) -> &ProducingQueues<Self::Request>;
+    fn producing(&self) -> &ProduceQueues<Self::Request>;
 
     /// Sends the response to a request whose outcomes are all final. There is no response if `acks` is 0.
-    fn respond(&self, request: Asked<Self::Request>, appends: &[PartitionAppend]);
+    fn respond(&self, request: PendingProduce<Self::Request>, appends: &[PartitionAppend]);
 }
 
 /// A produce request without its batches.
-pub(crate) struct Asked<R> {
+pub(crate) struct PendingProduce<R> {
     /// 0 if the client wants no response, -1 if `min.insync.replicas` applies.
     pub(crate) acks: i8,
     /// Time at which the last byte was read.
@@ -55,7 +55,7 @@ pub(crate) struct PartitionAppend {
     pub(crate) at: PartitionRef,
     /// Size of the batch as the client sent it.
     pub(crate) bytes: usize,
-    pub(crate) batch: Dispatched,
+    pub(crate) batch: DispatchedBatch,
 }
 
 impl PartitionAppend {
@@ -83,24 +83,24 @@ impl PartitionAppend {
     }
 }
 
-impl AsMut<Dispatched> for PartitionAppend {
-    fn as_mut(&mut self) -> &mut Dispatched {
+impl AsMut<DispatchedBatch> for PartitionAppend {
+    fn as_mut(&mut self) -> &mut DispatchedBatch {
         &mut self.batch
     }
 }
 
 /// The batches of a request that one other shard appends.
-pub(crate) struct Remote {
+pub(crate) struct RemoteAppend {
     /// Their indices in the request.
     pub(crate) indices: Vec<usize>,
     pub(crate) outcomes: Receiver<Vec<AppendOutcome>>,
 }
 
 /// A dispatched request.
-pub(crate) struct Producing<R> {
-    pub(crate) asked: Asked<R>,
+pub(crate) struct DispatchedProduce<R> {
+    pub(crate) asked: PendingProduce<R>,
     pub(crate) appends: Vec<PartitionAppend>,
-    pub(crate) remote: Vec<Remote>,
+    pub(crate) remote: Vec<RemoteAppend>,
     /// Memory of batches that were compressed again, until the other shards have them.
     pub(crate) _compressed: Vec<Permit>,
 }
@@ -111,18 +111,18 @@ const DISK: usize = 1;
 const REMOTE: usize = 2;
 
 /// The queues of one connection.
-pub(crate) struct ProducingQueues<R> {
-    queues: [WorkQueue<Producing<R>>; 3],
+pub(crate) struct ProduceQueues<R> {
+    queues: [WorkQueue<DispatchedProduce<R>>; 3],
     spare: RefCell<Vec<Vec<PartitionAppend>>>,
 }
 
-impl<R> Default for ProducingQueues<R> {
+impl<R> Default for ProduceQueues<R> {
     fn default() -> Self {
         Self { queues: Default::default(), spare: RefCell::default() }
     }
 }
 
-impl<R> ProducingQueues<R> {
+impl<R> ProduceQueues<R> {
     /// Returns an empty list of appends, a used one if possible.
     pub(crate) fn appends(&self) -> Vec<PartitionAppend> {
         self.spare.borrow_mut().pop().unwrap_or_default()
@@ -130,14 +130,13 @@ impl<R> ProducingQueues<R> {
 
     /// Queues a request behind the connection's earlier ones. Returns the index of its queue if no task serves that
     /// queue yet.
-    fn push(&self, request: Producing<R>) -> Option<usize> {
-        let is_disk = |append: &PartitionAppend| {
-            append
-                .batch
-                .ack
-                .as_ref()
-                .is_some_and(|ack| !matches!(ack, Awaited::Journal(ack) if ack.durability() == Durability::Written))
-        };
+    fn push(&self, request: DispatchedProduce<R>) -> Option<usize> {
+        let is_disk =
+            |append: &PartitionAppend| {
+                append.batch.ack.as_ref().is_some_and(
+                    |ack| !matches!(ack, PendingAck::Journal(ack) if ack.durability() == Durability::Written),
+                )
+            };
         let index = match () {
             () if !request.remote.is_empty() => REMOTE,
             () if request.appends.iter().any(is_disk) => DISK,
@@ -162,7 +161,10 @@ impl<R> ProducingQueues<R> {
 }
 
 /// Queues a dispatched request. Its response is sent when its batches have reached their durability level.
-pub(crate) fn respond_when_produced<C: ProduceConnection>(connection: &Rc<C>, mut request: Producing<C::Request>) {
+pub(crate) fn respond_when_produced<C: ProduceConnection>(
+    connection: &Rc<C>,
+    mut request: DispatchedProduce<C::Request>,
+) {
     // The outcomes of other shards are not known yet.
     let remote =
         request.remote.iter().flat_map(|remote| &remote.indices).filter_map(|index| request.appends.get(*index));
@@ -178,12 +180,12 @@ pub(crate) fn respond_when_produced<C: ProduceConnection>(connection: &Rc<C>, mu
 async fn serve<C: ProduceConnection>(connection: &C, queue: usize) {
     let queues = connection.producing();
     while let Some(request) = queues.queues[queue].next().await {
-        let Producing { mut asked, mut appends, remote, _compressed } = request;
+        let DispatchedProduce { mut asked, mut appends, remote, _compressed } = request;
         connection.rank_task();
         let state = &connection.state;
         owner::produced(state, &mut appends).await;
         let has_hopped = !remote.is_empty();
-        for Remote { indices, outcomes } in remote {
+        for RemoteAppend { indices, outcomes } in remote {
             let gone = || vec![AppendOutcome::refused(ErrorCode::ShardUnavailable, state.shard.now()); indices.len()];
             let outcomes = outcomes.await.unwrap_or_else(|_| gone());
             for (index, outcome) in indices.iter().zip(outcomes) {
@@ -196,7 +198,7 @@ async fn serve<C: ProduceConnection>(connection: &C, queue: usize) {
         asked.held.committed = state.meter.produced(times, has_hopped, appends.iter().map(PartitionAppend::outcome));
         let refused = appends.iter().map(|append| append.outcome().error).find(|error| !error.is_none());
         match refused {
-            Some(error) if asked.acks == 0 => connection.fail(&Fault::Unacknowledged(error)),
+            Some(error) if asked.acks == 0 => connection.fail(&ConnectionError::Unacknowledged(error)),
             _ => connection.respond(asked, &appends),
         }
         queues.give_back(appends);

@@ -15,7 +15,7 @@ use crate::partitions::owner::propose_log_start;
 use crate::shard::state::ShardState;
 
 /// A partition with old segments, and its rules.
-type Expired = (Partition, Retention);
+type RetentionCandidate = (Partition, Retention);
 
 /// Deletes old segments periodically until the broker stops.
 pub(crate) async fn keeper(state: Rc<ShardState>) {
@@ -62,7 +62,7 @@ async fn look(state: &ShardState) {
 
 /// Deletes the old segments of several partitions at once, so that they share journal commits. Returns how many
 /// succeeded.
-async fn expire(state: &ShardState, expired: Vec<Expired>) -> usize {
+async fn expire(state: &ShardState, expired: Vec<RetentionCandidate>) -> usize {
     let outcomes = join_all(expired.iter().map(|(partition, keep)| expire_one(state, partition, *keep))).await;
     for ((Partition { partition_id: id, .. }, _), outcome) in expired.iter().zip(&outcomes) {
         match outcome {

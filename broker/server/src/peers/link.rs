@@ -24,7 +24,7 @@ const PING: Duration = Duration::from_millis(250);
 const SILENT_PINGS_MAX: u32 = 6;
 
 /// The body of a response, or an error with a message for people.
-pub(crate) type Responded = Result<Bytes, (ErrorCode, String)>;
+pub(crate) type PeerResponse = Result<Bytes, (ErrorCode, String)>;
 
 #[derive(Default)]
 pub(crate) struct Link {
@@ -61,7 +61,7 @@ impl Link {
     }
 
     /// Sends a request and waits for its response, or until the connection ends. Cancel-safe.
-    pub(crate) async fn call(&self, call: Call, body: Vec<u8>) -> Responded {
+    pub(crate) async fn call(&self, call: Call, body: Vec<u8>) -> PeerResponse {
         let (sender, receiver) = oneshot::channel();
         match &*self.session.borrow() {
             Some(session) => {
@@ -165,12 +165,12 @@ impl Session {
 }
 
 /// Returns the response to request `id`.
-pub(crate) fn response(id: u64, responded: Responded) -> Message {
+pub(crate) fn response(id: u64, responded: PeerResponse) -> Message {
     let (error, body) = responded.map_or_else(|(error, text)| (error, text.into()), |body| (ErrorCode::None, body));
     Message::Response(Response { id, error, body: Payload::new(body) })
 }
 
-pub(crate) fn opened(Response { error, body, .. }: Response) -> Responded {
+pub(crate) fn opened(Response { error, body, .. }: Response) -> PeerResponse {
     if error.is_none() {
         Ok(body.bytes().clone())
     } else {

@@ -15,7 +15,7 @@ use ouzel_storage::Store;
 
 use crate::peers::link::Link;
 use crate::replication::machine::Machine;
-use crate::replication::proposals::{Fate, Proposals};
+use crate::replication::proposals::{ProposalOutcome, Proposals};
 
 /// Time between two announcements that differ only in the lag.
 const LAG_NEWS_MS: u64 = 1_000;
@@ -46,9 +46,9 @@ pub(crate) struct LocalReplica {
 }
 
 /// Operations that a leader has accepted.
-pub(crate) struct Proposed {
+pub(crate) struct PendingProposal {
     replica: Rc<LocalReplica>,
-    fate: Rc<Fate>,
+    fate: Rc<ProposalOutcome>,
     /// Replicas that must have the operations, if that is more than a majority.
     pub(crate) copies_min: usize,
 }
@@ -266,7 +266,7 @@ impl LocalReplica {
         self: &Rc<Self>,
         bytes: usize,
         write: impl FnOnce(&mut Vec<u8>) -> Result<T, ErrorCode>,
-    ) -> Result<(T, Proposed), ErrorCode> {
+    ) -> Result<(T, PendingProposal), ErrorCode> {
         // A large batch is alone in its entry.
         let is_large = self.store.may_write_directly(bytes);
         if is_large || self.proposals.borrow().open_bytes() + bytes > ENTRY_BYTES_TARGET {
@@ -281,7 +281,7 @@ impl LocalReplica {
             self.close_entry();
         }
         self.has_operations.notify_all();
-        Ok((written, Proposed { replica: Rc::clone(self), fate, copies_min: 0 }))
+        Ok((written, PendingProposal { replica: Rc::clone(self), fate, copies_min: 0 }))
     }
 
     pub(super) fn close_entry(&self) {
@@ -296,7 +296,7 @@ impl LocalReplica {
     }
 }
 
-impl Proposed {
+impl PendingProposal {
     /// Waits until the operations are on the disks of a majority, and applied here. After an error, they may still be
     /// committed: by the next leader, or after a timeout by this one. Cancel-safe.
     pub(crate) async fn committed(self) -> Result<(), ErrorCode> {
@@ -318,8 +318,8 @@ impl Proposed {
     }
 }
 
-impl std::fmt::Debug for Proposed {
+impl std::fmt::Debug for PendingProposal {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Proposed").field("fate", &self.fate).finish_non_exhaustive()
+        f.debug_struct("PendingProposal").field("fate", &self.fate).finish_non_exhaustive()
     }
 }

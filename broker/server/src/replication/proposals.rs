@@ -23,7 +23,7 @@ const COMMIT_TICKS_MAX: u64 = 15_000 / TICK_MS;
 
 /// The fate of one entry.
 #[derive(Debug, Default)]
-pub(crate) struct Fate {
+pub(crate) struct ProposalOutcome {
     /// The index at which the entry was applied. Stays `None` if the leader was deposed or the deadline passed before.
     index: Cell<Option<u64>>,
     /// The tick at which requests stop waiting. Set when the entry closes.
@@ -31,7 +31,7 @@ pub(crate) struct Fate {
     pub(super) decided: Event,
 }
 
-impl Fate {
+impl ProposalOutcome {
     fn decide(&self, index: Option<u64>) {
         self.index.set(index);
         self.decided.set();
@@ -42,9 +42,9 @@ impl Fate {
 pub(super) struct Proposals {
     open: Vec<u8>,
     buffers: Buffers,
-    open_fate: Rc<Fate>,
+    open_fate: Rc<ProposalOutcome>,
     /// Term, index and fate of each closed entry.
-    closed: VecDeque<(u64, u64, Rc<Fate>)>,
+    closed: VecDeque<(u64, u64, Rc<ProposalOutcome>)>,
     /// Time and size of the last closed entry.
     last: Option<(Instant, usize)>,
     ticks: u64,
@@ -64,12 +64,15 @@ impl Proposals {
     }
 
     /// Returns the fate of the newest operation, which is decided after all earlier ones.
-    pub(super) fn newest(&self, applied: u64) -> Rc<Fate> {
+    pub(super) fn newest(&self, applied: u64) -> Rc<ProposalOutcome> {
         match self.closed.back() {
             _ if !self.open.is_empty() => Rc::clone(&self.open_fate),
             Some((_, _, fate)) => Rc::clone(fate),
             None => {
-                let fate = Fate { deadline: Cell::new(Some(self.ticks + COMMIT_TICKS_MAX)), ..Fate::default() };
+                let fate = ProposalOutcome {
+                    deadline: Cell::new(Some(self.ticks + COMMIT_TICKS_MAX)),
+                    ..ProposalOutcome::default()
+                };
                 fate.decide(Some(applied));
                 Rc::new(fate)
             }
@@ -101,7 +104,7 @@ impl Proposals {
         overdue.rev().take_while(|(.., fate)| !fate.decided.is_set()).for_each(|(.., fate)| fate.decide(None));
     }
 
-    pub(super) fn is_overdue(&self, fate: &Fate) -> bool {
+    pub(super) fn is_overdue(&self, fate: &ProposalOutcome) -> bool {
         fate.deadline.get().is_some_and(|deadline| deadline <= self.ticks)
     }
 
@@ -111,7 +114,7 @@ impl Proposals {
     }
 
     /// Returns the index at which a decided entry was applied.
-    pub(super) fn outcome(&self, fate: &Fate) -> Result<u64, ErrorCode> {
+    pub(super) fn outcome(&self, fate: &ProposalOutcome) -> Result<u64, ErrorCode> {
         fate.index
             .get()
             .ok_or_else(|| if self.is_overdue(fate) { ErrorCode::RequestTimedOut } else { ErrorCode::NotLeader })

@@ -21,23 +21,23 @@ pub(crate) trait Callee: 'static {
 }
 
 /// A closure that starts the work of a call on the called shard. It returns the work if the lane must await it.
-type Begin<S> = Box<dyn FnOnce(Rc<S>) -> Option<LocalBoxFuture<'static, ()>> + Send>;
+type StartFn<S> = Box<dyn FnOnce(Rc<S>) -> Option<LocalBoxFuture<'static, ()>> + Send>;
 
 /// A call that was not started yet.
-pub(crate) struct Call<S>(Begin<S>);
+pub(crate) struct Call<S>(StartFn<S>);
 
 /// A call that was not sent yet, and the receiver of its result.
-pub(crate) type Prepared<S, R> = (Call<S>, Receiver<R>);
+pub(crate) type PreparedCall<S, R> = (Call<S>, Receiver<R>);
 
 impl<S: 'static> Call<S> {
     /// Prepares a call whose work runs in a task of its own, so the work may wait.
-    pub(crate) fn in_task<F>(work: impl FnOnce(Rc<S>) -> F + Send + 'static) -> Prepared<S, F::Output>
+    pub(crate) fn in_task<F>(work: impl FnOnce(Rc<S>) -> F + Send + 'static) -> PreparedCall<S, F::Output>
     where
         S: Callee,
         F: Future<Output: Send> + 'static,
     {
         let (response, result) = remote_oneshot::channel();
-        let begin: Begin<S> = Box::new(move |callee| {
+        let begin: StartFn<S> = Box::new(move |callee| {
             // The caller may have stopped waiting.
             callee.shard().clone().spawn(async move { drop(response.send(work(callee).await)) });
             None
@@ -47,12 +47,12 @@ impl<S: 'static> Call<S> {
 
     /// Prepares a call whose work ends before the lane starts the next call. The work may yield, but must not wait. If
     /// the caller has stopped waiting, the work does not start.
-    pub(crate) fn in_turn<F>(work: impl FnOnce(Rc<S>) -> F + Send + 'static) -> Prepared<S, F::Output>
+    pub(crate) fn in_turn<F>(work: impl FnOnce(Rc<S>) -> F + Send + 'static) -> PreparedCall<S, F::Output>
     where
         F: Future<Output: Send> + 'static,
     {
         let (response, result) = remote_oneshot::channel();
-        let begin: Begin<S> = Box::new(move |callee| {
+        let begin: StartFn<S> = Box::new(move |callee| {
             if response.is_closed() {
                 return None;
             }

@@ -15,7 +15,7 @@ use ouzel_runtime::{Instant, Shard};
 use crate::limits;
 
 /// The permits and the memory for the inspections of one shard.
-pub(crate) struct Inspecting {
+pub(crate) struct InspectorPool {
     shard: Shard,
     /// Memory of finished inspections, for the next ones.
     spare: RefCell<Vec<Inspector>>,
@@ -25,7 +25,7 @@ pub(crate) struct Inspecting {
     outsized: Semaphore,
 }
 
-impl Inspecting {
+impl InspectorPool {
     pub(crate) fn new(shard: &Shard) -> Self {
         Self {
             shard: shard.clone(),
@@ -68,23 +68,23 @@ impl Inspecting {
     }
 
     /// Begins to inspect the batches of one request within one slice.
-    pub(crate) fn at_once(&self) -> AtOnce<'_> {
-        AtOnce { inspecting: self, task: None, turn: Turn::default() }
+    pub(crate) fn at_once(&self) -> InlineInspector<'_> {
+        InlineInspector { inspecting: self, task: None, turn: Turn::default() }
     }
 }
 
 /// Inspects the batches of one request that are read in the receive buffer.
-pub(crate) struct AtOnce<'s> {
-    inspecting: &'s Inspecting,
+pub(crate) struct InlineInspector<'s> {
+    inspecting: &'s InspectorPool,
     task: Option<Task<'s>>,
     turn: Turn,
 }
 
-impl AtOnce<'_> {
+impl InlineInspector<'_> {
     /// Inspects the next batch, which may be unchecked bytes. If it is a native batch that needs no inspection, its
-    /// keys are looked at only with `needs_keys`. `None` means that only [`Inspecting::inspect`] can tell: the slice is
-    /// over, or the batch is malformed. A compressed batch that may take longer than a slice is not begun here, because
-    /// `inspect` would begin it again.
+    /// keys are looked at only with `needs_keys`. `None` means that only [`InspectorPool::inspect`] can tell: the slice
+    /// is over, or the batch is malformed. A compressed batch that may take longer than a slice is not begun here,
+    /// because `inspect` would begin it again.
     pub(crate) fn inspect(&mut self, header: &BatchHeader, batch: &[u8], needs_keys: bool) -> Option<Inspection> {
         if !needs_keys && !Inspector::is_needed(header) {
             return Some(Inspection { newest_timestamp: header.max_timestamp, ..Inspection::default() });
@@ -128,12 +128,12 @@ impl Turn {
 
 /// The inspection of one batch.
 struct Task<'s> {
-    inspecting: &'s Inspecting,
+    inspecting: &'s InspectorPool,
     inspector: Inspector,
 }
 
 impl<'s> Task<'s> {
-    fn new(inspecting: &'s Inspecting) -> Self {
+    fn new(inspecting: &'s InspectorPool) -> Self {
         let inspector = inspecting.spare.borrow_mut().pop().unwrap_or_default();
         Self { inspecting, inspector }
     }

@@ -9,8 +9,8 @@
 //!
 //! Work for another shard is a closure (`calls.rs`). Four messages are typed instead, each for a reason:
 //! - [`ProduceMessage`] carries all batches of one turn, without a closure and a task for each.
-//! - [`PlaneMessage`] is data, so that the metadata plane can make all waiting proposals durable together.
-//! - [`Publish`] is handled with the groups, which this layer may not name in a closure.
+//! - [`ControllerMessage`] is data, so that the metadata plane can make all waiting proposals durable together.
+//! - [`MetadataUpdate`] is handled with the groups, which this layer may not name in a closure.
 //! - The steps of a start (`node/life.rs`) arrive before the state exists that a closure would get.
 
 use std::cell::{Cell, RefCell};
@@ -25,7 +25,7 @@ use ouzel_runtime::{Inbox, Mailbox, Shard};
 use crate::limits;
 use crate::partition_requests::{AppendOutcome, AppendRequest};
 use crate::shard::calls::{Call, CallLink, ShardGone};
-use crate::shard::metadata_messages::{PlaneMessage, Shortfall};
+use crate::shard::metadata_messages::{ControllerMessage, Shortfall};
 use crate::shard::state::ShardState;
 
 /// The batches of one produce request that belong to one shard.
@@ -44,7 +44,7 @@ pub(crate) struct ProduceMessage {
 
 /// A new metadata version. The receiver applies it before it responds.
 #[derive(Debug)]
-pub(crate) struct Publish {
+pub(crate) struct MetadataUpdate {
     /// The metadata of this version.
     pub image: Arc<MetadataImage>,
     /// Topics that were created, altered or deleted since the previous version.
@@ -63,9 +63,9 @@ pub(crate) struct ShardAddress {
     /// Calls that wait for records.
     pub parked: Mailbox<Call<ShardState>>,
     /// New versions of the metadata.
-    pub publish: Mailbox<Publish>,
+    pub publish: Mailbox<MetadataUpdate>,
     /// Only the inbox of shard 0 is read.
-    pub plane: Mailbox<PlaneMessage>,
+    pub plane: Mailbox<ControllerMessage>,
 }
 
 /// The inboxes of one shard, which it keeps for itself.
@@ -75,9 +75,9 @@ pub(crate) struct ShardInboxes {
     pub(crate) requests: Inbox<Call<ShardState>>,
     pub(crate) parked: Inbox<Call<ShardState>>,
     /// New versions of the metadata.
-    pub publish: Inbox<Publish>,
+    pub publish: Inbox<MetadataUpdate>,
     /// Requests to the metadata plane.
-    pub plane: Inbox<PlaneMessage>,
+    pub plane: Inbox<ControllerMessage>,
 }
 
 /// Creates the lanes to `shard`, for a node with this many shards.
@@ -109,8 +109,8 @@ pub(crate) struct ShardLink {
     /// Lane for long polls. A call ends when a partition has new records, or at the deadline of a fetch.
     pub(crate) parked: CallLink<ShardState>,
     produce: Mailbox<ProduceMessage>,
-    publish: Mailbox<Publish>,
-    plane: Mailbox<PlaneMessage>,
+    publish: Mailbox<MetadataUpdate>,
+    plane: Mailbox<ControllerMessage>,
     outbox: RefCell<Vec<ProducePart>>,
     /// Set when the other shard does not run any more.
     is_gone: Cell<bool>,
@@ -170,7 +170,7 @@ impl ShardLink {
         changed: Arc<[TopicId]>,
     ) -> Result<Vec<Shortfall>, ShardGone> {
         let (response, outcome) = remote_oneshot::channel();
-        self.publish.send_wait(Publish { image, changed, response }).await.map_err(|_| ShardGone)?;
+        self.publish.send_wait(MetadataUpdate { image, changed, response }).await.map_err(|_| ShardGone)?;
         outcome.await.map_err(|_| ShardGone)
     }
 
@@ -178,7 +178,7 @@ impl ShardLink {
     /// response to a proposal is sent once every shard has applied the change.
     pub(crate) async fn ask_plane<R: Send>(
         &self,
-        question: impl FnOnce(Sender<R>) -> PlaneMessage,
+        question: impl FnOnce(Sender<R>) -> ControllerMessage,
     ) -> Result<R, ShardGone> {
         let (response, outcome) = remote_oneshot::channel();
         self.plane.send_wait(question(response)).await.map_err(|_| ShardGone)?;

@@ -9,11 +9,11 @@ use ouzel_protocol::{ErrorCode, MetadataVersion, ProducerId, TopicId};
 
 use crate::error_map;
 use crate::limits;
-use crate::shard::metadata_messages::{Changed, PlaneMessage, ProposeError};
+use crate::shard::metadata_messages::{AppliedChange, ControllerMessage, ProposeError};
 use crate::shard::state::ShardState;
 
 /// The change, or the reason why it was not made, as a code and as a message.
-pub(crate) type Outcome = Result<Changed, (ErrorCode, String)>;
+pub(crate) type Outcome = Result<AppliedChange, (ErrorCode, String)>;
 
 /// Proposes a command. `Ok` holds a message about steps that failed although the change is committed. It is usually
 /// empty.
@@ -35,7 +35,8 @@ pub(crate) async fn propose_all(state: &ShardState, commands: Vec<Command>) -> V
             outcomes.extend((0..count).map(|_| refused(ErrorCode::ShuttingDown)));
             continue;
         }
-        match state.metadata_link().ask_plane(|response| PlaneMessage::Propose { commands: some, response }).await {
+        match state.metadata_link().ask_plane(|response| ControllerMessage::Propose { commands: some, response }).await
+        {
             Ok(made) => outcomes.extend(made.into_iter().map(|outcome| outcome.map_err(|error| told(&error)))),
             Err(_) => outcomes.extend((0..count).map(|_| refused(ErrorCode::ShardUnavailable))),
         }
@@ -84,7 +85,7 @@ pub(crate) async fn create_with_defaults(state: &ShardState, name: &str) -> Resu
 /// Waits until this shard has applied the newest committed version.
 pub(crate) async fn refresh(state: &ShardState) {
     let newest: Result<MetadataVersion, _> =
-        state.metadata_link().ask_plane(|response| PlaneMessage::Newest { response }).await;
+        state.metadata_link().ask_plane(|response| ControllerMessage::Newest { response }).await;
     if let Ok(version) = newest {
         state.topics.reached(version).await;
     }

@@ -7,17 +7,17 @@ use ouzel_storage::StorageError;
 
 /// A request to the plane, from any shard.
 #[derive(Debug)]
-pub(crate) enum PlaneMessage {
+pub(crate) enum ControllerMessage {
     /// Changes the metadata by at most `CHANGE_COUNT_MAX` commands. The outcomes
     /// have the same order.
-    Propose { commands: Vec<Command>, response: Sender<Vec<Result<Changed, ProposeError>>> },
+    Propose { commands: Vec<Command>, response: Sender<Vec<Result<AppliedChange, ProposeError>>> },
     /// Asks for the newest committed version.
     Newest { response: Sender<MetadataVersion> },
 }
 
 /// A change that every shard has applied.
 #[derive(Clone, Debug)]
-pub(crate) struct Changed {
+pub(crate) struct AppliedChange {
     pub(crate) record: Record,
     /// Message about steps that failed although the change is committed, such as dropping a partition. Usually empty.
     pub(crate) shortfall: String,

@@ -26,7 +26,7 @@ use ouzel_storage::metadata_log::{LoadedLog, METADATA_PAYLOAD_BYTES_MAX, Metadat
 
 use crate::limits;
 use crate::shard::lanes::ShardLink;
-use crate::shard::metadata_messages::{Changed, PlaneMessage, ProposeError, Shortfall};
+use crate::shard::metadata_messages::{AppliedChange, ControllerMessage, ProposeError, Shortfall};
 
 // A turn takes messages until it has enough commands. The last message may contain as many again.
 const _: () = assert!(2 * limits::CHANGE_COUNT_MAX <= core_limits::ENTRY_RECORD_COUNT_MAX);
@@ -79,13 +79,13 @@ pub enum OpenError {
 }
 
 /// The metadata log and the image that follows from it.
-pub(crate) struct MetadataPlane {
+pub(crate) struct Controller {
     log: MetadataLog,
     node_defaults: TopicConfig,
     image: MetadataImage,
 }
 
-impl MetadataPlane {
+impl Controller {
     /// Opens the log in `directory` and replays it.
     pub(crate) async fn open(shard: &Shard, directory: &Path, node_defaults: TopicConfig) -> Result<Self, OpenError> {
         let opened = MetadataLog::open(&shard.fs(), directory).await;
@@ -154,15 +154,15 @@ impl MetadataPlane {
     }
 
     /// Handles messages until every sender is gone.
-    pub(crate) async fn run(mut self, mut inbox: Inbox<PlaneMessage>, links: Rc<[ShardLink]>) {
+    pub(crate) async fn run(mut self, mut inbox: Inbox<ControllerMessage>, links: Rc<[ShardLink]>) {
         while let Some(first) = inbox.recv().await {
             let (mut commands, mut waiting) = (Vec::new(), Vec::new());
             let mut next = Some(first);
             while let Some(message) = next {
                 match message {
                     // Every change whose response was sent before this request is committed.
-                    PlaneMessage::Newest { response } => drop(response.send(self.image.version())),
-                    PlaneMessage::Propose { commands: more, response } => {
+                    ControllerMessage::Newest { response } => drop(response.send(self.image.version())),
+                    ControllerMessage::Propose { commands: more, response } => {
                         assert!(more.len() <= limits::CHANGE_COUNT_MAX, "{} commands in one proposal", more.len());
                         waiting.push((more.len(), response));
                         commands.extend(more);
@@ -206,7 +206,11 @@ impl MetadataPlane {
     }
 
     /// Makes several changes together. Each is accepted or refused by itself.
-    async fn change(&mut self, commands: Vec<Command>, links: &[ShardLink]) -> Vec<Result<Changed, ProposeError>> {
+    async fn change(
+        &mut self,
+        commands: Vec<Command>,
+        links: &[ShardLink],
+    ) -> Vec<Result<AppliedChange, ProposeError>> {
         let mut draft = Draft::of(&self.image);
         let decided: Vec<Result<Record, MetadataError>> =
             commands.into_iter().map(|command| draft.decide(command, 0)).collect();
@@ -217,7 +221,7 @@ impl MetadataPlane {
         let outcome = |decided: Result<Record, MetadataError>| {
             let record = decided?;
             let shortfall = shortfall_of(&record, stored.as_ref().map_err(Clone::clone)?);
-            Ok(Changed { record, shortfall })
+            Ok(AppliedChange { record, shortfall })
         };
         decided.into_iter().map(outcome).collect()
     }

@@ -36,18 +36,18 @@ pub enum Stage {
 }
 
 #[derive(Debug, Default)]
-struct OfApi {
+struct ApiMetrics {
     taken: Cell<u64>,
     responded: Histogram,
 }
 
 /// The counters and histograms of one shard.
 #[derive(Debug)]
-pub(crate) struct Meter {
-    native: [OfApi; Api::ALL.len()],
-    kafka: [OfApi; ApiKey::ALL.len()],
+pub(crate) struct Metrics {
+    native: [ApiMetrics; Api::ALL.len()],
+    kafka: [ApiMetrics; ApiKey::ALL.len()],
     stages: [Histogram; Stage::VARIANTS.len()],
-    protocols: [Cell<ProtocolMeasures>; WireProtocol::VARIANTS.len()],
+    protocols: [Cell<ProtocolMetrics>; WireProtocol::VARIANTS.len()],
     hops: Cell<u64>,
     connections_refused: Cell<u64>,
     /// Batches that were not acknowledged, by error code.
@@ -77,11 +77,11 @@ fn add(cell: &Cell<u64>, more: u64) {
     cell.set(cell.get() + more);
 }
 
-impl Default for Meter {
+impl Default for Metrics {
     fn default() -> Self {
         Self {
-            native: std::array::from_fn(|_| OfApi::default()),
-            kafka: std::array::from_fn(|_| OfApi::default()),
+            native: std::array::from_fn(|_| ApiMetrics::default()),
+            kafka: std::array::from_fn(|_| ApiMetrics::default()),
             stages: std::array::from_fn(|_| Histogram::default()),
             protocols: Default::default(),
             hops: Cell::new(0),
@@ -93,15 +93,15 @@ impl Default for Meter {
     }
 }
 
-impl Meter {
-    fn of_api(&self, asked: RequestKind) -> Option<&OfApi> {
+impl Metrics {
+    fn of_api(&self, asked: RequestKind) -> Option<&ApiMetrics> {
         match asked {
             RequestKind::Native(api) => self.native.get(Api::ALL.iter().position(|known| *known == api)?),
             RequestKind::Kafka(key) => self.kafka.get(ApiKey::ALL.binary_search(&key).ok()?),
         }
     }
 
-    fn count(&self, protocol: WireProtocol, change: impl FnOnce(&mut ProtocolMeasures)) {
+    fn count(&self, protocol: WireProtocol, change: impl FnOnce(&mut ProtocolMetrics)) {
         let counters = &self.protocols[protocol as usize];
         let mut counted = counters.get();
         change(&mut counted);
@@ -217,7 +217,7 @@ impl Meter {
         add(&self.connections_refused, 1);
     }
 
-    fn of_apis(&self) -> impl Iterator<Item = (RequestKind, &OfApi)> {
+    fn of_apis(&self) -> impl Iterator<Item = (RequestKind, &ApiMetrics)> {
         let native = Api::ALL.iter().map(|api| RequestKind::Native(*api)).zip(&self.native);
         native.chain(ApiKey::ALL.iter().map(|key| RequestKind::Kafka(*key)).zip(&self.kafka))
     }
@@ -233,9 +233,9 @@ impl Meter {
     }
 
     /// Returns a copy of all counters except those by topic.
-    pub(crate) fn measures(&self) -> Measures {
+    pub(crate) fn measures(&self) -> MetricsSnapshot {
         let asked = self.of_apis().filter(|(_, of_api)| of_api.taken.get() > 0);
-        Measures {
+        MetricsSnapshot {
             apis: asked.map(|(asked, of_api)| (asked, of_api.taken.get(), of_api.responded.counts())).collect(),
             stages: self.stages.each_ref().map(Histogram::counts),
             protocols: self.protocols.each_ref().map(Cell::get),
@@ -248,13 +248,13 @@ impl Meter {
 
 /// A copy of a shard's counters.
 #[derive(Clone, Debug, Default)]
-pub struct Measures {
+pub struct MetricsSnapshot {
     /// The APIs that were used: requests received, and the durations of those with a response.
     pub apis: Vec<(RequestKind, u64, HistogramCounts)>,
     /// The durations of the stages, in the order of [`Stage::VARIANTS`].
     pub stages: [HistogramCounts; Stage::VARIANTS.len()],
     /// The counters of the protocols, in the order of [`WireProtocol::VARIANTS`].
-    pub protocols: [ProtocolMeasures; WireProtocol::VARIANTS.len()],
+    pub protocols: [ProtocolMetrics; WireProtocol::VARIANTS.len()],
     /// Parts of produce and fetch requests that were sent to another shard.
     pub hops: u64,
     /// Connections that were closed because of a limit on their number.
@@ -265,7 +265,7 @@ pub struct Measures {
 
 /// The counters of one protocol.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct ProtocolMeasures {
+pub struct ProtocolMetrics {
     /// Bytes of requests.
     pub received_bytes: u64,
     /// Bytes of responses.
@@ -282,7 +282,7 @@ mod tests {
 
     #[test]
     fn requests_of_both_protocols_are_one_counter() {
-        let meter = Meter::default();
+        let meter = Metrics::default();
         for asked in Api::ALL.iter().map(|api| RequestKind::Native(*api)).chain([RequestKind::Native(Api::Produce)]) {
             meter.taken(asked);
         }
@@ -297,7 +297,7 @@ mod tests {
 
     #[test]
     fn the_read_counter_of_a_deleted_topic_is_removed() {
-        let meter = Meter::default();
+        let meter = Metrics::default();
         meter.read(TopicId(1), 10);
         meter.read(TopicId(2), 20);
         meter.read(TopicId(1), 5);
@@ -309,7 +309,7 @@ mod tests {
 
     #[test]
     fn a_sum_never_falls_when_topics_are_removed() {
-        let meter = Meter::default();
+        let meter = Metrics::default();
         assert_eq!(meter.others([10, 1, 0]), [10, 1, 0]);
         assert_eq!(meter.others([30, 3, 5]), [30, 3, 5]);
         assert_eq!(meter.others([12, 0, 5]), [30, 3, 5]);
@@ -318,7 +318,7 @@ mod tests {
 
     #[test]
     fn the_stages_of_an_acknowledgement_are_those_of_its_slowest_batch_and_add_up() {
-        let meter = Meter::default();
+        let meter = Metrics::default();
         let at = Instant::from_nanos;
         let outcome = |taken, appended, committed| AppendOutcome {
             times: AppendTimes { taken: at(taken), appended: at(appended), committed: at(committed) },
@@ -332,7 +332,7 @@ mod tests {
         let committed = meter.produced((at(100), at(200)), true, outcomes.iter());
         assert_eq!(committed, Some(at(5000)));
         meter.responded(RequestKind::Native(Api::Produce), at(100), committed, at(5500));
-        let Measures { stages, refused, apis, .. } = meter.measures();
+        let MetricsSnapshot { stages, refused, apis, .. } = meter.measures();
         assert_eq!(stages.each_ref().map(|stage| stage.sum), [100, 0, 200, 300, 4300, 500]);
         assert_eq!(refused, [(ErrorCode::MessageTooLarge as u16, 1)]);
         assert!(apis.is_empty(), "an api shows once it was asked for");

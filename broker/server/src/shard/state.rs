@@ -23,10 +23,10 @@ use crate::partition_requests::PartitionRef;
 use crate::replication::local::LocalReplica;
 use crate::setup::{ClientLimits, ShardSetup, TopicDefaults};
 use crate::shard::calls::Callee;
-use crate::shard::inspecting::Inspecting;
+use crate::shard::inspecting::InspectorPool;
 use crate::shard::lanes::{ShardAddress, ShardLink};
 use crate::shard::memory::ConnectionMemory;
-use crate::shard::meter::Meter;
+use crate::shard::meter::Metrics;
 use crate::shard::producer_ids::ProducerIds;
 use crate::shard::spare_bodies::SpareBodies;
 use crate::shard::topic_table::TopicTable;
@@ -64,7 +64,7 @@ pub(crate) struct ShardState {
     /// Limits the fetches of this shard's connections that hold memory while they read from disk, here or on other
     /// shards.
     pub(crate) disk_readers: Semaphore,
-    pub(crate) inspecting: Inspecting,
+    pub(crate) inspecting: InspectorPool,
     /// Limits the requests for descriptions that are handled at once.
     pub describing: Semaphore,
     /// Limits the requests for administrative changes. They may wait for other nodes, so they have their own permits.
@@ -74,7 +74,7 @@ pub(crate) struct ShardState {
     /// Time at which this state was created.
     pub serving_since: Instant,
     /// Counters since `serving_since`.
-    pub meter: Meter,
+    pub meter: Metrics,
     requests_in_flight: Cell<usize>,
     idle: Notify,
     /// Limits the log lines about single connections.
@@ -103,12 +103,12 @@ impl ShardState {
             memory: ConnectionMemory::new(budget),
             spare_bodies: SpareBodies::default(),
             disk_readers: Semaphore::new(limits::DISK_READER_COUNT_MAX),
-            inspecting: Inspecting::new(shard),
+            inspecting: InspectorPool::new(shard),
             describing: Semaphore::new(limits::DESCRIBING_COUNT_MAX),
             changing: Semaphore::new(limits::CHANGING_COUNT_MAX),
             stopping: Event::new(),
             serving_since: shard.now(),
-            meter: Meter::default(),
+            meter: Metrics::default(),
             requests_in_flight: Cell::new(0),
             idle: Notify::new(),
             lines: ConnectionLines::default(),

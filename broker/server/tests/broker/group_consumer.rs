@@ -105,9 +105,9 @@ type Call = (&'static str, Vec<u32>);
 
 /// A listener that keeps its calls.
 #[derive(Clone, Default)]
-struct Told(Arc<Mutex<Vec<Call>>>);
+struct RecordingListener(Arc<Mutex<Vec<Call>>>);
 
-impl Told {
+impl RecordingListener {
     fn note(&self, what: &'static str, partitions: &[TopicPartition]) {
         let numbers = partitions.iter().map(|at| at.partition.0).collect();
         self.0.lock().expect("a list").push((what, numbers));
@@ -118,7 +118,7 @@ impl Told {
     }
 }
 
-impl RebalanceListener for Told {
+impl RebalanceListener for RecordingListener {
     fn assigned<'a>(&'a mut self, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
         self.note("assigned", partitions);
         Box::pin(std::future::ready(()))
@@ -142,7 +142,7 @@ async fn a_second_member_takes_its_share_and_gives_it_back_when_it_leaves() {
     let client = connect(&broker).await;
     create(&client, "orders", 4).await;
     produce(&client, "orders", 4, 0..40).await;
-    let told = Told::default();
+    let told = RecordingListener::default();
     let mut one = client.group_consumer(config("g")).expect("a member");
     one.set_listener(told.clone());
     assert_eq!(values(&mut one, 40).await, (0..40).collect());
@@ -212,12 +212,12 @@ async fn the_next_member_starts_at_a_manually_committed_offset() {
 }
 
 /// A listener that returns from a revocation when the test tells it to.
-struct Slow {
+struct SlowListener {
     asked: mpsc::UnboundedSender<(Vec<TopicPartition>, OffsetCommitter)>,
     response: Arc<Notify>,
 }
 
-impl RebalanceListener for Slow {
+impl RebalanceListener for SlowListener {
     fn revoked<'a>(&'a mut self, partitions: &'a [TopicPartition], offsets: &'a OffsetCommitter) -> ListenerFuture<'a> {
         Box::pin(async move {
             self.asked.send((partitions.to_vec(), offsets.clone())).expect("the test listens");
@@ -237,7 +237,7 @@ async fn a_partition_is_not_reassigned_before_the_application_releases_it() {
     let response = Arc::new(Notify::new());
     let mut one =
         client.group_consumer(GroupConsumerConfig { auto_commit_interval: None, ..config("g") }).expect("a member");
-    one.set_listener(Slow { asked, response: Arc::clone(&response) });
+    one.set_listener(SlowListener { asked, response: Arc::clone(&response) });
     values(&mut one, 20).await;
     let mut two = client.group_consumer(config("g")).expect("a member");
     let one = tokio::spawn(async move {
@@ -278,7 +278,7 @@ async fn a_fenced_member_loses_its_partitions_and_rejoins() {
     let client = connect(&broker).await;
     create(&client, "orders", 2).await;
     produce(&client, "orders", 2, 0..10).await;
-    let told = Told::default();
+    let told = RecordingListener::default();
     let mut one = client.group_consumer(config("g")).expect("a member");
     one.set_listener(told.clone());
     values(&mut one, 10).await;
@@ -331,7 +331,7 @@ async fn a_member_that_stops_polling_leaves_and_rejoins_on_its_next_poll() {
     let client = connect(&broker).await;
     create(&client, "orders", 2).await;
     produce(&client, "orders", 2, 0..10).await;
-    let told = Told::default();
+    let told = RecordingListener::default();
     let impatient = GroupConsumerConfig { poll_interval_max: Duration::from_millis(300), ..config("g") };
     let mut one = client.group_consumer(impatient).expect("a member");
     one.set_listener(told.clone());
@@ -376,7 +376,7 @@ async fn a_member_waits_for_a_restarting_broker_and_continues() {
     let client = connect(&broker).await;
     create(&client, "orders", 2).await;
     produce(&client, "orders", 2, 0..10).await;
-    let told = Told::default();
+    let told = RecordingListener::default();
     let mut one = client.group_consumer(config("g")).expect("a member");
     one.set_listener(told.clone());
     values(&mut one, 10).await;

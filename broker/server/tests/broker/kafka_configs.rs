@@ -45,19 +45,19 @@ impl Setting {
 }
 
 /// A resource with all of its new settings.
-type Whole<'a> = (i8, &'a str, &'a [(&'a str, Option<&'a str>)]);
+type ResourceConfigs<'a> = (i8, &'a str, &'a [(&'a str, Option<&'a str>)]);
 
 /// Operations on single settings.
 type Changes<'a> = &'a [(&'a str, i8, Option<&'a str>)];
 
-type Described = Result<BTreeMap<String, Setting>, KafkaError>;
+type DescribeResult = Result<BTreeMap<String, Setting>, KafkaError>;
 
 fn describe_all(
     client: &mut KafkaClient,
     resources: &[(i8, &str)],
     keys: Option<&[&str]>,
     details: bool,
-) -> Vec<Described> {
+) -> Vec<DescribeResult> {
     let requests: Vec<_> = resources
         .iter()
         .map(|(resource_type, resource_name)| DescribeConfigsResource {
@@ -83,7 +83,7 @@ fn describe_all(
     response.results.iter().map(to_outcome).collect()
 }
 
-fn describe(client: &mut KafkaClient, kind: i8, name: &str) -> Described {
+fn describe(client: &mut KafkaClient, kind: i8, name: &str) -> DescribeResult {
     describe_all(client, &[(kind, name)], None, true).remove(0)
 }
 
@@ -131,7 +131,7 @@ fn change(client: &mut KafkaClient, topic: &str, changes: Changes<'_>) -> KafkaE
 }
 
 /// Replaces all settings of resources.
-fn replace(client: &mut KafkaClient, resources: &[Whole<'_>], validate_only: bool) -> Vec<KafkaError> {
+fn replace(client: &mut KafkaClient, resources: &[ResourceConfigs<'_>], validate_only: bool) -> Vec<KafkaError> {
     let resources: Vec<_> = resources
         .iter()
         .map(|(resource_type, resource_name, configs)| AlterConfigsResource {
@@ -380,7 +380,7 @@ fn a_resource_gets_all_changes_or_none() {
     assert_eq!(change_of(&mut client, topic, &legal, false), KafkaError::NONE);
     assert_eq!(setting(&mut client, "orders", "max.message.bytes"), ("2000".to_owned(), config_source::TOPIC));
     assert_eq!(setting(&mut client, "orders", "segment.bytes").1, config_source::DEFAULT);
-    let resources: &[Whole<'_>] = &[
+    let resources: &[ResourceConfigs<'_>] = &[
         (resource_type::TOPIC, "orders", &[("segment.bytes", None)]),
         (resource_type::TOPIC, "nowhere", &[]),
         (resource_type::BROKER, "0", &[]),

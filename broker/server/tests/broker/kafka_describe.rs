@@ -37,8 +37,9 @@ fn the_cluster_its_disk_and_its_epochs_are_described() {
     let moving: ListPartitionReassignmentsResponse<'_> = response.decode();
     assert!(moving.error_code == KafkaError::NONE && moving.topics.is_empty());
     let all = DescribeClusterRequest { include_cluster_authorized_operations: true, ..Default::default() };
-    let operations =
-        |response: &support::kafka::Raw| response.decode::<DescribeClusterResponse<'_>>().cluster_authorized_operations;
+    let operations = |response: &support::kafka::RawResponse| {
+        response.decode::<DescribeClusterResponse<'_>>().cluster_authorized_operations
+    };
     assert_eq!(operations(&client.ask(0, &all)), 8096, "what a cluster without authorization allows in Kafka");
     assert_eq!(operations(&client.ask(0, &DescribeClusterRequest::default())), AUTHORIZED_OPERATIONS_NONE);
 }

@@ -53,7 +53,7 @@ fn join_request<'a>(group_id: &'a str, member_id: &'a str) -> JoinGroupRequest<'
 }
 
 #[derive(Clone, Default)]
-struct Joined {
+struct JoinResult {
     error: KafkaError,
     member_id: String,
     leader: String,
@@ -61,13 +61,13 @@ struct Joined {
     members: usize,
 }
 
-fn join(client: &mut KafkaClient, group_id: &str, member_id: &str) -> Joined {
+fn join(client: &mut KafkaClient, group_id: &str, member_id: &str) -> JoinResult {
     let response = client.ask(9, &join_request(group_id, member_id));
     joined(&response.decode())
 }
 
-fn joined(response: &JoinGroupResponse<'_>) -> Joined {
-    Joined {
+fn joined(response: &JoinGroupResponse<'_>) -> JoinResult {
+    JoinResult {
         error: response.error_code,
         member_id: response.member_id.to_owned(),
         leader: response.leader.to_owned(),
@@ -77,7 +77,7 @@ fn joined(response: &JoinGroupResponse<'_>) -> Joined {
 }
 
 /// Joins an empty group and syncs as its leader.
-fn join_alone(client: &mut KafkaClient, group_id: &str) -> Joined {
+fn join_alone(client: &mut KafkaClient, group_id: &str) -> JoinResult {
     let first = join(client, group_id, "");
     assert_eq!(first.error, KafkaError::MEMBER_ID_REQUIRED);
     let second = join(client, group_id, &first.member_id);
@@ -98,7 +98,7 @@ fn join_alone(client: &mut KafkaClient, group_id: &str) -> Joined {
     second
 }
 
-fn heartbeat(client: &mut KafkaClient, group_id: &str, member: &Joined) -> KafkaError {
+fn heartbeat(client: &mut KafkaClient, group_id: &str, member: &JoinResult) -> KafkaError {
     let asked = HeartbeatRequest {
         group_id,
         generation_id: member.generation,
@@ -111,7 +111,7 @@ fn heartbeat(client: &mut KafkaClient, group_id: &str, member: &Joined) -> Kafka
 fn commit(
     client: &mut KafkaClient,
     group_id: &str,
-    member: Option<&Joined>,
+    member: Option<&JoinResult>,
     topic: &str,
     partitions: &[(i32, i64, &str)],
 ) -> Vec<KafkaError> {
@@ -123,7 +123,7 @@ fn commit_in<'a>(
     version: i16,
     client: &mut KafkaClient,
     group_id: &str,
-    member: Option<&Joined>,
+    member: Option<&JoinResult>,
     topic: &str,
     partitions: &[(i32, i64, &'a str)],
 ) -> Vec<KafkaError> {
@@ -198,7 +198,7 @@ fn groups_with_members_and_offsets_survive_a_restart() {
     let dir = directory();
     // Enough names that every shard has some of the groups.
     let names: Vec<String> = (0..12).map(|number| format!("group-{number}")).collect();
-    let members: Vec<Joined> = {
+    let members: Vec<JoinResult> = {
         let broker = start(dir.path(), 3);
         let mut client = KafkaClient::connect(&broker);
         client.create("orders");
@@ -206,7 +206,7 @@ fn groups_with_members_and_offsets_survive_a_restart() {
         assert_eq!(list(&mut client, &[]), []);
         let asked: Vec<&str> = names.iter().map(String::as_str).collect();
         assert_eq!(find(&mut client, &asked), vec![KafkaError::NONE; names.len()]);
-        let members: Vec<Joined> = names.iter().map(|name| join_alone(&mut client, name)).collect();
+        let members: Vec<JoinResult> = names.iter().map(|name| join_alone(&mut client, name)).collect();
         for (number, (name, member)) in names.iter().zip(&members).enumerate() {
             assert_eq!(heartbeat(&mut client, name, member), KafkaError::NONE);
             let partitions = [(0, 40 + number as i64, "mine"), (7, 1, ""), (-1, 1, "")];
@@ -215,7 +215,7 @@ fn groups_with_members_and_offsets_survive_a_restart() {
             let expected = [KafkaError::NONE, unknown, unknown];
             assert_eq!(outcome, expected, "each partition has its own result");
             assert_eq!(commit(&mut client, name, None, "orders", &[(0, 1, "")]), [KafkaError::UNKNOWN_MEMBER_ID]);
-            let stale = Joined { generation: member.generation + 1, ..member.clone() };
+            let stale = JoinResult { generation: member.generation + 1, ..member.clone() };
             assert_eq!(
                 commit(&mut client, name, Some(&stale), "orders", &[(0, 1, "")]),
                 [KafkaError::ILLEGAL_GENERATION]
@@ -342,7 +342,7 @@ fn a_member_of_an_unknown_group_cannot_commit() {
     let mut client = KafkaClient::connect(&broker);
     client.create("orders");
     find(&mut client, &["gone"]);
-    let member = Joined {
+    let member = JoinResult {
         error: KafkaError::NONE,
         member_id: "somebody".to_owned(),
         leader: String::new(),
@@ -464,7 +464,7 @@ fn the_offsets_topic_is_internal_and_refuses_writes_from_clients() {
 }
 
 /// The state of a KIP-848 member in its client.
-struct Assigned {
+struct MemberState {
     error: KafkaError,
     epoch: i32,
     /// Partition numbers of the only topic. `None` if the response had no assignment.
@@ -472,7 +472,13 @@ struct Assigned {
 }
 
 /// Sends a heartbeat. A member that joins sends all fields, and later only its partitions.
-fn beat(client: &mut KafkaClient, member_id: &str, epoch: i32, topic_id: TopicId, owned: Option<&[i32]>) -> Assigned {
+fn beat(
+    client: &mut KafkaClient,
+    member_id: &str,
+    epoch: i32,
+    topic_id: TopicId,
+    owned: Option<&[i32]>,
+) -> MemberState {
     let topics = owned
         .filter(|owned| !owned.is_empty())
         .map(|owned| MemberTopic { topic_id, partitions: owned.iter().copied().collect() });
@@ -490,7 +496,7 @@ fn beat(client: &mut KafkaClient, member_id: &str, epoch: i32, topic_id: TopicId
     let partitions = response.assignment.as_ref().map(|assignment| {
         assignment.topic_partitions.iter().flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>()).collect()
     });
-    Assigned { error: response.error_code, epoch: response.member_epoch, partitions }
+    MemberState { error: response.error_code, epoch: response.member_epoch, partitions }
 }
 
 fn topic_id(client: &mut KafkaClient, name: &str) -> TopicId {
@@ -534,7 +540,7 @@ fn the_broker_assigns_and_moves_partitions_and_a_restart_causes_no_rebalance() {
         assert_eq!(all, [0, 1, 2, 3]);
         let fenced = beat(&mut client, "two", 77, orders, None);
         assert_eq!(fenced.error, KafkaError::FENCED_MEMBER_EPOCH);
-        let late = Joined { member_id: "two".to_owned(), generation: 77, ..Joined::default() };
+        let late = JoinResult { member_id: "two".to_owned(), generation: 77, ..JoinResult::default() };
         let refused = commit(&mut client, "assigned", Some(&late), "orders", &[(0, 1, "")]);
         assert_eq!(refused, [KafkaError::UNSUPPORTED_VERSION], "version 8 has no error for it");
         let asked = ConsumerGroupDescribeRequest {
@@ -561,7 +567,7 @@ fn the_broker_assigns_and_moves_partitions_and_a_restart_causes_no_rebalance() {
 }
 
 /// Lets a second member join and wait for the first one, which does not rejoin.
-fn wait_for_the_first(broker: &RunningBroker) -> (KafkaClient, KafkaClient, Joined) {
+fn wait_for_the_first(broker: &RunningBroker) -> (KafkaClient, KafkaClient, JoinResult) {
     let (mut one, mut two) = (KafkaClient::connect(broker), KafkaClient::connect(broker));
     find(&mut one, &["shared"]);
     let first = join_alone(&mut one, "shared");

@@ -14,7 +14,7 @@ use ouzel_protocol::{Codec, TopicId};
 
 use crate::support::http::Node;
 use crate::support::kafka::{
-    Fetched, KafkaClient, as_sent, batch, fetch_request, fetch_result, fetched, produce_request, produce_result,
+    FetchResult, KafkaClient, as_sent, batch, fetch_request, fetch_result, fetched, produce_request, produce_result,
     session_request, start,
 };
 use crate::support::{Client, directory};
@@ -40,7 +40,7 @@ fn broker_with(dir: &tempfile::TempDir, shards: u16, topics: &[(&str, u32)]) -> 
     broker
 }
 
-fn ask(client: &mut KafkaClient, request: &FetchRequest<'_>) -> Fetched {
+fn ask(client: &mut KafkaClient, request: &FetchRequest<'_>) -> FetchResult {
     fetched(&client.ask(VERSION, request))
 }
 
@@ -52,8 +52,8 @@ fn opened(client: &mut KafkaClient, partitions: &[(&str, i32, i64)]) -> i32 {
     response.session_id
 }
 
-fn refusal(error: KafkaError) -> Fetched {
-    Fetched { error, session_id: 0, partitions: Vec::new() }
+fn refusal(error: KafkaError) -> FetchResult {
+    FetchResult { error, session_id: 0, partitions: Vec::new() }
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn a_session_returns_only_the_changes_of_its_partitions() {
         assert!(first.error.is_none() && first.session_id > 0, "{first:?}");
         assert_eq!(first.partitions.len(), 4, "all of it the first time");
         let id = first.session_id;
-        let nothing = Fetched { error: KafkaError::NONE, session_id: id, partitions: Vec::new() };
+        let nothing = FetchResult { error: KafkaError::NONE, session_id: id, partitions: Vec::new() };
         assert_eq!(ask(&mut client, session_request((id, 1), &[], &[])), nothing);
         client.produce("orders", 1, &sent);
         let news = ask(&mut client, session_request((id, 2), &[], &[]));
@@ -115,7 +115,7 @@ fn partitions_are_added_to_a_session_and_removed() {
     let nothing = ask(&mut client, &session_request((id, 3), &[], &[("orders", 1), ("lines", 0)]));
     assert_eq!(
         nothing,
-        Fetched { error: KafkaError::NONE, session_id: 0, partitions: Vec::new() },
+        FetchResult { error: KafkaError::NONE, session_id: 0, partitions: Vec::new() },
         "nothing is left of it"
     );
     let gone = ask(&mut client, &session_request((id, 4), &[], &[]));
@@ -174,7 +174,7 @@ fn pipelined_requests_of_a_session_are_handled_in_their_order() {
     assert_eq!(fetched(&client.receive(ApiKey::Fetch, VERSION)).with_records(), [("orders", 1)]);
     assert!(produce_result(&client.receive(ApiKey::Produce, 8)).error_code.is_none());
     let [second, again, third] = [(); 3].map(|()| fetched(&client.receive(ApiKey::Fetch, VERSION)));
-    let nothing = Fetched { error: KafkaError::NONE, session_id: id, partitions: Vec::new() };
+    let nothing = FetchResult { error: KafkaError::NONE, session_id: id, partitions: Vec::new() };
     assert_eq!(second, nothing, "it had passed over what the first one read");
     assert_eq!(again, refusal(KafkaError::INVALID_FETCH_SESSION_EPOCH));
     assert_eq!(third, nothing);

@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 
-use ouzel_broker::{Advertised, BrokerConfig, ListenerConfig, ListenerProtocol};
+use ouzel_broker::{AdvertisedAddress, BrokerConfig, ListenerConfig, ListenerProtocol};
 use ouzel_protocol::kafka::{
     DescribeClusterRequest, DescribeClusterResponse, DescribeConfigsRequest, DescribeConfigsResource,
     DescribeConfigsResponse, FindCoordinatorRequest, FindCoordinatorResponse, MetadataRequest, MetadataResponse,
@@ -20,8 +20,8 @@ fn named(name: &str, protocol: ListenerProtocol) -> ListenerConfig {
     ListenerConfig { name: name.to_owned(), protocol, bind: SocketAddr::from(FREE) }
 }
 
-fn advertised(listener: Option<&str>, host: &str, port: Option<u16>) -> Advertised {
-    Advertised { listener: listener.map(str::to_owned), host: host.to_owned(), port }
+fn advertised(listener: Option<&str>, host: &str, port: Option<u16>) -> AdvertisedAddress {
+    AdvertisedAddress { listener: listener.map(str::to_owned), host: host.to_owned(), port }
 }
 
 /// Returns the address of this broker from each response that reports one.

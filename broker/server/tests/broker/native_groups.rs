@@ -54,12 +54,12 @@ fn living<'a>(
 
 /// The outcome of a heartbeat: the epoch, and the partitions of the only topic if they changed.
 #[derive(Debug, PartialEq, Eq)]
-struct Told {
+struct HeartbeatResult {
     epoch: i32,
     partitions: Option<Vec<i32>>,
 }
 
-fn heartbeat(client: &mut Client, request: &ConsumerGroupHeartbeatRequest<'_>) -> Result<Told, KafkaError> {
+fn heartbeat(client: &mut Client, request: &ConsumerGroupHeartbeatRequest<'_>) -> Result<HeartbeatResult, KafkaError> {
     let response = client.control(1, request);
     let response: ConsumerGroupHeartbeatResponse<'_> = response.decode();
     if !response.error_code.is_none() {
@@ -74,7 +74,7 @@ fn heartbeat(client: &mut Client, request: &ConsumerGroupHeartbeatRequest<'_>) -
         let topics = assignment.topic_partitions.iter();
         topics.flat_map(|topic| Vec::from_iter(&topic.partitions)).collect()
     });
-    Ok(Told { epoch: response.member_epoch, partitions })
+    Ok(HeartbeatResult { epoch: response.member_epoch, partitions })
 }
 
 /// Commits offsets of `(topic id, partition, offset)` as a member, or as a client without a group.

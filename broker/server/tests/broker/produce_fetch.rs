@@ -142,11 +142,11 @@ fn a_long_poll_is_woken_by_a_produce_on_its_own_and_on_another_shard() {
     broker.stop().expect("a clean stop");
 }
 
-trait ViaMetadata {
+trait MetadataLookup {
     fn topic_via_metadata(&mut self, name: &str) -> TopicId;
 }
 
-impl ViaMetadata for Client {
+impl MetadataLookup for Client {
     fn topic_via_metadata(&mut self, name: &str) -> TopicId {
         self.topic(name).topic_id
     }

@@ -1,6 +1,6 @@
 //! Tests of starts and stops: records survive, leader epochs rise, and illegal starts are refused.
 
-use ouzel_broker::{BrokerConfig, StartError, StartedAfter, StopError};
+use ouzel_broker::{BrokerConfig, PreviousShutdown, StartError, StopError};
 use ouzel_protocol::{ErrorCode, OffsetSpec};
 
 use crate::support::{Client, batch, config, directory, fetch_one, numbered, start, try_start};
@@ -153,18 +153,18 @@ fn a_stop_completes_the_requests_in_flight_and_loses_no_record() {
 fn a_start_reports_whether_it_follows_a_clean_stop_or_a_crash() {
     let dir = directory();
     let broker = start(dir.path(), 2);
-    assert_eq!(broker.recovery().after, StartedAfter::Nothing);
+    assert_eq!(broker.recovery().after, PreviousShutdown::Nothing);
     broker.stop().expect("a clean stop");
     let broker = start(dir.path(), 2);
-    assert_eq!(broker.recovery().after, StartedAfter::CleanStop);
+    assert_eq!(broker.recovery().after, PreviousShutdown::CleanStop);
     // The broker is dropped without a stop. The marker of the previous clean stop must not count any more.
     drop(broker);
     let broker = start_when_free(dir.path());
-    assert_eq!(broker.recovery().after, StartedAfter::Crash);
+    assert_eq!(broker.recovery().after, PreviousShutdown::Crash);
     broker.stop().expect("a clean stop");
     std::fs::write(dir.path().join("clean-stop"), b"noise").expect("the file is ours");
     let broker = start(dir.path(), 2);
-    assert_eq!(broker.recovery().after, StartedAfter::Crash, "a damaged mark is none");
+    assert_eq!(broker.recovery().after, PreviousShutdown::Crash, "a damaged mark is none");
     broker.stop().expect("a clean stop");
 }
 
@@ -201,6 +201,6 @@ fn an_ended_shard_is_reported_to_clients_and_by_the_stop() {
     let refusal = broker.stop().expect_err("a shard was lost");
     assert!(matches!(refusal, StopError::ShardEnded { shard: 1, .. }), "{refusal}");
     let broker = start(dir.path(), 2);
-    assert_eq!(broker.recovery().after, StartedAfter::Crash);
+    assert_eq!(broker.recovery().after, PreviousShutdown::Crash);
     broker.stop().expect("a clean stop");
 }

@@ -9,7 +9,7 @@ use ouzel_protocol::kafka::{
     ListOffsetsTopic, Message, ProducePartition, ProduceRequest, ProduceResponse, ProduceTopic, Records, resource_type,
 };
 
-use crate::support::kafka::{KafkaClient, Raw, batch};
+use crate::support::kafka::{KafkaClient, RawResponse, batch};
 use crate::support::scene::{Scene, patient};
 
 /// Number of elements in requests for data and in administrative requests. The limits of the broker are somewhat
@@ -18,7 +18,7 @@ const DATA_ELEMENTS: usize = 200_000;
 const ADMIN_ELEMENTS: usize = 60_000;
 
 /// Sends a request and returns its response. Checks that another client is served in the meantime.
-fn asked<'a, M: Message<'a>>(scene: &mut Scene, version: i16, request: &M) -> Raw {
+fn asked<'a, M: Message<'a>>(scene: &mut Scene, version: i16, request: &M) -> RawResponse {
     let mut client = KafkaClient::connect(&scene.broker);
     client.send(version, request);
     scene.serves();

@@ -36,13 +36,13 @@ pub struct KafkaClient {
 }
 
 /// An encoded response. It is decoded with the version of its request.
-pub struct Raw {
+pub struct RawResponse {
     pub api: ApiKey,
     pub version: i16,
     pub frame: Vec<u8>,
 }
 
-impl Raw {
+impl RawResponse {
     pub fn correlation_id(&self) -> i32 {
         decode_response_header(self.api, self.version, &self.frame).expect("a response header").0
     }
@@ -72,12 +72,12 @@ impl KafkaClient {
     }
 
     /// Receives the next response, which must belong to a request with this API and version.
-    pub fn receive(&mut self, api: ApiKey, version: i16) -> Raw {
-        Raw { api, version, frame: read_frame(&mut self.stream) }
+    pub fn receive(&mut self, api: ApiKey, version: i16) -> RawResponse {
+        RawResponse { api, version, frame: read_frame(&mut self.stream) }
     }
 
     /// Sends a request and returns its response.
-    pub fn ask<'a, M: Message<'a>>(&mut self, version: i16, request: &M) -> Raw {
+    pub fn ask<'a, M: Message<'a>>(&mut self, version: i16, request: &M) -> RawResponse {
         let correlation_id = self.send(version, request);
         let response = self.receive(M::API, version);
         assert_eq!(response.correlation_id(), correlation_id);
@@ -122,7 +122,7 @@ pub fn produce_request<'a>(topic: &'a str, partition: i32, batch: &'a [u8], acks
     ProduceRequest { acks, timeout_ms: 1000, topic_data: [topic].into_iter().collect(), ..ProduceRequest::default() }
 }
 
-pub fn produce_result(response: &Raw) -> ProducePartitionResponse<'static> {
+pub fn produce_result(response: &RawResponse) -> ProducePartitionResponse<'static> {
     let topic = response.decode::<ProduceResponse<'_>>().responses.iter().next().expect("one topic");
     let result = topic.partition_responses.iter().next().expect("one partition");
     ProducePartitionResponse {
@@ -148,7 +148,7 @@ pub fn fetch_request(topic: &str, partition: i32, offset: i64, max_wait_ms: i32)
     }
 }
 
-pub fn fetch_result(response: &Raw) -> (FetchPartitionResponse<'static>, Vec<u8>) {
+pub fn fetch_result(response: &RawResponse) -> (FetchPartitionResponse<'static>, Vec<u8>) {
     let topic = response.decode::<FetchResponse<'_>>().responses.iter().next().expect("one topic");
     let result = topic.partitions.iter().next().expect("one partition");
     let records = result.records.bytes().unwrap_or_default().to_vec();
@@ -200,7 +200,7 @@ pub fn session_request<'a>(
 
 /// The response to a fetch.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Fetched {
+pub struct FetchResult {
     pub error: KafkaError,
     pub session_id: i32,
     pub partitions: Vec<FetchedPartition>,
@@ -217,7 +217,7 @@ pub struct FetchedPartition {
     pub records: Vec<u8>,
 }
 
-impl Fetched {
+impl FetchResult {
     /// Returns the partitions with records.
     pub fn with_records(&self) -> Vec<(&str, i32)> {
         let has_records = |partition: &&FetchedPartition| !partition.records.is_empty();
@@ -230,7 +230,7 @@ impl Fetched {
     }
 }
 
-pub fn fetched(response: &Raw) -> Fetched {
+pub fn fetched(response: &RawResponse) -> FetchResult {
     let fetched: FetchResponse<'_> = response.decode();
     let mut partitions = Vec::new();
     for topic in &fetched.responses {
@@ -243,7 +243,7 @@ pub fn fetched(response: &Raw) -> Fetched {
             records: partition.records.bytes().unwrap_or_default().to_vec(),
         }));
     }
-    Fetched { error: fetched.error_code, session_id: fetched.session_id, partitions }
+    FetchResult { error: fetched.error_code, session_id: fetched.session_id, partitions }
 }
 
 /// Returns a Kafka batch with these values and the timestamps 1000, 1001, ...

@@ -13,13 +13,13 @@ static WRITTEN: Mutex<String> = Mutex::new(String::new());
 pub fn keep() {
     static STARTED: OnceLock<()> = OnceLock::new();
     STARTED.get_or_init(|| {
-        tracing_subscriber::fmt().with_max_level(Level::DEBUG).with_ansi(false).with_writer(|| Keeper).init();
+        tracing_subscriber::fmt().with_max_level(Level::DEBUG).with_ansi(false).with_writer(|| LogCapture).init();
     });
 }
 
-struct Keeper;
+struct LogCapture;
 
-impl Write for Keeper {
+impl Write for LogCapture {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         WRITTEN.lock().unwrap_or_else(PoisonError::into_inner).push_str(&String::from_utf8_lossy(bytes));
         Ok(bytes.len())

@@ -151,10 +151,10 @@ impl Client {
     }
 
     /// Sends one of Kafka's requests and returns its response.
-    pub fn control<'a, M: Message<'a>>(&mut self, version: i16, request: &M) -> kafka::Raw {
+    pub fn control<'a, M: Message<'a>>(&mut self, version: i16, request: &M) -> kafka::RawResponse {
         let body = self
             .call(Api::Control, |out| encode_control(out, version, "test", request).expect("the version carries it"));
-        kafka::Raw { api: M::API, version, frame: body.to_vec() }
+        kafka::RawResponse { api: M::API, version, frame: body.to_vec() }
     }
 
     pub fn create(&mut self, name: &str, partitions: u32, configs: &[(&str, &str)]) -> Outcome {

@@ -3,7 +3,7 @@
 
 use std::net::Ipv6Addr;
 
-use ouzel_broker::Advertised;
+use ouzel_broker::AdvertisedAddress;
 
 /// The port for other nodes, unless an address has another one.
 pub(super) const PEER_PORT: u16 = 9492;
@@ -41,14 +41,14 @@ pub(super) fn check_listeners(list: &str) -> Result<(), String> {
 
 /// Parses the advertised addresses: `HOST` or `HOST:PORT`, each optionally after `NAME=`, the name of a listener.
 /// Returns an empty list for `auto`.
-pub(super) fn advertised(list: &str) -> Result<Vec<Advertised>, String> {
+pub(super) fn advertised(list: &str) -> Result<Vec<AdvertisedAddress>, String> {
     if list == "auto" {
         return Ok(Vec::new());
     }
     let each = named(list).map(|(name, address)| {
         let (host, port) =
             host_and_port(address).ok_or_else(|| format!("`{address}` is neither HOST nor HOST:PORT"))?;
-        Ok(Advertised { listener: name.map(str::to_owned), host: host.to_owned(), port })
+        Ok(AdvertisedAddress { listener: name.map(str::to_owned), host: host.to_owned(), port })
     });
     each.collect()
 }

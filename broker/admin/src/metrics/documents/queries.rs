@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use promql_parser::label::Labels as Named;
+use promql_parser::label::Labels as PathParams;
 use promql_parser::parser::token::{T_BOTTOMK, T_COUNT_VALUES, T_LIMIT_RATIO, T_LIMITK, T_LOR, T_TOPK};
 use promql_parser::parser::value::ValueType;
 use promql_parser::parser::{
@@ -140,11 +140,11 @@ fn combined(binary: &BinaryExpr) -> Result<Labels, String> {
     }
 }
 
-fn names(named: &Named) -> impl Iterator<Item = &str> {
+fn names(named: &PathParams) -> impl Iterator<Item = &str> {
     named.labels.iter().map(String::as_str)
 }
 
-fn owned(named: &Named) -> Labels {
+fn owned(named: &PathParams) -> Labels {
     named.labels.iter().cloned().collect()
 }
 

@@ -11,7 +11,8 @@ use super::*;
 const ID: i32 = 77;
 const PLENTY: usize = usize::MAX;
 /// A finding without records and errors. It is news only once.
-const IDLE: Finding = Finding { error: KafkaError::NONE, high_watermark: 5, log_start: 0, records_bytes: 0 };
+const IDLE: PartitionResult =
+    PartitionResult { error: KafkaError::NONE, high_watermark: 5, log_start: 0, records_bytes: 0 };
 
 fn asks<'a>(session_id: i32, session_epoch: i32, partitions: &[(&'a str, i32, i64)]) -> FetchRequest<'a> {
     let topic = |&(topic, partition, fetch_offset): &(&'a str, i32, i64)| FetchTopic {
@@ -43,7 +44,7 @@ fn take_up(
     new_id: i32,
     bytes_max: usize,
 ) -> Result<Option<FetchSession>, KafkaError> {
-    FetchSession::take_up(kept, fetch, TopicsBy::Name, new_id, bytes_max)
+    FetchSession::take_up(kept, fetch, TopicNaming::Name, new_id, bytes_max)
 }
 
 /// Returns a session of these partitions, as its connection keeps it after the first response.
@@ -129,19 +130,19 @@ fn partitions_are_added_changed_and_forgotten() {
 fn a_partition_is_news_with_records_an_error_or_a_new_offset_and_after_an_error() {
     let mut session = kept(&[("orders", 0, 0)]).expect("a session");
     let error = KafkaError::UNKNOWN_TOPIC_OR_PARTITION;
-    let unknown = Finding { error, high_watermark: -1, log_start: -1, ..IDLE };
+    let unknown = PartitionResult { error, high_watermark: -1, log_start: -1, ..IDLE };
     let cases = [
         (IDLE, true, "the first time"),
         (IDLE, false, "nothing changed"),
-        (Finding { records_bytes: 1, ..IDLE }, true, "records"),
+        (PartitionResult { records_bytes: 1, ..IDLE }, true, "records"),
         (IDLE, false, "nothing changed"),
-        (Finding { high_watermark: 6, ..IDLE }, true, "another high watermark"),
-        (Finding { high_watermark: 6, log_start: 1, ..IDLE }, true, "another log start"),
-        (Finding { high_watermark: 6, log_start: 1, ..IDLE }, false, "nothing changed"),
+        (PartitionResult { high_watermark: 6, ..IDLE }, true, "another high watermark"),
+        (PartitionResult { high_watermark: 6, log_start: 1, ..IDLE }, true, "another log start"),
+        (PartitionResult { high_watermark: 6, log_start: 1, ..IDLE }, false, "nothing changed"),
         (unknown, true, "an error"),
         (unknown, true, "the same error"),
         (IDLE, true, "the error went away"),
-        (Finding { error: KafkaError::FENCED_LEADER_EPOCH, ..IDLE }, true, "an error with the same offsets"),
+        (PartitionResult { error: KafkaError::FENCED_LEADER_EPOCH, ..IDLE }, true, "an error with the same offsets"),
         (IDLE, true, "that one too"),
         (IDLE, false, "nothing changed"),
     ];
@@ -158,7 +159,7 @@ fn partitions_that_had_records_are_read_last_in_the_next_fetch() {
         // As with a limit of bytes: only the first partition has records. The others have a new high watermark at most.
         for position in 0..4 {
             let records_bytes = usize::from(position == 0);
-            session.note(position, &Finding { records_bytes, high_watermark: 9, ..IDLE });
+            session.note(position, &PartitionResult { records_bytes, high_watermark: 9, ..IDLE });
         }
         served.push(reads(&session)[0].2);
         session.take_turns();
@@ -166,7 +167,7 @@ fn partitions_that_had_records_are_read_last_in_the_next_fetch() {
     assert_eq!(served, [0, 1, 2, 3, 0, 1, 2, 3]);
     // Partitions that move together keep their order.
     for position in 0..4 {
-        session.note(position, &Finding { records_bytes: usize::from(position % 2 == 0), ..IDLE });
+        session.note(position, &PartitionResult { records_bytes: usize::from(position % 2 == 0), ..IDLE });
     }
     session.take_turns();
     assert_eq!(reads(&session).iter().map(|entry| entry.2).collect::<Vec<_>>(), [1, 3, 0, 2]);
@@ -176,7 +177,7 @@ fn partitions_that_had_records_are_read_last_in_the_next_fetch() {
 fn a_response_lists_partitions_with_news_by_topic() {
     let session = kept(&[("a", 0, 0), ("a", 1, 0), ("b", 4, 0), ("a", 2, 0)]).expect("a session");
     let findings: Vec<_> = [0, 1, 2, 3].map(|position| (position, IDLE)).into();
-    let told = |findings: &[(usize, Finding)]| -> Vec<(String, Vec<i32>)> {
+    let told = |findings: &[(usize, PartitionResult)]| -> Vec<(String, Vec<i32>)> {
         let numbers = |topic: &FetchTopicResponse<'_>| {
             topic.partitions.iter().map(|partition| partition.partition_index).collect()
         };
@@ -273,12 +274,12 @@ fn a_session_with_topic_ids_refuses_names_and_the_reverse() {
     let take = |kept: &mut Option<FetchSession>, request: &FetchRequest<'_>, topics_by| {
         FetchSession::take_up(kept, request, topics_by, ID, PLENTY)
     };
-    let mut kept = take(&mut None, &request(0, &[(1, 0), (2, 0)]), TopicsBy::Id).expect("a new one");
-    let refused = take(&mut kept, &asks(ID, 1, &[]), TopicsBy::Name);
+    let mut kept = take(&mut None, &request(0, &[(1, 0), (2, 0)]), TopicNaming::Id).expect("a new one");
+    let refused = take(&mut kept, &asks(ID, 1, &[]), TopicNaming::Name);
     assert_eq!(code(refused), Some(KafkaError::FETCH_SESSION_TOPIC_ID_ERROR));
     let gone = ForgottenTopic { topic_id: TopicId(1), partitions: [0].into(), ..ForgottenTopic::default() };
     let changed = FetchRequest { forgotten_topics_data: [gone].into(), ..request(1, &[(2, 7), (3, 5)]) };
-    let session = take(&mut kept, &changed, TopicsBy::Id).expect("it goes on").expect("a session");
+    let session = take(&mut kept, &changed, TopicNaming::Id).expect("it goes on").expect("a session");
     let reads: Vec<_> =
         session.partitions().iter().map(|cached| (cached.at().topic_id.0, cached.read.offset.0)).collect();
     assert_eq!(reads, [(2, 7), (3, 5)]);
@@ -288,7 +289,7 @@ fn a_session_with_topic_ids_refuses_names_and_the_reverse() {
     let told: Vec<u128> = session.responses(&findings, &responses).iter().map(|topic| topic.topic_id.0).collect();
     assert_eq!(told, [2, 3]);
     let mut kept = self::kept(&[("orders", 0, 0)]);
-    let refused = take(&mut kept, &request(1, &[]), TopicsBy::Id);
+    let refused = take(&mut kept, &request(1, &[]), TopicNaming::Id);
     assert_eq!(code(refused), Some(KafkaError::FETCH_SESSION_TOPIC_ID_ERROR));
     assert!(kept.is_some());
 }
@@ -314,7 +315,7 @@ fn step(rng: &mut SmallRng, model: &mut Model, kept: &mut Option<FetchSession>, 
     let Some(mut session) = take_up(kept, &request, 0, PLENTY).expect("the next epoch") else { return };
     let with_records: Vec<bool> = model.iter().map(|_| rng.random_bool(0.3)).collect();
     for (position, has_records) in with_records.iter().enumerate() {
-        session.note(position, &Finding { records_bytes: usize::from(*has_records), ..IDLE });
+        session.note(position, &PartitionResult { records_bytes: usize::from(*has_records), ..IDLE });
     }
     session.take_turns();
     let mut flags = with_records.iter();

@@ -8,10 +8,10 @@ use ouzel_protocol::kafka::{
     ListedGroup,
 };
 
-use crate::groups::errors::{self, Unavailable};
+use crate::groups::errors::{self, CoordinatorError};
 use crate::groups::{at_coordinator, list as list_groups, offsets_topic};
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 
 /// First version in which a missing group is an error (KIP-1043). Earlier versions describe the group as dead.
 const NOT_FOUND_FROM: i16 = 6;
@@ -19,7 +19,7 @@ const NOT_FOUND_FROM: i16 = 6;
 /// (8).
 pub(super) const GROUP_OPERATIONS: i32 = 0b1_0100_1000;
 
-pub(super) async fn describe(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn describe(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: DescribeGroupsRequest<'_> = request.message()?;
     let found = describe_each(connection, asked.groups.iter(), GroupCoordinator::describe_classic).await;
     let operations = if asked.include_authorized_operations { GROUP_OPERATIONS } else { AUTHORIZED_OPERATIONS_NONE };
@@ -47,7 +47,7 @@ pub(super) async fn describe_each<'a, R: Send + 'static>(
     connection: &KafkaConnection,
     group_ids: impl Iterator<Item = &'a str>,
     describe: fn(&GroupCoordinator, &str) -> Option<R>,
-) -> Vec<Result<Option<R>, Unavailable>> {
+) -> Vec<Result<Option<R>, CoordinatorError>> {
     let mut found = Vec::new();
     for group_id in group_ids {
         let id = group_id.to_owned();
@@ -56,7 +56,7 @@ pub(super) async fn describe_each<'a, R: Send + 'static>(
         });
         found.push(match responded.await.flatten() {
             // Without `__consumer_offsets` there is no group at all.
-            Err(Unavailable::NotHere) if offsets_topic(&connection.state).is_none() => Ok(None),
+            Err(CoordinatorError::NotHere) if offsets_topic(&connection.state).is_none() => Ok(None),
             responded => responded,
         });
     }
@@ -82,7 +82,7 @@ fn described<'a>(group: &'a GroupDescription, blank: DescribedGroup<'a>) -> Desc
     }
 }
 
-pub(super) async fn list(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn list(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: ListGroupsRequest<'_> = request.message()?;
     let owned = |filter: Vec<&str>| filter.into_iter().map(str::to_owned).collect::<Vec<_>>();
     let (states, kinds) = (owned(asked.states_filter.iter().collect()), owned(asked.types_filter.iter().collect()));
@@ -100,7 +100,7 @@ pub(super) async fn list(connection: &KafkaConnection, request: &KafkaRequest, t
     )
 }
 
-pub(super) async fn delete(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn delete(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: DeleteGroupsRequest<'_> = request.message()?;
     let mut results = Vec::with_capacity(asked.groups_names.len());
     for group_id in &asked.groups_names {
@@ -112,7 +112,9 @@ pub(super) async fn delete(connection: &KafkaConnection, request: &KafkaRequest,
             Ok(Response::DeleteGroup(Ok(()))) => KafkaError::NONE,
             Ok(Response::DeleteGroup(Err(error))) => errors::of_group(&error),
             Ok(other) => unreachable!("a deletion got the response {other:?}"),
-            Err(Unavailable::NotHere) if offsets_topic(&connection.state).is_none() => KafkaError::GROUP_ID_NOT_FOUND,
+            Err(CoordinatorError::NotHere) if offsets_topic(&connection.state).is_none() => {
+                KafkaError::GROUP_ID_NOT_FOUND
+            }
             Err(error) => errors::of_unavailable(error),
         };
         results.push(DeletedGroup { group_id, error_code });

@@ -16,12 +16,12 @@ use ouzel_protocol::kafka::{
 };
 use ouzel_protocol::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 
-use super::{Encoded, Frame, at_group};
-use crate::groups::errors::{self, Unavailable};
+use super::{EncodeResult, Frame, at_group};
+use crate::groups::errors::{self, CoordinatorError};
 use crate::groups::{CoordinatorRef, at_coordinator, offsets_topic};
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{Handled, KafkaRequest, Ticket};
-use crate::wire_protocol::TopicsBy;
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::wire_protocol::TopicNaming;
 
 /// First version of OffsetFetch that can ask for several groups.
 const SEVERAL_FROM: i16 = 8;
@@ -32,31 +32,31 @@ const WHOLE_ERROR_FROM: i16 = 2;
 /// First version in which OffsetCommit and OffsetFetch name topics by id.
 const IDS_FROM: i16 = 10;
 
-fn topic_of<'i>(image: &'i MetadataImage, topics_by: TopicsBy, name: &str, topic_id: TopicId) -> Option<&'i Topic> {
+fn topic_of<'i>(image: &'i MetadataImage, topics_by: TopicNaming, name: &str, topic_id: TopicId) -> Option<&'i Topic> {
     let topic = match topics_by {
-        TopicsBy::Name => image.topic_named(name),
-        TopicsBy::Id => image.topic(topic_id),
+        TopicNaming::Name => image.topic_named(name),
+        TopicNaming::Id => image.topic(topic_id),
     };
     topic.map(|topic| &**topic)
 }
 
-fn unknown_topic(topics_by: TopicsBy) -> KafkaError {
+fn unknown_topic(topics_by: TopicNaming) -> KafkaError {
     match topics_by {
-        TopicsBy::Name => KafkaError::UNKNOWN_TOPIC_OR_PARTITION,
-        TopicsBy::Id => KafkaError::UNKNOWN_TOPIC_ID,
+        TopicNaming::Name => KafkaError::UNKNOWN_TOPIC_OR_PARTITION,
+        TopicNaming::Id => KafkaError::UNKNOWN_TOPIC_ID,
     }
 }
 
-pub(super) async fn commit(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn commit(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: OffsetCommitRequest<'_> = request.message()?;
     let refused = |frame: &Frame, error| commit_response(frame, |_, _| Some(error), &[]);
     at_group(connection, request, ticket, asked.group_id, true, commit_here, refused).await
 }
 
-async fn commit_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded {
+async fn commit_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeResult {
     let asked: OffsetCommitRequest<'_> = frame.message()?;
     let image = coordinator.state().topics.image();
-    let topics_by = TopicsBy::of(frame.version, IDS_FROM);
+    let topics_by = TopicNaming::of(frame.version, IDS_FROM);
     let fault = |topic: &OffsetCommitTopic<'_>, partition: &OffsetCommitPartition<'_>| {
         commit_fault(topic_of(&image, topics_by, topic.name, topic.topic_id), topics_by, partition)
     };
@@ -102,7 +102,7 @@ async fn commit_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded 
 /// Returns the error of a partition that is refused before the group sees it.
 fn commit_fault(
     topic: Option<&Topic>,
-    topics_by: TopicsBy,
+    topics_by: TopicNaming,
     partition_request: &OffsetCommitPartition<'_>,
 ) -> Option<KafkaError> {
     let Some(topic) = topic else { return Some(unknown_topic(topics_by)) };
@@ -127,7 +127,7 @@ fn commit_response(
     frame: &Frame,
     fault: impl Fn(&OffsetCommitTopic<'_>, &OffsetCommitPartition<'_>) -> Option<KafkaError>,
     outcomes: &[TopicOutcomes],
-) -> Encoded {
+) -> EncodeResult {
     let asked: OffsetCommitRequest<'_> = frame.message()?;
     let mut outcomes = outcomes.iter();
     let topics = asked.topics.iter().map(|topic| {
@@ -159,22 +159,22 @@ struct FetchedTopic {
 }
 
 /// The topics and partitions that a request wants from one group, or `None` for all.
-type Wanted = Option<Vec<WantedTopic>>;
+type RequestedTopics = Option<Vec<RequestedTopic>>;
 
 /// A topic by name or id, with the indexes of its partitions.
 #[derive(Clone)]
-struct WantedTopic {
+struct RequestedTopic {
     name: String,
     topic_id: TopicId,
     indexes: Vec<i32>,
 }
 
 /// The member that fetches offsets, and its epoch. Only members of groups whose broker assigns partitions send them.
-type Asker = (Option<String>, Generation);
+type MemberIdentity = (Option<String>, Generation);
 
-pub(super) async fn fetch(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn fetch(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: OffsetFetchRequest<'_> = request.message()?;
-    let topics_by = TopicsBy::of(request.version, IDS_FROM);
+    let topics_by = TopicNaming::of(request.version, IDS_FROM);
     if request.version < SEVERAL_FROM {
         let wanted = wanted(asked.topics.as_ref());
         let nobody = (None, Generation::NONE);
@@ -203,8 +203,8 @@ pub(super) async fn fetch(connection: &KafkaConnection, request: &KafkaRequest, 
     ticket.respond(connection, &OffsetFetchResponse { groups: groups.collect(), ..OffsetFetchResponse::default() })
 }
 
-fn wanted(topics: Option<&Array<'_, OffsetFetchTopic<'_>>>) -> Wanted {
-    let topic = |topic: OffsetFetchTopic<'_>| WantedTopic {
+fn wanted(topics: Option<&Array<'_, OffsetFetchTopic<'_>>>) -> RequestedTopics {
+    let topic = |topic: OffsetFetchTopic<'_>| RequestedTopic {
         name: topic.name.to_owned(),
         topic_id: topic.topic_id,
         indexes: topic.partition_indexes.iter().collect(),
@@ -215,9 +215,9 @@ fn wanted(topics: Option<&Array<'_, OffsetFetchTopic<'_>>>) -> Wanted {
 async fn fetch_group(
     connection: &KafkaConnection,
     group_id: &str,
-    (member_id, epoch): Asker,
-    topics_by: TopicsBy,
-    wanted: Wanted,
+    (member_id, epoch): MemberIdentity,
+    topics_by: TopicNaming,
+    wanted: RequestedTopics,
 ) -> Result<Vec<FetchedTopic>, KafkaError> {
     if offsets_topic(&connection.state).is_none() {
         // There is no group at all, so the response has the topics of the request without offsets.
@@ -232,7 +232,7 @@ async fn fetch_group(
         };
         coordinator.read(response).await
     });
-    let responded: Result<Result<_, GroupError>, Unavailable> = responded.await.flatten();
+    let responded: Result<Result<_, GroupError>, CoordinatorError> = responded.await.flatten();
     responded.map_err(errors::of_unavailable)?.map_err(|error| errors::of_group(&error))
 }
 
@@ -240,8 +240,8 @@ fn fetched(
     groups: &GroupCoordinator,
     image: &MetadataImage,
     group_id: &str,
-    topics_by: TopicsBy,
-    wanted: Wanted,
+    topics_by: TopicNaming,
+    wanted: RequestedTopics,
 ) -> Vec<FetchedTopic> {
     let offsets = groups.group(group_id).map(|group| group.offsets());
     let present_id = |name: &str| image.topic_named(name).map(|topic| topic.topic_id);
@@ -250,9 +250,9 @@ fn fetched(
         offsets?.fetch(name, present_id(name), partition)
     };
     if let Some(wanted) = wanted {
-        let topic = |WantedTopic { name, topic_id, indexes }: WantedTopic| {
+        let topic = |RequestedTopic { name, topic_id, indexes }: RequestedTopic| {
             let known = topic_of(image, topics_by, &name, topic_id);
-            let is_unknown = topics_by == TopicsBy::Id && known.is_none();
+            let is_unknown = topics_by == TopicNaming::Id && known.is_none();
             let name = known.map_or(name, |known| known.name.clone());
             let partitions = indexes.into_iter().map(|index| (index, one(&name, index))).collect();
             let error = if is_unknown { KafkaError::UNKNOWN_TOPIC_ID } else { KafkaError::NONE };
@@ -274,13 +274,13 @@ fn fetched(
         }
     });
     // A deleted topic has no id by which the response could name it.
-    let can_be_named = |topic: &FetchedTopic| topics_by == TopicsBy::Name || topic.topic_id != TopicId(0);
+    let can_be_named = |topic: &FetchedTopic| topics_by == TopicNaming::Name || topic.topic_id != TopicId(0);
     all.filter(|topic| !topic.partitions.is_empty() && can_be_named(topic)).collect()
 }
 
 /// Returns the topics, and the error for all of them. After an error, the topics are those of the request, without
 /// offsets.
-fn outcome(found: Result<Vec<FetchedTopic>, KafkaError>, wanted: &Wanted) -> (Vec<FetchedTopic>, KafkaError) {
+fn outcome(found: Result<Vec<FetchedTopic>, KafkaError>, wanted: &RequestedTopics) -> (Vec<FetchedTopic>, KafkaError) {
     match found {
         Ok(topics) => (topics, KafkaError::NONE),
         Err(error) => {
@@ -324,7 +324,7 @@ fn partition_response(
     }
 }
 
-pub(super) async fn delete(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn delete(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: OffsetDeleteRequest<'_> = request.message()?;
     if offsets_topic(&connection.state).is_none() {
         let error_code = KafkaError::GROUP_ID_NOT_FOUND;
@@ -333,7 +333,7 @@ pub(super) async fn delete(connection: &KafkaConnection, request: &KafkaRequest,
     at_group(connection, request, ticket, asked.group_id, false, delete_here, delete_refused).await
 }
 
-async fn delete_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded {
+async fn delete_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeResult {
     let asked: OffsetDeleteRequest<'_> = frame.message()?;
     // A negative index is invalid. It becomes the largest index, which has no offset.
     let number = |index: i32| PartitionIndex(u32::try_from(index).unwrap_or(u32::MAX));
@@ -372,6 +372,6 @@ async fn delete_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded 
     frame.response(&OffsetDeleteResponse { topics: topics.collect(), ..OffsetDeleteResponse::default() })
 }
 
-fn delete_refused(frame: &Frame, error_code: KafkaError) -> Encoded {
+fn delete_refused(frame: &Frame, error_code: KafkaError) -> EncodeResult {
     frame.response(&OffsetDeleteResponse { error_code, ..OffsetDeleteResponse::default() })
 }

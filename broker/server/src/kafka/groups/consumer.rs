@@ -16,25 +16,25 @@ use ouzel_protocol::kafka::{
 };
 
 use super::admin::{GROUP_OPERATIONS, describe_each};
-use super::{Encoded, Frame, at_group};
+use super::{EncodeResult, Frame, at_group};
 use crate::groups::errors::{self};
 use crate::groups::{CoordinatorRef, heartbeat_interval_ms, numbers};
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 
 /// First version in which members generate their own ids (KIP-1082).
 const MAKES_ITS_ID_FROM: i16 = 1;
 /// Type of a member that uses this protocol. Members with the classic protocol have type 0.
 const MEMBER_OF_CONSUMER: i8 = 1;
 
-pub(super) async fn heartbeat(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn heartbeat(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: ConsumerGroupHeartbeatRequest<'_> = request.message()?;
     let refused = |frame: &Frame, error| refused(frame, error, None);
     let joins = asked.member_epoch == MemberEpoch::JOIN.0;
     at_group(connection, request, ticket, asked.group_id, joins, heartbeat_here, refused).await
 }
 
-async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded {
+async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeResult {
     let asked: ConsumerGroupHeartbeatRequest<'_> = frame.message()?;
     let caller = HeartbeatCaller {
         client_id: &frame.client_id,
@@ -57,7 +57,7 @@ async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encod
     }
 }
 
-fn heard(frame: &Frame, outcome: &HeartbeatOutcome, interval_ms: u32) -> Encoded {
+fn heard(frame: &Frame, outcome: &HeartbeatOutcome, interval_ms: u32) -> EncodeResult {
     let assignment = outcome.assignment.as_ref().map(|set| MemberAssignment {
         topic_partitions: set
             .topics()
@@ -74,7 +74,7 @@ fn heard(frame: &Frame, outcome: &HeartbeatOutcome, interval_ms: u32) -> Encoded
     })
 }
 
-fn refused(frame: &Frame, error_code: KafkaError, error: Option<&GroupError>) -> Encoded {
+fn refused(frame: &Frame, error_code: KafkaError, error: Option<&GroupError>) -> EncodeResult {
     let message = error.map(GroupError::to_string);
     frame.response(&ConsumerGroupHeartbeatResponse {
         error_code,
@@ -83,7 +83,7 @@ fn refused(frame: &Frame, error_code: KafkaError, error: Option<&GroupError>) ->
     })
 }
 
-pub(super) async fn describe(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn describe(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: ConsumerGroupDescribeRequest<'_> = request.message()?;
     let state = &connection.state;
     let found = describe_each(connection, asked.group_ids.iter(), GroupCoordinator::describe_consumer).await;

@@ -6,24 +6,24 @@ use ouzel_protocol::kafka::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse, KafkaError, coordinator_type,
 };
 
-use crate::connection::told_nodes::{ToldNode, told_nodes};
+use crate::connection::told_nodes::{AdvertisedNode, told_nodes};
 use crate::error_map;
 use crate::groups::{ensure_offsets_topic, offsets_topic, partition_of};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::metadata;
-use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::shard::state::ShardState;
 
 /// First version that can ask for several coordinators (KIP-699).
 const SEVERAL_FROM: i16 = 4;
 
 /// The outcome of a request, which applies to all of its keys.
-struct Found {
+struct LookupOutcome {
     error: KafkaError,
     message: Option<String>,
 }
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: FindCoordinatorRequest<'_> = request.message()?;
     let state = &connection.state;
     let found = find(state, asked.key_type).await;
@@ -41,8 +41,8 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
 
 fn coordinator_response<'a>(
     state: &ShardState,
-    nodes: &'a [ToldNode],
-    found: &'a Found,
+    nodes: &'a [AdvertisedNode],
+    found: &'a LookupOutcome,
     key: &'a str,
 ) -> Coordinator<'a> {
     let (error_code, error_message) = (found.error, found.message.as_deref());
@@ -60,8 +60,8 @@ fn coordinator_response<'a>(
     }
 }
 
-async fn find(state: &ShardState, kind: i8) -> Found {
-    let refused = |error, message: String| Found { error, message: Some(message) };
+async fn find(state: &ShardState, kind: i8) -> LookupOutcome {
+    let refused = |error, message: String| LookupOutcome { error, message: Some(message) };
     match kind {
         coordinator_type::GROUP => {}
         coordinator_type::TRANSACTION => {
@@ -74,7 +74,7 @@ async fn find(state: &ShardState, kind: i8) -> Found {
         _ => return refused(KafkaError::INVALID_REQUEST, format!("Unknown coordinator type {kind}.")),
     }
     match ensure_offsets_topic(state).await {
-        Ok(()) => Found { error: KafkaError::NONE, message: None },
+        Ok(()) => LookupOutcome { error: KafkaError::NONE, message: None },
         Err(error) => {
             tracing::warn!(shard = state.index.0, ?error, "the topic {OFFSETS_TOPIC} could not be created");
             refused(

@@ -12,11 +12,11 @@ use ouzel_protocol::kafka::{
     LeaveGroupRequest, LeaveGroupResponse, LeftMember, SyncGroupRequest, SyncGroupResponse,
 };
 
-use super::{Encoded, Frame, at_group};
+use super::{EncodeResult, Frame, at_group};
 use crate::groups::CoordinatorRef;
 use crate::groups::errors::{self};
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{Handled, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 
 /// First version in which a member gets its id before it joins (KIP-394).
 const ID_FIRST_FROM: i16 = 4;
@@ -27,7 +27,7 @@ const NULL_PROTOCOL_FROM: i16 = 7;
 /// First version in which several members can leave in one request.
 const SEVERAL_LEAVE_FROM: i16 = 3;
 
-pub(super) async fn join(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn join(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: JoinGroupRequest<'_> = request.message()?;
     at_group(connection, request, ticket, asked.group_id, false, join_here, |frame, error| {
         let asked: JoinGroupRequest<'_> = frame.message()?;
@@ -36,7 +36,7 @@ pub(super) async fn join(connection: &KafkaConnection, request: &KafkaRequest, t
     .await
 }
 
-async fn join_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded {
+async fn join_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeResult {
     let asked: JoinGroupRequest<'_> = frame.message()?;
     let protocols = asked.protocols.iter();
     let wish = JoinRequest {
@@ -66,7 +66,7 @@ async fn join_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded {
     }
 }
 
-fn joined(frame: &Frame, outcome: &JoinOutcome) -> Encoded {
+fn joined(frame: &Frame, outcome: &JoinOutcome) -> EncodeResult {
     let members = outcome.members.iter().map(|member| JoinedMember {
         member_id: member.member_id.as_str(),
         group_instance_id: member.instance_id.as_ref().map(InstanceId::as_str),
@@ -85,7 +85,7 @@ fn joined(frame: &Frame, outcome: &JoinOutcome) -> Encoded {
     })
 }
 
-fn join_refused(frame: &Frame, error_code: KafkaError, member_id: &str) -> Encoded {
+fn join_refused(frame: &Frame, error_code: KafkaError, member_id: &str) -> EncodeResult {
     frame.response(&JoinGroupResponse {
         error_code,
         generation_id: Generation::NONE.0,
@@ -95,12 +95,12 @@ fn join_refused(frame: &Frame, error_code: KafkaError, member_id: &str) -> Encod
     })
 }
 
-pub(super) async fn sync(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn sync(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: SyncGroupRequest<'_> = request.message()?;
     at_group(connection, request, ticket, asked.group_id, false, sync_here, sync_refused).await
 }
 
-async fn sync_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded {
+async fn sync_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeResult {
     let asked: SyncGroupRequest<'_> = frame.message()?;
     let wish = SyncRequest {
         caller: Caller {
@@ -128,16 +128,16 @@ async fn sync_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded {
     }
 }
 
-fn sync_refused(frame: &Frame, error_code: KafkaError) -> Encoded {
+fn sync_refused(frame: &Frame, error_code: KafkaError) -> EncodeResult {
     frame.response(&SyncGroupResponse { error_code, ..SyncGroupResponse::default() })
 }
 
-pub(super) async fn heartbeat(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn heartbeat(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: HeartbeatRequest<'_> = request.message()?;
     at_group(connection, request, ticket, asked.group_id, false, heartbeat_here, heartbeat_response).await
 }
 
-async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded {
+async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeResult {
     let asked: HeartbeatRequest<'_> = frame.message()?;
     let caller = Caller {
         member_id: asked.member_id,
@@ -152,16 +152,16 @@ async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encod
     heartbeat_response(&frame, error)
 }
 
-fn heartbeat_response(frame: &Frame, error_code: KafkaError) -> Encoded {
+fn heartbeat_response(frame: &Frame, error_code: KafkaError) -> EncodeResult {
     frame.response(&HeartbeatResponse { error_code, ..HeartbeatResponse::default() })
 }
 
-pub(super) async fn leave(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> Handled {
+pub(super) async fn leave(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let asked: LeaveGroupRequest<'_> = request.message()?;
     at_group(connection, request, ticket, asked.group_id, false, leave_here, leave_refused).await
 }
 
-async fn leave_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded {
+async fn leave_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeResult {
     let asked: LeaveGroupRequest<'_> = frame.message()?;
     let is_single = frame.version < SEVERAL_LEAVE_FROM;
     let leaving: Vec<LeavingMember<'_>> = if is_single {
@@ -191,6 +191,6 @@ async fn leave_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encoded {
     frame.response(&LeaveGroupResponse { members: members.collect(), ..LeaveGroupResponse::default() })
 }
 
-fn leave_refused(frame: &Frame, error_code: KafkaError) -> Encoded {
+fn leave_refused(frame: &Frame, error_code: KafkaError) -> EncodeResult {
     frame.response(&LeaveGroupResponse { error_code, ..LeaveGroupResponse::default() })
 }
