@@ -22,8 +22,8 @@ use ouzel_storage::StoredSet;
 use crate::replication::local::LocalReplica;
 use crate::replication::machine::Machine;
 use crate::replication::tasks;
-use crate::shard::metadata_messages::ControllerMessage;
-use crate::shard::metadata_plane::Controller;
+use crate::shard::controller::Controller;
+use crate::shard::controller_messages::ControllerMessage;
 
 use member::Member;
 

@@ -6,13 +6,13 @@
 //! bytes are read. A fault ends only this connection, with at most one log line. Lives on the shard that accepted the
 //! connection.
 
+pub(crate) mod advertised_host;
+pub(crate) mod advertised_nodes;
 pub(crate) mod connections;
 pub(crate) mod count;
 pub(crate) mod frame_reader;
 pub(crate) mod request;
 pub(crate) mod response_queue;
-pub(crate) mod told_host;
-pub(crate) mod told_nodes;
 pub(crate) mod watch;
 pub(crate) mod work_queue;
 
@@ -34,7 +34,7 @@ use crate::connection::frame_reader::FrameReader;
 use crate::connection::request::{BodyPermits, ReceivedRequest, RequestResources, ResponseBytes};
 use crate::connection::response_queue::ResponseQueue;
 use crate::connection::watch::{ReceiveState, Watch};
-use crate::fault::ConnectionError;
+use crate::connection_error::ConnectionError;
 use crate::limits;
 use crate::shard::state::ShardState;
 use crate::wire_protocol::WireProtocol;

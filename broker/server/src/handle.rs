@@ -24,7 +24,7 @@ pub use crate::limits::{
 };
 pub use crate::partition_requests::{PartitionRef, PartitionStatus};
 pub use crate::shard::leaders::Leaders;
-pub use crate::shard::meter::{MetricsSnapshot, ProtocolMetrics, Stage};
+pub use crate::shard::metrics::{MetricsSnapshot, ProtocolMetrics, Stage};
 pub use crate::shard::status::ShardStatus;
 pub use crate::wire_protocol::{RequestKind, WireProtocol};
 

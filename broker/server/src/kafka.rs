@@ -23,7 +23,6 @@ pub(crate) mod fetch;
 mod fetch_session;
 mod groups;
 pub(crate) mod handlers;
-mod in_order;
 mod init_producer_id;
 mod leader_epoch;
 mod leader_hint;
@@ -36,6 +35,7 @@ mod quorum;
 mod refusal;
 mod replicas;
 pub(crate) mod request;
+mod response_order;
 mod topic_partitions;
 
 use std::rc::Rc;
@@ -45,7 +45,7 @@ use ouzel_protocol::kafka::{ApiKey, ApiVersionsResponse, FRAME_LENGTH_BYTES, Hea
 use crate::connection::frame_reader::FrameReader;
 use crate::connection::read_request;
 use crate::connection::request::{ReceivedRequest, RequestResources};
-use crate::fault::ConnectionError;
+use crate::connection_error::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::fetch::PendingFetch;
 use crate::kafka::request::{Header, KafkaRequest, Ticket};

@@ -20,11 +20,11 @@ use ouzel_protocol::ErrorCode;
 use ouzel_protocol::native::{Api, FrameHeader, PROTOCOL_VERSION};
 use ouzel_runtime::timeout_at;
 
+use crate::connection::advertised_nodes::await_elections;
 use crate::connection::frame_reader::FrameReader;
 use crate::connection::read_request;
 use crate::connection::request::{ReceivedRequest, Request, RequestResources};
-use crate::connection::told_nodes::await_elections;
-use crate::fault::ConnectionError;
+use crate::connection_error::ConnectionError;
 use crate::limits;
 use crate::native::connection::NativeConnection;
 use crate::wire_protocol::{RequestKind, WireProtocol};

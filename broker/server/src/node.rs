@@ -9,7 +9,7 @@
 mod accept;
 pub(crate) mod clean_mark;
 mod identity;
-pub(crate) mod life;
+pub(crate) mod lifecycle;
 pub(crate) mod pulse;
 pub(crate) mod recovery;
 #[cfg(feature = "sim")]
@@ -33,7 +33,7 @@ use crate::data_dir::DataDir;
 use crate::error::{StartError, StopError};
 use crate::handle::BrokerHandle;
 use crate::listeners::{self, BoundSockets};
-use crate::node::life::{Control, ShardSenders};
+use crate::node::lifecycle::{Control, ShardSenders};
 use crate::node::pulse::Pulse;
 use crate::node::recovery::RecoverySummary;
 use crate::node::supervise::StartOutcome;
@@ -174,7 +174,7 @@ fn spawn_shards(
             let _tell = tell;
             let _abort = AbortOnPanic;
             let result = ouzel_runtime::run(run, |shard| async move {
-                let (senders, life) = life::begin(shard, setup, groups, drop);
+                let (senders, life) = lifecycle::begin(shard, setup, groups, drop);
                 if up.send(senders).is_ok() {
                     life.await;
                 }

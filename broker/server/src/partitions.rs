@@ -3,11 +3,11 @@
 pub(crate) mod compacting;
 pub(crate) mod epoch_ends;
 pub(crate) mod fetch;
-pub(crate) mod gathered;
+pub(crate) mod local_fetch;
 pub(crate) mod owner;
 pub(crate) mod owners;
 pub(crate) mod produce;
-pub(crate) mod producing;
+pub(crate) mod produce_queues;
 pub(crate) mod retention;
 pub(crate) mod scrubbing;
 
@@ -19,7 +19,7 @@ use ouzel_protocol::kafka::Gap;
 #[derive(Default)]
 pub(crate) struct Scratch {
     /// The records that a fetch has read.
-    pub(crate) gathered: RefCell<gathered::FetchResults>,
+    pub(crate) gathered: RefCell<local_fetch::FetchResults>,
     /// The batches of a produce request.
     pub(crate) targets: produce::TargetScratch,
     /// A response of the Kafka protocol without its records, and the places of the records.

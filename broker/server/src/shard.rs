@@ -1,15 +1,15 @@
 //! The state that the tasks of one shard share, and the links between shards.
 
 pub(crate) mod calls;
-pub(crate) mod inspecting;
-pub(crate) mod lanes;
+pub(crate) mod controller;
+pub(crate) mod controller_messages;
+pub(crate) mod inspector_pool;
 pub(crate) mod leaders;
 pub(crate) mod memory;
 pub(crate) mod metadata_changes;
-pub(crate) mod metadata_messages;
-pub(crate) mod metadata_plane;
-pub(crate) mod meter;
+pub(crate) mod metrics;
 pub(crate) mod producer_ids;
+pub(crate) mod queues;
 pub(crate) mod spare_bodies;
 pub(crate) mod state;
 pub(crate) mod status;

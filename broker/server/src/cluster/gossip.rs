@@ -9,7 +9,7 @@ use ouzel_protocol::peer::{Gossip, Message};
 use ouzel_protocol::{MetadataVersion, NodeId, ShardIndex};
 
 use super::member::Member;
-use crate::shard::lanes::ShardLink;
+use crate::shard::queues::ShardLink;
 use crate::shard::state::ShardState;
 
 /// Returns the news of this node. A node never says that another one leads.

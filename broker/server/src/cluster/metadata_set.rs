@@ -15,7 +15,7 @@ use ouzel_protocol::peer::SetStatus;
 
 use crate::peers::link::Link;
 use crate::replication::machine::{ApplyError, Machine};
-use crate::shard::metadata_plane::{Controller, Draft};
+use crate::shard::controller::{Controller, Draft};
 use crate::shard::state::ShardState;
 
 struct Metadata {

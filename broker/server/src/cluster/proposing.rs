@@ -16,8 +16,8 @@ use ouzel_runtime::{Inbox, timeout_at};
 
 use super::member::Member;
 use crate::peers::link::PeerResponse;
-use crate::shard::metadata_messages::{AppliedChange, ControllerMessage, ProposeError};
-use crate::shard::metadata_plane::Draft;
+use crate::shard::controller::Draft;
+use crate::shard::controller_messages::{AppliedChange, ControllerMessage, ProposeError};
 use crate::{error_map, limits};
 
 /// Longest wait for a leader.

@@ -13,7 +13,7 @@ use ouzel_protocol::native::{FRAME_HEADER_BYTES, FrameHeader};
 use ouzel_runtime::{PoolBuf, Shard, Socket, counting};
 
 use crate::connection::watch::{ReceiveState, Watch};
-use crate::fault::ConnectionError;
+use crate::connection_error::ConnectionError;
 use crate::limits::RECV_BUFFER_BYTES_MIN;
 
 /// Smallest frame that is received past the buffers of the ring. That takes two receives for each frame, while one

@@ -11,7 +11,7 @@ use ouzel_runtime::{Outgoing, Shard, Socket};
 
 use crate::connection::request::RequestResources;
 use crate::connection::watch::Watch;
-use crate::fault::ConnectionError;
+use crate::connection_error::ConnectionError;
 use crate::limits::{MESSAGE_BYTES_MAX, MESSAGE_PART_COUNT_MAX, MESSAGE_SPARE_BYTES, PREFERRED_MESSAGE_COUNT};
 use crate::shard::state::ShardState;
 use crate::wire_protocol::WireProtocol;

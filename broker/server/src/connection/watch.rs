@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use ouzel_runtime::{Instant, PeerProgress};
 
-use crate::fault::ConnectionError;
+use crate::connection_error::ConnectionError;
 use crate::limits;
 use crate::setup::ClientLimits;
 use crate::shard::memory::Shortage;

@@ -18,9 +18,9 @@ use crate::handle::view::View;
 use crate::limits;
 use crate::partition_requests::{PartitionRef, PartitionStatus};
 use crate::shard::calls::{Call, PreparedCall};
-use crate::shard::lanes::ShardAddress;
 use crate::shard::metadata_changes;
-use crate::shard::meter::MetricsSnapshot;
+use crate::shard::metrics::MetricsSnapshot;
+use crate::shard::queues::ShardAddress;
 use crate::shard::status::ShardStatus;
 
 /// The senders into one shard.
@@ -143,12 +143,12 @@ mod tests {
     use ouzel_runtime::{RunConfig, run};
 
     use super::*;
-    use crate::shard::lanes;
+    use crate::shard::queues;
 
     #[test]
     fn a_shard_that_reads_no_calls_is_busy_once_its_queue_is_full_and_gone_once_it_ends() {
         let ended = run(RunConfig::default(), |shard| async move {
-            let (lanes, _inboxes) = lanes::open(&shard, 1);
+            let (lanes, _inboxes) = queues::open(&shard, 1);
             let (groups, _group_inbox) = shard.mailbox(1);
             let (admin, inbox) = shard.mailbox(limits::ADMIN_LANE_COUNT_MAX);
             let handle = ShardHandle { lanes, groups, admin };

@@ -34,7 +34,7 @@ use crate::limits;
 use crate::partition_requests::{PartitionRef, PartitionStatus};
 use crate::partitions::owner;
 use crate::shard::calls::Callee;
-use crate::shard::meter::MetricsSnapshot;
+use crate::shard::metrics::MetricsSnapshot;
 use crate::shard::state::ShardState;
 use crate::shard::status::{self, ShardStatus};
 

@@ -6,7 +6,7 @@ use ouzel_protocol::kafka::{
 };
 
 use super::metadata::{self, CLUSTER_OPERATIONS};
-use crate::connection::told_nodes::told_nodes;
+use crate::connection::advertised_nodes::told_nodes;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 

@@ -12,7 +12,7 @@ use ouzel_protocol::kafka::config_type::{BOOLEAN, DOUBLE, INT, LIST, LONG, STRIN
 
 use super::metadata;
 use crate::addresses::BoundListener;
-use crate::connection::told_host::address_of;
+use crate::connection::advertised_host::address_of;
 use crate::settings::Setting;
 use crate::setup::{ClientLimits, TopicDefaults};
 use crate::shard::state::ShardState;

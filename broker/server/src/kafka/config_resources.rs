@@ -5,7 +5,7 @@ use ouzel_protocol::kafka::{
 };
 
 use super::metadata;
-use crate::connection::told_nodes::told_nodes;
+use crate::connection::advertised_nodes::told_nodes;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::shard::metadata_changes::refresh;

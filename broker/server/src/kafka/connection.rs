@@ -10,10 +10,10 @@ use crate::connection::Connection;
 use crate::connection::work_queue::WorkQueue;
 use crate::groups::Groups;
 use crate::kafka::fetch::{PendingFetch, SessionSlot};
-use crate::kafka::in_order::ResponseOrder;
 use crate::kafka::produce::{ProduceContext, Topics};
+use crate::kafka::response_order::ResponseOrder;
 use crate::partitions::Scratch;
-use crate::partitions::producing::ProduceQueues;
+use crate::partitions::produce_queues::ProduceQueues;
 
 /// A connection, as the handlers of Kafka requests use it.
 pub(crate) struct KafkaConnection {

@@ -20,13 +20,13 @@ use super::leader_hint::LeaderHints;
 use super::names;
 use super::request::{Header, KafkaRequest, Ticket};
 use crate::connection::request::ReceivedRequest;
+use crate::connection_error::ConnectionError;
 use crate::error_map;
-use crate::fault::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
 use crate::limits;
 use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::partitions::fetch::{FetchLimits, collect, trim};
-use crate::partitions::gathered::{FetchResults, FetchResultsGuard, gather, next_of};
+use crate::partitions::local_fetch::{FetchResults, FetchResultsGuard, gather, next_of};
 use crate::shard::state::ShardState;
 use crate::wire_protocol::TopicNaming;
 

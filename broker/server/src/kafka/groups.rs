@@ -14,8 +14,8 @@ use bytes::Bytes;
 use ouzel_protocol::kafka::{ApiKey, KafkaError, Message, RequestHeader, append_response};
 
 use crate::connection::Connection;
+use crate::connection_error::ConnectionError;
 use crate::error_map;
-use crate::fault::ConnectionError;
 use crate::groups::errors::{self};
 use crate::groups::{CoordinatorRef, at_coordinator, ensure_offsets_topic};
 use crate::kafka::connection::KafkaConnection;

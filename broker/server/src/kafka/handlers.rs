@@ -4,8 +4,8 @@
 use futures_util::future::LocalBoxFuture;
 use ouzel_protocol::kafka::ApiKey;
 
-use crate::connection::told_nodes::await_elections;
-use crate::fault::ConnectionError;
+use crate::connection::advertised_nodes::await_elections;
+use crate::connection_error::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::kafka::{

@@ -4,7 +4,7 @@
 use ouzel_protocol::kafka::{Array, CurrentLeader, KafkaError, NodeEndpoint};
 
 use crate::connection::Connection;
-use crate::connection::told_nodes::{AdvertisedNode, told_nodes};
+use crate::connection::advertised_nodes::{AdvertisedNode, told_nodes};
 use crate::partition_requests::PartitionRef;
 
 /// The leaders that one response names.

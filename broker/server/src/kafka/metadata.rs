@@ -11,7 +11,7 @@ use ouzel_protocol::kafka::{
 };
 use ouzel_protocol::{NodeId, PartitionIndex, SetId, TopicId, check_topic_name};
 
-use crate::connection::told_nodes::{AdvertisedNode, told_and_departed_nodes};
+use crate::connection::advertised_nodes::{AdvertisedNode, told_and_departed_nodes};
 use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;

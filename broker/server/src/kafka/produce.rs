@@ -15,11 +15,13 @@ use super::leader_hint::LeaderHints;
 use super::names;
 use super::request::{Header, KafkaRequest, Ticket};
 use crate::connection::request::{ReceivedRequest, RequestResources};
+use crate::connection_error::ConnectionError;
 use crate::error_map;
-use crate::fault::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
 use crate::partitions::produce::{self, Batch, Targets};
-use crate::partitions::producing::{PartitionAppend, PendingProduce, ProduceConnection, ProduceQueues, may_keep_spare};
+use crate::partitions::produce_queues::{
+    PartitionAppend, PendingProduce, ProduceConnection, ProduceQueues, may_keep_spare,
+};
 
 const ACKS: [i16; 3] = [-1, 0, 1];
 

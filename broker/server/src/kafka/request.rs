@@ -12,9 +12,9 @@ use ouzel_protocol::native::{Api, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, error_fra
 use ouzel_protocol::{CorrelationId, ErrorCode};
 use ouzel_runtime::{Instant, Outgoing};
 
-use super::in_order::ResponseSlot;
+use super::response_order::ResponseSlot;
 use crate::connection::request::{RequestResources, ResponseBytes};
-use crate::fault::ConnectionError;
+use crate::connection_error::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
 use crate::wire_protocol::RequestKind;
 

@@ -13,7 +13,7 @@ use ouzel_protocol::kafka::{
 };
 
 use super::metadata::{self, TOPIC_OPERATIONS};
-use crate::connection::told_nodes::{AdvertisedNode, told_nodes};
+use crate::connection::advertised_nodes::{AdvertisedNode, told_nodes};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::shard::metadata_changes::refresh;

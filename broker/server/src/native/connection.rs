@@ -10,7 +10,7 @@ use crate::groups::Groups;
 use crate::kafka::connection::KafkaConnection;
 use crate::native::produce::ProduceContext;
 use crate::partitions::Scratch;
-use crate::partitions::producing::ProduceQueues;
+use crate::partitions::produce_queues::ProduceQueues;
 
 /// The state of one native connection.
 pub(crate) struct NativeConnection {

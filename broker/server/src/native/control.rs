@@ -7,7 +7,7 @@ use ouzel_protocol::ErrorCode;
 use ouzel_protocol::kafka::{ApiKey, HeaderError};
 
 use crate::connection::request::Request;
-use crate::fault::ConnectionError;
+use crate::connection_error::ConnectionError;
 use crate::kafka::handlers;
 use crate::kafka::request::{Header, KafkaRequest, Ticket};
 use crate::native::connection::NativeConnection;

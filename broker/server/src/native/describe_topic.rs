@@ -8,8 +8,8 @@ use ouzel_protocol::native::{Api, DescribeTopicRequest, DescribeTopicResponse, D
 use ouzel_protocol::{ErrorCode, TopicId};
 
 use crate::connection::request::Request;
+use crate::connection_error::ConnectionError;
 use crate::error_map;
-use crate::fault::ConnectionError;
 use crate::native::connection::NativeConnection;
 use crate::partition_requests::{PartitionRef, PartitionStatus};
 use crate::partitions::owners::statuses;

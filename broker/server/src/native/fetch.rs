@@ -1,5 +1,5 @@
 //! Fetch, in the native protocol. `partitions/fetch.rs` reads the records and parks long polls, and
-//! `partitions/gathered.rs` reads those that are in this shard's memory.
+//! `partitions/local_fetch.rs` reads those that are in this shard's memory.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -8,12 +8,12 @@ use ouzel_protocol::native::{FetchRequest, FetchResultHeader, FetchView, FrameHe
 use ouzel_runtime::{Instant, Outgoing};
 
 use crate::connection::request::{ReceivedRequest, Request, RequestResources};
-use crate::fault::ConnectionError;
+use crate::connection_error::ConnectionError;
 use crate::limits;
 use crate::native::connection::NativeConnection;
 use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::partitions::fetch::{FetchLimits, collect, trim};
-use crate::partitions::gathered::gather;
+use crate::partitions::local_fetch::gather;
 
 /// Handles a fetch if all of its records are in this shard's memory and they are enough for a response. Otherwise
 /// returns the request.

@@ -6,7 +6,7 @@ use ouzel_protocol::ErrorCode;
 use ouzel_protocol::native::{Api, HelloRequest, HelloResponse, PROTOCOL_VERSION, response_frame};
 
 use crate::connection::request::Request;
-use crate::fault::ConnectionError;
+use crate::connection_error::ConnectionError;
 use crate::limits;
 use crate::native::connection::NativeConnection;
 

@@ -10,9 +10,9 @@ use ouzel_protocol::native::{
 };
 use ouzel_protocol::{ErrorCode, TopicId, check_topic_name};
 
+use crate::connection::advertised_nodes::{AdvertisedNode, told_nodes};
 use crate::connection::request::Request;
-use crate::connection::told_nodes::{AdvertisedNode, told_nodes};
-use crate::fault::ConnectionError;
+use crate::connection_error::ConnectionError;
 use crate::native::connection::NativeConnection;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;

@@ -14,11 +14,11 @@ use ouzel_protocol::{BatchHeader, ErrorCode, check_produced};
 use ouzel_runtime::Instant;
 
 use crate::connection::request::{ReceivedRequest, Request};
-use crate::fault::ConnectionError;
+use crate::connection_error::ConnectionError;
 use crate::native::connection::NativeConnection;
 use crate::partition_requests::{AppendOutcome, PartitionRef};
 use crate::partitions::produce::{self, Batch, Targets, refused};
-use crate::partitions::producing::{PartitionAppend, PendingProduce, ProduceConnection, ProduceQueues};
+use crate::partitions::produce_queues::{PartitionAppend, PendingProduce, ProduceConnection, ProduceQueues};
 
 /// The part of a request that its response needs.
 pub(crate) struct ProduceContext {

@@ -14,7 +14,7 @@ use crate::addresses::Addresses;
 use crate::cluster::join::{JoinError, greet_as_empty, join};
 use crate::error::{MetadataMismatch, StartError};
 use crate::setup::ShardSetup;
-use crate::shard::metadata_plane::Controller;
+use crate::shard::controller::Controller;
 
 /// Refuses a start as another node, or with a metadata log that the last start did not leave.
 fn check(state: &NodeState, setup: &ShardSetup, image: &MetadataImage) -> Result<(), StartError> {

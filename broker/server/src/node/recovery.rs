@@ -20,8 +20,8 @@ use crate::error::{MetadataMismatch, StartError};
 use crate::node::identity::Identity;
 use crate::node::{clean_mark, identity};
 use crate::setup::ShardSetup;
-use crate::shard::metadata_messages::ProposeError;
-use crate::shard::metadata_plane::Controller;
+use crate::shard::controller::Controller;
+use crate::shard::controller_messages::ProposeError;
 use crate::shard::topic_table::partition_config;
 
 /// The way in which the start before this one ended.

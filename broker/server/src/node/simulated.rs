@@ -15,7 +15,7 @@ use ouzel_storage::{Store, StoreConfig};
 use crate::config::BrokerConfig;
 use crate::error::StartError;
 use crate::listeners;
-use crate::node::{life, steps};
+use crate::node::{lifecycle, steps};
 use crate::partition_requests::PartitionRef;
 use crate::partitions::owner;
 use crate::setup::ShardSetup;
@@ -48,7 +48,7 @@ impl SimulatedNode {
             let (node, watcher) = (Rc::clone(&node), Rc::clone(&node));
             world.start(machine, index, |shard| {
                 let (up, life) =
-                    life::begin(shard, setup, config.groups, move |state| watcher.shards.borrow_mut().push(state));
+                    lifecycle::begin(shard, setup, config.groups, move |state| watcher.shards.borrow_mut().push(state));
                 shards.push(up);
                 async move {
                     life.await;

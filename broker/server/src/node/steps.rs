@@ -9,7 +9,7 @@ use ouzel_storage::RecoveryProgress;
 
 use crate::addresses::{Addresses, ShardListener};
 use crate::error::{StartError, StopError};
-use crate::node::life::{Control, ServeSetup, ShardSenders};
+use crate::node::lifecycle::{Control, ServeSetup, ShardSenders};
 use crate::node::recovery::{NodeRecovery, RecoverySummary};
 use crate::shard::state::StartedNode;
 

@@ -13,7 +13,7 @@ use ouzel_runtime::Instant;
 use ouzel_runtime::sync::Permit;
 
 use crate::connection::Connection;
-use crate::fault::ConnectionError;
+use crate::connection_error::ConnectionError;
 use crate::limits;
 use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::partitions::owner;

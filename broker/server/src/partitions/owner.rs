@@ -24,7 +24,7 @@ use crate::partition_requests::{
     ReadOutcome, ReadRequest,
 };
 use crate::replication::local::PendingProposal;
-use crate::shard::lanes::ProduceMessage;
+use crate::shard::queues::ProduceMessage;
 use crate::shard::state::ShardState;
 use crate::shard::status;
 

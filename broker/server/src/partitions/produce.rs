@@ -1,6 +1,6 @@
 //! Produce, for both protocols, in two moments. *Dispatched*: every batch and its records are checked, and the batch
 //! has its place in its owner's order. Only this is awaited before the connection's next frame is parsed. *Produced*:
-//! every batch has reached the durability level of its topic. Then `producing.rs` sends the response. Runs on the
+//! every batch has reached the durability level of its topic. Then `produce_queues.rs` sends the response. Runs on the
 //! connection's shard.
 //!
 //! There are two ways. If all partitions belong to this shard and there is room for the batches, they are read in the
@@ -25,11 +25,11 @@ use crate::error_map;
 use crate::partition_requests::{AppendRequest, NO_STAMP, PartitionRef};
 use crate::partitions::owner::{self, AppendReservation, Destination, DispatchedBatch};
 use crate::partitions::owners::{by_shard, routes};
-use crate::partitions::producing::{
+use crate::partitions::produce_queues::{
     DispatchedProduce, PartitionAppend, PendingProduce, ProduceConnection, RemoteAppend, respond_when_produced,
 };
-use crate::shard::inspecting::Turn;
-use crate::shard::lanes::ProducePart;
+use crate::shard::inspector_pool::Turn;
+use crate::shard::queues::ProducePart;
 use crate::shard::state::ShardState;
 
 /// Distance between the batch that is appended and the one whose memory is prefetched, in batches. The batches of a

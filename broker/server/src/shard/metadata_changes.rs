@@ -9,7 +9,7 @@ use ouzel_protocol::{ErrorCode, MetadataVersion, ProducerId, TopicId};
 
 use crate::error_map;
 use crate::limits;
-use crate::shard::metadata_messages::{AppliedChange, ControllerMessage, ProposeError};
+use crate::shard::controller_messages::{AppliedChange, ControllerMessage, ProposeError};
 use crate::shard::state::ShardState;
 
 /// The change, or the reason why it was not made, as a code and as a message.

@@ -23,11 +23,11 @@ use crate::partition_requests::PartitionRef;
 use crate::replication::local::LocalReplica;
 use crate::setup::{ClientLimits, ShardSetup, TopicDefaults};
 use crate::shard::calls::Callee;
-use crate::shard::inspecting::InspectorPool;
-use crate::shard::lanes::{ShardAddress, ShardLink};
+use crate::shard::inspector_pool::InspectorPool;
 use crate::shard::memory::ConnectionMemory;
-use crate::shard::meter::Metrics;
+use crate::shard::metrics::Metrics;
 use crate::shard::producer_ids::ProducerIds;
+use crate::shard::queues::{ShardAddress, ShardLink};
 use crate::shard::spare_bodies::SpareBodies;
 use crate::shard::topic_table::TopicTable;
 

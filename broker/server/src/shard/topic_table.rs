@@ -17,8 +17,8 @@ use ouzel_storage::{PartitionConfig, Store};
 use crate::limits;
 use crate::partition_requests::PartitionRef;
 use crate::setup::ShardSetup;
+use crate::shard::controller_messages::Shortfall;
 use crate::shard::leaders::Leaders;
-use crate::shard::metadata_messages::Shortfall;
 
 /// The image that this shard serves from.
 #[derive(Debug)]

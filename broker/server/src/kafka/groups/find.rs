@@ -6,7 +6,7 @@ use ouzel_protocol::kafka::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse, KafkaError, coordinator_type,
 };
 
-use crate::connection::told_nodes::{AdvertisedNode, told_nodes};
+use crate::connection::advertised_nodes::{AdvertisedNode, told_nodes};
 use crate::error_map;
 use crate::groups::{ensure_offsets_topic, offsets_topic, partition_of};
 use crate::kafka::connection::KafkaConnection;

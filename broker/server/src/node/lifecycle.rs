@@ -32,8 +32,8 @@ use crate::partitions::{compacting, owner, retention, scrubbing};
 use crate::setup::ShardSetup;
 use crate::shard::calls;
 use crate::shard::calls::Call;
-use crate::shard::lanes::{self, MetadataUpdate, ShardInboxes};
-use crate::shard::metadata_plane::{Controller, OpenError};
+use crate::shard::controller::{Controller, OpenError};
+use crate::shard::queues::{self, MetadataUpdate, ShardInboxes};
 use crate::shard::state::{ShardState, StartedNode};
 
 /// The steps of a shard, in the order in which the thread that starts and stops the broker requests them. Each gets one
@@ -90,7 +90,7 @@ pub(crate) fn begin(
     group_config: GroupConfig,
     watch: impl Fn(Weak<ShardState>) + 'static,
 ) -> (ShardSenders, impl Future<Output = ()>) {
-    let (address, lanes) = lanes::open(&shard, setup.shards);
+    let (address, lanes) = queues::open(&shard, setup.shards);
     let (groups, group_inbox) = shard.mailbox(limits::GROUP_CREDIT_COUNT * usize::from(setup.shards));
     let (admin, admin_inbox) = shard.mailbox(limits::ADMIN_LANE_COUNT_MAX);
     let handle = ShardHandle { lanes: address, groups, admin };

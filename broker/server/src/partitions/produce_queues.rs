@@ -18,7 +18,7 @@ use ouzel_runtime::sync::Permit;
 use crate::connection::Connection;
 use crate::connection::request::RequestResources;
 use crate::connection::work_queue::WorkQueue;
-use crate::fault::ConnectionError;
+use crate::connection_error::ConnectionError;
 use crate::partition_requests::{AppendOutcome, PartitionRef};
 use crate::partitions::owner::{self, DispatchedBatch, PendingAck};
 

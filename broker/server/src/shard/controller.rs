@@ -25,8 +25,8 @@ use ouzel_storage::StorageError;
 use ouzel_storage::metadata_log::{LoadedLog, METADATA_PAYLOAD_BYTES_MAX, MetadataLog};
 
 use crate::limits;
-use crate::shard::lanes::ShardLink;
-use crate::shard::metadata_messages::{AppliedChange, ControllerMessage, ProposeError, Shortfall};
+use crate::shard::controller_messages::{AppliedChange, ControllerMessage, ProposeError, Shortfall};
+use crate::shard::queues::ShardLink;
 
 // A turn takes messages until it has enough commands. The last message may contain as many again.
 const _: () = assert!(2 * limits::CHANGE_COUNT_MAX <= core_limits::ENTRY_RECORD_COUNT_MAX);

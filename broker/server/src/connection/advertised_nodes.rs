@@ -8,7 +8,7 @@ use ouzel_protocol::{NodeId, SetId};
 use ouzel_runtime::timeout_at;
 
 use crate::connection::Connection;
-use crate::connection::told_host::told_host;
+use crate::connection::advertised_host::told_host;
 use crate::shard::leaders::Leaders;
 use crate::shard::state::ShardState;
 

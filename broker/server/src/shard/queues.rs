@@ -5,13 +5,13 @@
 //! turn), short calls, calls that wait for new records, and metadata. A call holds one of the sender's credits until
 //! its result is back, so queues never overflow (rule T2). Calls have one direction only: connection -> owner,
 //! connection -> metadata plane -> every shard. No lane waits for the lane that feeds it. Groups and the admin server
-//! have lanes of their own, which `node/life.rs` opens.
+//! have lanes of their own, which `node/lifecycle.rs` opens.
 //!
 //! Work for another shard is a closure (`calls.rs`). Four messages are typed instead, each for a reason:
 //! - [`ProduceMessage`] carries all batches of one turn, without a closure and a task for each.
 //! - [`ControllerMessage`] is data, so that the metadata plane can make all waiting proposals durable together.
 //! - [`MetadataUpdate`] is handled with the groups, which this layer may not name in a closure.
-//! - The steps of a start (`node/life.rs`) arrive before the state exists that a closure would get.
+//! - The steps of a start (`node/lifecycle.rs`) arrive before the state exists that a closure would get.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use ouzel_runtime::{Inbox, Mailbox, Shard};
 use crate::limits;
 use crate::partition_requests::{AppendOutcome, AppendRequest};
 use crate::shard::calls::{Call, CallLink, ShardGone};
-use crate::shard::metadata_messages::{ControllerMessage, Shortfall};
+use crate::shard::controller_messages::{ControllerMessage, Shortfall};
 use crate::shard::state::ShardState;
 
 /// The batches of one produce request that belong to one shard.
