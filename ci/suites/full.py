@@ -25,6 +25,8 @@ STEPS = [
     on_glommio("clients", 30, "ci/clients --only confluent-kafka --only kafka-python"),
     on_glommio("groups", 60, f"ci/groups {test.FAST_MEMBERS}"),
     on_glommio("stall", 5, "ci/stall --short"),
+    # ci/test has the first 500 seeds.
+    simulator("sim-cluster", 65, "cluster --first 501 --seeds 500"),
     simulator("mutations-replicas", 60, "replicas --mutations --seeds 10000"),
     simulator("mutations-cluster", 100, "cluster --mutations"),
     on_dev("mutations-storage", 450, "ci/power-cut --mutations"),
