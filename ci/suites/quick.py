@@ -14,7 +14,7 @@ from suites.results import Steps
 # Slow tests that the short loop leaves out, as `package/test`. Such a test runs anyway when one of its files changed.
 SLOW = {"ouzel-broker/hostile", "ouzel-groups/migration_schedules"}
 # Crates that have further tests in another crate.
-TESTED_IN = {"protocol/src/kafka/": "tools/fuzz/tests/kafka_codec.rs"}
+TESTED_IN = {"broker/admin/": "broker/server/tests/broker/main.rs", "protocol/src/kafka/": "tools/fuzz/tests/kafka_codec.rs"}
 # cargo runs each test through this. Tests of unchanged crates are not run: another crate can have a test of the same
 # name, and `--lib` builds the unit tests of all crates.
 RUNNER = 'target."cfg(all())".runner=["sh", "-c", \'case " $QUICK_PACKAGES " in *" $CARGO_PKG_NAME "*) exec "$@" ;; esac\', "sh"]'
