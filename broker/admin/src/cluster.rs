@@ -114,7 +114,7 @@ fn at_length(shard: u16, response: &SnapshotResult, address: &ShardHandle) -> Va
     let mut row = in_short(shard, response);
     let Some(fields) = row.as_object_mut() else { return row };
     let queues: Map<String, Value> =
-        address.queue_lengths().into_iter().map(|(lane, queued)| (lane.to_owned(), queued.into())).collect();
+        address.queue_lengths().into_iter().map(|(queue, queued)| (queue.to_owned(), queued.into())).collect();
     fields.insert("queues".to_owned(), queues.into());
     if let Ok(ShardSnapshot { uptime_ms, stats, store, requests_in_flight, connection_bytes, .. }) = response.as_deref()
     {

@@ -72,7 +72,7 @@ pub(super) fn pages() -> Router<Arc<Admin>> {
 
 /// Serves a file, or 304 if the browser has this version. Browsers ask each time, so that no old script runs in a new
 /// page after an upgrade.
-fn serve(asset: &Asset, tag: &str, asked: &HeaderMap) -> Response {
+fn serve(asset: &Asset, tag: &str, request_headers: &HeaderMap) -> Response {
     let headers = [
         (header::CONTENT_TYPE, asset.content_type),
         (header::ETAG, tag),
@@ -80,7 +80,7 @@ fn serve(asset: &Asset, tag: &str, asked: &HeaderMap) -> Response {
         (header::CONTENT_SECURITY_POLICY, POLICY),
         (header::REFERRER_POLICY, "no-referrer"),
     ];
-    if asked.get(header::IF_NONE_MATCH).is_some_and(|has| has == tag) {
+    if request_headers.get(header::IF_NONE_MATCH).is_some_and(|has| has == tag) {
         return (StatusCode::NOT_MODIFIED, headers).into_response();
     }
     (headers, asset.text).into_response()

@@ -136,7 +136,7 @@ fn is_address(name: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn asked(method: &Method, headers: &[(&'static str, &str)]) -> bool {
+    fn is_allowed(method: &Method, headers: &[(&'static str, &str)]) -> bool {
         let headers =
             headers.iter().map(|(name, value)| (HeaderName::from_static(name), value.parse().expect("a legal header")));
         check(method, &headers.collect(), &["broker-1.internal"]).is_ok()
@@ -147,19 +147,19 @@ mod tests {
         for host in
             ["127.0.0.1:9191", "10.1.2.3", "localhost:9191", "LOCALHOST", "[::1]:9191", "[::1]", "Broker-1.internal:80"]
         {
-            assert!(asked(&Method::GET, &[("host", host)]), "{host}");
+            assert!(is_allowed(&Method::GET, &[("host", host)]), "{host}");
         }
         for host in
             ["evil.example:9191", "127.0.0.1.evil.example", "localhost.evil.example", "", ":9191", "::1", "[::1", "1"]
         {
-            assert!(!asked(&Method::GET, &[("host", host)]), "{host}");
+            assert!(!is_allowed(&Method::GET, &[("host", host)]), "{host}");
         }
-        assert!(!asked(&Method::GET, &[]));
+        assert!(!is_allowed(&Method::GET, &[]));
     }
 
     #[test]
     fn pages_of_other_sites_are_refused_under_any_name() {
-        let asked = |headers: &[(&'static str, &str)]| {
+        let is_allowed = |headers: &[(&'static str, &str)]| {
             let headers = headers
                 .iter()
                 .map(|(name, value)| (HeaderName::from_static(name), value.parse().expect("a legal header")));
@@ -172,13 +172,13 @@ mod tests {
             Some(("sec-fetch-site", "none")),
             Some(("sec-fetch-site", "same-origin")),
         ] {
-            assert!(asked(&[Some(named), page].into_iter().flatten().collect::<Vec<_>>()), "{page:?}");
+            assert!(is_allowed(&[Some(named), page].into_iter().flatten().collect::<Vec<_>>()), "{page:?}");
         }
         for page in [("origin", "http://evil.example"), ("origin", "null"), ("sec-fetch-site", "cross-site")] {
-            assert!(!asked(&[named, page]), "{page:?}");
+            assert!(!is_allowed(&[named, page]), "{page:?}");
         }
-        assert!(!asked(&[named, ("origin", "http://evil.example"), ("origin", "http://ouzel.internal:9191")]));
-        assert!(asked(&[]), "a probe need not say whom it asks");
+        assert!(!is_allowed(&[named, ("origin", "http://evil.example"), ("origin", "http://ouzel.internal:9191")]));
+        assert!(is_allowed(&[]), "a probe need not say whom it asks");
     }
 
     #[test]
@@ -199,20 +199,20 @@ mod tests {
     #[test]
     fn a_change_needs_headers_that_no_page_of_another_site_can_send() {
         let good = [("host", "127.0.0.1:9191"), ("x-ouzel-console", "1"), ("content-type", "application/json")];
-        assert!(asked(&Method::POST, &good));
+        assert!(is_allowed(&Method::POST, &good));
         for method in [Method::POST, Method::DELETE, Method::PUT] {
             for left_out in 0..good.len() {
                 let headers: Vec<_> =
                     (0..).zip(good).filter(|(i, _)| *i != left_out).map(|(_, header)| header).collect();
-                assert!(!asked(&method, &headers), "{method} without {}", good[left_out].0);
+                assert!(!is_allowed(&method, &headers), "{method} without {}", good[left_out].0);
             }
-            let with_origin = |origin| asked(&method, &[good[0], good[1], good[2], ("origin", origin)]);
+            let with_origin = |origin| is_allowed(&method, &[good[0], good[1], good[2], ("origin", origin)]);
             assert!(with_origin("http://127.0.0.1:9191"));
             for origin in ["http://127.0.0.1:80", "http://evil.example", "null", "127.0.0.1:9191", "https://"] {
                 assert!(!with_origin(origin), "{method} from {origin}");
             }
         }
         let plain = [good[0], good[1], ("content-type", "text/plain")];
-        assert!(!asked(&Method::POST, &plain));
+        assert!(!is_allowed(&Method::POST, &plain));
     }
 }

@@ -81,16 +81,16 @@ impl History {
 }
 
 async fn totals(admin: &Admin) -> Option<Totals> {
-    let shards = admin.calls().all(ShardHandle::measures).await;
+    let shards = admin.calls().all(ShardHandle::metrics).await;
     let mut totals = Totals::default();
-    for measures in &shards {
-        let measures = measures.as_ref().ok()?;
-        for protocol in &measures.protocols {
+    for metrics in &shards {
+        let metrics = metrics.as_ref().ok()?;
+        for protocol in &metrics.protocols {
             totals.received += protocol.received_bytes;
             totals.sent += protocol.sent_bytes;
             totals.connections += protocol.open;
         }
-        for (kind, count, times) in &measures.apis {
+        for (kind, count, times) in &metrics.apis {
             totals.requests += count;
             if kind.name().eq_ignore_ascii_case("produce") {
                 totals.produce.merge(times);

@@ -59,20 +59,20 @@ pub(super) async fn respond(State(admin): State<Arc<Admin>>) -> Response {
     let view = calls.view().await.ok();
     node(&mut text, &admin, view.as_ref().map(|view| &*view.image));
     host::write(&mut text, admin.started);
-    let asked = calls.all(ShardHandle::snapshot).await;
-    let responses: Vec<_> = asked.into_iter().map(|response| response.map(Arc::from)).collect();
-    let known = noted(&admin.last_known.shards, &responses);
+    let responses = calls.all(ShardHandle::snapshot).await;
+    let responses: Vec<_> = responses.into_iter().map(|response| response.map(Arc::from)).collect();
+    let known = noted(&admin.snapshot_cache.shards, &responses);
     shards::write(&mut text, &responses, admin.broker.shards());
     requests::write(&mut text, &known);
     if let Some(view) = view {
         cluster::write(&mut text, &view);
         let kept = Arc::new(kept_topics(&view.image));
-        let asked = calls.all(|shard| shard.topics(Arc::clone(&kept))).await;
-        let responses: Vec<_> = asked.into_iter().map(|response| response.map(Arc::new)).collect();
-        topics::write(&mut text, &kept, &noted(&admin.last_known.topics, &responses));
-        let lagging = groups::ask(&mut calls, &view).await;
-        groups::write(&mut text, &lagging);
-        left_out(&mut text, &view.image, &lagging);
+        let responses = calls.all(|shard| shard.topics(Arc::clone(&kept))).await;
+        let responses: Vec<_> = responses.into_iter().map(|response| response.map(Arc::new)).collect();
+        topics::write(&mut text, &kept, &noted(&admin.snapshot_cache.topics, &responses));
+        let lags = groups::ask(&mut calls, &view).await;
+        groups::write(&mut text, &lags);
+        left_out(&mut text, &view.image, &lags);
     }
     ([(header::CONTENT_TYPE, text::CONTENT_TYPE)], text.finish()).into_response()
 }
@@ -96,10 +96,10 @@ fn kept_topics(image: &MetadataImage) -> KeptTopics {
     topics.into_iter().map(|topic| (topic.topic_id, topic.name.clone())).collect()
 }
 
-fn left_out(text: &mut Text, image: &MetadataImage, lagging: &groups::GroupLags) {
+fn left_out(text: &mut Text, image: &MetadataImage, lags: &groups::GroupLags) {
     let topics = image.topics().count().saturating_sub(limits::METRIC_TOPIC_COUNT_MAX);
     let mut family = text.family(&table::LEFT_OUT);
     family.sample(&["topics"], topics);
-    family.sample(&["groups"], lagging.groups_left_out());
-    family.sample(&["group_partitions"], lagging.offsets_left_out);
+    family.sample(&["groups"], lags.groups_left_out());
+    family.sample(&["group_partitions"], lags.offsets_left_out);
 }

@@ -23,13 +23,13 @@ impl OpenConnections {
     ) {
         self.0.retain(|(task, _)| !task.is_finished());
         if self.0.len() >= ADMIN_CONNECTION_COUNT_MAX {
-            let Some(idle) = self.0.iter().position(|(_, in_request)| !in_request.is_busy()) else { return };
+            let Some(idle) = self.0.iter().position(|(_, active_requests)| !active_requests.is_busy()) else { return };
             if let Some((task, _)) = self.0.remove(idle) {
                 task.abort();
             }
         }
-        let in_request = ActiveRequests::default();
-        self.0.push_back((tokio::spawn(connection(in_request.clone())), in_request));
+        let active_requests = ActiveRequests::default();
+        self.0.push_back((tokio::spawn(connection(active_requests.clone())), active_requests));
     }
 }
 
@@ -67,9 +67,9 @@ mod tests {
         let mut open = OpenConnections::default();
         let mut first = None;
         for _ in 0..ADMIN_CONNECTION_COUNT_MAX {
-            open.admit(|in_request| {
-                let busy = first.is_none().then(|| in_request.begin());
-                first.get_or_insert(in_request);
+            open.admit(|active_requests| {
+                let busy = first.is_none().then(|| active_requests.begin());
+                first.get_or_insert(active_requests);
                 async move {
                     let _busy = busy;
                     std::future::pending().await
@@ -78,9 +78,12 @@ mod tests {
         }
         open.admit(|_| std::future::pending());
         assert_eq!(open.0.len(), ADMIN_CONNECTION_COUNT_MAX);
-        assert!(open.0.front().is_some_and(|(_, in_request)| in_request.is_busy()), "the oldest asks something");
-        let held: Vec<RequestGuard> = open.0.iter().map(|(_, in_request)| in_request.begin()).collect();
+        assert!(
+            open.0.front().is_some_and(|(_, active_requests)| active_requests.is_busy()),
+            "the oldest asks something"
+        );
+        let guards: Vec<RequestGuard> = open.0.iter().map(|(_, active_requests)| active_requests.begin()).collect();
         open.admit(|_| -> std::future::Pending<()> { panic!("there is no place for it") });
-        drop(held);
+        drop(guards);
     }
 }

@@ -94,30 +94,30 @@ async fn read(
     from: ReadStart,
     gathered: &mut RecordPage<'_>,
 ) -> Result<ReadPart, Refusal> {
-    let place = format!("partition {} of {}", partition.0, topic.name);
+    let location = format!("partition {} of {}", partition.0, topic.name);
     let placed = topic.partition(partition).ok_or_else(|| {
-        Refusal::not_found(format!("there is no {place}"), format!("the topic has {}", topic.partitions.len()))
+        Refusal::not_found(format!("there is no {location}"), format!("the topic has {}", topic.partitions.len()))
     })?;
     let at = PartitionRef { topic_id: topic.topic_id, partition };
-    let (letting_go, held) = remote_oneshot::channel();
+    let (letting_go, released) = remote_oneshot::channel();
     let mut part = if let Some(shard) = view.shard_here(placed) {
-        let response = admin.calls().one_slow(shard, |shard| shard.read(at, from, held)).await;
-        response.map_err(|why| Refusal::by_shard(shard, why))?.map_err(|error| refused(&place, error))?
+        let response = admin.calls().one_slow(shard, |shard| shard.read(at, from, released)).await;
+        response.map_err(|why| Refusal::by_shard(shard, why))?.map_err(|error| refused(&location, error))?
     } else {
         let leader = view.resolve(placed).leader.and_then(|node| view.address(node, ListenerProtocol::Native));
-        let leader = leader.ok_or_else(|| refused(&place, ErrorCode::LeaderNotAvailable))?;
+        let leader = leader.ok_or_else(|| refused(&location, ErrorCode::LeaderNotAvailable))?;
         let remote = RemoteClient::new(admin, limits::ADMIN_TASK_MS_MAX);
-        remote.look(&place, |client| from_leader::read(client, &leader, &topic.name, at, from)).await?
+        remote.look(&location, |client| from_leader::read(client, &leader, &topic.name, at, from)).await?
     };
     let opened = gathered.open(&part).await;
     part.records.clear();
     drop(letting_go);
-    let what = format!("{place} cannot be read at offset {}", part.from);
+    let what = format!("{location} cannot be read at offset {}", part.from);
     opened.map_err(|why| Refusal::unavailable(what, why.to_string())).map(|()| part)
 }
 
-fn refused(place: &str, error: ErrorCode) -> Refusal {
-    let what = format!("{place} was not read");
+fn refused(location: &str, error: ErrorCode) -> Refusal {
+    let what = format!("{location} was not read");
     let status = match error {
         ErrorCode::OffsetOutOfRange => StatusCode::BAD_REQUEST,
         ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition => StatusCode::NOT_FOUND,

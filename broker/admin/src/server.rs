@@ -39,8 +39,8 @@ const PROBE_COUNT_MAX: usize = 4;
 // A connection whose request has its turn is never closed to make room. There are fewer turns than connections, so
 // another one can be closed.
 const _: () = assert!(limits::ADMIN_REQUEST_COUNT_MAX + PROBE_COUNT_MAX < limits::ADMIN_CONNECTION_COUNT_MAX);
-// Each request has one question at a time at a shard. The other half of the lane is for questions that were given up.
-const _: () = assert!(2 * (limits::ADMIN_REQUEST_COUNT_MAX + PROBE_COUNT_MAX) <= limits::ADMIN_LANE_COUNT_MAX);
+// Each request has one question at a time at a shard. The other half of the queue is for questions that were given up.
+const _: () = assert!(2 * (limits::ADMIN_REQUEST_COUNT_MAX + PROBE_COUNT_MAX) <= limits::ADMIN_QUEUE_COUNT_MAX);
 
 /// Handles requests until `ended` gets a message or its sender is dropped.
 pub(super) async fn serve(listener: TcpListener, admin: Arc<Admin>, mut ended: oneshot::Receiver<()>) {
@@ -56,9 +56,9 @@ pub(super) async fn serve(listener: TcpListener, admin: Arc<Admin>, mut ended: o
             accepted = listener.accept() => accepted,
         };
         match accepted {
-            Ok((stream, _)) => open.admit(|in_request| {
+            Ok((stream, _)) => open.admit(|active_requests| {
                 let age = Duration::from_millis(limits::ADMIN_CONNECTION_MS_MAX);
-                server.clone().connection(stream, in_request, sleep(age))
+                server.clone().connection(stream, active_requests, sleep(age))
             }),
             Err(error) => {
                 let now = u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX);
@@ -94,13 +94,13 @@ impl Server {
 
     /// Handles the requests of one connection. Once `aged` completes, accepts no new request and ends after the current
     /// one.
-    async fn connection(self, stream: TcpStream, in_request: ActiveRequests, aged: impl Future<Output = ()>) {
+    async fn connection(self, stream: TcpStream, active_requests: ActiveRequests, aged: impl Future<Output = ()>) {
         let (socket, handing) = Socket::new(stream, self.part);
         let service = service_fn(move |request: Request<Incoming>| {
-            let (server, in_request, handing) = (self.clone(), in_request.clone(), handing.clone());
+            let (server, active_requests, handing) = (self.clone(), active_requests.clone(), handing.clone());
             async move {
-                let (response, held) = server.respond(request, &in_request).await;
-                Ok::<_, Infallible>(response.map(|whole| Parts::of(whole, held, handing)))
+                let (response, guards) = server.respond(request, &active_requests).await;
+                Ok::<_, Infallible>(response.map(|whole| Parts::of(whole, guards, handing)))
             }
         });
         let mut http = http1::Builder::new();
@@ -124,7 +124,7 @@ impl Server {
     /// Returns the response, and the guards to keep until it is written. The connection is busy once its request has
     /// its turn. Clients that send half a request or wait for their turn are idle, so they cannot keep a supervisor
     /// out.
-    async fn respond(self, request: Request<Incoming>, in_request: &ActiveRequests) -> (Response, ResponseGuards) {
+    async fn respond(self, request: Request<Incoming>, active_requests: &ActiveRequests) -> (Response, ResponseGuards) {
         let Self { router, turns, probe_turns, .. } = self;
         let path = request.uri().path().to_owned();
         let turns = if routes::PROBES.contains(&path.as_str()) { probe_turns } else { turns };
@@ -132,16 +132,19 @@ impl Server {
             let (head, body) = request.into_parts();
             let body = match taken(body).await {
                 Ok(body) => body,
-                Err(refusal) => return (refusal.into_response(), (None, in_request.begin())),
+                Err(refusal) => return (refusal.into_response(), (None, active_requests.begin())),
             };
             let request = Request::from_parts(head, Body::from(body));
-            let held = (turns.acquire_owned().await.ok(), in_request.begin());
+            let guards = (turns.acquire_owned().await.ok(), active_requests.begin());
             let Ok(response) = TowerToHyperService::new(router).call(request).await;
-            (response, held)
+            (response, guards)
         });
         responded.await.unwrap_or_else(|_| {
             let why = format!("there was no response within {} ms", limits::ADMIN_REQUEST_MS_MAX);
-            (Refusal::unavailable(format!("{path} takes too long"), why).into_response(), (None, in_request.begin()))
+            (
+                Refusal::unavailable(format!("{path} takes too long"), why).into_response(),
+                (None, active_requests.begin()),
+            )
         })
     }
 }
@@ -181,13 +184,13 @@ mod tests {
 
     async fn connected(
         server: &Server,
-        in_request: ActiveRequests,
+        active_requests: ActiveRequests,
         aged: impl Future<Output = ()> + Send + 'static,
     ) -> (TcpStream, JoinHandle<()>) {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port");
         let client = TcpStream::connect(listener.local_addr().expect("it is bound")).await.expect("it listens");
         let (stream, _) = listener.accept().await.expect("a connection");
-        (client, tokio::spawn(server.clone().connection(stream, in_request, aged)))
+        (client, tokio::spawn(server.clone().connection(stream, active_requests, aged)))
     }
 
     fn large() -> Server {
@@ -207,17 +210,17 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_keeps_its_turn_and_its_connection_busy_until_its_response_is_written() {
-        let (server, in_request) = (large(), ActiveRequests::default());
-        let (mut client, _connection) = connected(&server, in_request.clone(), pending()).await;
+        let (server, active_requests) = (large(), ActiveRequests::default());
+        let (mut client, _connection) = connected(&server, active_requests.clone(), pending()).await;
         for _ in 0..2 {
             ask(&mut client).await;
             assert_eq!(server.turns.available_permits(), limits::ADMIN_REQUEST_COUNT_MAX - 1);
-            assert!(in_request.is_busy());
+            assert!(active_requests.is_busy());
             client.read_exact(&mut vec![0; LARGE_BYTES]).await.expect("it goes on");
             let all = u32::try_from(limits::ADMIN_REQUEST_COUNT_MAX).expect("a small number");
             let all = timeout(PATIENCE, server.turns.acquire_many(all)).await;
             drop(all.expect("the turn ends with the response").expect("it is open"));
-            assert!(!in_request.is_busy());
+            assert!(!active_requests.is_busy());
         }
     }
 

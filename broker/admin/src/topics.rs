@@ -153,8 +153,8 @@ pub(super) async fn statuses(
     let responses = calls.each(arguments, ShardHandle::partitions).await;
     for (indices, response) in indices_of.into_iter().zip(responses) {
         for (index, status) in indices.into_iter().zip(response.unwrap_or_default()) {
-            if let Some(place) = statuses.get_mut(index) {
-                *place = status;
+            if let Some(slot) = statuses.get_mut(index) {
+                *slot = status;
             }
         }
     }

@@ -211,7 +211,7 @@ mod tests {
             Vec::new()
         }
         let (kafka, admin) = (ListenerProtocol::Kafka, ListenerProtocol::Admin);
-        for (listeners, told, reason) in [
+        for (listeners, advertised, reason) in [
             (none(), vec![advertised(None, "0.0.0.0", None)], "no client can connect to 0.0.0.0"),
             (none(), vec![advertised(None, "::", None)], "no client can connect to ::"),
             (none(), vec![advertised(None, "h", Some(0))], "port 0"),
@@ -230,7 +230,7 @@ mod tests {
             (vec![external("E E", kafka)], none(), "is not a valid name"),
             (vec![external("e", admin)], none(), "only one admin listener"),
         ] {
-            let refusal = config(listeners, told).check().expect_err(reason).to_string();
+            let refusal = config(listeners, advertised).check().expect_err(reason).to_string();
             assert!(refusal.contains(reason), "{refusal}");
         }
     }

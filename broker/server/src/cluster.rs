@@ -30,12 +30,16 @@ use member::Member;
 /// Longest wait for successors at a stop.
 const HANDOVER_WAIT: Duration = Duration::from_secs(1);
 
-/// Starts the tasks of a shard. Only shard 0 has the metadata plane.
-pub(crate) fn start(member: &Rc<Member>, listener: Listener, plane: Option<(Controller, Inbox<ControllerMessage>)>) {
-    let metadata = plane.map(|(plane, inbox)| {
+/// Starts the tasks of a shard. Only shard 0 has the controller.
+pub(crate) fn start(
+    member: &Rc<Member>,
+    listener: Listener,
+    controller: Option<(Controller, Inbox<ControllerMessage>)>,
+) {
+    let metadata = controller.map(|(controller, inbox)| {
         member.spawn(proposing::serve(Rc::clone(member), inbox));
         member.spawn(join::announce_start(Rc::clone(member)));
-        metadata_set::machine(&member.state, plane)
+        metadata_set::machine(&member.state, controller)
     });
     member.spawn(follow_metadata(Rc::clone(member), metadata));
     member.spawn(connect::accept(Rc::clone(member), listener));

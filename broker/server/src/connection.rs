@@ -3,7 +3,7 @@
 //!
 //! The protocols read the frames (`native.rs`, `kafka.rs`). Reading stops while too many requests are in flight, while
 //! their bytes exceed a limit, and while the shard has no memory for the next body: the permit is taken before the
-//! bytes are read. A fault ends only this connection, with at most one log line. Lives on the shard that accepted the
+//! bytes are read. An error ends only this connection, with at most one log line. Lives on the shard that accepted the
 //! connection.
 
 pub(crate) mod advertised_host;
@@ -66,8 +66,8 @@ pub(crate) struct Connection {
     pub(crate) reads_disk: Cell<bool>,
     socket: Socket,
     watch: Watch,
-    places: Semaphore,
-    bulk_places: Semaphore,
+    slots: Semaphore,
+    bulk_slots: Semaphore,
     body_bytes: Semaphore,
     /// Work of the protocol when the connection ends.
     at_end: OnceCell<Box<dyn Fn()>>,
@@ -97,8 +97,8 @@ impl Connection {
             reads_disk: Cell::new(false),
             socket: socket.clone(),
             watch: Watch::new(),
-            places: Semaphore::new(limits::CONNECTION_REQUEST_COUNT_MAX),
-            bulk_places: Semaphore::new(limits::CONNECTION_BULK_COUNT_MAX),
+            slots: Semaphore::new(limits::CONNECTION_REQUEST_COUNT_MAX),
+            bulk_slots: Semaphore::new(limits::CONNECTION_BULK_COUNT_MAX),
             body_bytes: Semaphore::new(limits::CONNECTION_REQUEST_BYTES_MAX),
             at_end: OnceCell::new(),
         })
@@ -114,8 +114,8 @@ impl Connection {
         let connection = Rc::clone(self);
         self.state.shard.spawn(async move {
             let Self { state, responses, socket, watch, protocol, .. } = &*connection;
-            if let Err(fault) = responses.send(state, *protocol, socket, watch).await {
-                connection.fail(&fault);
+            if let Err(error) = responses.send(state, *protocol, socket, watch).await {
+                connection.fail(&error);
             }
         })
     }
@@ -126,11 +126,11 @@ impl Connection {
             Ok(()) => {
                 // The client may still read. Its requests get their responses, long polls at once.
                 self.ended.set();
-                drop(self.places.acquire(limits::CONNECTION_REQUEST_COUNT_MAX).await);
-                drop(self.bulk_places.acquire(limits::CONNECTION_BULK_COUNT_MAX).await);
+                drop(self.slots.acquire(limits::CONNECTION_REQUEST_COUNT_MAX).await);
+                drop(self.bulk_slots.acquire(limits::CONNECTION_BULK_COUNT_MAX).await);
                 self.end();
             }
-            Err(fault) => self.fail(&fault),
+            Err(error) => self.fail(&error),
         }
         sender.join().await;
     }
@@ -145,25 +145,25 @@ impl Connection {
         &self.state.addresses.listeners[self.came_by]
     }
 
-    pub(crate) fn respond(&self, frame: Vec<u8>, held: RequestResources) {
+    pub(crate) fn respond(&self, frame: Vec<u8>, resources: RequestResources) {
         let response = ResponseBytes::of(&self.state, frame.len());
         self.responses.push(|out| {
             out.push(Bytes::from(frame));
-            RequestResources { _response: Some(response), ..held }
+            RequestResources { _response: Some(response), ..resources }
         });
     }
 
     /// Queues a response without records. `write` appends it to the bytes that are sent together.
-    pub(crate) fn respond_with(&self, held: RequestResources, write: impl FnOnce(&mut Vec<u8>)) {
+    pub(crate) fn respond_with(&self, resources: RequestResources, write: impl FnOnce(&mut Vec<u8>)) {
         self.responses.push(|out| {
             let before = out.len();
             out.write(write);
-            RequestResources { _response: Some(ResponseBytes::of(&self.state, out.len() - before)), ..held }
+            RequestResources { _response: Some(ResponseBytes::of(&self.state, out.len() - before)), ..resources }
         });
     }
 
-    pub(crate) fn refuse(&self, header: &FrameHeader, error: ErrorCode, message: &str, held: RequestResources) {
-        self.respond(error_frame(header.api, header.correlation, error, message), held);
+    pub(crate) fn refuse(&self, header: &FrameHeader, error: ErrorCode, message: &str, resources: RequestResources) {
+        self.respond(error_frame(header.api, header.correlation, error, message), resources);
     }
 
     /// See [`ResponseQueue::rank_task`].
@@ -173,18 +173,18 @@ impl Connection {
 
     /// Waits until another request may be in flight. Fails once the connection is closed, so that requests that still
     /// arrive are not handled.
-    pub(crate) async fn place(&self) -> Result<Permit, ConnectionError> {
+    pub(crate) async fn acquire_slot(&self) -> Result<Permit, ConnectionError> {
         self.rank_task();
-        let place = self.places.acquire(1).await;
-        if self.closed.is_set() { Err(ConnectionError::Closed) } else { Ok(place) }
+        let slot = self.slots.acquire(1).await;
+        if self.closed.is_set() { Err(ConnectionError::Closed) } else { Ok(slot) }
     }
 
-    /// Frees the place of a dispatched produce request with `bytes` of batches, if it can have a bulk place instead.
-    pub(crate) fn move_to_bulk(&self, held: &mut RequestResources, bytes: usize) {
+    /// Frees the slot of a dispatched produce request with `bytes` of batches, if it can have a bulk slot instead.
+    pub(crate) fn move_to_bulk(&self, resources: &mut RequestResources, bytes: usize) {
         if bytes >= limits::BULK_BYTES_MIN
-            && let Some(place) = self.bulk_places.try_acquire(1)
+            && let Some(slot) = self.bulk_slots.try_acquire(1)
         {
-            held._place = place;
+            resources._slot = slot;
         }
     }
 
@@ -192,10 +192,10 @@ impl Connection {
         &self.watch
     }
 
-    /// Returns the number of requests without a response yet. The reader itself holds one more place.
+    /// Returns the number of requests without a response yet. The reader itself holds one more slot.
     pub(crate) fn request_in_flight_count(&self) -> usize {
-        let bulk_count = limits::CONNECTION_BULK_COUNT_MAX - self.bulk_places.available();
-        limits::CONNECTION_REQUEST_COUNT_MAX.saturating_sub(self.places.available() + 1) + bulk_count
+        let bulk_count = limits::CONNECTION_BULK_COUNT_MAX - self.bulk_slots.available();
+        limits::CONNECTION_REQUEST_COUNT_MAX.saturating_sub(self.slots.available() + 1) + bulk_count
     }
 
     /// Returns whether any request of this connection has no response yet.
@@ -231,19 +231,19 @@ impl Connection {
         body_bytes: usize,
     ) -> Result<Permit, ConnectionError> {
         let ShardState { memory, shard, .. } = &*self.state;
-        if let Some(permit) = memory.body_at_once(taken + frames.here(), body_bytes) {
+        if let Some(permit) = memory.try_reserve_body(taken + frames.here(), body_bytes) {
             return Ok(permit);
         }
         self.watch.waits_for_memory(shard.now());
         // All bytes that have arrived count. Most of them may still be in the kernel's buffer.
-        let arrived = || {
+        let arrived_bytes = || {
             let unread = self.peer_progress().received.saturating_sub(frames.position());
             usize::try_from(unread).unwrap_or(usize::MAX).saturating_add(taken).min(body_bytes)
         };
         let with_more = async {
             let mut pause = Duration::from_millis(limits::ARRIVED_MORE_MS);
             loop {
-                if let Some(permit) = memory.body_at_once(arrived(), body_bytes) {
+                if let Some(permit) = memory.try_reserve_body(arrived_bytes(), body_bytes) {
                     return permit;
                 }
                 shard.sleep(pause).await;
@@ -251,7 +251,7 @@ impl Connection {
             }
         };
         // On the heap, because each connection would otherwise have memory for this rare case.
-        let ways = select(Box::pin(with_more), Box::pin(memory.body(arrived(), body_bytes)));
+        let ways = select(Box::pin(with_more), Box::pin(memory.body(arrived_bytes(), body_bytes)));
         let (permit, _) = self.unless_closed(ways).await?.factor_first();
         self.watch.has_memory(shard.now(), frames.position());
         self.state.memory_changed();
@@ -259,22 +259,22 @@ impl Connection {
     }
 
     /// Ends the connection at once, and logs the reason within the limits of [`LogLimit`](crate::log_limit::LogLimit).
-    pub(crate) fn fail(&self, fault: &ConnectionError) {
+    pub(crate) fn fail(&self, error: &ConnectionError) {
         if !self.ended.is_set() {
             self.ended.set();
             let shard = self.state.index.0;
             // A client that disconnects is no error.
             let is_lost =
-                matches!(fault, ConnectionError::Socket(_) | ConnectionError::Cut { .. } | ConnectionError::Closed);
+                matches!(error, ConnectionError::Socket(_) | ConnectionError::Cut { .. } | ConnectionError::Closed);
             if is_lost || !self.state.lines.closed.admits(self.state.shard.now()) {
-                tracing::debug!(shard, peer = %self.peer, %fault, "connection closed");
-            } else if matches!(fault, ConnectionError::Idle) {
-                tracing::info!(shard, peer = %self.peer, %fault, "connection closed");
+                tracing::debug!(shard, peer = %self.peer, fault = %error, "connection closed");
+            } else if matches!(error, ConnectionError::Idle) {
+                tracing::info!(shard, peer = %self.peer, fault = %error, "connection closed");
             } else {
-                tracing::warn!(shard, peer = %self.peer, %fault, "connection closed");
+                tracing::warn!(shard, peer = %self.peer, fault = %error, "connection closed");
             }
         }
-        if matches!(fault, ConnectionError::Slow(_)) {
+        if matches!(error, ConnectionError::Slow(_)) {
             self.socket.abort();
         }
         self.end();
@@ -291,35 +291,35 @@ impl Connection {
     }
 }
 
-/// Reads the body of a frame. Offers it to `at_once` first, which handles simple requests without a task, if possible
-/// where the body is in the receive buffer. That takes no memory, and the body leaves the buffer before the next frame
-/// is read. Returns the request with its body if it needs more than that.
+/// Reads the body of a frame. Offers it to `try_handle` first, which handles simple requests without a task, if
+/// possible where the body is in the receive buffer. That takes no memory, and the body leaves the buffer before the
+/// next frame is read. Returns the request with its body if it needs more than that.
 pub(crate) async fn read_request<H>(
     connection: &Connection,
     frames: &mut FrameReader,
-    mut arrived: ReceivedRequest<H>,
+    mut request: ReceivedRequest<H>,
     body_bytes: usize,
-    at_once: impl Fn(ReceivedRequest<H>, &[u8]) -> Result<Option<ReceivedRequest<H>>, ConnectionError>,
+    try_handle: impl Fn(ReceivedRequest<H>, &[u8]) -> Result<Option<ReceivedRequest<H>>, ConnectionError>,
 ) -> Result<Option<(ReceivedRequest<H>, Bytes)>, ConnectionError> {
     let mut is_offered = false;
     if let Some(body) = frames.whole(body_bytes) {
-        let Some(left) = at_once(arrived, body)? else {
+        let Some(left) = try_handle(request, body)? else {
             frames.consume(body_bytes);
             return Ok(None);
         };
-        (arrived, is_offered) = (left, true);
+        (request, is_offered) = (left, true);
     }
     let (body, permits) = read_body(connection, frames, body_bytes).await?;
-    arrived.held.body = Some(permits);
-    arrived.received = connection.state.shard.now();
+    request.resources.body = Some(permits);
+    request.received = connection.state.shard.now();
     if !is_offered {
-        let Some(left) = at_once(arrived, &body)? else {
+        let Some(left) = try_handle(request, &body)? else {
             connection.state.spare_bodies.give_back(body);
             return Ok(None);
         };
-        arrived = left;
+        request = left;
     }
-    Ok(Some((arrived, body.freeze())))
+    Ok(Some((request, body.freeze())))
 }
 
 /// Reads the body of a frame into memory that is granted as the body arrives (`memory.rs`), so that a header alone

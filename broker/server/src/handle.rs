@@ -20,7 +20,7 @@ pub use view::{SetSummary, View};
 pub use crate::groups::errors::CoordinatorError;
 pub use crate::groups::partition_of;
 pub use crate::limits::{
-    ACCEPT_RETRY_MS, ADMIN_LANE_COUNT_MAX, ADMIN_READ_BYTES_MAX, ADMIN_RESPONSE_MS_MAX, ADMIN_ROW_COUNT_MAX,
+    ACCEPT_RETRY_MS, ADMIN_QUEUE_COUNT_MAX, ADMIN_READ_BYTES_MAX, ADMIN_RESPONSE_MS_MAX, ADMIN_ROW_COUNT_MAX,
 };
 pub use crate::partition_requests::{PartitionRef, PartitionStatus};
 pub use crate::shard::leaders::Leaders;

@@ -1,5 +1,5 @@
 //! Reads the requests of a connection of the Kafka protocol. Handles Produce and Fetch, and passes all others to
-//! `handlers.rs`. Owns the differences from the native protocol: both use the same partition owners and lanes.
+//! `handlers.rs`. Owns the differences from the native protocol: both use the same partition owners and queues.
 //!
 //! Only Produce overlaps Produce, and Fetch overlaps Fetch or Produce. Every other API waits until all earlier requests
 //! of its connection are finished (rule Q2). Responses leave in the order of the requests.
@@ -59,25 +59,26 @@ pub(crate) async fn read_requests(
     let state = &connection.state;
     connection.close_at_end();
     loop {
-        let place = connection.place().await?;
+        let slot = connection.acquire_slot().await?;
         let Some(bytes) = frames.kafka_frame(&state.shard, connection.watch()).await? else { return Ok(()) };
         if bytes > state.budget.frame_bytes_max {
             return Err(ConnectionError::TooLarge { got: bytes, max: state.budget.frame_bytes_max });
         }
-        state.meter.received(WireProtocol::Kafka, FRAME_LENGTH_BYTES + bytes);
+        state.metrics.received(WireProtocol::Kafka, FRAME_LENGTH_BYTES + bytes);
         let started = state.shard.now();
-        let arrived =
-            ReceivedRequest { header: None, received: started, held: RequestResources::new(place, state, started) };
-        let at_once =
-            |arrived: ReceivedRequest<Option<Header>>, frame: &[u8]| handle_at_once(connection, arrived, frame);
-        let Some((arrived, frame)) = read_request(connection, frames, arrived, bytes, at_once).await? else { continue };
-        let ReceivedRequest { header, received, mut held } = arrived;
+        let incoming =
+            ReceivedRequest { header: None, received: started, resources: RequestResources::new(slot, state, started) };
+        let handler = |incoming: ReceivedRequest<Option<Header>>, frame: &[u8]| try_handle(connection, incoming, frame);
+        let Some((incoming, frame)) = read_request(connection, frames, incoming, bytes, handler).await? else {
+            continue;
+        };
+        let ReceivedRequest { header, received, mut resources } = incoming;
         let header = match header.map_or_else(|| Header::parse(connection, &frame), Ok) {
             Ok(header) => header,
             Err(HeaderError::UnknownVersion { api: ApiKey::ApiVersions, correlation_id, .. }) => {
-                held.asks(RequestKind::Kafka(ApiKey::ApiVersions));
+                resources.asks(RequestKind::Kafka(ApiKey::ApiVersions));
                 // At any unknown version, the response lists the versions that this broker supports (KIP-511).
-                refuse_unknown_version(connection, correlation_id, held);
+                refuse_unknown_version(connection, correlation_id, resources);
                 continue;
             }
             Err(error) => return Err(error.into()),
@@ -85,43 +86,43 @@ pub(crate) async fn read_requests(
         let request = KafkaRequest { header, frame, received };
         if header.api == ApiKey::Produce {
             // Awaited, so that the order of produce requests is fixed before the next frame is read.
-            produce::dispatch(connection, request, held).await?;
+            produce::dispatch(connection, request, resources).await?;
             continue;
         }
-        let ticket = Ticket::new(header, held);
+        let ticket = Ticket::new(header, resources);
         if header.api == ApiKey::Fetch {
             fetch::queue(connection, PendingFetch::Request(request, ticket));
             continue;
         }
-        connection.in_order.turn_of(request.place).await;
+        connection.response_order.turn_of(request.slot).await;
         handlers::handle(connection, &request, ticket).await?;
     }
 }
 
 /// Handles or dispatches a request if that takes no waiting. Otherwise returns the request, and nothing has happened.
-fn handle_at_once(
+fn try_handle(
     connection: &Rc<KafkaConnection>,
-    arrived: ReceivedRequest<Option<Header>>,
+    request: ReceivedRequest<Option<Header>>,
     frame: &[u8],
 ) -> Result<Option<ReceivedRequest<Option<Header>>>, ConnectionError> {
     // The loop reports an invalid header.
-    let Ok(header) = Header::parse(connection, frame) else { return Ok(Some(arrived)) };
-    let mut arrived = ReceivedRequest { header: Some(header), ..arrived };
-    arrived.held.asks(RequestKind::Kafka(header.api));
+    let Ok(header) = Header::parse(connection, frame) else { return Ok(Some(request)) };
+    let mut request = ReceivedRequest { header: Some(header), ..request };
+    request.resources.asks(RequestKind::Kafka(header.api));
     match header.api {
-        ApiKey::Produce => produce::dispatch_at_once(connection, header, arrived, frame),
-        ApiKey::Fetch => fetch::handle_at_once(connection, header, arrived, frame),
-        _ => Ok(Some(arrived)),
+        ApiKey::Produce => produce::try_dispatch(connection, header, request, frame),
+        ApiKey::Fetch => fetch::try_handle(connection, header, request, frame),
+        _ => Ok(Some(request)),
     }
 }
 
 /// Responds to a request in a version that this broker does not know.
-fn refuse_unknown_version(connection: &Rc<KafkaConnection>, correlation_id: i32, held: RequestResources) {
+fn refuse_unknown_version(connection: &Rc<KafkaConnection>, correlation_id: i32, resources: RequestResources) {
     let response = ApiVersionsResponse::unsupported_version();
-    connection.in_order.fill(&connection.responses, connection.in_order.take(), |out| {
+    connection.response_order.fill(&connection.responses, connection.response_order.take(), |out| {
         out.write(|out| {
             append_response(out, 0, correlation_id, &response).expect("version 0 carries versions and an error");
         });
-        held
+        resources
     });
 }

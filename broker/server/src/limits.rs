@@ -46,7 +46,7 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = 1024 * 1024;
 pub(crate) const MESSAGE_PART_COUNT_MAX: usize = 512;
 /// Memory that a sent message keeps for the next one.
 pub(crate) const MESSAGE_SPARE_BYTES: usize = 4096;
-/// Fetches of one shard's connections that hold memory while they wait for the disk. This is enough to keep the lanes
+/// Fetches of one shard's connections that hold memory while they wait for the disk. This is enough to keep the queues
 /// of several shards busy, and takes a small part of the memory for records.
 pub(crate) const DISK_READER_COUNT_MAX: usize = 8;
 /// Time after which a fetch reads no more partitions of a shard. The client must get its response before it gives up,
@@ -57,7 +57,7 @@ pub(crate) const PREFETCH_COUNT_MAX: usize = 16;
 /// Time for which the records of a batch are inspected before other tasks run (rule Q2).
 pub(crate) const INSPECTING_SLICE: Duration = Duration::from_micros(250);
 /// Largest compressed batch that is inspected in the receive buffer. Gzip decompresses this much within a slice.
-pub(crate) const INSPECTING_AT_ONCE_BYTES_MAX: usize = 16 * 1024;
+pub(crate) const INLINE_INSPECTION_BYTES_MAX: usize = 16 * 1024;
 /// Bytes that are inspected between two readings of the clock. With every codec, they take less than a tenth of a
 /// slice.
 pub(crate) const INSPECTING_CLOCK_BYTES: usize = 16 * 1024;
@@ -121,15 +121,15 @@ pub(crate) const SESSION_PARTITION_COUNT_MAX: usize = 65_536;
 pub const ACCEPT_RETRY_MS: u64 = 50;
 
 /// Produce messages in the mailbox of one shard. Further ones wait at the sender.
-pub(crate) const PRODUCE_LANE_COUNT_MAX: usize = 256;
+pub(crate) const PRODUCE_QUEUE_COUNT_MAX: usize = 256;
 /// Calls from one shard to one other without a result yet (rule T2).
 pub(crate) const REQUEST_CREDIT_COUNT: usize = 256;
 /// Parked long polls of one shard at one other.
 pub(crate) const PARKED_CREDIT_COUNT: usize = 16_384;
 /// Versions of the metadata in the mailbox of one shard.
 pub(crate) const PUBLISH_COUNT_MAX: usize = 64;
-/// Requests in the mailbox of the metadata plane.
-pub(crate) const PLANE_COUNT_MAX: usize = 1024;
+/// Requests in the mailbox of the controller.
+pub(crate) const CONTROLLER_QUEUE_COUNT_MAX: usize = 1024;
 /// Metadata changes that one proposal may hold. More would delay the other clients of shard 0 for too long.
 pub(crate) const CHANGE_COUNT_MAX: usize = 128;
 /// Partitions that a shard drops at once. Their journal entries share a commit.
@@ -201,7 +201,7 @@ pub(crate) const GROUP_SNAPSHOT_SLICE_RECORDS: usize = 512;
 /// Bytes of a snapshot that are written or read at once.
 pub(crate) const GROUP_SNAPSHOT_BUFFER_BYTES: usize = 256 * 1024;
 /// Requests of the admin server in the mailbox of one shard. Further ones are refused at the sender.
-pub const ADMIN_LANE_COUNT_MAX: usize = 32;
+pub const ADMIN_QUEUE_COUNT_MAX: usize = 32;
 /// Time that the admin server waits for a shard before it reports that the shard does not respond.
 pub const ADMIN_RESPONSE_MS_MAX: u64 = 1_000;
 /// Partitions, groups or connections that a shard reads for the admin server before other tasks run. They take a

@@ -31,16 +31,16 @@ use crate::wire_protocol::{RequestKind, WireProtocol};
 
 /// Handles or dispatches a request if that takes no waiting. Its body is read in the receive buffer. Otherwise returns
 /// the request, and nothing has happened.
-pub(crate) fn handle_at_once(
+pub(crate) fn try_handle(
     connection: &Rc<NativeConnection>,
-    arrived: ReceivedRequest<FrameHeader>,
+    request: ReceivedRequest<FrameHeader>,
     body: &[u8],
 ) -> Result<Option<ReceivedRequest<FrameHeader>>, ConnectionError> {
-    match arrived.header.api {
-        _ if arrived.header.version != PROTOCOL_VERSION => Ok(Some(arrived)),
-        Api::Produce => produce::dispatch_at_once(connection, arrived, body),
-        Api::Fetch => fetch::handle_at_once(connection, arrived, body),
-        _ => Ok(Some(arrived)),
+    match request.header.api {
+        _ if request.header.version != PROTOCOL_VERSION => Ok(Some(request)),
+        Api::Produce => produce::try_dispatch(connection, request, body),
+        Api::Fetch => fetch::try_handle(connection, request, body),
+        _ => Ok(Some(request)),
     }
 }
 
@@ -87,7 +87,7 @@ pub(crate) async fn read_requests(
         match header.api {
             _ if header.version != PROTOCOL_VERSION => {
                 let message = format!("this connection speaks version {PROTOCOL_VERSION}, not {}", header.version);
-                connection.refuse(&header, ErrorCode::UnsupportedVersion, &message, request.held);
+                connection.refuse(&header, ErrorCode::UnsupportedVersion, &message, request.resources);
             }
             Api::Hello => return Err(ConnectionError::Protocol("a second hello")),
             // Awaited, so that the order of produce requests is fixed before the next frame is read.
@@ -95,8 +95,8 @@ pub(crate) async fn read_requests(
             _ => {
                 let connection = Rc::clone(connection);
                 shard.spawn(async move {
-                    if let Err(fault) = handle(&connection, request).await {
-                        connection.fail(&fault);
+                    if let Err(error) = handle(&connection, request).await {
+                        connection.fail(&error);
                     }
                 });
             }
@@ -111,13 +111,13 @@ async fn next_request(
     connection: &Rc<NativeConnection>,
     frames: &mut FrameReader,
 ) -> Result<Option<Request>, ConnectionError> {
-    let at_once = |arrived: ReceivedRequest<FrameHeader>, body: &[u8]| handle_at_once(connection, arrived, body);
-    while let Some((arrived, body_bytes)) =
+    let handler = |request: ReceivedRequest<FrameHeader>, body: &[u8]| try_handle(connection, request, body);
+    while let Some((request, body_bytes)) =
         read_header(connection, frames, connection.state.budget.frame_bytes_max).await?
     {
-        if let Some((arrived, body)) = read_request(connection, frames, arrived, body_bytes, at_once).await? {
-            let ReceivedRequest { header, received, held } = arrived;
-            return Ok(Some(Request { header, body, received, held }));
+        if let Some((request, body)) = read_request(connection, frames, request, body_bytes, handler).await? {
+            let ReceivedRequest { header, received, resources } = request;
+            return Ok(Some(Request { header, body, received, resources }));
         }
     }
     Ok(None)
@@ -128,11 +128,16 @@ async fn read_hello(
     connection: &Rc<NativeConnection>,
     frames: &mut FrameReader,
 ) -> Result<Option<Request>, ConnectionError> {
-    let Some((arrived, body_bytes)) = read_header(connection, frames, limits::HELLO_FRAME_BYTES_MAX).await? else {
+    let Some((incoming, body_bytes)) = read_header(connection, frames, limits::HELLO_FRAME_BYTES_MAX).await? else {
         return Ok(None);
     };
-    let request = read_request(connection, frames, arrived, body_bytes, |arrived, _| Ok(Some(arrived))).await?;
-    Ok(request.map(|(ReceivedRequest { header, received, held }, body)| Request { header, body, received, held }))
+    let request = read_request(connection, frames, incoming, body_bytes, |incoming, _| Ok(Some(incoming))).await?;
+    Ok(request.map(|(ReceivedRequest { header, received, resources }, body)| Request {
+        header,
+        body,
+        received,
+        resources,
+    }))
 }
 
 /// Returns the next request without its body, and the size of that body; `None` if the client ended the connection.
@@ -142,7 +147,7 @@ async fn read_header(
     frame_bytes_max: usize,
 ) -> Result<Option<(ReceivedRequest<FrameHeader>, usize)>, ConnectionError> {
     let shard = &connection.state.shard;
-    let place = connection.place().await?;
+    let slot = connection.acquire_slot().await?;
     let Some(header) = frames.header(shard, connection.watch()).await? else { return Ok(None) };
     let started = shard.now();
     if header.is_response() {
@@ -151,11 +156,11 @@ async fn read_header(
     if header.frame_bytes() > frame_bytes_max {
         return Err(ConnectionError::TooLarge { got: header.frame_bytes(), max: frame_bytes_max });
     }
-    let mut held = RequestResources::new(place, &connection.state, started);
+    let mut resources = RequestResources::new(slot, &connection.state, started);
     if header.api != Api::Control {
         // A Control request is counted as the request of Kafka that it carries.
-        held.asks(RequestKind::Native(header.api));
+        resources.asks(RequestKind::Native(header.api));
     }
-    connection.state.meter.received(WireProtocol::Native, header.frame_bytes());
-    Ok(Some((ReceivedRequest { header, received: started, held }, header.body_bytes())))
+    connection.state.metrics.received(WireProtocol::Native, header.frame_bytes());
+    Ok(Some((ReceivedRequest { header, received: started, resources }, header.body_bytes())))
 }

@@ -174,9 +174,9 @@ fn spawn_shards(
             let _tell = tell;
             let _abort = AbortOnPanic;
             let result = ouzel_runtime::run(run, |shard| async move {
-                let (senders, life) = lifecycle::begin(shard, setup, groups, drop);
+                let (senders, lifecycle) = lifecycle::begin(shard, setup, groups, drop);
                 if up.send(senders).is_ok() {
-                    life.await;
+                    lifecycle.await;
                 }
             });
             result.map_err(|source| {
@@ -293,13 +293,13 @@ pub fn serve<A: Any + Send>(
 ) -> Result<(), ServeError> {
     let mut signals = Signals::install().map_err(StartError::Signals)?;
     let progress = Arc::new(RecoveryProgress::default());
-    let told = Arc::clone(&progress);
+    let watched = Arc::clone(&progress);
     let started = supervise::start(
         move || Broker::start_watched(config, start_admin, progress),
         || signals.arrived(),
         || {
-            recovery::log_progress(&told);
-            recovering(&told);
+            recovery::log_progress(&watched);
+            recovering(&watched);
         },
     );
     match started {

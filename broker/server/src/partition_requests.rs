@@ -54,14 +54,14 @@ pub(crate) struct AppendOutcome {
 pub(crate) struct AppendTimes {
     /// The owner began to handle the batch.
     pub(crate) taken: Instant,
-    /// The batch got its place in the log.
+    /// The batch got its position in the log.
     pub(crate) appended: Instant,
     /// The batch reached its durability level.
     pub(crate) committed: Instant,
 }
 
 impl AppendOutcome {
-    /// Sets the time at which the batch got its place in the log.
+    /// Sets the time at which the batch got its position in the log.
     pub(crate) fn appended_at(self, now: Instant) -> Self {
         Self { times: AppendTimes { appended: now, committed: now, ..self.times }, ..self }
     }

@@ -19,9 +19,9 @@ use ouzel_protocol::kafka::Gap;
 #[derive(Default)]
 pub(crate) struct Scratch {
     /// The records that a fetch has read.
-    pub(crate) gathered: RefCell<local_fetch::FetchResults>,
+    pub(crate) fetch_results: RefCell<local_fetch::FetchResults>,
     /// The batches of a produce request.
     pub(crate) targets: produce::TargetScratch,
-    /// A response of the Kafka protocol without its records, and the places of the records.
+    /// A response of the Kafka protocol without its records, and the positions of the records.
     pub(crate) response: RefCell<(Vec<u8>, Vec<Gap>)>,
 }

@@ -47,8 +47,8 @@ fn until<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
 
 fn find(client: &mut KafkaClient, group: &str) {
     until("a coordinator", || {
-        let asked = FindCoordinatorRequest { coordinator_keys: [group].into_iter().collect(), ..Default::default() };
-        let response = client.ask(4, &asked);
+        let request = FindCoordinatorRequest { coordinator_keys: [group].into_iter().collect(), ..Default::default() };
+        let response = client.ask(4, &request);
         let result = response.decode::<FindCoordinatorResponse<'_>>().coordinators.iter().next().expect("one result");
         (result.error_code == KafkaError::NONE).then_some(())
     });
@@ -67,13 +67,13 @@ fn commit(client: &mut KafkaClient, group_id: &str, offset: i64, note: &str) {
         partitions: (0..PARTITIONS).map(to_partition).collect(),
         ..Default::default()
     };
-    let asked = OffsetCommitRequest {
+    let request = OffsetCommitRequest {
         group_id,
         generation_id_or_member_epoch: -1,
         topics: [topic].into_iter().collect(),
         ..Default::default()
     };
-    let response = client.ask(8, &asked);
+    let response = client.ask(8, &request);
     let topic = response.decode::<OffsetCommitResponse<'_>>().topics.iter().next().expect("one topic");
     assert!(topic.partitions.iter().all(|partition| partition.error_code == KafkaError::NONE));
 }
@@ -81,9 +81,9 @@ fn commit(client: &mut KafkaClient, group_id: &str, offset: i64, note: &str) {
 /// Returns the committed offset, which must be the same for all partitions. `None` if there is none.
 fn committed(client: &mut KafkaClient, group_id: &str) -> Option<i64> {
     let group = OffsetFetchGroup { group_id, topics: None, ..Default::default() };
-    let asked = OffsetFetchRequest { groups: [group].into_iter().collect(), ..Default::default() };
+    let request = OffsetFetchRequest { groups: [group].into_iter().collect(), ..Default::default() };
     let offsets: Vec<i64> = until("offsets", || {
-        let response = client.ask(8, &asked);
+        let response = client.ask(8, &request);
         let group = response.decode::<OffsetFetchResponse<'_>>().groups.iter().next().expect("one group");
         let is_loading = group.error_code == KafkaError::COORDINATOR_LOAD_IN_PROGRESS;
         assert!(is_loading || group.error_code == KafkaError::NONE, "{:?}", group.error_code);
@@ -228,8 +228,9 @@ fn snapshots_without_a_topic_are_removed() {
     let (broker, mut client) = start(dir.path());
     until("strays are removed", || (!stray.exists() && !unfinished.exists()).then_some(()));
     assert!(kept.exists(), "it is of a partition that there is");
-    let asked = DeleteTopicsRequest { topic_names: ["__consumer_offsets"].into_iter().collect(), ..Default::default() };
-    client.ask(5, &asked);
+    let request =
+        DeleteTopicsRequest { topic_names: ["__consumer_offsets"].into_iter().collect(), ..Default::default() };
+    client.ask(5, &request);
     until("the snapshot goes with its topic", || (!kept.exists()).then_some(()));
     broker.stop().expect("it stops");
 }

@@ -36,8 +36,8 @@ pub(super) fn write(text: &mut Text, shards: &[Arc<ShardSnapshot>]) {
 
 fn by_api(text: &mut Text, shards: &[Arc<ShardSnapshot>]) {
     let mut apis: BTreeMap<(&str, &str), (u64, HistogramCounts)> = BTreeMap::new();
-    for (asked, taken, responded) in shards.iter().flat_map(|shard| &shard.requests.apis) {
-        let (all_taken, all_responded) = apis.entry((<&str>::from(asked.protocol()), asked.name())).or_default();
+    for (kind, taken, responded) in shards.iter().flat_map(|shard| &shard.requests.apis) {
+        let (all_taken, all_responded) = apis.entry((<&str>::from(kind.protocol()), kind.name())).or_default();
         *all_taken += taken;
         all_responded.merge(responded);
     }

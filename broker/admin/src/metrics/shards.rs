@@ -65,8 +65,8 @@ pub(super) fn write(text: &mut Text, responses: &[Result<Arc<ShardSnapshot>, NoR
     }
     let mut queues = text.family(&table::QUEUE_LENGTH);
     for (shard, address) in addresses.iter().enumerate() {
-        for (lane, queued) in address.queue_lengths() {
-            queues.sample(&[&shard.to_string(), lane], queued);
+        for (queue, queued) in address.queue_lengths() {
+            queues.sample(&[&shard.to_string(), queue], queued);
         }
     }
     let responded: Vec<(String, &ShardSnapshot)> = responses

@@ -40,22 +40,22 @@ pub(super) struct Parts {
     /// The rest of the last frame of `whole`.
     left: Bytes,
     until: Instant,
-    held: Option<ResponseGuards>,
+    guards: Option<ResponseGuards>,
     handing: GuardSender,
 }
 
 impl Parts {
-    pub(super) fn of(whole: Body, held: ResponseGuards, handing: GuardSender) -> Self {
+    pub(super) fn of(whole: Body, guards: ResponseGuards, handing: GuardSender) -> Self {
         let until = Instant::now() + Duration::from_millis(RESPONSE_MS_MAX);
-        Self { whole, left: Bytes::new(), until, held: Some(held), handing }
+        Self { whole, left: Bytes::new(), until, guards: Some(guards), handing }
     }
 }
 
 impl Drop for Parts {
     fn drop(&mut self) {
-        if let Some(held) = self.held.take() {
+        if let Some(guards) = self.guards.take() {
             // If the socket is gone, there is no write to wait for.
-            let _ = self.handing.send(held);
+            let _ = self.handing.send(guards);
         }
     }
 }

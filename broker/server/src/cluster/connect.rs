@@ -33,21 +33,21 @@ const DEPARTURE: Duration = Duration::from_millis(1_500);
 pub(super) async fn accept(member: Rc<Member>, listener: Listener) {
     let (shard, greeting) = (&member.state.shard, Semaphore::new(GREETING_COUNT_MAX));
     loop {
-        let place = greeting.acquire(1).await;
+        let permit = greeting.acquire(1).await;
         let Ok((socket, address)) = listener.accept().await else {
             shard.sleep(PAUSE_MAX).await;
             continue;
         };
         let member = Rc::clone(&member);
         shard.spawn(async move {
-            if let Err(error) = greet(&member, Wire::new(socket), place).await {
+            if let Err(error) = greet(&member, Wire::new(socket), permit).await {
                 tracing::debug!(%address, %error, "a connection to the port of peers has ended early");
             }
         });
     }
 }
 
-async fn greet(member: &Rc<Member>, mut wire: Wire, place: Permit) -> io::Result<()> {
+async fn greet(member: &Rc<Member>, mut wire: Wire, permit: Permit) -> io::Result<()> {
     let (shard, deadline) = (&member.state.shard, member.state.shard.now() + HELLO_WAIT);
     let receive = async |wire: &mut Wire| {
         timeout_at(shard, deadline, wire.receive(HELLO_BYTES_MAX)).await.map_err(io::Error::other)?
@@ -61,7 +61,7 @@ async fn greet(member: &Rc<Member>, mut wire: Wire, place: Permit) -> io::Result
     // The dialer may have given up while its connection waited. Its next message shows that it has not.
     match (theirs.replica, receive(&mut wire).await?) {
         (Some(replica), Message::Ping) => {
-            drop((place, greeted));
+            drop((permit, greeted));
             serve(member, (replica.node(), theirs.shard), wire).await;
             Ok(())
         }

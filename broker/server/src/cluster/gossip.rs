@@ -27,10 +27,10 @@ pub(super) fn hear(member: &Member, from: NodeId, news: Gossip) {
 }
 
 pub(super) async fn spread(member: Rc<Member>) {
-    let (state, mut told) = (&member.state, None);
+    let (state, mut last_sent) = (&member.state, None);
     loop {
         let (leaders, own) = (state.topics.leaders(), news(state));
-        let is_new = told.replace(own.clone()).as_ref() != Some(&own);
+        let is_new = last_sent.replace(own.clone()).as_ref() != Some(&own);
         let tell = async |link: &ShardLink| {
             let known = Arc::clone(&leaders);
             let merge = async move |there: Rc<ShardState>| {

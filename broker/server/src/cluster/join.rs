@@ -65,13 +65,14 @@ pub(crate) async fn join(
     };
     let mut empty_in_a_row = 0;
     for (host, port) in seeds.iter().cycle() {
-        let asked = timeout_at(shard, shard.now() + PATIENCE, ask(shard, (host, *port), hello, request.clone())).await;
-        empty_in_a_row = if matches!(asked, Ok(Ok(None))) { empty_in_a_row + 1 } else { 0 };
+        let response =
+            timeout_at(shard, shard.now() + PATIENCE, ask(shard, (host, *port), hello, request.clone())).await;
+        empty_in_a_row = if matches!(response, Ok(Ok(None))) { empty_in_a_row + 1 } else { 0 };
         if may_found && empty_in_a_row == seeds.len() {
             tracing::info!("all other nodes of --join are empty: founding a cluster");
             return Ok(None);
         }
-        let reason = match asked {
+        let reason = match response {
             Ok(Ok(Some(Ok(snapshot)))) => return Ok(Some(MetadataImage::decode_snapshot(&snapshot)?)),
             Ok(Ok(Some(Err((code, reason))))) if is_final(code) => {
                 return Err(JoinError::Refused(format!("{host}:{port} refuses: {reason}")));

@@ -21,11 +21,11 @@ use crate::shard::state::ShardState;
 struct Metadata {
     state: Rc<ShardState>,
     /// `None` during a change.
-    plane: Cell<Option<Controller>>,
+    controller: Cell<Option<Controller>>,
 }
 
-pub(super) fn machine(state: &Rc<ShardState>, plane: Controller) -> Rc<dyn Machine> {
-    Rc::new(Metadata { state: Rc::clone(state), plane: Cell::new(Some(plane)) })
+pub(super) fn machine(state: &Rc<ShardState>, controller: Controller) -> Rc<dyn Machine> {
+    Rc::new(Metadata { state: Rc::clone(state), controller: Cell::new(Some(controller)) })
 }
 
 impl Metadata {
@@ -33,20 +33,20 @@ impl Metadata {
         &self,
         work: impl AsyncFnOnce(&mut Controller) -> Result<(), ApplyError>,
     ) -> Result<(), ApplyError> {
-        let mut plane = self.plane.take().expect("one change at a time");
-        let outcome = work(&mut plane).await;
-        self.state.published.set(plane.image().version());
+        let mut controller = self.controller.take().expect("one change at a time");
+        let outcome = work(&mut controller).await;
+        self.state.published.set(controller.image().version());
         self.state.topics.changed.notify_all();
-        self.plane.set(Some(plane));
+        self.controller.set(Some(controller));
         outcome
     }
 }
 
 impl Machine for Metadata {
     fn apply<'a>(&'a self, _: u64, body: &'a Bytes) -> LocalBoxFuture<'a, Result<(), ApplyError>> {
-        Box::pin(self.change(async |plane| {
+        Box::pin(self.change(async |controller| {
             let base: MetadataVersion = Reader::new("entry of the metadata", body).read("version")?;
-            let (version, mut image) = (plane.image().version(), plane.image().clone());
+            let (version, mut image) = (controller.image().version(), controller.image().clone());
             if base > version {
                 let detail = format!("the next change is for version {base}");
                 return Err(MetadataError::DoesNotFit { version: version.0, detail }.into());
@@ -54,7 +54,7 @@ impl Machine for Metadata {
             if base == version {
                 let records = decode_entry(body.get(size_of::<u64>()..).unwrap_or_default())?;
                 records.iter().try_for_each(|record| image.apply(record))?;
-                plane.carry_out(Draft { image, records }, &self.state.links).await?;
+                controller.carry_out(Draft { image, records }, &self.state.links).await?;
             }
             Ok(())
         }))
@@ -65,8 +65,8 @@ impl Machine for Metadata {
     }
 
     fn restore<'a>(&'a self, _: &'a Link, content: &'a Bytes) -> LocalBoxFuture<'a, Result<(), ApplyError>> {
-        Box::pin(self.change(async |plane| {
-            Ok(plane.install(MetadataImage::decode_snapshot(content)?, &self.state.links).await?)
+        Box::pin(self.change(async |controller| {
+            Ok(controller.install(MetadataImage::decode_snapshot(content)?, &self.state.links).await?)
         }))
     }
 

@@ -125,7 +125,7 @@ impl Records {
 
     /// Copies records until each partition reaches the end of its extent.
     async fn copy(&self, leader: &Link, extents: &[Extent]) -> Result<(), ApplyError> {
-        let (shard, store, mut asked) = (&self.state.shard, &self.state.store, Vec::new());
+        let (shard, store, mut requested) = (&self.state.shard, &self.state.store, Vec::new());
         let (mut bytes_max, mut shortest) = (COPY_BYTES_MIN, Duration::MAX);
         loop {
             let own = extents
@@ -135,7 +135,7 @@ impl Records {
             if partitions.is_empty() {
                 return Ok(());
             }
-            if std::mem::replace(&mut asked, partitions.clone()) == partitions {
+            if std::mem::replace(&mut requested, partitions.clone()) == partitions {
                 return Err(ApplyError::Leader("its response had nothing new".to_owned()));
             }
             let (mut request, begun) = (Vec::new(), shard.now());

@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use crate::addresses::BoundListener;
 use crate::connection::Connection;
 
-pub(crate) fn told_host(connection: &Connection) -> String {
+pub(crate) fn advertised_host(connection: &Connection) -> String {
     host_of(connection.listener(), connection.peer)
 }
 

@@ -8,7 +8,7 @@ use ouzel_protocol::{NodeId, SetId};
 use ouzel_runtime::timeout_at;
 
 use crate::connection::Connection;
-use crate::connection::advertised_host::told_host;
+use crate::connection::advertised_host::advertised_host;
 use crate::shard::leaders::Leaders;
 use crate::shard::state::ShardState;
 
@@ -32,20 +32,20 @@ pub(crate) struct AdvertisedNode {
 
 /// Returns the nodes that run and have the listener of this connection, ordered by id. A node that is cut off from the
 /// majority cannot know which nodes run. It names all of them, so that its clients can find the majority.
-pub(crate) fn told_nodes(connection: &Connection) -> Vec<AdvertisedNode> {
+pub(crate) fn advertised_nodes(connection: &Connection) -> Vec<AdvertisedNode> {
     nodes_where(connection, Leaders::is_live)
 }
 
-/// Returns the nodes of [`told_nodes`], and those that have just departed. If one response moves a partition and omits
-/// its old leader, librdkafka forgets the new leader for up to a second.
-pub(crate) fn told_and_departed_nodes(connection: &Connection) -> Vec<AdvertisedNode> {
+/// Returns the nodes of [`advertised_nodes`], and those that have just departed. If one response moves a partition and
+/// omits its old leader, librdkafka forgets the new leader for up to a second.
+pub(crate) fn advertised_and_departed_nodes(connection: &Connection) -> Vec<AdvertisedNode> {
     nodes_where(connection, |leaders, node| leaders.is_live(node) || leaders.departed.contains(&node))
 }
 
-fn nodes_where(connection: &Connection, is_told: fn(&Leaders, NodeId) -> bool) -> Vec<AdvertisedNode> {
+fn nodes_where(connection: &Connection, is_advertised: fn(&Leaders, NodeId) -> bool) -> Vec<AdvertisedNode> {
     let (state, own) = (&connection.state, &connection.listener().endpoint);
     let (image, leaders) = (state.topics.image(), state.topics.leaders());
-    let told = |id, host, endpoint: &Endpoint| AdvertisedNode {
+    let advertised = |id, host, endpoint: &Endpoint| AdvertisedNode {
         id,
         host,
         port: endpoint.port,
@@ -55,13 +55,14 @@ fn nodes_where(connection: &Connection, is_told: fn(&Leaders, NodeId) -> bool) -
     let peer = |id, registration: &Registration| {
         let is_same = |other: &&Endpoint| other.listener == own.listener && other.protocol == own.protocol;
         let endpoint = registration.endpoints.iter().find(is_same)?;
-        Some(told(id, endpoint.host.as_deref().unwrap_or(registration.peer_address().0).to_owned(), endpoint))
+        Some(advertised(id, endpoint.host.as_deref().unwrap_or(registration.peer_address().0).to_owned(), endpoint))
     };
     let is_cut_off = leaders.leader(SetId::METADATA).is_none()
         && image.set(SetId::METADATA).is_some_and(|set| !has_majority(&leaders, set));
-    let peers = image.members().iter().filter(|(id, _)| **id != state.node && (is_cut_off || is_told(&leaders, **id)));
+    let peers =
+        image.members().iter().filter(|(id, _)| **id != state.node && (is_cut_off || is_advertised(&leaders, **id)));
     let mut nodes: Vec<_> = peers.filter_map(|(id, member)| peer(*id, &member.registration)).collect();
-    nodes.push(told(state.node, told_host(connection), own));
+    nodes.push(advertised(state.node, advertised_host(connection), own));
     nodes.sort_unstable_by_key(|node| node.id);
     nodes
 }

@@ -45,14 +45,14 @@ impl Connections {
     pub(crate) fn open(self: &Rc<Self>, source: IpAddr, protocol: WireProtocol) -> Option<ConnectionGuard> {
         let state = &self.state;
         if let Err(TooManyConnections { of_node, of_source }) = self.count.enter(source) {
-            state.meter.connection_refused();
+            state.metrics.connection_refused();
             if state.lines.refused.admits(state.shard.now()) {
                 let shard = state.index.0;
                 tracing::warn!(shard, %source, of_node, of_source, "a connection was refused: there are too many");
             }
             return None;
         }
-        state.meter.connection_opened(protocol);
+        state.metrics.connection_opened(protocol);
         let id = self.next_id.replace(self.next_id.get() + 1);
         self.open.borrow_mut().insert(id, None);
         Some(ConnectionGuard { connections: Rc::clone(self), id, source, protocol })
@@ -83,9 +83,9 @@ impl ConnectionGuard {
     /// Adds the connection to [`Connections::all`], and counts it for its protocol.
     pub(crate) fn serves(&mut self, connection: &Rc<Connection>) {
         if connection.protocol != self.protocol {
-            let meter = &self.connections.state.meter;
-            meter.connection_closed(std::mem::replace(&mut self.protocol, connection.protocol));
-            meter.connection_opened(self.protocol);
+            let metrics = &self.connections.state.metrics;
+            metrics.connection_closed(std::mem::replace(&mut self.protocol, connection.protocol));
+            metrics.connection_opened(self.protocol);
         }
         self.connections.open.borrow_mut().insert(self.id, Some(Rc::clone(connection)));
     }
@@ -96,7 +96,7 @@ impl Drop for ConnectionGuard {
         let connection = self.connections.open.borrow_mut().remove(&self.id);
         drop(connection);
         self.connections.count.leave(self.source);
-        self.connections.state.meter.connection_closed(self.protocol);
+        self.connections.state.metrics.connection_closed(self.protocol);
         self.connections.changed.notify_all();
     }
 }
@@ -141,8 +141,8 @@ async fn look(connections: &Connections) {
             slice_ends = state.shard.now() + limits::LOOKING_SLICE;
         }
         let progress = || connection.peer_progress();
-        if let Some(fault) = connection.watch().judge(now, connection.is_asking(), &state.limits, shortage, progress) {
-            connection.fail(&fault);
+        if let Some(error) = connection.watch().judge(now, connection.is_asking(), &state.limits, shortage, progress) {
+            connection.fail(&error);
             has_closed = true;
         }
     }

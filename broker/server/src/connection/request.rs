@@ -13,8 +13,8 @@ use crate::wire_protocol::RequestKind;
 
 /// The resources of a request until its response is sent. Dropping this releases all of them.
 pub(crate) struct RequestResources {
-    /// The place among the connection's requests in flight. `in_flight` is that among the shard's.
-    pub(crate) _place: Permit,
+    /// The slot among the connection's requests in flight. `in_flight` is that among the shard's.
+    pub(crate) _slot: Permit,
     pub(crate) in_flight: RequestInFlight,
     /// Permits for the bytes of the body, from the connection and from the shard. Released early if the body is.
     pub(crate) body: Option<BodyPermits>,
@@ -23,7 +23,7 @@ pub(crate) struct RequestResources {
     /// Counts the bytes of a response without records.
     pub(crate) _response: Option<ResponseBytes>,
     /// The API of the request, once it is known.
-    pub(crate) asked: Option<RequestKind>,
+    pub(crate) kind: Option<RequestKind>,
     /// Time at which the first bytes were read.
     pub(crate) started: Instant,
     /// Time at which the last of the request's batches reached its durability level.
@@ -31,30 +31,30 @@ pub(crate) struct RequestResources {
 }
 
 impl RequestResources {
-    pub(crate) fn new(place: Permit, state: &Rc<ShardState>, started: Instant) -> Self {
+    pub(crate) fn new(slot: Permit, state: &Rc<ShardState>, started: Instant) -> Self {
         Self {
-            _place: place,
+            _slot: slot,
             in_flight: state.request_taken(),
             body: None,
             records: None,
             _response: None,
-            asked: None,
+            kind: None,
             started,
             committed: None,
         }
     }
 
     /// Sets the API of the request. Counts the request the first time.
-    pub(crate) fn asks(&mut self, asked: RequestKind) {
-        if self.asked.replace(asked).is_none() {
-            self.in_flight.state().meter.taken(asked);
+    pub(crate) fn asks(&mut self, kind: RequestKind) {
+        if self.kind.replace(kind).is_none() {
+            self.in_flight.state().metrics.taken(kind);
         }
     }
 
     /// Measures the request. Call it when the kernel has accepted the response at `now`.
     pub(crate) fn responded(&self, now: Instant) {
-        if let Some(asked) = self.asked {
-            self.in_flight.state().meter.responded(asked, self.started, self.committed, now);
+        if let Some(kind) = self.kind {
+            self.in_flight.state().metrics.responded(kind, self.started, self.committed, now);
         }
     }
 }
@@ -89,7 +89,7 @@ pub(crate) struct ReceivedRequest<H> {
     pub(crate) header: H,
     /// Time at which the last byte was read.
     pub(crate) received: Instant,
-    pub(crate) held: RequestResources,
+    pub(crate) resources: RequestResources,
 }
 
 /// A complete request of the native protocol.
@@ -98,5 +98,5 @@ pub(crate) struct Request {
     pub(crate) body: Bytes,
     /// Time at which the last byte was read.
     pub(crate) received: Instant,
-    pub(crate) held: RequestResources,
+    pub(crate) resources: RequestResources,
 }

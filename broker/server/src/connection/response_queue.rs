@@ -1,6 +1,6 @@
 //! The responses of one connection that are ready but not sent, in the order in which they became ready. They are
 //! gathered into messages, and one task sends a message after the other. Each response keeps the resources of its
-//! request (the place among the requests in flight, the memory) until its message is sent. That bounds this queue.
+//! request (the slot among the requests in flight, the memory) until its message is sent. That bounds this queue.
 //! Messages are reused, so a steady connection allocates nothing here. Lives on the connection's shard.
 
 use std::cell::{Cell, RefCell};
@@ -20,7 +20,7 @@ use crate::wire_protocol::WireProtocol;
 #[derive(Default)]
 struct Message {
     outgoing: Outgoing,
-    held: Vec<RequestResources>,
+    resources: Vec<RequestResources>,
 }
 
 impl Message {
@@ -55,8 +55,8 @@ impl ResponseQueue {
             waiting.push_back(self.spare.take().unwrap_or_default());
         }
         if let Some(message) = waiting.back_mut() {
-            let held = fill(&mut message.outgoing);
-            message.held.push(held);
+            let resources = fill(&mut message.outgoing);
+            message.resources.push(resources);
         }
         drop(waiting);
         self.changed.notify_one();
@@ -86,9 +86,9 @@ impl ResponseQueue {
         socket: &Socket,
         watch: &Watch,
     ) -> Result<(), ConnectionError> {
-        let ShardState { shard, meter, .. } = state;
+        let ShardState { shard, metrics, .. } = state;
         while !self.is_closed.get() {
-            let Some(Message { outgoing, mut held }) = self.take() else {
+            let Some(Message { outgoing, mut resources }) = self.take() else {
                 self.changed.notified().await;
                 continue;
             };
@@ -99,12 +99,12 @@ impl ResponseQueue {
             watch.sending(None);
             self.sent_count.set(self.sent_count.get().saturating_add(1));
             self.rank_task(shard);
-            meter.sent(protocol, bytes);
+            metrics.sent(protocol, bytes);
             let now = shard.now();
-            held.iter().for_each(|held| held.responded(now));
-            held.clear();
+            resources.iter().for_each(|resources| resources.responded(now));
+            resources.clear();
             outgoing.clear(MESSAGE_SPARE_BYTES);
-            self.spare.replace(Some(Message { outgoing, held }));
+            self.spare.replace(Some(Message { outgoing, resources }));
         }
         Ok(())
     }

@@ -120,7 +120,7 @@ impl Watch {
                 self.acked.set(acked);
                 None
             }
-            Verdict::Close(fault) => Some(fault),
+            Verdict::Close(error) => Some(error),
         }
     }
 
@@ -174,8 +174,8 @@ fn judge(
     shortage: Shortage,
     progress: PeerProgress,
 ) -> Verdict {
-    if let Some(fault) = overdue(now, seen, limits) {
-        return Verdict::Close(fault);
+    if let Some(error) = overdue(now, seen, limits) {
+        return Verdict::Close(error);
     }
     let received = match seen.receiving {
         ReceiveState::Frame(frame) if frame.waits_since.is_some() && has_sent_all_it_can(&frame, progress) => {

@@ -35,7 +35,7 @@ struct EntryBudget {
 }
 
 impl EntryBudget {
-    /// Takes room for up to `wanted` entries. Returns for how many there was room.
+    /// Takes up to `wanted` entries from the budget. Returns how many it took.
     fn take(&mut self, wanted: usize) -> usize {
         let taken = wanted.min(self.left);
         self.left -= taken;
@@ -43,14 +43,14 @@ impl EntryBudget {
         taken
     }
 
-    /// Returns as many of the names as there is room for.
+    /// Returns as many of the names as the budget allows.
     fn topics<'a>(&mut self, names: impl ExactSizeIterator<Item = &'a str>) -> Vec<String> {
         let taken = self.take(names.len());
         names.take(taken).map(str::to_owned).collect()
     }
 
-    /// Returns a topic with as many of its partitions as there is room for; `None` if there is no room. A topic without
-    /// partitions also needs room.
+    /// Returns a topic with as many of its partitions as the budget allows; `None` if the budget is used up. A topic
+    /// without partitions also takes an entry.
     fn assigned(&mut self, mut topic: AssignedTopic) -> Option<AssignedTopic> {
         let taken = self.take(topic.partitions.len().max(1));
         topic.partitions.truncate(taken);
@@ -58,7 +58,7 @@ impl EntryBudget {
     }
 }
 
-/// The room in the description of one group.
+/// The budget for the description of one group.
 struct DescriptionBudget {
     topics: EntryBudget,
     assigned: EntryBudget,
@@ -67,8 +67,8 @@ struct DescriptionBudget {
 
 impl DescriptionBudget {
     fn at_most(count: usize) -> Self {
-        let room = || EntryBudget { left: count, left_out: 0 };
-        Self { topics: room(), assigned: room(), target: room() }
+        let budget = || EntryBudget { left: count, left_out: 0 };
+        Self { topics: budget(), assigned: budget(), target: budget() }
     }
 
     fn left_out(&self) -> usize {
@@ -152,8 +152,8 @@ fn classic_member(
     }
 }
 
-fn fitting(room: &mut EntryBudget, topics: impl IntoIterator<Item = AssignedTopic>) -> Vec<AssignedTopic> {
-    topics.into_iter().filter_map(|topic| room.assigned(topic)).collect()
+fn fitting(budget: &mut EntryBudget, topics: impl IntoIterator<Item = AssignedTopic>) -> Vec<AssignedTopic> {
+    topics.into_iter().filter_map(|topic| budget.assigned(topic)).collect()
 }
 
 /// Returns the partitions with the names of their topics. Leaves out deleted topics.

@@ -18,7 +18,7 @@ use crate::partition_requests::PartitionRef;
 use crate::partitions::owner;
 use crate::shard::state::ShardState;
 
-/// The place where a read begins.
+/// The position where a read begins.
 #[derive(Clone, Copy, Debug)]
 pub enum ReadStart {
     /// This offset, which must be in the partition or at its end.
@@ -62,7 +62,7 @@ pub(crate) async fn read(
         ReadStart::Last(count) => Offset(high_watermark.0.saturating_sub(count)).max(log_start),
     };
     let largest = bytes_max.max(topic.config.rules().message_bytes_max as usize).min(state.budget.record_bytes);
-    let mut permit = state.memory.records_at_once(largest).ok_or(ErrorCode::Overloaded)?;
+    let mut permit = state.memory.try_reserve_records(largest).ok_or(ErrorCode::Overloaded)?;
     let records = if from == high_watermark { Ok(Vec::new()) } else { stored(state, partition, from).await };
     let records = records.map_err(|error| error_map::of_storage(&error))?;
     let unused = permit.count().saturating_sub(records.iter().map(Bytes::len).sum());

@@ -1,4 +1,4 @@
-//! The calls that another thread can send to one shard. Each goes into the shard's admin lane at once, or is refused.
+//! The calls that another thread can send to one shard. Each goes into the shard's admin queue at once, or is refused.
 //! No call blocks. The caller sets its own time limit, and gives a call up by dropping the receiver.
 
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use crate::shard::status::ShardStatus;
 /// The senders into one shard.
 #[derive(Clone, Debug)]
 pub struct ShardHandle {
-    pub(crate) lanes: ShardAddress,
+    pub(crate) queues: ShardAddress,
     pub(crate) groups: Mailbox<Call<Groups>>,
     pub(crate) admin: Mailbox<Call<ShardParts>>,
 }
@@ -40,7 +40,7 @@ pub type PendingResponse<R> = Result<Receiver<R>, NoResponse>;
 pub enum NoResponse {
     #[error("the shard is not running")]
     Gone,
-    #[error("the shard already has {} admin requests queued", limits::ADMIN_LANE_COUNT_MAX)]
+    #[error("the shard already has {} admin requests queued", limits::ADMIN_QUEUE_COUNT_MAX)]
     Busy,
     #[error("the shard did not respond in time")]
     Late,
@@ -52,9 +52,9 @@ impl ShardHandle {
         !self.admin.is_closed()
     }
 
-    /// Returns the name of each lane into the shard, and the number of messages that wait in it.
+    /// Returns the name of each queue into the shard, and the number of messages that wait in it.
     pub fn queue_lengths(&self) -> [(&'static str, usize); 7] {
-        let ShardAddress { produce, requests, parked, publish, plane } = &self.lanes;
+        let ShardAddress { produce, requests, parked, publish, controller } = &self.queues;
         [
             ("produce", produce.queued()),
             ("requests", requests.queued()),
@@ -62,7 +62,7 @@ impl ShardHandle {
             ("groups", self.groups.queued()),
             ("admin", self.admin.queued()),
             ("publish", publish.queued()),
-            ("plane", plane.queued()),
+            ("plane", controller.queued()),
         ]
     }
 
@@ -83,8 +83,8 @@ impl ShardHandle {
     }
 
     /// Requests the counters of requests alone. Their cost does not depend on the number of partitions.
-    pub fn measures(&self) -> PendingResponse<MetricsSnapshot> {
-        self.send(Call::<ShardParts>::in_turn(async |here| here.state.meter.measures()))
+    pub fn metrics(&self) -> PendingResponse<MetricsSnapshot> {
+        self.send(Call::<ShardParts>::in_turn(async |here| here.state.metrics.snapshot()))
     }
 
     /// Requests traffic and size for each topic of `kept`, and one sum for all other topics.
@@ -148,11 +148,11 @@ mod tests {
     #[test]
     fn a_shard_that_reads_no_calls_is_busy_once_its_queue_is_full_and_gone_once_it_ends() {
         let ended = run(RunConfig::default(), |shard| async move {
-            let (lanes, _inboxes) = queues::open(&shard, 1);
+            let (queues, _inboxes) = queues::open(&shard, 1);
             let (groups, _group_inbox) = shard.mailbox(1);
-            let (admin, inbox) = shard.mailbox(limits::ADMIN_LANE_COUNT_MAX);
-            let handle = ShardHandle { lanes, groups, admin };
-            for _ in 0..limits::ADMIN_LANE_COUNT_MAX {
+            let (admin, inbox) = shard.mailbox(limits::ADMIN_QUEUE_COUNT_MAX);
+            let handle = ShardHandle { queues, groups, admin };
+            for _ in 0..limits::ADMIN_QUEUE_COUNT_MAX {
                 assert_eq!(handle.view().err(), None);
             }
             assert_eq!(handle.view().err(), Some(NoResponse::Busy));

@@ -4,7 +4,7 @@
 //! `RefCell` and cannot be read by the admin thread. A copy that is made in one turn is also consistent. Counters on
 //! the path of a record are plain cells.
 //!
-//! A shard handles one call at a time, about itself alone. It waits only for its turn, so the lane can neither
+//! A shard handles one call at a time, about itself alone. It waits only for its turn, so the queue can neither
 //! block nor deadlock, and a call that was given up costs nothing. A call that must wait, for the disk or for
 //! other shards, gets a task of its own. The admin server's limit on concurrent requests bounds the number of these
 //! tasks.
@@ -215,13 +215,13 @@ impl<'a> Steps<'a> {
 }
 
 /// Responds after the same waits as a small request of a client: for the memory of the request, for one of the few
-/// places among requests for descriptions, for room among unsent responses, and for the shard's queue. Gives up soon
+/// slots among requests for descriptions, for capacity among unsent responses, and for the shard's queue. Gives up soon
 /// after the admin server does.
 pub(crate) async fn probe(here: Rc<ShardParts>) -> Option<ShardStatus> {
     let state = &*here.state;
     let deadline = state.shard.now() + Duration::from_millis(2 * limits::ADMIN_RESPONSE_MS_MAX);
     let described = timeout_at(&state.shard, deadline, async {
-        let _memory = match state.memory.body_at_once(PROBE_BYTES, PROBE_BYTES) {
+        let _memory = match state.memory.try_reserve_body(PROBE_BYTES, PROBE_BYTES) {
             Some(permit) => permit,
             None => state.memory.body(PROBE_BYTES, PROBE_BYTES).await,
         };
@@ -240,7 +240,7 @@ pub(crate) async fn shard(here: Rc<ShardParts>) -> Box<ShardSnapshot> {
         uptime_ms: status::uptime_ms(state),
         stats: state.store.stats(),
         store: state.store.measures(),
-        requests: state.meter.measures(),
+        requests: state.metrics.snapshot(),
         requests_in_flight: state.request_in_flight_count() as u64,
         connection_bytes: state.memory.used_bytes() as u64,
     })
@@ -278,7 +278,7 @@ pub(crate) async fn topics(here: Rc<ShardParts>, kept: Arc<KeptTopics>) -> Topic
     }
     let mut after = None;
     loop {
-        let page = state.meter.read_bytes(after, limits::ADMIN_SLICE_COUNT);
+        let page = state.metrics.read_bytes(after, limits::ADMIN_SLICE_COUNT);
         let Some((last, _)) = page.last() else { break };
         after = Some(*last);
         page.into_iter().for_each(|(topic_id, bytes_out)| found.of(&kept, topic_id).bytes_out += bytes_out);
@@ -286,7 +286,7 @@ pub(crate) async fn topics(here: Rc<ShardParts>, kept: Arc<KeptTopics>) -> Topic
     }
     let others = &mut found.others;
     [others.bytes_in, others.records_in, others.bytes_out] =
-        state.meter.others([others.bytes_in, others.records_in, others.bytes_out]);
+        state.metrics.others([others.bytes_in, others.records_in, others.bytes_out]);
     found
 }
 

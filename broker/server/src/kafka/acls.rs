@@ -20,14 +20,14 @@ pub(super) fn describe(connection: &KafkaConnection, request: &KafkaRequest, tic
 }
 
 pub(super) fn create(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: CreateAclsRequest<'_> = request.message()?;
-    let results = asked.creations.iter().map(|_| CreatedAcl { error_code: ERROR, error_message: MESSAGE });
+    let body: CreateAclsRequest<'_> = request.message()?;
+    let results = body.creations.iter().map(|_| CreatedAcl { error_code: ERROR, error_message: MESSAGE });
     ticket.respond(connection, &CreateAclsResponse { results: results.collect(), ..CreateAclsResponse::default() })
 }
 
 pub(super) fn delete(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: DeleteAclsRequest<'_> = request.message()?;
+    let body: DeleteAclsRequest<'_> = request.message()?;
     let refused = AclFilterResult { error_code: ERROR, error_message: MESSAGE, ..AclFilterResult::default() };
-    let filter_results = asked.filters.iter().map(|_| refused.clone()).collect();
+    let filter_results = body.filters.iter().map(|_| refused.clone()).collect();
     ticket.respond(connection, &DeleteAclsResponse { filter_results, ..DeleteAclsResponse::default() })
 }

@@ -27,16 +27,16 @@ type Resource<'a> = (i8, &'a str);
 type AlterResult<'a> = (Resource<'a>, Result<(), Refusal>);
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: AlterConfigsRequest<'_> = request.message()?;
+    let body: AlterConfigsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
-    let repeated = repeated(asked.resources.iter().map(|resource| (resource.resource_type, resource.resource_name)));
-    let commands = asked.resources.iter().map(|resource| {
+    let repeated = repeated(body.resources.iter().map(|resource| (resource.resource_type, resource.resource_name)));
+    let commands = body.resources.iter().map(|resource| {
         let named = (resource.resource_type, resource.resource_name);
         to_alter(state, named, &repeated, |subject| whole(subject, &resource)).map(|command| ((), command))
     });
-    let outcomes = change_all(state, commands.collect(), asked.validate_only).await;
-    let named = asked.resources.iter().map(|resource| (resource.resource_type, resource.resource_name));
+    let outcomes = change_all(state, commands.collect(), body.validate_only).await;
+    let named = body.resources.iter().map(|resource| (resource.resource_type, resource.resource_name));
     let outcomes: Vec<_> = named.zip(outcomes).collect();
     ticket.respond(
         connection,
@@ -45,16 +45,16 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
 }
 
 pub(super) async fn incremental(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: IncrementalAlterConfigsRequest<'_> = request.message()?;
+    let body: IncrementalAlterConfigsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
-    let repeated = repeated(asked.resources.iter().map(|resource| (resource.resource_type, resource.resource_name)));
-    let commands = asked.resources.iter().map(|resource| {
+    let repeated = repeated(body.resources.iter().map(|resource| (resource.resource_type, resource.resource_name)));
+    let commands = body.resources.iter().map(|resource| {
         let named = (resource.resource_type, resource.resource_name);
         to_alter(state, named, &repeated, |subject| one_by_one(subject, &resource.configs)).map(|command| ((), command))
     });
-    let outcomes = change_all(state, commands.collect(), asked.validate_only).await;
-    let named = asked.resources.iter().map(|resource| (resource.resource_type, resource.resource_name));
+    let outcomes = change_all(state, commands.collect(), body.validate_only).await;
+    let named = body.resources.iter().map(|resource| (resource.resource_type, resource.resource_name));
     let outcomes: Vec<_> = named.zip(outcomes).collect();
     let response = IncrementalAlterConfigsResponse {
         responses: responses(&outcomes),
@@ -116,9 +116,9 @@ fn to_alter(
 }
 
 /// Returns the changes of AlterConfigs: it removes every override that the request does not contain.
-fn whole(subject: &Subject, asked: &AlterConfigsResource<'_>) -> Result<Changes, Refusal> {
+fn whole(subject: &Subject, resource: &AlterConfigsResource<'_>) -> Result<Changes, Refusal> {
     let mut changes: Changes = subject.names.iter().map(|name| ((*name).to_owned(), None)).collect();
-    for config in &asked.configs {
+    for config in &resource.configs {
         let Some(value) = config.value else { return Err(null_value(config.name)) };
         changes.push((config.name.to_owned(), Some(value.to_owned())));
     }
@@ -130,35 +130,35 @@ fn null_value(key: &str) -> Refusal {
 }
 
 /// Returns the changes of IncrementalAlterConfigs.
-fn one_by_one(subject: &Subject, asked: &Array<'_, IncrementalConfig<'_>>) -> Result<Changes, Refusal> {
-    if !repeated(asked.iter().map(|config| config.name)).is_empty() {
+fn one_by_one(subject: &Subject, requested: &Array<'_, IncrementalConfig<'_>>) -> Result<Changes, Refusal> {
+    if !repeated(requested.iter().map(|config| config.name)).is_empty() {
         return Err(Refusal::new(KafkaError::INVALID_REQUEST, "Error due to duplicate config keys"));
     }
-    asked.iter().map(|config| Ok((config.name.to_owned(), operation(subject, &config)?))).collect()
+    requested.iter().map(|config| Ok((config.name.to_owned(), operation(subject, &config)?))).collect()
 }
 
 /// Returns the new value of one setting.
-fn operation(subject: &Subject, asked: &IncrementalConfig<'_>) -> Result<Option<String>, Refusal> {
-    let value = match asked.config_operation {
+fn operation(subject: &Subject, config: &IncrementalConfig<'_>) -> Result<Option<String>, Refusal> {
+    let value = match config.config_operation {
         config_operation::DELETE => return Ok(None),
         config_operation::SET | config_operation::APPEND | config_operation::SUBTRACT => {
-            asked.value.ok_or_else(|| null_value(asked.name))?
+            config.value.ok_or_else(|| null_value(config.name))?
         }
         other => {
             return Err(Refusal::new(KafkaError::INVALID_REQUEST, format!("Unsupported operation type: {other}")));
         }
     };
-    if asked.config_operation == config_operation::SET {
+    if config.config_operation == config_operation::SET {
         return Ok(Some(value.to_owned()));
     }
-    let appends = asked.config_operation == config_operation::APPEND;
-    let Some(setting) = (subject.find)(asked.name) else {
+    let appends = config.config_operation == config_operation::APPEND;
+    let Some(setting) = (subject.find)(config.name) else {
         // The metadata refuses the unknown key and lists the valid ones.
         return Ok(Some(value.to_owned()));
     };
     if setting.kind() != ConfigKind::List {
         let operation = if appends { "APPEND" } else { "SUBTRACT" };
-        let message = format!("Can't {operation} to key {} because its type is not LIST.", asked.name);
+        let message = format!("Can't {operation} to key {} because its type is not LIST.", config.name);
         return Err(Refusal::new(KafkaError::INVALID_CONFIG, message));
     }
     let current = subject.config.describe().into_iter().find(|entry| entry.key == setting.name);

@@ -10,9 +10,9 @@ use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 const NAMED_FROM: i16 = 3;
 
 pub(super) fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: ApiVersionsRequest<'_> = request.message()?;
+    let body: ApiVersionsRequest<'_> = request.message()?;
     let is_nameless = request.version >= NAMED_FROM
-        && !(is_software_name(asked.client_software_name) && is_software_name(asked.client_software_version));
+        && !(is_software_name(body.client_software_name) && is_software_name(body.client_software_version));
     let response = if is_nameless {
         ApiVersionsResponse { error_code: KafkaError::INVALID_REQUEST, ..ApiVersionsResponse::default() }
     } else {

@@ -6,7 +6,7 @@ use ouzel_protocol::kafka::{
 };
 
 use super::metadata::{self, CLUSTER_OPERATIONS};
-use crate::connection::advertised_nodes::told_nodes;
+use crate::connection::advertised_nodes::advertised_nodes;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 
@@ -15,9 +15,9 @@ const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
 pub(super) fn describe(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: DescribeClusterRequest = request.message()?;
+    let body: DescribeClusterRequest = request.message()?;
     let state = &connection.state;
-    let refused = match asked.endpoint_type {
+    let refused = match body.endpoint_type {
         BROKERS => None,
         CONTROLLERS => {
             Some((KafkaError::MISMATCHED_ENDPOINT_TYPE, "The request was sent to an endpoint of the wrong type."))
@@ -28,25 +28,25 @@ pub(super) fn describe(connection: &KafkaConnection, request: &KafkaRequest, tic
         let response = DescribeClusterResponse {
             error_code,
             error_message: Some(message),
-            endpoint_type: asked.endpoint_type,
+            endpoint_type: body.endpoint_type,
             ..DescribeClusterResponse::default()
         };
         return ticket.respond(connection, &response);
     }
     let cluster_id = state.cluster_id().to_string();
-    let nodes = told_nodes(connection);
-    let brokers = nodes.iter().map(|told| ClusterBroker {
-        broker_id: metadata::node(told.id),
-        host: &told.host,
-        port: told.port.into(),
-        rack: told.rack.as_deref(),
+    let nodes = advertised_nodes(connection);
+    let brokers = nodes.iter().map(|advertised| ClusterBroker {
+        broker_id: metadata::node(advertised.id),
+        host: &advertised.host,
+        port: advertised.port.into(),
+        rack: advertised.rack.as_deref(),
         is_fenced: false,
     });
     let response = DescribeClusterResponse {
         cluster_id: &cluster_id,
         controller_id: metadata::controller(state, &nodes),
         brokers: brokers.collect(),
-        cluster_authorized_operations: if asked.include_cluster_authorized_operations {
+        cluster_authorized_operations: if body.include_cluster_authorized_operations {
             CLUSTER_OPERATIONS
         } else {
             AUTHORIZED_OPERATIONS_NONE

@@ -5,7 +5,7 @@ use ouzel_protocol::kafka::{
 };
 
 use super::metadata;
-use crate::connection::advertised_nodes::told_nodes;
+use crate::connection::advertised_nodes::advertised_nodes;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::shard::metadata_changes::refresh;
@@ -23,19 +23,20 @@ const TYPES: [i8; 5] = [
 ];
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: ListConfigResourcesRequest<'_> = request.message()?;
-    if asked.resource_types.iter().any(|kind| !TYPES.contains(&kind)) {
+    let body: ListConfigResourcesRequest<'_> = request.message()?;
+    if body.resource_types.iter().any(|kind| !TYPES.contains(&kind)) {
         let error_code = KafkaError::UNSUPPORTED_VERSION;
         return ticket.respond(connection, &ListConfigResourcesResponse { error_code, ..Default::default() });
     }
     let is_wanted = |kind| {
-        let types = &asked.resource_types;
+        let types = &body.resource_types;
         request.version >= TYPES_FROM && (types.is_empty() || types.iter().any(|wanted| wanted == kind))
     };
     let state = &connection.state;
     refresh(state).await;
     let image = state.topics.image();
-    let nodes: Vec<String> = told_nodes(connection).iter().map(|told| metadata::node(told.id).to_string()).collect();
+    let nodes: Vec<String> =
+        advertised_nodes(connection).iter().map(|advertised| metadata::node(advertised.id).to_string()).collect();
     let resource = |resource_type, resource_name| ConfigResource { resource_name, resource_type };
     let topics = image.topics().filter(|_| is_wanted(resource_type::TOPIC));
     let topics = topics.map(|topic| resource(resource_type::TOPIC, &topic.name));

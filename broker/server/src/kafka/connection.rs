@@ -21,7 +21,7 @@ pub(crate) struct KafkaConnection {
     /// The consumer groups of the connection's shard.
     pub(super) groups: Rc<Groups>,
     /// Holds each response back until the earlier ones are ready.
-    pub(super) in_order: Rc<ResponseOrder>,
+    pub(super) response_order: Rc<ResponseOrder>,
     /// The partitions that a fetch request need not name again.
     pub(super) fetch_session: SessionSlot,
     /// Its fetch requests that wait for their turn.
@@ -38,7 +38,7 @@ impl KafkaConnection {
         Rc::new(Self {
             connection: Rc::clone(connection),
             groups: Rc::clone(groups),
-            in_order: Rc::default(),
+            response_order: Rc::default(),
             fetch_session: SessionSlot::default(),
             fetches: Rc::default(),
             producing: Rc::default(),
@@ -49,10 +49,11 @@ impl KafkaConnection {
 
     /// Drops the responses that are ready or awaited when the connection ends.
     pub(super) fn close_at_end(&self) {
-        let Self { in_order, fetches, producing, .. } = self;
-        let (in_order, fetches, producing) = (Rc::clone(in_order), Rc::clone(fetches), Rc::clone(producing));
+        let Self { response_order, fetches, producing, .. } = self;
+        let (response_order, fetches, producing) =
+            (Rc::clone(response_order), Rc::clone(fetches), Rc::clone(producing));
         self.connection.at_end(move || {
-            in_order.close();
+            response_order.close();
             fetches.close();
             producing.close();
         });

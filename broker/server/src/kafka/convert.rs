@@ -106,8 +106,8 @@ fn converted(header: &BatchHeader, batch: &[u8]) -> Result<Vec<u8>, BatchError> 
     let mut bytes = builder.build()?;
     let built = parse_header(&bytes)?;
     let prefix = patched_prefix(&built, header.base_offset, header.leader_epoch);
-    if let Some(place) = bytes.get_mut(..prefix.len()) {
-        place.copy_from_slice(&prefix);
+    if let Some(slot) = bytes.get_mut(..prefix.len()) {
+        slot.copy_from_slice(&prefix);
     }
     Ok(bytes)
 }

@@ -15,18 +15,18 @@ use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: CreatePartitionsRequest<'_> = request.message()?;
+    let body: CreatePartitionsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
-    let repeated = repeated(asked.topics.iter().map(|topic| topic.name));
+    let repeated = repeated(body.topics.iter().map(|topic| topic.name));
     let to_change = |topic: CreatePartitionsTopic<'_>| {
         if repeated.contains(topic.name) {
             return Err(Refusal::new(KafkaError::INVALID_REQUEST, "Duplicate topic name."));
         }
         Ok(((), to_add(state, &topic)?))
     };
-    let outcomes = change_all(state, asked.topics.iter().map(to_change).collect(), asked.validate_only).await;
-    let results = asked.topics.iter().zip(&outcomes).map(|(topic, outcome)| CreatePartitionsResult {
+    let outcomes = change_all(state, body.topics.iter().map(to_change).collect(), body.validate_only).await;
+    let results = body.topics.iter().zip(&outcomes).map(|(topic, outcome)| CreatePartitionsResult {
         name: topic.name,
         error_code: error_code(outcome),
         error_message: error_message(outcome),
@@ -35,29 +35,29 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     ticket.respond(connection, &response)
 }
 
-fn to_add(state: &ShardState, asked: &CreatePartitionsTopic<'_>) -> Result<Command, Refusal> {
+fn to_add(state: &ShardState, topic_request: &CreatePartitionsTopic<'_>) -> Result<Command, Refusal> {
     let refused = |error, message: String| Err(Refusal::new(error, message));
-    let Some(topic) = names::topic(state, asked.name) else {
+    let Some(topic) = names::topic(state, topic_request.name) else {
         let message = "This server does not host this topic-partition.".to_owned();
         return refused(KafkaError::UNKNOWN_TOPIC_OR_PARTITION, message);
     };
     let has = topic.partitions.len();
-    let wanted = match usize::try_from(asked.count) {
+    let wanted = match usize::try_from(topic_request.count) {
         Ok(wanted) if wanted > has => wanted,
         Ok(wanted) if wanted == has => {
             let message = format!("Topic already has {has} partition(s).");
             return refused(KafkaError::INVALID_PARTITIONS, message);
         }
         _ => {
-            let wanted = asked.count;
+            let wanted = topic_request.count;
             let message = format!(
                 "The topic {} currently has {has} partition(s); {wanted} would not be an increase.",
-                asked.name
+                topic_request.name
             );
             return refused(KafkaError::INVALID_PARTITIONS, message);
         }
     };
-    if let Some(assignments) = &asked.assignments {
+    if let Some(assignments) = &topic_request.assignments {
         let (added, given) = (wanted - has, assignments.len());
         if added != given {
             let message = format!(
@@ -70,7 +70,7 @@ fn to_add(state: &ShardState, asked: &CreatePartitionsTopic<'_>) -> Result<Comma
         }
     }
     Ok(Command::AlterTopic {
-        name: asked.name.to_owned(),
+        name: topic_request.name.to_owned(),
         partitions: Some(u32::try_from(wanted).unwrap_or(u32::MAX)),
         configs: Vec::new(),
     })

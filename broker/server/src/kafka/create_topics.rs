@@ -27,23 +27,23 @@ struct NewTopic {
 }
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: CreateTopicsRequest<'_> = request.message()?;
+    let body: CreateTopicsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
-    let repeated = repeated(asked.topics.iter().map(|topic| topic.name));
-    let changes = asked.topics.iter().map(|topic| to_create(state, &topic, &repeated, asked.validate_only)).collect();
-    let outcomes = change_all(state, changes, asked.validate_only).await;
-    let topics = asked.topics.iter().zip(&outcomes).map(|(topic, outcome)| topic_response(topic.name, outcome));
+    let repeated = repeated(body.topics.iter().map(|topic| topic.name));
+    let changes = body.topics.iter().map(|topic| to_create(state, &topic, &repeated, body.validate_only)).collect();
+    let outcomes = change_all(state, changes, body.validate_only).await;
+    let topics = body.topics.iter().zip(&outcomes).map(|(topic, outcome)| topic_response(topic.name, outcome));
     ticket.respond(connection, &CreateTopicsResponse { topics: topics.collect(), ..CreateTopicsResponse::default() })
 }
 
 fn to_create(
     state: &ShardState,
-    asked: &CreatableTopic<'_>,
+    topic_request: &CreatableTopic<'_>,
     repeated: &BTreeSet<&str>,
     validate_only: bool,
 ) -> Result<(NewTopic, Command), Refusal> {
-    let name = asked.name;
+    let name = topic_request.name;
     if repeated.contains(name) {
         return Err(Refusal::new(KafkaError::INVALID_REQUEST, "Duplicate topic name."));
     }
@@ -54,8 +54,8 @@ fn to_create(
         // Scripts search for this text.
         return Err(Refusal::new(KafkaError::TOPIC_ALREADY_EXISTS, format!("Topic '{name}' already exists.")));
     }
-    let (partitions, replication_factor) = counts(state, asked)?;
-    let configs = configs(asked)?;
+    let (partitions, replication_factor) = counts(state, topic_request)?;
+    let configs = configs(topic_request)?;
     let topic_id = TopicId(state.shard.random().max(1));
     let entries = configs.iter().map(|(key, value)| (key.as_str(), value.as_str()));
     // Illegal settings are refused when the command is proposed, with a message of their own.
@@ -72,18 +72,18 @@ fn to_create(
 }
 
 /// Returns the number of partitions and of replicas for a new topic.
-fn counts(state: &ShardState, asked: &CreatableTopic<'_>) -> Result<(u32, u16), Refusal> {
-    if !asked.assignments.is_empty() {
-        return Ok((assigned(state, asked)?, 1));
+fn counts(state: &ShardState, topic_request: &CreatableTopic<'_>) -> Result<(u32, u16), Refusal> {
+    if !topic_request.assignments.is_empty() {
+        return Ok((assigned(state, topic_request)?, 1));
     }
-    let partitions = match asked.num_partitions {
+    let partitions = match topic_request.num_partitions {
         BROKERS_CHOICE => state.partition_count_default(),
         count => u32::try_from(count).ok().filter(|count| *count > 0).ok_or_else(|| {
             let message = "Number of partitions was set to an invalid non-positive value.";
             Refusal::new(KafkaError::INVALID_PARTITIONS, message)
         })?,
     };
-    let replication_factor = match i32::from(asked.replication_factor) {
+    let replication_factor = match i32::from(topic_request.replication_factor) {
         BROKERS_CHOICE => state.topics.image().replication_factor_default(),
         factor => u16::try_from(factor).ok().filter(|factor| *factor > 0).ok_or_else(|| {
             let message = "Replication factor must be larger than 0, or -1 to use the default value.";
@@ -95,11 +95,11 @@ fn counts(state: &ShardState, asked: &CreatableTopic<'_>) -> Result<(u32, u16), 
 
 /// Returns the number of partitions that a client placed by hand. Their indexes must begin at 0 and have no gap, and
 /// each partition must be on this node.
-fn assigned(state: &ShardState, asked: &CreatableTopic<'_>) -> Result<u32, Refusal> {
+fn assigned(state: &ShardState, topic_request: &CreatableTopic<'_>) -> Result<u32, Refusal> {
     let refused = |error, message: String| Err(Refusal::new(error, message));
     for (is_given, what) in [
-        (asked.num_partitions != BROKERS_CHOICE, "numPartitions"),
-        (i32::from(asked.replication_factor) != BROKERS_CHOICE, "replication factor"),
+        (topic_request.num_partitions != BROKERS_CHOICE, "numPartitions"),
+        (i32::from(topic_request.replication_factor) != BROKERS_CHOICE, "replication factor"),
     ] {
         if is_given {
             let message = format!("A manual partition assignment was specified, but {what} was not set to -1.");
@@ -107,7 +107,7 @@ fn assigned(state: &ShardState, asked: &CreatableTopic<'_>) -> Result<u32, Refus
         }
     }
     let mut indices = BTreeSet::new();
-    for assignment in &asked.assignments {
+    for assignment in &topic_request.assignments {
         replicas::check(state, &assignment.broker_ids)?;
         if !indices.insert(assignment.partition_index) {
             let index = assignment.partition_index;
@@ -122,9 +122,9 @@ fn assigned(state: &ShardState, asked: &CreatableTopic<'_>) -> Result<u32, Refus
     Ok(u32::try_from(indices.len()).unwrap_or(u32::MAX))
 }
 
-fn configs(asked: &CreatableTopic<'_>) -> Result<Vec<(String, String)>, Refusal> {
-    let mut configs = Vec::with_capacity(asked.configs.len());
-    for config in &asked.configs {
+fn configs(topic_request: &CreatableTopic<'_>) -> Result<Vec<(String, String)>, Refusal> {
+    let mut configs = Vec::with_capacity(topic_request.configs.len());
+    for config in &topic_request.configs {
         let Some(value) = config.value else {
             let message = format!("Null value not supported for topic configs: {}", config.name);
             return Err(Refusal::new(KafkaError::INVALID_CONFIG, message));

@@ -17,11 +17,11 @@ use crate::partitions::owners::of_owners;
 const HIGH_WATERMARK: i64 = -1;
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: DeleteRecordsRequest<'_> = request.message()?;
+    let body: DeleteRecordsRequest<'_> = request.message()?;
     let state = &connection.state;
-    names::look_up(state, asked.topics.iter().map(|topic| topic.name)).await;
+    names::look_up(state, body.topics.iter().map(|topic| topic.name)).await;
     let mut requests = Vec::new();
-    for topic in &asked.topics {
+    for topic in &body.topics {
         let topic_id = names::topic_id(state, topic.name);
         requests.extend(topic.partitions.iter().map(|partition| {
             let to = match partition.offset {
@@ -34,7 +34,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     }
     let outcomes = of_owners(state, &requests, Err, owner::delete_records);
     let mut outcomes = outcomes.await.into_iter();
-    let topics = asked.topics.iter().map(|topic| DeleteRecordsTopicResponse {
+    let topics = body.topics.iter().map(|topic| DeleteRecordsTopicResponse {
         name: topic.name,
         partitions: topic
             .partitions

@@ -22,13 +22,13 @@ struct DeleteResult<'a> {
 }
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: DeleteTopicsRequest<'_> = request.message()?;
+    let body: DeleteTopicsRequest<'_> = request.message()?;
     let state = &connection.state;
     let topics: Vec<DeletableTopic<'_>> = if request.version >= TOPIC_IDS_FROM {
-        asked.topics.iter().collect()
+        body.topics.iter().collect()
     } else {
         let by_name = |name| DeletableTopic { name: Some(name), topic_id: TopicId(0) };
-        asked.topic_names.iter().map(by_name).collect()
+        body.topic_names.iter().map(by_name).collect()
     };
     refresh(state).await;
     let named: Vec<_> = topics.iter().map(|topic| named(state, topic)).collect();
@@ -53,10 +53,10 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
 }
 
 /// Finds the topic that a request means. Returns its name and id.
-fn named(state: &ShardState, asked: &DeletableTopic<'_>) -> TopicLookup {
+fn named(state: &ShardState, topic_request: &DeletableTopic<'_>) -> TopicLookup {
     let refused = |error, message: &str| Err(Refusal::new(error, message));
     let image = state.topics.image();
-    let topic = match (asked.name, asked.topic_id) {
+    let topic = match (topic_request.name, topic_request.topic_id) {
         (Some(_), TopicId(1..)) => {
             return refused(KafkaError::INVALID_REQUEST, "You may not specify both topic name and topic id.");
         }
@@ -72,13 +72,13 @@ fn named(state: &ShardState, asked: &DeletableTopic<'_>) -> TopicLookup {
     }
 }
 
-fn duplicate(asked: &DeletableTopic<'_>) -> Refusal {
-    let what = if asked.name.is_some() { "name" } else { "id" };
+fn duplicate(topic_request: &DeletableTopic<'_>) -> Refusal {
+    let what = if topic_request.name.is_some() { "name" } else { "id" };
     Refusal::new(KafkaError::INVALID_REQUEST, format!("Duplicate topic {what}."))
 }
 
-fn to_delete(asked: &DeletableTopic<'_>, name: &str, topic_id: TopicId) -> Command {
-    match asked.name {
+fn to_delete(topic_request: &DeletableTopic<'_>, name: &str, topic_id: TopicId) -> Command {
+    match topic_request.name {
         Some(_) => Command::DeleteTopic { name: name.to_owned() },
         None => Command::DeleteTopicById { topic_id },
     }
@@ -89,15 +89,15 @@ type TopicLookup = Result<(String, TopicId), Refusal>;
 /// Returns the result of one topic. If the topic was refused before the proposal, the result has the name or id that
 /// the client sent.
 fn deleted<'a>(
-    ((asked, named), outcome): ((&DeletableTopic<'a>, &'a TopicLookup), Result<(), Refusal>),
+    ((request, named), outcome): ((&DeletableTopic<'a>, &'a TopicLookup), Result<(), Refusal>),
 ) -> DeleteResult<'a> {
     let is_duplicate = outcome.as_ref().is_err_and(|refusal| refusal.error == KafkaError::INVALID_REQUEST);
     let Some((name, topic_id)) = named.as_ref().ok().filter(|_| !is_duplicate) else {
-        return DeleteResult { name: asked.name, topic_id: asked.topic_id, outcome };
+        return DeleteResult { name: request.name, topic_id: request.topic_id, outcome };
     };
     let outcome = outcome.map_err(|refusal| match refusal.error {
         // The topic was deleted after it was looked up. A client that sent an id gets the error for ids.
-        KafkaError::UNKNOWN_TOPIC_OR_PARTITION if asked.name.is_none() => {
+        KafkaError::UNKNOWN_TOPIC_OR_PARTITION if request.name.is_none() => {
             Refusal { error: KafkaError::UNKNOWN_TOPIC_ID, ..refusal }
         }
         _ => refusal,

@@ -15,18 +15,18 @@ use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::shard::metadata_changes::refresh;
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: DescribeConfigsRequest<'_> = request.message()?;
+    let body: DescribeConfigsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
     // A resource may appear only once, because a response is many times as long as its request.
-    let repeated = repeated(asked.resources.iter().map(|resource| (resource.resource_type, resource.resource_name)));
-    let described: Vec<_> = asked.resources.iter().map(|resource| describe(connection, &resource, &repeated)).collect();
-    let results = asked.resources.iter().zip(&described).map(|(resource, outcome)| DescribedResource {
+    let repeated = repeated(body.resources.iter().map(|resource| (resource.resource_type, resource.resource_name)));
+    let described: Vec<_> = body.resources.iter().map(|resource| describe(connection, &resource, &repeated)).collect();
+    let results = body.resources.iter().zip(&described).map(|(resource, outcome)| DescribedResource {
         error_code: error_code(outcome),
         error_message: error_message(outcome),
         resource_type: resource.resource_type,
         resource_name: resource.resource_name,
-        configs: outcome.iter().flatten().map(|entry| config(&asked, entry)).collect(),
+        configs: outcome.iter().flatten().map(|entry| config(&body, entry)).collect(),
     });
     let response = DescribeConfigsResponse { results: results.collect(), ..DescribeConfigsResponse::default() };
     ticket.respond(connection, &response)
@@ -34,15 +34,15 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
 
 fn describe(
     connection: &KafkaConnection,
-    asked: &DescribeConfigsResource<'_>,
+    resource: &DescribeConfigsResource<'_>,
     repeated: &BTreeSet<(i8, &str)>,
 ) -> Result<Vec<ConfigEntry>, Refusal> {
     let refused = |error, message: String| Err(Refusal::new(error, message));
-    let (state, name) = (&connection.state, asked.resource_name);
-    if repeated.contains(&(asked.resource_type, name)) {
+    let (state, name) = (&connection.state, resource.resource_name);
+    if repeated.contains(&(resource.resource_type, name)) {
         return refused(KafkaError::INVALID_REQUEST, "Each resource must appear at most once.".to_owned());
     }
-    let mut entries = match asked.resource_type {
+    let mut entries = match resource.resource_type {
         resource_type::TOPIC => topic_entries(&*known_topic(state, name)?),
         // Only the cluster-wide defaults that somebody has set.
         resource_type::BROKER if name.is_empty() => {
@@ -59,15 +59,15 @@ fn describe(
         }
         other => return refused(KafkaError::INVALID_REQUEST, format!("Unsupported resource type: {other}")),
     };
-    if let Some(keys) = asked.configuration_keys.as_ref().filter(|keys| !keys.is_empty()) {
+    if let Some(keys) = resource.configuration_keys.as_ref().filter(|keys| !keys.is_empty()) {
         let wanted: BTreeSet<&str> = keys.iter().collect();
         entries.retain(|entry| wanted.contains(entry.name));
     }
     Ok(entries)
 }
 
-fn config<'a>(asked: &DescribeConfigsRequest<'_>, entry: &'a ConfigEntry) -> DescribedConfig<'a> {
-    let synonyms = entry.synonyms.iter().filter(|_| asked.include_synonyms);
+fn config<'a>(request: &DescribeConfigsRequest<'_>, entry: &'a ConfigEntry) -> DescribedConfig<'a> {
+    let synonyms = entry.synonyms.iter().filter(|_| request.include_synonyms);
     DescribedConfig {
         name: entry.name,
         value: Some(&entry.value),
@@ -78,6 +78,6 @@ fn config<'a>(asked: &DescribeConfigsRequest<'_>, entry: &'a ConfigEntry) -> Des
             .map(|(name, value, source)| ConfigSynonym { name, value: Some(value), source: *source })
             .collect(),
         config_type: entry.kind,
-        documentation: asked.include_documentation.then_some(&*entry.about),
+        documentation: request.include_documentation.then_some(&*entry.about),
     }
 }

@@ -20,20 +20,20 @@ use crate::shard::state::ShardState;
 /// them in another request.
 const PRODUCER_COUNT_MAX: usize = 100_000;
 /// Partitions whose producers are looked up together. The last of these groups can take a response over its limit.
-const AT_ONCE_COUNT: usize = 64;
+const CONCURRENT_COUNT_MAX: usize = 64;
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: DescribeProducersRequest<'_> = request.message()?;
+    let body: DescribeProducersRequest<'_> = request.message()?;
     let state = &connection.state;
-    names::look_up(state, asked.topics.iter().map(|topic| topic.name)).await;
+    names::look_up(state, body.topics.iter().map(|topic| topic.name)).await;
     let mut requests = Vec::new();
-    for topic in &asked.topics {
+    for topic in &body.topics {
         let topic_id = names::topic_id(state, topic.name);
         requests.extend(topic.partition_indexes.iter().map(|index| (names::partition_ref(topic_id, index), ())));
     }
     let outcomes = find(state, &requests).await;
     let mut outcomes = outcomes.iter();
-    let topics = asked.topics.iter().map(|topic| ProducersTopicResponse {
+    let topics = body.topics.iter().map(|topic| ProducersTopicResponse {
         name: topic.name,
         partitions: topic
             .partition_indexes
@@ -49,7 +49,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
 /// Asks the owners for the producers of a few partitions at a time, until the response is full.
 async fn find(state: &ShardState, requests: &[(PartitionRef, ())]) -> Vec<Result<Vec<KnownProducer>, ErrorCode>> {
     let (mut outcomes, mut found) = (Vec::with_capacity(requests.len()), 0);
-    for some in requests.chunks(AT_ONCE_COUNT) {
+    for some in requests.chunks(CONCURRENT_COUNT_MAX) {
         if found >= PRODUCER_COUNT_MAX {
             outcomes.extend(some.iter().map(|_| Err(ErrorCode::PolicyViolation)));
             continue;

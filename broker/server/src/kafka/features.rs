@@ -44,12 +44,12 @@ fn refusal(name: &str, version: i16) -> Option<String> {
 }
 
 pub(super) fn update(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: UpdateFeaturesRequest<'_> = request.message()?;
+    let body: UpdateFeaturesRequest<'_> = request.message()?;
     // The request changes all features or none, so the first refusal applies to all of them.
-    let refused = asked.feature_updates.iter().find_map(|update| refusal(update.feature, update.max_version_level));
+    let refused = body.feature_updates.iter().find_map(|update| refusal(update.feature, update.max_version_level));
     let error_code = if refused.is_some() { KafkaError::INVALID_UPDATE_VERSION } else { KafkaError::NONE };
     let error_message = refused.as_deref();
-    let updated = asked.feature_updates.iter().filter(|_| refused.is_none());
+    let updated = body.feature_updates.iter().filter(|_| refused.is_none());
     let results = updated.map(|update| UpdatedFeature {
         feature: update.feature,
         error_code: KafkaError::NONE,

@@ -99,12 +99,12 @@ pub(crate) fn queue(connection: &Rc<KafkaConnection>, waiting: PendingFetch) {
                 connection.rank_task();
                 let responded = match waiting {
                     PendingFetch::Request(request, ticket) => handle(&connection, request, ticket).await,
-                    PendingFetch::WithinSession(session, wanted, ticket) => {
-                        handle_within(&connection, session, wanted, ticket).await
+                    PendingFetch::WithinSession(session, fetch_limits, ticket) => {
+                        handle_within(&connection, session, fetch_limits, ticket).await
                     }
                 };
-                if let Err(fault) = responded {
-                    connection.fail(&fault);
+                if let Err(error) = responded {
+                    connection.fail(&error);
                 }
             }
         });
@@ -113,23 +113,23 @@ pub(crate) fn queue(connection: &Rc<KafkaConnection>, waiting: PendingFetch) {
 
 /// Handles the steady requests of a consumer in the receive buffer, if no earlier request is in flight: those of a
 /// session that remove no partition, and those without a session whose records are here. Returns any other request.
-pub(crate) fn handle_at_once(
+pub(crate) fn try_handle(
     connection: &Rc<KafkaConnection>,
     header: Header,
-    arrived: ReceivedRequest<Option<Header>>,
+    request: ReceivedRequest<Option<Header>>,
     frame: &[u8],
 ) -> Result<Option<ReceivedRequest<Option<Header>>>, ConnectionError> {
     let fetch: FetchRequest<'_> = header.message(frame)?;
-    let is_turn = connection.in_order.is_turn_of(header.place);
+    let is_turn = connection.response_order.is_turn_of(header.slot);
     if is_turn && (fetch.session_id, fetch.session_epoch) == NO_SESSION {
-        return gather_outside(connection, header, &fetch, arrived);
+        return gather_outside(connection, header, &fetch, request);
     }
     if !is_turn || !connection.fetch_session.is_steady(&fetch) {
-        return Ok(Some(arrived));
+        return Ok(Some(request));
     }
-    let ReceivedRequest { received, mut held, .. } = arrived;
-    held.body = None;
-    let ticket = Ticket::new(header, held);
+    let ReceivedRequest { received, mut resources, .. } = request;
+    resources.body = None;
+    let ticket = Ticket::new(header, resources);
     let topics_by = TopicNaming::of(header.version, IDS_FROM);
     let taken = connection.fetch_session.take_up(&connection.state, &fetch, topics_by);
     let session = match taken.and_then(|session| session.ok_or(KafkaError::FETCH_SESSION_ID_NOT_FOUND)) {
@@ -139,9 +139,9 @@ pub(crate) fn handle_at_once(
             return Ok(None);
         }
     };
-    let wanted = wanted(&fetch, received);
-    if let Some((session, ticket)) = respond_gathered(connection, session, &wanted, ticket)? {
-        queue(connection, PendingFetch::WithinSession(session, wanted, ticket));
+    let fetch_limits = fetch_limits(&fetch, received);
+    if let Some((session, ticket)) = respond_gathered(connection, session, &fetch_limits, ticket)? {
+        queue(connection, PendingFetch::WithinSession(session, fetch_limits, ticket));
     }
     Ok(None)
 }
@@ -152,22 +152,22 @@ async fn handle(
     mut ticket: Ticket,
 ) -> Result<(), ConnectionError> {
     // Requests of other kinds come first. They must not wait for memory that this one holds.
-    connection.in_order.turn_of(request.place).await;
+    connection.response_order.turn_of(request.slot).await;
     let fetch: FetchRequest<'_> = request.message()?;
     let topics_by = TopicNaming::of(request.version, IDS_FROM);
-    let wanted = wanted(&fetch, request.received);
+    let fetch_limits = fetch_limits(&fetch, request.received);
     match connection.fetch_session.take_up(&connection.state, &fetch, topics_by) {
         Err(error_code) => ticket.respond(connection, &FetchResponse { error_code, ..FetchResponse::default() }),
-        Ok(None) => handle_outside(connection, &request, topics_by, wanted, ticket).await,
+        Ok(None) => handle_outside(connection, &request, topics_by, fetch_limits, ticket).await,
         Ok(Some(session)) => {
             drop(request);
-            ticket.held.body = None;
-            handle_within(connection, session, wanted, ticket).await
+            ticket.resources.body = None;
+            handle_within(connection, session, fetch_limits, ticket).await
         }
     }
 }
 
-fn wanted(fetch: &FetchRequest<'_>, received: Instant) -> FetchLimits {
+fn fetch_limits(fetch: &FetchRequest<'_>, received: Instant) -> FetchLimits {
     let wait_ms = u64::try_from(fetch.max_wait_ms).unwrap_or(0).min(limits::FETCH_WAIT_MS_MAX.into());
     FetchLimits {
         bytes_min: usize::try_from(fetch.min_bytes).unwrap_or(0),
@@ -182,7 +182,7 @@ async fn handle_outside(
     connection: &Rc<KafkaConnection>,
     request: &KafkaRequest,
     topics_by: TopicNaming,
-    wanted: FetchLimits,
+    fetch_limits: FetchLimits,
     mut ticket: Ticket,
 ) -> Result<(), ConnectionError> {
     let fetch: FetchRequest<'_> = request.message()?;
@@ -192,14 +192,15 @@ async fn handle_outside(
     }
     let (reads, epochs) = read_requests(state, &fetch, topics_by);
     let refused = epoch_errors(state, reads.iter().map(|read| read.at).zip(epochs));
-    let (outcomes, permits) = read(connection, &reads, &refused, wanted).await?;
+    let (outcomes, permits) = read(connection, &reads, &refused, fetch_limits).await?;
     let mut records = Vec::new();
-    let mut findings = Vec::with_capacity(outcomes.len());
+    let mut partition_results = Vec::with_capacity(outcomes.len());
     for (outcome, refused) in outcomes.into_iter().zip(refused) {
-        findings.push(found(state, outcome, refused, topics_by, &mut records).await);
+        partition_results.push(found(state, outcome, refused, topics_by, &mut records).await);
     }
-    ticket.held.records = Some(trim(permits, findings.iter().map(|finding| finding.records_bytes).sum()));
-    respond_outside(connection, &fetch, findings.into_iter(), ticket, next_of(records, Outgoing::push))
+    ticket.resources.records =
+        Some(trim(permits, partition_results.iter().map(|partition_result| partition_result.records_bytes).sum()));
+    respond_outside(connection, &fetch, partition_results.into_iter(), ticket, next_of(records, Outgoing::push))
 }
 
 /// Handles a request without a session, if all records are in this shard's memory and they are enough for a response.
@@ -208,19 +209,21 @@ fn gather_outside(
     connection: &KafkaConnection,
     header: Header,
     fetch: &FetchRequest<'_>,
-    arrived: ReceivedRequest<Option<Header>>,
+    request: ReceivedRequest<Option<Header>>,
 ) -> Result<Option<ReceivedRequest<Option<Header>>>, ConnectionError> {
     let topics_by = TopicNaming::of(header.version, IDS_FROM);
     let (reads, epochs) = read_requests(&connection.state, fetch, topics_by);
-    let wanted = wanted(fetch, arrived.received);
-    let Some((mut gathered, permits)) = gather_for_kafka(connection, reads.iter().copied(), epochs, &wanted) else {
-        return Ok(Some(arrived));
+    let fetch_limits = fetch_limits(fetch, request.received);
+    let Some((mut fetched, permits)) = gather_for_kafka(connection, reads.iter().copied(), epochs, &fetch_limits)
+    else {
+        return Ok(Some(request));
     };
-    let mut ticket = Ticket::new(header, arrived.held);
-    ticket.held.records = Some(permits);
-    let FetchResults { results, pieces } = &mut *gathered;
-    let findings = results.iter().map(|result| finding_of(result, topics_by));
-    respond_outside(connection, fetch, findings, ticket, next_of(pieces.drain(..), Outgoing::share)).map(|()| None)
+    let mut ticket = Ticket::new(header, request.resources);
+    ticket.resources.records = Some(permits);
+    let FetchResults { results, pieces } = &mut *fetched;
+    let partition_results = results.iter().map(|result| result_of(result, topics_by));
+    respond_outside(connection, fetch, partition_results, ticket, next_of(pieces.drain(..), Outgoing::share))
+        .map(|()| None)
 }
 
 /// Returns the partitions that a request names, and the leader epochs that the client knows of them.
@@ -234,27 +237,27 @@ fn read_requests(
         topic
             .partitions
             .iter()
-            .map(|asked| (read_request(topic_id, &asked), asked.current_leader_epoch))
+            .map(|request| (read_request(topic_id, &request), request.current_leader_epoch))
             .collect::<PartitionList<_>>()
     });
     reads.unzip()
 }
 
-/// Sends one finding for each partition of the request.
+/// Sends one result for each partition of the request.
 fn respond_outside(
     connection: &KafkaConnection,
     fetch: &FetchRequest<'_>,
-    mut findings: impl Iterator<Item = PartitionResult>,
+    mut partition_results: impl Iterator<Item = PartitionResult>,
     ticket: Ticket,
     records: impl FnMut(&mut Outgoing, usize),
 ) -> Result<(), ConnectionError> {
     let (mut responses, mut hints) = (PartitionList::new(), LeaderHints::default());
     for topic in &fetch.topics {
-        responses.extend(topic.partitions.iter().zip(&mut findings).map(|(asked, found)| {
-            let mut response = found.response(asked.partition);
+        responses.extend(topic.partitions.iter().zip(&mut partition_results).map(|(request, found)| {
+            let mut response = found.response(request.partition);
             if ticket.version() >= HINTS_FROM {
                 response.current_leader =
-                    hints.of(connection, found.error, || names::partition_ref(topic.topic_id, asked.partition));
+                    hints.of(connection, found.error, || names::partition_ref(topic.topic_id, request.partition));
             }
             response
         }));
@@ -278,17 +281,17 @@ fn gather_for_kafka<'c>(
     connection: &'c KafkaConnection,
     reads: impl Iterator<Item = ReadRequest> + Clone,
     epochs: impl IntoIterator<Item = i32>,
-    wanted: &FetchLimits,
+    fetch_limits: &FetchLimits,
 ) -> Option<(FetchResultsGuard<'c>, (Permit, Permit))> {
     let image = connection.state.topics.image();
     if reads.clone().zip(epochs).any(|(read, epoch)| epoch_error(&connection.state, &image, (read.at, epoch)).is_some())
     {
         return None;
     }
-    gather(connection, &connection.scratch.gathered, reads, wanted, |pieces| !convert::has_native(pieces))
+    gather(connection, &connection.scratch.fetch_results, reads, fetch_limits, |pieces| !convert::has_native(pieces))
 }
 
-fn finding_of(result: &FetchResultHeader, topics_by: TopicNaming) -> PartitionResult {
+fn result_of(result: &FetchResultHeader, topics_by: TopicNaming) -> PartitionResult {
     PartitionResult::new(
         error_map::of_fetch(result.error, topics_by),
         result.high_watermark,
@@ -302,7 +305,7 @@ fn finding_of(result: &FetchResultHeader, topics_by: TopicNaming) -> PartitionRe
 async fn handle_within(
     connection: &Rc<KafkaConnection>,
     mut session: FetchSession,
-    wanted: FetchLimits,
+    fetch_limits: FetchLimits,
     mut ticket: Ticket,
 ) -> Result<(), ConnectionError> {
     let state = &connection.state;
@@ -311,15 +314,16 @@ async fn handle_within(
         session.find(state.topics.version(), |name| names::topic_id(state, name));
     }
     let refused = epoch_errors(state, session.partitions().iter().map(|cached| (cached.at(), cached.leader_epoch())));
-    let (outcomes, permits) = read(connection, session.partitions(), &refused, wanted).await?;
+    let (outcomes, permits) = read(connection, session.partitions(), &refused, fetch_limits).await?;
     let (mut records, mut news) = (Vec::new(), ChangedResults::new());
     for (position, (outcome, refused)) in outcomes.into_iter().zip(refused).enumerate() {
-        let finding = found(state, outcome, refused, session.topics_by(), &mut records).await;
-        if session.note(position, &finding) {
-            news.push((position, finding));
+        let partition_result = found(state, outcome, refused, session.topics_by(), &mut records).await;
+        if session.note(position, &partition_result) {
+            news.push((position, partition_result));
         }
     }
-    ticket.held.records = Some(trim(permits, news.iter().map(|(_, finding)| finding.records_bytes).sum()));
+    ticket.resources.records =
+        Some(trim(permits, news.iter().map(|(_, partition_result)| partition_result.records_bytes).sum()));
     respond_news(connection, session, &news, ticket, next_of(records, Outgoing::push))
 }
 
@@ -328,7 +332,7 @@ async fn handle_within(
 fn respond_gathered(
     connection: &Rc<KafkaConnection>,
     mut session: FetchSession,
-    wanted: &FetchLimits,
+    fetch_limits: &FetchLimits,
     mut ticket: Ticket,
 ) -> Result<Option<(FetchSession, Ticket)>, ConnectionError> {
     if !session.is_found_at(connection.state.topics.version()) {
@@ -336,23 +340,23 @@ fn respond_gathered(
     }
     let reads = session.partitions().iter().map(|cached| *cached.as_ref());
     let epochs = session.partitions().iter().map(|cached| cached.leader_epoch());
-    let Some((mut gathered, permits)) = gather_for_kafka(connection, reads, epochs, wanted) else {
+    let Some((mut fetched, permits)) = gather_for_kafka(connection, reads, epochs, fetch_limits) else {
         return Ok(Some((session, ticket)));
     };
     let mut news = ChangedResults::new();
-    for (position, result) in gathered.results.iter().enumerate() {
-        let finding = finding_of(result, session.topics_by());
-        if session.note(position, &finding) {
-            news.push((position, finding));
+    for (position, result) in fetched.results.iter().enumerate() {
+        let partition_result = result_of(result, session.topics_by());
+        if session.note(position, &partition_result) {
+            news.push((position, partition_result));
         }
     }
-    ticket.held.records = Some(permits);
-    let records = next_of(gathered.pieces.drain(..), Outgoing::share);
+    ticket.resources.records = Some(permits);
+    let records = next_of(fetched.pieces.drain(..), Outgoing::share);
     respond_news(connection, session, &news, ticket, records)?;
     Ok(None)
 }
 
-/// Sends the findings that are news for the client, and puts the session back.
+/// Sends the results that are news for the client, and puts the session back.
 fn respond_news(
     connection: &KafkaConnection,
     mut session: FetchSession,
@@ -386,15 +390,15 @@ async fn read<Read: AsRef<ReadRequest>>(
     connection: &Rc<KafkaConnection>,
     reads: &[Read],
     refused: &[Option<KafkaError>],
-    mut wanted: FetchLimits,
+    mut fetch_limits: FetchLimits,
 ) -> Result<(Vec<ReadOutcome>, (Permit, Permit)), ConnectionError> {
     if refused.iter().any(Option::is_some) {
-        wanted.deadline = connection.state.shard.now();
+        fetch_limits.deadline = connection.state.shard.now();
     }
-    collect(connection, reads, wanted).await
+    collect(connection, reads, fetch_limits).await
 }
 
-/// Returns the finding for a partition. Appends its records in Kafka's dialect to `records`.
+/// Returns the result for a partition. Appends its records in Kafka's dialect to `records`.
 async fn found(
     state: &ShardState,
     outcome: ReadOutcome,
@@ -419,9 +423,9 @@ async fn found(
 }
 
 /// Compares the leader epochs that a client knows with the current ones. Returns an error for each one that differs.
-fn epoch_errors(state: &ShardState, asked: impl Iterator<Item = (PartitionRef, i32)>) -> Vec<Option<KafkaError>> {
+fn epoch_errors(state: &ShardState, requested: impl Iterator<Item = (PartitionRef, i32)>) -> Vec<Option<KafkaError>> {
     let image = state.topics.image();
-    asked.map(|asked| epoch_error(state, &image, asked)).collect()
+    requested.map(|requested| epoch_error(state, &image, requested)).collect()
 }
 
 fn epoch_error(state: &ShardState, image: &MetadataImage, (at, epoch): (PartitionRef, i32)) -> Option<KafkaError> {
@@ -430,11 +434,11 @@ fn epoch_error(state: &ShardState, image: &MetadataImage, (at, epoch): (Partitio
 }
 
 /// Compares the leader epoch that a client knows, -1 for none, with the current one (KIP-320).
-pub(crate) fn check_epoch(asked: i32, current: i32) -> Result<(), KafkaError> {
-    match asked {
+pub(crate) fn check_epoch(requested: i32, current: i32) -> Result<(), KafkaError> {
+    match requested {
         ..0 => Ok(()),
-        _ if asked < current => Err(KafkaError::FENCED_LEADER_EPOCH),
-        _ if asked > current => Err(KafkaError::UNKNOWN_LEADER_EPOCH),
+        _ if requested < current => Err(KafkaError::FENCED_LEADER_EPOCH),
+        _ if requested > current => Err(KafkaError::UNKNOWN_LEADER_EPOCH),
         _ => Ok(()),
     }
 }

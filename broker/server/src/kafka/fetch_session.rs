@@ -31,8 +31,8 @@ use crate::wire_protocol::TopicNaming;
 const FINAL_EPOCH: i32 = -1;
 /// Epoch of the first request of a session.
 const INITIAL_EPOCH: i32 = 0;
-/// Value of an offset that the client does not know yet. No partition has this offset, so the next finding is news.
-const UNTOLD: i64 = -1;
+/// Value of an offset that the client does not know yet. No partition has this offset, so the next result is news.
+const UNKNOWN_OFFSET: i64 = -1;
 
 /// Bytes of a session without its partitions.
 const SESSION_BYTES: usize = 1024;
@@ -108,7 +108,7 @@ pub(crate) struct PartitionResult {
     pub(crate) records_bytes: usize,
 }
 
-/// The findings that are news for the client, with the positions of their partitions.
+/// The results that are news for the client, with the positions of their partitions.
 pub(crate) type ChangedResults = SmallVec<[(usize, PartitionResult); 4]>;
 
 /// The error of a session that has no room for another partition.
@@ -130,24 +130,24 @@ impl Topics {
         }
     }
 
-    fn get(&self, asked: NamedTopic<'_>) -> Option<&Keys> {
+    fn get(&self, topic_request: NamedTopic<'_>) -> Option<&Keys> {
         match self {
-            Self::Named(topics) => topics.get(asked.name),
-            Self::Identified(topics) => topics.get(&asked.topic_id),
+            Self::Named(topics) => topics.get(topic_request.name),
+            Self::Identified(topics) => topics.get(&topic_request.topic_id),
         }
     }
 
     /// Adds a partition. Returns the session's copy of the topic's name, if the session has names.
-    fn insert(&mut self, asked: NamedTopic<'_>, partition: i32, key: u32) -> Option<Rc<str>> {
+    fn insert(&mut self, topic_request: NamedTopic<'_>, partition: i32, key: u32) -> Option<Rc<str>> {
         match self {
             Self::Named(topics) => {
-                let known = topics.get_key_value(asked.name).map(|(name, _)| Rc::clone(name));
-                let name = known.unwrap_or_else(|| Rc::from(asked.name));
+                let known = topics.get_key_value(topic_request.name).map(|(name, _)| Rc::clone(name));
+                let name = known.unwrap_or_else(|| Rc::from(topic_request.name));
                 topics.entry(Rc::clone(&name)).or_default().insert(partition, key);
                 Some(name)
             }
             Self::Identified(topics) => {
-                topics.entry(asked.topic_id).or_default().insert(partition, key);
+                topics.entry(topic_request.topic_id).or_default().insert(partition, key);
                 None
             }
         }
@@ -155,17 +155,17 @@ impl Topics {
 
     /// Removes a partition. Removes its topic as well if no other partition is left. Returns the key of the partition,
     /// and whether the topic was removed.
-    fn remove(&mut self, asked: NamedTopic<'_>, partition: i32) -> Option<(u32, bool)> {
+    fn remove(&mut self, topic_request: NamedTopic<'_>, partition: i32) -> Option<(u32, bool)> {
         let keys = match self {
-            Self::Named(topics) => topics.get_mut(asked.name),
-            Self::Identified(topics) => topics.get_mut(&asked.topic_id),
+            Self::Named(topics) => topics.get_mut(topic_request.name),
+            Self::Identified(topics) => topics.get_mut(&topic_request.topic_id),
         }?;
         let key = keys.remove(&partition)?;
         let is_gone = keys.is_empty();
         if is_gone {
             match self {
-                Self::Named(topics) => drop(topics.remove(asked.name)),
-                Self::Identified(topics) => drop(topics.remove(&asked.topic_id)),
+                Self::Named(topics) => drop(topics.remove(topic_request.name)),
+                Self::Identified(topics) => drop(topics.remove(&topic_request.topic_id)),
             }
         }
         Some((key, is_gone))
@@ -201,7 +201,7 @@ impl CachedPartition {
 }
 
 impl PartitionResult {
-    /// Creates a finding. The offsets of a partition that is not here are unknown.
+    /// Creates a result. The offsets of a partition that is not here are unknown.
     pub(crate) fn new(error: KafkaError, high_watermark: Offset, log_start: Offset, records_bytes: usize) -> Self {
         let is_known = !matches!(
             error,
@@ -226,12 +226,12 @@ impl PartitionResult {
     }
 }
 
-pub(crate) fn read_request(topic_id: TopicId, asked: &FetchPartition) -> ReadRequest {
+pub(crate) fn read_request(topic_id: TopicId, partition_request: &FetchPartition) -> ReadRequest {
     ReadRequest {
-        at: names::partition_ref(topic_id, asked.partition),
+        at: names::partition_ref(topic_id, partition_request.partition),
         // A negative offset is invalid. It becomes the largest number, which is after the end of every log.
-        offset: Offset(u64::try_from(asked.fetch_offset).unwrap_or(u64::MAX)),
-        bytes_max: usize::try_from(asked.partition_max_bytes).unwrap_or(0),
+        offset: Offset(u64::try_from(partition_request.fetch_offset).unwrap_or(u64::MAX)),
+        bytes_max: usize::try_from(partition_request.partition_max_bytes).unwrap_or(0),
     }
 }
 
@@ -315,24 +315,29 @@ impl FetchSession {
     fn add(&mut self, fetch: &FetchRequest<'_>, bytes_max: usize) -> Result<(), SessionFull> {
         for topic in &fetch.topics {
             let named = NamedTopic { name: topic.topic, topic_id: topic.topic_id };
-            for asked in &topic.partitions {
-                match self.topics.get(named).and_then(|keys| keys.get(&asked.partition)) {
-                    Some(key) => self.update(*key, &asked),
-                    None => self.insert(named, &asked, bytes_max)?,
+            for partition_request in &topic.partitions {
+                match self.topics.get(named).and_then(|keys| keys.get(&partition_request.partition)) {
+                    Some(key) => self.update(*key, &partition_request),
+                    None => self.insert(named, &partition_request, bytes_max)?,
                 }
             }
         }
         Ok(())
     }
 
-    fn update(&mut self, key: u32, asked: &FetchPartition) {
+    fn update(&mut self, key: u32, partition_request: &FetchPartition) {
         let cached = self.positions.get(key as usize).and_then(|position| self.partitions.get_mut(*position as usize));
         let cached = cached.expect("every key leads to a partition");
-        cached.read = read_request(cached.read.at.topic_id, asked);
-        cached.leader_epoch = asked.current_leader_epoch;
+        cached.read = read_request(cached.read.at.topic_id, partition_request);
+        cached.leader_epoch = partition_request.current_leader_epoch;
     }
 
-    fn insert(&mut self, topic: NamedTopic<'_>, asked: &FetchPartition, bytes_max: usize) -> Result<(), SessionFull> {
+    fn insert(
+        &mut self,
+        topic: NamedTopic<'_>,
+        partition_request: &FetchPartition,
+        bytes_max: usize,
+    ) -> Result<(), SessionFull> {
         let is_new = self.topics.get(topic).is_none();
         let needed = PARTITION_BYTES + KEY_BYTES + if is_new { TOPIC_BYTES + topic.name.len() } else { 0 };
         if self.partitions.len() >= SESSION_PARTITION_COUNT_MAX || self.bytes() + needed > bytes_max {
@@ -344,7 +349,7 @@ impl FetchSession {
             small(self.positions.len() - 1)
         });
         *self.position_of(key) = position;
-        let name = self.topics.insert(topic, asked.partition, key);
+        let name = self.topics.insert(topic, partition_request.partition, key);
         self.name_bytes += if is_new { topic.name.len() } else { 0 };
         self.found_at = None;
         // By default the list would double its capacity, and so the memory of every session.
@@ -353,14 +358,14 @@ impl FetchSession {
         }
         self.partitions.push(CachedPartition {
             // If the session has names, `find` sets the topic id before the partition is read.
-            read: read_request(topic.topic_id, asked),
+            read: read_request(topic.topic_id, partition_request),
             name,
-            partition: asked.partition,
-            leader_epoch: asked.current_leader_epoch,
+            partition: partition_request.partition,
+            leader_epoch: partition_request.current_leader_epoch,
             key,
             had_records: false,
-            high_watermark: UNTOLD,
-            log_start: UNTOLD,
+            high_watermark: UNKNOWN_OFFSET,
+            log_start: UNKNOWN_OFFSET,
         });
         Ok(())
     }
@@ -417,14 +422,14 @@ impl FetchSession {
         self.found_at = has_all.then_some(version);
     }
 
-    /// Notes the finding for the partition at `position`. Returns whether the finding is news for the client: records,
-    /// an error, or an offset that the client does not know. The first finding after an error is always news.
-    pub(crate) fn note(&mut self, position: usize, finding: &PartitionResult) -> bool {
+    /// Notes the result for the partition at `position`. Returns whether the result is news for the client: records,
+    /// an error, or an offset that the client does not know. The first result after an error is always news.
+    pub(crate) fn note(&mut self, position: usize, partition_result: &PartitionResult) -> bool {
         let cached = self.partitions.get_mut(position).expect("a finding is of a partition that was read");
-        let PartitionResult { error, high_watermark, log_start, records_bytes } = *finding;
+        let PartitionResult { error, high_watermark, log_start, records_bytes } = *partition_result;
         cached.had_records = records_bytes > 0;
         let is_known = (cached.high_watermark, cached.log_start) == (high_watermark, log_start);
-        cached.high_watermark = if error.is_none() { high_watermark } else { UNTOLD };
+        cached.high_watermark = if error.is_none() { high_watermark } else { UNKNOWN_OFFSET };
         cached.log_start = log_start;
         cached.had_records || !error.is_none() || !is_known
     }
@@ -433,10 +438,12 @@ impl FetchSession {
         &self,
         news: &[(usize, PartitionResult)],
     ) -> SmallVec<[FetchPartitionResponse<'static>; 4]> {
-        news.iter().map(|(position, finding)| finding.response(self.cached(*position).partition)).collect()
+        news.iter()
+            .map(|(position, partition_result)| partition_result.response(self.cached(*position).partition))
+            .collect()
     }
 
-    /// Returns the partition responses for these findings by topic. `responses` is the result of
+    /// Returns the partition responses for these results by topic. `responses` is the result of
     /// [`partition_responses`](Self::partition_responses).
     pub(crate) fn responses<'s>(
         &'s self,
@@ -446,10 +453,10 @@ impl FetchSession {
         let is_same = |(one, _): &(usize, PartitionResult), (next, _): &(usize, PartitionResult)| {
             self.cached(*one).is_of_same_topic(self.cached(*next))
         };
-        let of_topic = |findings: &[(usize, PartitionResult)]| {
-            let (first, _) = findings.first().expect("a chunk has findings");
+        let of_topic = |partition_results: &[(usize, PartitionResult)]| {
+            let (first, _) = partition_results.first().expect("a chunk has findings");
             let NamedTopic { name, topic_id } = self.cached(*first).topic();
-            let partitions = responses.split_off(..findings.len()).expect("each finding has a response");
+            let partitions = responses.split_off(..partition_results.len()).expect("each finding has a response");
             FetchTopicResponse { topic: name, topic_id, partitions: partitions.into() }
         };
         news.chunk_by(is_same).map(of_topic).collect()

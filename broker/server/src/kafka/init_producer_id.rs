@@ -9,9 +9,9 @@ use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::shard::metadata_changes::new_producer_id;
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: InitProducerIdRequest<'_> = request.message()?;
+    let body: InitProducerIdRequest<'_> = request.message()?;
     let state = &connection.state;
-    let taken = if asked.transactional_id.is_some() {
+    let taken = if body.transactional_id.is_some() {
         Err(error_map::WITHOUT_TRANSACTIONS)
     } else if state.stopping.is_set() {
         Err(KafkaError::COORDINATOR_NOT_AVAILABLE)

@@ -17,11 +17,11 @@ use crate::partitions::epoch_ends;
 use crate::partitions::owners::of_owners;
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: OffsetForLeaderEpochRequest<'_> = request.message()?;
+    let body: OffsetForLeaderEpochRequest<'_> = request.message()?;
     let state = &connection.state;
-    names::look_up(state, asked.topics.iter().map(|topic| topic.topic)).await;
+    names::look_up(state, body.topics.iter().map(|topic| topic.topic)).await;
     let mut requests = Vec::new();
-    for topic in &asked.topics {
+    for topic in &body.topics {
         let topic_id = names::topic_id(state, topic.topic);
         requests.extend(topic.partitions.iter().map(|partition_request| {
             // A negative epoch is invalid. It becomes the largest number, an epoch that does not exist yet.
@@ -31,7 +31,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     }
     let ends = of_owners(state, &requests, EpochEnd::refused, epoch_ends::ends);
     let mut ends = ends.await.into_iter();
-    let topics = asked.topics.iter().map(|topic| LeaderEpochTopicResponse {
+    let topics = body.topics.iter().map(|topic| LeaderEpochTopicResponse {
         topic: topic.topic,
         partitions: topic
             .partitions

@@ -4,7 +4,7 @@
 use ouzel_protocol::kafka::{Array, CurrentLeader, KafkaError, NodeEndpoint};
 
 use crate::connection::Connection;
-use crate::connection::advertised_nodes::{AdvertisedNode, told_nodes};
+use crate::connection::advertised_nodes::{AdvertisedNode, advertised_nodes};
 use crate::partition_requests::PartitionRef;
 
 /// The leaders that one response names.
@@ -33,11 +33,11 @@ impl LeaderHints {
         if self.nodes.is_empty() {
             return Array::EMPTY;
         }
-        let named = self.nodes.iter().filter(|(_, is_named)| *is_named).map(|(told, _)| NodeEndpoint {
-            node_id: told.id.0.cast_signed(),
-            host: &told.host,
-            port: told.port.into(),
-            rack: told.rack.as_deref(),
+        let named = self.nodes.iter().filter(|(_, is_named)| *is_named).map(|(advertised, _)| NodeEndpoint {
+            node_id: advertised.id.0.cast_signed(),
+            host: &advertised.host,
+            port: advertised.port.into(),
+            rack: advertised.rack.as_deref(),
         });
         named.collect()
     }
@@ -52,9 +52,9 @@ impl LeaderHints {
             return None;
         }
         if self.nodes.is_empty() {
-            self.nodes = told_nodes(connection).into_iter().map(|told| (told, false)).collect();
+            self.nodes = advertised_nodes(connection).into_iter().map(|advertised| (advertised, false)).collect();
         }
-        self.nodes.iter_mut().find(|(told, _)| told.id == leader)?.1 = true;
+        self.nodes.iter_mut().find(|(advertised, _)| advertised.id == leader)?.1 = true;
         Some(CurrentLeader { leader_id: leader.0.cast_signed(), leader_epoch: partition.leader_epoch.0.cast_signed() })
     }
 }

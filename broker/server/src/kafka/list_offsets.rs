@@ -33,11 +33,11 @@ const EARLIEST_PENDING_UPLOAD_FROM: i16 = 11;
 const EPOCH_FROM: i16 = 4;
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: ListOffsetsRequest<'_> = request.message()?;
+    let body: ListOffsetsRequest<'_> = request.message()?;
     let state = &connection.state;
-    names::look_up(state, asked.topics.iter().map(|topic| topic.name)).await;
+    names::look_up(state, body.topics.iter().map(|topic| topic.name)).await;
     let mut requests = Vec::new();
-    for topic in &asked.topics {
+    for topic in &body.topics {
         let topic_id = names::topic_id(state, topic.name);
         requests.extend(topic.partitions.iter().map(|partition| {
             let point = Point::of(partition.timestamp, request.version);
@@ -45,7 +45,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         }));
     }
     let mut outcomes = owners::offsets(state, &requests).await.into_iter();
-    let topics = asked.topics.iter().map(|topic| ListOffsetsTopicResponse {
+    let topics = body.topics.iter().map(|topic| ListOffsetsTopicResponse {
         name: topic.name,
         partitions: topic
             .partitions

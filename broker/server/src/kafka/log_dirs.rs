@@ -21,11 +21,11 @@ use crate::shard::metadata_changes::refresh;
 const WITH_VOLUME: i16 = 4;
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: DescribeLogDirsRequest<'_> = request.message()?;
+    let body: DescribeLogDirsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
     let mut wanted: Vec<(Arc<Topic>, Vec<u32>)> = Vec::new();
-    match &asked.topics {
+    match &body.topics {
         None => {
             let all = |topic: &Arc<Topic>| (Arc::clone(topic), topic.indexed().map(|(index, _)| index.0).collect());
             wanted.extend(state.topics.image().topics().map(all));

@@ -11,7 +11,7 @@ use ouzel_protocol::kafka::{
 };
 use ouzel_protocol::{NodeId, PartitionIndex, SetId, TopicId, check_topic_name};
 
-use crate::connection::advertised_nodes::{AdvertisedNode, told_and_departed_nodes};
+use crate::connection::advertised_nodes::{AdvertisedNode, advertised_and_departed_nodes};
 use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
@@ -29,9 +29,9 @@ enum TopicLookup {
 }
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: MetadataRequest<'_> = request.message()?;
+    let body: MetadataRequest<'_> = request.message()?;
     let state = &connection.state;
-    let found = match &asked.topics {
+    let found = match &body.topics {
         None => all(state).await,
         Some(topics) if topics.is_empty() && request.version == EMPTY_IS_ALL => all(state).await,
         Some(topics) => {
@@ -42,16 +42,16 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
             let mut found = Vec::new();
             for topic in topics {
                 if seen.insert((topic.name, topic.topic_id)) {
-                    found.push(find(state, &topic, asked.allow_auto_topic_creation).await);
+                    found.push(find(state, &topic, body.allow_auto_topic_creation).await);
                 }
             }
             found
         }
     };
     let cluster_id = state.cluster_id().to_string();
-    let nodes = told_and_departed_nodes(connection);
-    let topic_operations = asked.include_topic_authorized_operations.then_some(TOPIC_OPERATIONS);
-    let cluster_operations = asked.include_cluster_authorized_operations.then_some(CLUSTER_OPERATIONS);
+    let nodes = advertised_and_departed_nodes(connection);
+    let topic_operations = body.include_topic_authorized_operations.then_some(TOPIC_OPERATIONS);
+    let cluster_operations = body.include_cluster_authorized_operations.then_some(CLUSTER_OPERATIONS);
     let response = MetadataResponse {
         brokers: nodes.iter().map(broker).collect(),
         cluster_id: Some(&cluster_id),
@@ -64,9 +64,9 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
 }
 
 /// Returns whether a request would try to create a topic now.
-pub(super) fn creates_topics(state: &ShardState, asked: &MetadataRequest<'_>) -> bool {
-    let mut named = asked.topics.iter().flatten().filter_map(|topic| topic.name);
-    asked.allow_auto_topic_creation
+pub(super) fn creates_topics(state: &ShardState, request: &MetadataRequest<'_>) -> bool {
+    let mut named = request.topics.iter().flatten().filter_map(|topic| topic.name);
+    request.allow_auto_topic_creation
         && state.topic_defaults.auto_create
         && has_controller(state)
         && named.any(|name| names::topic(state, name).is_none())
@@ -94,11 +94,16 @@ pub(super) fn node(node: NodeId) -> i32 {
 /// Returns the node for administrative requests: the leader of the metadata, or else this node, which forwards them.
 pub(super) fn controller(state: &ShardState, nodes: &[AdvertisedNode]) -> i32 {
     let leader = state.topics.leaders().leader(SetId::METADATA);
-    node(leader.filter(|leader| nodes.iter().any(|told| told.id == *leader)).unwrap_or(state.node))
+    node(leader.filter(|leader| nodes.iter().any(|advertised| advertised.id == *leader)).unwrap_or(state.node))
 }
 
-fn broker(told: &AdvertisedNode) -> MetadataBroker<'_> {
-    MetadataBroker { node_id: node(told.id), host: &told.host, port: told.port.into(), rack: told.rack.as_deref() }
+fn broker(advertised: &AdvertisedNode) -> MetadataBroker<'_> {
+    MetadataBroker {
+        node_id: node(advertised.id),
+        host: &advertised.host,
+        port: advertised.port.into(),
+        rack: advertised.rack.as_deref(),
+    }
 }
 
 async fn all(state: &ShardState) -> Vec<TopicLookup> {
@@ -106,15 +111,19 @@ async fn all(state: &ShardState) -> Vec<TopicLookup> {
     state.topics.image().topics().cloned().map(TopicLookup::Known).collect()
 }
 
-async fn find(state: &ShardState, asked: &MetadataRequestTopic<'_>, may_create: bool) -> TopicLookup {
-    let refused = |error| TopicLookup::Refused { error, name: asked.name.map(str::to_owned), topic_id: asked.topic_id };
-    let Some(name) = asked.name else {
-        let known = state.topics.image().topic(asked.topic_id).cloned();
+async fn find(state: &ShardState, topic_request: &MetadataRequestTopic<'_>, may_create: bool) -> TopicLookup {
+    let refused = |error| TopicLookup::Refused {
+        error,
+        name: topic_request.name.map(str::to_owned),
+        topic_id: topic_request.topic_id,
+    };
+    let Some(name) = topic_request.name else {
+        let known = state.topics.image().topic(topic_request.topic_id).cloned();
         if let Some(topic) = known {
             return TopicLookup::Known(topic);
         }
         refresh(state).await;
-        let known = state.topics.image().topic(asked.topic_id).cloned();
+        let known = state.topics.image().topic(topic_request.topic_id).cloned();
         return known.map_or_else(|| refused(KafkaError::UNKNOWN_TOPIC_ID), TopicLookup::Known);
     };
     if let Some(topic) = names::topic(state, name) {
@@ -176,7 +185,7 @@ pub(super) fn partition_metadata<'a>(
 ) -> MetadataPartition<'a> {
     let (image, leaders) = (state.topics.image(), state.topics.leaders());
     let (present, replicas) = (leaders.resolve(&image, partition), image.replicas(partition).iter().copied());
-    let leader = present.leader.filter(|leader| nodes.iter().any(|told| told.id == *leader)).map(node);
+    let leader = present.leader.filter(|leader| nodes.iter().any(|advertised| advertised.id == *leader)).map(node);
     MetadataPartition {
         error_code: if leader.is_some() { KafkaError::NONE } else { KafkaError::LEADER_NOT_AVAILABLE },
         partition_index: i32::try_from(index.0).unwrap_or(i32::MAX),

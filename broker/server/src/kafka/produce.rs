@@ -58,9 +58,9 @@ impl ProduceConnection for KafkaConnection {
         &self.producing
     }
 
-    fn respond(&self, asked: PendingProduce<ProduceContext>, appends: &[PartitionAppend]) {
-        let PendingProduce { acks, held, request: ProduceContext { header, topics }, .. } = asked;
-        let ticket = Ticket::new(header, held);
+    fn respond(&self, pending: PendingProduce<ProduceContext>, appends: &[PartitionAppend]) {
+        let PendingProduce { acks, resources, request: ProduceContext { header, topics }, .. } = pending;
+        let ticket = Ticket::new(header, resources);
         if acks == 0 {
             ticket.respond_nothing(self);
         } else {
@@ -82,8 +82,8 @@ impl ProduceConnection for KafkaConnection {
                 node_endpoints: hints.endpoints(),
                 ..ProduceResponse::default()
             };
-            if let Err(fault) = ticket.respond(self, &response) {
-                self.fail(&fault);
+            if let Err(error) = ticket.respond(self, &response) {
+                self.fail(&error);
             }
         }
         self.give_back(topics);
@@ -108,15 +108,15 @@ impl KafkaConnection {
 }
 
 /// Dispatches a request if `partitions/produce.rs` can do that at once. Otherwise returns the request.
-pub(crate) fn dispatch_at_once(
+pub(crate) fn try_dispatch(
     connection: &Rc<KafkaConnection>,
     header: Header,
-    arrived: ReceivedRequest<Option<Header>>,
+    request: ReceivedRequest<Option<Header>>,
     frame: &[u8],
 ) -> Result<Option<ReceivedRequest<Option<Header>>>, ConnectionError> {
     let produce: ProduceRequest<'_> = header.message(frame)?;
     if refusal(&produce).is_some() {
-        return Ok(Some(arrived));
+        return Ok(Some(request));
     }
     let state = &connection.state;
     let mut topics = connection.take_topics();
@@ -128,20 +128,24 @@ pub(crate) fn dispatch_at_once(
             let at = names::partition_ref(topic_id, partition.index);
             if !targets.add(state, at, frame, partition.records.bytes().unwrap_or_default()) {
                 connection.give_back(topics);
-                return Ok(Some(arrived));
+                return Ok(Some(request));
             }
         }
     }
-    let asked = asked(&produce, header, topics, arrived);
-    let left = produce::dispatch_at_once(connection, asked, targets, frame, parse(header.version));
-    Ok(left.map(|PendingProduce { received, held, .. }| ReceivedRequest { header: Some(header), received, held }))
+    let pending = pending_produce(&produce, header, topics, request);
+    let left = produce::try_dispatch(connection, pending, targets, frame, parse(header.version));
+    Ok(left.map(|PendingProduce { received, resources, .. }| ReceivedRequest {
+        header: Some(header),
+        received,
+        resources,
+    }))
 }
 
 /// Dispatches any request.
 pub(crate) async fn dispatch(
     connection: &Rc<KafkaConnection>,
     request: KafkaRequest,
-    held: RequestResources,
+    resources: RequestResources,
 ) -> Result<(), ConnectionError> {
     let produce: ProduceRequest<'_> = request.message()?;
     let state = &connection.state;
@@ -158,9 +162,13 @@ pub(crate) async fn dispatch(
         }
     }
     let header = request.header;
-    let asked =
-        asked(&produce, header, topics, ReceivedRequest { header: Some(header), received: request.received, held });
-    produce::dispatch(connection, asked, batches, parse(header.version)).await;
+    let pending = pending_produce(
+        &produce,
+        header,
+        topics,
+        ReceivedRequest { header: Some(header), received: request.received, resources },
+    );
+    produce::dispatch(connection, pending, batches, parse(header.version)).await;
     Ok(())
 }
 
@@ -176,15 +184,15 @@ fn refusal(produce: &ProduceRequest<'_>) -> Option<ErrorCode> {
     }
 }
 
-fn asked(
+fn pending_produce(
     produce: &ProduceRequest<'_>,
     header: Header,
     topics: Topics,
-    arrived: ReceivedRequest<Option<Header>>,
+    incoming: ReceivedRequest<Option<Header>>,
 ) -> PendingProduce<ProduceContext> {
-    let ReceivedRequest { received, held, .. } = arrived;
+    let ReceivedRequest { received, resources, .. } = incoming;
     let acks = produce.acks.signum() as i8;
-    PendingProduce { acks, received, held, request: ProduceContext { header, topics } }
+    PendingProduce { acks, received, resources, request: ProduceContext { header, topics } }
 }
 
 /// Returns the check of a batch by the rules of the Kafka protocol.

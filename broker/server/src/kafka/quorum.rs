@@ -17,7 +17,7 @@ use crate::shard::state::ShardState;
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: DescribeQuorumRequest<'_> = request.message()?;
+    let body: DescribeQuorumRequest<'_> = request.message()?;
     let state = &connection.state;
     let members =
         async |there: Rc<ShardState>| there.replica(SetId::METADATA).map(|replica| replica.state().members().clone());
@@ -27,7 +27,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     };
     // The quorum is described once, however often the request names it.
     let mut quorum = Some(describe(state, &voters));
-    let topics = asked.topics.iter().map(|topic| {
+    let topics = body.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {
             let is_metadata = (topic.topic_name, partition.partition_index) == (METADATA_TOPIC, 0);
             quorum

@@ -1,4 +1,4 @@
-//! A request of the Kafka protocol between its arrival and its response. Owns its frame, its permits and its place in
+//! A request of the Kafka protocol between its arrival and its response. Owns its frame, its permits and its slot in
 //! the order of responses. Lives on the connection's shard.
 
 use std::ops::Deref;
@@ -18,10 +18,10 @@ use crate::connection_error::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
 use crate::wire_protocol::RequestKind;
 
-/// The result of a handler. A fault ends the connection.
+/// The result of a handler. An error ends the connection.
 pub(crate) type HandlerResult = Result<(), ConnectionError>;
 
-/// The header of a request, and the place of its response.
+/// The header of a request, and the slot of its response.
 #[derive(Clone, Copy)]
 pub(crate) struct Header {
     /// The API of the request.
@@ -30,15 +30,15 @@ pub(crate) struct Header {
     pub version: i16,
     /// The number that the response repeats.
     pub correlation_id: i32,
-    pub(crate) place: ResponseSlot,
+    pub(crate) slot: ResponseSlot,
     body_at: usize,
 }
 
 impl Header {
-    /// Parses the header of a request that was just read. Takes the next place in the order of responses. Takes no
-    /// place if the header is invalid.
+    /// Parses the header of a request that was just read. Takes the next slot in the order of responses. Takes no
+    /// slot if the header is invalid.
     pub(crate) fn parse(connection: &KafkaConnection, frame: &[u8]) -> Result<Self, HeaderError> {
-        Self::parse_at(frame, || ResponseSlot::InOrder(connection.in_order.take()))
+        Self::parse_at(frame, || ResponseSlot::InOrder(connection.response_order.take()))
     }
 
     /// Parses the header of a request that came in a native frame with this correlation id.
@@ -46,13 +46,13 @@ impl Header {
         Self::parse_at(body, || ResponseSlot::InFrame(correlation))
     }
 
-    fn parse_at(frame: &[u8], place: impl FnOnce() -> ResponseSlot) -> Result<Self, HeaderError> {
+    fn parse_at(frame: &[u8], slot: impl FnOnce() -> ResponseSlot) -> Result<Self, HeaderError> {
         let (header, body) = RequestHeader::decode(frame)?;
         let RequestHeader { api, version, correlation_id, .. } = header;
         if !api.is_offered(version) {
             return Err(HeaderError::UnknownVersion { api, version, correlation_id });
         }
-        Ok(Self { api, version, correlation_id, place: place(), body_at: frame.len() - body.len() })
+        Ok(Self { api, version, correlation_id, slot: slot(), body_at: frame.len() - body.len() })
     }
 
     /// Decodes the message of the request. Its strings and records borrow from the frame.
@@ -93,7 +93,7 @@ impl KafkaRequest {
 /// The right to respond to a request, with the permits that the request holds until then.
 pub(crate) struct Ticket {
     header: Header,
-    pub(crate) held: RequestResources,
+    pub(crate) resources: RequestResources,
 }
 
 impl Ticket {
@@ -102,9 +102,9 @@ impl Ticket {
     }
 
     /// Returns the ticket to respond with. Counts the request.
-    pub(crate) fn new(header: Header, mut held: RequestResources) -> Self {
-        held.asks(RequestKind::Kafka(header.api));
-        Self { header, held }
+    pub(crate) fn new(header: Header, mut resources: RequestResources) -> Self {
+        resources.asks(RequestKind::Kafka(header.api));
+        Self { header, resources }
     }
 
     /// Sends a response. If the version of the request cannot express the response, the broker has a bug, and the
@@ -114,8 +114,8 @@ impl Ticket {
         connection: &KafkaConnection,
         response: &impl Message<'a>,
     ) -> Result<(), ConnectionError> {
-        let Header { api, version, correlation_id, place, .. } = self.header;
-        if let ResponseSlot::InFrame(correlation) = place {
+        let Header { api, version, correlation_id, slot, .. } = self.header;
+        if let ResponseSlot::InFrame(correlation) = slot {
             let mut bytes = Vec::new();
             append_response(&mut bytes, version, correlation_id, response).map_err(|error| unspeakable(api, &error))?;
             self.respond_in_frame(connection, correlation, &bytes);
@@ -130,7 +130,7 @@ impl Ticket {
 
     /// Sends a response that was encoded elsewhere.
     pub(crate) fn respond_bytes(self, connection: &KafkaConnection, response: Vec<u8>) {
-        match self.header.place {
+        match self.header.slot {
             ResponseSlot::InOrder(_) => self.fill(connection, 0, |out| out.push(Bytes::from(response))),
             ResponseSlot::InFrame(correlation) => self.respond_in_frame(connection, correlation, &response),
         }
@@ -146,7 +146,7 @@ impl Ticket {
             let message = format!("the response of {} bytes exceeds the frame limit: request less data", body.len());
             error_frame(Api::Control, correlation, ErrorCode::PolicyViolation, &message)
         };
-        connection.respond(frame, self.held);
+        connection.respond(frame, self.resources);
     }
 
     /// Sends a response with records, which are not copied. `records` appends the next bytes of them.
@@ -176,27 +176,27 @@ impl Ticket {
 
     /// Ends a request that wants no response.
     pub(crate) fn respond_nothing(self, connection: &KafkaConnection) {
-        if let ResponseSlot::InOrder(place) = self.header.place {
-            connection.in_order.skip(&connection.responses, place);
+        if let ResponseSlot::InOrder(slot) = self.header.slot {
+            connection.response_order.skip(&connection.responses, slot);
         }
     }
 
     /// Sends the response that `write` appends. `records_bytes` of it are counted elsewhere.
     fn fill(self, connection: &KafkaConnection, records_bytes: usize, write: impl FnOnce(&mut Outgoing)) {
-        let Self { header, held } = self;
-        let ResponseSlot::InOrder(place) = header.place else {
+        let Self { header, resources } = self;
+        let ResponseSlot::InOrder(slot) = header.slot else {
             unreachable!("no response in a native frame has records")
         };
-        connection.in_order.fill(&connection.responses, place, |out| {
+        connection.response_order.fill(&connection.responses, slot, |out| {
             let before = out.len();
             write(out);
             let response = ResponseBytes::of(&connection.state, out.len() - before - records_bytes);
-            RequestResources { _response: Some(response), ..held }
+            RequestResources { _response: Some(response), ..resources }
         });
     }
 }
 
-/// Logs that a response cannot be encoded, and returns the fault that ends the connection.
+/// Logs that a response cannot be encoded, and returns the error that ends the connection.
 pub(crate) fn unspeakable(api: ApiKey, error: &EncodeError) -> ConnectionError {
     tracing::error!(?api, %error, "a response could not be written");
     ConnectionError::Protocol("the response cannot be encoded in this version")

@@ -1,5 +1,5 @@
 //! The order of responses on a connection of the Kafka protocol: a response is sent after all earlier ones. Owns the
-//! places in that order, and the responses that are ready too early. Each response keeps the permits of its request,
+//! slots in that order, and the responses that are ready too early. Each response keeps the permits of its request,
 //! which limit the number of responses. Lives on the connection's shard.
 
 use std::cell::{Cell, RefCell};
@@ -12,7 +12,7 @@ use ouzel_runtime::sync::Notify;
 use crate::connection::request::RequestResources;
 use crate::connection::response_queue::ResponseQueue;
 
-/// The place of a response. A request takes its place when it is read.
+/// The slot of a response. A request takes its slot when it is read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ResponseSlot {
     /// After the responses with lower numbers.
@@ -21,8 +21,8 @@ pub(crate) enum ResponseSlot {
     InFrame(CorrelationId),
 }
 
-/// The state of a place.
-enum Slot {
+/// The state of a slot.
+enum SlotState {
     /// It is not ready yet.
     Awaited,
     /// It is ready before an earlier one.
@@ -31,34 +31,34 @@ enum Slot {
     Skipped,
 }
 
-/// The places of one connection whose responses are not sent yet.
+/// The slots of one connection whose responses are not sent yet.
 #[derive(Default)]
 pub(crate) struct ResponseOrder {
-    /// The places from number `first` on.
-    waiting: RefCell<VecDeque<Slot>>,
+    /// The slots from number `first` on.
+    waiting: RefCell<VecDeque<SlotState>>,
     first: Cell<u64>,
     moved: Notify,
     is_closed: Cell<bool>,
 }
 
 impl ResponseOrder {
-    /// Takes the next place and returns its number.
+    /// Takes the next slot and returns its number.
     pub(crate) fn take(&self) -> u64 {
         let mut waiting = self.waiting.borrow_mut();
-        let place = self.first.get() + waiting.len() as u64;
-        waiting.push_back(Slot::Awaited);
-        place
+        let slot = self.first.get() + waiting.len() as u64;
+        waiting.push_back(SlotState::Awaited);
+        slot
     }
 
     /// Returns whether every earlier request has its response.
-    pub(crate) fn is_turn_of(&self, place: ResponseSlot) -> bool {
-        matches!(place, ResponseSlot::InOrder(place) if place == self.first.get())
+    pub(crate) fn is_turn_of(&self, slot: ResponseSlot) -> bool {
+        matches!(slot, ResponseSlot::InOrder(slot) if slot == self.first.get())
     }
 
     /// Waits until every earlier request has its response, or until the connection is closed.
-    pub(crate) async fn turn_of(&self, place: ResponseSlot) {
-        let ResponseSlot::InOrder(place) = place else { return };
-        while self.first.get() < place && !self.is_closed.get() {
+    pub(crate) async fn turn_of(&self, slot: ResponseSlot) {
+        let ResponseSlot::InOrder(slot) = slot else { return };
+        while self.first.get() < slot && !self.is_closed.get() {
             self.moved.notified().await;
         }
     }
@@ -68,44 +68,44 @@ impl ResponseOrder {
     pub(crate) fn fill(
         &self,
         responses: &ResponseQueue,
-        place: u64,
+        slot: u64,
         fill: impl FnOnce(&mut Outgoing) -> RequestResources,
     ) {
         if self.is_closed.get() {
-            // `close` has freed all places, and later requests got the same numbers again.
+            // `close` has freed all slots, and later requests got the same numbers again.
             return;
         }
-        if self.first.get() == place {
+        if self.first.get() == slot {
             responses.push(fill);
-            self.set(responses, place, Slot::Skipped);
+            self.set(responses, slot, SlotState::Skipped);
         } else {
             let mut early = Outgoing::new();
-            let held = fill(&mut early);
-            self.set(responses, place, Slot::Early(early, held));
+            let resources = fill(&mut early);
+            self.set(responses, slot, SlotState::Early(early, resources));
         }
     }
 
-    /// Leaves the place of a request that wants no response.
-    pub(crate) fn skip(&self, responses: &ResponseQueue, place: u64) {
+    /// Leaves the slot of a request that wants no response.
+    pub(crate) fn skip(&self, responses: &ResponseQueue, slot: u64) {
         if !self.is_closed.get() {
-            self.set(responses, place, Slot::Skipped);
+            self.set(responses, slot, SlotState::Skipped);
         }
     }
 
-    /// Sets the state of a place. Then sends all responses that wait for no earlier one.
-    fn set(&self, responses: &ResponseQueue, place: u64, response: Slot) {
+    /// Sets the state of a slot. Then sends all responses that wait for no earlier one.
+    fn set(&self, responses: &ResponseQueue, slot: u64, response: SlotState) {
         let mut waiting = self.waiting.borrow_mut();
-        let index = usize::try_from(place - self.first.get()).unwrap_or(usize::MAX);
+        let index = usize::try_from(slot - self.first.get()).unwrap_or(usize::MAX);
         *waiting.get_mut(index).expect("a place is filled once") = response;
         if index > 0 {
             return;
         }
-        while let Some(response) = waiting.pop_front_if(|response| !matches!(response, Slot::Awaited)) {
+        while let Some(response) = waiting.pop_front_if(|response| !matches!(response, SlotState::Awaited)) {
             self.first.set(self.first.get() + 1);
-            if let Slot::Early(early, held) = response {
+            if let SlotState::Early(early, resources) = response {
                 responses.push(|out| {
                     out.append(early);
-                    held
+                    resources
                 });
             }
         }

@@ -13,7 +13,7 @@ use ouzel_protocol::kafka::{
 };
 
 use super::metadata::{self, TOPIC_OPERATIONS};
-use crate::connection::advertised_nodes::{AdvertisedNode, told_nodes};
+use crate::connection::advertised_nodes::{AdvertisedNode, advertised_nodes};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::shard::metadata_changes::refresh;
@@ -23,32 +23,32 @@ use crate::shard::state::ShardState;
 const PAGE_PARTITION_COUNT_MAX: usize = 2000;
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: DescribeTopicPartitionsRequest<'_> = request.message()?;
+    let body: DescribeTopicPartitionsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
-    let first = match &asked.cursor {
+    let first = match &body.cursor {
         None => ("", 0),
         Some(cursor) => {
-            let is_asked_for = |name| asked.topics.is_empty() || asked.topics.iter().any(|topic| topic.name == name);
+            let is_asked_for = |name| body.topics.is_empty() || body.topics.iter().any(|topic| topic.name == name);
             match usize::try_from(cursor.partition_index) {
                 Ok(partition) if is_asked_for(cursor.topic_name) => (cursor.topic_name, partition),
-                _ => return ticket.respond(connection, &refused(&asked)),
+                _ => return ticket.respond(connection, &refused(&body)),
             }
         }
     };
-    let limit = usize::try_from(asked.response_partition_limit).unwrap_or(0).clamp(1, PAGE_PARTITION_COUNT_MAX);
+    let limit = usize::try_from(body.response_partition_limit).unwrap_or(0).clamp(1, PAGE_PARTITION_COUNT_MAX);
     let image = state.topics.image();
-    let topics: Vec<(&str, Option<&Arc<Topic>>)> = if asked.topics.is_empty() {
+    let topics: Vec<(&str, Option<&Arc<Topic>>)> = if body.topics.is_empty() {
         let mut topics: Vec<_> = image.topics().map(|topic| (topic.name.as_str(), Some(topic))).collect();
         topics.sort_unstable_by_key(|(name, _)| *name);
         topics
     } else {
-        let names: BTreeSet<&str> = asked.topics.iter().map(|topic| topic.name).collect();
+        let names: BTreeSet<&str> = body.topics.iter().map(|topic| topic.name).collect();
         names.into_iter().map(|name| (name, image.topic_named(name))).collect()
     };
     let sizes = topics.iter().map(|(name, topic)| (*name, topic.map_or(0, |topic| topic.partitions.len())));
     let (page, next) = cut(sizes, first, limit);
-    let nodes = told_nodes(connection);
+    let nodes = advertised_nodes(connection);
     let topics = page.into_iter().filter_map(|(position, partitions)| {
         let (name, topic) = topics.get(position)?;
         Some(topic.map_or_else(|| unknown(name), |topic| known(state, &nodes, topic, &partitions)))
@@ -136,8 +136,8 @@ fn unknown(name: &str) -> DescribedTopic<'_> {
 
 /// Refuses a cursor with a negative partition index, or with a topic that the request does not name. As in Kafka, the
 /// result of each topic has the error.
-fn refused<'a>(asked: &DescribeTopicPartitionsRequest<'a>) -> DescribeTopicPartitionsResponse<'a> {
-    let names: BTreeSet<&str> = asked.topics.iter().map(|topic| topic.name).collect();
+fn refused<'a>(request: &DescribeTopicPartitionsRequest<'a>) -> DescribeTopicPartitionsResponse<'a> {
+    let names: BTreeSet<&str> = request.topics.iter().map(|topic| topic.name).collect();
     let to_topic = |name| DescribedTopic {
         error_code: KafkaError::INVALID_REQUEST,
         name: Some(name),

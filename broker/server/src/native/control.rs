@@ -13,20 +13,20 @@ use crate::kafka::request::{Header, KafkaRequest, Ticket};
 use crate::native::connection::NativeConnection;
 
 pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<(), ConnectionError> {
-    let Request { header, body, received, held } = request;
+    let Request { header, body, received, resources } = request;
     let parsed = match Header::in_frame(header.correlation, &body) {
         Ok(parsed) if !matches!(parsed.api, ApiKey::Produce | ApiKey::Fetch) => parsed,
         Ok(parsed) => {
             let message = format!("{:?} has a native request of its own", parsed.api);
-            connection.refuse(&header, ErrorCode::InvalidRequest, &message, held);
+            connection.refuse(&header, ErrorCode::InvalidRequest, &message, resources);
             return Ok(());
         }
         Err(HeaderError::Malformed(error)) => return Err(HeaderError::Malformed(error).into()),
         Err(error) => {
-            connection.refuse(&header, ErrorCode::UnsupportedVersion, &error.to_string(), held);
+            connection.refuse(&header, ErrorCode::UnsupportedVersion, &error.to_string(), resources);
             return Ok(());
         }
     };
     let request = KafkaRequest { header: parsed, frame: body, received };
-    handlers::handle(connection.kafka(), &request, Ticket::new(parsed, held)).await
+    handlers::handle(connection.kafka(), &request, Ticket::new(parsed, resources)).await
 }

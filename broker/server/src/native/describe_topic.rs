@@ -39,7 +39,7 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
     };
     connection.respond(
         response_frame(Api::DescribeTopic, request.header.correlation, |out| response.encode(out)),
-        request.held,
+        request.resources,
     );
     Ok(())
 }

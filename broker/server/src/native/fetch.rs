@@ -17,9 +17,9 @@ use crate::partitions::local_fetch::gather;
 
 /// Handles a fetch if all of its records are in this shard's memory and they are enough for a response. Otherwise
 /// returns the request.
-pub(crate) fn handle_at_once(
+pub(crate) fn try_handle(
     connection: &Rc<NativeConnection>,
-    arrived: ReceivedRequest<FrameHeader>,
+    request: ReceivedRequest<FrameHeader>,
     body: &[u8],
 ) -> Result<Option<ReceivedRequest<FrameHeader>>, ConnectionError> {
     let fetch = FetchView::parse(body)?;
@@ -28,27 +28,28 @@ pub(crate) fn handle_at_once(
         offset: partition_request.offset,
         bytes_max: partition_request.max_bytes as usize,
     });
-    let wanted = wanted((fetch.min_bytes, fetch.max_bytes), fetch.max_wait_ms, arrived.received);
-    let Some((mut gathered, permits)) = gather(connection, &connection.scratch.gathered, reads, &wanted, |_| true)
+    let fetch_limits = fetch_limits((fetch.min_bytes, fetch.max_bytes), fetch.max_wait_ms, request.received);
+    let Some((mut gathered, permits)) =
+        gather(connection, &connection.scratch.fetch_results, reads, &fetch_limits, |_| true)
     else {
-        return Ok(Some(arrived));
+        return Ok(Some(request));
     };
-    let ReceivedRequest { header, mut held, .. } = arrived;
-    held.body = None;
-    held.records = Some(permits);
+    let ReceivedRequest { header, mut resources, .. } = request;
+    resources.body = None;
+    resources.records = Some(permits);
     let gathered = &mut *gathered;
-    respond(connection, header, held, gathered.results.iter().copied(), |out| {
+    respond(connection, header, resources, gathered.results.iter().copied(), |out| {
         gathered.pieces.drain(..).for_each(|piece| out.share(piece));
     });
     Ok(None)
 }
 
 pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<(), ConnectionError> {
-    let Request { header, body, received, mut held, .. } = request;
+    let Request { header, body, received, mut resources, .. } = request;
     let fetch = FetchRequest::decode(&body)?;
     drop(body);
     // A long poll must not keep the memory of its request.
-    held.body = None;
+    resources.body = None;
     let reads: Vec<ReadRequest> = fetch
         .partitions
         .iter()
@@ -58,9 +59,9 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
             bytes_max: partition_request.max_bytes as usize,
         })
         .collect();
-    let wanted = wanted((fetch.min_bytes, fetch.max_bytes), fetch.max_wait_ms, received);
-    let (outcomes, permits) = collect(connection, &reads, wanted).await?;
-    held.records = Some(trim(permits, outcomes.iter().map(ReadOutcome::bytes).sum()));
+    let fetch_limits = fetch_limits((fetch.min_bytes, fetch.max_bytes), fetch.max_wait_ms, received);
+    let (outcomes, permits) = collect(connection, &reads, fetch_limits).await?;
+    resources.records = Some(trim(permits, outcomes.iter().map(ReadOutcome::bytes).sum()));
     let to_header = |(read, outcome): (&ReadRequest, &ReadOutcome)| FetchResultHeader {
         topic_id: read.at.topic_id,
         partition: read.at.partition,
@@ -69,13 +70,13 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
         log_start: outcome.log_start,
         records_bytes: outcome.bytes(),
     };
-    respond(connection, header, held, reads.iter().zip(&outcomes).map(to_header), |out| {
+    respond(connection, header, resources, reads.iter().zip(&outcomes).map(to_header), |out| {
         outcomes.iter().flat_map(|outcome| &outcome.records).for_each(|piece| out.push(piece.clone()));
     });
     Ok(())
 }
 
-fn wanted((bytes_min, bytes_max): (u32, u32), wait_ms: u32, received: Instant) -> FetchLimits {
+fn fetch_limits((bytes_min, bytes_max): (u32, u32), wait_ms: u32, received: Instant) -> FetchLimits {
     let deadline = received + Duration::from_millis(wait_ms.min(limits::FETCH_WAIT_MS_MAX).into());
     FetchLimits { bytes_min: bytes_min as usize, bytes_max, deadline }
 }
@@ -84,13 +85,13 @@ fn wanted((bytes_min, bytes_max): (u32, u32), wait_ms: u32, received: Instant) -
 fn respond(
     connection: &NativeConnection,
     header: FrameHeader,
-    held: RequestResources,
+    resources: RequestResources,
     results: impl ExactSizeIterator<Item = FetchResultHeader> + Clone,
     records: impl FnOnce(&mut Outgoing),
 ) {
     connection.responses.push(|out| {
         out.write(|out| append_fetch_response(out, header.correlation, results));
         records(out);
-        held
+        resources
     });
 }

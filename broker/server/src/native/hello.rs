@@ -19,7 +19,7 @@ pub(crate) fn handle(connection: &Rc<NativeConnection>, request: Request) -> Res
             "this broker speaks version {PROTOCOL_VERSION}, the client {} to {}",
             hello.version_min, hello.version_max
         );
-        connection.refuse(&request.header, ErrorCode::UnsupportedVersion, &message, request.held);
+        connection.refuse(&request.header, ErrorCode::UnsupportedVersion, &message, request.resources);
         return Ok(false);
     }
     tracing::debug!(shard = state.index.0, peer = %connection.peer, client = %hello.client.escape_debug(), "hello");
@@ -35,6 +35,6 @@ pub(crate) fn handle(connection: &Rc<NativeConnection>, request: Request) -> Res
         broker: concat!("ouzel ", env!("CARGO_PKG_VERSION")).to_owned(),
     };
     let frame = response_frame(Api::Hello, request.header.correlation, |out| response.encode(out));
-    connection.respond(frame, request.held);
+    connection.respond(frame, request.resources);
     Ok(true)
 }

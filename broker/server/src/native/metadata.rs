@@ -10,7 +10,7 @@ use ouzel_protocol::native::{
 };
 use ouzel_protocol::{ErrorCode, TopicId, check_topic_name};
 
-use crate::connection::advertised_nodes::{AdvertisedNode, told_nodes};
+use crate::connection::advertised_nodes::{AdvertisedNode, advertised_nodes};
 use crate::connection::request::Request;
 use crate::connection_error::ConnectionError;
 use crate::native::connection::NativeConnection;
@@ -18,15 +18,15 @@ use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 
 pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<(), ConnectionError> {
-    let asked = MetadataRequest::decode(&request.body)?;
+    let body = MetadataRequest::decode(&request.body)?;
     let state = &connection.state;
     let is_unknown = |name: &String| check_topic_name(name).is_ok() && state.topics.image().topic_named(name).is_none();
     // Also for all topics, because this shard may not know the newest one yet.
-    if asked.topics.as_ref().is_none_or(|names| names.iter().any(is_unknown)) {
+    if body.topics.as_ref().is_none_or(|names| names.iter().any(is_unknown)) {
         refresh(state).await;
     }
     let image = state.topics.image();
-    let topics = match &asked.topics {
+    let topics = match &body.topics {
         None => image.topics().map(|topic| known(state, topic)).collect(),
         Some(names) => {
             // Each topic is returned once, because a response may be thousands of times as long as its request.
@@ -35,10 +35,12 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
         }
     };
     let node = |AdvertisedNode { id, host, port, shard_ports, .. }| NodeInfo { node: id, host, port, shard_ports };
-    let nodes = told_nodes(connection).into_iter().map(node).collect();
+    let nodes = advertised_nodes(connection).into_iter().map(node).collect();
     let response = MetadataResponse { version: image.version(), nodes, topics };
-    connection
-        .respond(response_frame(Api::Metadata, request.header.correlation, |out| response.encode(out)), request.held);
+    connection.respond(
+        response_frame(Api::Metadata, request.header.correlation, |out| response.encode(out)),
+        request.resources,
+    );
     Ok(())
 }
 

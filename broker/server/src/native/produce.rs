@@ -33,15 +33,15 @@ impl ProduceConnection for NativeConnection {
         &self.producing
     }
 
-    fn respond(&self, asked: PendingProduce<ProduceContext>, appends: &[PartitionAppend]) {
-        let PendingProduce { acks, received, held, request: ProduceContext { header, wants_timings } } = asked;
+    fn respond(&self, pending: PendingProduce<ProduceContext>, appends: &[PartitionAppend]) {
+        let PendingProduce { acks, received, resources, request: ProduceContext { header, wants_timings } } = pending;
         if acks == 0 {
             return;
         }
-        let started = held.started;
+        let started = resources.started;
         let timings =
             wants_timings.then(|| stage_timings(started, received, appends.iter().map(PartitionAppend::outcome)));
-        self.respond_with(held, |out| {
+        self.respond_with(resources, |out| {
             append_response(out, Api::Produce, header.correlation, |out| {
                 ProduceResponse::encode_results(
                     out,
@@ -55,9 +55,9 @@ impl ProduceConnection for NativeConnection {
 }
 
 /// Dispatches a request if `partitions/produce.rs` can do that at once. Otherwise returns the request.
-pub(crate) fn dispatch_at_once(
+pub(crate) fn try_dispatch(
     connection: &Rc<NativeConnection>,
-    arrived: ReceivedRequest<FrameHeader>,
+    incoming: ReceivedRequest<FrameHeader>,
     body: &[u8],
 ) -> Result<Option<ReceivedRequest<FrameHeader>>, ConnectionError> {
     let view = ProduceView::parse(body)?;
@@ -65,35 +65,39 @@ pub(crate) fn dispatch_at_once(
     for partition_request in view.partitions() {
         let at = PartitionRef { topic_id: partition_request.topic_id, partition: partition_request.partition };
         if !targets.add(&connection.state, at, body, partition_request.batch) {
-            return Ok(Some(arrived));
+            return Ok(Some(incoming));
         }
     }
-    let asked = asked(arrived, view.acks, view.timings);
-    let left = produce::dispatch_at_once(connection, asked, targets, body, parse);
-    Ok(left.map(|PendingProduce { received, held, request, .. }| ReceivedRequest {
+    let pending = pending_produce(incoming, view.acks, view.timings);
+    let left = produce::try_dispatch(connection, pending, targets, body, parse);
+    Ok(left.map(|PendingProduce { received, resources, request, .. }| ReceivedRequest {
         header: request.header,
         received,
-        held,
+        resources,
     }))
 }
 
 /// Dispatches any produce request.
 pub(crate) async fn dispatch(connection: &Rc<NativeConnection>, request: Request) -> Result<(), ConnectionError> {
-    let Request { header, body, received, held } = request;
+    let Request { header, body, received, resources } = request;
     let decoded = ProduceRequest::decode(body)?;
-    let asked = asked(ReceivedRequest { header, received, held }, decoded.acks, decoded.timings);
+    let pending = pending_produce(ReceivedRequest { header, received, resources }, decoded.acks, decoded.timings);
     let batches = decoded.partitions.into_iter().map(|partition_request| Batch {
         at: PartitionRef { topic_id: partition_request.topic_id, partition: partition_request.partition },
         bytes: partition_request.batch,
         refused: None,
     });
-    produce::dispatch(connection, asked, batches.collect(), parse).await;
+    produce::dispatch(connection, pending, batches.collect(), parse).await;
     Ok(())
 }
 
-fn asked(arrived: ReceivedRequest<FrameHeader>, acks: i8, wants_timings: bool) -> PendingProduce<ProduceContext> {
-    let ReceivedRequest { header, received, held } = arrived;
-    PendingProduce { acks, received, held, request: ProduceContext { header, wants_timings } }
+fn pending_produce(
+    incoming: ReceivedRequest<FrameHeader>,
+    acks: i8,
+    wants_timings: bool,
+) -> PendingProduce<ProduceContext> {
+    let ReceivedRequest { header, received, resources } = incoming;
+    PendingProduce { acks, received, resources, request: ProduceContext { header, wants_timings } }
 }
 
 /// Checks a batch by the rules of the native protocol.

@@ -105,7 +105,7 @@ async fn serve(
                 open.serves(&connection);
             }
             Ok(false) => {}
-            Err(fault) => return connection.fail(&fault),
+            Err(error) => return connection.fail(&error),
         }
     }
     let sender = connection.start_sending();

@@ -50,10 +50,10 @@ pub(crate) async fn establish(
     addresses: &Addresses,
     peer: Option<&Listener>,
     file: &NodeStateFile,
-    plane: &mut Controller,
+    controller: &mut Controller,
 ) -> Result<Identity, StartError> {
-    let (path, members) = (setup.data_dir.clone(), plane.image().members());
-    file.state().map_or(Ok(()), |state| check(&state, setup, plane.image()))?;
+    let (path, members) = (setup.data_dir.clone(), controller.image().members());
+    file.state().map_or(Ok(()), |state| check(&state, setup, controller.image()))?;
     if !members.is_empty() && setup.cluster.peer.is_none() {
         return Err(StartError::PeerMissing { path });
     }
@@ -82,8 +82,8 @@ pub(crate) async fn establish(
     // A copy brings the partitions without replicas along.
     let may_lose = setup.accept_loss || file.state().is_some();
     let image = {
-        let joining = pin!(join(shard, setup, plane.image(), registration.clone(), may_lose));
-        match peer.filter(|_| plane.image().cluster_id().is_none()) {
+        let joining = pin!(join(shard, setup, controller.image(), registration.clone(), may_lose));
+        match peer.filter(|_| controller.image().cluster_id().is_none()) {
             Some(listener) => match select(joining, pin!(greet_as_empty(shard, listener))).await {
                 Either::Left((image, _)) => image?,
                 Either::Right((never, _)) => match never {},
@@ -92,7 +92,7 @@ pub(crate) async fn establish(
         }
     };
     let Some(image) = image else { return Ok(Identity { registration, is_new_member: false, fingerprint }) };
-    plane.install(image, &[]).await.map_err(StartError::MetadataLog)?;
+    controller.install(image, &[]).await.map_err(StartError::MetadataLog)?;
     Ok(Identity { registration, is_new_member, fingerprint })
 }
 

@@ -1,5 +1,6 @@
-//! The life of a shard, from the first message to the last: starts its tasks and stops them. The thread that starts the
-//! broker drives each shard through `Control`, one step after another. `steps.rs` has the steps of all shards together.
+//! The lifecycle of a shard, from the first message to the last: starts its tasks and stops them. The thread that
+//! starts the broker drives each shard through `Control`, one step after another. `steps.rs` has the steps of all
+//! shards together.
 
 use std::pin::pin;
 use std::rc::{Rc, Weak};
@@ -90,21 +91,21 @@ pub(crate) fn begin(
     group_config: GroupConfig,
     watch: impl Fn(Weak<ShardState>) + 'static,
 ) -> (ShardSenders, impl Future<Output = ()>) {
-    let (address, lanes) = queues::open(&shard, setup.shards);
+    let (address, queues) = queues::open(&shard, setup.shards);
     let (groups, group_inbox) = shard.mailbox(limits::GROUP_CREDIT_COUNT * usize::from(setup.shards));
-    let (admin, admin_inbox) = shard.mailbox(limits::ADMIN_LANE_COUNT_MAX);
-    let handle = ShardHandle { lanes: address, groups, admin };
-    let inboxes = Inboxes { lanes, groups: group_inbox, admin: admin_inbox };
+    let (admin, admin_inbox) = shard.mailbox(limits::ADMIN_QUEUE_COUNT_MAX);
+    let handle = ShardHandle { queues: address, groups, admin };
+    let inboxes = Inboxes { queues, groups: group_inbox, admin: admin_inbox };
     let (control, inbox) = shard.mailbox(limits::CONTROL_COUNT_MAX);
     let up = ShardSenders { index: setup.index.0, handle: handle.clone(), control, pulse: pulse::respond(&shard) };
-    let life = Lifecycle {
+    let lifecycle = Lifecycle {
         watch: Box::new(watch),
         shard,
         setup,
         group_config,
         inboxes: Some(inboxes),
         _handle: handle,
-        plane: None,
+        controller: None,
         node_state: None,
         member: None,
         peer: None,
@@ -115,28 +116,28 @@ pub(crate) fn begin(
         accepting: None,
         failed: Rc::new(Event::new()),
     };
-    (up, run(life, inbox))
+    (up, run(lifecycle, inbox))
 }
 
 /// Follows `Control` until the shard closes or fails, or until nobody can send `Control` any more.
-async fn run(mut life: Lifecycle, mut inbox: Inbox<Control>) {
-    let failed = life.failed.clone();
+async fn run(mut lifecycle: Lifecycle, mut inbox: Inbox<Control>) {
+    let failed = lifecycle.failed.clone();
     loop {
         let step = match select(pin!(inbox.recv()), pin!(failed.wait())).await {
             Either::Left((message, _)) => message,
             Either::Right(_) => Some(Control::Fail),
         };
         let Some(message) = step else { break };
-        if life.step(message).await {
+        if lifecycle.step(message).await {
             return;
         }
     }
-    life.stop_accepting();
+    lifecycle.stop_accepting();
 }
 
-/// The receivers of a shard's lanes.
+/// The receivers of a shard's queues.
 struct Inboxes {
-    lanes: ShardInboxes,
+    queues: ShardInboxes,
     groups: Inbox<Call<Groups>>,
     admin: Inbox<Call<ShardParts>>,
 }
@@ -147,9 +148,9 @@ struct Lifecycle {
     setup: ShardSetup,
     group_config: GroupConfig,
     inboxes: Option<Inboxes>,
-    /// Keeps every lane open. Without an admin server, for example, the admin lane has no other sender.
+    /// Keeps every queue open. Without an admin server, for example, the admin queue has no other sender.
     _handle: ShardHandle,
-    plane: Option<Controller>,
+    controller: Option<Controller>,
     node_state: Option<(NodeStateFile, Identity)>,
     member: Option<Rc<Member>>,
     /// The listener for peers of shard 0, until the shard serves.
@@ -222,7 +223,7 @@ impl Lifecycle {
         addresses: &Addresses,
         progress: &RecoveryProgress,
     ) -> Result<NodeRecovery, StartError> {
-        let mut plane = {
+        let mut controller = {
             let node_defaults = self.setup.topic_config.clone();
             Controller::open(&self.shard, &data_dir::metadata_dir(&self.setup.data_dir), node_defaults).await?
         };
@@ -231,14 +232,15 @@ impl Lifecycle {
             data_dir::sync_name(&self.shard.fs(), &self.setup.data_dir).await;
         }
         let identity =
-            identity::establish(&self.shard, &self.setup, addresses, self.peer.as_ref(), &node_state, &mut plane)
+            identity::establish(&self.shard, &self.setup, addresses, self.peer.as_ref(), &node_state, &mut controller)
                 .await?;
-        let mut recovered = recovery::recover(&self.shard, &self.setup, &node_state, plane.image(), progress).await?;
+        let mut recovered =
+            recovery::recover(&self.shard, &self.setup, &node_state, controller.image(), progress).await?;
         if identity.is_new_member {
             recovered.shards.iter_mut().for_each(|shard| shard.sets.clear());
         }
-        recovery::name_cluster(&self.shard, &mut plane).await?;
-        (self.plane, self.node_state) = (Some(plane), Some((node_state, identity)));
+        recovery::name_cluster(&self.shard, &mut controller).await?;
+        (self.controller, self.node_state) = (Some(controller), Some((node_state, identity)));
         Ok(recovered)
     }
 
@@ -259,11 +261,11 @@ impl Lifecycle {
     }
 
     async fn commit_start(&mut self, incarnation: Incarnation) -> Result<Arc<MetadataImage>, StartError> {
-        let plane = self.plane.as_mut().expect("the start is committed on the shard that recovered");
+        let controller = self.controller.as_mut().expect("the start is committed on the shard that recovered");
         let node_state = self.node_state.take().expect("a start is committed once");
-        recovery::commit_start(plane, node_state, &self.setup, incarnation).await?;
-        recovery::retire(&self.shard, &self.setup, incarnation, plane.image()).await;
-        Ok(Arc::new(plane.image().clone()))
+        recovery::commit_start(controller, node_state, &self.setup, incarnation).await?;
+        recovery::retire(&self.shard, &self.setup, incarnation, controller.image()).await;
+        Ok(Arc::new(controller.image().clone()))
     }
 
     fn serve(&mut self, serving: ServeSetup) -> Result<(), StartError> {
@@ -275,33 +277,33 @@ impl Lifecycle {
         let groups = Groups::new(&state, self.group_config, group_links);
         let connections = Rc::new(Connections::new(&state, Arc::clone(&self.setup.connections)));
         state.store.begin();
-        let Inboxes { lanes: ShardInboxes { produce, requests, parked, publish, plane }, groups: calls, admin } =
+        let Inboxes { queues: ShardInboxes { produce, requests, parked, publish, controller }, groups: calls, admin } =
             inboxes;
         let snapshot_offset = {
             let groups = Rc::clone(&groups);
             move |partition| groups::snapshot_offset(&groups, partition)
         };
-        self.spawn_vital(&state, "produce lane", owner::produce_lane(Rc::clone(&state), produce));
-        self.spawn_vital(&state, "request lane", calls::serve(Rc::clone(&state), requests));
-        self.spawn_vital(&state, "lane of long polls", calls::serve(Rc::clone(&state), parked));
+        self.spawn_vital(&state, "produce queue", owner::serve_produce_queue(Rc::clone(&state), produce));
+        self.spawn_vital(&state, "request queue", calls::serve(Rc::clone(&state), requests));
+        self.spawn_vital(&state, "queue of long polls", calls::serve(Rc::clone(&state), parked));
         self.spawn_vital(&state, "watch", connections::watchman(Rc::clone(&connections)));
         self.spawn_vital(&state, "retention", retention::keeper(Rc::clone(&state)));
         self.spawn_vital(&state, "compaction", compacting::compactor(Rc::clone(&state), snapshot_offset));
         self.spawn_vital(&state, "scrub", scrubbing::scrubber(Rc::clone(&state)));
-        self.spawn_vital(&state, "group lane", calls::serve(Rc::clone(&groups), calls));
+        self.spawn_vital(&state, "group queue", calls::serve(Rc::clone(&groups), calls));
         self.spawn_vital(&state, "clock of groups", groups::clock(Rc::clone(&groups)));
-        let observed =
+        let parts =
             ShardParts { state: Rc::clone(&state), groups: Rc::clone(&groups), connections: Rc::clone(&connections) };
-        self.spawn_vital(&state, "admin lane", calls::serve(Rc::new(observed), admin));
-        self.spawn_vital(&state, "publish lane", publish_lane(Rc::clone(&groups), publish));
+        self.spawn_vital(&state, "admin queue", calls::serve(Rc::new(parts), admin));
+        self.spawn_vital(&state, "publish queue", serve_publish_queue(Rc::clone(&groups), publish));
         self.tasks.extend((0..state.links.len()).map(|link| self.shard.spawn(send_batches(Rc::clone(&state), link))));
         let peer = ShardListener::take_peer(&mut listeners).map(|socket| self.shard.adopt_listener(socket));
         if let Some(peer) = peer.or(self.peer.take()) {
             let member = self.member.insert(Member::new(&state, &self.setup, &self.failed));
-            cluster::start(member, peer, self.plane.take().zip(Some(plane)));
+            cluster::start(member, peer, self.controller.take().zip(Some(controller)));
             self.spawn_vital(&state, "leaders of groups", groups::follow_leaders(Rc::clone(&groups)));
-        } else if let Some(metadata) = self.plane.take() {
-            self.spawn_vital(&state, "metadata plane", metadata.run(plane, Rc::clone(&state.links)));
+        } else if let Some(metadata) = self.controller.take() {
+            self.spawn_vital(&state, "controller", metadata.run(controller, Rc::clone(&state.links)));
         }
         groups::load_all(&groups);
         self.listeners = listeners;
@@ -379,7 +381,7 @@ async fn send_batches(state: Rc<ShardState>, link: usize) {
 }
 
 /// Applies new versions of the metadata, one after another.
-async fn publish_lane(groups: Rc<Groups>, mut inbox: Inbox<MetadataUpdate>) {
+async fn serve_publish_queue(groups: Rc<Groups>, mut inbox: Inbox<MetadataUpdate>) {
     let state = Rc::clone(&groups.state);
     while let Some(MetadataUpdate { image, changed, response }) = inbox.recv().await {
         let before = state.topics.image();
@@ -387,7 +389,7 @@ async fn publish_lane(groups: Rc<Groups>, mut inbox: Inbox<MetadataUpdate>) {
         let gone: Vec<_> = gone.filter_map(|topic_id| before.topic(*topic_id)).collect();
         let shortfalls = state.topics.act_on(image, &changed, &state.store).await;
         groups::metadata_changed(&groups, &gone);
-        gone.iter().for_each(|topic| state.meter.forget_topic(topic.topic_id));
+        gone.iter().for_each(|topic| state.metrics.forget_topic(topic.topic_id));
         drop(response.send(shortfalls));
     }
 }

@@ -205,30 +205,30 @@ async fn committed_start(
 
 /// Names the cluster if it has no name yet. Call it before journals are created: journals beside a metadata log without
 /// a name then prove that the real log is missing.
-pub(crate) async fn name_cluster(shard: &Shard, plane: &mut Controller) -> Result<(), StartError> {
-    if plane.image().cluster_id().is_some() {
+pub(crate) async fn name_cluster(shard: &Shard, controller: &mut Controller) -> Result<(), StartError> {
+    if controller.image().cluster_id().is_some() {
         return Ok(());
     }
-    commit(plane, Command::NameCluster { cluster_id: ClusterId::from_random(shard.random()) }).await
+    commit(controller, Command::NameCluster { cluster_id: ClusterId::from_random(shard.random()) }).await
 }
 
 /// Switches to the new journals, and commits `NodeStarted`. That record raises every leader epoch (rule J10: never a
 /// second byte at an offset).
 pub(crate) async fn commit_start(
-    plane: &mut Controller,
+    controller: &mut Controller,
     (node_state, identity): (NodeStateFile, Identity),
     setup: &ShardSetup,
     incarnation: Incarnation,
 ) -> Result<(), StartError> {
-    let node_state = identity::record(node_state, &identity, setup, plane.image(), incarnation).await?;
-    if !plane.image().members().is_empty() {
+    let node_state = identity::record(node_state, &identity, setup, controller.image(), incarnation).await?;
+    if !controller.image().members().is_empty() {
         // A majority must commit the record, and the start does not wait for one (`cluster::join`).
         return Ok(());
     }
-    commit(plane, start_command(setup, incarnation)).await?;
+    commit(controller, start_command(setup, incarnation)).await?;
     if setup.cluster.peer.is_some() {
         commit(
-            plane,
+            controller,
             Command::RegisterNode {
                 node: setup.node,
                 registration: identity.registration.clone(),
@@ -239,11 +239,11 @@ pub(crate) async fn commit_start(
         .await?;
     }
     // Once the node has served, a metadata log without this record is too old.
-    identity::record(node_state, &identity, setup, plane.image(), incarnation).await.map(drop)
+    identity::record(node_state, &identity, setup, controller.image(), incarnation).await.map(drop)
 }
 
-async fn commit(plane: &mut Controller, command: Command) -> Result<(), StartError> {
-    match plane.commit(command).await {
+async fn commit(controller: &mut Controller, command: Command) -> Result<(), StartError> {
+    match controller.commit(command).await {
         Ok(_) => Ok(()),
         Err(ProposeError::Refused(error)) => Err(StartError::Metadata(error)),
         Err(ProposeError::Log(error)) => Err(StartError::MetadataLog(error)),
@@ -327,14 +327,14 @@ async fn check_space(shard: &Shard, setup: &ShardSetup) -> Result<(), StartError
     let fs = shard.fs();
     let unusable = |source| StartError::DataDir { path: path.clone(), source };
     let free = fs.free_bytes(&path).await.map_err(unusable)?;
-    let mut held = 0;
+    let mut journal_bytes = 0;
     for name in journal_dirs(shard, setup).await? {
         let files = fs.read_dir(&journals_dir(&path).join(name)).await.map_err(unusable)?;
-        held += files.iter().map(|file| file.bytes).sum::<u64>();
+        journal_bytes += files.iter().map(|file| file.bytes).sum::<u64>();
     }
     // The new journals start with one file each, while the old ones still exist.
     let first_files = u64::from(setup.shards) * setup.store.journal_file_bytes;
-    let needed = setup.journal_bytes_max.saturating_sub(held).max(first_files);
+    let needed = setup.journal_bytes_max.saturating_sub(journal_bytes).max(first_files);
     match needed.saturating_sub(free) {
         0 => Ok(()),
         missing => Err(StartError::NoSpace { path, needed, missing }),

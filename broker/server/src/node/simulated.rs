@@ -47,11 +47,11 @@ impl SimulatedNode {
             let setup = ShardSetup { store: store.clone(), ..config.shard_setup(ShardIndex(index), &connections) };
             let (node, watcher) = (Rc::clone(&node), Rc::clone(&node));
             world.start(machine, index, |shard| {
-                let (up, life) =
+                let (up, lifecycle) =
                     lifecycle::begin(shard, setup, config.groups, move |state| watcher.shards.borrow_mut().push(state));
                 shards.push(up);
                 async move {
-                    life.await;
+                    lifecycle.await;
                     assert!(node.stopping.is_set(), "shard {index} has ended by itself");
                 }
             });

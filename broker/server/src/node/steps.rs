@@ -32,7 +32,7 @@ pub(crate) async fn bring_up(
         opening.await?;
     }
     let image = step(first, |response| Control::CommitStart { incarnation, response }).await?;
-    let shard_addresses: Vec<_> = shards.iter().map(|up| up.handle.lanes.clone()).collect();
+    let shard_addresses: Vec<_> = shards.iter().map(|up| up.handle.queues.clone()).collect();
     let groups: Vec<_> = shards.iter().map(|up| up.handle.groups.clone()).collect();
     for (shard, listeners) in shards.iter().zip(listeners) {
         let node = StartedNode {

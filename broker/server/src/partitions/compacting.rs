@@ -55,12 +55,12 @@ async fn look(
     snapshot_offset: &impl Fn(PartitionIndex) -> Option<Offset>,
 ) -> Vec<CompactionCandidate> {
     let image = state.topics.image();
-    let (mut found, mut asked) = (Vec::new(), 0_usize);
+    let (mut found, mut checked_count) = (Vec::new(), 0_usize);
     for topic in image.topics() {
         let Some(rules) = rules_of(topic) else { continue };
         for (index, partition) in (0..).zip(&topic.partitions).filter(|(_, partition)| state.topics.stores(partition)) {
-            asked += 1;
-            if asked.is_multiple_of(limits::RETENTION_SLICE_COUNT) {
+            checked_count += 1;
+            if checked_count.is_multiple_of(limits::RETENTION_SLICE_COUNT) {
                 state.shard.yield_now().await;
             }
             let tombstones_end = match topic.is_internal() {

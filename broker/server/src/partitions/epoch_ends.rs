@@ -192,13 +192,15 @@ mod tests {
             let log = random_log(&mut rng);
             let log_end = log.last().map_or(0, |batch| batch.end_offset().0);
             let log_start = rng.random_range(0..=log_end);
-            for asked in 0..30 {
-                let asked = LeaderEpoch(asked);
+            for requested in 0..30 {
+                let requested = LeaderEpoch(requested);
                 let kept = || log.iter().filter(|batch| batch.end_offset().0 > log_start);
-                let end = kept().find(|batch| batch.leader_epoch > asked).map_or(log_end, |batch| batch.base_offset.0);
-                let last = kept().rfind(|batch| batch.leader_epoch <= asked).map_or(asked, |batch| batch.leader_epoch);
-                let (found, looks) = run(&log, log_start, asked.0);
-                assert_eq!(found, (last, Offset(end.max(log_start))), "seed {seed} epoch {asked}");
+                let end =
+                    kept().find(|batch| batch.leader_epoch > requested).map_or(log_end, |batch| batch.base_offset.0);
+                let last =
+                    kept().rfind(|batch| batch.leader_epoch <= requested).map_or(requested, |batch| batch.leader_epoch);
+                let (found, looks) = run(&log, log_start, requested.0);
+                assert_eq!(found, (last, Offset(end.max(log_start))), "seed {seed} epoch {requested}");
                 assert!(looks <= 20, "seed {seed}: {looks} looks at a log of {log_end}");
             }
         }

@@ -35,11 +35,11 @@ pub(crate) struct FetchLimits {
 pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
     connection: &Connection,
     requests: &[Read],
-    wanted: FetchLimits,
+    fetch_limits: FetchLimits,
 ) -> Result<(Vec<ReadOutcome>, (Permit, Permit)), ConnectionError> {
-    let (state, deadline) = (&connection.state, wanted.deadline);
-    let bytes_most = bytes_most(state, wanted.bytes_max);
-    let bytes_min = wanted.bytes_min.min(bytes_most);
+    let (state, deadline) = (&connection.state, fetch_limits.deadline);
+    let bytes_most = bytes_most(state, fetch_limits.bytes_max);
+    let bytes_min = fetch_limits.bytes_min.min(bytes_most);
     let mut seen = Vec::new();
     loop {
         let routes = routes(state, requests.iter().map(|request| request.as_ref().at)).await;
@@ -63,7 +63,7 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
         let bytes_min = if is_small { bytes_min.min(1) } else { bytes_min };
         if is_over || is_futile || is_enough(requests, &outcomes, bytes_min) {
             let read = requests.iter().map(|request| request.as_ref().at.topic_id).zip(&outcomes);
-            read.for_each(|(topic_id, outcome)| state.meter.read(topic_id, outcome.bytes()));
+            read.for_each(|(topic_id, outcome)| state.metrics.read(topic_id, outcome.bytes()));
             return Ok((outcomes, permits));
         }
         drop((outcomes, permits));
@@ -74,9 +74,9 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
 
 /// Returns the record bytes that one response may hold: the client's limit, but at most a quarter of this shard's
 /// memory for records, so that one fetch does not hold up all others.
-pub(crate) fn bytes_most(state: &ShardState, wanted: u32) -> usize {
+pub(crate) fn bytes_most(state: &ShardState, requested_bytes: u32) -> usize {
     let mine = (state.budget.record_bytes / 4).min(limits::CONNECTION_RESPONSE_BYTES_MAX).min(FETCH_BYTES_MAX);
-    (wanted as usize).min(mine)
+    (requested_bytes as usize).min(mine)
 }
 
 /// Returns the size of the largest batch that the topics allow. The first batch is returned even if it exceeds all
@@ -99,15 +99,15 @@ async fn read_within_memory<Read: AsRef<ReadRequest>>(
     let bytes = bytes_max.max(first_batch_bytes(state, routes));
     let of_connection = connection.response_bytes.acquire(bytes.min(limits::CONNECTION_RESPONSE_BYTES_MAX));
     let of_connection = connection.unless_closed(of_connection).await?;
-    let mut of_shard = memory.records_at_once(bytes);
+    let mut of_shard = memory.try_reserve_records(bytes);
     if of_shard.is_none()
-        && let Some(small) = memory.small_records_at_once()
+        && let Some(small) = memory.try_reserve_small_records()
     {
         let outcomes = read(state, routes, requests, bytes_max.min(small.count()), false).await;
         if !is_left_out(requests, &outcomes) {
             return Ok((outcomes, (of_connection, small), true));
         }
-        of_shard = memory.records_at_once(bytes);
+        of_shard = memory.try_reserve_records(bytes);
     }
     let of_shard = match of_shard {
         Some(permit) => permit,
@@ -171,8 +171,8 @@ async fn read<Read: AsRef<ReadRequest>>(
         let (left, at_least_one) = (bytes_max.saturating_sub(used), at_least_one && used == 0);
         for (index, outcome) in indices.iter().zip(read_from(state, shard, requests, left, at_least_one).await) {
             used += outcome.bytes();
-            if let Some(place) = outcomes.get_mut(*index) {
-                *place = outcome;
+            if let Some(slot) = outcomes.get_mut(*index) {
+                *slot = outcome;
             }
         }
     }
@@ -189,7 +189,7 @@ async fn read_from(
     if shard == state.index {
         return owner::read(state, &requests, bytes_max, at_least_one).await;
     }
-    state.meter.hopped();
+    state.metrics.hopped();
     let count = requests.len();
     let read = async move |owner: Rc<ShardState>| owner::read(&owner, &requests, bytes_max, at_least_one).await;
     let response = state.link(shard).requests.call(state.topics.version(), read).await;

@@ -60,7 +60,7 @@ impl FetchResults {
             let left = bytes_max.saturating_sub(used).min(request.bytes_max);
             let first = self.pieces.len();
             let request = ReadRequest { bytes_max: left, ..request };
-            let read = owner::read_at_once(state, &request, used == 0, &mut self.pieces)?;
+            let read = owner::try_read(state, &request, used == 0, &mut self.pieces)?;
             let ReadOutcome { error, high_watermark, log_start, .. } = read;
             let records_bytes = self.pieces.iter().skip(first).map(|piece| piece.len()).sum();
             used += records_bytes;
@@ -85,7 +85,7 @@ pub(crate) fn gather<'s>(
     connection: &Connection,
     scratch: &'s RefCell<FetchResults>,
     requests: impl Iterator<Item = ReadRequest> + Clone,
-    wanted: &FetchLimits,
+    fetch_limits: &FetchLimits,
     suits: impl FnOnce(&[SharedSlice]) -> bool,
 ) -> Option<(FetchResultsGuard<'s>, (Permit, Permit))> {
     let state = &connection.state;
@@ -94,20 +94,20 @@ pub(crate) fn gather<'s>(
         let route = state.topics.route(request.at).ok().filter(|route| route.shard == state.index)?;
         largest = largest.max(route.topic.config.rules().message_bytes_max as usize);
     }
-    let bytes_most = bytes_most(state, wanted.bytes_max);
-    let bytes_min = wanted.bytes_min.min(bytes_most);
+    let bytes_most = bytes_most(state, fetch_limits.bytes_max);
+    let bytes_min = fetch_limits.bytes_min.min(bytes_most);
     let bytes_max = bytes_most.min(state.memory.record_bytes_fair().max(bytes_min));
     let memory = bytes_max.max(largest.min(state.budget.record_bytes));
     let of_connection = connection.response_bytes.try_acquire(memory.min(limits::CONNECTION_RESPONSE_BYTES_MAX))?;
-    let of_shard = state.memory.records_at_once(memory)?;
+    let of_shard = state.memory.try_reserve_records(memory)?;
     let mut gathered = FetchResultsGuard(scratch.borrow_mut());
     let used = gathered.read(state, requests, bytes_max)?;
     let has_error = || gathered.results.iter().any(|result| !result.error.is_none());
-    if !suits(&gathered.pieces) || (used < bytes_min && !has_error() && state.shard.now() < wanted.deadline) {
+    if !suits(&gathered.pieces) || (used < bytes_min && !has_error() && state.shard.now() < fetch_limits.deadline) {
         return None;
     }
     connection.reads_disk.set(false);
-    gathered.results.iter().for_each(|result| state.meter.read(result.topic_id, result.records_bytes));
+    gathered.results.iter().for_each(|result| state.metrics.read(result.topic_id, result.records_bytes));
     Some((gathered, trim((of_connection, of_shard), used)))
 }
 

@@ -1,7 +1,7 @@
 //! The work of a partition's owner: appends, reads, looks up offsets, parks long polls. Only here do requests reach the
-//! store. Local connections call these functions, and other shards reach them through the lanes.
+//! store. Local connections call these functions, and other shards reach them through the queues.
 //!
-//! Owns only the order of the appends of each lane. Never parses a client's bytes. Lives on every shard, for the
+//! Owns only the order of the appends of each queue. Never parses a client's bytes. Lives on every shard, for the
 //! partitions it owns. A partition request names the topic and the partition index, and the owner looks them up in its
 //! own metadata. So a request for a partition that was just deleted is refused. A request from newer metadata waits
 //! until this shard has applied that metadata.
@@ -43,7 +43,7 @@ pub(crate) enum PendingAck {
     Majority(PendingProposal),
 }
 
-/// The place of a batch, once there is room for it.
+/// The capacity that is reserved for a batch, in the journal or in a replica set.
 pub(crate) enum AppendReservation {
     Journal(Reservation),
     Set(SetId),
@@ -69,8 +69,8 @@ impl AsMut<DispatchedBatch> for DispatchedBatch {
     }
 }
 
-/// Appends batches in order. When this returns, their places in the log are fixed (dispatched). Waits only for room in
-/// the journal and in memory.
+/// Appends batches in order. When this returns, their positions in the log are fixed (dispatched). Waits only for
+/// capacity in the journal and in memory.
 pub(crate) async fn append(state: &ShardState, requests: Vec<AppendRequest>) -> Vec<DispatchedBatch> {
     let mut dispatched = Vec::with_capacity(requests.len());
     let mut refused = Vec::new();
@@ -105,7 +105,7 @@ pub(crate) fn append_in_order<T>(
 
 async fn reserve(state: &ShardState, request: &AppendRequest) -> Result<AppendReservation, ErrorCode> {
     if let Some(set) = state.topics.owned(request.at)?.set {
-        state.replica(set).ok_or(ErrorCode::NotLeader)?.room().await?;
+        state.replica(set).ok_or(ErrorCode::NotLeader)?.wait_for_capacity().await?;
         return Ok(AppendReservation::Set(set));
     }
     state
@@ -116,32 +116,32 @@ async fn reserve(state: &ShardState, request: &AppendRequest) -> Result<AppendRe
         .map_err(|error| refused(state, &error))
 }
 
-/// Appends a batch for which there is room. The wait for room may have taken long, so the owner of the partition is
-/// checked here again.
+/// Appends a batch for which there is capacity. The wait for capacity may have taken long, so the owner of the
+/// partition is checked here again.
 fn append_reserved(
     state: &ShardState,
-    room: AppendReservation,
+    reservation: AppendReservation,
     request: &AppendRequest,
     taken: Instant,
 ) -> Result<DispatchedBatch, ErrorCode> {
     let partition = state.topics.owned(request.at)?;
     let handle = state.store.find(partition.partition_id).map_err(|error| refused(state, &error))?;
     let to = Destination { partition, handle: &handle, copies_min: request.copies_min };
-    append_to(state, room, to, (&request.header, &request.batch), request.log_append_ms, taken)
+    append_to(state, reservation, to, (&request.header, &request.batch), request.log_append_ms, taken)
 }
 
-/// Appends a batch for which there is room to a partition of this shard, in its current leader epoch. When this
-/// returns, the batch has its place in the log. The caller notes the time of that.
+/// Appends a batch for which there is capacity to a partition of this shard, in its current leader epoch. When this
+/// returns, the batch has its position in the log. The caller notes the time of that.
 pub(crate) fn append_to(
     state: &ShardState,
-    room: AppendReservation,
+    reservation: AppendReservation,
     to: Destination<'_>,
     (header, batch): (&BatchHeader, &[u8]),
     log_append_ms: i64,
     taken: Instant,
 ) -> Result<DispatchedBatch, ErrorCode> {
     let epoch = to.partition.leader_epoch;
-    let (base_offset, log_start, ack) = match room {
+    let (base_offset, log_start, ack) = match reservation {
         AppendReservation::Set(set) => propose(state, set, &to, header, batch)?,
         AppendReservation::Journal(reservation) => {
             let appended = state
@@ -294,7 +294,7 @@ fn prefetch(state: &ShardState, requests: &[ReadRequest], mut bytes_max: usize) 
 
 /// Appends the records of a partition to `pieces` if they are in memory. The returned outcome has no records. If the
 /// disk is needed, returns `None` and appends nothing.
-pub(crate) fn read_at_once(
+pub(crate) fn try_read(
     state: &ShardState,
     request: &ReadRequest,
     at_least_one: bool,
@@ -501,10 +501,10 @@ pub(crate) async fn park(state: &ShardState, partitions: &[(PartitionRef, Offset
     select_all(waiting).await;
 }
 
-/// Serves the produce lane: appends parts of other shards in the order in which they were dispatched. One task does
+/// Serves the produce queue: appends parts of other shards in the order in which they were dispatched. One task does
 /// this, so that the order is kept.
-pub(crate) async fn produce_lane(state: Rc<ShardState>, mut inbox: Inbox<ProduceMessage>) {
-    // The batches of this lane have arrived completely, and other shards wait for them.
+pub(crate) async fn serve_produce_queue(state: Rc<ShardState>, mut inbox: Inbox<ProduceMessage>) {
+    // The batches of this queue have arrived completely, and other shards wait for them.
     state.shard.prefer(true);
     let mut messages = Vec::new();
     while inbox.recv_batch(&mut messages).await {

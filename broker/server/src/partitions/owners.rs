@@ -30,7 +30,7 @@ pub(crate) async fn routes(
 /// Runs `work` on the owner of each partition. Returns the results in the order of the partition requests.
 pub(crate) async fn of_owners<Argument, Outcome, Work>(
     state: &ShardState,
-    asked: &[(PartitionRef, Argument)],
+    requests: &[(PartitionRef, Argument)],
     refused: impl Fn(ErrorCode) -> Outcome,
     work: Work,
 ) -> Vec<Outcome>
@@ -39,15 +39,15 @@ where
     Outcome: Clone + Send + 'static,
     Work: AsyncFn(&ShardState, &[(PartitionRef, Argument)]) -> Vec<Outcome> + Copy + Send + 'static,
 {
-    let routes = routes(state, asked.iter().map(|(at, _)| *at)).await;
-    along(state, &routes, asked, refused, work).await
+    let routes = routes(state, requests.iter().map(|(at, _)| *at)).await;
+    along(state, &routes, requests, refused, work).await
 }
 
 /// Runs `work` for each partition request on the shard that its route names.
 async fn along<Argument, Outcome, Work>(
     state: &ShardState,
     routes: &[Result<Route, ErrorCode>],
-    asked: &[(PartitionRef, Argument)],
+    requested: &[(PartitionRef, Argument)],
     refused: impl Fn(ErrorCode) -> Outcome,
     work: Work,
 ) -> Vec<Outcome>
@@ -59,7 +59,7 @@ where
     let mut responses: Vec<Outcome> =
         routes.iter().map(|route| refused(route.as_ref().err().copied().unwrap_or(ErrorCode::Unknown))).collect();
     for (shard, indices) in by_shard(routes) {
-        let requests: Vec<_> = indices.iter().filter_map(|index| asked.get(*index)).copied().collect();
+        let requests: Vec<_> = indices.iter().filter_map(|index| requested.get(*index)).copied().collect();
         let of_shard = if shard == state.index {
             work(state, &requests).await
         } else {
@@ -69,8 +69,8 @@ where
             response.unwrap_or_else(|_| vec![refused(ErrorCode::ShardUnavailable); count])
         };
         for (index, response) in indices.into_iter().zip(of_shard) {
-            if let Some(place) = responses.get_mut(index) {
-                *place = response;
+            if let Some(slot) = responses.get_mut(index) {
+                *slot = response;
             }
         }
     }
@@ -101,13 +101,13 @@ pub(crate) async fn statuses(state: &ShardState, partitions: &[PartitionRef]) ->
     let routes: Vec<_> = partitions.iter().map(|at| route(at).ok_or(ErrorCode::UnknownTopicOrPartition)).collect();
     let requests: Vec<(PartitionRef, ())> = partitions.iter().map(|at| (*at, ())).collect();
     let status = async |state: &ShardState, requests: &[(PartitionRef, ())]| {
-        let places: Vec<PartitionRef> = requests.iter().map(|(at, ())| *at).collect();
-        owner::status(state, &places)
+        let partitions: Vec<PartitionRef> = requests.iter().map(|(at, ())| *at).collect();
+        owner::status(state, &partitions)
     };
     along(state, &routes, &requests, |_| PartitionStatus::OFFLINE, status).await
 }
 
 /// Looks up offsets at the owners, in the order of the partition requests.
-pub(crate) async fn offsets(state: &ShardState, asked: &[(PartitionRef, OffsetSpec)]) -> Vec<OffsetOutcome> {
-    of_owners(state, asked, OffsetOutcome::refused, owner::offsets).await
+pub(crate) async fn offsets(state: &ShardState, requests: &[(PartitionRef, OffsetSpec)]) -> Vec<OffsetOutcome> {
+    of_owners(state, requests, OffsetOutcome::refused, owner::offsets).await
 }

@@ -1,10 +1,10 @@
 //! Produce, for both protocols, in two moments. *Dispatched*: every batch and its records are checked, and the batch
-//! has its place in its owner's order. Only this is awaited before the connection's next frame is parsed. *Produced*:
-//! every batch has reached the durability level of its topic. Then `produce_queues.rs` sends the response. Runs on the
-//! connection's shard.
+//! has its position in its owner's order. Only this is awaited before the connection's next frame is parsed.
+//! *Produced*: every batch has reached the durability level of its topic. Then `produce_queues.rs` sends the response.
+//! Runs on the connection's shard.
 //!
-//! There are two ways. If all partitions belong to this shard and there is room for the batches, they are read in the
-//! receive buffer, without an allocation. That is the usual case. All other requests have a body of their own.
+//! There are two ways. If all partitions belong to this shard and there is capacity for the batches, they are read in
+//! the receive buffer, without an allocation. That is the usual case. All other requests have a body of their own.
 
 use std::cell::{RefCell, RefMut};
 use std::ops::Range;
@@ -39,7 +39,7 @@ const LOOK_AHEAD: usize = 8;
 /// A batch of a request that is read in the receive buffer.
 struct Target {
     at: PartitionRef,
-    /// The place of the batch in the request's body.
+    /// The position of the batch in the request's body.
     batch: Range<usize>,
     topic: Arc<Topic>,
     partition: PartitionHandle,
@@ -69,7 +69,7 @@ impl<'s> Targets<'s> {
     }
 
     /// Adds a batch of `body`. Returns false if this shard does not own or know its partition, or if its replica set
-    /// has no room.
+    /// has no capacity.
     pub(crate) fn add(&mut self, state: &ShardState, at: PartitionRef, body: &[u8], batch: &[u8]) -> bool {
         let Ok((owned, topic)) = state.topics.owned_with_topic(at) else { return false };
         let (Ok(partition), Some(range)) = (state.store.find(owned.partition_id), range_in(body, batch)) else {
@@ -77,7 +77,7 @@ impl<'s> Targets<'s> {
         };
         match owned.set {
             None => self.bytes += batch.len(),
-            Some(set) if state.replica(set).is_some_and(|replica| replica.has_room()) => {}
+            Some(set) if state.replica(set).is_some_and(|replica| replica.has_capacity()) => {}
             Some(_) => return false,
         }
         let inspected = Inspection::default();
@@ -88,7 +88,7 @@ impl<'s> Targets<'s> {
     /// Inspects the records of all batches. Returns false if that takes longer than a slice, if a batch is malformed,
     /// or if it must be compressed again.
     fn inspect(&mut self, state: &ShardState, body: &[u8]) -> bool {
-        let mut inspecting = state.inspecting.at_once();
+        let mut inspector = state.inspectors.inline();
         self.list.iter_mut().all(|target| {
             let batch = &body[target.batch.clone()];
             let rules = target.topic.config.rules();
@@ -96,26 +96,27 @@ impl<'s> Targets<'s> {
             if rules.compression().is_some_and(|(codec, _)| header.codec() != Ok(codec)) {
                 return false;
             }
-            let Some(inspected) = inspecting.inspect(&header, batch, rules.compaction.is_some()) else { return false };
+            let Some(inspected) = inspector.inspect(&header, batch, rules.compaction.is_some()) else { return false };
             target.inspected = inspected;
             true
         })
     }
 }
 
-/// Dispatches a request if there is room for its batches and they are quickly checked. Otherwise returns the request,
-/// and nothing has happened to it. `parse` checks the protocol's rules for the bytes of a batch, except its records.
-pub(crate) fn dispatch_at_once<C: ProduceConnection>(
+/// Dispatches a request if there is capacity for its batches and they are quickly checked. Otherwise returns the
+/// request, and nothing has happened to it. `parse` checks the protocol's rules for the bytes of a batch, except its
+/// records.
+pub(crate) fn try_dispatch<C: ProduceConnection>(
     connection: &Rc<C>,
-    mut asked: PendingProduce<C::Request>,
+    mut pending: PendingProduce<C::Request>,
     mut targets: Targets<'_>,
     body: &[u8],
     parse: impl Fn(&[u8]) -> Result<BatchHeader, ErrorCode>,
 ) -> Option<PendingProduce<C::Request>> {
     let state = &connection.state;
-    let Some(mut reservation) = state.store.try_reserve(targets.bytes) else { return Some(asked) };
+    let Some(mut reservation) = state.store.try_reserve(targets.bytes) else { return Some(pending) };
     if !targets.inspect(state, body) {
-        return Some(asked);
+        return Some(pending);
     }
     let mut appends = connection.producing().appends();
     let mut refused: Vec<(PartitionRef, ProducerId)> = Vec::new();
@@ -128,15 +129,15 @@ pub(crate) fn dispatch_at_once<C: ProduceConnection>(
             target.partition.expect_append(target.batch.len());
         }
         let batch = &body[batch.clone()];
-        let room = owned
+        let reserved = owned
             .set
             .map_or_else(|| AppendReservation::Journal(reservation.split(batch.len())), AppendReservation::Set);
-        let to = Destination { partition: *owned, handle: partition, copies_min: copies_min(topic, asked.acks) };
+        let to = Destination { partition: *owned, handle: partition, copies_min: copies_min(topic, pending.acks) };
         let admitted = check(state, topic, batch, &parse)
             .and_then(|header| admit(topic, header, batch, inspected, now_ms))
             .and_then(|(header, log_append_ms)| {
                 owner::append_in_order(&mut refused, *at, &header, || {
-                    owner::append_to(state, room, to, (&header, batch), log_append_ms, taken)
+                    owner::append_to(state, reserved, to, (&header, batch), log_append_ms, taken)
                 })
             });
         let dispatched = admitted.unwrap_or_else(|error| DispatchedBatch::refused(error, taken));
@@ -146,10 +147,10 @@ pub(crate) fn dispatch_at_once<C: ProduceConnection>(
     let appended = state.shard.now();
     appends.iter_mut().for_each(|append| append.batch.outcome = append.batch.outcome.appended_at(appended));
     // The batches were copied, so the body's memory can be released.
-    asked.held.body = None;
+    pending.resources.body = None;
     respond_when_produced(
         connection,
-        DispatchedProduce { asked, appends, remote: Vec::new(), _compressed: Vec::new() },
+        DispatchedProduce { pending, appends, remote: Vec::new(), _compressed: Vec::new() },
     );
     None
 }
@@ -163,11 +164,11 @@ pub(crate) struct Batch {
     pub(crate) refused: Option<ErrorCode>,
 }
 
-/// Dispatches any request: checks every batch and fixes its place, on this shard in the log itself, otherwise in the
-/// lane to its owner. `parse` checks the protocol's rules for the bytes of a batch, except its records.
+/// Dispatches any request: checks every batch and fixes its position, on this shard in the log itself, otherwise in the
+/// queue to its owner. `parse` checks the protocol's rules for the bytes of a batch, except its records.
 pub(crate) async fn dispatch<C: ProduceConnection>(
     connection: &Rc<C>,
-    mut asked: PendingProduce<C::Request>,
+    mut pending: PendingProduce<C::Request>,
     batches: Vec<Batch>,
     parse: impl Fn(&[u8]) -> Result<BatchHeader, ErrorCode>,
 ) {
@@ -180,7 +181,7 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
         let length = bytes.len();
         let request = match refused.map_or(route.as_ref().map_err(|error| *error), Err) {
             Ok(route) => {
-                check_whole(state, (&route.topic, asked.acks), at, bytes, &mut turn, &mut compressed, &parse).await
+                check_whole(state, (&route.topic, pending.acks), at, bytes, &mut turn, &mut compressed, &parse).await
             }
             Err(error) => Err(error),
         };
@@ -199,12 +200,12 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
             local = (indices, batches);
         } else {
             let (response, outcomes) = remote_oneshot::channel();
-            state.meter.hopped();
+            state.metrics.hopped();
             state.link(shard).dispatch(ProducePart { appends: batches, response });
             remote.push(RemoteAppend { indices, outcomes });
         }
     }
-    // This is the last step, because waiting for room on this shard must not hold up batches for other shards.
+    // This is the last step, because waiting for capacity on this shard must not hold up batches for other shards.
     for (index, batch) in local.0.into_iter().zip(owner::append(state, local.1).await) {
         if let Some(append) = appends.get_mut(index) {
             append.batch = batch;
@@ -212,10 +213,10 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
     }
     if remote.is_empty() {
         // The batches were copied, so the memory can be released.
-        asked.held.body = None;
+        pending.resources.body = None;
         compressed.clear();
     }
-    respond_when_produced(connection, DispatchedProduce { asked, appends, remote, _compressed: compressed });
+    respond_when_produced(connection, DispatchedProduce { pending, appends, remote, _compressed: compressed });
 }
 
 /// Checks a batch and its records. Returns the batch in the form in which it is appended. The check of a long batch
@@ -230,14 +231,14 @@ async fn check_whole(
     parse: &impl Fn(&[u8]) -> Result<BatchHeader, ErrorCode>,
 ) -> Result<AppendRequest, ErrorCode> {
     let mut header = check(state, topic, &batch, parse)?;
-    let inspected = state.inspecting.inspect(&header, &batch, turn).await.map_err(|error| refused(&error))?;
+    let inspected = state.inspectors.inspect(&header, &batch, turn).await.map_err(|error| refused(&error))?;
     // Only now are the records known to be valid, and their decompressed size to be within the limits.
     if let Some((codec, level)) = topic.config.rules().compression()
         && header.codec() != Ok(codec)
     {
         let made = recompressed(&header, &batch, codec, level).map_err(|error| refused(&error))?;
         // The new batch may be much larger than the old one, whose memory is granted already.
-        compressed.push(state.memory.body_at_once(made.len(), made.len()).ok_or(ErrorCode::Overloaded)?);
+        compressed.push(state.memory.try_reserve_body(made.len(), made.len()).ok_or(ErrorCode::Overloaded)?);
         header = check(state, topic, &made, parse)?;
         batch = made.into();
     }

@@ -45,7 +45,7 @@ pub(crate) struct PendingProduce<R> {
     pub(crate) acks: i8,
     /// Time at which the last byte was read.
     pub(crate) received: Instant,
-    pub(crate) held: RequestResources,
+    pub(crate) resources: RequestResources,
     pub(crate) request: R,
 }
 
@@ -98,7 +98,7 @@ pub(crate) struct RemoteAppend {
 
 /// A dispatched request.
 pub(crate) struct DispatchedProduce<R> {
-    pub(crate) asked: PendingProduce<R>,
+    pub(crate) pending: PendingProduce<R>,
     pub(crate) appends: Vec<PartitionAppend>,
     pub(crate) remote: Vec<RemoteAppend>,
     /// Memory of batches that were compressed again, until the other shards have them.
@@ -169,7 +169,7 @@ pub(crate) fn respond_when_produced<C: ProduceConnection>(
     let remote =
         request.remote.iter().flat_map(|remote| &remote.indices).filter_map(|index| request.appends.get(*index));
     let accepted = request.appends.iter().filter(|append| append.outcome().error.is_none()).chain(remote);
-    connection.move_to_bulk(&mut request.asked.held, accepted.map(|append| append.bytes).sum());
+    connection.move_to_bulk(&mut request.pending.resources, accepted.map(|append| append.bytes).sum());
     if let Some(queue) = connection.producing().push(request) {
         let connection = Rc::clone(connection);
         connection.state.shard.clone().spawn(async move { serve(&*connection, queue).await });
@@ -180,7 +180,7 @@ pub(crate) fn respond_when_produced<C: ProduceConnection>(
 async fn serve<C: ProduceConnection>(connection: &C, queue: usize) {
     let queues = connection.producing();
     while let Some(request) = queues.queues[queue].next().await {
-        let DispatchedProduce { mut asked, mut appends, remote, _compressed } = request;
+        let DispatchedProduce { mut pending, mut appends, remote, _compressed } = request;
         connection.rank_task();
         let state = &connection.state;
         owner::produced(state, &mut appends).await;
@@ -194,12 +194,13 @@ async fn serve<C: ProduceConnection>(connection: &C, queue: usize) {
                 }
             }
         }
-        let times = (asked.held.started, asked.received);
-        asked.held.committed = state.meter.produced(times, has_hopped, appends.iter().map(PartitionAppend::outcome));
+        let times = (pending.resources.started, pending.received);
+        pending.resources.committed =
+            state.metrics.produced(times, has_hopped, appends.iter().map(PartitionAppend::outcome));
         let refused = appends.iter().map(|append| append.outcome().error).find(|error| !error.is_none());
         match refused {
-            Some(error) if asked.acks == 0 => connection.fail(&ConnectionError::Unacknowledged(error)),
-            _ => connection.respond(asked, &appends),
+            Some(error) if pending.acks == 0 => connection.fail(&ConnectionError::Unacknowledged(error)),
+            _ => connection.respond(pending, &appends),
         }
         queues.give_back(appends);
     }

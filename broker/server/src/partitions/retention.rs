@@ -34,13 +34,13 @@ pub(crate) async fn keeper(state: Rc<ShardState>) {
 
 async fn look(state: &ShardState) {
     let image = state.topics.image();
-    let (mut expired, mut asked, mut changed) = (Vec::new(), 0_usize, 0);
+    let (mut expired, mut checked_count, mut changed) = (Vec::new(), 0_usize, 0);
     // Committed offsets are not subject to retention: their groups expire them.
     for topic in image.topics().filter(|topic| !topic.is_internal()) {
         let ours = |partition: &&_| state.topics.stores(partition);
         for partition in topic.partitions.iter().filter(ours) {
-            asked += 1;
-            if asked.is_multiple_of(limits::RETENTION_SLICE_COUNT) {
+            checked_count += 1;
+            if checked_count.is_multiple_of(limits::RETENTION_SLICE_COUNT) {
                 state.shard.yield_now().await;
             }
             let id = partition.partition_id;

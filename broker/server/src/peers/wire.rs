@@ -55,8 +55,8 @@ impl Wire {
     pub(crate) async fn receive(&mut self, bytes_max: usize) -> io::Result<Message> {
         let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
         while self.unread.len() < PEER_HEADER_BYTES {
-            let room = self.buffer_bytes - self.unread.len();
-            self.unread = self.socket.recv_some(mem::take(&mut self.unread), room).await?;
+            let free_bytes = self.buffer_bytes - self.unread.len();
+            self.unread = self.socket.recv_some(mem::take(&mut self.unread), free_bytes).await?;
         }
         let header = PeerHeader::parse(&self.unread[..PEER_HEADER_BYTES], bytes_max).map_err(invalid)?;
         self.unread.advance(PEER_HEADER_BYTES);

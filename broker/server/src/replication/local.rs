@@ -48,7 +48,7 @@ pub(crate) struct LocalReplica {
 /// Operations that a leader has accepted.
 pub(crate) struct PendingProposal {
     replica: Rc<LocalReplica>,
-    fate: Rc<ProposalOutcome>,
+    outcome: Rc<ProposalOutcome>,
     /// Replicas that must have the operations, if that is more than a majority.
     pub(crate) copies_min: usize,
 }
@@ -159,9 +159,9 @@ impl LocalReplica {
 
     fn send(&self, replica: &mut Replica, mut message: RaftMessage) {
         let (node, links) = (message.to.node(), self.links.borrow());
-        let has_room =
+        let has_capacity =
             |link: &Link| message.entries.is_empty() || link.queued_bytes() <= 2 * self.config.window_bytes_max;
-        let Some(link) = links.get(&node).filter(|link| link.is_up() && has_room(link)) else {
+        let Some(link) = links.get(&node).filter(|link| link.is_up() && has_capacity(link)) else {
             return replica.unreachable(node);
         };
         if let Some(snapshot) = &mut message.snapshot {
@@ -233,14 +233,14 @@ impl LocalReplica {
     }
 
     /// Returns whether the leader takes more operations now (rule G12).
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         self.state().has_capacity(self.proposals.borrow().open_bytes())
     }
 
-    /// Waits until there is room, or this replica does not lead. Fails without a majority that keeps up, because
+    /// Waits until there is capacity, or this replica does not lead. Fails without a majority that keeps up, because
     /// batches for other sets wait behind the caller. Cancel-safe.
-    pub(crate) async fn room(&self) -> Result<(), ErrorCode> {
-        while self.role() == Role::Leading && !self.has_room() {
+    pub(crate) async fn wait_for_capacity(&self) -> Result<(), ErrorCode> {
+        while self.role() == Role::Leading && !self.has_capacity() {
             if self.state().in_sync().count() <= self.state().members().voters.len() / 2
                 || self.proposals.borrow().is_stuck()
             {
@@ -276,12 +276,12 @@ impl LocalReplica {
             return Err(ErrorCode::NotLeader);
         }
         let written = write(self.proposals.borrow_mut().body())?;
-        let fate = self.proposals.borrow().newest(self.state().applied());
+        let outcome = self.proposals.borrow().newest(self.state().applied());
         if is_large {
             self.close_entry();
         }
         self.has_operations.notify_all();
-        Ok((written, PendingProposal { replica: Rc::clone(self), fate, copies_min: 0 }))
+        Ok((written, PendingProposal { replica: Rc::clone(self), outcome, copies_min: 0 }))
     }
 
     pub(super) fn close_entry(&self) {
@@ -300,16 +300,16 @@ impl PendingProposal {
     /// Waits until the operations are on the disks of a majority, and applied here. After an error, they may still be
     /// committed: by the next leader, or after a timeout by this one. Cancel-safe.
     pub(crate) async fn committed(self) -> Result<(), ErrorCode> {
-        self.fate.decided.wait().await;
+        self.outcome.decided.wait().await;
         let replica = self.replica;
-        let index = replica.proposals.borrow().outcome(&self.fate)?;
+        let index = replica.proposals.borrow().outcome(&self.outcome)?;
         let majority = replica.state().members().voters.len() / 2 + 1;
         while self.copies_min > majority && replica.state().copies(index) < self.copies_min {
             if replica.state().in_sync().count() < self.copies_min {
                 return Err(ErrorCode::NotEnoughReplicasAfterAppend);
             }
             // A leader counts as in sync although its own disk hangs.
-            if replica.proposals.borrow().is_overdue(&self.fate) {
+            if replica.proposals.borrow().is_overdue(&self.outcome) {
                 return Err(ErrorCode::RequestTimedOut);
             }
             replica.moved.notified().await;
@@ -320,6 +320,6 @@ impl PendingProposal {
 
 impl std::fmt::Debug for PendingProposal {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("PendingProposal").field("fate", &self.fate).finish_non_exhaustive()
+        f.debug_struct("PendingProposal").field("outcome", &self.outcome).finish_non_exhaustive()
     }
 }

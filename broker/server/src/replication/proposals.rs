@@ -21,7 +21,7 @@ const ENTRY_PAUSE: Duration = Duration::from_micros(250);
 /// Ticks after which the requests of an entry time out. Kafka's clients wait twice as long by default.
 const COMMIT_TICKS_MAX: u64 = 15_000 / TICK_MS;
 
-/// The fate of one entry.
+/// The outcome of one entry.
 #[derive(Debug, Default)]
 pub(crate) struct ProposalOutcome {
     /// The index at which the entry was applied. Stays `None` if the leader was deposed or the deadline passed before.
@@ -42,8 +42,8 @@ impl ProposalOutcome {
 pub(super) struct Proposals {
     open: Vec<u8>,
     buffers: Buffers,
-    open_fate: Rc<ProposalOutcome>,
-    /// Term, index and fate of each closed entry.
+    open_outcome: Rc<ProposalOutcome>,
+    /// Term, index and outcome of each closed entry.
     closed: VecDeque<(u64, u64, Rc<ProposalOutcome>)>,
     /// Time and size of the last closed entry.
     last: Option<(Instant, usize)>,
@@ -63,18 +63,18 @@ impl Proposals {
         &mut self.open
     }
 
-    /// Returns the fate of the newest operation, which is decided after all earlier ones.
+    /// Returns the outcome of the newest operation, which is decided after all earlier ones.
     pub(super) fn newest(&self, applied: u64) -> Rc<ProposalOutcome> {
         match self.closed.back() {
-            _ if !self.open.is_empty() => Rc::clone(&self.open_fate),
-            Some((_, _, fate)) => Rc::clone(fate),
+            _ if !self.open.is_empty() => Rc::clone(&self.open_outcome),
+            Some((_, _, outcome)) => Rc::clone(outcome),
             None => {
-                let fate = ProposalOutcome {
+                let outcome = ProposalOutcome {
                     deadline: Cell::new(Some(self.ticks + COMMIT_TICKS_MAX)),
                     ..ProposalOutcome::default()
                 };
-                fate.decide(Some(applied));
-                Rc::new(fate)
+                outcome.decide(Some(applied));
+                Rc::new(outcome)
             }
         }
     }
@@ -93,31 +93,35 @@ impl Proposals {
         }
         self.last = Some((now, body.len()));
         let (term, index) = propose(Payload::new(self.buffers.lend(body.into())));
-        self.open_fate.deadline.set(Some(self.ticks + COMMIT_TICKS_MAX));
-        self.closed.push_back((term, index, std::mem::take(&mut self.open_fate)));
+        self.open_outcome.deadline.set(Some(self.ticks + COMMIT_TICKS_MAX));
+        self.closed.push_back((term, index, std::mem::take(&mut self.open_outcome)));
     }
 
     /// Ends the waits for entries whose deadline is this tick. The entries stay, because they may still be committed.
     pub(super) fn tick(&mut self) {
         self.ticks += 1;
-        let overdue = self.closed.range(..self.closed.partition_point(|(.., fate)| self.is_overdue(fate)));
-        overdue.rev().take_while(|(.., fate)| !fate.decided.is_set()).for_each(|(.., fate)| fate.decide(None));
+        let overdue = self.closed.range(..self.closed.partition_point(|(.., outcome)| self.is_overdue(outcome)));
+        overdue
+            .rev()
+            .take_while(|(.., outcome)| !outcome.decided.is_set())
+            .for_each(|(.., outcome)| outcome.decide(None));
     }
 
-    pub(super) fn is_overdue(&self, fate: &ProposalOutcome) -> bool {
-        fate.deadline.get().is_some_and(|deadline| deadline <= self.ticks)
+    pub(super) fn is_overdue(&self, outcome: &ProposalOutcome) -> bool {
+        outcome.deadline.get().is_some_and(|deadline| deadline <= self.ticks)
     }
 
     /// Returns whether the oldest entry is overdue.
     pub(super) fn is_stuck(&self) -> bool {
-        self.closed.front().is_some_and(|(.., fate)| self.is_overdue(fate))
+        self.closed.front().is_some_and(|(.., outcome)| self.is_overdue(outcome))
     }
 
     /// Returns the index at which a decided entry was applied.
-    pub(super) fn outcome(&self, fate: &ProposalOutcome) -> Result<u64, ErrorCode> {
-        fate.index
+    pub(super) fn outcome(&self, outcome: &ProposalOutcome) -> Result<u64, ErrorCode> {
+        outcome
+            .index
             .get()
-            .ok_or_else(|| if self.is_overdue(fate) { ErrorCode::RequestTimedOut } else { ErrorCode::NotLeader })
+            .ok_or_else(|| if self.is_overdue(outcome) { ErrorCode::RequestTimedOut } else { ErrorCode::NotLeader })
     }
 
     /// Returns whether a closed entry up to `index` may still be applied in its term.
@@ -128,15 +132,15 @@ impl Proposals {
     /// Drops the open entry (rule G14).
     pub(super) fn abandon(&mut self) {
         self.open = Vec::new();
-        std::mem::take(&mut self.open_fate).decide(None);
+        std::mem::take(&mut self.open_outcome).decide(None);
     }
 
     /// Decides the entries that are applied in their own term, and those whose term is over (rule G15).
     pub(super) fn decide(&mut self, leads_in: Option<u64>, applied: u64) {
-        while let Some((term, index, fate)) =
+        while let Some((term, index, outcome)) =
             self.closed.pop_front_if(|(term, index, _)| Some(*term) != leads_in || *index <= applied)
         {
-            fate.decide((Some(term) == leads_in || Mutation::AckAfterLostTerm.is_active()).then_some(index));
+            outcome.decide((Some(term) == leads_in || Mutation::AckAfterLostTerm.is_active()).then_some(index));
         }
     }
 
@@ -144,7 +148,7 @@ impl Proposals {
     pub(super) fn assert_invariants(&self, replica: &Replica) {
         let role = replica.role();
         assert!(self.open.is_empty() || role == Role::Leading, "only a serving leader has an open entry (rule G14)");
-        assert!(!self.open_fate.decided.is_set(), "an entry is closed before it is decided");
+        assert!(!self.open_outcome.decided.is_set(), "an entry is closed before it is decided");
         let Some((oldest_term, oldest_index, oldest)) = self.closed.front() else { return };
         let (_, newest_index, newest) = &self.closed[self.closed.len() - 1];
         assert!(matches!(role, Role::Leading | Role::Elected), "only a leader has closed entries");

@@ -1,5 +1,5 @@
-//! The four tasks of a replica. Each waits for one thing, so that none holds up another: room in the journal, flushes,
-//! the state machine, and the clock of the open entry.
+//! The four tasks of a replica. Each waits for one thing, so that none holds up another: capacity in the journal,
+//! flushes, the state machine, and the clock of the open entry.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;

@@ -20,7 +20,8 @@ pub(crate) trait Callee: 'static {
     fn reached(&self, version: MetadataVersion) -> impl Future<Output = ()>;
 }
 
-/// A closure that starts the work of a call on the called shard. It returns the work if the lane must await it.
+/// A closure that starts the work of a call on the called shard. It returns the work if the task of the queue must
+/// await it.
 type StartFn<S> = Box<dyn FnOnce(Rc<S>) -> Option<LocalBoxFuture<'static, ()>> + Send>;
 
 /// A call that was not started yet.
@@ -45,8 +46,8 @@ impl<S: 'static> Call<S> {
         (Self(begin), result)
     }
 
-    /// Prepares a call whose work ends before the lane starts the next call. The work may yield, but must not wait. If
-    /// the caller has stopped waiting, the work does not start.
+    /// Prepares a call whose work ends before the task of the queue starts the next call. The work may yield, but must
+    /// not wait. If the caller has stopped waiting, the work does not start.
     pub(crate) fn in_turn<F>(work: impl FnOnce(Rc<S>) -> F + Send + 'static) -> PreparedCall<S, F::Output>
     where
         F: Future<Output: Send> + 'static,
@@ -85,8 +86,8 @@ impl<S> fmt::Debug for CallLink<S> {
 }
 
 impl<S: Callee> CallLink<S> {
-    /// Creates a link for `credit_count` unfinished calls. The mailbox needs room for as many calls from each shard, so
-    /// that it is never full.
+    /// Creates a link for `credit_count` unfinished calls. The mailbox needs capacity for as many calls from each
+    /// shard, so that it is never full.
     pub(crate) fn new(mailbox: Mailbox<Call<S>>, credit_count: usize) -> Self {
         Self { mailbox, credits: Semaphore::new(credit_count) }
     }

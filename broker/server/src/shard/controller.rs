@@ -1,4 +1,4 @@
-//! The metadata plane: propose -> committed -> apply, as one path. In a cluster, `cluster/proposing.rs` does the first
+//! The controller: propose -> committed -> apply, as one path. In a cluster, `cluster/proposing.rs` does the first
 //! two steps.
 //!
 //! Owns the node's metadata log and its current image. Lives on shard 0, in one task, so commands are handled one after
@@ -94,8 +94,8 @@ impl Controller {
             tracing::warn!(path = %cut.path.display(), position = cut.position, index = cut.index, detail = %cut.detail,
                 "torn tail of the metadata log discarded: this change was never acknowledged");
         }
-        if let Some(place) = &loaded.repaired {
-            tracing::error!(path = %place.path.display(), position = place.position, index = place.index, detail = %place.detail,
+        if let Some(damage) = &loaded.repaired {
+            tracing::error!(path = %damage.path.display(), position = damage.position, index = damage.index, detail = %damage.detail,
                 "metadata log repaired from its copy: nothing is lost; unless the machine has just crashed, check the \
                  disk");
         }
@@ -105,7 +105,7 @@ impl Controller {
         Ok(Self { log, node_defaults, image })
     }
 
-    /// Returns the metadata with all changes that the plane has applied.
+    /// Returns the metadata with all changes that the controller has applied.
     pub(crate) fn image(&self) -> &MetadataImage {
         &self.image
     }

@@ -1,11 +1,11 @@
-//! Requests to the metadata plane, and its responses. Data alone.
+//! Requests to the controller, and its responses. Data alone.
 
 use ouzel_broker_core::{Command, MetadataError, Record};
 use ouzel_protocol::{ErrorCode, MetadataVersion, TopicId};
 use ouzel_runtime::remote_oneshot::Sender;
 use ouzel_storage::StorageError;
 
-/// A request to the plane, from any shard.
+/// A request to the controller, from any shard.
 #[derive(Debug)]
 pub(crate) enum ControllerMessage {
     /// Changes the metadata by at most `CHANGE_COUNT_MAX` commands. The outcomes

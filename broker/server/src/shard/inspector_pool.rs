@@ -68,14 +68,14 @@ impl InspectorPool {
     }
 
     /// Begins to inspect the batches of one request within one slice.
-    pub(crate) fn at_once(&self) -> InlineInspector<'_> {
-        InlineInspector { inspecting: self, task: None, turn: Turn::default() }
+    pub(crate) fn inline(&self) -> InlineInspector<'_> {
+        InlineInspector { inspectors: self, task: None, turn: Turn::default() }
     }
 }
 
 /// Inspects the batches of one request that are read in the receive buffer.
 pub(crate) struct InlineInspector<'s> {
-    inspecting: &'s InspectorPool,
+    inspectors: &'s InspectorPool,
     task: Option<Task<'s>>,
     turn: Turn,
 }
@@ -89,10 +89,10 @@ impl InlineInspector<'_> {
         if !needs_keys && !Inspector::is_needed(header) {
             return Some(Inspection { newest_timestamp: header.max_timestamp, ..Inspection::default() });
         }
-        if header.codec() != Ok(Codec::None) && batch.len() > limits::INSPECTING_AT_ONCE_BYTES_MAX {
+        if header.codec() != Ok(Codec::None) && batch.len() > limits::INLINE_INSPECTION_BYTES_MAX {
             return None;
         }
-        let task = self.task.get_or_insert_with(|| Task::new(self.inspecting));
+        let task = self.task.get_or_insert_with(|| Task::new(self.inspectors));
         task.inspector.begin(header, batch, None).ok()?;
         let inspected = task.slice(batch, &mut self.turn).ok()??;
         (!self.turn.is_over).then_some(inspected)
@@ -128,14 +128,14 @@ impl Turn {
 
 /// The inspection of one batch.
 struct Task<'s> {
-    inspecting: &'s InspectorPool,
+    inspectors: &'s InspectorPool,
     inspector: Inspector,
 }
 
 impl<'s> Task<'s> {
-    fn new(inspecting: &'s InspectorPool) -> Self {
-        let inspector = inspecting.spare.borrow_mut().pop().unwrap_or_default();
-        Self { inspecting, inspector }
+    fn new(inspectors: &'s InspectorPool) -> Self {
+        let inspector = inspectors.spare.borrow_mut().pop().unwrap_or_default();
+        Self { inspectors, inspector }
     }
 
     /// Inspects records until the turn is over. Returns the findings after the last record.
@@ -143,7 +143,7 @@ impl<'s> Task<'s> {
         loop {
             let before = self.inspector.inspected_bytes();
             let inspected = self.inspector.step(batch)?;
-            turn.count(&self.inspecting.shard, self.inspector.inspected_bytes() - before);
+            turn.count(&self.inspectors.shard, self.inspector.inspected_bytes() - before);
             if inspected.is_some() {
                 return Ok(inspected);
             }
@@ -153,22 +153,22 @@ impl<'s> Task<'s> {
         }
     }
 
-    /// Takes a permit of `lane`. If the task has to wait for the permit, it gives its memory back and begins again.
-    async fn enter(&mut self, lane: &Semaphore, header: &BatchHeader, batch: &[u8]) -> Result<Permit, BatchError> {
-        if let Some(place) = lane.try_acquire(1) {
-            return Ok(place);
+    /// Takes a permit of `permits`. If the task has to wait for the permit, it gives its memory back and begins again.
+    async fn enter(&mut self, permits: &Semaphore, header: &BatchHeader, batch: &[u8]) -> Result<Permit, BatchError> {
+        if let Some(permit) = permits.try_acquire(1) {
+            return Ok(permit);
         }
         self.give_back();
-        let place = lane.acquire(1).await;
-        self.inspector = self.inspecting.spare.borrow_mut().pop().unwrap_or_default();
+        let permit = permits.acquire(1).await;
+        self.inspector = self.inspectors.spare.borrow_mut().pop().unwrap_or_default();
         self.inspector.begin(header, batch, None)?;
-        Ok(place)
+        Ok(permit)
     }
 
     fn give_back(&mut self) {
         let mut inspector = std::mem::take(&mut self.inspector);
         inspector.shrink();
-        let mut spare = self.inspecting.spare.borrow_mut();
+        let mut spare = self.inspectors.spare.borrow_mut();
         if spare.len() < limits::INSPECTING_COUNT_MAX {
             spare.push(inspector);
         }

@@ -73,16 +73,16 @@ impl ConnectionMemory {
 
     /// Grants memory for a whole body or for its next step. The permit counts the bytes that the body may have in
     /// total. `None` if the body would have to wait.
-    pub(crate) fn body_at_once(&self, arrived: usize, announced: usize) -> Option<Permit> {
+    pub(crate) fn try_reserve_body(&self, arrived: usize, announced: usize) -> Option<Permit> {
         let bytes = grant_bytes(&self.budget.bodies, arrived, announced);
-        let at_once = self.part_for(bytes).try_acquire(bytes);
-        if at_once.is_some() || bytes < announced {
-            return at_once;
+        let permit = self.part_for(bytes).try_acquire(bytes);
+        if permit.is_some() || bytes < announced {
+            return permit;
         }
         if arrived >= announced { self.whole_body_down_to(bytes, |_| 0) } else { self.whole_body(bytes) }
     }
 
-    /// Grants memory as [`body_at_once`](Self::body_at_once) does, but waits for it in line. Cancel-safe.
+    /// Grants memory as [`try_reserve_body`](Self::try_reserve_body) does, but waits for it in line. Cancel-safe.
     pub(crate) async fn body(&self, arrived: usize, announced: usize) -> Permit {
         let bytes = grant_bytes(&self.budget.bodies, arrived, announced);
         self.take(self.part_for(bytes), bytes).await
@@ -108,12 +108,12 @@ impl ConnectionMemory {
     }
 
     /// Grants memory for the records of a response, if it is free and no other request waits for it.
-    pub(crate) fn records_at_once(&self, bytes: usize) -> Option<Permit> {
+    pub(crate) fn try_reserve_records(&self, bytes: usize) -> Option<Permit> {
         self.records.try_acquire(bytes)
     }
 
     /// Grants memory for the records of a small response, from a part that larger ones cannot use.
-    pub(crate) fn small_records_at_once(&self) -> Option<Permit> {
+    pub(crate) fn try_reserve_small_records(&self) -> Option<Permit> {
         self.small_records.try_acquire(SMALL_RECORDS_BYTES.min(self.budget.small_record_bytes))
     }
 
@@ -256,12 +256,15 @@ mod tests {
     fn thousands_of_stalled_large_frames_leave_memory_for_smaller_requests() {
         for arrived in [1, 2 * KIB, 64 * KIB] {
             let memory = memory();
-            let stalled: Vec<Permit> = (0..2000).filter_map(|_| memory.body_at_once(arrived, 30 * MIB)).collect();
+            let stalled: Vec<Permit> = (0..2000).filter_map(|_| memory.try_reserve_body(arrived, 30 * MIB)).collect();
             assert!(stalled.iter().all(|permit| permit.count() <= 2 * MIB));
             for whole in [100, 10 * KIB, 64 * KIB] {
-                assert!(memory.body_at_once(whole, whole).is_some(), "{whole} bytes that are here, beside {arrived}");
+                assert!(
+                    memory.try_reserve_body(whole, whole).is_some(),
+                    "{whole} bytes that are here, beside {arrived}"
+                );
             }
-            assert!(memory.body_at_once(64 * KIB - 24, 900_000).is_some(), "a record of 900 kB, beside {arrived}");
+            assert!(memory.try_reserve_body(64 * KIB - 24, 900_000).is_some(), "a record of 900 kB, beside {arrived}");
             drop(stalled);
             assert_eq!(memory.used_bytes(), 0);
         }
@@ -270,8 +273,8 @@ mod tests {
     #[test]
     fn a_request_that_has_arrived_completely_may_use_the_reserved_half() {
         let memory = memory();
-        let begun: Vec<Permit> = (0..10_000).map_while(|_| memory.body_at_once(2 * KIB, 60 * KIB)).collect();
+        let begun: Vec<Permit> = (0..10_000).map_while(|_| memory.try_reserve_body(2 * KIB, 60 * KIB)).collect();
         assert!(begun.len() > 500, "{} bodies of 60 KiB", begun.len());
-        assert!(memory.body_at_once(60 * KIB, 60 * KIB).is_some());
+        assert!(memory.try_reserve_body(60 * KIB, 60 * KIB).is_some());
     }
 }

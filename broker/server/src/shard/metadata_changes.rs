@@ -1,4 +1,4 @@
-//! Changes the metadata for requests: proposes commands to the metadata plane and waits until every shard has applied
+//! Changes the metadata for requests: proposes commands to the controller and waits until every shard has applied
 //! them. Owns no state. Runs on any shard.
 
 use std::sync::Arc;
@@ -35,16 +35,21 @@ pub(crate) async fn propose_all(state: &ShardState, commands: Vec<Command>) -> V
             outcomes.extend((0..count).map(|_| refused(ErrorCode::ShuttingDown)));
             continue;
         }
-        match state.metadata_link().ask_plane(|response| ControllerMessage::Propose { commands: some, response }).await
+        match state
+            .metadata_link()
+            .ask_controller(|response| ControllerMessage::Propose { commands: some, response })
+            .await
         {
-            Ok(made) => outcomes.extend(made.into_iter().map(|outcome| outcome.map_err(|error| told(&error)))),
+            Ok(made) => {
+                outcomes.extend(made.into_iter().map(|outcome| outcome.map_err(|error| code_and_message(&error))))
+            }
             Err(_) => outcomes.extend((0..count).map(|_| refused(ErrorCode::ShardUnavailable))),
         }
     }
     outcomes
 }
 
-fn told(refusal: &ProposeError) -> (ErrorCode, String) {
+fn code_and_message(refusal: &ProposeError) -> (ErrorCode, String) {
     let code = match refusal {
         ProposeError::Refused(error) => error_map::of_metadata(error),
         ProposeError::Log(error) => error_map::of_metadata_log(error),
@@ -85,7 +90,7 @@ pub(crate) async fn create_with_defaults(state: &ShardState, name: &str) -> Resu
 /// Waits until this shard has applied the newest committed version.
 pub(crate) async fn refresh(state: &ShardState) {
     let newest: Result<MetadataVersion, _> =
-        state.metadata_link().ask_plane(|response| ControllerMessage::Newest { response }).await;
+        state.metadata_link().ask_controller(|response| ControllerMessage::Newest { response }).await;
     if let Ok(version) = newest {
         state.topics.reached(version).await;
     }

@@ -27,7 +27,7 @@ pub enum Stage {
     Queue,
     /// The same for a batch that was sent to another shard.
     Hop,
-    /// Until the batch had its place in the log.
+    /// Until the batch had its position in the log.
     Append,
     /// Until the batch reached its durability level: the journal was written and, at level `disk`, synced.
     Commit,
@@ -94,8 +94,8 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    fn of_api(&self, asked: RequestKind) -> Option<&ApiMetrics> {
-        match asked {
+    fn api_metrics(&self, kind: RequestKind) -> Option<&ApiMetrics> {
+        match kind {
             RequestKind::Native(api) => self.native.get(Api::ALL.iter().position(|known| *known == api)?),
             RequestKind::Kafka(key) => self.kafka.get(ApiKey::ALL.binary_search(&key).ok()?),
         }
@@ -109,9 +109,9 @@ impl Metrics {
     }
 
     /// Counts a request. Call it once the API key is parsed.
-    pub(crate) fn taken(&self, asked: RequestKind) {
-        if let Some(of_api) = self.of_api(asked) {
-            add(&of_api.taken, 1);
+    pub(crate) fn taken(&self, kind: RequestKind) {
+        if let Some(api_metrics) = self.api_metrics(kind) {
+            add(&api_metrics.taken, 1);
         }
     }
 
@@ -124,9 +124,9 @@ impl Metrics {
     }
 
     /// Counts a request whose response the kernel has accepted, and measures its duration.
-    pub(crate) fn responded(&self, asked: RequestKind, started: Instant, committed: Option<Instant>, now: Instant) {
-        if let Some(of_api) = self.of_api(asked) {
-            of_api.responded.time(started, now);
+    pub(crate) fn responded(&self, kind: RequestKind, started: Instant, committed: Option<Instant>, now: Instant) {
+        if let Some(api_metrics) = self.api_metrics(kind) {
+            api_metrics.responded.time(started, now);
         }
         if let Some(committed) = committed {
             self.stage(Stage::Reply, committed, now);
@@ -217,7 +217,7 @@ impl Metrics {
         add(&self.connections_refused, 1);
     }
 
-    fn of_apis(&self) -> impl Iterator<Item = (RequestKind, &ApiMetrics)> {
+    fn by_api(&self) -> impl Iterator<Item = (RequestKind, &ApiMetrics)> {
         let native = Api::ALL.iter().map(|api| RequestKind::Native(*api)).zip(&self.native);
         native.chain(ApiKey::ALL.iter().map(|key| RequestKind::Kafka(*key)).zip(&self.kafka))
     }
@@ -225,18 +225,20 @@ impl Metrics {
     /// Returns the requests since the start by API. An API that both protocols have is one counter.
     pub(crate) fn request_counts(&self) -> BTreeMap<String, u64> {
         let mut counts = BTreeMap::new();
-        for (asked, of_api) in self.of_apis().filter(|(_, of_api)| of_api.taken.get() > 0) {
-            let name = format!("{}{}", counters::REQUESTS_PREFIX, asked.name().to_ascii_lowercase());
-            *counts.entry(name).or_default() += of_api.taken.get();
+        for (kind, api_metrics) in self.by_api().filter(|(_, api_metrics)| api_metrics.taken.get() > 0) {
+            let name = format!("{}{}", counters::REQUESTS_PREFIX, kind.name().to_ascii_lowercase());
+            *counts.entry(name).or_default() += api_metrics.taken.get();
         }
         counts
     }
 
     /// Returns a copy of all counters except those by topic.
-    pub(crate) fn measures(&self) -> MetricsSnapshot {
-        let asked = self.of_apis().filter(|(_, of_api)| of_api.taken.get() > 0);
+    pub(crate) fn snapshot(&self) -> MetricsSnapshot {
+        let kind = self.by_api().filter(|(_, api_metrics)| api_metrics.taken.get() > 0);
         MetricsSnapshot {
-            apis: asked.map(|(asked, of_api)| (asked, of_api.taken.get(), of_api.responded.counts())).collect(),
+            apis: kind
+                .map(|(kind, api_metrics)| (kind, api_metrics.taken.get(), api_metrics.responded.counts()))
+                .collect(),
             stages: self.stages.each_ref().map(Histogram::counts),
             protocols: self.protocols.each_ref().map(Cell::get),
             hops: self.hops.get(),
@@ -282,43 +284,43 @@ mod tests {
 
     #[test]
     fn requests_of_both_protocols_are_one_counter() {
-        let meter = Metrics::default();
-        for asked in Api::ALL.iter().map(|api| RequestKind::Native(*api)).chain([RequestKind::Native(Api::Produce)]) {
-            meter.taken(asked);
+        let metrics = Metrics::default();
+        for kind in Api::ALL.iter().map(|api| RequestKind::Native(*api)).chain([RequestKind::Native(Api::Produce)]) {
+            metrics.taken(kind);
         }
-        ApiKey::ALL.iter().for_each(|key| meter.taken(RequestKind::Kafka(*key)));
-        let counted = meter.request_counts();
+        ApiKey::ALL.iter().for_each(|key| metrics.taken(RequestKind::Kafka(*key)));
+        let counted = metrics.request_counts();
         assert_eq!(counted.get("requests.produce"), Some(&3));
         assert_eq!((counted.get("requests.hello"), counted.get("requests.createtopics")), (Some(&1), Some(&1)));
-        let apis = meter.measures().apis;
+        let apis = metrics.snapshot().apis;
         assert_eq!(apis.len(), Api::ALL.len() + ApiKey::ALL.len());
-        assert!(apis.iter().all(|(asked, taken, _)| *taken == 1 || *asked == RequestKind::Native(Api::Produce)));
+        assert!(apis.iter().all(|(kind, taken, _)| *taken == 1 || *kind == RequestKind::Native(Api::Produce)));
     }
 
     #[test]
     fn the_read_counter_of_a_deleted_topic_is_removed() {
-        let meter = Metrics::default();
-        meter.read(TopicId(1), 10);
-        meter.read(TopicId(2), 20);
-        meter.read(TopicId(1), 5);
-        assert_eq!(meter.read_bytes(None, 1), [(TopicId(1), 15)]);
-        assert_eq!(meter.read_bytes(Some(TopicId(1)), 2), [(TopicId(2), 20)]);
-        meter.forget_topic(TopicId(2));
-        assert_eq!(meter.read_bytes(None, 2), [(TopicId(1), 15)]);
+        let metrics = Metrics::default();
+        metrics.read(TopicId(1), 10);
+        metrics.read(TopicId(2), 20);
+        metrics.read(TopicId(1), 5);
+        assert_eq!(metrics.read_bytes(None, 1), [(TopicId(1), 15)]);
+        assert_eq!(metrics.read_bytes(Some(TopicId(1)), 2), [(TopicId(2), 20)]);
+        metrics.forget_topic(TopicId(2));
+        assert_eq!(metrics.read_bytes(None, 2), [(TopicId(1), 15)]);
     }
 
     #[test]
     fn a_sum_never_falls_when_topics_are_removed() {
-        let meter = Metrics::default();
-        assert_eq!(meter.others([10, 1, 0]), [10, 1, 0]);
-        assert_eq!(meter.others([30, 3, 5]), [30, 3, 5]);
-        assert_eq!(meter.others([12, 0, 5]), [30, 3, 5]);
-        assert_eq!(meter.others([13, 2, 6]), [31, 5, 6]);
+        let metrics = Metrics::default();
+        assert_eq!(metrics.others([10, 1, 0]), [10, 1, 0]);
+        assert_eq!(metrics.others([30, 3, 5]), [30, 3, 5]);
+        assert_eq!(metrics.others([12, 0, 5]), [30, 3, 5]);
+        assert_eq!(metrics.others([13, 2, 6]), [31, 5, 6]);
     }
 
     #[test]
     fn the_stages_of_an_acknowledgement_are_those_of_its_slowest_batch_and_add_up() {
-        let meter = Metrics::default();
+        let metrics = Metrics::default();
         let at = Instant::from_nanos;
         let outcome = |taken, appended, committed| AppendOutcome {
             times: AppendTimes { taken: at(taken), appended: at(appended), committed: at(committed) },
@@ -329,14 +331,14 @@ mod tests {
             outcome(400, 700, 5000),
             AppendOutcome::refused(ErrorCode::MessageTooLarge, at(9000)),
         ];
-        let committed = meter.produced((at(100), at(200)), true, outcomes.iter());
+        let committed = metrics.produced((at(100), at(200)), true, outcomes.iter());
         assert_eq!(committed, Some(at(5000)));
-        meter.responded(RequestKind::Native(Api::Produce), at(100), committed, at(5500));
-        let MetricsSnapshot { stages, refused, apis, .. } = meter.measures();
+        metrics.responded(RequestKind::Native(Api::Produce), at(100), committed, at(5500));
+        let MetricsSnapshot { stages, refused, apis, .. } = metrics.snapshot();
         assert_eq!(stages.each_ref().map(|stage| stage.sum), [100, 0, 200, 300, 4300, 500]);
         assert_eq!(refused, [(ErrorCode::MessageTooLarge as u16, 1)]);
         assert!(apis.is_empty(), "an api shows once it was asked for");
         let nothing = [AppendOutcome::refused(ErrorCode::MessageTooLarge, at(0))];
-        assert_eq!(meter.produced((at(0), at(0)), false, nothing.iter()), None);
+        assert_eq!(metrics.produced((at(0), at(0)), false, nothing.iter()), None);
     }
 }

@@ -1,15 +1,15 @@
-//! The lanes between shards: the senders to every shard. The senders live on the calling shard, the inboxes on the
+//! The queues between shards: the senders to every shard. The senders live on the calling shard, the inboxes on the
 //! called one.
 //!
-//! Separate lanes ensure that no kind of message starves another. There are four: produce (in order, one message a
+//! Separate queues ensure that no kind of message starves another. There are four: produce (in order, one message a
 //! turn), short calls, calls that wait for new records, and metadata. A call holds one of the sender's credits until
 //! its result is back, so queues never overflow (rule T2). Calls have one direction only: connection -> owner,
-//! connection -> metadata plane -> every shard. No lane waits for the lane that feeds it. Groups and the admin server
-//! have lanes of their own, which `node/lifecycle.rs` opens.
+//! connection -> controller -> every shard. No queue waits for the queue that feeds it. Groups and the admin server
+//! have queues of their own, which `node/lifecycle.rs` opens.
 //!
 //! Work for another shard is a closure (`calls.rs`). Four messages are typed instead, each for a reason:
 //! - [`ProduceMessage`] carries all batches of one turn, without a closure and a task for each.
-//! - [`ControllerMessage`] is data, so that the metadata plane can make all waiting proposals durable together.
+//! - [`ControllerMessage`] is data, so that the controller can make all waiting proposals durable together.
 //! - [`MetadataUpdate`] is handled with the groups, which this layer may not name in a closure.
 //! - The steps of a start (`node/lifecycle.rs`) arrive before the state exists that a closure would get.
 
@@ -65,7 +65,7 @@ pub(crate) struct ShardAddress {
     /// New versions of the metadata.
     pub publish: Mailbox<MetadataUpdate>,
     /// Only the inbox of shard 0 is read.
-    pub plane: Mailbox<ControllerMessage>,
+    pub controller: Mailbox<ControllerMessage>,
 }
 
 /// The inboxes of one shard, which it keeps for itself.
@@ -76,27 +76,27 @@ pub(crate) struct ShardInboxes {
     pub(crate) parked: Inbox<Call<ShardState>>,
     /// New versions of the metadata.
     pub publish: Inbox<MetadataUpdate>,
-    /// Requests to the metadata plane.
-    pub plane: Inbox<ControllerMessage>,
+    /// Requests to the controller.
+    pub controller: Inbox<ControllerMessage>,
 }
 
-/// Creates the lanes to `shard`, for a node with this many shards.
+/// Creates the queues to `shard`, for a node with this many shards.
 pub(crate) fn open(shard: &Shard, shards: u16) -> (ShardAddress, ShardInboxes) {
     let shard_count = usize::from(shards);
-    let (produce, produce_inbox) = shard.mailbox(limits::PRODUCE_LANE_COUNT_MAX);
-    // There is room for every credit of every shard, so a sender that holds a credit never finds the queue full.
+    let (produce, produce_inbox) = shard.mailbox(limits::PRODUCE_QUEUE_COUNT_MAX);
+    // There is capacity for every credit of every shard, so a sender that holds a credit never finds the queue full.
     let (requests, requests_inbox) = shard.mailbox(limits::REQUEST_CREDIT_COUNT * shard_count);
     let (parked, parked_inbox) = shard.mailbox(limits::PARKED_CREDIT_COUNT * shard_count);
     let (publish, publish_inbox) = shard.mailbox(limits::PUBLISH_COUNT_MAX);
-    let (plane, plane_inbox) = shard.mailbox(limits::PLANE_COUNT_MAX);
+    let (controller, controller_inbox) = shard.mailbox(limits::CONTROLLER_QUEUE_COUNT_MAX);
     (
-        ShardAddress { produce, requests, parked, publish, plane },
+        ShardAddress { produce, requests, parked, publish, controller },
         ShardInboxes {
             produce: produce_inbox,
             requests: requests_inbox,
             parked: parked_inbox,
             publish: publish_inbox,
-            plane: plane_inbox,
+            controller: controller_inbox,
         },
     )
 }
@@ -104,13 +104,13 @@ pub(crate) fn open(shard: &Shard, shards: u16) -> (ShardAddress, ShardInboxes) {
 /// The link from one shard to one other, or to itself.
 #[derive(Debug)]
 pub(crate) struct ShardLink {
-    /// Lane for short calls about partitions.
+    /// Queue for short calls about partitions.
     pub requests: CallLink<ShardState>,
-    /// Lane for long polls. A call ends when a partition has new records, or at the deadline of a fetch.
+    /// Queue for long polls. A call ends when a partition has new records, or at the deadline of a fetch.
     pub(crate) parked: CallLink<ShardState>,
     produce: Mailbox<ProduceMessage>,
     publish: Mailbox<MetadataUpdate>,
-    plane: Mailbox<ControllerMessage>,
+    controller: Mailbox<ControllerMessage>,
     outbox: RefCell<Vec<ProducePart>>,
     /// Set when the other shard does not run any more.
     is_gone: Cell<bool>,
@@ -124,15 +124,15 @@ impl ShardLink {
             parked: CallLink::new(address.parked, limits::PARKED_CREDIT_COUNT),
             produce: address.produce,
             publish: address.publish,
-            plane: address.plane,
+            controller: address.controller,
             outbox: RefCell::default(),
             is_gone: Cell::new(false),
             outbox_filled: Notify::new(),
         }
     }
 
-    /// Queues a part behind all earlier ones. Its place among them is fixed when this returns. If the other shard has
-    /// ended, the part is dropped, and the task that waits for its result gets an error.
+    /// Queues a part behind all earlier ones. Its position among them is fixed when this returns. If the other shard
+    /// has ended, the part is dropped, and the task that waits for its result gets an error.
     pub(crate) fn dispatch(&self, part: ProducePart) {
         if self.is_gone.get() {
             return;
@@ -174,14 +174,14 @@ impl ShardLink {
         outcome.await.map_err(|_| ShardGone)
     }
 
-    /// Sends a message to the metadata plane and waits for the response. Works only on the link to shard 0. The
+    /// Sends a message to the controller and waits for the response. Works only on the link to shard 0. The
     /// response to a proposal is sent once every shard has applied the change.
-    pub(crate) async fn ask_plane<R: Send>(
+    pub(crate) async fn ask_controller<R: Send>(
         &self,
         question: impl FnOnce(Sender<R>) -> ControllerMessage,
     ) -> Result<R, ShardGone> {
         let (response, outcome) = remote_oneshot::channel();
-        self.plane.send_wait(question(response)).await.map_err(|_| ShardGone)?;
+        self.controller.send_wait(question(response)).await.map_err(|_| ShardGone)?;
         outcome.await.map_err(|_| ShardGone)
     }
 }

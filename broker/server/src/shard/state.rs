@@ -64,7 +64,7 @@ pub(crate) struct ShardState {
     /// Limits the fetches of this shard's connections that hold memory while they read from disk, here or on other
     /// shards.
     pub(crate) disk_readers: Semaphore,
-    pub(crate) inspecting: InspectorPool,
+    pub(crate) inspectors: InspectorPool,
     /// Limits the requests for descriptions that are handled at once.
     pub describing: Semaphore,
     /// Limits the requests for administrative changes. They may wait for other nodes, so they have their own permits.
@@ -74,7 +74,7 @@ pub(crate) struct ShardState {
     /// Time at which this state was created.
     pub serving_since: Instant,
     /// Counters since `serving_since`.
-    pub meter: Metrics,
+    pub metrics: Metrics,
     requests_in_flight: Cell<usize>,
     idle: Notify,
     /// Limits the log lines about single connections.
@@ -103,12 +103,12 @@ impl ShardState {
             memory: ConnectionMemory::new(budget),
             spare_bodies: SpareBodies::default(),
             disk_readers: Semaphore::new(limits::DISK_READER_COUNT_MAX),
-            inspecting: InspectorPool::new(shard),
+            inspectors: InspectorPool::new(shard),
             describing: Semaphore::new(limits::DESCRIBING_COUNT_MAX),
             changing: Semaphore::new(limits::CHANGING_COUNT_MAX),
             stopping: Event::new(),
             serving_since: shard.now(),
-            meter: Metrics::default(),
+            metrics: Metrics::default(),
             requests_in_flight: Cell::new(0),
             idle: Notify::new(),
             lines: ConnectionLines::default(),
@@ -143,7 +143,7 @@ impl ShardState {
         self.topics.image().cluster_id().expect("a start names the cluster before it serves")
     }
 
-    /// Returns the link to shard 0, which runs the metadata plane.
+    /// Returns the link to shard 0, which runs the controller.
     pub(crate) fn metadata_link(&self) -> &ShardLink {
         self.link(ShardIndex(0))
     }

@@ -57,11 +57,11 @@ pub(crate) fn describe(state: &ShardState) -> ShardStatus {
         (counters::CACHE_BYTES, stats.cache_bytes),
         (counters::RESERVE_BYTES, stats.reserve_bytes),
         (counters::PARTITIONS, stats.partitions),
-        (counters::CONNECTIONS, state.meter.open_connection_count()),
+        (counters::CONNECTIONS, state.metrics.open_connection_count()),
         (counters::CONNECTION_BYTES, state.memory.used_bytes() as u64),
         (counters::REQUESTS_IN_FLIGHT, state.request_in_flight_count() as u64),
     ];
-    let mut counters = state.meter.request_counts();
+    let mut counters = state.metrics.request_counts();
     counters.extend(named.map(|(name, value)| (name.to_owned(), value)));
     ShardStatus { state: word, reason, counters }
 }

@@ -2,7 +2,7 @@
 //! partitions to apply the next one.
 //!
 //! Owns the published image of this shard. Never changes metadata and never decides placement. Lives on every shard.
-//! The metadata plane on shard 0 sends it one version after another through the publish lane.
+//! The controller on shard 0 sends it one version after another through the publish queue.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -97,7 +97,7 @@ impl TopicTable {
         self.image.borrow().version()
     }
 
-    /// Waits until this shard has applied `version`. That version is already on its way: the metadata plane sends it to
+    /// Waits until this shard has applied `version`. That version is already on its way: the controller sends it to
     /// every shard.
     pub(crate) async fn reached(&self, version: MetadataVersion) {
         self.until(|| self.version() >= version).await;

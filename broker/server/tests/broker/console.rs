@@ -31,14 +31,14 @@ fn start(data_dir: &Path) -> (RunningBroker, SocketAddr) {
     (broker, admin)
 }
 
-fn records(admin: SocketAddr, place: &str, query: &str) -> HttpResponse {
-    let path = format!("/api/v1/topics/{}/records?{query}", place.replace(' ', "/partitions/"));
+fn records(admin: SocketAddr, location: &str, query: &str) -> HttpResponse {
+    let path = format!("/api/v1/topics/{}/records?{query}", location.replace(' ', "/partitions/"));
     http::own_page(admin, "GET", &path, "")
 }
 
-fn shown(admin: SocketAddr, place: &str, query: &str) -> Value {
-    let response = records(admin, place, query);
-    assert_eq!(response.status, 200, "{place}?{query}: {}", response.body);
+fn shown(admin: SocketAddr, location: &str, query: &str) -> Value {
+    let response = records(admin, location, query);
+    assert_eq!(response.status, 200, "{location}?{query}: {}", response.body);
     response.json()
 }
 
@@ -253,7 +253,7 @@ fn records_are_read_from_an_offset_or_a_time_and_page_by_page() {
     let end = shown(admin, "orders 1", "offset=100");
     assert_eq!((offsets(&end), marks(&end)), (vec![], [0, 100, 100]));
     assert_eq!(marks(&shown(admin, "orders 0", "from=latest")), [0, 0, 0]);
-    for (place, query, status) in [
+    for (location, query, status) in [
         ("orders 1", "offset=101", 400),
         ("orders 1", "offset=-1", 400),
         ("orders 1", "limit=501", 400),
@@ -262,8 +262,8 @@ fn records_are_read_from_an_offset_or_a_time_and_page_by_page() {
         ("orders 2", "", 404),
         ("nothing 0", "", 404),
     ] {
-        let refused = records(admin, place, query);
-        assert_eq!(refused.status, status, "{place}?{query}: {}", refused.body);
+        let refused = records(admin, location, query);
+        assert_eq!(refused.status, status, "{location}?{query}: {}", refused.body);
         assert!(refused.json()["what"].is_string() && refused.json()["why"].is_string(), "{}", refused.body);
     }
 }

@@ -142,11 +142,11 @@ async fn a_second_member_takes_its_share_and_gives_it_back_when_it_leaves() {
     let client = connect(&broker).await;
     create(&client, "orders", 4).await;
     produce(&client, "orders", 4, 0..40).await;
-    let told = RecordingListener::default();
+    let listener = RecordingListener::default();
     let mut one = client.group_consumer(config("g")).expect("a member");
-    one.set_listener(told.clone());
+    one.set_listener(listener.clone());
     assert_eq!(values(&mut one, 40).await, (0..40).collect());
-    assert_eq!(told.take(), [("assigned", vec![0, 1, 2, 3])]);
+    assert_eq!(listener.take(), [("assigned", vec![0, 1, 2, 3])]);
 
     // The first member commits its position before it gives partitions back, so the second one reads none of these
     // records again.
@@ -154,7 +154,7 @@ async fn a_second_member_takes_its_share_and_gives_it_back_when_it_leaves() {
     until(&mut [&mut one, &mut two], |members| members.iter().all(|member| numbers(member).len() == 2)).await;
     let all: BTreeSet<u32> = [numbers(&one), numbers(&two)].concat().into_iter().collect();
     assert_eq!(all, (0..4).collect());
-    assert_eq!(told.take(), [("revoked", numbers(&two))]);
+    assert_eq!(listener.take(), [("revoked", numbers(&two))]);
     produce(&client, "orders", 4, 40..80).await;
     let (of_one, of_two) = (values(&mut one, 20).await, values(&mut two, 20).await);
     assert_eq!(of_one.union(&of_two).copied().collect::<BTreeSet<_>>(), (40..80).collect());
@@ -162,11 +162,11 @@ async fn a_second_member_takes_its_share_and_gives_it_back_when_it_leaves() {
     let of_second = numbers(&two);
     two.close().await.expect("it leaves");
     until(&mut [&mut one], |members| numbers(members[0]).len() == 4).await;
-    assert_eq!(told.take(), [("assigned", of_second)]);
+    assert_eq!(listener.take(), [("assigned", of_second)]);
     produce(&client, "orders", 4, 80..120).await;
     assert_eq!(values(&mut one, 40).await, (80..120).collect());
     one.close().await.expect("it leaves");
-    assert_eq!(told.take(), [("revoked", vec![0, 1, 2, 3])]);
+    assert_eq!(listener.take(), [("revoked", vec![0, 1, 2, 3])]);
     let described = client.admin().describe_group("g").await.expect("a group");
     assert_eq!((described.state.as_str(), described.members.len()), ("Empty", 0));
     broker.stop().expect("a clean stop");
@@ -278,16 +278,16 @@ async fn a_fenced_member_loses_its_partitions_and_rejoins() {
     let client = connect(&broker).await;
     create(&client, "orders", 2).await;
     produce(&client, "orders", 2, 0..10).await;
-    let told = RecordingListener::default();
+    let listener = RecordingListener::default();
     let mut one = client.group_consumer(config("g")).expect("a member");
-    one.set_listener(told.clone());
+    one.set_listener(listener.clone());
     values(&mut one, 10).await;
     one.commit().await.expect("committed");
     let before = one.committer();
-    assert_eq!(told.take(), [("assigned", vec![0, 1])]);
+    assert_eq!(listener.take(), [("assigned", vec![0, 1])]);
     throw_out(&broker, "g", one.member_id()).await;
-    until(&mut [&mut one], |_| told.0.lock().expect("a list").len() == 2).await;
-    assert_eq!(told.take(), [("lost", vec![0, 1]), ("assigned", vec![0, 1])]);
+    until(&mut [&mut one], |_| listener.0.lock().expect("a list").len() == 2).await;
+    assert_eq!(listener.take(), [("lost", vec![0, 1]), ("assigned", vec![0, 1])]);
     let late = before.commit(&[(TopicPartition::new("orders", PartitionIndex(0)), Offset(1))]).await;
     assert_eq!(late.expect_err("of another life").code(), Some(ErrorCode::UnknownMemberId));
     produce(&client, "orders", 2, 10..20).await;
@@ -331,19 +331,19 @@ async fn a_member_that_stops_polling_leaves_and_rejoins_on_its_next_poll() {
     let client = connect(&broker).await;
     create(&client, "orders", 2).await;
     produce(&client, "orders", 2, 0..10).await;
-    let told = RecordingListener::default();
+    let listener = RecordingListener::default();
     let impatient = GroupConsumerConfig { poll_interval_max: Duration::from_millis(300), ..config("g") };
     let mut one = client.group_consumer(impatient).expect("a member");
-    one.set_listener(told.clone());
+    one.set_listener(listener.clone());
     values(&mut one, 10).await;
     one.commit().await.expect("committed");
     let mut two = client.group_consumer(config("g")).expect("a member");
     // The first member does not poll within its `poll_interval_max`, so it loses its partitions.
     until(&mut [&mut two], |members| numbers(members[0]).len() == 2).await;
-    assert_eq!(told.take(), [("assigned", vec![0, 1])], "it is told when it asks");
+    assert_eq!(listener.take(), [("assigned", vec![0, 1])], "it is told when it asks");
     two.close().await.expect("it leaves");
-    until(&mut [&mut one], |_| told.0.lock().expect("a list").len() == 2).await;
-    assert_eq!(told.take(), [("lost", vec![0, 1]), ("assigned", vec![0, 1])]);
+    until(&mut [&mut one], |_| listener.0.lock().expect("a list").len() == 2).await;
+    assert_eq!(listener.take(), [("lost", vec![0, 1]), ("assigned", vec![0, 1])]);
     broker.stop().expect("a clean stop");
 }
 
@@ -376,9 +376,9 @@ async fn a_member_waits_for_a_restarting_broker_and_continues() {
     let client = connect(&broker).await;
     create(&client, "orders", 2).await;
     produce(&client, "orders", 2, 0..10).await;
-    let told = RecordingListener::default();
+    let listener = RecordingListener::default();
     let mut one = client.group_consumer(config("g")).expect("a member");
-    one.set_listener(told.clone());
+    one.set_listener(listener.clone());
     values(&mut one, 10).await;
     drop(broker);
     let committing = tokio::spawn({
@@ -390,7 +390,7 @@ async fn a_member_waits_for_a_restarting_broker_and_continues() {
     produce(&client, "orders", 2, 10..20).await;
     assert_eq!(values(&mut one, 10).await, (10..20).collect());
     one.commit().await.expect("committed");
-    assert_eq!(told.take(), [("assigned", vec![0, 1])], "it is still the same member");
+    assert_eq!(listener.take(), [("assigned", vec![0, 1])], "it is still the same member");
     broker.stop().expect("a clean stop");
 }
 

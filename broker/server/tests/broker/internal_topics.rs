@@ -17,8 +17,8 @@ const OFFSETS: &str = "__consumer_offsets";
 
 /// Finds a coordinator, which creates `__consumer_offsets`.
 fn find(client: &mut KafkaClient) {
-    let asked = FindCoordinatorRequest { coordinator_keys: ["any"].into_iter().collect(), ..Default::default() };
-    let response = client.ask(4, &asked);
+    let request = FindCoordinatorRequest { coordinator_keys: ["any"].into_iter().collect(), ..Default::default() };
+    let response = client.ask(4, &request);
     let result = response.decode::<FindCoordinatorResponse<'_>>().coordinators.iter().next().expect("one coordinator");
     assert_eq!(result.error_code, KafkaError::NONE);
 }
@@ -104,8 +104,8 @@ fn clients_cannot_write_to_the_offsets_topic_or_delete_its_records() {
     for partition_index in [0, 1] {
         let partition = DeleteRecordsPartition { partition_index, offset: -1 };
         let topic = DeleteRecordsTopic { name: OFFSETS, partitions: [partition].into_iter().collect() };
-        let asked = DeleteRecordsRequest { topics: [topic].into_iter().collect(), timeout_ms: 1000 };
-        let response = client.ask(2, &asked);
+        let request = DeleteRecordsRequest { topics: [topic].into_iter().collect(), timeout_ms: 1000 };
+        let response = client.ask(2, &request);
         let topic = response.decode::<DeleteRecordsResponse<'_>>().topics.iter().next().expect("one topic");
         let result = topic.partitions.iter().next().expect("one partition");
         assert_eq!(result.error_code, KafkaError::INVALID_TOPIC_EXCEPTION);

@@ -17,8 +17,8 @@ use crate::support::{self, Client, directory, ends};
 fn list_offset(client: &mut KafkaClient, version: i16, topic: &str, timestamp: i64) -> (KafkaError, i64, i64) {
     let partition = ListOffsetsPartition { partition_index: 0, timestamp, ..ListOffsetsPartition::default() };
     let topic = ListOffsetsTopic { name: topic, partitions: [partition].into_iter().collect() };
-    let asked = ListOffsetsRequest { replica_id: -1, topics: [topic].into_iter().collect(), ..Default::default() };
-    let response = client.ask(version, &asked);
+    let request = ListOffsetsRequest { replica_id: -1, topics: [topic].into_iter().collect(), ..Default::default() };
+    let response = client.ask(version, &request);
     let topic = response.decode::<ListOffsetsResponse<'_>>().topics.iter().next().expect("one topic");
     let result = topic.partitions.iter().next().expect("one partition");
     (result.error_code, result.offset, result.timestamp)
@@ -30,8 +30,8 @@ fn every_version_of_api_versions_gets_a_response() {
     let broker = start(dir.path(), 1);
     let mut client = KafkaClient::connect(&broker);
     for version in 0..=4 {
-        let asked = ApiVersionsRequest { client_software_name: "test", client_software_version: "1.0" };
-        let response = client.ask(version, &asked);
+        let request = ApiVersionsRequest { client_software_name: "test", client_software_version: "1.0" };
+        let response = client.ask(version, &request);
         let versions: ApiVersionsResponse<'_> = response.decode();
         assert_eq!(versions.error_code, KafkaError::NONE);
         let produce = versions.api_keys.iter().find(|api| api.api_key == 0).expect("produce");
@@ -255,12 +255,12 @@ fn topics_are_created_only_if_the_request_allows_it() {
     let mut client = KafkaClient::connect(&broker);
     let ask = |client: &mut KafkaClient, name: &str, may_create| {
         let topic_request = MetadataRequestTopic { name: Some(name), ..MetadataRequestTopic::default() };
-        let asked = MetadataRequest {
+        let request = MetadataRequest {
             topics: Some([topic_request].into_iter().collect()),
             allow_auto_topic_creation: may_create,
             ..MetadataRequest::default()
         };
-        let response = client.ask(12, &asked);
+        let response = client.ask(12, &request);
         let topic = response.decode::<MetadataResponse<'_>>().topics.iter().next().expect("one topic");
         (topic.error_code, topic.partitions.len())
     };

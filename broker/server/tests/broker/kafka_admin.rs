@@ -32,8 +32,8 @@ pub(crate) fn create(
     topics: Vec<CreatableTopic<'_>>,
     validate_only: bool,
 ) -> Vec<(KafkaError, i32)> {
-    let asked = CreateTopicsRequest { topics: topics.into(), validate_only, ..CreateTopicsRequest::default() };
-    let response = client.ask(7, &asked);
+    let request = CreateTopicsRequest { topics: topics.into(), validate_only, ..CreateTopicsRequest::default() };
+    let response = client.ask(7, &request);
     let response: CreateTopicsResponse<'_> = response.decode();
     response.topics.iter().map(|topic| (topic.error_code, topic.num_partitions)).collect()
 }
@@ -70,8 +70,8 @@ fn topics_are_created_as_asked_and_refused_as_kafka_does() {
         (with("tiered", "remote.storage.enable", "true"), KafkaError::INVALID_CONFIG),
         (with("old", "retention.ms", "soon"), KafkaError::INVALID_CONFIG),
     ];
-    for (asked, expected) in refused {
-        assert_eq!(create(&mut client, vec![asked.clone()], false), [(expected, -1)], "{}", asked.name);
+    for (request, expected) in refused {
+        assert_eq!(create(&mut client, vec![request.clone()], false), [(expected, -1)], "{}", request.name);
     }
     let twice = create(&mut client, vec![topic("twice", 1), topic("twice", 2), topic("once", 1)], false);
     assert_eq!(
@@ -95,8 +95,8 @@ fn topics_are_deleted_by_name_and_by_id() {
     let broker = start(dir.path(), 2);
     let mut client = KafkaClient::connect(&broker);
     create(&mut client, vec![topic("one", 1), topic("two", 1)], false);
-    let asked = DeleteTopicsRequest { topic_names: ["one", "none"].into_iter().collect(), ..Default::default() };
-    let response = client.ask(5, &asked);
+    let request = DeleteTopicsRequest { topic_names: ["one", "none"].into_iter().collect(), ..Default::default() };
+    let response = client.ask(5, &request);
     let errors = |response: &DeleteTopicsResponse<'_>| {
         response.responses.iter().map(|result| result.error_code).collect::<Vec<_>>()
     };
@@ -123,9 +123,9 @@ fn partitions_are_added_and_never_taken_away() {
     client.produce("orders", 1, &batch(Codec::None, &["stays"]));
     let grow = |client: &mut KafkaClient, count, validate_only| {
         let topic = CreatePartitionsTopic { name: "orders", count, assignments: None };
-        let asked =
+        let request =
             CreatePartitionsRequest { topics: [topic].into_iter().collect(), validate_only, ..Default::default() };
-        let response = client.ask(3, &asked);
+        let response = client.ask(3, &request);
         response.decode::<CreatePartitionsResponse<'_>>().results.iter().next().expect("one topic").error_code
     };
     assert_eq!(grow(&mut client, 4, true), KafkaError::NONE);
@@ -144,8 +144,8 @@ fn partitions_are_added_and_never_taken_away() {
 pub(crate) fn delete_records(client: &mut KafkaClient, partition_index: i32, offset: i64) -> (KafkaError, i64) {
     let partition = DeleteRecordsPartition { partition_index, offset };
     let topic = DeleteRecordsTopic { name: "orders", partitions: [partition].into_iter().collect() };
-    let asked = DeleteRecordsRequest { topics: [topic].into_iter().collect(), timeout_ms: 1000 };
-    let response = client.ask(2, &asked);
+    let request = DeleteRecordsRequest { topics: [topic].into_iter().collect(), timeout_ms: 1000 };
+    let response = client.ask(2, &request);
     let topic = response.decode::<DeleteRecordsResponse<'_>>().topics.iter().next().expect("one topic");
     let result = topic.partitions.iter().next().expect("one partition");
     (result.error_code, result.low_watermark)
@@ -237,8 +237,8 @@ fn every_offered_version_gets_a_response_in_that_version() {
     }
     for version in ApiKey::CreateTopics.api().offered.clone().expect("offered") {
         let name = format!("v{version}");
-        let asked = CreateTopicsRequest { topics: [topic(&name, 2)].into_iter().collect(), ..Default::default() };
-        let response = client.ask(version, &asked);
+        let body = CreateTopicsRequest { topics: [topic(&name, 2)].into_iter().collect(), ..Default::default() };
+        let response = client.ask(version, &body);
         let result = response.decode::<CreateTopicsResponse<'_>>().topics.iter().next().expect("one topic");
         assert_eq!((result.name, result.error_code), (name.as_str(), KafkaError::NONE), "{:?}", result.error_message);
         let counts = if version >= 5 { (2, 1) } else { (-1, -1) };
@@ -282,11 +282,11 @@ fn a_refusal_has_a_short_message() {
         (with_counts, KafkaError::INVALID_REQUEST, "numPartitions was not set to -1"),
         (CreatableTopic { replication_factor: 0, ..topic("none", 1) }, KafkaError::INVALID_REPLICATION_FACTOR, "-1 to"),
     ];
-    for (asked, error, words) in cases {
+    for (request, error, words) in cases {
         // Version 4 is the newest one whose strings have a length of 16 bits.
         for version in [4, 7] {
-            let asked = CreateTopicsRequest { topics: [asked.clone()].into_iter().collect(), ..Default::default() };
-            let response = client.ask(version, &asked);
+            let request = CreateTopicsRequest { topics: [request.clone()].into_iter().collect(), ..Default::default() };
+            let response = client.ask(version, &request);
             let result = response.decode::<CreateTopicsResponse<'_>>().topics.iter().next().expect("one topic");
             let message = result.error_message.expect("a sentence");
             assert_eq!(result.error_code, error, "{message}");

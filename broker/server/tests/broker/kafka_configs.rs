@@ -66,12 +66,12 @@ fn describe_all(
             configuration_keys: keys.map(|keys| keys.iter().copied().collect()),
         })
         .collect();
-    let asked = DescribeConfigsRequest {
+    let request = DescribeConfigsRequest {
         resources: requests.into(),
         include_synonyms: details,
         include_documentation: details,
     };
-    let response = client.ask(4, &asked);
+    let response = client.ask(4, &request);
     let response: DescribeConfigsResponse<'_> = response.decode();
     let to_outcome = |result: ouzel_protocol::kafka::DescribedResource<'_>| match result.error_code {
         KafkaError::NONE => Ok(result.configs.iter().map(|config| Setting::of(&config)).collect()),
@@ -102,8 +102,8 @@ fn create(client: &mut KafkaClient, name: &str, configs: &[(&str, &str)]) -> Kaf
         configs: configs.into(),
         ..CreatableTopic::default()
     };
-    let asked = CreateTopicsRequest { topics: [topic].into_iter().collect(), ..CreateTopicsRequest::default() };
-    let response = client.ask(7, &asked);
+    let request = CreateTopicsRequest { topics: [topic].into_iter().collect(), ..CreateTopicsRequest::default() };
+    let response = client.ask(7, &request);
     response.decode::<CreateTopicsResponse<'_>>().topics.iter().next().expect("one topic").error_code
 }
 
@@ -117,8 +117,8 @@ fn change_of(
     let change = |&(name, config_operation, value)| IncrementalConfig { name, config_operation, value };
     let configs: Vec<IncrementalConfig<'_>> = changes.iter().map(change).collect();
     let resource = IncrementalResource { resource_type, resource_name, configs: configs.into() };
-    let asked = IncrementalAlterConfigsRequest { resources: [resource].into_iter().collect(), validate_only };
-    let response = client.ask(1, &asked);
+    let request = IncrementalAlterConfigsRequest { resources: [resource].into_iter().collect(), validate_only };
+    let response = client.ask(1, &request);
     let result =
         response.decode::<IncrementalAlterConfigsResponse<'_>>().responses.iter().next().expect("one resource");
     assert_eq!((result.resource_type, result.resource_name), (resource_type, resource_name));

@@ -58,8 +58,8 @@ fn describe_log_dirs_reports_the_requested_partitions_that_exist() {
         LogDirsTopic { topic: "nowhere", partitions: [0].into_iter().collect() },
     ];
     for version in 1..=4 {
-        let asked = DescribeLogDirsRequest { topics: Some(topic_requests.clone().into_iter().collect()) };
-        let response = client.ask(version, &asked);
+        let request = DescribeLogDirsRequest { topics: Some(topic_requests.clone().into_iter().collect()) };
+        let response = client.ask(version, &request);
         let response: DescribeLogDirsResponse<'_> = response.decode();
         let found = response.results.iter().next().expect("a directory");
         assert_eq!(
@@ -92,8 +92,8 @@ fn describe_log_dirs_reports_the_requested_partitions_that_exist() {
 fn epoch_end(client: &mut KafkaClient, partition: i32, current: i32, epoch: i32) -> (KafkaError, i32, i64) {
     let partition = LeaderEpochPartition { partition, current_leader_epoch: current, leader_epoch: epoch };
     let topic = LeaderEpochTopic { topic: "orders", partitions: [partition].into_iter().collect() };
-    let asked = OffsetForLeaderEpochRequest { topics: [topic].into_iter().collect(), ..Default::default() };
-    let response = client.ask(4, &asked);
+    let request = OffsetForLeaderEpochRequest { topics: [topic].into_iter().collect(), ..Default::default() };
+    let response = client.ask(4, &request);
     let topic = response.decode::<OffsetForLeaderEpochResponse<'_>>().topics.iter().next().expect("one topic");
     let result = topic.partitions.iter().next().expect("one partition");
     (result.error_code, result.leader_epoch, result.end_offset)
@@ -158,8 +158,8 @@ fn topics_are_described_page_by_page() {
     let mut next: Option<(String, i32)> = None;
     loop {
         let cursor = next.as_ref().map(|(topic_name, at)| TopicPartitionsCursor { topic_name, partition_index: *at });
-        let asked = DescribeTopicPartitionsRequest { response_partition_limit: 2, cursor, ..Default::default() };
-        let response = client.ask(0, &asked);
+        let request = DescribeTopicPartitionsRequest { response_partition_limit: 2, cursor, ..Default::default() };
+        let response = client.ask(0, &request);
         let page: DescribeTopicPartitionsResponse<'_> = response.decode();
         for found in &page.topics {
             assert_eq!((found.error_code, found.topic_id != TopicId(0)), (KafkaError::NONE, true));
@@ -175,8 +175,8 @@ fn topics_are_described_page_by_page() {
     let expected = [("a", 0), ("a", 1), ("b", 0), ("b", 1), ("b", 2), ("c", 0)];
     assert_eq!(seen, expected.map(|(name, partition)| (name.to_owned(), partition)));
     let names = ["nowhere", "c", "not legal!"].map(|name| TopicPartitionsTopic { name });
-    let asked = DescribeTopicPartitionsRequest { topics: names.into(), ..Default::default() };
-    let response = client.ask(0, &asked);
+    let request = DescribeTopicPartitionsRequest { topics: names.into(), ..Default::default() };
+    let response = client.ask(0, &request);
     let found: DescribeTopicPartitionsResponse<'_> = response.decode();
     let errors: Vec<_> = found.topics.iter().map(|topic| topic.error_code).collect();
     let (unknown, illegal) = (KafkaError::UNKNOWN_TOPIC_OR_PARTITION, KafkaError::INVALID_TOPIC_EXCEPTION);
@@ -197,8 +197,8 @@ fn the_configurable_resources_are_listed() {
     let mut client = KafkaClient::connect(&broker);
     create(&mut client, vec![topic("orders", 1)], false);
     let mut list = |version, types: &[i8]| {
-        let asked = ListConfigResourcesRequest { resource_types: types.iter().copied().collect() };
-        let response = client.ask(version, &asked);
+        let request = ListConfigResourcesRequest { resource_types: types.iter().copied().collect() };
+        let response = client.ask(version, &request);
         let response: ListConfigResourcesResponse<'_> = response.decode();
         let resources = response
             .config_resources
@@ -252,13 +252,13 @@ fn authorized_operations_are_reported_on_request() {
     for (is_asked, of_topic, of_cluster) in
         [(true, 3576, 8096), (false, AUTHORIZED_OPERATIONS_NONE, AUTHORIZED_OPERATIONS_NONE)]
     {
-        let asked = MetadataRequest {
+        let request = MetadataRequest {
             topics: None,
             include_topic_authorized_operations: is_asked,
             include_cluster_authorized_operations: is_asked,
             ..Default::default()
         };
-        let response = client.ask(8, &asked);
+        let response = client.ask(8, &request);
         let response: MetadataResponse<'_> = response.decode();
         let result = response.topics.iter().next().expect("a topic");
         assert_eq!(

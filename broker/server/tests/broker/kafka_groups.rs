@@ -31,11 +31,11 @@ fn start(data_dir: &Path, shards: u16) -> RunningBroker {
 }
 
 fn find(client: &mut KafkaClient, groups: &[&str]) -> Vec<KafkaError> {
-    let asked = FindCoordinatorRequest {
+    let request = FindCoordinatorRequest {
         coordinator_keys: groups.iter().copied().collect(),
         ..FindCoordinatorRequest::default()
     };
-    let response = client.ask(4, &asked);
+    let response = client.ask(4, &request);
     let coordinators = response.decode::<FindCoordinatorResponse<'_>>().coordinators;
     coordinators.iter().map(|coordinator| coordinator.error_code).collect()
 }
@@ -83,7 +83,7 @@ fn join_alone(client: &mut KafkaClient, group_id: &str) -> JoinResult {
     let second = join(client, group_id, &first.member_id);
     assert_eq!((second.error, &second.leader, second.members), (KafkaError::NONE, &first.member_id, 1));
     let assignment = SyncAssignment { member_id: &second.member_id, assignment: b"all of it" };
-    let asked = SyncGroupRequest {
+    let request = SyncGroupRequest {
         group_id,
         generation_id: second.generation,
         member_id: &second.member_id,
@@ -92,20 +92,20 @@ fn join_alone(client: &mut KafkaClient, group_id: &str) -> JoinResult {
         assignments: [assignment].into_iter().collect(),
         ..SyncGroupRequest::default()
     };
-    let response = client.ask(5, &asked);
+    let response = client.ask(5, &request);
     let response: SyncGroupResponse<'_> = response.decode();
     assert_eq!((response.error_code, response.assignment), (KafkaError::NONE, &b"all of it"[..]));
     second
 }
 
 fn heartbeat(client: &mut KafkaClient, group_id: &str, member: &JoinResult) -> KafkaError {
-    let asked = HeartbeatRequest {
+    let request = HeartbeatRequest {
         group_id,
         generation_id: member.generation,
         member_id: &member.member_id,
         ..HeartbeatRequest::default()
     };
-    client.ask(4, &asked).decode::<HeartbeatResponse>().error_code
+    client.ask(4, &request).decode::<HeartbeatResponse>().error_code
 }
 
 fn commit(
@@ -138,29 +138,29 @@ fn commit_in<'a>(
         partitions: partitions.iter().map(to_partition).collect(),
         ..OffsetCommitTopic::default()
     };
-    let asked = OffsetCommitRequest {
+    let request = OffsetCommitRequest {
         group_id,
         generation_id_or_member_epoch: member.map_or(-1, |member| member.generation),
         member_id: member.map_or("", |member| &member.member_id),
         topics: [topics].into_iter().collect(),
         ..OffsetCommitRequest::default()
     };
-    let response = client.ask(version, &asked);
+    let response = client.ask(version, &request);
     let topic = response.decode::<OffsetCommitResponse<'_>>().topics.iter().next().expect("one topic");
     topic.partitions.iter().map(|partition| partition.error_code).collect()
 }
 
 /// Returns the partition, offset, leader epoch and metadata of each requested partition, or of all partitions if
-/// `asked` is `None`.
-fn fetch(client: &mut KafkaClient, group_id: &str, asked: Option<(&str, &[i32])>) -> Vec<(i32, i64, i32, String)> {
-    let topics = asked.map(|(name, partitions)| {
+/// `requested` is `None`.
+fn fetch(client: &mut KafkaClient, group_id: &str, requested: Option<(&str, &[i32])>) -> Vec<(i32, i64, i32, String)> {
+    let topics = requested.map(|(name, partitions)| {
         let partition_indexes = partitions.iter().copied().collect();
         let topic = OffsetFetchTopic { name, partition_indexes, ..OffsetFetchTopic::default() };
         [topic].into_iter().collect()
     });
     let group = OffsetFetchGroup { group_id, topics, ..OffsetFetchGroup::default() };
-    let asked = OffsetFetchRequest { groups: [group].into_iter().collect(), ..OffsetFetchRequest::default() };
-    let response = client.ask(8, &asked);
+    let requested = OffsetFetchRequest { groups: [group].into_iter().collect(), ..OffsetFetchRequest::default() };
+    let response = client.ask(8, &requested);
     let group = response.decode::<OffsetFetchResponse<'_>>().groups.iter().next().expect("one group");
     assert_eq!(group.error_code, KafkaError::NONE);
     let topics = group.topics.iter();
@@ -176,15 +176,16 @@ fn fetch(client: &mut KafkaClient, group_id: &str, asked: Option<(&str, &[i32])>
 }
 
 fn describe(client: &mut KafkaClient, group_id: &str) -> (KafkaError, String, usize) {
-    let asked = DescribeGroupsRequest { groups: [group_id].into_iter().collect(), ..DescribeGroupsRequest::default() };
-    let response = client.ask(5, &asked);
+    let request =
+        DescribeGroupsRequest { groups: [group_id].into_iter().collect(), ..DescribeGroupsRequest::default() };
+    let response = client.ask(5, &request);
     let result = response.decode::<DescribeGroupsResponse<'_>>().groups.iter().next().expect("one group");
     (result.error_code, result.group_state.to_owned(), result.members.len())
 }
 
 fn list(client: &mut KafkaClient, states: &[&str]) -> Vec<(String, String)> {
-    let asked = ListGroupsRequest { states_filter: states.iter().copied().collect(), ..ListGroupsRequest::default() };
-    let response = client.ask(5, &asked);
+    let request = ListGroupsRequest { states_filter: states.iter().copied().collect(), ..ListGroupsRequest::default() };
+    let response = client.ask(5, &request);
     let response: ListGroupsResponse<'_> = response.decode();
     assert_eq!(response.error_code, KafkaError::NONE);
     let mut listed: Vec<_> =
@@ -204,8 +205,8 @@ fn groups_with_members_and_offsets_survive_a_restart() {
         client.create("orders");
         assert_eq!(describe(&mut client, "group-0"), (KafkaError::NONE, "Dead".to_owned(), 0), "before there was any");
         assert_eq!(list(&mut client, &[]), []);
-        let asked: Vec<&str> = names.iter().map(String::as_str).collect();
-        assert_eq!(find(&mut client, &asked), vec![KafkaError::NONE; names.len()]);
+        let request: Vec<&str> = names.iter().map(String::as_str).collect();
+        assert_eq!(find(&mut client, &request), vec![KafkaError::NONE; names.len()]);
         let members: Vec<JoinResult> = names.iter().map(|name| join_alone(&mut client, name)).collect();
         for (number, (name, member)) in names.iter().zip(&members).enumerate() {
             assert_eq!(heartbeat(&mut client, name, member), KafkaError::NONE);
@@ -271,15 +272,15 @@ fn offsets_are_committed_and_fetched_by_topic_id() {
     let commit = |client: &mut KafkaClient, topic_id, committed_offset| {
         let partition = OffsetCommitPartition { committed_offset, ..OffsetCommitPartition::default() };
         let topic = OffsetCommitTopic { topic_id, partitions: [partition].into(), ..OffsetCommitTopic::default() };
-        let asked = OffsetCommitRequest { group_id: "by-id", topics: [topic].into(), ..Default::default() };
-        let response = client.ask(10, &asked);
+        let requested = OffsetCommitRequest { group_id: "by-id", topics: [topic].into(), ..Default::default() };
+        let response = client.ask(10, &requested);
         let topic = response.decode::<OffsetCommitResponse<'_>>().topics.iter().next().expect("one topic");
         assert_eq!(topic.topic_id, topic_id);
         topic.partitions.iter().next().expect("one partition").error_code
     };
-    let fetch = |client: &mut KafkaClient, asked: Option<TopicId>| {
+    let fetch = |client: &mut KafkaClient, requested: Option<TopicId>| {
         let topic = |topic_id| OffsetFetchTopic { topic_id, partition_indexes: [0].into(), ..Default::default() };
-        let topics = asked.map(|topic_id| [topic(topic_id)].into());
+        let topics = requested.map(|topic_id| [topic(topic_id)].into());
         let group = OffsetFetchGroup { group_id: "by-id", topics, ..OffsetFetchGroup::default() };
         let response = client.ask(10, &OffsetFetchRequest { groups: [group].into(), ..OffsetFetchRequest::default() });
         let group = response.decode::<OffsetFetchResponse<'_>>().groups.iter().next().expect("one group");
@@ -311,12 +312,12 @@ fn coordinators_for_transactions_and_share_groups_are_refused_with_a_final_error
     for kind in [coordinator_type::TRANSACTION, coordinator_type::SHARE] {
         for version in 1..=4 {
             let several = version == 4;
-            let asked = FindCoordinatorRequest {
+            let request = FindCoordinatorRequest {
                 key: if several { "" } else { "x" },
                 key_type: kind,
                 coordinator_keys: if several { ["x"].into() } else { Array::EMPTY },
             };
-            let response = client.ask(version, &asked);
+            let response = client.ask(version, &request);
             let response: FindCoordinatorResponse<'_> = response.decode();
             let result = response
                 .coordinators
@@ -329,8 +330,8 @@ fn coordinators_for_transactions_and_share_groups_are_refused_with_a_final_error
         }
     }
     for version in 0..=4 {
-        let asked = InitProducerIdRequest { transactional_id: Some("x"), ..InitProducerIdRequest::default() };
-        let error = client.ask(version, &asked).decode::<InitProducerIdResponse>().error_code;
+        let request = InitProducerIdRequest { transactional_id: Some("x"), ..InitProducerIdRequest::default() };
+        let error = client.ask(version, &request).decode::<InitProducerIdResponse>().error_code;
         assert_eq!(error, KafkaError::CLUSTER_AUTHORIZATION_FAILED);
     }
 }
@@ -395,9 +396,9 @@ fn two_members_share_the_partitions_and_the_last_one_takes_over() {
     assert_eq!(one.ask(5, &leader_assigns).decode::<SyncGroupResponse<'_>>().assignment, b"0");
     assert_eq!(two.receive(ApiKey::SyncGroup, 5).decode::<SyncGroupResponse<'_>>().assignment, b"1");
     let leaving = LeavingMember { member_id: &leader.member_id, ..LeavingMember::default() };
-    let asked =
+    let request =
         LeaveGroupRequest { group_id: "shared", members: [leaving].into_iter().collect(), ..Default::default() };
-    let response = one.ask(5, &asked);
+    let response = one.ask(5, &request);
     let response: LeaveGroupResponse<'_> = response.decode();
     assert_eq!(
         (response.error_code, response.members.iter().next().map(|member| member.error_code)),
@@ -425,22 +426,22 @@ fn offsets_without_members_are_kept_deleted_and_do_not_outlive_their_topic() {
         [KafkaError::OFFSET_METADATA_TOO_LARGE]
     );
     // A topic that is created again under the same name is a new topic.
-    let asked = DeleteTopicsRequest { topic_names: ["orders"].into_iter().collect(), ..Default::default() };
-    client.ask(5, &asked);
+    let request = DeleteTopicsRequest { topic_names: ["orders"].into_iter().collect(), ..Default::default() };
+    client.ask(5, &request);
     client.create("orders");
     assert_eq!(fetch(&mut client, "reader", Some(("orders", &[0]))), [(0, -1, -1, String::new())]);
     let partition = OffsetDeletePartition { partition_index: 0 };
     let topics = OffsetDeleteTopic { name: "bills", partitions: [partition].into_iter().collect() };
-    let asked = OffsetDeleteRequest { group_id: "reader", topics: [topics].into_iter().collect() };
-    let response = client.ask(0, &asked);
+    let request = OffsetDeleteRequest { group_id: "reader", topics: [topics].into_iter().collect() };
+    let response = client.ask(0, &request);
     let response: OffsetDeleteResponse<'_> = response.decode();
     let result = response.topics.iter().next().and_then(|topic| topic.partitions.iter().next()).expect("one result");
     assert_eq!((response.error_code, result.error_code), (KafkaError::NONE, KafkaError::NONE));
     assert_eq!(fetch(&mut client, "reader", None), []);
     assert_eq!(commit(&mut client, "reader", None, "bills", &[(0, 9, "")]), [KafkaError::NONE]);
     let delete = |client: &mut KafkaClient| {
-        let asked = DeleteGroupsRequest { groups_names: ["reader", "nobody"].into_iter().collect() };
-        let response = client.ask(2, &asked);
+        let request = DeleteGroupsRequest { groups_names: ["reader", "nobody"].into_iter().collect() };
+        let response = client.ask(2, &request);
         let results = response.decode::<DeleteGroupsResponse<'_>>().results;
         results.iter().map(|result| result.error_code).collect::<Vec<_>>()
     };
@@ -482,7 +483,7 @@ fn beat(
     let topics = owned
         .filter(|owned| !owned.is_empty())
         .map(|owned| MemberTopic { topic_id, partitions: owned.iter().copied().collect() });
-    let asked = ConsumerGroupHeartbeatRequest {
+    let request = ConsumerGroupHeartbeatRequest {
         group_id: "assigned",
         member_id,
         member_epoch: epoch,
@@ -491,7 +492,7 @@ fn beat(
         topic_partitions: owned.map(|_| topics.into_iter().collect()),
         ..ConsumerGroupHeartbeatRequest::default()
     };
-    let response = client.ask(1, &asked);
+    let response = client.ask(1, &request);
     let response: ConsumerGroupHeartbeatResponse<'_> = response.decode();
     let partitions = response.assignment.as_ref().map(|assignment| {
         assignment.topic_partitions.iter().flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>()).collect()
@@ -543,11 +544,11 @@ fn the_broker_assigns_and_moves_partitions_and_a_restart_causes_no_rebalance() {
         let late = JoinResult { member_id: "two".to_owned(), generation: 77, ..JoinResult::default() };
         let refused = commit(&mut client, "assigned", Some(&late), "orders", &[(0, 1, "")]);
         assert_eq!(refused, [KafkaError::UNSUPPORTED_VERSION], "version 8 has no error for it");
-        let asked = ConsumerGroupDescribeRequest {
+        let request = ConsumerGroupDescribeRequest {
             group_ids: ["assigned", "nobody"].into_iter().collect(),
             ..ConsumerGroupDescribeRequest::default()
         };
-        let response = client.ask(1, &asked);
+        let response = client.ask(1, &request);
         let groups = response.decode::<ConsumerGroupDescribeResponse<'_>>().groups;
         let groups: Vec<_> =
             groups.iter().map(|group| (group.error_code, group.group_state, group.members.len())).collect();
@@ -585,8 +586,8 @@ fn a_waiting_member_gets_an_error_when_the_broker_stops() {
     let broker = start(dir.path(), 2);
     let (_one, mut two, _) = wait_for_the_first(&broker);
     let stopping = std::thread::spawn(move || broker.stop());
-    let told = joined(&two.receive(ApiKey::JoinGroup, 9).decode());
-    assert_eq!(told.error, KafkaError::COORDINATOR_NOT_AVAILABLE);
+    let result = joined(&two.receive(ApiKey::JoinGroup, 9).decode());
+    assert_eq!(result.error, KafkaError::COORDINATOR_NOT_AVAILABLE);
     stopping.join().expect("it stops").expect("in good order");
 }
 
@@ -595,10 +596,11 @@ fn deleting_the_offsets_topic_deletes_its_groups() {
     let dir = directory();
     let broker = start(dir.path(), 2);
     let (mut one, mut two, first) = wait_for_the_first(&broker);
-    let asked = DeleteTopicsRequest { topic_names: ["__consumer_offsets"].into_iter().collect(), ..Default::default() };
-    one.ask(5, &asked);
-    let told = joined(&two.receive(ApiKey::JoinGroup, 9).decode());
-    assert_eq!(told.error, KafkaError::COORDINATOR_NOT_AVAILABLE, "nobody is left to wait for");
+    let request =
+        DeleteTopicsRequest { topic_names: ["__consumer_offsets"].into_iter().collect(), ..Default::default() };
+    one.ask(5, &request);
+    let result = joined(&two.receive(ApiKey::JoinGroup, 9).decode());
+    assert_eq!(result.error, KafkaError::COORDINATOR_NOT_AVAILABLE, "nobody is left to wait for");
     assert_eq!(heartbeat(&mut one, "shared", &first), KafkaError::NOT_COORDINATOR);
     assert_eq!(find(&mut one, &["shared"]), [KafkaError::NONE], "it is made again");
     assert_eq!(heartbeat(&mut one, "shared", &first), KafkaError::UNKNOWN_MEMBER_ID);

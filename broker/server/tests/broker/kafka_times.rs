@@ -18,8 +18,8 @@ const NEWEST: i64 = -3;
 fn find(client: &mut KafkaClient, topic: &str, timestamp: i64) -> (KafkaError, i64, i64) {
     let partition = ListOffsetsPartition { partition_index: 0, timestamp, ..ListOffsetsPartition::default() };
     let topic = ListOffsetsTopic { name: topic, partitions: [partition].into_iter().collect() };
-    let asked = ListOffsetsRequest { replica_id: -1, topics: [topic].into_iter().collect(), ..Default::default() };
-    let response = client.ask(7, &asked);
+    let request = ListOffsetsRequest { replica_id: -1, topics: [topic].into_iter().collect(), ..Default::default() };
+    let response = client.ask(7, &request);
     let topic = response.decode::<ListOffsetsResponse<'_>>().topics.iter().next().expect("one topic");
     let result = topic.partitions.iter().next().expect("one partition");
     (result.error_code, result.offset, result.timestamp)

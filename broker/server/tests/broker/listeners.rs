@@ -25,24 +25,24 @@ fn advertised(listener: Option<&str>, host: &str, port: Option<u16>) -> Advertis
 }
 
 /// Returns the address of this broker from each response that reports one.
-fn told(address: SocketAddr) -> Vec<String> {
+fn kafka_advertised(address: SocketAddr) -> Vec<String> {
     let mut client = KafkaClient::connect_to(address);
-    let mut told = Vec::new();
+    let mut hosts = Vec::new();
     for version in [1, 9, 12] {
         let response = client.ask(version, &MetadataRequest::default());
         let broker = response.decode::<MetadataResponse<'_>>().brokers.iter().next().expect("one broker");
-        told.push(format!("{}:{}", broker.host, broker.port));
+        hosts.push(format!("{}:{}", broker.host, broker.port));
     }
     let response = client.ask(0, &DescribeClusterRequest::default());
     let broker = response.decode::<DescribeClusterResponse<'_>>().brokers.iter().next().expect("one broker");
-    told.push(format!("{}:{}", broker.host, broker.port));
+    hosts.push(format!("{}:{}", broker.host, broker.port));
     let response = client.ask(2, &FindCoordinatorRequest { key: "group", ..FindCoordinatorRequest::default() });
     let found = response.decode::<FindCoordinatorResponse<'_>>();
-    told.push(format!("{}:{}", found.host, found.port));
-    told
+    hosts.push(format!("{}:{}", found.host, found.port));
+    hosts
 }
 
-fn native_told(address: SocketAddr) -> (String, u16, Vec<u16>) {
+fn native_advertised(address: SocketAddr) -> (String, u16, Vec<u16>) {
     let body = Client::connect(address).call(Api::Metadata, |out| NativeRequest { topics: None }.encode(out));
     let node = NativeResponse::decode(&body).expect("a response").nodes.remove(0);
     (node.host, node.port, node.shard_ports)
@@ -77,17 +77,21 @@ fn a_client_gets_the_addresses_of_its_listener() {
         (external, "broker.example:19092".to_owned()),
         (plain, plain.to_string()),
     ] {
-        assert!(told(address).iter().all(|told| *told == expected), "{:?}, not {expected}", told(address));
+        assert!(
+            kafka_advertised(address).iter().all(|host| *host == expected),
+            "{:?}, not {expected}",
+            kafka_advertised(address)
+        );
     }
-    assert_eq!(native_told(bound("tunnel")), ("fd00::1".to_owned(), 19192, vec![19193, 19194]));
+    assert_eq!(native_advertised(bound("tunnel")), ("fd00::1".to_owned(), 19192, vec![19193, 19194]));
     let shards = addresses.shards.iter().map(SocketAddr::port).collect();
-    assert_eq!(native_told(addresses.native), ("127.0.0.1".to_owned(), addresses.native.port(), shards));
+    assert_eq!(native_advertised(addresses.native), ("127.0.0.1".to_owned(), addresses.native.port(), shards));
 
     let resource =
         DescribeConfigsResource { resource_type: resource_type::BROKER, resource_name: "0", configuration_keys: None };
-    let asked =
+    let request =
         DescribeConfigsRequest { resources: [resource].into_iter().collect(), ..DescribeConfigsRequest::default() };
-    let response = KafkaClient::connect_to(external).ask(4, &asked);
+    let response = KafkaClient::connect_to(external).ask(4, &request);
     let result = response.decode::<DescribeConfigsResponse<'_>>().results.iter().next().expect("one resource");
     let value = |name: &str| {
         result.configs.iter().find(|config| config.name == name).and_then(|config| config.value).expect("a value")
@@ -109,11 +113,11 @@ fn a_broker_on_all_addresses_tells_each_client_the_address_it_connected_to() {
     let broker = support::try_start(BrokerConfig { kafka, ..support::config(dir.path(), 1) }).expect("it starts");
     let port = broker.addresses().kafka.expect("a listener").port();
     let four = SocketAddr::from(([127, 0, 0, 1], port));
-    assert!(told(four).iter().all(|told| *told == four.to_string()));
+    assert!(kafka_advertised(four).iter().all(|host| *host == four.to_string()));
     // `localhost` is an IPv4 or an IPv6 address, if the host has both.
     let six = SocketAddr::from((std::net::Ipv6Addr::LOCALHOST, port));
     if std::net::TcpListener::bind("[::1]:0").is_ok() {
-        assert!(told(six).iter().all(|told| *told == format!("::1:{port}")));
+        assert!(kafka_advertised(six).iter().all(|host| *host == format!("::1:{port}")));
     }
     broker.stop().expect("a clean stop");
 }

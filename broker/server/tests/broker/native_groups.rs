@@ -109,9 +109,9 @@ fn commit(
 /// A client that is no member.
 const NOBODY: (&str, i32) = ("", -1);
 
-/// Returns the committed partitions and offsets of the topic `orders`: all of them, or those in `asked`.
-fn committed(client: &mut Client, group: &str, asked: Option<&[i32]>) -> Vec<(i32, i64)> {
-    let topics = asked.map(|indexes| {
+/// Returns the committed partitions and offsets of the topic `orders`: all of them, or those in `requested`.
+fn committed(client: &mut Client, group: &str, requested: Option<&[i32]>) -> Vec<(i32, i64)> {
+    let topics = requested.map(|indexes| {
         [OffsetFetchTopic { name: "orders", partition_indexes: indexes.into(), ..OffsetFetchTopic::default() }].into()
     });
     let group_request = OffsetFetchGroup { group_id: group, topics, ..OffsetFetchGroup::default() };
@@ -229,13 +229,13 @@ fn two_members_share_a_topic_and_a_partition_moves_only_after_its_release() {
 
     let second = heartbeat(&mut two, &joining("g", "b")).expect("it joins");
     assert_eq!(second.partitions, Some(Vec::new()), "everything is still the other's");
-    let told = heartbeat(&mut one, &living("g", "a", first.epoch, None)).expect("it lives");
-    let kept = told.partitions.expect("another assignment");
-    assert_eq!((kept.len(), told.epoch), (2, first.epoch), "it has half to give back, and its epoch until it has");
+    let result = heartbeat(&mut one, &living("g", "a", first.epoch, None)).expect("it lives");
+    let kept = result.partitions.expect("another assignment");
+    assert_eq!((kept.len(), result.epoch), (2, first.epoch), "it has half to give back, and its epoch until it has");
     let nothing = heartbeat(&mut two, &living("g", "b", second.epoch, Some((topic, &[])))).expect("it lives");
     assert!(nothing.partitions.is_none_or(|partitions| partitions.is_empty()), "not given back yet");
-    let told = heartbeat(&mut one, &living("g", "a", told.epoch, Some((topic, &kept)))).expect("it lives");
-    assert!(told.epoch > first.epoch);
+    let result = heartbeat(&mut one, &living("g", "a", result.epoch, Some((topic, &kept)))).expect("it lives");
+    assert!(result.epoch > first.epoch);
     let given = heartbeat(&mut two, &living("g", "b", second.epoch, None)).expect("it lives");
     let mut all = [kept, given.partitions.expect("the other half")].concat();
     all.sort_unstable();
@@ -243,9 +243,9 @@ fn two_members_share_a_topic_and_a_partition_moves_only_after_its_release() {
 
     // Only members with the current epoch may commit.
     assert_eq!(commit(&mut one, "g", ("a", first.epoch), &[(topic, 0, 6)]), [KafkaError::STALE_MEMBER_EPOCH]);
-    assert_eq!(commit(&mut one, "g", ("c", told.epoch), &[(topic, 0, 6)]), [KafkaError::UNKNOWN_MEMBER_ID]);
+    assert_eq!(commit(&mut one, "g", ("c", result.epoch), &[(topic, 0, 6)]), [KafkaError::UNKNOWN_MEMBER_ID]);
     assert_eq!(commit(&mut one, "g", NOBODY, &[(topic, 0, 6)]), [KafkaError::UNKNOWN_MEMBER_ID]);
-    assert_eq!(commit(&mut one, "g", ("a", told.epoch), &[(topic, 0, 6)]), [KafkaError::NONE]);
+    assert_eq!(commit(&mut one, "g", ("a", result.epoch), &[(topic, 0, 6)]), [KafkaError::NONE]);
     assert_eq!(delete(&mut one, "g"), KafkaError::NON_EMPTY_GROUP);
     assert_eq!(delete_offsets(&mut one, "g", &[("orders", 0)]), Ok(vec![KafkaError::GROUP_SUBSCRIBED_TO_TOPIC]));
     assert_eq!(list(&mut one, &[], &["consumer"]), 1);
@@ -262,10 +262,10 @@ fn two_members_share_a_topic_and_a_partition_moves_only_after_its_release() {
     // One member leaves, and the other one gets all partitions.
     let left = heartbeat(&mut two, &living("g", "b", -1, None)).expect("it leaves");
     assert_eq!(left.epoch, -1);
-    let told = heartbeat(&mut one, &living("g", "a", told.epoch, None)).expect("it lives");
-    assert_eq!(told.partitions, Some(vec![0, 1, 2, 3]));
+    let result = heartbeat(&mut one, &living("g", "a", result.epoch, None)).expect("it lives");
+    assert_eq!(result.partitions, Some(vec![0, 1, 2, 3]));
     assert_eq!(heartbeat(&mut two, &living("g", "b", given.epoch, None)), Err(KafkaError::UNKNOWN_MEMBER_ID));
-    let wrong = told.epoch + 7;
+    let wrong = result.epoch + 7;
     assert_eq!(heartbeat(&mut one, &living("g", "a", wrong, None)), Err(KafkaError::FENCED_MEMBER_EPOCH));
     broker.stop().expect("a clean stop");
 }
@@ -388,10 +388,10 @@ fn members_of_both_protocols_are_in_one_group() {
         })
     };
     assert_eq!(kafka_heartbeat(Some(&[])), Some(Vec::new()));
-    let told = heartbeat(&mut native, &living("g", "native", first.epoch, None)).expect("it lives");
-    let kept = told.partitions.expect("half of it");
+    let result = heartbeat(&mut native, &living("g", "native", first.epoch, None)).expect("it lives");
+    let kept = result.partitions.expect("half of it");
     assert_eq!(kept.len(), 1);
-    heartbeat(&mut native, &living("g", "native", told.epoch, Some((topic, &kept)))).expect("it gives back");
+    heartbeat(&mut native, &living("g", "native", result.epoch, Some((topic, &kept)))).expect("it gives back");
     let given = kafka_heartbeat(None).expect("the other half");
     assert_eq!(given.len(), 1);
     assert_ne!(given, kept);

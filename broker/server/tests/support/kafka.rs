@@ -87,9 +87,9 @@ impl KafkaClient {
     /// Requests the metadata of a topic, which creates the topic.
     pub fn create(&mut self, topic: &str) {
         let topic_request = MetadataRequestTopic { name: Some(topic), ..MetadataRequestTopic::default() };
-        let asked =
+        let request =
             MetadataRequest { topics: Some([topic_request].into_iter().collect()), ..MetadataRequest::default() };
-        let response = self.ask(9, &asked);
+        let response = self.ask(9, &request);
         let found = response.decode::<MetadataResponse<'_>>().topics.iter().next().expect("one topic");
         assert_eq!(found.error_code, KafkaError::NONE);
     }

@@ -10,7 +10,7 @@ use super::*;
 
 const ID: i32 = 77;
 const PLENTY: usize = usize::MAX;
-/// A finding without records and errors. It is news only once.
+/// A result without records and errors. It is news only once.
 const IDLE: PartitionResult =
     PartitionResult { error: KafkaError::NONE, high_watermark: 5, log_start: 0, records_bytes: 0 };
 
@@ -146,8 +146,8 @@ fn a_partition_is_news_with_records_an_error_or_a_new_offset_and_after_an_error(
         (IDLE, true, "that one too"),
         (IDLE, false, "nothing changed"),
     ];
-    for (finding, is_news, what) in cases {
-        assert_eq!(session.note(0, &finding), is_news, "{what}");
+    for (partition_result, is_news, what) in cases {
+        assert_eq!(session.note(0, &partition_result), is_news, "{what}");
     }
 }
 
@@ -176,17 +176,21 @@ fn partitions_that_had_records_are_read_last_in_the_next_fetch() {
 #[test]
 fn a_response_lists_partitions_with_news_by_topic() {
     let session = kept(&[("a", 0, 0), ("a", 1, 0), ("b", 4, 0), ("a", 2, 0)]).expect("a session");
-    let findings: Vec<_> = [0, 1, 2, 3].map(|position| (position, IDLE)).into();
-    let told = |findings: &[(usize, PartitionResult)]| -> Vec<(String, Vec<i32>)> {
+    let partition_results: Vec<_> = [0, 1, 2, 3].map(|position| (position, IDLE)).into();
+    let told = |partition_results: &[(usize, PartitionResult)]| -> Vec<(String, Vec<i32>)> {
         let numbers = |topic: &FetchTopicResponse<'_>| {
             topic.partitions.iter().map(|partition| partition.partition_index).collect()
         };
-        let responses = session.partition_responses(findings);
-        session.responses(findings, &responses).iter().map(|topic| (topic.topic.to_owned(), numbers(topic))).collect()
+        let responses = session.partition_responses(partition_results);
+        session
+            .responses(partition_results, &responses)
+            .iter()
+            .map(|topic| (topic.topic.to_owned(), numbers(topic)))
+            .collect()
     };
     let topic = |name: &str, numbers: &[i32]| (name.to_owned(), numbers.to_vec());
-    assert_eq!(told(&findings), [topic("a", &[0, 1]), topic("b", &[4]), topic("a", &[2])]);
-    assert_eq!(told(&findings[2..3]), [topic("b", &[4])]);
+    assert_eq!(told(&partition_results), [topic("a", &[0, 1]), topic("b", &[4]), topic("a", &[2])]);
+    assert_eq!(told(&partition_results[2..3]), [topic("b", &[4])]);
     assert_eq!(told(&[]), []);
 }
 
@@ -284,9 +288,10 @@ fn a_session_with_topic_ids_refuses_names_and_the_reverse() {
         session.partitions().iter().map(|cached| (cached.at().topic_id.0, cached.read.offset.0)).collect();
     assert_eq!(reads, [(2, 7), (3, 5)]);
     assert!(session.is_found_at(MetadataVersion(1)) && session.names().next().is_none());
-    let findings = [(0, IDLE), (1, IDLE)];
-    let responses = session.partition_responses(&findings);
-    let told: Vec<u128> = session.responses(&findings, &responses).iter().map(|topic| topic.topic_id.0).collect();
+    let partition_results = [(0, IDLE), (1, IDLE)];
+    let responses = session.partition_responses(&partition_results);
+    let told: Vec<u128> =
+        session.responses(&partition_results, &responses).iter().map(|topic| topic.topic_id.0).collect();
     assert_eq!(told, [2, 3]);
     let mut kept = self::kept(&[("orders", 0, 0)]);
     let refused = take(&mut kept, &request(1, &[]), TopicNaming::Id);

@@ -20,11 +20,11 @@ const NOT_FOUND_FROM: i16 = 6;
 pub(super) const GROUP_OPERATIONS: i32 = 0b1_0100_1000;
 
 pub(super) async fn describe(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: DescribeGroupsRequest<'_> = request.message()?;
-    let found = describe_each(connection, asked.groups.iter(), GroupCoordinator::describe_classic).await;
-    let operations = if asked.include_authorized_operations { GROUP_OPERATIONS } else { AUTHORIZED_OPERATIONS_NONE };
-    let messages: Vec<String> = asked.groups.iter().map(|group_id| format!("Group {group_id} not found.")).collect();
-    let groups = asked.groups.iter().zip(&found).zip(&messages).map(|((group_id, found), message)| {
+    let body: DescribeGroupsRequest<'_> = request.message()?;
+    let found = describe_each(connection, body.groups.iter(), GroupCoordinator::describe_classic).await;
+    let operations = if body.include_authorized_operations { GROUP_OPERATIONS } else { AUTHORIZED_OPERATIONS_NONE };
+    let messages: Vec<String> = body.groups.iter().map(|group_id| format!("Group {group_id} not found.")).collect();
+    let groups = body.groups.iter().zip(&found).zip(&messages).map(|((group_id, found), message)| {
         let blank = DescribedGroup { group_id, authorized_operations: operations, ..DescribedGroup::default() };
         match found {
             Ok(Some(group)) => described(group, blank),
@@ -83,9 +83,9 @@ fn described<'a>(group: &'a GroupDescription, blank: DescribedGroup<'a>) -> Desc
 }
 
 pub(super) async fn list(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: ListGroupsRequest<'_> = request.message()?;
+    let body: ListGroupsRequest<'_> = request.message()?;
     let owned = |filter: Vec<&str>| filter.into_iter().map(str::to_owned).collect::<Vec<_>>();
-    let (states, kinds) = (owned(asked.states_filter.iter().collect()), owned(asked.types_filter.iter().collect()));
+    let (states, kinds) = (owned(body.states_filter.iter().collect()), owned(body.types_filter.iter().collect()));
     let (listed, failed) = list_groups(&connection.groups, &states, &kinds).await;
     let error_code = failed.map_or(KafkaError::NONE, errors::of_unavailable);
     let groups = listed.iter().map(|group| ListedGroup {
@@ -101,9 +101,9 @@ pub(super) async fn list(connection: &KafkaConnection, request: &KafkaRequest, t
 }
 
 pub(super) async fn delete(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: DeleteGroupsRequest<'_> = request.message()?;
-    let mut results = Vec::with_capacity(asked.groups_names.len());
-    for group_id in &asked.groups_names {
+    let body: DeleteGroupsRequest<'_> = request.message()?;
+    let mut results = Vec::with_capacity(body.groups_names.len());
+    for group_id in &body.groups_names {
         let id = group_id.to_owned();
         let responded = at_coordinator(&connection.groups, group_id, async move |coordinator| {
             coordinator.ask(|groups, _, waiter| groups.delete_group(waiter, &id)).await

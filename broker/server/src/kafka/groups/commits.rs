@@ -48,21 +48,21 @@ fn unknown_topic(topics_by: TopicNaming) -> KafkaError {
 }
 
 pub(super) async fn commit(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: OffsetCommitRequest<'_> = request.message()?;
+    let body: OffsetCommitRequest<'_> = request.message()?;
     let refused = |frame: &Frame, error| commit_response(frame, |_, _| Some(error), &[]);
-    at_group(connection, request, ticket, asked.group_id, true, commit_here, refused).await
+    at_group(connection, request, ticket, body.group_id, true, commit_here, refused).await
 }
 
 async fn commit_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeResult {
-    let asked: OffsetCommitRequest<'_> = frame.message()?;
+    let request: OffsetCommitRequest<'_> = frame.message()?;
     let image = coordinator.state().topics.image();
     let topics_by = TopicNaming::of(frame.version, IDS_FROM);
-    let fault = |topic: &OffsetCommitTopic<'_>, partition: &OffsetCommitPartition<'_>| {
-        commit_fault(topic_of(&image, topics_by, topic.name, topic.topic_id), topics_by, partition)
+    let error_of = |topic: &OffsetCommitTopic<'_>, partition: &OffsetCommitPartition<'_>| {
+        commit_error(topic_of(&image, topics_by, topic.name, topic.topic_id), topics_by, partition)
     };
-    let topics = asked.topics.iter().map(|topic| {
+    let topics = request.topics.iter().map(|topic| {
         let known = topic_of(&image, topics_by, topic.name, topic.topic_id);
-        let partitions = topic.partitions.iter().filter(|partition| fault(&topic, partition).is_none());
+        let partitions = topic.partitions.iter().filter(|partition| error_of(&topic, partition).is_none());
         CommitTopic {
             topic: known.map_or(topic.name, |known| &known.name),
             topic_id: known.map(|topic| topic.topic_id),
@@ -71,18 +71,18 @@ async fn commit_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeRe
     });
     let wish = CommitRequest {
         caller: Caller {
-            member_id: asked.member_id,
-            instance_id: asked.group_instance_id,
-            generation: Generation(asked.generation_id_or_member_epoch),
+            member_id: request.member_id,
+            instance_id: request.group_instance_id,
+            generation: Generation(request.generation_id_or_member_epoch),
         },
-        retention_ms: u64::try_from(asked.retention_time_ms).ok(),
+        retention_ms: u64::try_from(request.retention_time_ms).ok(),
         topics: topics.collect(),
     };
     let response =
-        coordinator.ask(|groups, now, waiter| groups.commit_offsets(now, waiter, asked.group_id, wish)).await;
+        coordinator.ask(|groups, now, waiter| groups.commit_offsets(now, waiter, request.group_id, wish)).await;
     let error = match response {
         Ok(Response::OffsetCommit(Ok(outcomes))) => {
-            return commit_response(&frame, fault, &outcomes);
+            return commit_response(&frame, error_of, &outcomes);
         }
         // Earlier versions do not have this error. As in Kafka, their clients cannot be members of a group whose broker
         // assigns partitions.
@@ -100,7 +100,7 @@ async fn commit_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeRe
 }
 
 /// Returns the error of a partition that is refused before the group sees it.
-fn commit_fault(
+fn commit_error(
     topic: Option<&Topic>,
     topics_by: TopicNaming,
     partition_request: &OffsetCommitPartition<'_>,
@@ -125,16 +125,16 @@ fn commit_partition<'a>(partition: &OffsetCommitPartition<'a>) -> Option<CommitP
 /// group's outcome for it.
 fn commit_response(
     frame: &Frame,
-    fault: impl Fn(&OffsetCommitTopic<'_>, &OffsetCommitPartition<'_>) -> Option<KafkaError>,
+    error_of: impl Fn(&OffsetCommitTopic<'_>, &OffsetCommitPartition<'_>) -> Option<KafkaError>,
     outcomes: &[TopicOutcomes],
 ) -> EncodeResult {
-    let asked: OffsetCommitRequest<'_> = frame.message()?;
+    let request: OffsetCommitRequest<'_> = frame.message()?;
     let mut outcomes = outcomes.iter();
-    let topics = asked.topics.iter().map(|topic| {
+    let topics = request.topics.iter().map(|topic| {
         let mut results = outcomes.next().map(|topic| topic.partitions.iter()).unwrap_or_default();
         let partitions = topic.partitions.iter().map(|partition| OffsetCommitPartitionResponse {
             partition_index: partition.partition_index,
-            error_code: fault(&topic, &partition).unwrap_or_else(|| {
+            error_code: error_of(&topic, &partition).unwrap_or_else(|| {
                 results.next().map_or(KafkaError::UNKNOWN_SERVER_ERROR, |result| code(result.outcome.as_ref().err()))
             }),
         });
@@ -173,13 +173,13 @@ struct RequestedTopic {
 type MemberIdentity = (Option<String>, Generation);
 
 pub(super) async fn fetch(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: OffsetFetchRequest<'_> = request.message()?;
+    let body: OffsetFetchRequest<'_> = request.message()?;
     let topics_by = TopicNaming::of(request.version, IDS_FROM);
     if request.version < SEVERAL_FROM {
-        let wanted = wanted(asked.topics.as_ref());
+        let requested = requested_topics(body.topics.as_ref());
         let nobody = (None, Generation::NONE);
-        let found = fetch_group(connection, asked.group_id, nobody, topics_by, wanted.clone()).await;
-        let (topics, error) = outcome(found, &wanted);
+        let found = fetch_group(connection, body.group_id, nobody, topics_by, requested.clone()).await;
+        let (topics, error) = outcome(found, &requested);
         // Clients of these versions look for the error in each partition.
         let partition_error = if request.version < WHOLE_ERROR_FROM { error } else { KafkaError::NONE };
         let response = OffsetFetchResponse {
@@ -189,13 +189,16 @@ pub(super) async fn fetch(connection: &KafkaConnection, request: &KafkaRequest, 
         };
         return ticket.respond(connection, &response);
     }
-    let mut found = Vec::with_capacity(asked.groups.len());
-    for group in &asked.groups {
-        let wanted = wanted(group.topics.as_ref());
+    let mut found = Vec::with_capacity(body.groups.len());
+    for group in &body.groups {
+        let requested = requested_topics(group.topics.as_ref());
         let asker = (group.member_id.map(str::to_owned), Generation(group.member_epoch));
-        found.push(outcome(fetch_group(connection, group.group_id, asker, topics_by, wanted.clone()).await, &wanted));
+        found.push(outcome(
+            fetch_group(connection, group.group_id, asker, topics_by, requested.clone()).await,
+            &requested,
+        ));
     }
-    let groups = asked.groups.iter().zip(&found).map(|(group, (topics, error))| OffsetFetchGroupResponse {
+    let groups = body.groups.iter().zip(&found).map(|(group, (topics, error))| OffsetFetchGroupResponse {
         group_id: group.group_id,
         topics: topic_responses(topics, KafkaError::NONE),
         error_code: *error,
@@ -203,7 +206,7 @@ pub(super) async fn fetch(connection: &KafkaConnection, request: &KafkaRequest, 
     ticket.respond(connection, &OffsetFetchResponse { groups: groups.collect(), ..OffsetFetchResponse::default() })
 }
 
-fn wanted(topics: Option<&Array<'_, OffsetFetchTopic<'_>>>) -> RequestedTopics {
+fn requested_topics(topics: Option<&Array<'_, OffsetFetchTopic<'_>>>) -> RequestedTopics {
     let topic = |topic: OffsetFetchTopic<'_>| RequestedTopic {
         name: topic.name.to_owned(),
         topic_id: topic.topic_id,
@@ -217,7 +220,7 @@ async fn fetch_group(
     group_id: &str,
     (member_id, epoch): MemberIdentity,
     topics_by: TopicNaming,
-    wanted: RequestedTopics,
+    requested: RequestedTopics,
 ) -> Result<Vec<FetchedTopic>, KafkaError> {
     if offsets_topic(&connection.state).is_none() {
         // There is no group at all, so the response has the topics of the request without offsets.
@@ -228,7 +231,7 @@ async fn fetch_group(
         let image = coordinator.state().topics.image();
         let response = |groups: &GroupCoordinator| {
             groups.check_fetch(&id, member_id.as_deref(), epoch)?;
-            Ok(fetched(groups, &image, &id, topics_by, wanted))
+            Ok(fetched(groups, &image, &id, topics_by, requested))
         };
         coordinator.read(response).await
     });
@@ -241,7 +244,7 @@ fn fetched(
     image: &MetadataImage,
     group_id: &str,
     topics_by: TopicNaming,
-    wanted: RequestedTopics,
+    requested: RequestedTopics,
 ) -> Vec<FetchedTopic> {
     let offsets = groups.group(group_id).map(|group| group.offsets());
     let present_id = |name: &str| image.topic_named(name).map(|topic| topic.topic_id);
@@ -249,7 +252,7 @@ fn fetched(
         let partition = PartitionIndex(u32::try_from(index).ok()?);
         offsets?.fetch(name, present_id(name), partition)
     };
-    if let Some(wanted) = wanted {
+    if let Some(requested) = requested {
         let topic = |RequestedTopic { name, topic_id, indexes }: RequestedTopic| {
             let known = topic_of(image, topics_by, &name, topic_id);
             let is_unknown = topics_by == TopicNaming::Id && known.is_none();
@@ -258,7 +261,7 @@ fn fetched(
             let error = if is_unknown { KafkaError::UNKNOWN_TOPIC_ID } else { KafkaError::NONE };
             FetchedTopic { name, topic_id, error, partitions }
         };
-        return wanted.into_iter().map(topic).collect();
+        return requested.into_iter().map(topic).collect();
     }
     let Some(offsets) = offsets else { return Vec::new() };
     let all = offsets.topics().map(|name| {
@@ -280,11 +283,14 @@ fn fetched(
 
 /// Returns the topics, and the error for all of them. After an error, the topics are those of the request, without
 /// offsets.
-fn outcome(found: Result<Vec<FetchedTopic>, KafkaError>, wanted: &RequestedTopics) -> (Vec<FetchedTopic>, KafkaError) {
+fn outcome(
+    found: Result<Vec<FetchedTopic>, KafkaError>,
+    requested: &RequestedTopics,
+) -> (Vec<FetchedTopic>, KafkaError) {
     match found {
         Ok(topics) => (topics, KafkaError::NONE),
         Err(error) => {
-            let blank = wanted.iter().flatten().map(|topic| FetchedTopic {
+            let blank = requested.iter().flatten().map(|topic| FetchedTopic {
                 name: topic.name.clone(),
                 topic_id: topic.topic_id,
                 error: KafkaError::NONE,
@@ -325,19 +331,19 @@ fn partition_response(
 }
 
 pub(super) async fn delete(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: OffsetDeleteRequest<'_> = request.message()?;
+    let body: OffsetDeleteRequest<'_> = request.message()?;
     if offsets_topic(&connection.state).is_none() {
         let error_code = KafkaError::GROUP_ID_NOT_FOUND;
         return ticket.respond(connection, &OffsetDeleteResponse { error_code, ..OffsetDeleteResponse::default() });
     }
-    at_group(connection, request, ticket, asked.group_id, false, delete_here, delete_refused).await
+    at_group(connection, request, ticket, body.group_id, false, delete_here, delete_refused).await
 }
 
 async fn delete_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeResult {
-    let asked: OffsetDeleteRequest<'_> = frame.message()?;
+    let request: OffsetDeleteRequest<'_> = frame.message()?;
     // A negative index is invalid. It becomes the largest index, which has no offset.
     let number = |index: i32| PartitionIndex(u32::try_from(index).unwrap_or(u32::MAX));
-    let topics: Vec<DeleteTopicOffsets<'_>> = asked
+    let topics: Vec<DeleteTopicOffsets<'_>> = request
         .topics
         .iter()
         .map(|topic| DeleteTopicOffsets {
@@ -345,7 +351,7 @@ async fn delete_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeRe
             partitions: topic.partitions.iter().map(|partition| number(partition.partition_index)).collect(),
         })
         .collect();
-    let response = coordinator.ask(|groups, _, waiter| groups.delete_offsets(waiter, asked.group_id, &topics)).await;
+    let response = coordinator.ask(|groups, _, waiter| groups.delete_offsets(waiter, request.group_id, &topics)).await;
     let outcomes = match response {
         Ok(Response::OffsetDelete(Ok(outcomes))) => outcomes,
         Ok(Response::OffsetDelete(Err(error))) => return delete_refused(&frame, errors::of_group(&error)),
@@ -353,7 +359,7 @@ async fn delete_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeRe
         Err(error) => return delete_refused(&frame, errors::of_unavailable(error)),
     };
     let image = coordinator.state().topics.image();
-    let topics = asked.topics.iter().zip(&outcomes).map(|(topic, outcomes)| {
+    let topics = request.topics.iter().zip(&outcomes).map(|(topic, outcomes)| {
         let is_known = image.topic_named(topic.name).is_some();
         let partitions = topic.partitions.iter().zip(&outcomes.partitions);
         OffsetDeleteTopicResponse {

@@ -28,14 +28,14 @@ const MAKES_ITS_ID_FROM: i16 = 1;
 const MEMBER_OF_CONSUMER: i8 = 1;
 
 pub(super) async fn heartbeat(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: ConsumerGroupHeartbeatRequest<'_> = request.message()?;
+    let body: ConsumerGroupHeartbeatRequest<'_> = request.message()?;
     let refused = |frame: &Frame, error| refused(frame, error, None);
-    let joins = asked.member_epoch == MemberEpoch::JOIN.0;
-    at_group(connection, request, ticket, asked.group_id, joins, heartbeat_here, refused).await
+    let joins = body.member_epoch == MemberEpoch::JOIN.0;
+    at_group(connection, request, ticket, body.group_id, joins, heartbeat_here, refused).await
 }
 
 async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeResult {
-    let asked: ConsumerGroupHeartbeatRequest<'_> = frame.message()?;
+    let request: ConsumerGroupHeartbeatRequest<'_> = frame.message()?;
     let caller = HeartbeatCaller {
         client_id: &frame.client_id,
         client_host: &frame.client_host,
@@ -44,7 +44,7 @@ async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encod
     };
     let response = coordinator.ask(|groups, now, waiter| {
         let mut effects = Effects::new();
-        groups.consumer_heartbeat(now, waiter, &asked, caller, &mut effects);
+        groups.consumer_heartbeat(now, waiter, &request, caller, &mut effects);
         effects
     });
     match response.await {
@@ -84,17 +84,17 @@ fn refused(frame: &Frame, error_code: KafkaError, error: Option<&GroupError>) ->
 }
 
 pub(super) async fn describe(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: ConsumerGroupDescribeRequest<'_> = request.message()?;
+    let body: ConsumerGroupDescribeRequest<'_> = request.message()?;
     let state = &connection.state;
-    let found = describe_each(connection, asked.group_ids.iter(), GroupCoordinator::describe_consumer).await;
-    let operations = if asked.include_authorized_operations { GROUP_OPERATIONS } else { AUTHORIZED_OPERATIONS_NONE };
-    let messages: Vec<String> = asked
+    let found = describe_each(connection, body.group_ids.iter(), GroupCoordinator::describe_consumer).await;
+    let operations = if body.include_authorized_operations { GROUP_OPERATIONS } else { AUTHORIZED_OPERATIONS_NONE };
+    let messages: Vec<String> = body
         .group_ids
         .iter()
         .map(|group_id| format!("Group {group_id} does not use the consumer protocol, or does not exist."))
         .collect();
     let image = state.topics.image();
-    let groups = asked.group_ids.iter().zip(&found).zip(&messages).map(|((group_id, found), message)| {
+    let groups = body.group_ids.iter().zip(&found).zip(&messages).map(|((group_id, found), message)| {
         let blank = ConsumerGroup { group_id, authorized_operations: operations, ..ConsumerGroup::default() };
         match found {
             Ok(Some(group)) => described(&image, group, blank),

@@ -6,7 +6,7 @@ use ouzel_protocol::kafka::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse, KafkaError, coordinator_type,
 };
 
-use crate::connection::advertised_nodes::{AdvertisedNode, told_nodes};
+use crate::connection::advertised_nodes::{AdvertisedNode, advertised_nodes};
 use crate::error_map;
 use crate::groups::{ensure_offsets_topic, offsets_topic, partition_of};
 use crate::kafka::connection::KafkaConnection;
@@ -24,16 +24,16 @@ struct LookupOutcome {
 }
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: FindCoordinatorRequest<'_> = request.message()?;
+    let body: FindCoordinatorRequest<'_> = request.message()?;
     let state = &connection.state;
-    let found = find(state, asked.key_type).await;
-    let nodes = told_nodes(connection);
+    let found = find(state, body.key_type).await;
+    let nodes = advertised_nodes(connection);
     let response = if request.version >= SEVERAL_FROM {
-        let coordinators = asked.coordinator_keys.iter().map(|key| coordinator_response(state, &nodes, &found, key));
+        let coordinators = body.coordinator_keys.iter().map(|key| coordinator_response(state, &nodes, &found, key));
         FindCoordinatorResponse { coordinators: coordinators.collect(), ..FindCoordinatorResponse::default() }
     } else {
         let Coordinator { error_code, error_message, node_id, host, port, .. } =
-            coordinator_response(state, &nodes, &found, asked.key);
+            coordinator_response(state, &nodes, &found, body.key);
         FindCoordinatorResponse { error_code, error_message, node_id, host, port, ..FindCoordinatorResponse::default() }
     };
     ticket.respond(connection, &response)
@@ -52,10 +52,13 @@ fn coordinator_response<'a>(
     }
     let leader = offsets_topic(state)
         .and_then(|topic| state.topics.resolve(topic.partition(partition_of(&topic, key).partition)?).leader);
-    match nodes.iter().find(|told| Some(told.id) == leader) {
-        Some(told) => {
-            Coordinator { node_id: metadata::node(told.id), host: &told.host, port: told.port.into(), ..nobody }
-        }
+    match nodes.iter().find(|advertised| Some(advertised.id) == leader) {
+        Some(advertised) => Coordinator {
+            node_id: metadata::node(advertised.id),
+            host: &advertised.host,
+            port: advertised.port.into(),
+            ..nobody
+        },
         None => Coordinator { error_code: KafkaError::COORDINATOR_NOT_AVAILABLE, ..nobody },
     }
 }

@@ -28,25 +28,25 @@ const NULL_PROTOCOL_FROM: i16 = 7;
 const SEVERAL_LEAVE_FROM: i16 = 3;
 
 pub(super) async fn join(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: JoinGroupRequest<'_> = request.message()?;
-    at_group(connection, request, ticket, asked.group_id, false, join_here, |frame, error| {
-        let asked: JoinGroupRequest<'_> = frame.message()?;
-        join_refused(frame, error, asked.member_id)
+    let body: JoinGroupRequest<'_> = request.message()?;
+    at_group(connection, request, ticket, body.group_id, false, join_here, |frame, error| {
+        let body: JoinGroupRequest<'_> = frame.message()?;
+        join_refused(frame, error, body.member_id)
     })
     .await
 }
 
 async fn join_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeResult {
-    let asked: JoinGroupRequest<'_> = frame.message()?;
-    let protocols = asked.protocols.iter();
+    let request: JoinGroupRequest<'_> = frame.message()?;
+    let protocols = request.protocols.iter();
     let wish = JoinRequest {
-        member_id: asked.member_id,
-        instance_id: asked.group_instance_id,
+        member_id: request.member_id,
+        instance_id: request.group_instance_id,
         client_id: &frame.client_id,
         client_host: &frame.client_host,
-        session_timeout_ms: asked.session_timeout_ms,
-        rebalance_timeout_ms: asked.rebalance_timeout_ms,
-        protocol_type: asked.protocol_type,
+        session_timeout_ms: request.session_timeout_ms,
+        rebalance_timeout_ms: request.rebalance_timeout_ms,
+        protocol_type: request.protocol_type,
         protocols: protocols
             .map(|protocol| ClassicProtocol { name: protocol.name.into(), metadata: protocol.metadata.into() })
             .collect(),
@@ -54,7 +54,7 @@ async fn join_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeResu
         takes_id_first: frame.version >= ID_FIRST_FROM,
         skips_assignment: frame.version >= SKIPS_ASSIGNMENT_FROM,
     };
-    let response = coordinator.ask(|groups, now, waiter| groups.join(now, waiter, asked.group_id, wish)).await;
+    let response = coordinator.ask(|groups, now, waiter| groups.join(now, waiter, request.group_id, wish)).await;
     match response {
         Ok(Response::Join(Ok(outcome))) => joined(&frame, &outcome),
         Ok(Response::Join(Err(JoinRefusal { member_id, error }))) => {
@@ -62,7 +62,7 @@ async fn join_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeResu
             join_refused(&frame, errors::of_group(&error), member_id)
         }
         Ok(other) => unreachable!("a join got the response {other:?}"),
-        Err(error) => join_refused(&frame, errors::of_unavailable(error), asked.member_id),
+        Err(error) => join_refused(&frame, errors::of_unavailable(error), request.member_id),
     }
 }
 
@@ -96,23 +96,23 @@ fn join_refused(frame: &Frame, error_code: KafkaError, member_id: &str) -> Encod
 }
 
 pub(super) async fn sync(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: SyncGroupRequest<'_> = request.message()?;
-    at_group(connection, request, ticket, asked.group_id, false, sync_here, sync_refused).await
+    let body: SyncGroupRequest<'_> = request.message()?;
+    at_group(connection, request, ticket, body.group_id, false, sync_here, sync_refused).await
 }
 
 async fn sync_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeResult {
-    let asked: SyncGroupRequest<'_> = frame.message()?;
+    let request: SyncGroupRequest<'_> = frame.message()?;
     let wish = SyncRequest {
         caller: Caller {
-            member_id: asked.member_id,
-            instance_id: asked.group_instance_id,
-            generation: Generation(asked.generation_id),
+            member_id: request.member_id,
+            instance_id: request.group_instance_id,
+            generation: Generation(request.generation_id),
         },
-        protocol_type: asked.protocol_type,
-        protocol: asked.protocol_name,
-        assignments: asked.assignments.iter().map(|member| (member.member_id, member.assignment.into())).collect(),
+        protocol_type: request.protocol_type,
+        protocol: request.protocol_name,
+        assignments: request.assignments.iter().map(|member| (member.member_id, member.assignment.into())).collect(),
     };
-    match coordinator.ask(|groups, now, waiter| groups.sync(now, waiter, asked.group_id, wish)).await {
+    match coordinator.ask(|groups, now, waiter| groups.sync(now, waiter, request.group_id, wish)).await {
         Ok(Response::Sync(Ok(SyncOutcome { protocol_type, protocol, assignment }))) => {
             frame.response(&SyncGroupResponse {
                 error_code: KafkaError::NONE,
@@ -133,18 +133,18 @@ fn sync_refused(frame: &Frame, error_code: KafkaError) -> EncodeResult {
 }
 
 pub(super) async fn heartbeat(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: HeartbeatRequest<'_> = request.message()?;
-    at_group(connection, request, ticket, asked.group_id, false, heartbeat_here, heartbeat_response).await
+    let body: HeartbeatRequest<'_> = request.message()?;
+    at_group(connection, request, ticket, body.group_id, false, heartbeat_here, heartbeat_response).await
 }
 
 async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeResult {
-    let asked: HeartbeatRequest<'_> = frame.message()?;
+    let request: HeartbeatRequest<'_> = frame.message()?;
     let caller = Caller {
-        member_id: asked.member_id,
-        instance_id: asked.group_instance_id,
-        generation: Generation(asked.generation_id),
+        member_id: request.member_id,
+        instance_id: request.group_instance_id,
+        generation: Generation(request.generation_id),
     };
-    let error = match coordinator.direct(|groups, now| groups.heartbeat(now, asked.group_id, caller)) {
+    let error = match coordinator.direct(|groups, now| groups.heartbeat(now, request.group_id, caller)) {
         Ok(Ok(())) => KafkaError::NONE,
         Ok(Err(error)) => errors::of_group(&error),
         Err(error) => errors::of_unavailable(error),
@@ -157,22 +157,23 @@ fn heartbeat_response(frame: &Frame, error_code: KafkaError) -> EncodeResult {
 }
 
 pub(super) async fn leave(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
-    let asked: LeaveGroupRequest<'_> = request.message()?;
-    at_group(connection, request, ticket, asked.group_id, false, leave_here, leave_refused).await
+    let body: LeaveGroupRequest<'_> = request.message()?;
+    at_group(connection, request, ticket, body.group_id, false, leave_here, leave_refused).await
 }
 
 async fn leave_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeResult {
-    let asked: LeaveGroupRequest<'_> = frame.message()?;
+    let request: LeaveGroupRequest<'_> = frame.message()?;
     let is_single = frame.version < SEVERAL_LEAVE_FROM;
     let leaving: Vec<LeavingMember<'_>> = if is_single {
-        vec![LeavingMember { member_id: asked.member_id, instance_id: None }]
+        vec![LeavingMember { member_id: request.member_id, instance_id: None }]
     } else {
-        let members = asked.members.iter();
+        let members = request.members.iter();
         members
             .map(|member| LeavingMember { member_id: member.member_id, instance_id: member.group_instance_id })
             .collect()
     };
-    let left = match coordinator.ask(|groups, now, waiter| groups.leave(now, waiter, asked.group_id, &leaving)).await {
+    let left = match coordinator.ask(|groups, now, waiter| groups.leave(now, waiter, request.group_id, &leaving)).await
+    {
         Ok(Response::Leave(Ok(left))) => left,
         Ok(Response::Leave(Err(error))) => return leave_refused(&frame, errors::of_group(&error)),
         Ok(other) => unreachable!("a leave got the response {other:?}"),
