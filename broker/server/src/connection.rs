@@ -60,7 +60,7 @@ pub(crate) struct Connection {
     closed: Event,
     /// Bytes of records in responses that are not sent yet.
     pub(crate) response_bytes: Semaphore,
-    /// RequestResources by the one fetch of this connection that waits in the shard's queue for memory.
+    /// One permit. The only fetch of this connection that waits in the shard's queue for memory holds it.
     pub(crate) response_turn: Semaphore,
     /// Whether the last fetch read from disk.
     pub(crate) reads_disk: Cell<bool>,

@@ -1,9 +1,10 @@
 //! Produce, in the native protocol. `partitions/produce.rs` describes the two moments of a request, *dispatched* and
 //! *produced*.
 //!
-//! `acks` 1 and all mean the same on a node without replicas. With `acks` 0 there is no response, so an error ends the
-//! connection. `timeout_ms` is for replicas and has no effect yet: a batch is acknowledged by this node's disk, or the
-//! log is poisoned and the request fails at once.
+//! In a replicated partition, `acks` 1 and all both wait for a majority of the replicas. With all, the batch must also
+//! have as many copies as the topic's `min.insync.replicas`. With `acks` 0 there is no response, so an error ends the
+//! connection. `timeout_ms` has no effect: `replication/proposals.rs` sets the deadline of a replicated batch. Without
+//! replicas, this node's disk acknowledges the batch, or the log is poisoned and the request fails at once.
 
 use std::rc::Rc;
 

@@ -1,5 +1,6 @@
-//! Reads the records of a fetch that this shard has in memory, for both protocols. That is the usual case, and takes no
-//! allocation. `fetch.rs` handles all other fetches. Runs on the connection's shard.
+//! Reads the records of a fetch that this shard has in memory, for both protocols. This takes no allocation.
+//! `fetch.rs` handles all other fetches. On a host with several cores, those are most fetches of Kafka's clients,
+//! because they name a partition of another shard. Runs on the connection's shard.
 
 use std::cell::{RefCell, RefMut};
 use std::ops::{Deref, DerefMut};

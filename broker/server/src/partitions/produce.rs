@@ -4,7 +4,9 @@
 //! Runs on the connection's shard.
 //!
 //! There are two ways. If all partitions belong to this shard and there is capacity for the batches, they are read in
-//! the receive buffer, without an allocation. That is the usual case. All other requests have a body of their own.
+//! the receive buffer, without an allocation. All other requests have a body of their own. The native client connects
+//! to the shard of each partition. Kafka's clients do not know shards, so on a host with several cores most of their
+//! requests name a partition of another shard and take the second way.
 
 use std::cell::{RefCell, RefMut};
 use std::ops::Range;
