@@ -55,11 +55,11 @@ pub struct BoundListener {
 #[derive(Debug)]
 pub(crate) struct ShardListener {
     /// The listening socket.
-    pub socket: Listening,
+    pub(crate) socket: Listening,
     /// The listener that the socket belongs to, as an index of [`Addresses::listeners`].
-    pub listener: usize,
+    pub(crate) listener: usize,
     /// `None` for the listener of peers.
-    pub protocol: Option<WireProtocol>,
+    pub(crate) protocol: Option<WireProtocol>,
 }
 
 impl ShardListener {

@@ -8,33 +8,33 @@ use crate::limits;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BodyBudget {
     /// Bytes of all grants together.
-    pub total_bytes: usize,
+    pub(crate) total_bytes: usize,
     /// Bytes of the largest grant.
-    pub grant_bytes_max: usize,
+    pub(crate) grant_bytes_max: usize,
 }
 
 /// Memory of one shard's connections, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ConnectionBudget {
     /// Memory for everything below and the log's chunks together.
-    pub shared_bytes: usize,
+    pub(crate) shared_bytes: usize,
     /// Bodies of requests without a response yet, by the size of a grant, the smallest first.
-    pub bodies: [BodyBudget; 4],
+    pub(crate) bodies: [BodyBudget; 4],
     /// Records that were read from disk or are held from the tail, for responses that are not sent yet.
-    pub record_bytes: usize,
+    pub(crate) record_bytes: usize,
     /// The same for small responses, while `record_bytes` is used up.
-    pub small_record_bytes: usize,
+    pub(crate) small_record_bytes: usize,
     /// The same for clients that have taken few bytes so far.
-    pub new_reader_record_bytes: usize,
+    pub(crate) new_reader_record_bytes: usize,
     /// Responses without records that are not sent yet.
-    pub response_bytes: usize,
+    pub(crate) response_bytes: usize,
     /// Fetch sessions. If this is used up, clients get no session.
-    pub session_bytes: usize,
+    pub(crate) session_bytes: usize,
     /// Chunks that the cache has dropped and unsent responses still hold. Beyond this limit, clients that take no
     /// responses are closed.
     pub(crate) held_bytes: usize,
     /// Largest frame that is accepted. It must fit into the budget, or it would wait for ever.
-    pub frame_bytes_max: usize,
+    pub(crate) frame_bytes_max: usize,
 }
 
 impl ConnectionBudget {

@@ -42,17 +42,17 @@ use crate::wire_protocol::WireProtocol;
 /// State that the tasks of one connection share.
 pub(crate) struct Connection {
     /// The shard that serves the connection.
-    pub state: Rc<ShardState>,
+    pub(crate) state: Rc<ShardState>,
     /// Address of the client.
-    pub peer: SocketAddr,
+    pub(crate) peer: SocketAddr,
     /// The listener that accepted the connection, as an index of the node's listeners.
     came_by: usize,
     /// The protocol that the client speaks.
-    pub protocol: WireProtocol,
+    pub(crate) protocol: WireProtocol,
     /// Time at which the connection was accepted.
-    pub opened: Instant,
+    pub(crate) opened: Instant,
     /// Name that a native client gave in its Hello. Empty before that.
-    pub client: OnceCell<String>,
+    pub(crate) client: OnceCell<String>,
     pub(crate) responses: ResponseQueue,
     /// Set when no client waits for responses any more. Long polls end then.
     pub(crate) ended: Event,

@@ -24,22 +24,22 @@ pub(crate) const NO_STAMP: i64 = -1;
 #[derive(Debug)]
 pub(crate) struct AppendRequest {
     /// The partition.
-    pub at: PartitionRef,
+    pub(crate) at: PartitionRef,
     /// The parsed header of `batch`.
-    pub header: BatchHeader,
+    pub(crate) header: BatchHeader,
     /// The whole batch.
-    pub batch: Bytes,
+    pub(crate) batch: Bytes,
     /// Replicas that must have the batch before it is acknowledged.
-    pub copies_min: usize,
+    pub(crate) copies_min: usize,
     /// As `AppendOutcome::log_append_ms`.
-    pub log_append_ms: i64,
+    pub(crate) log_append_ms: i64,
 }
 
 /// The result of one appended or refused batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AppendOutcome {
     /// Reason for a refusal, or `None`.
-    pub error: ErrorCode,
+    pub(crate) error: ErrorCode,
     pub(crate) base_offset: Offset,
     pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) durability: Durability,
@@ -119,13 +119,13 @@ impl ReadOutcome {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OffsetOutcome {
     /// Reason for a refusal, or `None`.
-    pub error: ErrorCode,
+    pub(crate) error: ErrorCode,
     /// The offset that was found.
-    pub offset: Offset,
+    pub(crate) offset: Offset,
     /// Timestamp of its record in milliseconds since 1970, or -1.
-    pub timestamp: i64,
+    pub(crate) timestamp: i64,
     /// The leader epoch that the response names.
-    pub leader_epoch: LeaderEpoch,
+    pub(crate) leader_epoch: LeaderEpoch,
 }
 
 impl OffsetOutcome {
@@ -138,12 +138,12 @@ impl OffsetOutcome {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct EpochEnd {
     /// Reason for a refusal, or `None`.
-    pub error: ErrorCode,
+    pub(crate) error: ErrorCode,
     /// The current epoch of the partition.
-    pub current: LeaderEpoch,
+    pub(crate) current: LeaderEpoch,
     /// The last epoch up to the requested one, and the offset after its last record. `None` for an epoch that has not
     /// begun.
-    pub end: Option<(LeaderEpoch, Offset)>,
+    pub(crate) end: Option<(LeaderEpoch, Offset)>,
 }
 
 impl EpochEnd {
@@ -186,11 +186,11 @@ impl PartitionStatus {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct KnownProducer {
     /// Id of the producer.
-    pub id: ProducerId,
+    pub(crate) id: ProducerId,
     /// Its current epoch.
-    pub epoch: ProducerEpoch,
+    pub(crate) epoch: ProducerEpoch,
     /// Sequence of the producer's last record.
-    pub last_sequence: Sequence,
+    pub(crate) last_sequence: Sequence,
     /// Newest timestamp of the producer's last batch.
-    pub last_timestamp: i64,
+    pub(crate) last_timestamp: i64,
 }

@@ -16,20 +16,20 @@ use crate::limits;
 /// The configuration of one shard. `BrokerConfig` explains the settings.
 #[derive(Clone, Debug)]
 pub(crate) struct ShardSetup {
-    pub index: ShardIndex,
-    pub node: NodeId,
-    pub cluster: ClusterConfig,
-    pub shards: u16,
-    pub data_dir: PathBuf,
-    pub journal_bytes_max: u64,
-    pub accept_loss: bool,
-    pub store: StoreConfig,
-    pub budget: ConnectionBudget,
-    pub limits: ClientLimits,
-    pub topic_defaults: TopicDefaults,
-    pub topic_config: TopicConfig,
+    pub(crate) index: ShardIndex,
+    pub(crate) node: NodeId,
+    pub(crate) cluster: ClusterConfig,
+    pub(crate) shards: u16,
+    pub(crate) data_dir: PathBuf,
+    pub(crate) journal_bytes_max: u64,
+    pub(crate) accept_loss: bool,
+    pub(crate) store: StoreConfig,
+    pub(crate) budget: ConnectionBudget,
+    pub(crate) limits: ClientLimits,
+    pub(crate) topic_defaults: TopicDefaults,
+    pub(crate) topic_config: TopicConfig,
     /// Connections of the whole node, over all shards.
-    pub connections: Arc<AtomicUsize>,
+    pub(crate) connections: Arc<AtomicUsize>,
 }
 
 /// The settings that make a node part of a cluster. The default is a single node.

@@ -20,14 +20,14 @@ const NOTICE_WAIT: Duration = Duration::from_millis(5);
 /// A node as one client reaches it.
 pub(crate) struct AdvertisedNode {
     /// Id of the node.
-    pub id: NodeId,
+    pub(crate) id: NodeId,
     /// Host that the client connects to.
-    pub host: String,
+    pub(crate) host: String,
     /// Public port on that host.
-    pub port: u16,
+    pub(crate) port: u16,
     pub(crate) shard_ports: Vec<u16>,
     /// Rack of the node, if it has one.
-    pub rack: Option<String>,
+    pub(crate) rack: Option<String>,
 }
 
 /// Returns the nodes that run and have the listener of this connection, ordered by id. A node that is cut off from the

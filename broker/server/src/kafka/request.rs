@@ -25,11 +25,11 @@ pub(crate) type HandlerResult = Result<(), ConnectionError>;
 #[derive(Clone, Copy)]
 pub(crate) struct Header {
     /// The API of the request.
-    pub api: ApiKey,
+    pub(crate) api: ApiKey,
     /// The version of that API.
-    pub version: i16,
+    pub(crate) version: i16,
     /// The number that the response repeats.
-    pub correlation_id: i32,
+    pub(crate) correlation_id: i32,
     pub(crate) slot: ResponseSlot,
     body_at: usize,
 }
@@ -65,7 +65,7 @@ impl Header {
 pub(crate) struct KafkaRequest {
     pub(crate) header: Header,
     /// The request with its header, without the length before it.
-    pub frame: Bytes,
+    pub(crate) frame: Bytes,
     /// Time at which the last byte was read.
     pub(crate) received: Instant,
 }

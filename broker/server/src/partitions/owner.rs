@@ -32,7 +32,7 @@ use crate::shard::status;
 #[derive(Debug)]
 pub(crate) struct DispatchedBatch {
     /// The result as far as it is known.
-    pub outcome: AppendOutcome,
+    pub(crate) outcome: AppendOutcome,
     pub(crate) ack: Option<PendingAck>,
 }
 

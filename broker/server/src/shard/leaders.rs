@@ -53,7 +53,6 @@ impl Leaders {
     }
 
     /// Returns a partition of `image` with its present leader, the leader's shard, and the leader epoch (rule G10).
-    #[inline]
     pub fn resolve(&self, image: &MetadataImage, partition: &Partition) -> Partition {
         let Some(set) = partition.set else {
             let serves = |node: &NodeId| if *node == self.own.0 { self.is_started } else { self.is_live(*node) };

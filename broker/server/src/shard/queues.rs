@@ -46,26 +46,26 @@ pub(crate) struct ProduceMessage {
 #[derive(Debug)]
 pub(crate) struct MetadataUpdate {
     /// The metadata of this version.
-    pub image: Arc<MetadataImage>,
+    pub(crate) image: Arc<MetadataImage>,
     /// Topics that were created, altered or deleted since the previous version.
-    pub changed: Arc<[TopicId]>,
+    pub(crate) changed: Arc<[TopicId]>,
     /// Receives the steps that the shard could not do, usually none.
-    pub response: Sender<Vec<Shortfall>>,
+    pub(crate) response: Sender<Vec<Shortfall>>,
 }
 
 /// The senders to one shard. Each shard hands them out when it starts.
 #[derive(Clone, Debug)]
 pub(crate) struct ShardAddress {
     /// Batches to append.
-    pub produce: Mailbox<ProduceMessage>,
+    pub(crate) produce: Mailbox<ProduceMessage>,
     /// Calls that end soon.
-    pub requests: Mailbox<Call<ShardState>>,
+    pub(crate) requests: Mailbox<Call<ShardState>>,
     /// Calls that wait for records.
-    pub parked: Mailbox<Call<ShardState>>,
+    pub(crate) parked: Mailbox<Call<ShardState>>,
     /// New versions of the metadata.
-    pub publish: Mailbox<MetadataUpdate>,
+    pub(crate) publish: Mailbox<MetadataUpdate>,
     /// Only the inbox of shard 0 is read.
-    pub controller: Mailbox<ControllerMessage>,
+    pub(crate) controller: Mailbox<ControllerMessage>,
 }
 
 /// The inboxes of one shard, which it keeps for itself.
@@ -75,9 +75,9 @@ pub(crate) struct ShardInboxes {
     pub(crate) requests: Inbox<Call<ShardState>>,
     pub(crate) parked: Inbox<Call<ShardState>>,
     /// New versions of the metadata.
-    pub publish: Inbox<MetadataUpdate>,
+    pub(crate) publish: Inbox<MetadataUpdate>,
     /// Requests to the controller.
-    pub controller: Inbox<ControllerMessage>,
+    pub(crate) controller: Inbox<ControllerMessage>,
 }
 
 /// Creates the queues to `shard`, for a node with this many shards.
@@ -105,7 +105,7 @@ pub(crate) fn open(shard: &Shard, shards: u16) -> (ShardAddress, ShardInboxes) {
 #[derive(Debug)]
 pub(crate) struct ShardLink {
     /// Queue for short calls about partitions.
-    pub requests: CallLink<ShardState>,
+    pub(crate) requests: CallLink<ShardState>,
     /// Queue for long polls. A call ends when a partition has new records, or at the deadline of a fetch.
     pub(crate) parked: CallLink<ShardState>,
     produce: Mailbox<ProduceMessage>,

@@ -34,47 +34,47 @@ use crate::shard::topic_table::TopicTable;
 /// The state that the tasks of a serving shard share.
 pub(crate) struct ShardState {
     /// The executor of this thread.
-    pub shard: Shard,
+    pub(crate) shard: Shard,
     /// Number of this shard in its node.
-    pub index: ShardIndex,
+    pub(crate) index: ShardIndex,
     /// Id of this node.
-    pub node: NodeId,
+    pub(crate) node: NodeId,
     /// The journal and the partitions.
-    pub store: Store,
+    pub(crate) store: Store,
     /// The metadata that this shard has applied.
-    pub topics: TopicTable,
+    pub(crate) topics: TopicTable,
     /// The replicas on this shard. A single node has none.
-    pub replicas: RefCell<BTreeMap<SetId, Rc<LocalReplica>>>,
+    pub(crate) replicas: RefCell<BTreeMap<SetId, Rc<LocalReplica>>>,
     /// The version of the metadata that all shards have applied. Only shard 0 of a cluster keeps it.
     pub(crate) published: Cell<MetadataVersion>,
     /// The links to all shards of this node, by index.
-    pub links: Rc<[ShardLink]>,
+    pub(crate) links: Rc<[ShardLink]>,
     /// The listeners of this node.
-    pub addresses: Arc<Addresses>,
+    pub(crate) addresses: Arc<Addresses>,
     /// The division of `memory`.
-    pub budget: ConnectionBudget,
+    pub(crate) budget: ConnectionBudget,
     pub(crate) producer_ids: ProducerIds,
     /// Limits after which connections are refused or closed.
-    pub limits: ClientLimits,
+    pub(crate) limits: ClientLimits,
     /// Defaults that this node was started with.
-    pub topic_defaults: TopicDefaults,
+    pub(crate) topic_defaults: TopicDefaults,
     /// The memory of all connections.
-    pub memory: ConnectionMemory,
+    pub(crate) memory: ConnectionMemory,
     pub(crate) spare_bodies: SpareBodies,
     /// Limits the fetches of this shard's connections that hold memory while they read from disk, here or on other
     /// shards.
     pub(crate) disk_readers: Semaphore,
     pub(crate) inspectors: InspectorPool,
     /// Limits the requests for descriptions that are handled at once.
-    pub describing: Semaphore,
+    pub(crate) describing: Semaphore,
     /// Limits the requests for administrative changes. They may wait for other nodes, so they have their own permits.
-    pub changing: Semaphore,
+    pub(crate) changing: Semaphore,
     /// Set when the broker stops. No further records are appended then, and long polls end.
-    pub stopping: Event,
+    pub(crate) stopping: Event,
     /// Time at which this state was created.
-    pub serving_since: Instant,
+    pub(crate) serving_since: Instant,
     /// Counters since `serving_since`.
-    pub metrics: Metrics,
+    pub(crate) metrics: Metrics,
     requests_in_flight: Cell<usize>,
     idle: Notify,
     /// Limits the log lines about single connections.
@@ -229,11 +229,11 @@ impl Drop for RequestInFlight {
 #[derive(Debug)]
 pub(crate) struct StartedNode {
     /// The metadata at the start.
-    pub image: Arc<MetadataImage>,
+    pub(crate) image: Arc<MetadataImage>,
     /// Number of this start.
-    pub incarnation: Incarnation,
+    pub(crate) incarnation: Incarnation,
     /// The senders to all shards, by index.
-    pub shard_addresses: Vec<ShardAddress>,
+    pub(crate) shard_addresses: Vec<ShardAddress>,
     /// The listeners of the node.
-    pub addresses: Arc<Addresses>,
+    pub(crate) addresses: Arc<Addresses>,
 }

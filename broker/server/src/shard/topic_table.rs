@@ -40,7 +40,7 @@ pub(crate) struct TopicTable {
 #[derive(Clone, Debug)]
 pub(crate) struct Route {
     /// The owner.
-    pub shard: ShardIndex,
+    pub(crate) shard: ShardIndex,
     pub(crate) topic: Arc<Topic>,
 }
 
