@@ -113,7 +113,8 @@ fn receive(sender_core: Option<usize>) -> Result<f64> {
 fn copies() -> Result<f64> {
     let mut tail = vec![1_u8; TAIL_BYTES];
     let mut image = vec![2_u8; WRITE_BYTES];
-    let (mut at, mut filled) = (0, 0);
+    let mut at = 0;
+    let mut filled = 0;
     per_gigabyte(|request| {
         let kept = &mut tail[at..at + REQUEST_BYTES];
         kept.copy_from_slice(std::hint::black_box(request));
@@ -141,7 +142,8 @@ fn writes(path: &Path, is_synced: bool) -> Result<Writes> {
         file.write_all_at(image, position as u64)?;
     }
     file.sync_all()?;
-    let (started, cpu) = (Instant::now(), cpu_s());
+    let started = Instant::now();
+    let cpu = cpu_s();
     for written in (0..TOTAL_BYTES).step_by(WRITE_BYTES) {
         file.write_all_at(image, (written % FILE_BYTES) as u64)?;
         if is_synced {

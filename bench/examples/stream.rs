@@ -70,7 +70,8 @@ async fn start(
     ending: oneshot::Receiver<()>,
 ) -> Result<JoinHandle<Result<u64>>> {
     let ledger = Ledger(Arc::new(File::options().create(true).append(true).open(&settings.ledger)?));
-    let (mut config, mut fetch) = (ClientConfig::default(), ConsumerConfig::default());
+    let mut config = ClientConfig::default();
+    let mut fetch = ConsumerConfig::default();
     if let Some(timeout_ms) = settings.timeout_ms {
         config.request_timeout = Duration::from_millis(timeout_ms);
         config.connect_timeout = config.request_timeout;
@@ -90,10 +91,12 @@ async fn produce(
     ledger: Ledger,
     mut ending: oneshot::Receiver<()>,
 ) -> Result<u64> {
-    let (mut turns, mut deliveries) = (0_u64, JoinSet::new());
+    let mut turns = 0_u64;
+    let mut deliveries = JoinSet::new();
     while tokio::time::timeout(Duration::from_millis(settings.turn_ms), &mut ending).await.is_err() {
         for partition in (0..settings.partitions).map(PartitionIndex) {
-            let (number, ledger) = (turns.to_string(), ledger.clone());
+            let number = turns.to_string();
+            let ledger = ledger.clone();
             let record = Record::to(&settings.topic).partition(partition).value(number.as_bytes());
             let delivery = producer.enqueue(record).await?;
             deliveries.spawn(async move {
@@ -126,7 +129,8 @@ struct Ledger(Arc<File>);
 impl Ledger {
     fn note(&self, event: &str, partition: PartitionIndex, number: &[u8], offset: Offset) {
         let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
-        let (number, now_ns) = (String::from_utf8_lossy(number), now.tv_sec * 1_000_000_000 + now.tv_nsec);
+        let number = String::from_utf8_lossy(number);
+        let now_ns = now.tv_sec * 1_000_000_000 + now.tv_nsec;
         self.write(&format!("{event} {} {number} {} {now_ns}\n", partition.0, offset.0.cast_signed()));
     }
 

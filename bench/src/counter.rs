@@ -80,7 +80,8 @@ impl FetchSink for Counter {
                 self.run.fail(1, || format!("partition {partition} offset {}: {error}", header.base_offset));
             }
             if header.base_offset > range.next {
-                let (expected, got) = (range.next, header.base_offset);
+                let expected = range.next;
+                let got = header.base_offset;
                 self.run.fail(got.0 - expected.0, || format!("partition {partition}: offset {got} follows {expected}"));
             }
             let first = header.base_offset.max(range.next);

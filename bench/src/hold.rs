@@ -100,7 +100,8 @@ async fn hold(args: &HoldArgs) -> Result<HoldReport> {
         bail!("the broker at {address} accepted none of {connections} connections");
     }
     tokio::time::sleep(SETTLE).await;
-    let (started, cpu) = (Instant::now(), usage().cpu_s);
+    let started = Instant::now();
+    let cpu = usage().cpu_s;
     let mut report = HoldReport {
         kind: args.kind,
         connections,

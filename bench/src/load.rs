@@ -366,7 +366,8 @@ async fn send_batches(
             let mut partitions = Vec::with_capacity(settings.batches_per_request);
             let mut left = records;
             while left > 0 {
-                let (partition, of_batch) = (picker.next(), left.min(records_per_batch));
+                let partition = picker.next();
+                let of_batch = left.min(records_per_batch);
                 left -= of_batch;
                 let mut batch = source.batch(partition, of_batch, intended)?;
                 if let Some(stamps) = stamps {
@@ -429,7 +430,8 @@ async fn receive_acks(
         if response.partitions.len() as u64 != batches {
             bail!("the broker returned {} results for a request with {batches} batches", response.partitions.len());
         }
-        let (mut left, mut done) = (sent.records, 0);
+        let mut left = sent.records;
+        let mut done = 0;
         for result in &response.partitions {
             let records = left.min(sent.records_per_batch);
             left -= records;

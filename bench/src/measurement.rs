@@ -185,8 +185,8 @@ mod tests {
     async fn a_load_that_ends_before_the_admin_port_responds_has_its_cpu_time() {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
         let mut status = Http::new(&silent.local_addr().expect("bound").to_string());
-        let (mut broker, mut measurement) =
-            (BrokerProbe { pid: Some(std::process::id()), status: Some(&mut status) }, None);
+        let mut broker = BrokerProbe { pid: Some(std::process::id()), status: Some(&mut status) };
+        let mut measurement = None;
         assert!(tokio::time::timeout(Duration::ZERO, Measurement::start(&mut broker, &mut measurement)).await.is_err());
         assert!(measurement.is_some_and(|measurement| measurement.broker.is_some()));
     }

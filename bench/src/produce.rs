@@ -16,7 +16,8 @@ use crate::templates::{self, Templates};
 
 /// Runs the benchmark on this thread. Refused batches are in the report.
 pub fn run(args: &ProduceArgs, progress: &Arc<Progress>) -> Result<Report> {
-    let (load, batches_per_request) = (&args.load, args.batches_per_request as usize);
+    let load = &args.load;
+    let batches_per_request = args.batches_per_request as usize;
     let wraps = args.wraps.map(|measured| WrapLimits {
         warmup: args.warmup_wraps,
         measured,

@@ -183,7 +183,8 @@ impl FetchSink for Checker {
                     bail!("partition {partition} offset {}: a record that this run did not send", record.offset);
                 };
                 if record.offset != check.offset || number != check.number {
-                    let (offset, expected) = (check.offset, check.number);
+                    let offset = check.offset;
+                    let expected = check.number;
                     self.run.fail(number.abs_diff(expected).max(1), || {
                         format!(
                             "partition {partition}: record {expected} should be at offset {offset}, but record \

@@ -22,7 +22,8 @@ async fn main() -> Result<(), ClientError> {
     while let Ok(record) = tokio::time::timeout(Duration::from_secs(2), consumer.next()).await {
         let record = record?;
         count += 1;
-        let (key, value) = (text(record.key.as_deref()), text(record.value.as_deref()));
+        let key = text(record.key.as_deref());
+        let value = text(record.value.as_deref());
         println!("{} {} {key} {value}", record.partition, record.offset);
     }
     eprintln!("{count} records");

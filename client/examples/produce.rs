@@ -20,7 +20,8 @@ async fn main() -> Result<(), ClientError> {
 
     let producer = client.producer(ProducerConfig::default())?;
     for number in 0..999 {
-        let (key, value) = (format!("key-{}", number % 10), format!("value {number}"));
+        let key = format!("key-{}", number % 10);
+        let value = format!("value {number}");
         producer.enqueue(Record::to(&topic).key(key.as_bytes()).value(value.as_bytes())).await?;
     }
     let headers = [("sent-by", Some(&b"the produce example"[..]))];

@@ -163,7 +163,8 @@ impl Admin {
             config_operation: if value.is_some() { config_operation::SET } else { config_operation::DELETE },
             value: value.as_deref(),
         });
-        let (resource_type, resource_name) = (resource_type::TOPIC, name);
+        let resource_type = resource_type::TOPIC;
+        let resource_name = name;
         let resource = IncrementalResource { resource_type, resource_name, configs: configs.collect() };
         let request = IncrementalAlterConfigsRequest { resources: [resource].into(), ..Default::default() };
         let response = self.cluster.ask(version::INCREMENTAL_ALTER_CONFIGS, &request).await?;

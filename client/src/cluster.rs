@@ -254,7 +254,8 @@ impl Cluster {
             // The results of the response have the order of the request.
             for (index, found) in indices.into_iter().zip(&found) {
                 if !found.error_code.is_none() {
-                    let (topic, code) = (topic.name.to_string(), code_of(found.error_code));
+                    let topic = topic.name.to_string();
+                    let code = code_of(found.error_code);
                     return Err(ClientError::Partition { topic, partition: wanted[index].0, code });
                 }
                 offsets[index] = u64::try_from(found.offset).ok().map(Offset);

@@ -289,7 +289,8 @@ impl Consumer {
         if has_capacity {
             self.shared.wake.notify_one();
         }
-        let (topic, partition) = (&chunk.topic, chunk.partition);
+        let topic = &chunk.topic;
+        let partition = chunk.partition;
         let read = read_batch(&chunk.batch, chunk.from, topic, partition, &mut self.decoded);
         if let Err(source) = read {
             let topic = topic.to_string();

@@ -42,7 +42,8 @@ impl Cluster {
         let found: FindCoordinatorResponse<'_> = response.decode()?;
         check_group(group, found.error_code, found.error_message)?;
         let port = u16::try_from(found.port).map_err(|_| response.bad(format!("{} is not a port", found.port)))?;
-        let (address, mut known) = (Address::new(found.host, port), self.coordinators.lock());
+        let address = Address::new(found.host, port);
+        let mut known = self.coordinators.lock();
         if known.len() >= COORDINATOR_COUNT_MAX {
             known.clear();
         }

@@ -334,11 +334,13 @@ impl FetchState {
             }
             Ok(fetched) if fetched.error == ErrorCode::CorruptMessage => {
                 // For a produced batch this error may pass, but a stored batch stays damaged.
-                let (topic, partition) = (assigned.topic.to_string(), assigned.partition);
+                let topic = assigned.topic.to_string();
+                let partition = assigned.partition;
                 ClientError::Damaged { topic, partition, offset: assigned.fetch_at }
             }
             Ok(fetched) => {
-                let (topic, partition) = (assigned.topic.to_string(), assigned.partition);
+                let topic = assigned.topic.to_string();
+                let partition = assigned.partition;
                 ClientError::Partition { topic, partition, code: fetched.error }
             }
             Err(error) => error,
@@ -400,7 +402,8 @@ impl FetchState {
             OutOfRange::Earliest => OffsetSpec::Earliest,
             OutOfRange::Latest => OffsetSpec::Latest,
             OutOfRange::Error => {
-                let (topic, partition) = (assigned.topic.to_string(), assigned.partition);
+                let topic = assigned.topic.to_string();
+                let partition = assigned.partition;
                 let offset = assigned.fetch_at;
                 return self.stop(slot, ClientError::OffsetOutOfRange { topic, partition, offset });
             }

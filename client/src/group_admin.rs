@@ -82,7 +82,8 @@ impl Admin {
         if !image.has_several_nodes() {
             return self.groups_of_node(&cluster.any_connection().await?, request).await;
         }
-        let (nodes, mut groups): (Vec<_>, _) = (image.live_nodes().collect(), Vec::new());
+        let nodes: Vec<_> = image.live_nodes().collect();
+        let mut groups = Vec::new();
         for (_, address) in nodes {
             groups.extend(self.groups_of_node(&cluster.connection_to_node(address).await?, request).await?);
         }
@@ -267,7 +268,8 @@ impl Admin {
         let refused = partitions.iter().zip(codes).find(|(_, result)| !result.error_code.is_none());
         match refused {
             Some((at, result)) => {
-                let (topic, code) = (at.topic.to_string(), code_of(result.error_code));
+                let topic = at.topic.to_string();
+                let code = code_of(result.error_code);
                 Err(ClientError::Partition { topic, partition: at.partition, code })
             }
             None => Ok(()),

@@ -53,7 +53,8 @@ pub(crate) fn check_group(group: &str, error: KafkaError, message: Option<&str>)
     if error.is_none() {
         return Ok(());
     }
-    let (group, message) = (group.to_owned(), message.unwrap_or_default().to_owned());
+    let group = group.to_owned();
+    let message = message.unwrap_or_default().to_owned();
     Err(ClientError::Group { group, code: code_of(error), message })
 }
 

@@ -399,7 +399,8 @@ impl GroupConsumer {
                 OutOfRange::Earliest => StartAt::Earliest,
                 OutOfRange::Latest => StartAt::Latest,
                 OutOfRange::Error => {
-                    let (group, topic) = (self.group.to_string(), topic.to_string());
+                    let group = self.group.to_string();
+                    let topic = topic.to_string();
                     return Err(ClientError::NoCommittedOffset { group, topic, partition: partitions[0] });
                 }
             };

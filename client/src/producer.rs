@@ -57,7 +57,8 @@ impl std::fmt::Debug for Producer {
 
 impl Producer {
     pub(crate) fn start(cluster: Arc<Cluster>, config: ProducerConfig) -> Producer {
-        let (acks, buffer_bytes) = (config.acks, config.buffer_bytes);
+        let acks = config.acks;
+        let buffer_bytes = config.buffer_bytes;
         let accumulator = Accumulator::new(config, cluster.config.backoff(), rand::random());
         let shared = Arc::new(Shared::new(cluster, acks, accumulator, buffer_bytes));
         tokio::spawn(sender::run(Arc::clone(&shared)));
@@ -86,7 +87,8 @@ impl Producer {
     /// the producer is closed.
     pub async fn enqueue(&self, record: Record<'_>) -> Result<Delivery, ClientError> {
         let shared = &*self.handle.shared;
-        let (bytes, bytes_max) = (record.bytes(), self.handle.buffer_bytes);
+        let bytes = record.bytes();
+        let bytes_max = self.handle.buffer_bytes;
         let permits = match u32::try_from(bytes) {
             Ok(permits) if bytes <= bytes_max => permits,
             _ => return Err(ClientError::RecordTooLarge { bytes, bytes_max }),

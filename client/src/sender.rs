@@ -58,7 +58,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             accumulator.update(&image);
             accumulator.advance(now);
             let dispatches = accumulator.take_ready(now);
-            let (deadline, done) = (accumulator.next_deadline(), accumulator.is_done());
+            let deadline = accumulator.next_deadline();
+            let done = accumulator.is_done();
             let asks = accumulator.asks_for_identity();
             (dispatches, deadline, accumulator.take_freed(), done, asks)
         };
@@ -196,7 +197,8 @@ fn build(shared: &Shared, batches: &mut [InFlightBatch]) -> (ProduceRequest, Vec
     };
     let failed = batches.iter_mut().map(|sending| match sending.batch.build() {
         Ok(batch) => {
-            let (topic_id, partition) = (sending.topic_id, sending.partition);
+            let topic_id = sending.topic_id;
+            let partition = sending.partition;
             request.partitions.push(ProducePartition { topic_id, partition, batch });
             None
         }
@@ -221,7 +223,8 @@ fn results(
     sent.enumerate()
         .map(|(index, (sending, _))| {
             let Some(results) = results else {
-                let (base_offset, leader_epoch) = (Offset::MAX, LeaderEpoch::NONE);
+                let base_offset = Offset::MAX;
+                let leader_epoch = LeaderEpoch::NONE;
                 return Ok(BatchAck { base_offset, leader_epoch, durability: None });
             };
             let is_ours =

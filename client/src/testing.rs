@@ -313,7 +313,8 @@ async fn serve(
 ) {
     loop {
         let (stream, _) = listener.accept().await.unwrap();
-        let (state, appended) = (Arc::clone(&state), Arc::clone(&appended));
+        let state = Arc::clone(&state);
+        let appended = Arc::clone(&appended);
         let stopping = Arc::clone(&stopping);
         tokio::spawn(async move {
             tokio::select! {
@@ -335,7 +336,8 @@ async fn connection(mut stream: PeerStream, shard: u16, state: Arc<Mutex<State>>
                 *state.lock().unwrap().requests.entry(name(&header, &body)).or_default() += 1;
                 if header.api == Api::Fetch {
                     let request = FetchRequest::decode(&body).unwrap();
-                    let (state, appended) = (Arc::clone(&state), Arc::clone(&appended));
+                    let state = Arc::clone(&state);
+                    let appended = Arc::clone(&appended);
                     let responses = responses.clone();
                     tokio::spawn(async move {
                         let response = fetch(&request, shard, &state, &appended).await;

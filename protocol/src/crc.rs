@@ -35,7 +35,8 @@ pub fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
 /// last `second_bytes` bytes. Takes less than a microsecond for any length.
 #[must_use]
 pub fn crc32c_combine(first: u32, second: u32, second_bytes: usize) -> u32 {
-    let (mut shifted, mut rest) = (first, second_bytes);
+    let mut shifted = first;
+    let mut rest = second_bytes;
     for powers in &POWERS {
         match rest % 64 {
             _ if rest == 0 || shifted == 0 => break,
@@ -55,7 +56,8 @@ const ONE: u32 = 1 << 31;
 /// x to the power of the bits in `digit * 64^place` bytes, by place and digit.
 static POWERS: [[u32; 64]; 11] = {
     let mut powers = [[ONE; 64]; 11];
-    let (mut place, mut unit) = (0, ONE >> 8);
+    let mut place = 0;
+    let mut unit = ONE >> 8;
     while place < powers.len() {
         let mut digit = 1;
         while digit < 64 {
@@ -77,7 +79,8 @@ const fn multiply(a: u32, b: u32) -> u32 {
     }
     #[inline(always)]
     const fn cell(a: u32, b: u32, i: u32, j: u32) -> u64 {
-        let (a, b) = (a as u64 & (EVERY_FOURTH << i), b as u64 & (EVERY_FOURTH << j));
+        let a = a as u64 & (EVERY_FOURTH << i);
+        let b = b as u64 & (EVERY_FOURTH << j);
         a.wrapping_mul(b) & (EVERY_FOURTH << ((i + j) % 4))
     }
     /// Reduces the highest eight powers.
@@ -112,7 +115,8 @@ const STEPS: [u32; 256] = {
     let mut steps = [0; 256];
     let mut byte = 0;
     while byte < 256 {
-        let (mut register, mut bit) = (byte as u32, 0);
+        let mut register = byte as u32;
+        let mut bit = 0;
         while bit < 8 {
             register = (register >> 1) ^ (POLYNOMIAL & 0_u32.wrapping_sub(register & 1));
             bit += 1;

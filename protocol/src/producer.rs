@@ -130,7 +130,8 @@ mod tests {
                 epoch: ProducerEpoch(epoch),
                 base_sequence: Sequence(sequence),
             };
-            let (first, second) = (stamp(7, 1, 99), stamp(u64::MAX >> 1, 32_767, i32::MAX as u32));
+            let first = stamp(7, 1, 99);
+            let second = stamp(u64::MAX >> 1, 32_767, i32::MAX as u32);
             let mut batch = build(first);
             assert_eq!(check_produced(&batch).map(|header| header.producer()), Ok(Some(first)));
             restamp(&mut batch, second);

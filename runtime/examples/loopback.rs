@@ -106,11 +106,13 @@ impl Load {
         for _ in 0..self.connections {
             sockets.push(listener.accept().await.expect("the client connects").0);
         }
-        let (started, cpu) = (Instant::now(), cpu_seconds());
+        let started = Instant::now();
+        let cpu = cpu_seconds();
         let tasks: Vec<_> = sockets
             .into_iter()
             .map(|socket| {
-                let (response, sent) = (response.clone(), Rc::clone(&sent));
+                let response = response.clone();
+                let sent = Rc::clone(&sent);
                 shard.spawn(async move { respond_to_one(&socket, &response, &sent).await })
             })
             .collect();

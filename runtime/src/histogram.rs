@@ -128,7 +128,8 @@ mod tests {
 
     #[test]
     fn merged_counts_are_the_sum_of_both_cores() {
-        let (one, other) = (Histogram::default(), Histogram::default());
+        let one = Histogram::default();
+        let other = Histogram::default();
         for (histogram, nanos) in [(&one, 1500), (&other, 2000), (&other, 3_600_000_000_000)] {
             histogram.time(Instant::from_nanos(7), Instant::from_nanos(7 + nanos));
         }

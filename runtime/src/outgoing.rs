@@ -122,7 +122,8 @@ impl Outgoing {
 
     /// Appends another message.
     pub fn append(&mut self, other: Outgoing) {
-        let (inner, other) = (&mut *self.0, *other.0);
+        let inner = &mut *self.0;
+        let other = *other.0;
         let shift = inner.own.len();
         inner.own.extend_from_slice(&other.own);
         inner.parts.extend(other.parts.into_iter().map(|part| match part {
@@ -145,7 +146,8 @@ impl Outgoing {
     pub(crate) fn aim(&mut self, sent: SendPosition) -> SendRange {
         let Inner { own, parts, vectors, header, .. } = &mut *self.0;
         vectors.clear();
-        let (mut length, mut skip) = (0, sent.bytes);
+        let mut length = 0;
+        let mut skip = sent.bytes;
         for part in parts.iter().skip(sent.part).take(VECTORS_MAX) {
             let bytes = &part.bytes(own)[mem::take(&mut skip)..];
             let count = bytes.len().min(SEND_BYTES_MAX - length);

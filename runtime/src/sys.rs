@@ -198,7 +198,8 @@ pub(crate) fn shutdown(fd: &OwnedFd, how: libc::c_int) {
 /// Extends a file by `fallocate`, so that the range reads as zeros and its space is reserved.
 pub(crate) fn allocate(fd: BorrowedFd<'_>, offset: u64, bytes: u64) -> io::Result<()> {
     let invalid = |_| io::Error::new(io::ErrorKind::InvalidInput, "offset or length beyond 2^63");
-    let (offset, bytes) = (i64::try_from(offset).map_err(invalid)?, i64::try_from(bytes).map_err(invalid)?);
+    let offset = i64::try_from(offset).map_err(invalid)?;
+    let bytes = i64::try_from(bytes).map_err(invalid)?;
     loop {
         // SAFETY: no memory is passed.
         match checked(unsafe { libc::fallocate(fd.as_raw_fd(), 0, offset, bytes) }) {

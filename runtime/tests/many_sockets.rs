@@ -55,7 +55,8 @@ fn ten_thousand_closed_connections_leave_nothing_open() {
             // The first round opens the files that the runtime keeps, such as that of the helper thread.
             round(&shard, 1).await;
             settle(&shard, None).await;
-            let (files, operations) = (open_files(), shard.operations());
+            let files = open_files();
+            let operations = shard.operations();
             let mut left = CONNECTIONS;
             while left > 0 {
                 let connections = left.min(connection_count);

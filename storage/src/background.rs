@@ -218,7 +218,9 @@ impl BackgroundQueue {
             self.shard.sleep_until(self.backoff.get().next_read_at()).await;
         }
         let _turn = self.turn().await;
-        let (begun, output, ended) = (self.shard.now(), read.await, self.shard.now());
+        let begun = self.shard.now();
+        let output = read.await;
+        let ended = self.shard.now();
         if beside_tail.is_some() {
             self.backoff.set(self.backoff.get().after_read(ended - begun, ended));
         }
@@ -256,7 +258,8 @@ impl BackgroundQueue {
 
     fn spend_within(&self, bytes: u64, debt_max: Duration) {
         let Some(rate) = self.bytes_per_second_max else { return };
-        let (now, before) = (self.shard.now(), self.paid_at.get());
+        let now = self.shard.now();
+        let before = self.paid_at.get();
         let paid_at = before.max(now) + Duration::from_secs_f64(bytes as f64 / rate.get() as f64);
         self.paid_at.set(paid_at.min(now + debt_max).max(before));
     }

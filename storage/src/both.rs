@@ -5,8 +5,10 @@ use std::task::{Context, Poll};
 
 /// Runs two futures at once and returns both outputs.
 pub(crate) async fn both<A: Future, B: Future>(first: A, second: B) -> (A::Output, B::Output) {
-    let (mut first, mut second) = (pin!(first), pin!(second));
-    let (mut of_first, mut of_second) = (None, None);
+    let mut first = pin!(first);
+    let mut second = pin!(second);
+    let mut of_first = None;
+    let mut of_second = None;
     std::future::poll_fn(|ctx| {
         poll_into(first.as_mut(), &mut of_first, ctx);
         poll_into(second.as_mut(), &mut of_second, ctx);

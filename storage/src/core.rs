@@ -253,8 +253,9 @@ impl Core {
 
     /// Returns the counters since the start, and the present sizes.
     pub(crate) fn stats(&self) -> StoreStats {
-        let (counted, sizes, journal_files) =
-            (self.metrics.stats(), self.partitions.sizes(), self.journal.file_count());
+        let counted = self.metrics.stats();
+        let sizes = self.partitions.sizes();
+        let journal_files = self.journal.file_count();
         StoreStats {
             dirty_bytes: sizes.dirty_bytes,
             cache_bytes: (sizes.cached_bytes + self.reads.bytes()) as u64,

@@ -250,7 +250,8 @@ impl Journal {
         let mut wakers = {
             let mut state = self.state.borrow_mut();
             let mut wakers = std::mem::take(&mut state.woken);
-            let (written, durable) = (state.written_index, state.durable_index);
+            let written = state.written_index;
+            let durable = state.durable_index;
             take_reached(&mut state.written_waiters, written, &mut wakers);
             take_reached(&mut state.durable_waiters, durable, &mut wakers);
             wakers

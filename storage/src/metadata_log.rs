@@ -294,7 +294,9 @@ impl MetadataLog {
     /// Returns the bytes of a batch, and the index and checksum of its last entry.
     fn encode_batch(&self, payloads: &[&[u8]], bytes: usize) -> (AlignedBuf, u64, u32) {
         let mut buf = AlignedBuf::zeroed(bytes);
-        let (mut at, mut index, mut checksum) = (0, self.last_index, self.last_checksum);
+        let mut at = 0;
+        let mut index = self.last_index;
+        let mut checksum = self.last_checksum;
         for payload in payloads {
             index += 1;
             let header = MetadataHeader {

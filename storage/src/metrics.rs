@@ -45,7 +45,9 @@ impl Metrics {
         }
         if logged.insert((*partition, *from)) {
             self.count(|stats| stats.damages_found += 1);
-            let (partition, from, end) = (partition.0, from.0, end.0);
+            let partition = partition.0;
+            let from = from.0;
+            let end = end.0;
             tracing::error!(shard, partition, from, end, path = %path.display(), position, %detail, "damaged records: consumers get an error and can continue from `end`");
         }
     }

@@ -56,7 +56,8 @@ impl Store {
 
     /// Queues a write of a replica set. Unless it `is_urgent`, it waits a while for a commit that is written anyway.
     pub fn write_for_set(&self, reservation: Reservation, set: SetId, write: Write, is_urgent: bool) -> Ack {
-        let (core, (header, payload)) = (&self.0, encode_write(set, &write));
+        let core = &self.0;
+        let (header, payload) = encode_write(set, &write);
         let index = core.journal.enqueue(QueuedEntry::of_set(header, &payload, is_urgent), reservation);
         if header.kind == EntryKind::SetEntry && core.config.may_write_directly(payload.bytes().len()) {
             core.journal.hint_direct_write(index);
@@ -270,7 +271,8 @@ struct Source {
 /// Returns the entry that the next batch of a partition can refer to. A replicated direct write serves only at its own
 /// location.
 fn source_of(core: &Core, partition: &Partition, header: &BatchHeader, origin: Option<BatchOrigin>) -> Option<Source> {
-    let (origin, file) = (origin?, core.sets.file_of(origin?)?);
+    let file = core.sets.file_of(origin?)?;
+    let origin = origin?;
     let direct = core.sets.direct_writes.find(|direct| direct.is_of(origin, header));
     let is_at_location = |direct: ReplicatedDirectWrite| {
         partition.location_after(0, header.total_bytes(), &core.config) == Some(direct.location)

@@ -306,7 +306,8 @@ impl OpenSegment {
         let (Some(first), Some(last)) = (slots.first(), slots.last()) else {
             return Err(self.corrupt(from, "no checksum covers these bytes"));
         };
-        let (start, end) = (u64::from(first.position), last.end());
+        let start = u64::from(first.position);
+        let end = last.end();
         let bytes = (end - start) as usize;
         let padded = bytes.next_multiple_of(BLOCK);
         let (read, mut buf) = self.data.read_new(padded, start).await.during("read segment", &self.path)?;

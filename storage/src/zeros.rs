@@ -18,7 +18,8 @@ pub(crate) async fn write_zeros(
     mut pace: impl AsyncFnMut() -> usize,
 ) -> io::Result<()> {
     let mut zeros = AlignedBuf::zeroed((to.saturating_sub(from) as usize).clamp(BLOCK, ZEROS_BYTES_MAX));
-    let (mut at, mut bytes_max) = (from, pace().await);
+    let mut at = from;
+    let mut bytes_max = pace().await;
     while at < to {
         let bytes = (to - at).min(bytes_max as u64);
         zeros.set_len(bytes as usize);

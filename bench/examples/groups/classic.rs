@@ -19,7 +19,8 @@ pub(super) struct Member {
 
 impl heartbeats::Member for Member {
     fn open(address: &str, group: usize) -> Result<Member> {
-        let (connection, group) = (Connection::open(address)?, format!("classic-{group}"));
+        let connection = Connection::open(address)?;
+        let group = format!("classic-{group}");
         Ok(Member { connection, group, member_id: String::new(), generation: -1 })
     }
 

@@ -35,8 +35,10 @@ pub(super) struct Member {
 
 impl Member {
     fn new(address: &str, group: String, topic: &'static str) -> Result<Member> {
-        let (connection, member_id) = (Connection::open(address)?, format!("{:032x}", rand::random::<u128>()));
-        let (topic_id, interval) = (TopicId(0), Duration::ZERO);
+        let connection = Connection::open(address)?;
+        let member_id = format!("{:032x}", rand::random::<u128>());
+        let topic_id = TopicId(0);
+        let interval = Duration::ZERO;
         Ok(Member {
             connection,
             group,
@@ -126,7 +128,8 @@ pub(super) fn join_to_settled(broker: &Embedded) -> Result<f64> {
     let partitions = usize::try_from(PARTITIONS)?;
     let are_shared = |members: usize| {
         let shares: Vec<usize> = counts[..members].iter().map(|count| count.load(Ordering::Relaxed)).collect();
-        let (least, most) = (shares.iter().min().copied().unwrap_or(0), shares.iter().max().copied().unwrap_or(0));
+        let least = shares.iter().min().copied().unwrap_or(0);
+        let most = shares.iter().max().copied().unwrap_or(0);
         shares.iter().sum::<usize>() == partitions && most - least <= 1
     };
     let until_shared = |members: usize| {

@@ -58,7 +58,8 @@ pub(super) fn cost<M: Member>(broker: &Embedded) -> Result<(f64, f64)> {
         let opened = groups_of(number).map(|group| M::open(broker.kafka(), group)).collect();
         let mut members: Vec<M> = together.wait(opened)?;
         together.wait(M::join(&mut members))?;
-        let (begun, before) = (Instant::now(), broker.usage()?.cpu_s);
+        let begun = Instant::now();
+        let before = broker.usage()?.cpu_s;
         let every = INTERVAL / u32::try_from(members.len())?;
         let first = begun + every.mul_f64(number as f64 / THREADS as f64);
         together.wait(live(&mut members, first, every))?;

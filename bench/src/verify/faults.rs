@@ -35,7 +35,8 @@ static BALLAST_PIECE: [u8; 1024 * 1024] = [0xB5; 1024 * 1024];
 
 /// Runs the scenario of this round on a new stage. Returns a summary in one line.
 pub(super) fn scenario(stage: &mut Stage<'_>, round: u32, rng: &mut SmallRng) -> Result<String> {
-    let (seed, load_ms) = (rng.random(), rng.random_range(LOAD_MS));
+    let seed = rng.random();
+    let load_ms = rng.random_range(LOAD_MS);
     let played = if round.is_multiple_of(2) {
         disk_full(stage, seed)
     } else {

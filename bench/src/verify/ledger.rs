@@ -298,7 +298,8 @@ impl Ledger {
     ) -> Result<(), Violation> {
         let Ledger { seed, partitions, producers, totals, scratch } = self;
         let partition = &mut partitions[partition_index];
-        let (name, offset) = (&partition.name, record.offset);
+        let name = &partition.name;
+        let offset = record.offset;
         let Some(identity) = record.value.and_then(Identity::of_value) else {
             violation!("{name}: offset {offset} holds a record that no producer sent");
         };

@@ -202,7 +202,7 @@ impl Producer {
         // The reader returns the permit with the response. Without a response, it is returned here.
         let permit = permits.acquire_owned().await?;
         let (partitions, keys) = self.build(&partition_indexes)?;
-        let request = ProduceRequest { acks, timeout_ms: PRODUCE_TIMEOUT_MS, timings: false, partitions: partitions };
+        let request = ProduceRequest { acks, timeout_ms: PRODUCE_TIMEOUT_MS, timings: false, partitions };
         let line = self.lines.get_mut(&address).context("the line was opened above")?;
         let correlation = CorrelationId(line.correlation_next);
         line.correlation_next += 1;
@@ -247,7 +247,9 @@ impl Producer {
             // Not 0, so that the response to the Hello cannot be mistaken for another one.
             correlation_next: 1000,
         };
-        let (shared, pending, permits) = (self.shared.clone(), line.pending.clone(), line.permits.clone());
+        let shared = self.shared.clone();
+        let pending = line.pending.clone();
+        let permits = line.permits.clone();
         self.readers.spawn(async move {
             let result = read_responses(&shared, reader, &pending, &permits).await;
             shared.note(result);

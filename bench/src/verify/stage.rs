@@ -203,7 +203,8 @@ impl<'a> Stage<'a> {
     }
 
     fn interrupt_start(&mut self, shards: u16, after: Duration, cut: Option<Moment>) -> Result<()> {
-        let (disk, mut writes) = (self.disk.as_ref(), None);
+        let disk = self.disk.as_ref();
+        let mut writes = None;
         self.embedded.start_and_kill(Some(shards), after, || {
             if let (Some(disk), Some(moment)) = (disk, cut) {
                 writes = Some(disk.cut(moment)?.0);

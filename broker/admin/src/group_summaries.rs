@@ -41,7 +41,8 @@ async fn list(admin: &Admin, topic: Option<&str>) -> HandlerResult {
         names.extend(listed.into_iter().flatten().map(|group| group.group_id));
     }
     is_complete &= names.len() <= ADMIN_ROW_COUNT_MAX;
-    let (mut groups, mut unexamined) = (Vec::new(), Vec::new());
+    let mut groups = Vec::new();
+    let mut unexamined = Vec::new();
     let ends = Instant::now() + Duration::from_millis(LOOK_MS_MAX);
     for name in names.into_iter().take(ADMIN_ROW_COUNT_MAX) {
         let detail = if Instant::now() < ends { sources.group(&name).await.ok() } else { None };
@@ -68,7 +69,8 @@ async fn summary(
     if topic.is_some_and(|topic| !topics.contains(topic)) {
         return None;
     }
-    let (mut calls, mut lags) = (admin.calls(), Vec::new());
+    let mut calls = admin.calls();
+    let mut lags = Vec::new();
     for commit in &committed {
         if topic.is_none_or(|topic| topic == commit.topic.as_str()) {
             lags.push(sources.end(&mut calls, commit.at()).await.map(|end| lag(commit.offset, end)));

@@ -32,7 +32,8 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>) -> HandlerResult {
 pub(super) async fn of_node(admin: &Admin) -> Result<GroupsSnapshot, Refusal> {
     let responses = admin.calls().all(|shard| shard.groups(ADMIN_ROW_COUNT_MAX, 0)).await;
     let mut groups = Vec::new();
-    let (mut group_count, mut unread_count) = (0, 0);
+    let mut group_count = 0;
+    let mut unread_count = 0;
     for (shard, response) in (0..).map(ShardIndex).zip(responses) {
         let of_shard = response.map_err(|why| Refusal::by_shard(shard, why))?;
         groups.extend(of_shard.groups);
@@ -116,7 +117,8 @@ pub(super) async fn describe(
     let GroupDetail { describe, committed, committed_count } = sources.group(&group_id).await?;
     let (described, members_left_out) = describe(&sources.view.image, ADMIN_ROW_COUNT_MAX);
     let (rows, left_out) = rows(&described.members, &committed, committed_count);
-    let (mut calls, mut ends) = (admin.calls(), Vec::new());
+    let mut calls = admin.calls();
+    let mut ends = Vec::new();
     for at in rows.keys() {
         ends.push(sources.end(&mut calls, *at).await);
     }

@@ -51,7 +51,8 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Response {
 
 /// Takes samples until the admin thread ends. Skips a sample unless all shards respond.
 pub(super) async fn record(admin: Arc<Admin>) {
-    let (mut before, mut before_at) = (Totals::default(), Instant::now());
+    let mut before = Totals::default();
+    let mut before_at = Instant::now();
     loop {
         tokio::time::sleep(Duration::from_millis(EVERY_MS)).await;
         let Some(now) = totals(&admin).await else { continue };
@@ -104,7 +105,8 @@ async fn totals(admin: &Admin) -> Option<Totals> {
 /// are no new values.
 fn percentile(before: &HistogramCounts, now: &HistogramCounts, share: f64) -> Option<u64> {
     let rank = share * now.count().checked_sub(before.count()).filter(|count| *count > 0)? as f64;
-    let (mut start, mut below) = (0, 0.0);
+    let mut start = 0;
+    let mut below = 0.0;
     for ((end, now), (_, before)) in now.cumulative().zip(before.cumulative()) {
         let up_to = now.saturating_sub(before) as f64;
         if up_to >= rank {

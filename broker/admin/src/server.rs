@@ -49,7 +49,8 @@ pub(super) async fn serve(listener: TcpListener, admin: Arc<Admin>, mut ended: o
     }
     let server = Server::new(routes::router(admin));
     let mut open = OpenConnections::default();
-    let (started, not_accepted) = (std::time::Instant::now(), LogLimit::default());
+    let started = std::time::Instant::now();
+    let not_accepted = LogLimit::default();
     loop {
         let accepted = tokio::select! {
             _ = &mut ended => return,
@@ -97,7 +98,9 @@ impl Server {
     async fn connection(self, stream: TcpStream, active_requests: ActiveRequests, aged: impl Future<Output = ()>) {
         let (socket, handing) = Socket::new(stream, self.part);
         let service = service_fn(move |request: Request<Incoming>| {
-            let (server, active_requests, handing) = (self.clone(), active_requests.clone(), handing.clone());
+            let server = self.clone();
+            let active_requests = active_requests.clone();
+            let handing = handing.clone();
             async move {
                 let (response, guards) = server.respond(request, &active_requests).await;
                 Ok::<_, Infallible>(response.map(|whole| Parts::of(whole, guards, handing)))
@@ -210,7 +213,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_keeps_its_turn_and_its_connection_busy_until_its_response_is_written() {
-        let (server, active_requests) = (large(), ActiveRequests::default());
+        let server = large();
+        let active_requests = ActiveRequests::default();
         let (mut client, _connection) = connected(&server, active_requests.clone(), pending()).await;
         for _ in 0..2 {
             ask(&mut client).await;
@@ -235,8 +239,10 @@ mod tests {
 
     #[tokio::test]
     async fn an_old_connection_finishes_its_request_before_it_closes() {
-        let (asked, go_on) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-        let (is_asked, goes_on) = (Arc::clone(&asked), Arc::clone(&go_on));
+        let asked = Arc::new(Notify::new());
+        let go_on = Arc::new(Notify::new());
+        let is_asked = Arc::clone(&asked);
+        let goes_on = Arc::clone(&go_on);
         let server = Server::new(Router::new().route(
             "/",
             get(async move || {

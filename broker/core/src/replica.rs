@@ -112,7 +112,8 @@ impl Replica {
     /// Creates a replica from its durable state and the entries behind `state.applied`. Returns `None` if they
     /// contradict each other.
     pub fn new(config: ReplicaConfig, state: ReplicaState, entries: Vec<LogEntry>, plan: Members) -> Option<Self> {
-        let (applied, last) = (state.applied, state.applied.checked_add(entries.len() as u64)?);
+        let applied = state.applied;
+        let last = state.applied.checked_add(entries.len() as u64)?;
         if !(applied..=last).contains(&state.commit) {
             return None;
         }
@@ -524,8 +525,11 @@ impl Replica {
 
     fn take_ready(&mut self, out: &mut Vec<RaftMessage>) {
         let mut ready = self.node.ready();
-        let (term, vote, committed) = (self.term(), self.node.raft.vote, self.committed());
-        let (log, vote) = (self.node.mut_store(), (vote != raft::INVALID_ID).then_some(ReplicaId(vote)));
+        let term = self.term();
+        let vote = self.node.raft.vote;
+        let committed = self.committed();
+        let log = self.node.mut_store();
+        let vote = (vote != raft::INVALID_ID).then_some(ReplicaId(vote));
         if (term, vote) != (log.state.term, log.state.vote) {
             (log.state.term, log.state.vote) = (term, vote);
             self.writes.push_vote(&log.state);

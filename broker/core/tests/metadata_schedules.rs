@@ -70,7 +70,8 @@ fn any_schedule_replays_to_the_live_image() {
             image.assert_invariants();
             committed += 1;
             assert_eq!(image.version().0, committed);
-            let (old, new) = (by_id(&before), by_id(&image));
+            let old = by_id(&before);
+            let new = by_id(&image);
             for (partition_id, partition) in &new {
                 match old.get(partition_id) {
                     None => assert!(ids_ever.insert(*partition_id), "partition id {partition_id} came back"),

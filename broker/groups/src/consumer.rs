@@ -204,7 +204,9 @@ impl ConsumerGroup {
     /// Writes the group's own record.
     fn store(&mut self, effects: &mut Effects) {
         self.is_stored = true;
-        let (epoch, metadata_hash, created_at) = (self.epoch, self.metadata_hash, self.created_at);
+        let epoch = self.epoch;
+        let metadata_hash = self.metadata_hash;
+        let created_at = self.created_at;
         let stored = StoredConsumerGroup { epoch, metadata_hash, created_at };
         self.record(ConsumerRecord::Group(Some(stored)), effects);
     }

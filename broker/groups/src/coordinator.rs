@@ -230,7 +230,8 @@ impl GroupCoordinator {
                 group.downgrade(ctx, &*self.topics, &mut effects);
             }
         }
-        let (config, topics) = (&self.config.consumer, &*self.topics);
+        let config = &self.config.consumer;
+        let topics = &*self.topics;
         let members = ConsumerContext { now, config, topics, pattern_pace: &self.pattern_pace };
         match known {
             Err(error) => refuse_join(waiter, &request, error, &mut effects),
@@ -347,7 +348,8 @@ impl GroupCoordinator {
             let group_id = group_id.clone();
             self.groups.remove(&group_id);
         } else if group.wake_at() < group.scheduled {
-            let (group_id, at) = (group_id.clone(), group.wake_at());
+            let group_id = group_id.clone();
+            let at = group.wake_at();
             self.groups.get_mut(&group_id).expect("it was found").scheduled = at;
             self.alarms.push(Reverse((at, group_id)));
         }
@@ -380,7 +382,8 @@ impl GroupCoordinator {
 
 /// Checks the length of a group id. Kafka allows the empty id only for storing offsets.
 fn check_group_id(group_id: &str, min: usize) -> Result<(), GroupError> {
-    let (got, max) = (group_id.len(), GROUP_ID_BYTES_MAX);
+    let got = group_id.len();
+    let max = GROUP_ID_BYTES_MAX;
     if (min..=max).contains(&got) { Ok(()) } else { Err(GroupError::InvalidGroupId { got, max }) }
 }
 

@@ -67,7 +67,8 @@ mod tests {
     fn settled(member_count: u64, are_waiting: bool, interval_ms_max: u32) -> (u64, u32) {
         let mut pace = HeartbeatPace::new();
         let mut due: BinaryHeap<_> = (0..member_count).map(|member| Reverse(10_000 + member % 997)).collect();
-        let (mut last, mut heard) = (0, 0);
+        let mut last = 0;
+        let mut heard = 0;
         while let Some(Reverse(now)) = due.pop().filter(|Reverse(now)| *now < 80_000) {
             last = pace.heard(MonotonicMs(now), are_waiting, interval_ms_max);
             due.push(Reverse(now + u64::from(last)));

@@ -468,7 +468,8 @@ mod tests {
                 offsets.set(&TopicName::from(format!("t{topic}")), PartitionIndex(partition), commit);
             }
         }
-        let (mut after, mut steps) = (None, Vec::new());
+        let mut after = None;
+        let mut steps = Vec::new();
         loop {
             let slice = Slice { after: after.as_ref(), looked_max: 25, gone_max: 12 };
             let removed = offsets.remove_unknown(|topic_id| topic_id == TopicId(1), slice);

@@ -114,7 +114,8 @@ mod tests {
 
     #[test]
     fn partition_sets_follow_set_algebra() {
-        let (a, b) = (set(&[(1, 0), (1, 1), (2, 0)]), set(&[(1, 1), (3, 0)]));
+        let a = set(&[(1, 0), (1, 1), (2, 0)]);
+        let b = set(&[(1, 1), (3, 0)]);
         assert_eq!(a.and(&b), set(&[(1, 1)]));
         assert_eq!(a.minus(&b), set(&[(1, 0), (2, 0)]));
         assert_eq!(a.or(&b), set(&[(1, 0), (1, 1), (2, 0), (3, 0)]));

@@ -100,7 +100,9 @@ impl World {
         let is_cooperative = rng.random_bool(0.5);
         let snapshots = Snapshots::new(hasty(), Arc::new(Orders(PARTITIONS as u32)));
         let snapshot_rng = SmallRng::seed_from_u64(!seed);
-        let (clients, seen, last_seen) = (Vec::new(), None, None);
+        let clients = Vec::new();
+        let seen = None;
+        let last_seen = None;
         World {
             rng,
             scene,
@@ -157,7 +159,8 @@ impl World {
             }
             self.clients[at] = client;
             self.check();
-            let (coordinator, log) = (&self.scene.coordinator, &self.scene.log);
+            let coordinator = &self.scene.coordinator;
+            let log = &self.scene.log;
             self.snapshots.step(&mut self.snapshot_rng, coordinator, log, self.scene.now);
         }
     }

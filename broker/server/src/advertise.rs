@@ -100,7 +100,8 @@ impl BrokerConfig {
     pub(crate) fn check_listeners(&self) -> Result<(), ImpossibleSetting> {
         let mut names: Vec<&str> = vec!["native", "kafka", "admin", "peer", RESERVED];
         for listener in &self.listeners {
-            let (key, name) = (listener.protocol.name(), listener.name.as_str());
+            let key = listener.protocol.name();
+            let name = listener.name.as_str();
             if matches!(listener.protocol, ListenerProtocol::Admin | ListenerProtocol::Peer) {
                 return impossible(key, format!("only one {key} listener is allowed; remove `{name}`"));
             }
@@ -210,7 +211,8 @@ mod tests {
         fn none<T>() -> Vec<T> {
             Vec::new()
         }
-        let (kafka, admin) = (ListenerProtocol::Kafka, ListenerProtocol::Admin);
+        let kafka = ListenerProtocol::Kafka;
+        let admin = ListenerProtocol::Admin;
         for (listeners, advertised, reason) in [
             (none(), vec![advertised(None, "0.0.0.0", None)], "no client can connect to 0.0.0.0"),
             (none(), vec![advertised(None, "::", None)], "no client can connect to ::"),

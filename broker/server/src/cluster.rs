@@ -78,7 +78,8 @@ pub(crate) async fn hand_over(member: &Member) {
 
 async fn follow_metadata(member: Rc<Member>, mut metadata: Option<Rc<dyn Machine>>) {
     let state = &member.state;
-    let (mut stored, mut dialed) = (state.store.stored_sets(), BTreeSet::new());
+    let mut stored = state.store.stored_sets();
+    let mut dialed = BTreeSet::new();
     loop {
         let image = state.topics.image();
         if let Some(reason) = member.displaced_by(&image) {
@@ -113,7 +114,8 @@ fn start_replica(
     stored: Option<StoredSet>,
     machine: Rc<dyn Machine>,
 ) {
-    let (state, pending_bytes_max) = (&member.state, member.pending_bytes_max);
+    let state = &member.state;
+    let pending_bytes_max = member.pending_bytes_max;
     let config =
         ReplicaConfig { set: id, id: member.id, pending_bytes_max, window_bytes_max: member.window_bytes_max() };
     let create = |(state, entries)| Replica::new(config, state, entries, image.plan(set));

@@ -209,7 +209,8 @@ impl BrokerConfig {
             return impossible("executor", error.to_string());
         }
         if self.journal_bytes_max / shards < Self::JOURNAL_BYTES_MIN {
-            let (bytes, needed) = (self.journal_bytes_max, shards * Self::JOURNAL_BYTES_MIN);
+            let bytes = self.journal_bytes_max;
+            let needed = shards * Self::JOURNAL_BYTES_MIN;
             let reason = format!(
                 "a journal of {bytes} bytes is too small for {}: {needed} are needed",
                 counted(shards, "shard")
@@ -217,7 +218,8 @@ impl BrokerConfig {
             return impossible("journal.bytes.max", reason);
         }
         if self.memory_bytes_max / shards < Self::MEMORY_BYTES_MIN {
-            let (bytes, needed) = (self.memory_bytes_max, shards * Self::MEMORY_BYTES_MIN);
+            let bytes = self.memory_bytes_max;
+            let needed = shards * Self::MEMORY_BYTES_MIN;
             let reason =
                 format!("{bytes} bytes of memory are too little for {}: {needed} are needed", counted(shards, "shard"));
             return impossible("memory.bytes.max", reason);
@@ -256,13 +258,14 @@ impl BrokerConfig {
             let reason = format!("invalid partition count {partitions}: expected 1 to {partitions_max}");
             return impossible("num.partitions", reason);
         }
-        let (shortest_ms, longest_ms) = (self.groups.session_timeout_ms_min, self.groups.session_timeout_ms_max);
+        let shortest_ms = self.groups.session_timeout_ms_min;
+        let longest_ms = self.groups.session_timeout_ms_max;
         if shortest_ms > longest_ms {
             let reason = format!("{shortest_ms} must not exceed `group.max.session.timeout.ms`, which is {longest_ms}");
             return impossible("group.min.session.timeout.ms", reason);
         }
-        let (heartbeat_ms, session_ms) =
-            (self.groups.consumer.heartbeat_interval_ms, self.groups.consumer.session_timeout_ms);
+        let heartbeat_ms = self.groups.consumer.heartbeat_interval_ms;
+        let session_ms = self.groups.consumer.session_timeout_ms;
         if heartbeat_ms >= session_ms {
             let reason =
                 format!("{heartbeat_ms} must be less than `group.consumer.session.timeout.ms`, which is {session_ms}");
@@ -291,7 +294,8 @@ impl BrokerConfig {
                     && u32::from(other.bind.port()) <= last
             };
             if let Some((other, other_last)) = taken.iter().find(meets) {
-                let (name, other_first) = (&other.name, other.bind.port());
+                let name = &other.name;
+                let other_first = other.bind.port();
                 let reason = match other.protocol {
                     ListenerProtocol::Native | ListenerProtocol::Peer => {
                         format!(
@@ -439,8 +443,8 @@ mod tests {
     #[test]
     fn defaults_are_possible_on_a_host_of_any_size() {
         for shards in 1..=ouzel_broker_core::limits::SHARD_COUNT_MAX {
-            let (memory_bytes_max, journal_bytes_max) =
-                (BrokerConfig::memory_bytes_auto(shards), BrokerConfig::journal_bytes_auto(shards));
+            let memory_bytes_max = BrokerConfig::memory_bytes_auto(shards);
+            let journal_bytes_max = BrokerConfig::journal_bytes_auto(shards);
             assert!(memory_bytes_max >= 512 * MIB && journal_bytes_max >= 512 * MIB);
             assert_sane(&BrokerConfig { shards, memory_bytes_max, journal_bytes_max, ..BrokerConfig::new("d") });
         }

@@ -330,7 +330,8 @@ pub(crate) async fn read_body(
     frames: &mut FrameReader,
     body_bytes: usize,
 ) -> Result<(BytesMut, BodyPermits), ConnectionError> {
-    let (state, watch) = (&connection.state, &connection.watch);
+    let state = &connection.state;
+    let watch = &connection.watch;
     let of_connection_bytes = body_bytes.min(limits::CONNECTION_REQUEST_BYTES_MAX);
     watch.frame(state.shard.now(), frames.position(), body_bytes);
     if frames.is_steady()

@@ -185,8 +185,12 @@ mod tests {
     /// poisoned log.
     fn of_storage_errors() -> Vec<(StorageError, bool)> {
         use StorageError as E;
-        let (path, stage, partition, producer) = (PathBuf::new, "read", PartitionId(1), ProducerId(1));
-        let (expected, got) = (Sequence(1), Sequence(2));
+        let path = PathBuf::new;
+        let stage = "read";
+        let partition = PartitionId(1);
+        let producer = ProducerId(1);
+        let expected = Sequence(1);
+        let got = Sequence(2);
         refusals! { StorageError {
             E::Poisoned { .. } => E::Poisoned { stage, path: path(), source: os_error(5) }, true;
             E::Io { .. } => E::Io { stage, path: path(), source: os_error(24) }, true;
@@ -248,7 +252,8 @@ mod tests {
 
     fn of_metadata_errors() -> Vec<(MetadataError, bool)> {
         use MetadataError as E;
-        let (name, topic_id) = (String::new, TopicId(1));
+        let name = String::new;
+        let topic_id = TopicId(1);
         refusals! { MetadataError {
             E::TopicExists { .. } => E::TopicExists { name: name() }, false;
             // The topic may be created soon, and clients give up by themselves.
@@ -279,7 +284,8 @@ mod tests {
 
     fn of_metadata_log_errors() -> Vec<(StorageError, bool)> {
         use StorageError as E;
-        let (path, stage) = (PathBuf::new, "write");
+        let path = PathBuf::new;
+        let stage = "write";
         vec![
             (E::Io { stage, path: path(), source: os_error(24) }, true),
             (E::Poisoned { stage, path: path(), source: os_error(5) }, true),

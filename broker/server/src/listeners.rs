@@ -130,7 +130,9 @@ impl Binding {
 
     /// Binds one port for each shard.
     fn peer(&mut self, listen: BindFn<'_>, mut planned: ListenerPlan) -> Result<(), StartError> {
-        let (wanted, mut sockets, mut bound) = (planned.bind, Vec::new(), Vec::new());
+        let wanted = planned.bind;
+        let mut sockets = Vec::new();
+        let mut bound = Vec::new();
         for shard in (0u16..).take(self.shards.len()) {
             let address = SocketAddr::new(wanted.ip(), if wanted.port() == 0 { 0 } else { wanted.port() + shard });
             let socket = listen(&planned.name, address, false)?;

@@ -73,7 +73,8 @@ mod tests {
 
     #[test]
     fn lines_beyond_the_limit_are_counted_and_reported_once() {
-        let (limit, start) = (LogLimit::default(), Instant::from_nanos(1));
+        let limit = LogLimit::default();
+        let start = Instant::from_nanos(1);
         assert_eq!((0..800).filter(|_| limit.admits(start)).count(), LOG_LINE_COUNT_MAX as usize);
         assert_eq!(limit.take_left_out(start), None, "the interval is not over");
         let later = start + LOG_INTERVAL;

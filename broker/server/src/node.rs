@@ -336,8 +336,8 @@ mod tests {
     #[test]
     fn a_start_reports_the_progress_of_recovery() {
         let dir = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).expect("a temporary directory");
-        let (memory_bytes_max, journal_bytes_max) =
-            (2 * BrokerConfig::MEMORY_BYTES_MIN, 2 * BrokerConfig::JOURNAL_BYTES_MIN);
+        let memory_bytes_max = 2 * BrokerConfig::MEMORY_BYTES_MIN;
+        let journal_bytes_max = 2 * BrokerConfig::JOURNAL_BYTES_MIN;
         let native = SocketAddr::from(([127, 0, 0, 1], 0));
         let plain = BrokerConfig::new(dir.path());
         let config = BrokerConfig { native, shards: 2, memory_bytes_max, journal_bytes_max, ..plain };

@@ -106,7 +106,8 @@ pub(crate) struct ReadOutcome {
 
 impl ReadOutcome {
     pub(crate) fn refused(error: ErrorCode) -> Self {
-        let (high_watermark, log_start) = (Offset::ZERO, Offset::ZERO);
+        let high_watermark = Offset::ZERO;
+        let log_start = Offset::ZERO;
         Self { error, high_watermark, log_start, records: Vec::new(), is_from_disk: false }
     }
 

@@ -98,7 +98,8 @@ fn a_leader_hands_over_at_a_clean_stop_and_followers_name_its_successor() {
     assert!(nodes.native((old + 1) % 3).topic("t").partitions[0].leader.is_some_and(|node| node.0 as usize != old));
     nodes.settle();
     let new = nodes.leader(topic, 0);
-    let (mut leader, mut follower) = (nodes.kafka(new), nodes.kafka(3 - old - new));
+    let mut leader = nodes.kafka(new);
+    let mut follower = nodes.kafka(3 - old - new);
     let port = i32::from(support::kafka::address(nodes.broker(new)).port());
 
     let response = follower.ask(10, &produce_request("t", 0, &batch(&["c"]), -1));
@@ -168,7 +169,8 @@ fn requests_that_need_more_nodes_get_codes_that_clients_retry() {
     let mut nodes = Nodes::new([1; 3]);
     let topic = nodes.create("t", 1, &[("min.insync.replicas", "3")]);
     let leader = nodes.leader(topic, 0);
-    let (mut kafka, mut producer) = (nodes.kafka(leader), nodes.kafka(leader));
+    let mut kafka = nodes.kafka(leader);
+    let mut producer = nodes.kafka(leader);
     let mut produce =
         |acks| produce_result(&producer.ask(8, &produce_request("t", 0, &batch(&["a"]), acks))).error_code;
     let find = FindCoordinatorRequest { key: "g", ..Default::default() };
@@ -214,7 +216,8 @@ async fn the_native_client_follows_leaders_and_coordinators_when_its_bootstrap_n
     let found = nodes.kafka(0).ask(3, &FindCoordinatorRequest { key: "g", ..Default::default() });
     let coordinator = found.decode::<FindCoordinatorResponse<'_>>().node_id as usize;
     let client = connect(&nodes, coordinator).await;
-    let (admin, producer) = (client.admin(), client.producer(ProducerConfig::default()).expect("a producer"));
+    let admin = client.admin();
+    let producer = client.producer(ProducerConfig::default()).expect("a producer");
     in_time(admin.create_topic(NewTopic::named("single").partitions(3).replication_factor(1))).await;
     for partition in (0..3).map(PartitionIndex) {
         in_time(producer.send(Record::to("single").value(b"v").partition(partition))).await;
@@ -302,7 +305,8 @@ fn a_node_returns_with_more_shards_or_with_a_copied_or_emptied_directory() {
     let mut nodes = Nodes::new([1, 2, 1]);
     let topic = nodes.create("t", 4, &[]);
     // The set of this partition lives on the second shard of a node that has two.
-    let (partition, changes) = (3, ["more shards", "fewer shards", "copied", "emptied"]);
+    let partition = 3;
+    let changes = ["more shards", "fewer shards", "copied", "emptied"];
     let node = nodes.leader(topic, partition);
     for (round, change) in changes.into_iter().enumerate() {
         let copy = nodes.configs[node].data_dir.with_file_name(change);
@@ -378,13 +382,15 @@ async fn the_offsets_of_a_topic_that_is_deleted_while_their_group_has_no_coordin
 fn peer_ports_refuse_strangers_and_client_ports_refuse_peers() {
     let nodes = Nodes::new([1; 3]);
     let hello = peer::Hello { cluster_id: 7, replica: None, shard: ShardIndex(0), features: 0 };
-    let (mut of_peer, mut of_client) = (Vec::new(), Vec::new());
+    let mut of_peer = Vec::new();
+    let mut of_client = Vec::new();
     peer::encode_frame(&mut peer::Message::Hello(hello), &mut of_peer);
     append_request(&mut of_client, 12, 1, Some("test"), &all_topics()).expect("a request");
     let mut damaged = of_peer.clone();
     *damaged.last_mut().expect("bytes") ^= 1;
     let addresses = nodes.broker(0).addresses();
-    let (peer, kafka) = (addresses.peer().expect("a peer port"), addresses.kafka.expect("a Kafka port"));
+    let peer = addresses.peer().expect("a peer port");
+    let kafka = addresses.kafka.expect("a Kafka port");
     for (address, bytes) in [
         (peer, &vec![0xff; 64]),
         (peer, &of_client),

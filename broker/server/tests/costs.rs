@@ -155,7 +155,8 @@ fn the_steady_paths_neither_allocate_for_records_nor_copy_more_than_they_must() 
         let costs = of_partitions.iter().map(cost);
         costs.min_by(|one, other| one.allocations.total_cmp(&other.allocations)).expect("there are two")
     };
-    let (produced_by_kafka, fetched_by_kafka) = (cheapest(|costs| costs.0), cheapest(|costs| costs.1));
+    let produced_by_kafka = cheapest(|costs| costs.0);
+    let fetched_by_kafka = cheapest(|costs| costs.1);
     let by_kafka = of_partitions.iter().map(|costs| costs.1.copies.max(costs.2.copies)).fold(0.0, f64::max);
     println!("by kafka {of_partitions:?}; native {small:?} {many:?} {fetched:?}");
     let per_record = (tiny.allocations - few.allocations).max(0.0) / 2_000.0;

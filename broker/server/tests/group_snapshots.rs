@@ -219,7 +219,8 @@ fn snapshots_without_a_topic_are_removed() {
     broker.stop().expect("it stops");
     let groups = dir.path().join("groups");
     fs::create_dir_all(&groups).expect("it can be made");
-    let (kept, stray) = (groups.join(format!("{:016x}.snapshot", 1)), groups.join("00000000deadbeef.snapshot"));
+    let kept = groups.join(format!("{:016x}.snapshot", 1));
+    let stray = groups.join("00000000deadbeef.snapshot");
     let unfinished = groups.join("00000000deadbeef.new");
     fs::write(&kept, empty_snapshot(1)).expect("it can be written");
     for path in [&stray, &unfinished] {

@@ -44,7 +44,8 @@ fn ack(base_offset: u64) -> Result<BatchAck, ClientError> {
 }
 
 fn overloaded() -> Result<BatchAck, ClientError> {
-    let (topic, partition) = ("t".to_owned(), PartitionIndex(0));
+    let topic = "t".to_owned();
+    let partition = PartitionIndex(0);
     Err(ClientError::Partition { topic, partition, code: ErrorCode::Overloaded })
 }
 

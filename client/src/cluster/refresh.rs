@@ -71,7 +71,8 @@ impl Cluster {
         }
         let outdated = async {
             loop {
-                let (seen, pause) = (self.image().generation, max_wait.min(WAIT_UNCHECKED_MAX) + OVERDUE_AFTER);
+                let seen = self.image().generation;
+                let pause = max_wait.min(WAIT_UNCHECKED_MAX) + OVERDUE_AFTER;
                 sleep(pause).await;
                 max_wait = max_wait.saturating_sub(pause);
                 // Boxed, so that requests that are in time do not carry the state of a refresh.
@@ -89,7 +90,9 @@ impl Cluster {
 
     /// Asks one node after another without waiting for the slow ones. Returns the first usable response.
     async fn ask_in_turn(&self, image: &MetadataImage, known_id: Option<&str>) -> Result<RefreshResult, ClientError> {
-        let (mut turns, mut requests, mut last) = (self.turns(image).into_iter(), FuturesUnordered::new(), None);
+        let mut turns = self.turns(image).into_iter();
+        let mut requests = FuturesUnordered::new();
+        let mut last = None;
         // A node that has lost its data may have founded another cluster. It counts only if no other node responds.
         let mut foreign = None;
         loop {
@@ -129,8 +132,8 @@ impl Cluster {
         known_id: Option<&str>,
     ) -> Result<RefreshResult, ClientError> {
         let request = MetadataRequest { topics: Some(self.topics.lock().iter().cloned().collect()) };
-        let (response, address) =
-            (connection.metadata(&request, self.config.request_timeout).await?, connection.address());
+        let response = connection.metadata(&request, self.config.request_timeout).await?;
+        let address = connection.address();
         let needs_id = if known_id.is_some() { response.version < image.version } else { response.nodes.len() > 1 };
         if !needs_id {
             return Ok((image.merged(response, address), known_id.map(str::to_owned)));

@@ -141,7 +141,8 @@ async fn heartbeat(shared: &Shared) -> HeartbeatOutcome {
             Ok(response) => HeartbeatOutcome::Accepted(membership.on_response(response)),
             Err(error) => {
                 let next = membership.failed(error.clone());
-                let (group, member_id) = (&request.group_id, membership.member_id());
+                let group = &request.group_id;
+                let member_id = membership.member_id();
                 tracing::debug!(%group, %member_id, %error, ?next, "a heartbeat failed");
                 HeartbeatOutcome::Failed(error, next)
             }

@@ -74,7 +74,8 @@ impl Stream {
                 self.has_member = true;
                 continue;
             };
-            let (taken_before, given_before) = (inflate.total_in(), inflate.total_out());
+            let taken_before = inflate.total_in();
+            let given_before = inflate.total_out();
             let status = inflate.decompress(rest, piece, FlushDecompress::None);
             let status = status.map_err(|error| Codec::Gzip.malformed(error))?;
             taken += (inflate.total_in() - taken_before) as usize;

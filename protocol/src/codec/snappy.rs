@@ -227,7 +227,8 @@ impl LargeBlock {
 
     /// Repeats `length` bytes from `offset` bytes back.
     fn copy(&mut self, out: &mut [u8], offset: usize, length: usize) -> Result<(), &'static str> {
-        let (at, end) = (self.given, self.given + length);
+        let at = self.given;
+        let end = self.given + length;
         if offset == 0 || offset > at || end > self.claimed || end > out.len() {
             return Err("a copy reaches out of its block");
         }

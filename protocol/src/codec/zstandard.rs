@@ -131,7 +131,8 @@ impl Stream {
             if rest.is_empty() && self.has_frame && !self.is_in_frame {
                 return Ok(Step::End);
             }
-            let (mut input, mut output) = (InBuffer::around(rest), OutBuffer::around(&mut *piece));
+            let mut input = InBuffer::around(rest);
+            let mut output = OutBuffer::around(&mut *piece);
             let missing = context
                 .decompress_stream(&mut output, &mut input)
                 .map_err(|code| Codec::Zstd.malformed(zstd_safe::get_error_name(code)))?;

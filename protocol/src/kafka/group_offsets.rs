@@ -182,7 +182,8 @@ mod tests {
             OffsetCommitPartition { committed_offset: 5, committed_metadata: Some("m"), ..Default::default() };
         let topic = OffsetCommitTopic { topic_id: TOPIC, partitions: [partition].into(), ..Default::default() };
         let request = OffsetCommitRequest { group_id: "g", topics: [topic].into(), ..Default::default() };
-        let (id, tags) = ([7; 16], [0; 3]);
+        let id = [7; 16];
+        let tags = [0; 3];
         let head = [&[2, b'g', 255, 255, 255, 255, 1, 0, 2][..], &id, &[2]].concat();
         let partition = [&[0; 4][..], &5_i64.to_be_bytes(), &[255; 4], &[2, b'm']].concat();
         check(&request, &[head, partition, tags.to_vec()].concat());

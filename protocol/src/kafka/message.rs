@@ -221,7 +221,8 @@ mod tests {
             let bytes = append_response_parts(&mut out, &mut gaps, version, 5, &elsewhere).unwrap();
             assert_eq!(bytes + b"before".len(), whole.len());
             assert_eq!(gaps.iter().map(|gap| gap.bytes).collect::<Vec<_>>(), [7, 300]);
-            let (mut sent, mut at) = (Vec::new(), 0);
+            let mut sent = Vec::new();
+            let mut at = 0;
             for (gap, records) in gaps.iter().zip([records[0], records[2]]) {
                 sent.extend_from_slice(&out[at..gap.at]);
                 sent.extend_from_slice(records);

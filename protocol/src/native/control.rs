@@ -39,7 +39,8 @@ mod tests {
         let (header, message) = RequestHeader::decode(&body).unwrap();
         assert_eq!((header.api, header.version, header.client_id), (ApiKey::DeleteGroups, 2, Some("me")));
         assert_eq!(DeleteGroupsRequest::decode(message, 2), Ok(request));
-        let (mut body, response) = (Vec::new(), DeleteGroupsResponse { throttle_time_ms: 7, ..Default::default() });
+        let mut body = Vec::new();
+        let response = DeleteGroupsResponse { throttle_time_ms: 7, ..Default::default() };
         encode_response_header(ApiKey::DeleteGroups, 2, 0, &mut body);
         response.encode(2, &mut body).unwrap();
         assert_eq!(decode_control_response(&body, 2), Ok(response));

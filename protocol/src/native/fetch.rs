@@ -79,7 +79,8 @@ impl<'a> FetchView<'a> {
     /// The client sent a malformed body.
     pub fn parse(body: &'a [u8]) -> Result<FetchView<'a>, DecodeError> {
         let mut reader = Reader::new("fetch request", body);
-        let (max_wait_ms, min_bytes) = (reader.read("max_wait_ms")?, reader.read("min_bytes")?);
+        let max_wait_ms = reader.read("max_wait_ms")?;
+        let min_bytes = reader.read("min_bytes")?;
         let max_bytes = reader.read("max_bytes")?;
         let partition_count = reader.count("partitions", FetchPartition::BYTES_MIN, PARTITIONS_MAX)?;
         let table = reader;

@@ -98,7 +98,9 @@ impl ProduceRequest {
             partition: partition_request.partition,
             batch: body.slice_ref(partition_request.batch),
         });
-        let (acks, timeout_ms, timings) = (view.acks, view.timeout_ms, view.timings);
+        let acks = view.acks;
+        let timeout_ms = view.timeout_ms;
+        let timings = view.timings;
         Ok(ProduceRequest { acks, timeout_ms, timings, partitions: partitions.collect() })
     }
 }
@@ -140,7 +142,8 @@ impl<'a> ProduceView<'a> {
         if !(-1..=1).contains(&acks) {
             return Err(start.unknown("acks", "0, 1 or -1 (255)", acks.cast_unsigned()));
         }
-        let (timeout_ms, timings) = (reader.read("timeout_ms")?, reader.read("timings")?);
+        let timeout_ms = reader.read("timeout_ms")?;
+        let timings = reader.read("timings")?;
         let partition_count = reader.count("partitions", TABLE_ENTRY_BYTES, PARTITIONS_MAX)?;
         let table = reader;
         let mut batches_bytes = 0;
@@ -155,7 +158,8 @@ impl<'a> ProduceView<'a> {
 
     /// Iterates over the partitions in order.
     pub fn partitions(&self) -> impl Iterator<Item = ProducePartitionView<'a>> + use<'a> {
-        let (mut table, mut batches) = (self.table, self.batches);
+        let mut table = self.table;
+        let mut batches = self.batches;
         (0..self.partition_count).map_while(move |_| {
             let (topic_id, partition, batch_bytes) = read_table_entry(&mut table).ok()?;
             let (batch, rest) = batches.split_at_checked(batch_bytes)?;

@@ -51,11 +51,13 @@ pub fn operations(body: &[u8]) -> impl Iterator<Item = Result<(PartitionId, Oper
 }
 
 fn read_operation<'a>(reader: &mut Reader<'a>) -> Result<(PartitionId, Operation<'a>), DecodeError> {
-    let (kind, partition): (u8, _) = (reader.read("kind")?, reader.read("partition")?);
+    let kind: u8 = reader.read("kind")?;
+    let partition = reader.read("partition")?;
     match kind {
         BATCH => {
             let length = reader.read("length")?;
-            let (position, bytes) = (reader.location().1, reader.take("batch", length)?);
+            let position = reader.location().1;
+            let bytes = reader.take("batch", length)?;
             let header = parse_header(bytes).ok().filter(|header| header.total_bytes() == length);
             let header = header.ok_or_else(|| reader.unknown("length", "the length of one batch", length as u64))?;
             Ok((partition, Operation::Batch { header, bytes, position }))

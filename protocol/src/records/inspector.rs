@@ -101,7 +101,8 @@ impl Inspector {
             self.task = Task::Done(native::check_archive(header, batch, &limits)?.find(header, query));
             return Ok(());
         }
-        let (newest_timestamp, has_null_key) = (header.max_timestamp, native::has_null_key(batch)?);
+        let newest_timestamp = header.max_timestamp;
+        let has_null_key = native::has_null_key(batch)?;
         self.task = match codec {
             Codec::None => Task::Done(Inspection { newest_timestamp, has_null_key, ..Inspection::default() }),
             _ => {

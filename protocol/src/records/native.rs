@@ -239,7 +239,8 @@ pub(crate) fn has_null_key(batch: &[u8]) -> Result<bool, BatchError> {
 /// Returns a column of bytes. `at` is a position in the root: the start of the column, relative to `at`, and then its
 /// length.
 fn column(batch: &[u8], at: usize) -> Option<&[u8]> {
-    let (start, length) = (root_field(batch, at)?.cast_signed(), root_field(batch, at + 4)? as usize);
+    let start = root_field(batch, at)?.cast_signed();
+    let length = root_field(batch, at + 4)? as usize;
     let start = (batch.len().saturating_sub(ROOT_BYTES) + at).checked_add_signed(start as isize)?;
     batch.get(start..start.checked_add(length)?)
 }

@@ -51,7 +51,8 @@ fn the_native_builder_writes_the_layout_table() {
     assert_eq!(builder.build().unwrap(), golden("native_wide"));
     let mut builder = BatchBuilder::new(Dialect::Native, Codec::None, None);
     for i in 0..3 {
-        let (key, value) = (format!("key-{i}"), format!("value {i}"));
+        let key = format!("key-{i}");
+        let value = format!("value {i}");
         builder.push(TIMESTAMP + i, Some(key.as_bytes()), Some(value.as_bytes()), &[]);
     }
     assert_eq!(builder.build().unwrap(), golden("native_plain"));

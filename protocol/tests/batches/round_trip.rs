@@ -162,7 +162,8 @@ fn a_thousand_native_records_cost_at_most_16_bytes_each() {
             // One missing key and one missing value, so that the batch has both bitmaps.
             let key = (i != 17).then_some([i as u8; 16]);
             let value = (i != 400).then_some([!i as u8; 100]);
-            let (key, value) = (key.as_ref().map(|k| &k[..]), value.as_ref().map(|v| &v[..]));
+            let key = key.as_ref().map(|k| &k[..]);
+            let value = value.as_ref().map(|v| &v[..]);
             payload += key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len);
             builder.push(TIMESTAMP + i as i64, key, value, &[]);
         }

@@ -78,7 +78,9 @@ pub fn measure_flushes(dir: &Path, plan: FlushPlan, mut begins: impl FnMut(Flush
     }
     file.sync_all()?;
 
-    let (mut writes, mut flushes, mut commits) = (Vec::new(), Vec::new(), Vec::new());
+    let mut writes = Vec::new();
+    let mut flushes = Vec::new();
+    let mut commits = Vec::new();
     let block = AlignedBuf::zeroed(ALIGN);
     let block_count = large_count * (LARGE_BYTES / ALIGN) as u64;
     begins(FlushStage::Small(plan.small));

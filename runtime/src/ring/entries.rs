@@ -78,7 +78,8 @@ pub(super) struct Completion {
 
 impl From<cqueue::Entry> for Completion {
     fn from(entry: cqueue::Entry) -> Self {
-        let (buffer, is_last) = (cqueue::buffer_select(entry.flags()), !cqueue::more(entry.flags()));
+        let buffer = cqueue::buffer_select(entry.flags());
+        let is_last = !cqueue::more(entry.flags());
         Self { user_data: entry.user_data(), result: entry.result(), buffer, is_last }
     }
 }

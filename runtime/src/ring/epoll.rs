@@ -50,7 +50,8 @@ type Wait = (RawFd, i32);
 
 impl Epoll {
     pub(super) fn new(shard: u16, pool: &Rc<RecvPool>) -> io::Result<Self> {
-        let (poller, disk) = (Poller::new()?, Disk::new(shard)?);
+        let poller = Poller::new()?;
+        let disk = Disk::new(shard)?;
         // Every write to an eventfd is an edge, so nobody needs to read this one.
         poller.change(disk.as_raw_fd(), 0, libc::EPOLLIN | libc::EPOLLET)?;
         pool.refill();
@@ -186,7 +187,9 @@ impl Epoll {
 /// # Safety
 /// The memory and the descriptor of `op` must be valid.
 unsafe fn attempt(op: &Submission) -> i32 {
-    let (fd, bytes, flags) = (op.fd, op.length as usize, (op.flags & !libc::MSG_WAITALL) | libc::MSG_DONTWAIT);
+    let fd = op.fd;
+    let bytes = op.length as usize;
+    let flags = (op.flags & !libc::MSG_WAITALL) | libc::MSG_DONTWAIT;
     // SAFETY: as the caller promises. Each call uses the same memory as io_uring does for the opcode.
     result_of(|| unsafe {
         match op.opcode {

@@ -139,7 +139,8 @@ impl Op<WriteBuf> {
         offset: u64,
         is_synced: bool,
     ) -> Self {
-        let (source, flags) = (&buf[start..], if is_synced { libc::RWF_DSYNC } else { 0 });
+        let source = &buf[start..];
+        let flags = if is_synced { libc::RWF_DSYNC } else { 0 };
         let entry =
             opcode::Write::new(fd(file), source.as_ptr(), length(source.len())).offset(offset).rw_flags(flags).build();
         // SAFETY: every kind of `WriteBuf` owns a block on the heap, and `source` is a part of it.

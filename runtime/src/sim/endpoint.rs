@@ -50,7 +50,8 @@ struct ReceiveCounts {
 
 impl Endpoint {
     pub(super) fn new(route: Route, buffer_bytes: u64, is_connected: bool) -> Endpoint {
-        let (send, receive) = Default::default();
+        let send = Default::default();
+        let receive = Default::default();
         Endpoint { route, buffer_bytes, is_connected, is_closed: false, shutdown: None, error: None, send, receive }
     }
 

@@ -378,7 +378,9 @@ mod tests {
         }
         names.remove_dir_all(Path::new("/a")).unwrap();
         assert!(names.list(Path::new("/a")).is_err());
-        let (mut gone, mut empty, mut whole) = (0, 0, 0);
+        let mut gone = 0;
+        let mut empty = 0;
+        let mut whole = 0;
         for seed in 0..100 {
             let mut names = names.clone();
             names.cut(&mut SmallRng::seed_from_u64(seed));

@@ -123,10 +123,12 @@ mod tests {
     #[test]
     fn sparse_bytes_behave_like_a_vector() {
         let mut rng = SmallRng::seed_from_u64(1);
-        let (mut sparse, mut model) = (SparseBytes::default(), Vec::new());
+        let mut sparse = SparseBytes::default();
+        let mut model = Vec::new();
         for _ in 0..3000 {
             let mut draw = || rng.random_range(0..6usize) * [PAGE_BYTES, 512, 1777][rng.random_range(0..3usize)];
-            let (offset, count) = (draw(), draw());
+            let offset = draw();
+            let count = draw();
             let before = (sparse.clone(), model.clone());
             if rng.random_bool(0.2) {
                 sparse.truncate(offset);

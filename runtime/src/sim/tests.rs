@@ -24,7 +24,8 @@ async fn eight_writers(shard: Shard) -> Vec<u8> {
     let order = Rc::new(RefCell::new(Vec::new()));
     let tasks: Vec<_> = (0..8u8)
         .map(|index| {
-            let (file, order) = (file.clone(), order.clone());
+            let file = file.clone();
+            let order = order.clone();
             shard.spawn(async move {
                 let (result, _) = file.write_at(block(index + 1), u64::from(index) * 4096).await;
                 result.unwrap();
@@ -82,7 +83,8 @@ fn the_clock_jumps_and_sleepers_wake_in_order() {
         let start = shard.now();
         let order = Rc::new(RefCell::new(Vec::new()));
         for seconds in [3600, 1, 60] {
-            let (inner, order) = (shard.clone(), order.clone());
+            let inner = shard.clone();
+            let order = order.clone();
             shard.spawn(async move {
                 inner.sleep(Duration::from_secs(seconds)).await;
                 order.borrow_mut().push(seconds);
@@ -110,7 +112,8 @@ fn a_power_cut_drops_the_main_future_and_every_task() {
     let outcome = run_sim(1, disk.clone(), |shard| async move {
         let _main = DropFlag(guard.clone());
         let file = new_file(&shard).await;
-        let (inner, task) = (shard.clone(), DropFlag(guard));
+        let inner = shard.clone();
+        let task = DropFlag(guard);
         shard.spawn(async move {
             let _task = task;
             inner.sleep(Duration::from_secs(1_000_000)).await;

@@ -78,7 +78,8 @@ impl World {
     /// # Panics
     /// If another machine has the address.
     pub fn add_machine(&mut self, ip: impl Into<IpAddr>) -> MachineId {
-        let (ip, mut net) = (ip.into(), self.net.borrow_mut());
+        let ip = ip.into();
+        let mut net = self.net.borrow_mut();
         assert!(net.machine_at(ip).is_none(), "two machines have the address {ip}");
         net.ips.push(ip);
         self.machines.push(Machine {
@@ -251,7 +252,8 @@ impl World {
     /// # Panics
     /// If a shard, a file or a socket is still referred to. Usually a cycle of references has leaked it.
     pub fn end(self) -> u64 {
-        let (hash, clock) = (self.trace_hash(), Rc::downgrade(&self.clock));
+        let hash = self.trace_hash();
+        let clock = Rc::downgrade(&self.clock);
         drop(self);
         assert_eq!(clock.strong_count(), 0, "a part of the world has leaked");
         hash

@@ -16,7 +16,8 @@ const ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1
 /// Returns a world, a machine that echoes on two cores, and a machine for clients.
 fn echo_world(seed: u64) -> (World, MachineId, MachineId) {
     let mut world = World::new(seed);
-    let (server, client) = (world.add_machine(ADDRESS.ip()), world.add_machine([10, 0, 0, 2]));
+    let server = world.add_machine(ADDRESS.ip());
+    let client = world.add_machine([10, 0, 0, 2]);
     for index in 0..2 {
         let bound = world.listen(ADDRESS);
         world.start(server, index, |shard| async move {
@@ -80,7 +81,8 @@ fn a_frozen_peer_pushes_back_and_the_same_seed_repeats_the_stream() {
 #[test]
 fn a_client_sees_each_fault_as_it_would_over_tcp() {
     type Fault = fn(&mut World, MachineId, MachineId);
-    let (reset, refused) = (Err(ErrorKind::ConnectionReset), Err(ErrorKind::ConnectionRefused));
+    let reset = Err(ErrorKind::ConnectionReset);
+    let refused = Err(ErrorKind::ConnectionRefused);
     // The fault, whether it is silent until the repair, and the results on the old connection and of a new one.
     let cases: [(Fault, _, _); 6] = [
         (|world, server, _| world.kill(server), false, (reset, refused)),

@@ -151,7 +151,8 @@ fn path_operations_dropped_at_any_stage_still_happen_once_begun() {
             let done = || async {
                 fs.free_bytes(&dir).await.expect("asked");
             };
-            let (made, moved) = (dir.join(format!("made-{number}")), dir.join(format!("moved-{number}")));
+            let made = dir.join(format!("made-{number}"));
+            let moved = dir.join(format!("moved-{number}"));
             drop_at(&shard, stage, fs.create_dir_all(&made), done()).await;
             done().await;
             assert_eq!(made.exists(), stage != Stage::Unpolled, "{stage:?}");
@@ -361,7 +362,10 @@ fn random_operations_dropped_at_random_moments_leave_an_empty_ring() {
         let finished = Rc::new(Cell::new(0_u32));
         let mut tasks = Vec::new();
         for _ in 0..12 {
-            let (inner, file, rng, finished) = (shard.clone(), file.clone(), Rc::clone(&rng), Rc::clone(&finished));
+            let inner = shard.clone();
+            let file = file.clone();
+            let rng = Rc::clone(&rng);
+            let finished = Rc::clone(&finished);
             tasks.push(shard.spawn(async move {
                 let (mut server, mut client) = pair(&inner).await;
                 for _ in 0..60 {
@@ -372,7 +376,8 @@ fn random_operations_dropped_at_random_moments_leave_an_empty_ring() {
                     // A deadline in the past drops the future after its first poll. Later deadlines drop it a few turns
                     // later.
                     let deadline = inner.now() + Duration::from_micros(turns * 20);
-                    let (reads, offset) = (AlignedBuf::zeroed(4 * ALIGN), turns * ALIGN as u64);
+                    let reads = AlignedBuf::zeroed(4 * ALIGN);
+                    let offset = turns * ALIGN as u64;
                     let ended = match choice {
                         0 => timeout_at(&inner, deadline, file.read_at(reads, 4 * ALIGN, 0)).await.is_ok(),
                         1 => timeout_at(&inner, deadline, file.write_at(reads, offset)).await.is_ok(),

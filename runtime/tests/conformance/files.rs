@@ -238,7 +238,9 @@ fn a_small_ring_carries_far_more_operations_than_it_has_entries() {
         let done = Rc::new(Cell::new(0));
         let tasks: Vec<_> = (0..READS)
             .map(|number| {
-                let (file, expected, done) = (file.clone(), Rc::clone(&expected), Rc::clone(&done));
+                let file = file.clone();
+                let expected = Rc::clone(&expected);
+                let done = Rc::clone(&done);
                 shard.spawn(async move {
                     let at = (number % 64) as usize * ALIGN;
                     let (count, buf) = file.read_at(AlignedBuf::zeroed(ALIGN), ALIGN, at as u64).await;

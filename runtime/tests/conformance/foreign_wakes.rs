@@ -94,7 +94,8 @@ fn threads_may_wake_tasks_during_and_after_the_end_of_their_shard() {
         let has_ended = Arc::new(AtomicBool::new(false));
         let threads: Vec<_> = (0..2)
             .map(|_| {
-                let (wakers, has_ended) = (Arc::clone(&wakers), Arc::clone(&has_ended));
+                let wakers = Arc::clone(&wakers);
+                let has_ended = Arc::clone(&has_ended);
                 thread::spawn(move || {
                     let mut wakes_after_the_end = 0;
                     while wakes_after_the_end < 1_000 {

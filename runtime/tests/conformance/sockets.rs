@@ -73,7 +73,8 @@ fn many_connections_get_their_own_bytes_back() {
                 shard.spawn(async move {
                     let socket = inner.connect(address).await.expect("connected");
                     let sent = patterned(20_000, number);
-                    let (sender, bytes) = (socket.clone(), Bytes::from(sent.clone()));
+                    let sender = socket.clone();
+                    let bytes = Bytes::from(sent.clone());
                     let send = inner.spawn(async move {
                         for piece in bytes.chunks(777) {
                             sender.send(bytes.slice_ref(piece)).await.expect("sent");
@@ -161,7 +162,8 @@ fn sends_larger_than_the_socket_buffers_arrive_whole_and_in_order() {
         let large = Bytes::from(patterned(24 << 20, 5));
         expected.extend_from_slice(&large);
         // Two tasks send at once. The bytes of one send must not be mixed with those of the other.
-        let (first, second) = (socket.clone(), socket.clone());
+        let first = socket.clone();
+        let second = socket.clone();
         let send = shard.spawn({
             let large = large.clone();
             async move { first.send(large).await.expect("sent") }
@@ -229,7 +231,8 @@ fn a_dropped_recv_loses_no_byte() {
         let mut expected = Vec::new();
         let got = Rc::new(RefCell::new(Vec::new()));
         for number in 0..200_usize {
-            let (waiting, taken) = (server.clone(), Rc::clone(&got));
+            let waiting = server.clone();
+            let taken = Rc::clone(&got);
             let task = shard.spawn(async move {
                 let buf = waiting.recv().await.expect("no error").expect("bytes");
                 taken.borrow_mut().extend_from_slice(&buf);
@@ -477,7 +480,9 @@ fn everything_in_flight_at_once_is_torn_down_at_the_end_of_the_run() {
             for number in 0..6 {
                 let client = shard.connect(address).await.expect("connected");
                 let (server, _) = listener.accept().await.expect("accepted");
-                let (receiving, sending, exact) = (server.clone(), server.clone(), client.clone());
+                let receiving = server.clone();
+                let sending = server.clone();
+                let exact = client.clone();
                 match number % 3 {
                     0 => drop(shard.spawn(async move { drop(receiving.recv().await) })),
                     1 => drop(shard.spawn(async move { drop(exact.recv_exact(BytesMut::new(), 1 << 20).await) })),
@@ -523,7 +528,8 @@ fn accepting_goes_on_after_a_shortage_of_descriptors() {
         let (listener, address) = listen(&shard);
         let first = TcpStream::connect(address).expect("connected");
         let second = TcpStream::connect(address).expect("connected");
-        let (mut hoard, mut full) = (Vec::new(), false);
+        let mut hoard = Vec::new();
+        let mut full = false;
         while !full {
             match std::fs::File::open("/dev/null") {
                 Ok(file) => hoard.push(file),

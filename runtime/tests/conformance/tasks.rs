@@ -25,7 +25,8 @@ fn timers_fire_in_order_of_their_deadlines() {
             .into_iter()
             .enumerate()
             .map(|(number, ms)| {
-                let (inner, fired) = (shard.clone(), Rc::clone(&fired));
+                let inner = shard.clone();
+                let fired = Rc::clone(&fired);
                 shard.spawn(async move {
                     inner.sleep_until(start + Duration::from_millis(ms)).await;
                     assert!(inner.now() >= start + Duration::from_millis(ms));
@@ -46,7 +47,8 @@ fn a_task_that_yields_for_ever_starves_neither_timers_nor_io() {
     on_shard(|shard| async move {
         let turns = Rc::new(Cell::new(0_u64));
         for _ in 0..3 {
-            let (inner, turns) = (shard.clone(), Rc::clone(&turns));
+            let inner = shard.clone();
+            let turns = Rc::clone(&turns);
             drop(shard.spawn(async move {
                 loop {
                     turns.set(turns.get() + 1);
@@ -58,14 +60,12 @@ fn a_task_that_yields_for_ever_starves_neither_timers_nor_io() {
         assert!(turns.get() > 0);
         let listener = shard.adopt_listener(std::net::TcpListener::bind("127.0.0.1:0").expect("a free port"));
         let address = listener.local_addr();
-        let (server, client) = (
-            shard.spawn(async move {
-                let (socket, _) = listener.accept().await.expect("a connection");
-                let bytes = socket.recv().await.expect("no error").expect("bytes");
-                socket.send(bytes.to_vec().into()).await.expect("sent");
-            }),
-            shard.connect(address).await.expect("connected"),
-        );
+        let server = shard.spawn(async move {
+            let (socket, _) = listener.accept().await.expect("a connection");
+            let bytes = socket.recv().await.expect("no error").expect("bytes");
+            socket.send(bytes.to_vec().into()).await.expect("sent");
+        });
+        let client = shard.connect(address).await.expect("connected");
         client.send("hello".into()).await.expect("sent");
         assert_eq!(&*client.recv().await.expect("no error").expect("bytes"), b"hello");
         server.join().await;
@@ -200,7 +200,8 @@ fn a_semaphore_serves_in_order_and_a_large_request_is_not_overtaken() {
         let tasks: Vec<_> = [4_usize, 1, 2]
             .into_iter()
             .map(|count| {
-                let (semaphore, order) = (semaphore.clone(), Rc::clone(&order));
+                let semaphore = semaphore.clone();
+                let order = Rc::clone(&order);
                 shard.spawn(async move {
                     let _permit = semaphore.acquire(count).await;
                     order.borrow_mut().push(count);
@@ -227,7 +228,8 @@ fn a_waiter_that_leaves_a_semaphore_lets_the_next_one_through() {
             let semaphore = semaphore.clone();
             shard.spawn(async move { drop(semaphore.acquire(count).await) })
         };
-        let (large, small) = (waiting(5), waiting(1));
+        let large = waiting(5);
+        let small = waiting(1);
         shard.yield_now().await;
         assert!(!small.is_finished());
         large.cancel();
@@ -244,7 +246,8 @@ fn a_notification_for_a_waiter_that_left_goes_to_the_next() {
             let notify = Rc::clone(&notify);
             shard.spawn(async move { notify.notified().await })
         };
-        let (first, second) = (wait(), wait());
+        let first = wait();
+        let second = wait();
         shard.yield_now().await;
         notify.notify_one();
         first.cancel();

@@ -185,7 +185,8 @@ async fn settle(core: &Rc<Core>, id: PartitionId) -> Result<(), StorageError> {
 /// Splits segments into groups that fit into one segment each.
 fn grouped(segments: &[Segment], segment_bytes: u64) -> Vec<&[Segment]> {
     let mut groups = Vec::new();
-    let (mut from, mut sum) = (0, 0);
+    let mut from = 0;
+    let mut sum = 0;
     for (index, segment) in segments.iter().enumerate() {
         let bytes = segment.end - segment.start;
         if index > from && sum + bytes > segment_bytes {
@@ -389,7 +390,8 @@ impl<'a> Cleaner<'a> {
     fn judge_records(&mut self, header: &BatchHeader, decoded: &DecodedBatch<'_>) -> Result<BatchOutcome, BatchError> {
         let has_horizon = header.attributes & attributes::DELETE_HORIZON != 0;
         let is_over = has_horizon && header.base_timestamp <= self.now_ms;
-        let (mut stays, mut has_tombstone) = (Vec::with_capacity(header.record_count as usize), false);
+        let mut stays = Vec::with_capacity(header.record_count as usize);
+        let mut has_tombstone = false;
         for record in decoded.records() {
             let record = record?;
             let is_over = is_over && record.value.is_none() && record.offset < self.rules.tombstones_end;

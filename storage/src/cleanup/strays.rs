@@ -14,7 +14,9 @@ use crate::segment::{SEGMENT_FILE_KINDS, SPARE_KIND, partition_dir};
 /// Removes the strays of every partition, and logs how many there were. A failure costs disk space only: the next start
 /// tries again.
 pub(crate) async fn remove_strays(core: Rc<Core>) {
-    let (mut segments, mut bytes, mut failure) = (0u64, 0, None);
+    let mut segments = 0u64;
+    let mut bytes = 0;
+    let mut failure = None;
     for partition in core.partitions.all() {
         let id = partition.borrow().id;
         if core.lifecycle.is_stopping() || core.lifecycle.is_poisoned() {
@@ -51,7 +53,8 @@ async fn remove_strays_of(core: &Rc<Core>, id: PartitionId) -> Result<(u64, u64)
     let found: Vec<(SegmentId, u64)> = found.filter(|(segment, _)| !is_known(*segment)).collect();
     // In a fixed order, so that the simulator can repeat a run.
     let strays: BTreeMap<_, _> = found.iter().map(|(id, _)| ((id.base, id.generation), *id)).collect();
-    let (mut segments, mut bytes) = (0, 0);
+    let mut segments = 0;
+    let mut bytes = 0;
     for stray in strays.into_values() {
         if core.segments.remove_stray(stray, || is_known(stray)).await? {
             segments += 1;

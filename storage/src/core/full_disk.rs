@@ -178,7 +178,9 @@ mod tests {
     #[test]
     fn a_producer_that_waits_for_memory_and_then_for_the_reserve_gets_a_permit() {
         let outcome = run_sim(1, SimDisk::new(1), |shard| async move {
-            let (data_dir, index, incarnation) = (Path::new("/data"), ShardIndex(0), Incarnation(1));
+            let data_dir = Path::new("/data");
+            let index = ShardIndex(0);
+            let incarnation = Incarnation(1);
             let store = Store::create(&shard, data_dir, index, incarnation, 1, config(), Vec::new());
             let store = store.await.expect("created");
             store.begin();

@@ -89,7 +89,8 @@ impl Core {
 /// which are 2.8x cheaper to sync than unwritten extents. The name of the file is durable, too. If the disk is full, no
 /// file is left behind.
 pub(crate) async fn create_file(core: &Core, slot: usize, bytes: u64) -> Result<JournalFile, StorageError> {
-    let (shard, directory) = (&core.shard, &core.journal.directory);
+    let shard = &core.shard;
+    let directory = &core.journal.directory;
     let path = directory.join(format!("{slot:08x}.journal"));
     let file = match filled_file(core, &path, bytes).await {
         Err(error) if error.is_disk_full() => {

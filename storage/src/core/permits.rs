@@ -58,8 +58,8 @@ impl Core {
     /// accepted on a full disk. The caller must not hold anything that recycling waits for: a write-back or a sync.
     /// Cancel-safe. Fails with [`StorageError::BatchTooLarge`] for more bytes than the journal can ever take.
     pub(crate) async fn permit(self: &Rc<Self>, payload_bytes: usize) -> Result<Reservation, StorageError> {
-        let (cost, limit) =
-            (self.config.journal_cost(EntryTotals::one(payload_bytes)), self.config.recycled_capacity());
+        let cost = self.config.journal_cost(EntryTotals::one(payload_bytes));
+        let limit = self.config.recycled_capacity();
         if cost > limit {
             return Err(StorageError::BatchTooLarge { bytes: payload_bytes, limit: limit as usize });
         }

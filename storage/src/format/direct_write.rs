@@ -78,7 +78,8 @@ mod tests {
             [(0, 3), (3, 4)].map(|(from, to)| BatchHeader::placeholder(Offset(from), Offset(to), LeaderEpoch(1)));
         let reference =
             DirectWriteRef { batches: batches.to_vec(), checksums: vec![0x0102_0304], remainder: vec![8, 9] };
-        let (bytes, position) = (reference.encode(), BLOCK as u64 - 120);
+        let bytes = reference.encode();
+        let position = BLOCK as u64 - 120;
         assert_eq!(
             bytes,
             [&[2, 0, 0, 0][..], &batches[0].to_bytes(), &batches[1].to_bytes(), &[4, 3, 2, 1, 8, 9]].concat()

@@ -236,7 +236,8 @@ fn decode_producer(bytes: &[u8], end_offset: Offset) -> Result<((ProducerId, Pro
 }
 
 fn decode_batch(raw: &BatchBytes, end_offset: Offset) -> Result<RememberedBatch, FormatError> {
-    let (base_offset, delta) = (raw.base_offset.get(), raw.last_offset_delta.get());
+    let base_offset = raw.base_offset.get();
+    let delta = raw.last_offset_delta.get();
     FormatError::at_most("base sequence (at most)", Sequence::MAX.0, raw.base_sequence.get())?;
     FormatError::at_most("last offset delta (at most)", i32::MAX as u32, delta)?;
     let last = base_offset.checked_add(u64::from(delta)).filter(|last| *last < end_offset.0);

@@ -175,7 +175,8 @@ mod tests {
         let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
         builder.push(0, None, Some(&[7; 2 * BLOCK]), &[]);
         let bytes = builder.build().expect("a batch");
-        let (batch, mut body) = (parse_header(&bytes).expect("a header"), Vec::new());
+        let batch = parse_header(&bytes).expect("a header");
+        let mut body = Vec::new();
         write_batch(PartitionId(3), &batch, &bytes, &mut body);
         for position in [0, BLOCK - 10, 3 * BLOCK - bytes.len()].map(|position| position as u64) {
             let location =

@@ -127,7 +127,9 @@ pub(crate) fn encode_write(set: SetId, write: &Write) -> (EntryHeader, Payload) 
 }
 
 pub(crate) fn decode_write(header: &EntryHeader, payload: Vec<u8>) -> Result<(SetId, Write), DecodeError> {
-    let (index, term, flag) = (header.base_offset.0, header.segment_base.0, header.position != 0);
+    let index = header.base_offset.0;
+    let term = header.segment_base.0;
+    let flag = header.position != 0;
     let write = match header.kind {
         // The body of a replicated direct write is its reference, until replay has read the blocks.
         EntryKind::SetEntry | EntryKind::ReplicatedDirectWrite => {
@@ -155,7 +157,8 @@ pub(super) fn encode_all(sets: &StoredSets) -> Vec<u8> {
 }
 
 pub(super) fn decode_all(bytes: &[u8]) -> Result<StoredSets, DecodeError> {
-    let (mut reader, mut sets) = (Reader::new("replica sets", bytes), StoredSets::new());
+    let mut reader = Reader::new("replica sets", bytes);
+    let mut sets = StoredSets::new();
     for _ in 0..reader.read::<usize>("sets")? {
         let ((id, state), count): (_, usize) = reader.read("set")?;
         let mut entries = BTreeMap::new();

@@ -104,7 +104,9 @@ impl Journal {
             return (Vec::new(), Vec::new());
         }
         let mut large = Vec::new();
-        let (mut direct_writes, mut open, mut bytes) = (Vec::new(), BTreeMap::<PartitionId, DirectWrite>::new(), 0);
+        let mut direct_writes = Vec::new();
+        let mut open = BTreeMap::<PartitionId, DirectWrite>::new();
+        let mut bytes = 0;
         let first = state.queue.partition_point(|indexed| indexed.index <= state.search.searched);
         state.search.searched = state.queued_index;
         for IndexedEntry { index, entry, sent_bytes, .. } in state.queue.range(first..) {
@@ -121,7 +123,8 @@ impl Journal {
                 large.push(LargeEntry { journal_index: *index, header: entry.header, body: entry.body.clone() });
             }
             let Some(partition) = &entry.partition else { continue };
-            let (id, segment_base) = (entry.header.partition, entry.header.segment_base);
+            let id = entry.header.partition;
+            let segment_base = entry.header.segment_base;
             let is_batch = entry.header.kind == EntryKind::Data && *sent_bytes == 0;
             match open.get_mut(&id) {
                 _ if !is_batch => direct_writes.extend(open.remove(&id)),
@@ -130,7 +133,8 @@ impl Journal {
                     direct.indexes.push(*index);
                 }
                 _ => {
-                    let (start, end) = (entry.end - entry.payload_bytes as u64, entry.end);
+                    let start = entry.end - entry.payload_bytes as u64;
+                    let end = entry.end;
                     let direct =
                         DirectWrite { partition: partition.clone(), segment_base, start, end, indexes: vec![*index] };
                     direct_writes.extend(open.insert(id, direct));
@@ -144,7 +148,8 @@ impl Journal {
 
     /// Returns the header of the queued entry that applies a batch of a large entry, and the log position after it.
     pub(crate) fn find_applied(&self, of: &LargeEntry, origin: BatchOrigin) -> Option<(EntryHeader, u64)> {
-        let (state, origin) = (self.state.borrow(), origin.encode());
+        let state = self.state.borrow();
+        let origin = origin.encode();
         let later = state.queue.range(state.queue.partition_point(|indexed| indexed.index <= of.journal_index)..);
         let mut applied = later.map(|indexed| &indexed.entry).filter(|entry| entry.header.kind == EntryKind::Applied);
         applied.find(|entry| entry.body == origin).map(|entry| (entry.header, entry.end))
@@ -154,7 +159,8 @@ impl Journal {
     pub(crate) fn refer_to_replicated(&self, journal_index: u64, reference: &ReplicatedDirectWriteRef) {
         let state = &mut *self.state.borrow_mut();
         let at = state.queue.partition_point(|indexed| indexed.index < journal_index);
-        let (entry, body) = (&mut state.queue[at].entry, Bytes::from(reference.encode()));
+        let entry = &mut state.queue[at].entry;
+        let body = Bytes::from(reference.encode());
         state.search.saved_bytes += entry.payload_bytes - body.len();
         self.direct_write_bytes.set(self.direct_write_bytes.get() + reference.location.bytes as u64);
         entry.header.kind = EntryKind::ReplicatedDirectWrite;
@@ -171,7 +177,8 @@ impl Journal {
             let slot = |index: u64| state.queue.partition_point(|indexed| indexed.index < index);
             let sync_within_ms =
                 direct.indexes.iter().map(|index| state.queue[slot(*index)].entry.sync_within_ms).min();
-            let (first, body) = (slot(direct.indexes[0]), Bytes::from(reference.encode()));
+            let first = slot(direct.indexes[0]);
+            let body = Bytes::from(reference.encode());
             state.search.saved_bytes +=
                 direct.bytes() + (direct.indexes.len() - 1) * ENTRY_OVERHEAD as usize - body.len();
             self.direct_write_bytes.set(self.direct_write_bytes.get() + direct.bytes() as u64);

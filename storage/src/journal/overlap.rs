@@ -24,7 +24,8 @@ pub(crate) async fn measure(shard: &Shard, journal: &JournalFile) -> Result<usiz
         let (written, _) = journal.file.write_synced_at(AlignedBuf::zeroed(BLOCK), position).await;
         written.during("measure journal file", &journal.path)
     };
-    let (mut one, mut four) = (Duration::MAX, Duration::MAX);
+    let mut one = Duration::MAX;
+    let mut four = Duration::MAX;
     for _ in 0..ROUNDS {
         let begun = shard.now();
         write(0).await?;

@@ -104,7 +104,9 @@ pub(super) async fn restore(fs: &Fs, dir: &Path, found: &Generations) -> Result<
                     let mut buf = AlignedBuf::zeroed(entry.padded_bytes as usize);
                     encode_metadata_entry(&mut buf, &entry.header, &entry.payload);
                     file.write_at(buf, at).await.0.during("write", &path)?;
-                    let (path, index, detail) = (path.clone(), entry.header.index, damaged.describe());
+                    let path = path.clone();
+                    let index = entry.header.index;
+                    let detail = damaged.describe();
                     repaired.get_or_insert(CutTail { path, position: at, index, detail });
                     entry
                 }

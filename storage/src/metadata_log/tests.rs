@@ -398,7 +398,8 @@ fn damage_to_either_copy_costs_nothing_and_both_are_equal_afterwards() {
     let log = dir.join(SECOND);
     let copy = copy::path_of(&log);
     assert!(!copy::path_of(&dir.join(FIRST)).exists());
-    let (sound, expected) = (std::fs::read(&log).unwrap(), load_with_copy(dir));
+    let sound = std::fs::read(&log).unwrap();
+    let expected = load_with_copy(dir);
     assert_eq!((expected.entries.len(), &expected.repaired), (2, &None));
     for block in 0..4 {
         for at in [block * BLOCK + 9, block * BLOCK + 66] {

@@ -84,7 +84,8 @@ impl<'a> Reader<'a> {
         if plan.request.valid <= INDEX_INTERVAL_BYTES {
             return None;
         }
-        let (id, segment) = (plan.segment, core.open_segment(plan.segment).await.ok()?);
+        let id = plan.segment;
+        let segment = core.open_segment(plan.segment).await.ok()?;
         let content = SegmentVersion { partition: id.partition, base: id.base, generation: id.generation };
         let start = segment.index.borrow().floor_by_offset(plan.request.from).map_or(0, |slot| slot.position);
         Some(Self { core, plan, segment, content, start })
@@ -92,15 +93,19 @@ impl<'a> Reader<'a> {
 
     /// Returns the wanted batches, or `None` if the cache cannot have the first one.
     async fn collect(&self) -> Option<Vec<Bytes>> {
-        let (reads, request) = (&self.core.reads, &self.plan.request);
+        let reads = &self.core.reads;
+        let request = &self.plan.request;
         let behind_bytes = self.plan.log_bytes.saturating_sub(self.start);
         reads.note_fetch(self.content, self.start, behind_bytes, self.core.shard.now());
         let before = reads.find(self.content, self.start.saturating_sub(1));
         if matches!(before, CacheLookup::Ready(_)) {
             self.read_ahead(self.start..self.start + AHEAD_BYTES, EXTENT_BYTES_MAX);
         }
-        let (mut parts, mut position, mut taken) = (Vec::new(), self.start, 0);
-        let (mut loaded, mut awaited) = (None, None);
+        let mut parts = Vec::new();
+        let mut position = self.start;
+        let mut taken = 0;
+        let mut loaded = None;
+        let mut awaited = None;
         let is_full = loop {
             match reads.find(self.content, position) {
                 CacheLookup::Ready(bytes) => {
@@ -148,10 +153,12 @@ impl<'a> Reader<'a> {
 
     /// Returns the range of the wanted batches that fit beside `taken` bytes, or `None` if the bytes are no batches.
     fn select(&self, bytes: &[u8], taken: usize) -> Option<Range<usize>> {
-        let (request, mut range) = (&self.plan.request, 0..0);
+        let request = &self.plan.request;
+        let mut range = 0..0;
         while range.end < bytes.len() {
             let header = parse_header(&bytes[range.end..]).ok()?;
-            let (before, end) = (taken + range.len(), range.end + header.total_bytes());
+            let before = taken + range.len();
+            let end = range.end + header.total_bytes();
             let fits = before + header.total_bytes() <= request.bytes_max || (before == 0 && request.at_least_one);
             if header.end_offset() <= request.from {
                 range.start = end;
@@ -181,7 +188,8 @@ impl<'a> Reader<'a> {
     /// Returns the extent from `start` to the last indexed batch within `bytes`, or else to the next indexed batch.
     /// Returns `None` if that is beyond `limit` or the synced bytes, or if the cache has no memory for it.
     fn extent(&self, start: u64, bytes: usize, limit: u64) -> Option<Range<u64>> {
-        let (index, share) = (self.segment.index.borrow(), self.core.cache.read_share());
+        let index = self.segment.index.borrow();
+        let share = self.core.cache.read_share();
         let limit = limit.min(self.plan.request.valid);
         let wish = limit.min(start + bytes.min(EXTENT_BYTES_MAX).min(share / 8) as u64);
         let end = index.last_start_within(wish).filter(|end| *end > start).or(index.next_start_after(start))?;
@@ -192,15 +200,17 @@ impl<'a> Reader<'a> {
 
     /// Reads an extent in a task of its own, because other fetches may wait for it after this one is dropped.
     fn load(&self, range: Range<u64>) {
-        let (core, segment, content) = (self.core.clone(), self.segment.clone(), self.content);
+        let core = self.core.clone();
+        let segment = self.segment.clone();
+        let content = self.content;
         core.reads.begin(content, &range);
         self.core.shard.spawn(async move {
             // The plain read reports errors.
             let read = core.background.read(segment.read(range.start, range.end)).await.ok().and_then(
                 |(buf, start, bytes)| {
                     core.note_read(bytes);
-                    let (memory, within) =
-                        (buf.len(), range.start.checked_sub(start)? as usize..(range.end - start) as usize);
+                    let memory = buf.len();
+                    let within = range.start.checked_sub(start)? as usize..(range.end - start) as usize;
                     (within.end <= bytes).then(|| (Bytes::from(core.cache.adopt(buf).slice(within)), memory))
                 },
             );

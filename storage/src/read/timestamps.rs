@@ -130,7 +130,8 @@ async fn newest_of_part(
     (log_start, end): (Offset, Offset),
 ) -> Result<Option<i64>, StorageError> {
     let view = SegmentView::open(core, handle, segment).await?;
-    let (mut newest, mut cut) = (None, None);
+    let mut newest = None;
+    let mut cut = None;
     view.walk(view.floor_by_offset(log_start), |position, header| {
         if header.base_offset >= end {
             return false;

@@ -113,7 +113,9 @@ mod tests {
     #[test]
     fn a_written_state_survives_kills_power_cuts_and_a_flipped_bit() {
         for seed in 0..200 {
-            let (disk, mut rng, written) = (SimDisk::new(seed), SmallRng::seed_from_u64(seed), Cell::new(0));
+            let disk = SimDisk::new(seed);
+            let mut rng = SmallRng::seed_from_u64(seed);
+            let written = Cell::new(0);
             for start in 1..30 {
                 let events = rng.random_range(1..30);
                 if rng.random() {

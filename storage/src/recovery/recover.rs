@@ -111,7 +111,8 @@ pub async fn recover_watched(
     config.assert_sane();
     let started = shard.now();
     let mut report = RecoveryReport::default();
-    let (mut partitions, mut sets) = (BTreeMap::new(), BTreeMap::new());
+    let mut partitions = BTreeMap::new();
+    let mut sets = BTreeMap::new();
     if let Some(committed) = committed {
         for index in 0..committed.shards {
             let directory = journal_dir(data_dir, committed.incarnation, index);

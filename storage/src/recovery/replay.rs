@@ -113,7 +113,8 @@ impl<'a> Replay<'a> {
                 self.sets.apply(&header, payload).map_err(|error| at(error.to_string()))?;
                 continue;
             }
-            let (id, payload) = (header.partition, self.sets.resolve(&mut header, payload));
+            let id = header.partition;
+            let payload = self.sets.resolve(&mut header, payload);
             let bytes = payload.map_or_else(|bytes| bytes, <[u8]>::len);
             if is_dropped(id, self.live, self.assigned) {
                 continue; // row b: dropped partition
@@ -297,7 +298,8 @@ async fn apply_data(
     if enter_segment(files, partition, header.segment_base).await?.is_none() {
         return Ok(None); // row e: already in an older segment
     }
-    let (valid, tail_end) = (partition.valid_bytes(), partition.tail_end());
+    let valid = partition.valid_bytes();
+    let tail_end = partition.tail_end();
     let end = header.position + payload.len() as u64;
     if end <= valid {
         // Row e: already in the segment.

@@ -160,7 +160,8 @@ pub(crate) async fn scan_journal(
     }
     drop(scans);
     let mut chain = Chain::new(&checkpoint);
-    let (mut mended, mut given_up) = (Vec::new(), Vec::new());
+    let mut mended = Vec::new();
+    let mut given_up = Vec::new();
     loop {
         chain.follow(&found);
         if vouched(&checkpoint, &found) < chain.next {
@@ -196,7 +197,8 @@ struct Chain {
 
 impl Chain {
     fn new(checkpoint: &Checkpoint) -> Self {
-        let (next, previous_checksum) = (checkpoint.replay_sequence, checkpoint.replay_previous_checksum);
+        let next = checkpoint.replay_sequence;
+        let previous_checksum = checkpoint.replay_previous_checksum;
         Self { accepted: Vec::new(), next, previous_checksum }
     }
 
@@ -343,11 +345,13 @@ async fn scan_file(
     checkpoint: &Checkpoint,
     progress: &RecoveryProgress,
 ) -> Result<(Vec<CommitRef>, CommitRemains), StorageError> {
-    let (mut found, mut remains) = (Vec::new(), CommitRemains::default());
+    let mut found = Vec::new();
+    let mut remains = CommitRemains::default();
     let mut position = 0;
     let mut wanted = BLOCK;
     let mut window = AlignedBuf::zeroed((file.bytes as usize).clamp(BLOCK, SCAN_BYTES));
-    let (mut window_at, mut window_bytes) = (0, 0);
+    let mut window_at = 0;
+    let mut window_bytes = 0;
     while position < file.bytes {
         let remaining = (file.bytes - position) as usize;
         if position < window_at || position + wanted.min(remaining) as u64 > window_at + window_bytes as u64 {
@@ -471,7 +475,8 @@ fn decide(
     // Files are used in turn and numbered in order. If there are more numbers than files, files were reused.
     let wraps = u64::from(checkpoint.replay_file).saturating_sub(1) / files.len().max(1) as u64;
     let last_drops = last_drops(&accepted);
-    let (mended, given_up) = (Vec::new(), Vec::new());
+    let mended = Vec::new();
+    let given_up = Vec::new();
     JournalScan { checkpoint, accepted, last_drops, cut, mended, given_up, unsealed, wraps, files }
 }
 

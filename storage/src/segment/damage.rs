@@ -167,7 +167,8 @@ impl OpenSegment {
         if records_end >= to || stretch.bytes.get(records_end.max(from)..to).is_some_and(is_blank) {
             self.check.borrow_mut().prove(slot, range);
             self.rewrite_check();
-            let (partition, position) = (self.id.partition.0, slot.position);
+            let partition = self.id.partition.0;
+            let position = slot.position;
             tracing::info!(partition, path = %self.path.display(), position, bytes = slot.length, "batches were checked one by one: their range has a checksum again");
         }
     }
@@ -207,7 +208,8 @@ impl OpenSegment {
     }
 
     fn damaged(&self, position: u64, from: Offset, end: Offset, detail: &str) -> StorageError {
-        let (partition, path) = (self.id.partition, self.path.clone());
+        let partition = self.id.partition;
+        let path = self.path.clone();
         StorageError::DamagedRecords { partition, from, end, path, position, detail: detail.to_owned() }
     }
 }

@@ -418,7 +418,8 @@ impl SegmentFiles {
             StorageError::corrupt("side file", &side.path, 0, detail)
         })?;
         if let Some(error) = &problem {
-            let (partition, path) = (id.partition.0, side.path.display());
+            let partition = id.partition.0;
+            let path = side.path.display();
             tracing::error!(partition, %path, %error, "damaged side file: the batches of the ranges concerned are checked one by one");
         }
         // The content behind the valid slots is unknown, so the next sync rewrites the file from the last whole block

@@ -44,7 +44,8 @@ impl Piece {
 /// Without `end`, the survey stops where the next batch cannot be found.
 pub(super) fn survey(bytes: &[u8], from: Offset, end: Option<Offset>) -> Vec<Piece> {
     let mut pieces = Vec::new();
-    let (mut at, mut from) = (0, from);
+    let mut at = 0;
+    let mut from = from;
     while at < bytes.len() && end.is_none_or(|end| from < end) {
         if let Some(header) = whole_batch(bytes, at).filter(|header| header.base_offset == from) {
             let end_at = at + header.total_bytes();
@@ -66,7 +67,8 @@ pub(super) fn survey(bytes: &[u8], from: Offset, end: Option<Offset>) -> Vec<Pie
 
 /// Does the same as [`survey`] for a compacted segment. A damaged batch gets the offsets between its neighbours.
 pub(super) fn survey_compacted(bytes: &[u8], from: Offset, end: Option<Offset>) -> Vec<Piece> {
-    let (mut pieces, mut at) = (Vec::new(), 0);
+    let mut pieces = Vec::new();
+    let mut at = 0;
     while bytes.get(at..).is_some_and(|rest| rest.len() >= BATCH_HEADER_BYTES && !is_blank(rest)) {
         let header = whole_batch(bytes, at);
         let next = match header {
@@ -194,7 +196,8 @@ mod tests {
     #[test]
     fn one_flipped_bit_costs_one_batch_of_a_compacted_segment_at_most() {
         // Every second batch is removed.
-        let (whole, end) = (stored(8), Offset(40));
+        let whole = stored(8);
+        let end = Offset(40);
         let pieces = survey(&whole, Offset(10), Some(Offset(26)));
         let left = pieces.iter().skip(1).step_by(2);
         let sound: Vec<u8> = left.flat_map(|piece| whole[piece.at..piece.end_at].to_vec()).collect();
@@ -224,7 +227,8 @@ mod tests {
         let mut bytes = stored(3);
         let whole = survey(&bytes, Offset(10), None);
         assert_eq!(whole.len(), 3);
-        let (last, bytes_of_last) = (whole[2].at, whole[2].end_at);
+        let last = whole[2].at;
+        let bytes_of_last = whole[2].end_at;
         assert_eq!(survey(&bytes[..bytes_of_last - 1], Offset(10), None).len(), 2, "the last one is not whole");
         bytes[last + 30] ^= 1;
         assert_eq!(survey(&bytes, Offset(10), None).len(), 2, "what a damaged last one ended with is not known");

@@ -162,7 +162,8 @@ mod tests {
     fn an_entry_never_costs_more_once_it_is_queued_than_its_permit_promised() {
         for config in configs() {
             let sizes = [1, 61, 4_000, 4_096, 70_000, config.commit_bytes_max, config.batch_bytes_max()];
-            let (mut promised, mut queued) = (EntryTotals::default(), 0);
+            let mut promised = EntryTotals::default();
+            let mut queued = 0;
             let mut left: Vec<_> = sizes.iter().chain(&sizes).map(|bytes| EntryTotals::one(*bytes)).collect();
             left.iter().for_each(|entry| promised = promised + *entry);
             let total = |promised, queued| config.journal_cost(promised) + config.queued_cost(queued);

@@ -136,7 +136,8 @@ impl Reserve {
     /// Releases one step of the reserve, so that the caller can use the space. Returns false if the reserve is empty.
     pub(crate) async fn give_way(&self) -> Result<bool, StorageError> {
         let _one_at_a_time = self.changing.acquire(1).await;
-        let (size_bytes, file) = (self.size_bytes.get(), self.file.borrow().clone());
+        let size_bytes = self.size_bytes.get();
+        let file = self.file.borrow().clone();
         let Some(file) = file.filter(|_| size_bytes > 0) else { return Ok(false) };
         let left = size_bytes.saturating_sub(self.step_bytes);
         file.truncate(left).await.during("shrink reserve", &self.path)?;

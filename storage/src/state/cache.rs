@@ -72,7 +72,9 @@ impl Cache {
     /// Chunks that still take appends cannot be freed. They must not block producers for ever, so half a budget is
     /// always left beside them.
     pub(crate) fn has_capacity(&self, reserved: usize, bytes: usize) -> bool {
-        let (live, open, budget) = (self.ledger.live_bytes(), self.ledger.open_bytes(), self.ledger.budget());
+        let live = self.ledger.live_bytes();
+        let open = self.ledger.open_bytes();
+        let budget = self.ledger.budget();
         let is_alone = live <= open && reserved == 0;
         is_alone || live + reserved + bytes <= budget.max(open + budget / 2)
     }

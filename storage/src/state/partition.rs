@@ -276,7 +276,8 @@ impl Partition {
     ) -> BatchPlacement {
         let base_offset = self.end_offset;
         self.roll_if_needed(batch.len() as u64, segment_bytes);
-        let (start, mark) = (self.appended, self.checksums.mark());
+        let start = self.appended;
+        let mark = self.checksums.mark();
         let header = BatchHeader { base_offset, leader_epoch: epoch, ..*header };
         self.push_bytes(&header.to_bytes());
         self.push_bytes(&batch[BATCH_HEADER_BYTES..]);

@@ -32,12 +32,13 @@ fn with_store<T>(disk: &SimDisk, start: u64, config: StoreConfig, work: impl Asy
 
 fn run_start<T>(disk: &SimDisk, start: u64, config: StoreConfig, work: impl AsyncFnOnce(&Store) -> T) -> SimOutcome<T> {
     let outcome = run_sim(start, disk.clone(), async |shard| {
-        let (dir, rules) =
-            (Path::new("/data"), PartitionConfig { segment_bytes: 8 * MIB as u64, ..Default::default() });
+        let dir = Path::new("/data");
+        let rules = PartitionConfig { segment_bytes: 8 * MIB as u64, ..Default::default() };
         shard.fs().create_dir_all(dir).await.expect("created");
         shard.fs().sync_dir(Path::new("/")).await.expect("synced");
         let committed = (start > 1).then(|| CommittedStart { incarnation: Incarnation(start - 1), shards: 1 });
-        let (live, assigned) = ([(ID, rules.clone())].into(), AssignedIds { next: PartitionId(1) });
+        let live = [(ID, rules.clone())].into();
+        let assigned = AssignedIds { next: PartitionId(1) };
         let progress = RecoveryProgress::default();
         let found = recover_watched(&shard, dir, &config, committed, &live, assigned, LossPolicy::Accept, &progress)
             .await
@@ -54,8 +55,8 @@ fn run_start<T>(disk: &SimDisk, start: u64, config: StoreConfig, work: impl Asyn
 
 /// Returns the next batch of the partition, with one value of `bytes` bytes.
 fn next_batch(store: &Store, bytes: usize) -> (BatchHeader, Vec<u8>) {
-    let (mut builder, base_offset) =
-        (BatchBuilder::new(Dialect::Kafka2, Codec::None, None), store.end_offset(ID).expect("open"));
+    let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
+    let base_offset = store.end_offset(ID).expect("open");
     builder.push(1, None, Some(&vec![base_offset.0 as u8; bytes]), &[]);
     let batch = builder.build().expect("a batch").to_vec();
     (BatchHeader { base_offset, leader_epoch: LeaderEpoch(1), ..parse_header(&batch).expect("own") }, batch)
@@ -164,7 +165,8 @@ fn a_single_consumer_fills_the_cache_only_if_its_records_fit() {
     with_store(&disk, 2, config(), async |store| {
         store.0.shard.sleep(Duration::from_secs(1)).await;
         consume(store, 0..400).await;
-        let (kept, read) = (store.0.reads.bytes(), store.stats().read_bytes);
+        let kept = store.0.reads.bytes();
+        let read = store.stats().read_bytes;
         assert!(kept < 3 * MIB && read < 46_000_000, "{kept} kept, {read} read");
         store.0.shard.sleep(Duration::from_secs(11)).await;
         consume(store, 280..400).await;
@@ -222,7 +224,8 @@ fn an_expired_file_is_reused_while_direct_writes_arrive_and_is_freed_when_they_e
 fn a_batch_does_not_wait_for_the_commit_in_flight_if_commits_overlap() {
     let median_wait = |commits| {
         with_store(&SimDisk::new(1), 1, StoreConfig { commits_in_flight: Some(commits), ..config() }, async |store| {
-            let (shard, mut waits) = (&store.0.shard, Vec::new());
+            let shard = &store.0.shard;
+            let mut waits = Vec::new();
             for _ in 0..200 {
                 drop(append(store, 100).await);
                 shard.sleep(Duration::from_micros(1)).await;
@@ -234,7 +237,8 @@ fn a_batch_does_not_wait_for_the_commit_in_flight_if_commits_overlap() {
             waits[100]
         })
     };
-    let (one, four) = (median_wait(1), median_wait(4));
+    let one = median_wait(1);
+    let four = median_wait(4);
     assert!(four < one * 3 / 4, "{four:?} against {one:?}");
 }
 
@@ -278,7 +282,8 @@ fn a_lost_commit_leaves_no_half_batch_in_the_log() {
 fn a_start_is_refused_if_the_file_of_a_direct_write_is_missing() {
     with_store(&SimDisk::new(1), 1, config(), async |store| {
         fill(store, 1).await;
-        let (shard, dir) = (&store.0.shard, store.data_dir());
+        let shard = &store.0.shard;
+        let dir = store.data_dir();
         shard.sleep(Duration::from_secs(1)).await;
         shard.fs().remove_file(&partition_dir(dir, ID).join("0000000000000000.segment")).await.expect("removed");
         let committed = Some(CommittedStart { incarnation: Incarnation(1), shards: 1 });

@@ -52,10 +52,13 @@ pub(crate) fn append(
     assert!(reservation.bytes() >= batch.len());
     let mut partition = handle.borrow_mut();
     check_batch(core, &partition, batch.len())?;
-    let (durability, log_start, base_offset) = (partition.config.durability, partition.log_start, partition.end_offset);
+    let durability = partition.config.durability;
+    let log_start = partition.log_start;
+    let base_offset = partition.end_offset;
     let ack = |index| Ack { core: core.clone(), index, durability };
     if let Some(first) = admit_producer(core, &mut partition, header, base_offset)? {
-        let (base_offset, last_offset) = (first.base_offset, first.last_offset());
+        let base_offset = first.base_offset;
+        let last_offset = first.last_offset();
         return Ok(AppendResult { base_offset, last_offset, log_start, ack: ack(first.journal_index) });
     }
     let mut entry = append_to_tail(core, handle, &mut partition, epoch, header, batch);
@@ -131,7 +134,9 @@ pub(crate) fn admit_producer(
         0 => {}
         count => core.metrics.count(|stats| stats.producers_forgotten_early += count),
     }
-    let (partition, producer, got) = (partition.id, stamp.id, stamp.base_sequence);
+    let partition = partition.id;
+    let producer = stamp.id;
+    let got = stamp.base_sequence;
     match verdict {
         Verdict::Append => Ok(None),
         Verdict::Duplicate(batch) => Ok(Some(batch)),

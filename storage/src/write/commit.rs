@@ -170,7 +170,8 @@ pub(crate) async fn commit_loop(core: Rc<Core>, commits_in_flight: usize) {
 /// Writes commits beside that of the commit loop. Runs until the store stops.
 async fn overlap_loop(core: Rc<Core>, flight: Rc<CommitOrder>) {
     core.shard.prefer(true);
-    let (journal, mut unsynced) = (&core.journal, UnsyncedEntries::default());
+    let journal = &core.journal;
+    let mut unsynced = UnsyncedEntries::default();
     let mut image = AlignedBuf::zeroed(core.config.commit_bytes_max);
     while core.lifecycle.is_running() {
         if flight.is_open.get()
@@ -225,7 +226,8 @@ async fn commit(
     let begun = core.shard.now();
     let built = core.journal.build_commit(&core.config, &mut image, &mut unsynced.effects, begun, core.shard.wall_ms());
     image.set_len(built.bytes);
-    let (mut is_synced, issued) = (writer == Writer::Overlap || unsynced.may_sync_with_write(), core.shard.now());
+    let mut is_synced = writer == Writer::Overlap || unsynced.may_sync_with_write();
+    let issued = core.shard.now();
     // Commits can overlap only if they sync themselves.
     if is_synced && writer == Writer::Loop && !flight.is_open.get() {
         (is_synced, unsynced.timed_from) = (unsynced.way.is_self_synced(), Some(issued));

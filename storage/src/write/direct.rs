@@ -71,15 +71,17 @@ pub(crate) fn plan_direct_writes(core: &Core) -> Vec<PlannedWrite> {
 
 /// Returns the direct write of an entry, if the entry is one batch whose location is known or can be predicted.
 fn plan_replicated(core: &Core, entry: &LargeEntry) -> Option<(ReplicatedDirectWrite, Bytes)> {
-    let (set, index, term) =
-        (SetId(entry.header.partition.0 as u32), entry.header.base_offset.0, entry.header.segment_base.0);
+    let set = SetId(entry.header.partition.0 as u32);
+    let index = entry.header.base_offset.0;
+    let term = entry.header.segment_base.0;
     if set == SetId::METADATA || entry.header.position != 0 {
         return None;
     }
     let (id, Operation::Batch { header: batch, bytes, position }) = operations(&entry.body).next()?.ok()? else {
         return None;
     };
-    let (origin, handle) = (BatchOrigin { set, index, position, bytes: bytes.len() }, core.partitions.find(id).ok()?);
+    let origin = BatchOrigin { set, index, position, bytes: bytes.len() };
+    let handle = core.partitions.find(id).ok()?;
     let partition = handle.borrow();
     if position + bytes.len() != entry.body.len() || partition.phase != Phase::Open {
         return None;
@@ -92,7 +94,8 @@ fn plan_replicated(core: &Core, entry: &LargeEntry) -> Option<(ReplicatedDirectW
             return None;
         }
         assert!(end - bytes.len() as u64 >= partition.durable, "a direct write precedes its commit");
-        let (segment_base, position) = (applied.segment_base, applied.position);
+        let segment_base = applied.segment_base;
+        let position = applied.position;
         (BatchLocation { partition: id, segment_base, position, bytes: bytes.len() }, Some(end))
     } else if core.sets.has(set, index, term) {
         let (before, end_offset) = core.sets.growth_before(set, index, id, partition.end_offset);
@@ -110,7 +113,8 @@ fn plan_replicated(core: &Core, entry: &LargeEntry) -> Option<(ReplicatedDirectW
 /// Makes and syncs the planned direct writes. If one fails, the journal takes its batches. Fails only if the log
 /// is poisoned.
 pub(crate) async fn write_directly(core: &Rc<Core>, direct_writes: Vec<PlannedWrite>) -> Result<(), StorageError> {
-    let (written, written_of_sets) = (Rc::new(RefCell::new(Vec::new())), Rc::new(RefCell::new(Vec::new())));
+    let written = Rc::new(RefCell::new(Vec::new()));
+    let written_of_sets = Rc::new(RefCell::new(Vec::new()));
     let mut unwritten_of_sets: Vec<u64> = direct_writes
         .iter()
         .filter_map(|direct| match direct {
@@ -119,7 +123,8 @@ pub(crate) async fn write_directly(core: &Rc<Core>, direct_writes: Vec<PlannedWr
         })
         .collect();
     let write = |core: Rc<Core>, direct: PlannedWrite| {
-        let (written, written_of_sets) = (written.clone(), written_of_sets.clone());
+        let written = written.clone();
+        let written_of_sets = written_of_sets.clone();
         async move {
             match direct {
                 PlannedWrite::OfPartition(direct) => {
@@ -150,7 +155,8 @@ pub(crate) async fn write_directly(core: &Rc<Core>, direct_writes: Vec<PlannedWr
 }
 
 async fn write_for_partition(core: &Core, direct: &DirectWrite) -> Result<(), StorageError> {
-    let (from, to) = (align_down(direct.start), align_down(direct.end));
+    let from = align_down(direct.start);
+    let to = align_down(direct.end);
     let (id, position, parts) = {
         let partition = direct.partition.borrow();
         if partition.phase == Phase::Dropped {
@@ -173,8 +179,10 @@ async fn write_for_set(
     direct: &ReplicatedDirectWrite,
     batch: &[u8],
 ) -> Result<ReplicatedDirectWriteRef, StorageError> {
-    let (location, [head, inner, remainder]) = (direct.location, direct.location.split(batch));
-    let (mut parts, mut checksums) = (Slices::new(), Vec::new());
+    let location = direct.location;
+    let [head, inner, remainder] = direct.location.split(batch);
+    let mut parts = Slices::new();
+    let mut checksums = Vec::new();
     // Direct I/O needs aligned memory. This copy takes the place of the one into the commit.
     for piece in inner.chunks(CHUNK_BYTES_MAX) {
         let mut chunk = TailChunk::counted_in(piece.len().next_power_of_two(), &core.cache.ledger());

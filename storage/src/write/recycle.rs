@@ -101,7 +101,9 @@ pub(crate) async fn recycle(core: &Rc<Core>, number: u64) -> Result<(), StorageE
         if pinned.is_empty() {
             break;
         }
-        let (write_back_count, carry_count, begun) = (pinned.write_back.len(), pinned.carry, core.shard.now());
+        let write_back_count = pinned.write_back.len();
+        let carry_count = pinned.carry;
+        let begun = core.shard.now();
         let since = || (core.shard.now() - begun).as_millis();
         let write_backs =
             if core.permits.has_waiting() { WRITE_BACKS_IN_FLIGHT_PRESSED } else { WRITE_BACKS_IN_FLIGHT };
@@ -111,7 +113,8 @@ pub(crate) async fn recycle(core: &Rc<Core>, number: u64) -> Result<(), StorageE
         sync_where(core, |partition| partition.is_pinned_by(number)).await?;
         let synced_ms = since();
         refused.extend(carry_forward(core, number, &mut carry_bytes_left).await?);
-        let (shard, carried_ms) = (core.shard_index, since());
+        let shard = core.shard_index;
+        let carried_ms = since();
         tracing::debug!(shard, number, write_back_count, carry_count, written_ms, synced_ms, carried_ms, "recycling");
         if core.partitions.all().iter().any(|partition| partition.borrow().is_pinned_by(number)) {
             // The partition waits for a commit in flight, which ends by itself.
@@ -183,7 +186,8 @@ async fn carry_forward(
     number: u64,
     carry_bytes_left: &mut u64,
 ) -> Result<Vec<PartitionId>, StorageError> {
-    let (mut waits, mut refused) = (Vec::new(), Vec::new());
+    let mut waits = Vec::new();
+    let mut refused = Vec::new();
     let mut group_bytes = 0;
     for partition in core.partitions.all() {
         if !partition.borrow().is_pinned_by(number) || partition.borrow().phase != Phase::Open {

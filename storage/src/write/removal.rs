@@ -64,7 +64,8 @@ async fn keep_as_spare(core: &Core, id: SegmentId, deleted: &DeletedSegment) -> 
     if !is_expired || deleted.is_read() || bytes > SPARE_BYTES_MAX || !wants_spares(core, id.partition) {
         return false;
     }
-    let (fs, path) = (core.shard.fs(), segment_path(&core.data_dir, id, SPARE_KIND));
+    let fs = core.shard.fs();
+    let path = segment_path(&core.data_dir, id, SPARE_KIND);
     let is_kept = fs.free_bytes(&core.data_dir).await.is_ok_and(|free| free / SPARE_FREE_FACTOR >= bytes)
         && fs.rename(&segment_path(&core.data_dir, id, "segment"), &path).await.is_ok();
     if is_kept {
@@ -161,7 +162,8 @@ async fn free(core: &Core, deleted: DeletedSegment, steps: &mut StepSizes) {
     while left > STEP_BYTES && !core.lifecycle.is_stopping() && !core.space.is_full() {
         // Freeing transfers no bytes, and producers may need the space.
         let turn = core.background.urgent_turn().await;
-        let (begun, is_beside_tail) = (core.shard.now(), turn.is_beside_tail());
+        let begun = core.shard.now();
+        let is_beside_tail = turn.is_beside_tail();
         let step = left.min(steps.next(is_beside_tail));
         if deleted.file.truncate(left - step).await.is_err() {
             break;
@@ -184,7 +186,8 @@ pub(crate) async fn trim(core: Rc<Core>, segment: Rc<OpenSegment>) {
     let mut steps = StepSizes::default();
     while segment.surplus() > 0 && core.lifecycle.is_running() {
         let turn = core.background.urgent_turn().await;
-        let (begun, step) = (core.shard.now(), steps.next(turn.is_beside_tail()));
+        let begun = core.shard.now();
+        let step = steps.next(turn.is_beside_tail());
         if segment.trim(step).await.is_err() {
             return;
         }

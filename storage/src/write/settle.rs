@@ -32,7 +32,8 @@ pub(crate) async fn settle(
             tracing::debug!(shard = core.shard_index, "settling a replicated direct write");
             core.sets.direct_writes.raise(Stage::Settling, is_durable);
             // A task of its own, because the write of a checkpoint must not be cancelled.
-            let ((sender, written), task_core) = (oneshot::channel(), Rc::clone(core));
+            let (sender, written) = oneshot::channel();
+            let task_core = Rc::clone(core);
             core.shard.spawn(async move {
                 drop(sender.send(write_checkpoint(&task_core, task_core.journal.before_oldest()).await));
             });

@@ -80,7 +80,8 @@ impl Sizes {
         shard.fs().sync_dir(Path::new("/")).await.expect("synced");
         let recovered = self.recover(shard, committed).await;
         let parts: Vec<_> = recovered.into_values().map(|partition| (partition, self.partition())).collect();
-        let (index, incarnation) = (ShardIndex(0), Incarnation(incarnation));
+        let index = ShardIndex(0);
+        let incarnation = Incarnation(incarnation);
         let store = Store::create(shard, &dir, index, incarnation, 99 + incarnation.0, self.store.clone(), parts);
         let store = store.await.expect("created");
         store.begin();
@@ -100,7 +101,8 @@ async fn append(store: &Store, id: u64, bytes: usize) -> ouzel_storage::Ack {
 
 /// Panics if the store writes no more commits.
 fn watch(shard: &Shard, store: &Store, seed: u64) {
-    let (store, watched) = (store.clone(), shard.clone());
+    let store = store.clone();
+    let watched = shard.clone();
     shard.spawn(async move {
         let mut before = u64::MAX;
         loop {
@@ -120,7 +122,9 @@ async fn move_log_starts(shard: Shard, sizes: Sizes, seed: u64, moved: MovedLogS
     let store = sizes.open(&shard, None, 1).await;
     begun.set(true);
     watch(&shard, &store, seed);
-    let (writer, writer_shard, partitions) = (store.clone(), shard.clone(), sizes.partitions);
+    let writer = store.clone();
+    let writer_shard = shard.clone();
+    let partitions = sizes.partitions;
     let mut writer_rng = SmallRng::seed_from_u64(seed ^ 77);
     shard.spawn(async move {
         loop {
@@ -136,9 +140,12 @@ async fn move_log_starts(shard: Shard, sizes: Sizes, seed: u64, moved: MovedLogS
         shard.sleep(Duration::from_micros(rng.random_range(1..5_000))).await;
         let mut moves = Vec::new();
         for id in (0..sizes.partitions).map(PartitionId) {
-            let (start, end) = (store.log_start(id).expect("open"), store.durable_end(id).expect("open"));
+            let start = store.log_start(id).expect("open");
+            let end = store.durable_end(id).expect("open");
             if start < end && rng.random_bool(0.7) {
-                let (to, store, moved) = (Offset(rng.random_range(start.0 + 1..=end.0)), store.clone(), moved.clone());
+                let to = Offset(rng.random_range(start.0 + 1..=end.0));
+                let store = store.clone();
+                let moved = moved.clone();
                 moves.push(shard.spawn(async move {
                     store.advance_log_start(id, to).await.expect("moved");
                     moved.borrow_mut().insert(id, to);
@@ -155,9 +162,11 @@ async fn move_log_starts(shard: Shard, sizes: Sizes, seed: u64, moved: MovedLogS
 fn log_starts_that_advance_at_the_same_time_survive_a_power_cut() {
     let seeds = std::env::var("SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(12);
     for seed in 1..=seeds {
-        let (sizes, disk) = (Sizes::small(24), SimDisk::new(seed));
+        let sizes = Sizes::small(24);
+        let disk = SimDisk::new(seed);
         disk.cut_power_after(SmallRng::seed_from_u64(seed ^ 0xabc).random_range(1_000..12_000));
-        let (moved, begun): (MovedLogStarts, Rc<Cell<bool>>) = (Rc::default(), Rc::default());
+        let moved: MovedLogStarts = Rc::default();
+        let begun: Rc<Cell<bool>> = Rc::default();
         let life = |shard| move_log_starts(shard, sizes.clone(), seed, moved.clone(), begun.clone());
         assert!(matches!(run_sim(seed, disk.clone(), life), SimOutcome::PowerCut), "seed {seed}");
         if !begun.get() {
@@ -212,11 +221,13 @@ fn a_journal_works_with_more_partitions_than_it_can_carry() {
 #[test]
 fn removed_segments_do_not_reappear() {
     for seed in 1..=10 {
-        let (sizes, disk) = (Sizes::small(2), SimDisk::new(seed));
+        let sizes = Sizes::small(2);
+        let disk = SimDisk::new(seed);
         disk.cut_power_after(600 + seed * 300);
         let begun: Rc<Cell<bool>> = Rc::default();
         let life = |shard: Shard| {
-            let (sizes, begun) = (sizes.clone(), begun.clone());
+            let sizes = sizes.clone();
+            let begun = begun.clone();
             async move {
                 let store = sizes.open(&shard, None, 1).await;
                 begun.set(true);
@@ -257,7 +268,8 @@ fn batches_that_wait_for_room_share_commits() {
         let store = sizes.open(&shard, None, 1).await;
         watch(&shard, &store, 1);
         let producers = (0..PRODUCERS).map(|producer| {
-            let (store, partitions) = (store.clone(), sizes.partitions);
+            let store = store.clone();
+            let partitions = sizes.partitions;
             shard.spawn(async move {
                 for _ in 0..BATCHES {
                     append(&store, producer % partitions, 100).await.await.expect("durable");
@@ -279,7 +291,8 @@ fn reads_in_progress_finish_while_their_segment_is_freed() {
     for seed in 0..10 {
         let outcome = run_sim(seed, SimDisk::new(seed), |shard| async move {
             let sizes = Sizes { segment_bytes: 2048 * KIB as u64, ..Sizes::small(1) };
-            let (store, id) = (sizes.open(&shard, None, 1).await, PartitionId(0));
+            let store = sizes.open(&shard, None, 1).await;
+            let id = PartitionId(0);
             while store.segment_bases(id).expect("open").len() < 4 {
                 append(&store, 0, 15 * KIB).await.await.expect("durable");
             }
@@ -287,7 +300,8 @@ fn reads_in_progress_finish_while_their_segment_is_freed() {
             let reads = Rc::new(Cell::new(0));
             let readers = (0..8).map(|reader| {
                 let reads = Rc::clone(&reads);
-                let (store, mut rng) = (store.clone(), SmallRng::seed_from_u64(seed << 8 | reader));
+                let store = store.clone();
+                let mut rng = SmallRng::seed_from_u64(seed << 8 | reader);
                 shard.spawn(async move {
                     loop {
                         let from = Offset(rng.random_range(0..end.0));

@@ -148,7 +148,8 @@ impl Node {
         for offset in first..first + count {
             let key = format!("{} {}", self.world.key_prefix.get(), self.draw(0..KEYS)).into_bytes();
             let bytes = self.draw(0..600);
-            let (byte, has_value): (u8, bool) = (self.draw(0..=255), self.happens(0.8));
+            let byte: u8 = self.draw(0..=255);
+            let has_value: bool = self.happens(0.8);
             let value = has_value.then(|| vec![byte; bytes]);
             let headers: &[(&str, Option<&[u8]>)] =
                 if self.happens(0.2) { &[("a", Some(b"1")), ("b", None)] } else { &[] };
@@ -168,7 +169,8 @@ impl Node {
 
     /// Reads from `from` to the end, as a consumer does.
     async fn read(&self, store: &Store, from: Offset) -> Vec<StoredRecord> {
-        let (mut at, end) = (from, store.durable_end(PARTITION).expect("open"));
+        let mut at = from;
+        let end = store.durable_end(PARTITION).expect("open");
         let mut found = Vec::new();
         while at < end {
             let bytes = store.fetch(PARTITION, at, self.draw(1..50_000), true).await.expect("readable").concat();
@@ -273,7 +275,8 @@ fn play(seeds: u64, end: impl Fn(&SimDisk, &mut SmallRng)) {
     let mut removed = 0;
     for seed in first..first + of_environment("OUZEL_COMPACTION_SEEDS", seeds) {
         println!("OUZEL_COMPACTION_SEED={seed} OUZEL_COMPACTION_SEEDS=1");
-        let (world, disk) = (World::new(seed), SimDisk::new(seed));
+        let world = World::new(seed);
+        let disk = SimDisk::new(seed);
         let mut rng = SmallRng::seed_from_u64(seed);
         for life in 0..5 {
             if life < 4 {
@@ -318,7 +321,8 @@ fn a_log_is_compacted_on_real_files() {
 
 #[test]
 fn one_flipped_bit_in_a_compacted_segment_costs_one_batch_at_most() {
-    let (world, disk) = (World::new(5), SimDisk::new(5));
+    let world = World::new(5);
+    let disk = SimDisk::new(5);
     let prepare = |shard: Shard| {
         let world = Rc::clone(&world);
         async move {
@@ -351,7 +355,8 @@ fn one_flipped_bit_in_a_compacted_segment_costs_one_batch_at_most() {
         let path = directory.join(name);
         let bytes = disk.read_file(&path).expect("readable").len() as u64;
         for _ in 0..60 {
-            let (damaged, at) = (disk.snapshot(), rng.random_range(0..bytes));
+            let damaged = disk.snapshot();
+            let at = rng.random_range(0..bytes);
             damaged.corrupt(&path, at, 1 << rng.random_range(0..8)).expect("within the file");
             world.committed.set(start);
             let (found, refusals) = read(&damaged, &world);
@@ -372,8 +377,10 @@ fn one_flipped_bit_in_a_compacted_segment_costs_one_batch_at_most() {
 async fn read_sound(shard: Shard, world: Rc<World>) -> (Vec<StoredRecord>, usize) {
     let node = Node::new(&shard, PathBuf::from("/data"), &world);
     let store = node.start().await;
-    let (mut at, end) = (Offset(0), store.durable_end(PARTITION).expect("open"));
-    let (mut found, mut refusals) = (Vec::new(), 0);
+    let mut at = Offset(0);
+    let end = store.durable_end(PARTITION).expect("open");
+    let mut found = Vec::new();
+    let mut refusals = 0;
     while at < end {
         let plan = store.plan_read(PARTITION, at, 10_000, true).expect("in range");
         match store.read(plan).await {
@@ -442,7 +449,8 @@ fn a_partition_that_is_dropped_ends_its_compaction() {
         for _ in 0..100 {
             node.append(&store).await;
         }
-        let (other, (sender, receiver)) = (store.clone(), ouzel_runtime::sync::oneshot::channel());
+        let other = store.clone();
+        let (sender, receiver) = ouzel_runtime::sync::oneshot::channel();
         shard.spawn(async move { drop(sender.send(other.compact(PARTITION, ALL).await)) });
         shard.sleep(Duration::from_micros(500)).await;
         store.drop_partition(PARTITION).await.expect("dropped");

@@ -262,7 +262,8 @@ fn every_flipped_bit_is_refused_reported_or_without_effect() {
     let tally = on_every_core(|core, cores| flip_bits(History::Short, DATA, core, cores, 1));
     println!("{tally:?}");
     let of = |name: &str, kind| tally.get(&(name.to_owned(), kind)).copied().unwrap_or(0);
-    let (block_bits, journal_block_bits) = (8 * BLOCK as u64, (8 * 256 + BLOCK - 256) as u64);
+    let block_bits = 8 * BLOCK as u64;
+    let journal_block_bits = (8 * 256 + BLOCK - 256) as u64;
     assert!(of("journal", Kind::Reported) > journal_block_bits && of("journal", Kind::Cut) == journal_block_bits);
     assert!(of("segment", Kind::Unreadable) >= block_bits);
     assert!(
@@ -312,7 +313,8 @@ fn tear(history: History, last_batches: &[(u64, usize)], blocks: usize) -> (u64,
     let new = &scene.disk.read_file(path).expect("there")[range.clone()];
     let old = &scene.before.read_file(path).expect("there")[range.clone()];
     assert_eq!(old.iter().any(|byte| *byte != 0), history == History::Wrapped, "what the commit overwrote");
-    let (mut cut, mut whole) = (0, 0);
+    let mut cut = 0;
+    let mut whole = 0;
     for arrived in subsets(range.len() / SECTOR) {
         for zeros in [false, true] {
             let disk = scene.disk.snapshot();
@@ -381,8 +383,11 @@ fn a_commit_of_another_version_is_refused_and_never_cut() {
 async fn start_with_losses(shard: &Shard) -> Result<(Outcome, RecoveryReport), StorageError> {
     let committed = CommittedStart { incarnation: Incarnation(1), shards: 1 };
     let assigned = AssignedIds { next: PartitionId(LIVE + 1) };
-    let (progress, live, store) = (RecoveryProgress::default(), live(), config());
-    let (data, losses) = (Path::new(DATA), LossPolicy::Accept);
+    let progress = RecoveryProgress::default();
+    let live = live();
+    let store = config();
+    let data = Path::new(DATA);
+    let losses = LossPolicy::Accept;
     let recovered = recover_watched(shard, data, &store, Some(committed), &live, assigned, losses, &progress);
     let RecoveryResult { partitions, report, .. } = recovered.await?;
     let partitions: Vec<_> = partitions.into_values().map(|found| (found, partition_config())).collect();
@@ -395,7 +400,8 @@ async fn start_with_losses(shard: &Shard) -> Result<(Outcome, RecoveryReport), S
 fn a_destroyed_commit_is_refused_until_its_loss_is_accepted_and_then_every_lost_record_is_named() {
     let scene = scene(History::Short, &[(0, 1_000), (1, 700)]);
     let expected = ExpectedOutcomes::of(&scene).with_last.1;
-    let (mut refused, mut lost_records) = (0, 0);
+    let mut refused = 0;
+    let mut lost_records = 0;
     let journals = files(&scene.disk).into_iter().filter(|path| path.extension().is_some_and(|kind| kind == "journal"));
     let journals: Vec<_> = journals.map(|path| (scene.disk.read_file(&path).expect("there"), path)).collect();
     let blocks =

@@ -334,7 +334,8 @@ async fn scenario(shard: Shard, data_dir: PathBuf, seed: u64, starts: usize, ste
         committed: None,
         appended: 0,
     };
-    let (mut wraps, mut carries) = (0, 0);
+    let mut wraps = 0;
+    let mut carries = 0;
     for _ in 0..starts {
         let stores = node.start().await.expect("start");
         for id in node.models.keys().copied().collect::<Vec<_>>() {
@@ -360,7 +361,9 @@ async fn scenario(shard: Shard, data_dir: PathBuf, seed: u64, starts: usize, ste
 fn the_store_behaves_like_a_vec_on_the_simulated_disk() {
     let seeds: u64 = std::env::var("OUZEL_MODEL_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(12);
     let first: u64 = std::env::var("OUZEL_MODEL_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1);
-    let (mut appended, mut wraps, mut carries) = (0, 0, 0);
+    let mut appended = 0;
+    let mut wraps = 0;
+    let mut carries = 0;
     for seed in first..first + seeds {
         println!("OUZEL_MODEL_SEED={seed} OUZEL_MODEL_SEEDS=1");
         match run_sim(seed, SimDisk::new(seed), |shard| scenario(shard, PathBuf::from("/data"), seed, 4, 300)) {

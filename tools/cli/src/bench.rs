@@ -116,10 +116,12 @@ fn draw(progress: &Progress, records: Option<u64>, is_over: &AtomicBool) {
     // indicatif draws nothing if stderr is not a terminal.
     let bar = ProgressBar::new_spinner();
     bar.set_style(ProgressStyle::with_template("{spinner} {msg}").expect("a constant template"));
-    let (mut last, mut last_at) = (progress.snapshot(), Instant::now());
+    let mut last = progress.snapshot();
+    let mut last_at = Instant::now();
     while !is_over.load(Ordering::Relaxed) {
         std::thread::park_timeout(DRAW_EVERY);
-        let (now, now_at) = (progress.snapshot(), Instant::now());
+        let now = progress.snapshot();
+        let now_at = Instant::now();
         let seconds = now_at.duration_since(last_at).as_secs_f64();
         if now.phase == Phase::Starting || now.phase != last.phase {
             bar.set_message(now.phase.word());

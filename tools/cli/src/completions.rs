@@ -80,7 +80,8 @@ fn names_after(mut words: Vec<OsString>) -> Option<Vec<String>> {
     }
     let mut root = Cli::command().ignore_errors(true);
     let all = root.try_get_matches_from_mut(bootstrap_behind_command(words)).ok()?;
-    let (mut command, mut matches) = (&root, &all);
+    let mut command = &root;
+    let mut matches = &all;
     while let Some((name, below)) = matches.subcommand() {
         (command, matches) = (command.find_subcommand(name)?, below);
     }

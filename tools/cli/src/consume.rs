@@ -182,7 +182,8 @@ impl Printer<'_> {
         if self.output.is_dirty() {
             self.output.flush()?;
         }
-        let (since, patience) = (Instant::now(), self.args.timeout_ms.map_or(Duration::MAX, Duration::from_millis));
+        let since = Instant::now();
+        let patience = self.args.timeout_ms.map_or(Duration::MAX, Duration::from_millis);
         loop {
             let pause = match source {
                 Source::Alone(ranges) => ranges.update().await.map(|()| LOOK_EVERY)?,

@@ -50,7 +50,8 @@ mod tests {
         ] {
             for piece_bytes in 1..=text.len().max(1) {
                 let mut source = BufReader::with_capacity(piece_bytes, text);
-                let (mut line, mut lines) = (Vec::new(), Vec::new());
+                let mut line = Vec::new();
+                let mut lines = Vec::new();
                 while next_line(&mut source, &mut line, b"\n", 4).await.expect("a line") {
                     lines.push(line.clone());
                 }

@@ -50,14 +50,16 @@ struct SentTotals {
 
 /// Sends every record, waits until all are acknowledged, and prints a summary.
 pub(crate) fn run(args: &ProduceArgs, json: bool) -> Result<()> {
-    let (topic, started) = (args.topic(), Instant::now());
+    let topic = args.topic();
+    let started = Instant::now();
     check_topic_name(topic)?;
     let SentTotals { records, bytes } = block_on(send(args, json))?;
     if json {
         return print_json(&json!({ "topic": topic, "records": records, "bytes": bytes }));
     }
     if !args.quiet {
-        let (records, seconds) = (counted(records, "record"), started.elapsed().as_secs_f64());
+        let records = counted(records, "record");
+        let seconds = started.elapsed().as_secs_f64();
         print_note(&format!("sent {records} ({}) to {topic} in {seconds:.2} s", human_bytes(bytes)));
     }
     Ok(())
@@ -121,9 +123,12 @@ async fn send_records(
     deliveries: mpsc::Sender<Delivery>,
 ) -> Result<SentTotals> {
     let headers: Vec<_> = args.headers.iter().map(|text| parse_header(text)).collect();
-    let (partition, key) = (args.partition.map(PartitionIndex), args.key.as_deref().map(str::as_bytes));
+    let partition = args.partition.map(PartitionIndex);
+    let key = args.key.as_deref().map(str::as_bytes);
     let blank = Record { partition, key, headers: &headers, ..Record::to(args.topic()) };
-    let (mut input, mut line, mut sent) = (Input::new(args), Vec::new(), SentTotals::default());
+    let mut input = Input::new(args);
+    let mut line = Vec::new();
+    let mut sent = SentTotals::default();
     while input.next(&mut line).await? {
         let number = sent.records + 1;
         let mut record = match &args.key_separator {
@@ -132,7 +137,8 @@ async fn send_records(
                 let Some((key, value)) = split_key(&line, separator) else {
                     // The producer delivers the lines before this one, then the command fails.
                     producer.flush().await?;
-                    let (name, separator) = (name_of(args, number), separator.escape_ascii());
+                    let name = name_of(args, number);
+                    let separator = separator.escape_ascii();
                     bail!("{name} has no key separator `{separator}`; the {} before it were sent", sent.records);
                 };
                 blank.key(key).value(value)

@@ -101,8 +101,10 @@ fn warn_of_unreachable_addresses(config: &BrokerConfig) {
 /// Returns the message for systemd during recovery. It asks for more time only if recovery makes progress. If the disk
 /// no longer responds, the start ends with the unit's own timeout.
 fn recovering(progress: &RecoveryProgress, comes_on: bool) -> String {
-    let (bytes, bytes_max) = (human_bytes(progress.bytes()), human_bytes(progress.bytes_max()));
-    let (journals, journals_total) = (progress.journals(), progress.journals_total());
+    let bytes = human_bytes(progress.bytes());
+    let bytes_max = human_bytes(progress.bytes_max());
+    let journals = progress.journals();
+    let journals_total = progress.journals_total();
     let status = match journals_total {
         0 => "STATUS=recovering".to_owned(),
         _ => format!(

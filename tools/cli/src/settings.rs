@@ -37,7 +37,8 @@ pub(crate) fn run(args: &ConfigArgs, json: bool) -> Result<()> {
 
 /// Formats a value as given. If the effective value is another one, it follows in brackets: `auto (2)`.
 fn shown(setting: &Setting, effective: &EffectiveSettings, config: &BrokerConfig) -> String {
-    let (given, comes_to) = (&effective.value(setting.key).text, effective.comes_to(setting.key, config));
+    let given = &effective.value(setting.key).text;
+    let comes_to = effective.comes_to(setting.key, config);
     if *given == comes_to { comes_to } else { format!("{given} ({comes_to})") }
 }
 

@@ -38,7 +38,10 @@ pub(crate) fn exact_bytes(bytes: u64) -> String {
 
 /// Formats a duration in its largest two units, such as `1h 02m`.
 pub(crate) fn human_age(ms: u64) -> String {
-    let (seconds, minutes, hours, days) = (ms / 1_000, ms / 60_000, ms / 3_600_000, ms / 86_400_000);
+    let seconds = ms / 1_000;
+    let minutes = ms / 60_000;
+    let hours = ms / 3_600_000;
+    let days = ms / 86_400_000;
     match seconds {
         0..60 => format!("{seconds}s"),
         60..3_600 => format!("{minutes}m {:02}s", seconds % 60),

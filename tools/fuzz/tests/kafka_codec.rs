@@ -177,7 +177,8 @@ fn check<Ours: Debug + PartialEq, Theirs: Debug>(side: &Side<Ours, Theirs>) {
                     let mut input = Bytes::copy_from_slice(&bytes);
                     let their_value = (side.their_decode)(theirs, &mut input, version);
                     assert!(input.is_empty(), "{}: {} bytes are left", context(), input.len());
-                    let (mut seen, mut expected) = (tree(&value), tree(&their_value));
+                    let mut seen = tree(&value);
+                    let mut expected = tree(&their_value);
                     forget_newer(&mut seen);
                     forget_newer(&mut expected);
                     assert_eq!(seen, expected, "{}", context());

@@ -73,7 +73,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<bool> {
             searches.into_iter().all(|search| search.join().unwrap_or(false))
         }));
     }
-    let (begun, totals) = (Instant::now(), Mutex::new((0_u64, 0, Counts::new())));
+    let begun = Instant::now();
+    let totals = Mutex::new((0_u64, 0, Counts::new()));
     let is_random = !options.catch_up && !options.deadlines;
     let count = options.seconds.map_or(options.seeds, |_| u64::MAX);
     let range = options.first..options.first.saturating_add(count);

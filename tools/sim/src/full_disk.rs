@@ -111,7 +111,8 @@ async fn probe(shard: &Shard, world: &World, open: &OpenPartition) -> Result<(),
     let epoch = open.epoch;
     let appended = open.store.append(reservation, open.partition, epoch, &header, &batch);
     let appended = appended.map_err(|error| format!("append: {error}"))?;
-    let (base, end) = (appended.base_offset, appended.last_offset.next());
+    let base = appended.base_offset;
+    let end = appended.last_offset.next();
     let seen = ObservedBatch { base, end, epoch, id, hash: payload::hash(&batch) };
     world.ledger.borrow_mut().appended(open.partition, seen);
     let level = appended.ack.await.map_err(|error| format!("acknowledgement: {error}"))?;

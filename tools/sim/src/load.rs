@@ -42,18 +42,22 @@ impl Load {
         let mut rng = SmallRng::seed_from_u64(plan.seed);
         let mut tasks = Vec::new();
         for number in 0..plan.changers {
-            let (changer, changer_rng) = (load.clone(), fork(&mut rng));
+            let changer = load.clone();
+            let changer_rng = fork(&mut rng);
             tasks.push(shard.spawn(async move { changer.change(number == 0, changer_rng).await }));
         }
         for number in 0..u64::from(plan.producers) {
-            let (producer, producer_rng) = (load.clone(), fork(&mut rng));
+            let producer = load.clone();
+            let producer_rng = fork(&mut rng);
             tasks.push(shard.spawn(async move { producer.produce(ProducerId(number), producer_rng).await }));
         }
         let mut readers = Vec::new();
         for _ in 0..plan.readers {
-            let (reader, reader_rng) = (load.clone(), fork(&mut rng));
+            let reader = load.clone();
+            let reader_rng = fork(&mut rng);
             readers.push(shard.spawn(async move { reader.read(reader_rng).await }));
-            let (tailer, tailer_rng) = (load.clone(), fork(&mut rng));
+            let tailer = load.clone();
+            let tailer_rng = fork(&mut rng);
             readers.push(shard.spawn(async move { tailer.tail(tailer_rng).await }));
         }
         for task in tasks {
@@ -186,7 +190,8 @@ impl Load {
         while !self.failed() {
             self.pause(&mut rng, 5_000).await;
             let Some(open) = self.pick(&mut rng) else { continue };
-            let (start, end) = (open.log_start(), open.visible());
+            let start = open.log_start();
+            let end = open.visible();
             if start < end && !open.gone.get() {
                 let from = Offset(rng.random_range(start.0..end.0));
                 let bytes = rng.random_range(1..200_000);
@@ -338,7 +343,9 @@ impl Load {
         let all: Vec<Rc<OpenPartition>> = self.node.open.borrow().values().cloned().collect();
         let failure: Rc<RefCell<Option<String>>> = Rc::default();
         let moves = all.into_iter().map(|open| {
-            let (load, failure, mut rng) = (self.clone(), failure.clone(), fork(rng));
+            let load = self.clone();
+            let failure = failure.clone();
+            let mut rng = fork(rng);
             self.node.shard.spawn(async move {
                 if let Err(what) = load.move_log_start(&open, &mut rng).await {
                     failure.borrow_mut().get_or_insert(what);
@@ -357,7 +364,8 @@ impl Load {
             return Ok(());
         }
         let id = open.partition;
-        let (start, end) = (open.log_start(), open.visible());
+        let start = open.log_start();
+        let end = open.visible();
         let retention = rng.random_bool(0.3).then(|| Retention {
             bytes_max: Some(rng.random_range(0..4 * self.node.world.plan.segment_bytes)),
             age_ms_max: rng.random_bool(0.3).then_some(0),

@@ -91,7 +91,8 @@ pub(crate) fn run_all(args: &PowerCut) -> anyhow::Result<bool> {
             sound.as_deref().map_or_else(|| format!("passes {} rounds", args.rounds), |line| format!("FAILED {line}"));
         println!("{:<28} {result}", "(none)");
     }
-    let (mut caught, mut survived) = (0, Vec::new());
+    let mut caught = 0;
+    let mut survived = Vec::new();
     for name in names() {
         let line = run(args, hunt_rounds, Some(&name))?;
         all_good &= line.is_some();

@@ -161,7 +161,9 @@ impl Node {
         }
         let mut stores = Vec::new();
         for (index, parts) in (0..).zip(parts) {
-            let (index, journal_id, config) = (ShardIndex(index), world.next_journal_id(), world.plan.store.clone());
+            let index = ShardIndex(index);
+            let journal_id = world.next_journal_id();
+            let config = world.plan.store.clone();
             let store = Store::create(&shard, &dir, index, incarnation, journal_id, config, parts);
             stores.push(store.await.map_err(|error| format!("create store {index}: {error}"))?);
         }
@@ -232,8 +234,10 @@ impl Node {
 
     /// Reads a partition from its log start to its end after a start, and checks it.
     async fn read_back(&self, open: &OpenPartition) -> Result<(), String> {
-        let (id, store) = (open.partition, &open.store);
-        let (visible, end) = (store.durable_end(id), store.end_offset(id));
+        let id = open.partition;
+        let store = &open.store;
+        let visible = store.durable_end(id);
+        let end = store.end_offset(id);
         let (Ok(visible), Ok(end)) = (visible, end) else { return Err(format!("partition {id} is not open")) };
         if visible != end {
             return Err(format!("partition {id} after a restart: readers see {visible}, the log ends at {end}"));
@@ -246,7 +250,8 @@ impl Node {
 
     /// Returns everything of a partition that readers may see.
     pub(crate) async fn read_visible(&self, open: &OpenPartition) -> Result<VisibleLog, String> {
-        let (id, store) = (open.partition, &open.store);
+        let id = open.partition;
+        let store = &open.store;
         let positions = || Ok::<_, StorageError>((store.log_start(id)?, store.durable_end(id)?));
         let (log_start, end) = positions().map_err(|error| format!("read back: {error}"))?;
         let mut seen = Vec::new();
@@ -389,8 +394,9 @@ impl World {
     }
 
     fn check_metadata(&self, image: &MetadataImage) {
-        let (version, durable, requested) =
-            (image.version().0, self.metadata_durable.get(), self.metadata_requested.get());
+        let version = image.version().0;
+        let durable = self.metadata_durable.get();
+        let requested = self.metadata_requested.get();
         if version < durable || version > requested {
             self.violate(format!("metadata is at version {version}; {durable} was durable, {requested} asked for"));
         }
@@ -400,7 +406,9 @@ impl World {
 }
 
 fn state_of(incarnation: Incarnation, shards: u16, metadata_version: MetadataVersion) -> NodeState {
-    let (cluster_id, directory_id, fingerprint) = (ClusterId(1), DirectoryId(1), Fingerprint::default());
+    let cluster_id = ClusterId(1);
+    let directory_id = DirectoryId(1);
+    let fingerprint = Fingerprint::default();
     NodeState { cluster_id, node: NODE, directory_id, fingerprint, incarnation, shards, metadata_version }
 }
 

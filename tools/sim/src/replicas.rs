@@ -41,7 +41,8 @@ pub(crate) struct Options {
 
 impl Options {
     fn seeds(&self) -> impl Iterator<Item = u64> {
-        let (begun, count) = (Instant::now(), self.seeds.unwrap_or(self.seconds.map_or(1_000, |_| u64::MAX)));
+        let begun = Instant::now();
+        let count = self.seeds.unwrap_or(self.seconds.map_or(1_000, |_| u64::MAX));
         let in_time = (0..count).take_while(move |_| self.seconds.is_none_or(|max| begun.elapsed().as_secs() < max));
         in_time.map(|index| self.seed.wrapping_add(index))
     }
@@ -57,7 +58,9 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<bool> {
 }
 
 fn play_all(options: &Options) -> bool {
-    let (begun, mut played, mut totals) = (Instant::now(), 0, Counts::default());
+    let begun = Instant::now();
+    let mut played = 0;
+    let mut totals = Counts::default();
     for seed in options.seeds() {
         // The hook also runs in a build whose panics end the process.
         std::panic::set_hook(Box::new(move |panic| {

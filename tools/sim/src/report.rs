@@ -16,7 +16,9 @@ pub(crate) struct Totals {
 impl Totals {
     pub(crate) fn add(&mut self, report: &RoundReport) {
         self.rounds += 1;
-        let (sum, counts, disk) = (&mut self.sum, &report.counts, &report.disk);
+        let sum = &mut self.sum;
+        let counts = &report.counts;
+        let disk = &report.disk;
         for (total, more) in [
             (&mut sum.incarnations, report.incarnations),
             (&mut sum.recoveries_cut, report.recoveries_cut),
@@ -57,7 +59,9 @@ impl Totals {
     }
 
     fn print_table(&self) {
-        let (sum, counts, disk) = (&self.sum, &self.sum.counts, &self.sum.disk);
+        let sum = &self.sum;
+        let counts = &self.sum.counts;
+        let disk = &self.sum.disk;
         println!(
             "rounds           {} ({} incarnations of a node, {} disk operations)",
             self.rounds, sum.incarnations, disk.ops
@@ -82,7 +86,9 @@ impl Totals {
 
     /// Returns the last line: one JSON object for programs.
     pub(crate) fn line(&self, result: &str, seed: u64, failure: Option<&str>) -> String {
-        let (sum, counts, disk) = (&self.sum, &self.sum.counts, &self.sum.disk);
+        let sum = &self.sum;
+        let counts = &self.sum.counts;
+        let disk = &self.sum.disk;
         let mut line = json!({
             "result": result,
             "rounds": self.rounds,

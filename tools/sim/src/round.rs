@@ -68,7 +68,9 @@ pub(crate) fn play(seed: u64, verbose: bool) -> Result<RoundReport, String> {
         world.ledger.borrow().tell(|| format!("incarnation {} {incarnation:?}", number + 1));
         play_incarnation(&world, &disk, *incarnation, &mut report);
         if let Some(what) = world.ledger.borrow().violation() {
-            let (number, count, phase) = (number + 1, incarnations.len(), world.phase.get());
+            let number = number + 1;
+            let count = incarnations.len();
+            let phase = world.phase.get();
             return Err(format!("{what} [{phase:?} in incarnation {number} of {count}: {incarnation:?}]"));
         }
     }
@@ -186,7 +188,8 @@ mod tests {
     #[test]
     fn a_round_is_deterministic() {
         for seed in 0..3 {
-            let (first, second) = (play(seed, false).unwrap(), play(seed, false).unwrap());
+            let first = play(seed, false).unwrap();
+            let second = play(seed, false).unwrap();
             assert_eq!(first.trace, second.trace, "seed {seed}");
             assert_eq!(first.disk, second.disk);
         }

@@ -62,8 +62,10 @@ impl Query {
     /// Parses `from=earliest`, `from=latest`, `offset=N` or `timestamp=MS`, `limit=N`, `record_bytes=N` and a filter.
     pub(super) fn parse(text: &str) -> Result<Self, Refusal> {
         let mut from = None;
-        let (mut limit, mut record_bytes) = (ADMIN_RECORD_COUNT_DEFAULT, ADMIN_RECORD_BYTES_DEFAULT);
-        let (mut latest, mut filter) = (false, Filter::default());
+        let mut limit = ADMIN_RECORD_COUNT_DEFAULT;
+        let mut record_bytes = ADMIN_RECORD_BYTES_DEFAULT;
+        let mut latest = false;
+        let mut filter = Filter::default();
         for pair in text.split('&').filter(|pair| !pair.is_empty()) {
             let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
             if filter.set(key, value)? {

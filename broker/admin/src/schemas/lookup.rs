@@ -48,7 +48,8 @@ pub(super) async fn sources(url: &str, id: u32) -> Result<(Source, Vec<Source>),
         Some("JSON") => return Ok((current, Vec::new())),
         _ => "",
     };
-    let (mut waiting, mut done) = (Vec::<Source>::new(), Vec::new());
+    let mut waiting = Vec::<Source>::new();
+    let mut done = Vec::new();
     loop {
         let Some(Reference { name, subject, version }) = current.references.as_mut().and_then(Vec::pop) else {
             let Some(parent) = waiting.pop() else { return Ok((current, done)) };

@@ -87,7 +87,8 @@ impl hyper::body::Body for Parts {
     }
 
     fn size_hint(&self) -> SizeHint {
-        let (behind, left) = (hyper::body::Body::size_hint(&self.whole), self.left.len() as u64);
+        let behind = hyper::body::Body::size_hint(&self.whole);
+        let left = self.left.len() as u64;
         let mut hint = SizeHint::new();
         hint.set_lower(left + behind.lower());
         if let Some(upper) = behind.upper() {

@@ -45,7 +45,8 @@ impl MetadataImage {
             }
             Record::TopicCreated { topic_id, name, replication_factor, config, leader_epoch, partitions } => {
                 let partitions = self.new_partitions(partitions, *leader_epoch)?;
-                let (name, config) = (name.clone(), config.clone().following(&self.topic_defaults));
+                let name = name.clone();
+                let config = config.clone().following(&self.topic_defaults);
                 let replication_factor = *replication_factor;
                 self.apply_create(Topic { topic_id: *topic_id, name, replication_factor, config, partitions })?;
             }

@@ -13,7 +13,8 @@ const REGISTRATION: &str =
     "07000000000000000000000000000000 01 010061 01000000 010070 03 01 010068 0900 02000000 0900 0a00";
 
 fn register(node: u32, directory: u128, rack: Option<&str>, replaces: Option<ReplicaId>) -> Command {
-    let (listener, host) = ("p".to_owned(), Some("h".to_owned()));
+    let listener = "p".to_owned();
+    let host = Some("h".to_owned());
     let endpoints =
         vec![Endpoint { listener, protocol: ListenerProtocol::Peer, host, port: 9, shard_ports: vec![9, 10] }];
     let registration = Registration { directory_id: DirectoryId(directory), rack: rack.map(str::to_owned), endpoints };
@@ -21,7 +22,8 @@ fn register(node: u32, directory: u128, rack: Option<&str>, replaces: Option<Rep
 }
 
 fn create(id: u32, partitions: u32, replication_factor: u16) -> Command {
-    let (name, topic_id) = (format!("t{id}"), TopicId(u128::from(id) + 2));
+    let name = format!("t{id}");
+    let topic_id = TopicId(u128::from(id) + 2);
     Command::CreateTopic { name, topic_id, partitions, replication_factor, configs: Vec::new() }
 }
 
@@ -69,9 +71,10 @@ fn assert_few_partners(image: &MetadataImage) {
 
 #[test]
 fn the_bytes_of_members_and_sets_are_the_golden_ones() {
-    let (mut image, command) = (MetadataImage::new(), register(3, 7, Some("a"), None));
-    let (member, sets) =
-        (format!("0300000001000000 {REGISTRATION}"), "01000000 01000000 03000000 0000 01000000 0300000001000000");
+    let mut image = MetadataImage::new();
+    let command = register(3, 7, Some("a"), None);
+    let member = format!("0300000001000000 {REGISTRATION}");
+    let sets = "01000000 01000000 03000000 0000 01000000 0300000001000000";
     assert_golden(&encode(&command), &format!("0a 03000000 {REGISTRATION} 00 00"));
     assert_golden(&image.propose(command.clone()).unwrap().encode(), &format!("0200 09 {member}"));
     run(&mut image, command);
@@ -125,7 +128,8 @@ fn a_damaged_snapshot_of_a_cluster_never_yields_a_broken_image() {
 
 #[test]
 fn another_data_directory_is_another_member_and_the_old_one_is_refused() {
-    let (mut image, node) = (cluster(3), NodeId(1));
+    let mut image = cluster(3);
+    let node = NodeId(1);
     run(&mut image, register(1, 7, Some("moved"), None));
     assert_eq!(image.members()[&node].id, ReplicaId::first(node));
     run(&mut image, register(1, 8, None, Some(ReplicaId::first(node))));
@@ -135,7 +139,8 @@ fn another_data_directory_is_another_member_and_the_old_one_is_refused() {
 
 #[test]
 fn a_late_request_to_join_does_not_displace_its_successor() {
-    let (mut image, node) = (cluster(3), NodeId(3));
+    let mut image = cluster(3);
+    let node = NodeId(3);
     for (directory, replaces) in [(10, None), (20, Some(ReplicaId::first(node)))] {
         run(&mut image, register(3, directory, None, replaces));
         assert_eq!(image.propose(register(3, directory - 1, None, replaces)), Err(MetadataError::Replaced { node }));

@@ -46,7 +46,8 @@ pub fn encode_entry(records: &[Record]) -> Vec<u8> {
 /// [`MetadataError::Malformed`]: the bytes are damaged, or a newer version wrote them.
 pub fn decode_entry(bytes: &[u8]) -> Result<Vec<Record>, MetadataError> {
     let mut reader = Reader::new("metadata entry", bytes);
-    let (version, kind): (u16, u8) = (reader.read("version")?, reader.read("kind")?);
+    let version: u16 = reader.read("version")?;
+    let kind: u8 = reader.read("kind")?;
     if (version, kind) != (VERSION, SEVERAL) {
         return Ok(vec![Record::decode(bytes)?]);
     }
@@ -92,7 +93,9 @@ mod tests {
 
     #[test]
     fn several_of_the_smallest_records_of_each_kind_read_back() {
-        let (topic_id, config, leader_epoch) = (TopicId(1), TopicConfig::default(), LeaderEpoch(0));
+        let topic_id = TopicId(1);
+        let config = TopicConfig::default();
+        let leader_epoch = LeaderEpoch(0);
         let smallest = [
             Record::NodeStarted { node: NodeId(0), incarnation: Incarnation(1), shards: 1, moves: Vec::new() },
             Record::TopicCreated {

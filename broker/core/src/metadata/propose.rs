@@ -462,7 +462,8 @@ mod tests {
                 counts[usize::from(now.shard.0)] += 1;
                 assert_eq!(now.ownership_epoch - before.ownership_epoch, u32::from(now.shard != before.shard));
             }
-            let (min, max) = (counts.iter().min(), counts.iter().max());
+            let min = counts.iter().min();
+            let max = counts.iter().max();
             assert!(max.zip(min).is_some_and(|(max, min)| max - min <= 1), "{counts:?}");
         }
     }

@@ -206,7 +206,8 @@ impl Record {
         }
         let record = match reader.read::<u8>("kind")? {
             NODE_STARTED => {
-                let (node, incarnation): (NodeId, _) = (reader.read("node")?, reader.read("incarnation")?);
+                let node: NodeId = reader.read("node")?;
+                let incarnation = reader.read("incarnation")?;
                 let shards: u16 = reader.read("shards")?;
                 let count = reader.count("moves", MOVE_BYTES, limits::PARTITION_COUNT_MAX)?;
                 let mut moves = Vec::with_capacity(count);
@@ -311,7 +312,9 @@ pub(super) fn write_placement(placement: &Placement, out: &mut Vec<u8>) {
 }
 
 pub(super) fn read_placement(reader: &mut Reader<'_>) -> Result<Placement, MetadataError> {
-    let (partition_id, shard, number) = (reader.read("partition id")?, reader.read("shard")?, reader.read("leader")?);
+    let partition_id = reader.read("partition id")?;
+    let shard = reader.read("shard")?;
+    let number = reader.read("leader")?;
     Ok(match shard {
         REPLICATED => Placement { partition_id, shard: ShardIndex(0), leader: None, set: Some(SetId(number)) },
         _ => Placement { partition_id, shard, leader: (number != NO_NODE).then_some(NodeId(number)), set: None },

@@ -80,7 +80,8 @@ pub(super) fn from_raft(set: SetId, message: &Message) -> RaftMessage {
 /// Puts the checksum of a body into the entry's context. A change of members is itself the context, because the crate
 /// would parse it as data.
 pub(super) fn to_entry(index: u64, entry: &LogEntry) -> Entry {
-    let (body, blank) = (entry.body.bytes().clone(), Entry { index, term: entry.term, ..Entry::default() });
+    let body = entry.body.bytes().clone();
+    let blank = Entry { index, term: entry.term, ..Entry::default() };
     if entry.is_membership {
         return Entry { entry_type: EntryType::EntryConfChange, context: body, ..blank };
     }

@@ -97,7 +97,8 @@ impl Leadership {
         is_copying: bool,
     ) {
         let Some(progress) = node.raft.prs().get(from.0) else { return };
-        let (follower, last) = (self.followers.entry(from).or_default(), node.raft.raft_log.last_index());
+        let follower = self.followers.entry(from).or_default();
+        let last = node.raft.raft_log.last_index();
         follower.is_busy = is_copying;
         follower.stamp_ms = follower.stamp_ms.max(stamp_ms.min(now_ms));
         if !follower.is_in_sync(now_ms) {

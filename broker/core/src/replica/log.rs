@@ -70,8 +70,10 @@ impl Log {
     /// Replaces the log by a snapshot.
     pub(super) fn install(&mut self, at: &SnapshotMetadata) {
         assert!(at.index >= self.state.applied, "a snapshot never takes entries back");
-        let (members, ReplicaState { term, vote, .. }) = (convert::from_members(at.get_conf_state()), &self.state);
-        let (term, vote) = (*term, *vote);
+        let members = convert::from_members(at.get_conf_state());
+        let ReplicaState { term, vote, .. } = &self.state;
+        let term = *term;
+        let vote = *vote;
         *self =
             Self::new(ReplicaState { term, vote, commit: at.index, applied: at.index, applied_term: at.term, members });
     }
@@ -108,7 +110,8 @@ impl raft::Storage for Log {
         _: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
         let from = low.checked_sub(self.before.0 + 1).ok_or(StorageError::Compacted)? as usize;
-        let (bytes_max, mut bytes) = (bytes_max.into().unwrap_or(u64::MAX), 0);
+        let bytes_max = bytes_max.into().unwrap_or(u64::MAX);
+        let mut bytes = 0;
         let fits = |entry: &&Entry| {
             bytes += bytes_of(entry) as u64;
             entry.index == low || bytes <= bytes_max

@@ -28,6 +28,7 @@ pub(super) fn next(
 
 pub(super) fn decode(body: &[u8]) -> Option<ConfChange> {
     let (kind, id) = body.split_first()?;
-    let (change_type, node_id) = (*KINDS.get(usize::from(*kind))?, u64::from_le_bytes(id.try_into().ok()?));
+    let change_type = *KINDS.get(usize::from(*kind))?;
+    let node_id = u64::from_le_bytes(id.try_into().ok()?);
     Some(ConfChange { change_type, node_id, ..ConfChange::default() })
 }

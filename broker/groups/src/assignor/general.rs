@@ -119,7 +119,8 @@ impl<'q> State<'q> {
     /// Moves partitions of the topic from the reader with the most partitions to the reader with the fewest, as long as
     /// the difference is at least two. Returns whether any partition has moved.
     fn even_out(&mut self, topic: TopicIndex) -> bool {
-        let (mut most, mut fewest) = (BinaryHeap::new(), BinaryHeap::new());
+        let mut most = BinaryHeap::new();
+        let mut fewest = BinaryHeap::new();
         for &member in &self.readers[topic.index()] {
             fewest.push(Reverse((self.load[member.index()], member)));
             if self.holds(member, topic) {

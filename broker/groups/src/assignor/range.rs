@@ -11,7 +11,8 @@ pub(super) fn assign(input: &AssignmentInput) -> Vec<MemberIndex> {
     for (readers, &count) in input.readers().iter().zip(&input.topics) {
         let end = owners.len() + count as usize;
         let reader_count = readers.len().max(1);
-        let (least, extra) = (count as usize / reader_count, count as usize % reader_count);
+        let least = count as usize / reader_count;
+        let extra = count as usize % reader_count;
         for (position, &reader) in readers.iter().enumerate() {
             owners.extend(std::iter::repeat_n(reader, least + usize::from(position < extra)));
         }

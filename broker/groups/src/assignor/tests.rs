@@ -47,7 +47,9 @@ fn check_whole(input: &AssignmentInput, owners: &[MemberIndex]) {
 /// Checks that no chain of moves would make the assignment more even: every member that another one reaches has at most
 /// one partition less.
 fn check_fair(input: &AssignmentInput, owners: &[MemberIndex]) {
-    let (loads, starts, readers) = (loads(input, owners), input.starts(), input.readers());
+    let loads = loads(input, owners);
+    let starts = input.starts();
+    let readers = input.readers();
     for start in 0..input.members.len() {
         let mut reached = BTreeSet::from([start]);
         let mut todo = vec![start];
@@ -115,7 +117,8 @@ fn members_with_equal_subscriptions_move_as_few_partitions_as_possible() {
             continue;
         }
         let owners = Assignor::Uniform.assign(&input);
-        let (least, extra) = (owners.len() / member_count, owners.len() % member_count);
+        let least = owners.len() / member_count;
+        let extra = owners.len() % member_count;
         let had = loads(&input, &input.previous);
         let over = had.iter().filter(|had| **had > least).count();
         let surplus: usize = had.iter().map(|had| had.saturating_sub(least)).sum();

@@ -11,7 +11,8 @@ pub(super) fn assign(input: &AssignmentInput) -> Vec<MemberIndex> {
     let starts = input.starts();
     let partitions = || topics.iter().flat_map(|topic| starts[topic.index()]..starts[topic.index() + 1]);
     let member_count = input.members.len();
-    let (least, extra) = (partitions().count() / member_count, partitions().count() % member_count);
+    let least = partitions().count() / member_count;
+    let extra = partitions().count() % member_count;
 
     let mut had = vec![0_usize; member_count];
     for partition in partitions() {

@@ -29,7 +29,8 @@ fn own_id(request: &JoinRequest<'_>) -> Option<MemberId> {
 
 /// Checks the parts of a join that do not depend on the group: texts, timeouts and sizes.
 pub(crate) fn check_join(ctx: Context<'_>, request: &JoinRequest<'_>) -> Result<(), GroupError> {
-    let (min, max) = (ctx.config.session_timeout_ms_min, ctx.config.session_timeout_ms_max);
+    let min = ctx.config.session_timeout_ms_min;
+    let max = ctx.config.session_timeout_ms_max;
     let got = request.session_timeout_ms;
     if !u32::try_from(got).is_ok_and(|ms| (min..=max).contains(&ms)) {
         return Err(GroupError::InvalidSessionTimeout { got, min, max });
@@ -60,7 +61,11 @@ pub(crate) fn check_join(ctx: Context<'_>, request: &JoinRequest<'_>) -> Result<
 /// Returns the id of a new member: its instance id or client id, for people who read it, and the drawn bits.
 pub(crate) fn new_member_id(request: &JoinRequest<'_>) -> MemberId {
     let drawn = format!("{:032x}", request.drawn);
-    let (a, b, c, d, e) = (&drawn[..8], &drawn[8..12], &drawn[12..16], &drawn[16..20], &drawn[20..]);
+    let a = &drawn[..8];
+    let b = &drawn[8..12];
+    let c = &drawn[12..16];
+    let d = &drawn[16..20];
+    let e = &drawn[20..];
     MemberId::from(format!("{}-{a}-{b}-{c}-{d}-{e}", request.instance_id.unwrap_or(request.client_id)))
 }
 
@@ -106,7 +111,8 @@ impl ClassicGroup {
 
     /// Checks that the protocols match those of the members, and that the group's metadata does not become too large.
     fn check_protocols(&self, request: &JoinRequest<'_>) -> Result<(), GroupError> {
-        let (offered, kind) = (&request.protocols, request.protocol_type);
+        let offered = &request.protocols;
+        let kind = request.protocol_type;
         let goes = if self.phase == Phase::Empty {
             !kind.is_empty() && !offered.is_empty()
         } else {

@@ -23,7 +23,8 @@ impl ClassicGroup {
         let mut results = Vec::with_capacity(leaving.len());
         for one in leaving {
             let outcome = self.leave_one(*one, effects);
-            let (member_id, instance_id) = (MemberId::from(one.member_id), one.instance_id.map(InstanceId::from));
+            let member_id = MemberId::from(one.member_id);
+            let instance_id = one.instance_id.map(InstanceId::from);
             results.push(LeftMember { member_id, instance_id, outcome });
         }
         effects.respond(waiter, Response::Leave(Ok(results)));
@@ -47,7 +48,8 @@ impl ClassicGroup {
         let Some(stored) = self.stored.as_ref().filter(|stored| !stored.members.iter().all(is_here)) else { return };
         let members: Vec<_> = stored.members.iter().filter(|member| is_here(member)).cloned().collect();
         let protocol = stored.protocol.clone().filter(|_| !members.is_empty());
-        let (protocol_type, generation) = (Arc::clone(&stored.protocol_type), stored.generation);
+        let protocol_type = Arc::clone(&stored.protocol_type);
+        let generation = stored.generation;
         let state = Arc::new(ClassicGroupState {
             protocol_type,
             generation,

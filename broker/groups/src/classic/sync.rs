@@ -51,7 +51,8 @@ impl ClassicGroup {
         }
         let got = request.assignments.iter().map(|(_, part)| part.len()).sum();
         if got > GROUP_ASSIGNMENT_BYTES_MAX {
-            let (what, max) = ("the group's assignment", GROUP_ASSIGNMENT_BYTES_MAX);
+            let what = "the group's assignment";
+            let max = GROUP_ASSIGNMENT_BYTES_MAX;
             return Err(GroupError::TooLarge { what, got, max });
         }
         Ok(())
@@ -89,7 +90,8 @@ impl ClassicGroup {
             // Sessions were paused for waiting members.
             member.renew(ctx.now.monotonic);
             let Some(waiter) = member.syncing.take() else { continue };
-            let (protocol_type, protocol) = (Arc::clone(&protocol_type), Arc::clone(&protocol));
+            let protocol_type = Arc::clone(&protocol_type);
+            let protocol = Arc::clone(&protocol);
             let outcome = SyncOutcome { protocol_type, protocol, assignment: Arc::clone(&member.assignment) };
             effects.respond(waiter, Response::Sync(Ok(outcome)));
         }

@@ -184,7 +184,8 @@ impl ConsumerGroup {
         let mut results = Vec::with_capacity(leaving.len());
         for one in leaving {
             let found = self.leaving(*one);
-            let (member_id, instance_id) = (MemberId::from(one.member_id), one.instance_id.map(InstanceId::from));
+            let member_id = MemberId::from(one.member_id);
+            let instance_id = one.instance_id.map(InstanceId::from);
             let outcome = found.map(|member_id| gone.push(member_id));
             results.push(LeftMember { member_id, instance_id, outcome });
         }
@@ -224,7 +225,8 @@ impl ConsumerGroup {
         if member.subscription.classic.is_none() {
             return Err(GroupError::UnknownMember);
         }
-        let (expected, got) = (member.current.epoch, caller.generation);
+        let expected = member.current.epoch;
+        let got = caller.generation;
         if got == expected { Ok(member_id.clone()) } else { Err(GroupError::IllegalGeneration { expected, got }) }
     }
 

@@ -131,7 +131,8 @@ impl ConsumerGroup {
     /// Returns the sender, if the member may have the epoch of the request.
     fn known(&self, request: &ConsumerGroupHeartbeatRequest<'_>) -> Result<HeartbeatSender, GroupError> {
         let (member_id, member) = self.members.get_key_value(request.member_id).expect("it was found");
-        let (got, current) = (Generation(request.member_epoch), &member.current);
+        let got = Generation(request.member_epoch);
+        let current = &member.current;
         let had = member.subscription.instance_id.as_ref();
         // A member keeps the instance id that it joined with. If it joined without one, it never gets one.
         if let Some(instance_id) = request.instance_id
@@ -174,7 +175,8 @@ impl ConsumerGroup {
         pace.spend(ctx.now.monotonic, 0);
         ctx.pattern_pace.set(pace);
         SubscriptionPattern::parse(pattern)?;
-        let (got, max) = (self.patterns.len() + 1, PATTERN_COUNT_MAX);
+        let got = self.patterns.len() + 1;
+        let max = PATTERN_COUNT_MAX;
         if got > max { Err(GroupError::TooLarge { what: "set of patterns", got, max }) } else { Ok(()) }
     }
 

@@ -128,7 +128,8 @@ mod tests {
     }
 
     fn current(epoch: i32, state: MemberState, assigned: &PartitionSet, revoking: &PartitionSet) -> CurrentAssignment {
-        let (assigned, revoking) = (assigned.clone(), revoking.clone());
+        let assigned = assigned.clone();
+        let revoking = revoking.clone();
         CurrentAssignment { epoch: Generation(epoch), previous_epoch: Generation(epoch), state, assigned, revoking }
     }
 

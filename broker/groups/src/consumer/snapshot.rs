@@ -11,7 +11,9 @@ impl ConsumerGroup {
     /// Returns the records that belong to no single member. A pattern has the newest metadata version that it was
     /// matched against. The log gets that version only when the topics of the pattern change.
     pub(crate) fn own_records(&self) -> impl Iterator<Item = ConsumerRecord> {
-        let (epoch, metadata_hash, created_at) = (self.epoch, self.metadata_hash, self.created_at);
+        let epoch = self.epoch;
+        let metadata_hash = self.metadata_hash;
+        let created_at = self.created_at;
         let group = ConsumerRecord::Group(Some(StoredConsumerGroup { epoch, metadata_hash, created_at }));
         let target_epoch = ConsumerRecord::TargetEpoch(Some(self.assignment_epoch));
         let patterns = self.patterns.iter();

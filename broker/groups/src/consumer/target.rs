@@ -180,7 +180,8 @@ impl ConsumerGroup {
 
     fn resolve_pattern(&mut self, pattern: Arc<str>, ctx: ConsumerContext<'_>, effects: &mut Effects) {
         let before = self.patterns.get(&pattern);
-        let (mut names, mut name_count) = (Vec::new(), 0);
+        let mut names = Vec::new();
+        let mut name_count = 0;
         // A stored pattern that is not valid any more matches nothing.
         if let Ok(parsed) = SubscriptionPattern::parse(&pattern) {
             ctx.topics.each(&mut |name| {

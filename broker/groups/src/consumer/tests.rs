@@ -377,7 +377,8 @@ fn a_member_that_joins_moves_only_its_share_of_partitions() {
     let mut scene = pair();
     let before = [scene.assigned("one"), scene.assigned("two")];
     scene.hear(&join("three", &["orders"])).unwrap();
-    let (one, two) = (scene.group.targets["one"].clone(), scene.group.targets["two"].clone());
+    let one = scene.group.targets["one"].clone();
+    let two = scene.group.targets["two"].clone();
     assert_eq!((one.and(&before[0]).len(), two.and(&before[1]).len()), (2, 2));
     assert_eq!(scene.group.targets["three"].len(), 2);
 }

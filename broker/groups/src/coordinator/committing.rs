@@ -77,7 +77,8 @@ impl GroupCoordinator {
         commit: CommittedOffset,
         effects: &mut Effects,
     ) -> Result<(), GroupError> {
-        let (got, max) = (requested.metadata.len(), OFFSET_METADATA_BYTES_MAX);
+        let got = requested.metadata.len();
+        let max = OFFSET_METADATA_BYTES_MAX;
         if got > max {
             return Err(GroupError::OffsetMetadataTooLarge { got, max });
         }
@@ -108,7 +109,8 @@ impl GroupCoordinator {
         let offsets = &mut self.groups.get_mut(group_id).expect("it was found").offsets;
         if offsets.remove(topic.as_str(), partition) {
             self.offset_count -= 1;
-            let (group_id, topic) = (group_id.clone(), topic.clone());
+            let group_id = group_id.clone();
+            let topic = topic.clone();
             effects.record(GroupRecord::OffsetTombstone { group_id, topic, partition });
         }
     }
@@ -171,7 +173,8 @@ impl GroupCoordinator {
         let group = self.groups.remove(group_id).expect("it was found");
         self.offset_count -= group.offsets.count();
         for (topic, partition, _) in group.offsets.iter() {
-            let (group_id, topic) = (group_id.clone(), topic.clone());
+            let group_id = group_id.clone();
+            let topic = topic.clone();
             effects.record(GroupRecord::OffsetTombstone { group_id, topic, partition });
         }
         if group.is_stored() {

@@ -48,7 +48,8 @@ impl GroupCoordinator {
         effects: &mut Effects,
     ) -> Result<HeartbeatOutcome, GroupError> {
         check_group_id(request.group_id, 1)?;
-        let (config, topics) = (&self.config.consumer, &*self.topics);
+        let config = &self.config.consumer;
+        let topics = &*self.topics;
         let ctx = ConsumerContext { now, config, topics, pattern_pace: &self.pattern_pace };
         let group = match request.member_epoch {
             0 => find_or_create(&mut self.groups, request.group_id, now)?,

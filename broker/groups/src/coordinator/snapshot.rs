@@ -122,7 +122,8 @@ impl Slice {
         let Part::Offsets(after) = part else { unreachable!("offsets come last") };
         let after = after.as_ref().map(|(topic, partition)| (topic.as_str(), *partition));
         for (topic, partition, commit) in group.offsets.iter_after(after) {
-            let (group_id, name) = (group_id.clone(), topic.clone());
+            let group_id = group_id.clone();
+            let name = topic.clone();
             self.push(GroupRecord::OffsetCommit { group_id, topic: name, partition, commit });
             if self.left == 0 {
                 return Some(Part::Offsets(Some((topic.clone(), partition))));

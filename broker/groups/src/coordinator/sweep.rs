@@ -115,7 +115,8 @@ impl GroupCoordinator {
                 group.offsets.remove_unknown(|topic_id| self.topics.name(topic_id).is_some(), slice)
             }
             SweepTarget::Expired => {
-                let (start, retention_ms) = (group.retention_start(), self.config.offsets_retention_ms);
+                let start = group.retention_start();
+                let retention_ms = self.config.offsets_retention_ms;
                 let mut offsets = std::mem::take(&mut group.offsets);
                 let is_used = |topic: &str| group.is_subscribed_to(topic);
                 let removed = offsets.remove_expired(now.wall, start, retention_ms, is_used, slice);

@@ -77,7 +77,8 @@ fn members_get_their_assignments_once_the_leader_has_assigned_and_the_record_is_
     let waiters = [0, 1].map(|_| scene.join_twice(&JoinFields::default()));
     scene.pass(6_000);
     let [leader, follower] = waiters.map(|waiter| scene.joined(waiter).expect("both join"));
-    let (leader, follower) = (leader.member_id.to_string(), follower.member_id.to_string());
+    let leader = leader.member_id.to_string();
+    let follower = follower.member_id.to_string();
     assert_eq!(scene.state(), "CompletingRebalance");
     assert_eq!(scene.heartbeat(caller(&follower, 1)), Ok(()), "it waits and lives");
     let of_follower = scene.ask_sync(caller(&follower, 1), &[]);

@@ -128,7 +128,8 @@ impl Generator {
 
     fn record(&mut self) -> GroupRecord {
         let group_id = self.of(&GROUPS).into();
-        let (topic, partition) = (self.of(&["orders", "gone"]).into(), PartitionIndex(self.of(&[0, 7, u32::MAX])));
+        let topic = self.of(&["orders", "gone"]).into();
+        let partition = PartitionIndex(self.of(&[0, 7, u32::MAX]));
         match self.0.random_range(0..10) {
             0 => GroupRecord::OffsetTombstone { group_id, topic, partition },
             1 => GroupRecord::ClassicGroupTombstone { group_id },
@@ -152,7 +153,8 @@ impl Generator {
 /// Sends a random request from a random member to a random group: a heartbeat, a join, a leave or a KIP-848 heartbeat.
 fn ask(groups: &mut GroupCoordinator, now: Now, any: &mut Generator, waiter: &mut u64) -> Effects {
     *waiter += 1;
-    let (group_id, member_id) = (any.of(&GROUPS), any.of(&MEMBERS));
+    let group_id = any.of(&GROUPS);
+    let member_id = any.of(&MEMBERS);
     let number = any.of(&NUMBERS);
     match any.0.random_range(0..4) {
         0 => {
@@ -199,7 +201,8 @@ fn ask(groups: &mut GroupCoordinator, now: Now, any: &mut Generator, waiter: &mu
 
 #[test]
 fn a_log_that_contradicts_itself_is_loaded_and_served() {
-    let (mut refused, mut loaded) = (0, 0);
+    let mut refused = 0;
+    let mut loaded = 0;
     for seed in seeds(SCHEDULES) {
         let _seed = SeedOnPanic(seed);
         let mut any = Generator(SmallRng::seed_from_u64(seed));

@@ -234,7 +234,8 @@ impl Schedule {
     }
 
     fn drop_topic(&mut self) {
-        let (topic, id) = (self.pick(&TOPICS), self.pick(&[None, Some(TopicId(1)), Some(TopicId(2))]));
+        let topic = self.pick(&TOPICS);
+        let id = self.pick(&[None, Some(TopicId(1)), Some(TopicId(2))]);
         self.scene.coordinator.drop_topic(topic, id);
     }
 
@@ -253,7 +254,8 @@ impl Schedule {
                 described.is_some_and(|group| group.members.iter().any(|one| one.member_id == outcome.member_id))
             });
             let Some(group) = group else { continue };
-            let (member_id, epoch) = (outcome.member_id.to_string(), outcome.generation.0);
+            let member_id = outcome.member_id.to_string();
+            let epoch = outcome.generation.0;
             self.members.retain(|member| member.member_id != member_id);
             self.members.push(Member { group, is_classic: true, member_id, epoch, owned: Vec::new() });
         }
@@ -263,7 +265,8 @@ impl Schedule {
 #[test]
 fn a_snapshot_with_the_records_since_its_start_equals_the_whole_log() {
     let seeds = seeds(SCHEDULES);
-    let (mut compared, mut kinds) = (0, [0_usize; 6]);
+    let mut compared = 0;
+    let mut kinds = [0_usize; 6];
     let is_one = seeds.len() == 1;
     for seed in seeds {
         let _seed = SeedOnPanic(seed);
@@ -299,7 +302,8 @@ fn a_snapshot_has_the_same_records_for_every_size_of_its_slices() {
         let restarted = Scene::restarted(hasty(), schedule.scene.log.clone(), 0, 0);
         assert_eq!(all(&restarted.coordinator), whole, "seed {seed}: what is told is what is written");
         for count_max in [0, 1, 2, 7, 100] {
-            let (mut cursor, mut records) = (SnapshotCursor::new(), Vec::new());
+            let mut cursor = SnapshotCursor::new();
+            let mut records = Vec::new();
             while !cursor.is_done() {
                 records.extend(schedule.scene.coordinator.snapshot_slice(&mut cursor, count_max));
             }

@@ -218,7 +218,8 @@ impl Shard {
             ClientState::Assigned if commits => self.commit(slot),
             ClientState::Assigned => {
                 let client = &self.clients[slot];
-                let (now, generation) = (self.now, self.coordinator_generation());
+                let now = self.now;
+                let generation = self.coordinator_generation();
                 let outcome = self.coordinator.heartbeat(now, GROUP, client.caller());
                 let client = &mut self.clients[slot];
                 match outcome {
@@ -292,7 +293,8 @@ impl Shard {
     pub fn crash(&mut self, slot: usize) {
         let client = &mut self.clients[slot];
         if !client.member_id.is_empty() {
-            let (incarnation, member_id) = (client.incarnation, client.member_id.clone());
+            let incarnation = client.incarnation;
+            let member_id = client.member_id.clone();
             self.crashed_members.push(CrashedMember { slot, incarnation, member_id, generation: client.generation });
         }
         client.incarnation += 1;

@@ -57,7 +57,8 @@ impl Snapshots {
     pub fn check(&mut self, log: &[GroupRecord], now: Now) {
         for snapshot in self.taken.iter().rev().take(3) {
             let tail = &log[snapshot.start..];
-            let (ours, whole) = (self.load(&[&snapshot.records, tail]), self.load(&[log]));
+            let ours = self.load(&[&snapshot.records, tail]);
+            let whole = self.load(&[log]);
             assert_same(ours, whole, now);
             self.compared += 1;
         }

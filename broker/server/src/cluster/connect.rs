@@ -31,7 +31,8 @@ const COURTESY: Duration = Duration::from_millis(250);
 const DEPARTURE: Duration = Duration::from_millis(1_500);
 
 pub(super) async fn accept(member: Rc<Member>, listener: Listener) {
-    let (shard, greeting) = (&member.state.shard, Semaphore::new(GREETING_COUNT_MAX));
+    let shard = &member.state.shard;
+    let greeting = Semaphore::new(GREETING_COUNT_MAX);
     loop {
         let permit = greeting.acquire(1).await;
         let Ok((socket, address)) = listener.accept().await else {
@@ -48,7 +49,8 @@ pub(super) async fn accept(member: Rc<Member>, listener: Listener) {
 }
 
 async fn greet(member: &Rc<Member>, mut wire: Wire, permit: Permit) -> io::Result<()> {
-    let (shard, deadline) = (&member.state.shard, member.state.shard.now() + HELLO_WAIT);
+    let shard = &member.state.shard;
+    let deadline = member.state.shard.now() + HELLO_WAIT;
     let receive = async |wire: &mut Wire| {
         timeout_at(shard, deadline, wire.receive(HELLO_BYTES_MAX)).await.map_err(io::Error::other)?
     };
@@ -83,7 +85,8 @@ fn hello(member: &Member) -> Message {
 }
 
 fn refusal(member: &Member, theirs: &Hello) -> Option<Refusal> {
-    let (state, refuse) = (&member.state, |reason| Some(Refusal { is_replaced: false, reason }));
+    let state = &member.state;
+    let refuse = |reason| Some(Refusal { is_replaced: false, reason });
     if theirs.cluster_id != state.cluster_id().0 && (theirs.cluster_id != 0 || theirs.replica.is_some()) {
         return refuse(format!("node {} belongs to another cluster, {}", state.node, state.cluster_id()));
     }
@@ -97,9 +100,13 @@ fn refusal(member: &Member, theirs: &Hello) -> Option<Refusal> {
 /// Keeps a link connected. Tells the replicas if the port refuses after a connection has ended. That happens once for
 /// each connection, so a firewall causes no elections.
 pub(super) async fn dial(member: Rc<Member>, peer: Peer) {
-    let (state, link) = (&member.state, member.link(peer));
-    let (mut sessions, mut down_since, mut pause) = (0, state.shard.now(), PAUSE_MIN);
-    let (mut is_reported, mut is_logged) = (true, false);
+    let state = &member.state;
+    let link = member.link(peer);
+    let mut sessions = 0;
+    let mut down_since = state.shard.now();
+    let mut pause = PAUSE_MIN;
+    let mut is_reported = true;
+    let mut is_logged = false;
     loop {
         while link.is_up() {
             link.ended.notified().await;
@@ -162,7 +169,8 @@ async fn open(member: &Member, peer: Peer, is_probe: bool) -> io::Result<Option<
 
 /// Handles the messages of a connection until it ends.
 async fn serve(member: &Rc<Member>, peer: Peer, wire: Wire) {
-    let (state, link) = (&member.state, member.link(peer));
+    let state = &member.state;
+    let link = member.link(peer);
     let session = link.attach(&wire);
     let is_first = (state.index, peer.1) == (ShardIndex(0), ShardIndex(0));
     if is_first {
@@ -187,7 +195,8 @@ fn note_departure(member: &Rc<Member>, peer: Peer) {
         leaders.departed.insert(peer.0);
     });
     member.version_heard.notify_all();
-    let (state, link) = (Rc::clone(&member.state), member.link(peer));
+    let state = Rc::clone(&member.state);
+    let link = member.link(peer);
     let sessions = link.session_count.get();
     member.state.shard.spawn(async move {
         state.shard.sleep(DEPARTURE).await;
@@ -207,7 +216,8 @@ fn handle(member: &Rc<Member>, peer: Peer, session: &Rc<Session>, message: Messa
         }
         Message::Gossip(news) => gossip::hear(member, peer.0, news),
         Message::Request(Request { id, call, body }) => {
-            let (member, session) = (Rc::clone(member), Rc::clone(session));
+            let member = Rc::clone(member);
+            let session = Rc::clone(session);
             member.state.shard.clone().spawn(async move {
                 let malformed = |error: DecodeError| Err((ErrorCode::InvalidRequest, error.to_string()));
                 let responded = match call {

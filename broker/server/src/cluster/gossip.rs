@@ -27,9 +27,11 @@ pub(super) fn hear(member: &Member, from: NodeId, news: Gossip) {
 }
 
 pub(super) async fn spread(member: Rc<Member>) {
-    let (state, mut last_sent) = (&member.state, None);
+    let state = &member.state;
+    let mut last_sent = None;
     loop {
-        let (leaders, own) = (state.topics.leaders(), news(state));
+        let leaders = state.topics.leaders();
+        let own = news(state);
         let is_new = last_sent.replace(own.clone()).as_ref() != Some(&own);
         let tell = async |link: &ShardLink| {
             let known = Arc::clone(&leaders);

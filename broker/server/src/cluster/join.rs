@@ -59,7 +59,8 @@ pub(crate) async fn join(
         Hello { cluster_id: known.cluster_id().map_or(0, |id| id.0), replica: None, shard: setup.index, features: 0 };
     let mut request = Vec::new();
     ((setup.node, registration), may_lose).write(&mut request);
-    let (begun, mut logged) = (shard.now(), shard.now());
+    let begun = shard.now();
+    let mut logged = shard.now();
     let is_final = |code: ErrorCode| {
         code == ErrorCode::PolicyViolation || (!code.is_retriable() && shard.now() > begun + PATIENCE)
     };
@@ -145,13 +146,15 @@ pub(crate) async fn greet_as_empty(shard: &Shard, listener: &Listener) -> Infall
 /// `greeted` is the metadata from before this node's hello. The joining process still ran after that hello. It may have
 /// ended since, so a member that is newer than `greeted` may be its successor, and is not replaced.
 pub(super) async fn admit(member: &Member, greeted: &MetadataImage, request: &[u8]) -> PeerResponse {
-    let (state, read) = (&member.state, Reader::new("request to join", request).read("node"));
+    let state = &member.state;
+    let read = Reader::new("request to join", request).read("node");
     let ((node, registration), may_lose) = read.map_err(|error| (ErrorCode::InvalidRequest, error.to_string()))?;
     if state.topics.leaders().is_live(node) {
         return Err((ErrorCode::InvalidRequest, format!("node {node} is running: choose another --node-id")));
     }
     // The old member never votes again, and only a majority without it can replace it.
-    let (image, leaders) = (state.topics.image(), state.topics.leaders());
+    let image = state.topics.image();
+    let leaders = state.topics.leaders();
     for (id, set) in image.sets().filter(|(_, set)| set.nodes.contains(&node)) {
         let in_sync = leaders.leader(id).map_or(&[][..], |_| &leaders.statuses[&id].in_sync);
         // A first join may have been interrupted. The metadata set has fewer voters then than it plans.
@@ -172,7 +175,8 @@ pub(super) async fn admit(member: &Member, greeted: &MetadataImage, request: &[u
 
 /// Registers the addresses of this start, and then the start itself, as soon as the metadata has a leader.
 pub(super) async fn announce_start(member: Rc<Member>) {
-    let (state, node) = (&member.state, member.state.node);
+    let state = &member.state;
+    let node = member.state.node;
     let registered = || state.topics.image().members()[&node].registration.clone();
     let registration = state.addresses.registration(registered().directory_id, member.rack.clone());
     let start = Command::NodeStarted { node, incarnation: state.topics.incarnation, shards: registration.shards() };

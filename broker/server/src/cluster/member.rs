@@ -85,7 +85,8 @@ impl Member {
 
     /// Returns the reason why this process is not the node that `image` knows.
     pub(super) fn displaced_by(&self, image: &MetadataImage) -> Option<&'static str> {
-        let (node, incarnation) = (self.state.node, self.state.topics.incarnation);
+        let node = self.state.node;
+        let incarnation = self.state.topics.incarnation;
         if image.members().get(&node).is_none_or(|member| member.id != self.id) {
             return Some(REPLACED);
         }

@@ -46,7 +46,8 @@ impl Machine for Metadata {
     fn apply<'a>(&'a self, _: u64, body: &'a Bytes) -> LocalBoxFuture<'a, Result<(), ApplyError>> {
         Box::pin(self.change(async |controller| {
             let base: MetadataVersion = Reader::new("entry of the metadata", body).read("version")?;
-            let (version, mut image) = (controller.image().version(), controller.image().clone());
+            let version = controller.image().version();
+            let mut image = controller.image().clone();
             if base > version {
                 let detail = format!("the next change is for version {base}");
                 return Err(MetadataError::DoesNotFit { version: version.0, detail }.into());

@@ -46,7 +46,8 @@ pub(super) async fn serve(member: Rc<Member>, mut inbox: Inbox<ControllerMessage
 }
 
 async fn propose(member: &Rc<Member>, commands: Vec<Command>) -> Outcomes {
-    let (shard, count) = (&member.state.shard, commands.len());
+    let shard = &member.state.shard;
+    let count = commands.len();
     let outcomes = timeout_at(shard, shard.now() + OUTCOME_WAIT, forward(member, commands)).await;
     outcomes
         .unwrap_or_else(|_| Err(unknown()))
@@ -69,7 +70,8 @@ async fn forward(member: &Rc<Member>, commands: Vec<Command>) -> Result<Outcomes
     if !commands.iter().all(Command::is_encodable) {
         return Err((ErrorCode::InvalidRequest, "a name or a list of settings is too long".to_owned()));
     }
-    let (state, deadline) = (&member.state, member.state.shard.now() + LEADER_WAIT);
+    let state = &member.state;
+    let deadline = member.state.shard.now() + LEADER_WAIT;
     let response = loop {
         let responded = match state.topics.leaders().leader(SetId::METADATA) {
             None => Err(leaderless()),
@@ -98,7 +100,8 @@ async fn forward(member: &Rc<Member>, commands: Vec<Command>) -> Result<Outcomes
 
 fn read_outcomes(response: &[u8], count: usize) -> Result<(MetadataVersion, Outcomes), MetadataError> {
     let mut reader = Reader::new("outcomes of commands", response);
-    let (version, mut outcomes) = (reader.read("version")?, Vec::with_capacity(count));
+    let version = reader.read("version")?;
+    let mut outcomes = Vec::with_capacity(count);
     for _ in 0..count {
         let (code, length) = reader.read("outcome")?;
         outcomes.push(match (code, reader.take("outcome", length)?) {
@@ -131,7 +134,8 @@ async fn decide(member: &Member, commands: Vec<Command>) -> PeerResponse {
     if earlier.committed().await.is_err() || !replica.has_lease() {
         return Err(leaderless());
     }
-    let (base, mut draft) = (state.topics.version(), Draft::of(&state.topics.image()));
+    let base = state.topics.version();
+    let mut draft = Draft::of(&state.topics.image());
     let term_max = state.topics.leaders().statuses.values().map(|status| status.term).max().unwrap_or(0);
     let decided: Vec<_> = commands.into_iter().map(|command| draft.decide(command, term_max)).collect();
     let version = draft.image.version();
@@ -158,7 +162,8 @@ async fn decide(member: &Member, commands: Vec<Command>) -> PeerResponse {
 
 /// Waits a while until every node that can be reached has a version, because the client may ask any of them next.
 async fn spread(member: &Member, version: MetadataVersion) {
-    let (state, deadline) = (&member.state, member.state.shard.now() + SPREAD_WAIT);
+    let state = &member.state;
+    let deadline = member.state.shard.now() + SPREAD_WAIT;
     let lags = || state.topics.leaders().linked.iter().any(|node| member.versions.borrow().get(node) < Some(&version));
     while lags() && timeout_at(&state.shard, deadline, member.version_heard.notified()).await.is_ok() {}
 }

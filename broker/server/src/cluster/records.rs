@@ -60,7 +60,8 @@ impl Machine for Records {
     }
 
     fn snapshot(&self) -> Vec<u8> {
-        let (image, store) = (self.state.topics.image(), &self.state.store);
+        let image = self.state.topics.image();
+        let store = &self.state.store;
         let ours = image.partitions().filter(|(_, _, partition)| partition.set == Some(self.set));
         let extent = |partition| {
             Some(Extent { partition, from: store.log_start(partition).ok()?, end: store.end_offset(partition).ok()? })
@@ -74,7 +75,8 @@ impl Machine for Records {
 
     fn restore<'a>(&'a self, leader: &'a Link, content: &'a Bytes) -> LocalBoxFuture<'a, Result<(), ApplyError>> {
         Box::pin(async move {
-            let (state, Manifest { version, partitions }) = (&self.state, Manifest::decode(content)?);
+            let state = &self.state;
+            let Manifest { version, partitions } = Manifest::decode(content)?;
             let reached =
                 timeout_at(&state.shard, state.shard.now() + METADATA_WAIT, state.topics.reached(version)).await;
             reached
@@ -99,7 +101,8 @@ impl Machine for Records {
 
 impl Records {
     async fn apply_entry(&self, index: u64, body: &[u8]) -> Result<(), ApplyError> {
-        let (state, mut log_starts) = (&self.state, Vec::new());
+        let state = &self.state;
+        let mut log_starts = Vec::new();
         for operation in operations(body) {
             let (id, operation) = operation?;
             // Only metadata that has seen a partition can say that it was deleted (rule G13).
@@ -125,8 +128,11 @@ impl Records {
 
     /// Copies records until each partition reaches the end of its extent.
     async fn copy(&self, leader: &Link, extents: &[Extent]) -> Result<(), ApplyError> {
-        let (shard, store, mut requested) = (&self.state.shard, &self.state.store, Vec::new());
-        let (mut bytes_max, mut shortest) = (COPY_BYTES_MIN, Duration::MAX);
+        let shard = &self.state.shard;
+        let store = &self.state.store;
+        let mut requested = Vec::new();
+        let mut bytes_max = COPY_BYTES_MIN;
+        let mut shortest = Duration::MAX;
         loop {
             let own = extents
                 .iter()
@@ -138,7 +144,8 @@ impl Records {
             if std::mem::replace(&mut requested, partitions.clone()) == partitions {
                 return Err(ApplyError::Leader("its response had nothing new".to_owned()));
             }
-            let (mut request, begun) = (Vec::new(), shard.now());
+            let mut request = Vec::new();
+            let begun = shard.now();
             CopyRequest { bytes_max, partitions }.encode(&mut request);
             let response = leader.call(Call::Copy, request).await.map_err(|(_, text)| ApplyError::Leader(text))?;
             let took = shard.now() - begun;
@@ -173,11 +180,13 @@ async fn raise_log_starts(store: &Store, log_starts: &[(PartitionId, Offset)]) -
 
 /// Handles a request for records. Any replica can, because its partitions have only committed records.
 pub(super) async fn handle(member: &Member, request: &[u8]) -> Result<PeerResponse, DecodeError> {
-    let (state, CopyRequest { bytes_max, partitions }) = (&member.state, CopyRequest::decode(request)?);
+    let state = &member.state;
+    let CopyRequest { bytes_max, partitions } = CopyRequest::decode(request)?;
     let appended = state.store.stats().payload_bytes;
     let needed = (appended - member.appended_at_copy.replace(appended)).saturating_mul(COPY_GAIN);
     let needed = needed.clamp(COPY_BYTES_MIN as u64, copy_bytes_max(member) as u64) as usize;
-    let (bytes_max, mut response) = (bytes_max.min(needed), Vec::new());
+    let bytes_max = bytes_max.min(needed);
+    let mut response = Vec::new();
     for extent in partitions {
         if response.len() >= bytes_max {
             break;
@@ -192,7 +201,9 @@ pub(super) async fn handle(member: &Member, request: &[u8]) -> Result<PeerRespon
 /// Appends the next batches of a partition, or its log start if it has no records. Removed batches that a producer may
 /// still send again are appended without their records.
 async fn read(store: &Store, extent: Extent, bytes_max: usize, out: &mut Vec<u8>) -> Result<(), StorageError> {
-    let (id, mut next, end) = (extent.partition, extent.from, store.end_offset(extent.partition)?);
+    let id = extent.partition;
+    let mut next = extent.from;
+    let end = store.end_offset(extent.partition)?;
     let log_start = store.log_start(id)?;
     let mut parts = store.read(store.plan_read(id, next.max(log_start), bytes_max, true)?).await?;
     let bytes = if parts.len() == 1 { parts.remove(0) } else { parts.concat().into() };

@@ -21,7 +21,8 @@ fn host_of(listener: &BoundListener, peer: SocketAddr) -> String {
 
 /// Returns the address that a client at `peer` is told for a listener, as `HOST:PORT`.
 pub(crate) fn address_of(listener: &BoundListener, peer: SocketAddr) -> String {
-    let (host, port) = (host_of(listener, peer), listener.endpoint.port);
+    let host = host_of(listener, peer);
+    let port = listener.endpoint.port;
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 

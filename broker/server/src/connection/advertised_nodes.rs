@@ -43,8 +43,10 @@ pub(crate) fn advertised_and_departed_nodes(connection: &Connection) -> Vec<Adve
 }
 
 fn nodes_where(connection: &Connection, is_advertised: fn(&Leaders, NodeId) -> bool) -> Vec<AdvertisedNode> {
-    let (state, own) = (&connection.state, &connection.listener().endpoint);
-    let (image, leaders) = (state.topics.image(), state.topics.leaders());
+    let state = &connection.state;
+    let own = &connection.listener().endpoint;
+    let image = state.topics.image();
+    let leaders = state.topics.leaders();
     let advertised = |id, host, endpoint: &Endpoint| AdvertisedNode {
         id,
         host,
@@ -74,7 +76,8 @@ pub(crate) async fn await_elections(state: &ShardState) {
         state.shard.sleep(NOTICE_WAIT).await;
     }
     let is_settled = || {
-        let (image, leaders) = (state.topics.image(), state.topics.leaders());
+        let image = state.topics.image();
+        let leaders = state.topics.leaders();
         leaders.is_started && image.sets().all(|(id, set)| leaders.leader(id).is_some() || !has_majority(&leaders, set))
     };
     if !is_settled() {

@@ -130,7 +130,8 @@ async fn look(connections: &Connections) {
     let now = state.shard.now();
     let all = connections.all();
     let pause = limits::looking_pause(all.len());
-    let (mut slice_ends, mut has_closed) = (now + limits::LOOKING_SLICE, false);
+    let mut slice_ends = now + limits::LOOKING_SLICE;
+    let mut has_closed = false;
     for connection in all {
         if state.shard.now() >= slice_ends {
             if std::mem::take(&mut has_closed) || pause.is_zero() {

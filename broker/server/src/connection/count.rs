@@ -66,7 +66,8 @@ mod tests {
         let limits = ClientLimits { count_max: 3, count_per_source_max: 2, ..ClientLimits::default() };
         let count = ConnectionCount::new(Arc::clone(&of_node), limits);
         let elsewhere = ConnectionCount::new(of_node, limits);
-        let (one, two) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
+        let one = IpAddr::from([10, 0, 0, 1]);
+        let two = IpAddr::from([10, 0, 0, 2]);
         assert!(count.enter(one).is_ok() && count.enter(one).is_ok());
         assert_eq!(count.enter(one), Err(TooManyConnections { of_node: 2, of_source: 2 }), "one address has two");
         assert!(elsewhere.enter(two).is_ok(), "another shard counts addresses for itself");

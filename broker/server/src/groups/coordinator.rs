@@ -120,7 +120,9 @@ impl CoordinatorRef {
     }
 
     fn load(groups: &Rc<Groups>, at: PartitionRef, epoch: LeaderEpoch) -> Rc<Coordinator> {
-        let (phase, loaded, stored) = (RefCell::new(Phase::Loading), Event::new(), StoredSizes::default());
+        let phase = RefCell::new(Phase::Loading);
+        let loaded = Event::new();
+        let stored = StoredSizes::default();
         let coordinator = Rc::new(Coordinator { at, epoch, phase, loaded, stored });
         let earlier = groups.coordinators.borrow_mut().insert(at.partition, Rc::clone(&coordinator));
         if let Some(earlier) = earlier {
@@ -164,7 +166,8 @@ impl CoordinatorRef {
                 snapshot::grown(&self, tail_bytes);
             }
             Err(error) => {
-                let (shard, partition) = (self.state().index.0, self.coordinator.at.partition.0);
+                let shard = self.state().index.0;
+                let partition = self.coordinator.at.partition.0;
                 tracing::error!(shard, partition, %error, "the groups of a partition could not be loaded");
                 self.coordinator.give_up();
             }
@@ -341,7 +344,8 @@ impl CoordinatorRef {
                 return;
             }
             if let Err(error) = self.append(&batch).await {
-                let (shard, partition) = (self.state().index.0, self.coordinator.at.partition.0);
+                let shard = self.state().index.0;
+                let partition = self.coordinator.at.partition.0;
                 tracing::warn!(shard, partition, ?error, "group records could not be stored: reloading the groups");
                 self.coordinator.give_up();
                 return;

@@ -131,7 +131,8 @@ fn classic_member(
     is_of_consumers: bool,
     budget: &mut DescriptionBudget,
 ) -> MemberDescription {
-    let (mut topics, mut assignment) = (Vec::new(), Vec::new());
+    let mut topics = Vec::new();
+    let mut assignment = Vec::new();
     // If the bytes cannot be decoded, the group calls itself one of consumers but uses another protocol.
     if is_of_consumers {
         topics = budget.topics.topics(subscribed_topics(&member.subscription).unwrap_or_default().iter());

@@ -97,7 +97,8 @@ mod tests {
     #[test]
     fn members_retry_only_where_a_retry_can_help() {
         use GroupError as E;
-        let (expected, got) = (Generation(1), Generation(2));
+        let expected = Generation(1);
+        let got = Generation(2);
         let refusals = refusals! {
             E::InvalidGroupId { .. } => E::InvalidGroupId { got: 0, max: 1 }, false;
             E::UnknownGroup => E::UnknownGroup, false;

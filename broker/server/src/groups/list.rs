@@ -17,13 +17,15 @@ pub(crate) async fn list(
     kinds: &[String],
 ) -> (Vec<GroupListing>, Option<CoordinatorError>) {
     let mut listed = Vec::new();
-    let (topics, topic) = (&groups.state.topics, offsets_topic(&groups.state));
+    let topics = &groups.state.topics;
+    let topic = offsets_topic(&groups.state);
     let is_partial =
         topic.is_some_and(|topic| topic.partitions.iter().any(|partition| topics.resolve(partition).leader.is_none()));
     let mut failed = is_partial.then_some(CoordinatorError::Failed);
     for shard in 0..groups.state.links.len() {
         let shard = ShardIndex(u16::try_from(shard).unwrap_or(u16::MAX));
-        let (states, kinds) = (states.to_vec(), kinds.to_vec());
+        let states = states.to_vec();
+        let kinds = kinds.to_vec();
         let of_shard = at_shard(groups, shard, async move |groups| {
             let states: Vec<&str> = states.iter().map(String::as_str).collect();
             let kinds: Vec<&str> = kinds.iter().map(String::as_str).collect();

@@ -51,12 +51,14 @@ pub(super) async fn groups(
     config: GroupConfig,
 ) -> Result<LoadedGroups, LoadError> {
     let partition_id = state.topics.owned(at).map_err(LoadError::NotHere)?.partition_id;
-    let (start, end) = (state.store.log_start(partition_id)?, state.store.durable_end(partition_id)?);
+    let start = state.store.log_start(partition_id)?;
+    let end = state.store.durable_end(partition_id)?;
     let (mut loaded, from) = match from_snapshot(state, partition_id, (start, end), config).await {
         Ok(Some(from_snapshot)) => from_snapshot,
         Ok(None) => (LoadedGroups::new(config), start),
         Err(error) => {
-            let (shard, partition) = (state.index.0, at.partition.0);
+            let shard = state.index.0;
+            let partition = at.partition.0;
             tracing::warn!(shard, partition, %error, "removing a group snapshot: reading the whole log instead");
             // Otherwise a later start might accept the snapshot, after the log has grown beyond its offset.
             snapshot::remove(state, vec![partition_id]).await;
@@ -177,7 +179,10 @@ impl LoadedGroups {
         error: &dyn std::error::Error,
     ) {
         self.damaged_count += 1;
-        let (shard, partition, from, end) = (state.index.0, partition_id.0, from.0, end.0);
+        let shard = state.index.0;
+        let partition = partition_id.0;
+        let from = from.0;
+        let end = end.0;
         tracing::error!(shard, partition, from, end, %error, "damaged log of groups: the commits and members in these \
              records are lost; groups are rebuilt from the remaining records");
     }

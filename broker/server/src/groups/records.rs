@@ -37,7 +37,9 @@ pub(super) fn batches<'a>(
     now: WallMs,
 ) -> Result<Vec<Vec<u8>>, RecordError> {
     let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
-    let (mut key, mut value, mut batches) = (Vec::new(), Vec::new(), Vec::new());
+    let mut key = Vec::new();
+    let mut value = Vec::new();
+    let mut batches = Vec::new();
     for record in records {
         if builder.len() >= limits::GROUP_BATCH_RECORD_COUNT_MAX
             || builder.bytes_estimate() >= limits::GROUP_BATCH_BYTES_MAX
@@ -63,7 +65,8 @@ pub(super) fn batches<'a>(
 pub(super) fn meaning(stored: StoredGroupRecord<'_>) -> Option<GroupRecord> {
     Some(match stored {
         StoredGroupRecord::OffsetCommit(key, value) => {
-            let (group_id, topic) = (GroupId::from(key.group), TopicName::from(key.topic));
+            let group_id = GroupId::from(key.group);
+            let topic = TopicName::from(key.topic);
             let partition = PartitionIndex(u32::try_from(key.partition).ok()?);
             match value {
                 None => GroupRecord::OffsetTombstone { group_id, topic, partition },

@@ -91,7 +91,8 @@ async fn take_all(groups: &Rc<Groups>) {
     let state = &groups.state;
     while let Some(coordinator) = due(groups) {
         let at = CoordinatorRef::to(groups, &coordinator);
-        let (shard, partition) = (state.index.0, at.partition().partition.0);
+        let shard = state.index.0;
+        let partition = at.partition().partition.0;
         let snapshots = &groups.snapshots;
         match take(&at).await {
             Ok(bytes) => {
@@ -180,7 +181,8 @@ pub(super) fn topic_gone(state: &Rc<ShardState>, topic: &Topic) {
 /// Removes the snapshots of these partitions, finished or not. Failures are only logged. A snapshot that a deleted
 /// partition leaves behind does no harm, because no other partition ever gets its id.
 pub(super) async fn remove(state: &ShardState, partitions: Vec<PartitionId>) {
-    let (fs, data_dir) = (state.shard.fs(), state.store.data_dir());
+    let fs = state.shard.fs();
+    let data_dir = state.store.data_dir();
     for partition_id in partitions {
         for path in [file::path(data_dir, partition_id), file::unfinished_path(data_dir, partition_id)] {
             if let Err(error) = file::remove(&fs, &path).await {

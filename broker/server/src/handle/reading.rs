@@ -48,14 +48,16 @@ pub(crate) async fn read(
     from: ReadStart,
     released: Receiver<()>,
 ) -> Result<ReadPart, ErrorCode> {
-    let (state, bytes_max) = (&*here.state, ADMIN_READ_BYTES_MAX);
+    let state = &*here.state;
+    let bytes_max = ADMIN_READ_BYTES_MAX;
     if state.stopping.is_set() {
         return Err(ErrorCode::ShuttingDown);
     }
     let topic = state.topics.image().topic(at.topic_id).cloned().ok_or(ErrorCode::UnknownTopicId)?;
     let partition = *topic.partition(at.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     let found = async |spec| owner::offset_in(state, partition, spec).await.map(|outcome| outcome.offset);
-    let (log_start, high_watermark) = (found(OffsetSpec::Earliest).await?, found(OffsetSpec::Latest).await?);
+    let log_start = found(OffsetSpec::Earliest).await?;
+    let high_watermark = found(OffsetSpec::Latest).await?;
     let from = match from {
         ReadStart::Offset(offset) => offset,
         ReadStart::At(spec) => found(spec).await?,

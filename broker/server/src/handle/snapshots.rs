@@ -381,7 +381,8 @@ pub(crate) async fn group(
     here: Rc<ShardParts>,
     group_id: String,
 ) -> Result<Option<Box<GroupDetail>>, CoordinatorError> {
-    let (groups, group_id) = (&here.groups, group_id.as_str());
+    let groups = &here.groups;
+    let group_id = group_id.as_str();
     let Some(topic) = groups::offsets_topic(&groups.state) else { return Ok(None) };
     let at = groups::partition_of(&topic, group_id);
     let coordinator = groups::coordinators(groups).into_iter().find(|coordinator| coordinator.partition() == at);
@@ -395,7 +396,8 @@ pub(crate) async fn group(
 
 pub(crate) async fn some_connections(here: Rc<ShardParts>, count_max: usize) -> ConnectionsSnapshot {
     let ShardParts { state, connections, .. } = &*here;
-    let (now, steps) = (state.shard.now(), Steps::new(state));
+    let now = state.shard.now();
+    let steps = Steps::new(state);
     let all = connections.all();
     let left_out = all.len().saturating_sub(count_max);
     let mut found = Vec::with_capacity(all.len().min(count_max));

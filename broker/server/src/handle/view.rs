@@ -56,7 +56,8 @@ impl View {
     pub fn address(&self, node: NodeId, protocol: ListenerProtocol) -> Option<String> {
         let registration = &self.image.members().get(&node)?.registration;
         let endpoint = registration.endpoints.iter().find(|endpoint| endpoint.protocol == protocol)?;
-        let (host, port) = (endpoint.host.as_deref().unwrap_or(registration.peer_address().0), endpoint.port);
+        let host = endpoint.host.as_deref().unwrap_or(registration.peer_address().0);
+        let port = endpoint.port;
         Some(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
     }
 

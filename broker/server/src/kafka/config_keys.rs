@@ -108,8 +108,8 @@ fn fixed(
     is_default: bool,
     about: impl Into<Cow<'static, str>>,
 ) -> ConfigEntry {
-    let (value, source) =
-        (value.to_string(), if is_default { config_source::DEFAULT } else { config_source::STATIC_BROKER });
+    let value = value.to_string();
+    let source = if is_default { config_source::DEFAULT } else { config_source::STATIC_BROKER };
     let synonyms = vec![(name, value.clone(), source)];
     ConfigEntry { name, value, read_only: true, source, kind, about: about.into(), synonyms }
 }
@@ -123,7 +123,8 @@ fn setting<T: ToString + PartialEq>(name: &'static str, kind: i8, value: T, defa
 
 /// Returns every setting of this broker, for a client at `peer`.
 pub(super) fn broker_entries(state: &ShardState, groups: GroupConfig, peer: SocketAddr) -> Vec<ConfigEntry> {
-    let (topics, topic_defaults) = (state.topic_defaults, TopicDefaults::default());
+    let topics = state.topic_defaults;
+    let topic_defaults = TopicDefaults::default();
     let of_groups =
         |name, value: fn(GroupConfig) -> String| setting(name, INT, value(groups), value(GroupConfig::default()));
     let protocols: Vec<_> = kafka_listeners(state).map(|(name, _)| format!("{name}:{PLAINTEXT}")).collect();

@@ -50,8 +50,9 @@ impl KafkaConnection {
     /// Drops the responses that are ready or awaited when the connection ends.
     pub(super) fn close_at_end(&self) {
         let Self { response_order, fetches, producing, .. } = self;
-        let (response_order, fetches, producing) =
-            (Rc::clone(response_order), Rc::clone(fetches), Rc::clone(producing));
+        let response_order = Rc::clone(response_order);
+        let fetches = Rc::clone(fetches);
+        let producing = Rc::clone(producing);
         self.connection.at_end(move || {
             response_order.close();
             fetches.close();

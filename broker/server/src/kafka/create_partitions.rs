@@ -58,7 +58,8 @@ fn to_add(state: &ShardState, topic_request: &CreatePartitionsTopic<'_>) -> Resu
         }
     };
     if let Some(assignments) = &topic_request.assignments {
-        let (added, given) = (wanted - has, assignments.len());
+        let added = wanted - has;
+        let given = assignments.len();
         if added != given {
             let message = format!(
                 "Attempted to add {added} additional partition(s), but only {given} assignment(s) were specified."

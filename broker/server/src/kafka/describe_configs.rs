@@ -38,7 +38,8 @@ fn describe(
     repeated: &BTreeSet<(i8, &str)>,
 ) -> Result<Vec<ConfigEntry>, Refusal> {
     let refused = |error, message: String| Err(Refusal::new(error, message));
-    let (state, name) = (&connection.state, resource.resource_name);
+    let state = &connection.state;
+    let name = resource.resource_name;
     if repeated.contains(&(resource.resource_type, name)) {
         return refused(KafkaError::INVALID_REQUEST, "Each resource must appear at most once.".to_owned());
     }

@@ -48,7 +48,8 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
 
 /// Asks the owners for the producers of a few partitions at a time, until the response is full.
 async fn find(state: &ShardState, requests: &[(PartitionRef, ())]) -> Vec<Result<Vec<KnownProducer>, ErrorCode>> {
-    let (mut outcomes, mut found) = (Vec::with_capacity(requests.len()), 0);
+    let mut outcomes = Vec::with_capacity(requests.len());
+    let mut found = 0;
     for some in requests.chunks(CONCURRENT_COUNT_MAX) {
         if found >= PRODUCER_COUNT_MAX {
             outcomes.extend(some.iter().map(|_| Err(ErrorCode::PolicyViolation)));

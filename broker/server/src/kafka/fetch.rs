@@ -251,7 +251,8 @@ fn respond_outside(
     ticket: Ticket,
     records: impl FnMut(&mut Outgoing, usize),
 ) -> Result<(), ConnectionError> {
-    let (mut responses, mut hints) = (PartitionList::new(), LeaderHints::default());
+    let mut responses = PartitionList::new();
+    let mut hints = LeaderHints::default();
     for topic in &fetch.topics {
         responses.extend(topic.partitions.iter().zip(&mut partition_results).map(|(request, found)| {
             let mut response = found.response(request.partition);
@@ -315,7 +316,8 @@ async fn handle_within(
     }
     let refused = epoch_errors(state, session.partitions().iter().map(|cached| (cached.at(), cached.leader_epoch())));
     let (outcomes, permits) = read(connection, session.partitions(), &refused, fetch_limits).await?;
-    let (mut records, mut news) = (Vec::new(), ChangedResults::new());
+    let mut records = Vec::new();
+    let mut news = ChangedResults::new();
     for (position, (outcome, refused)) in outcomes.into_iter().zip(refused).enumerate() {
         let partition_result = found(state, outcome, refused, session.topics_by(), &mut records).await;
         if session.note(position, &partition_result) {
@@ -365,7 +367,8 @@ fn respond_news(
     records: impl FnMut(&mut Outgoing, usize),
 ) -> Result<(), ConnectionError> {
     let responded = {
-        let (mut partitions, mut hints) = (session.partition_responses(news), LeaderHints::default());
+        let mut partitions = session.partition_responses(news);
+        let mut hints = LeaderHints::default();
         if ticket.version() >= HINTS_FROM {
             for (response, (position, found)) in partitions.iter_mut().zip(news) {
                 response.current_leader = hints.of(connection, found.error, || session.partitions()[*position].at());

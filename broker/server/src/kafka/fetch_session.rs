@@ -247,7 +247,8 @@ impl FetchSession {
         new_id: i32,
         bytes_max: usize,
     ) -> Result<Option<Self>, KafkaError> {
-        let (id, epoch) = (fetch.session_id, fetch.session_epoch);
+        let id = fetch.session_id;
+        let epoch = fetch.session_epoch;
         let named = kept.take_if(|session| session.id == id);
         match epoch {
             FINAL_EPOCH => return Ok(None),

@@ -44,7 +44,8 @@ impl LeaderHints {
 
     #[cold]
     fn find(&mut self, connection: &Connection, error: KafkaError, at: PartitionRef) -> Option<CurrentLeader> {
-        let (state, image) = (&connection.state, connection.state.topics.image());
+        let state = &connection.state;
+        let image = connection.state.topics.image();
         let partition = state.topics.resolve(image.partition(at.topic_id, at.partition)?);
         let leader = partition.leader?;
         // A leader that stops or has lost its lease does not know its successor.

@@ -64,7 +64,8 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         .collect();
     let (total_bytes, usable_bytes) = match request.version {
         WITH_VOLUME.. => {
-            let (fs, data_dir) = (state.shard.fs(), state.store.data_dir());
+            let fs = state.shard.fs();
+            let data_dir = state.store.data_dir();
             (fs.total_bytes(data_dir).await.ok(), fs.free_bytes(data_dir).await.ok())
         }
         _ => (None, None),

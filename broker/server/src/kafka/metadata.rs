@@ -183,8 +183,10 @@ pub(super) fn partition_metadata<'a>(
     index: PartitionIndex,
     partition: &Partition,
 ) -> MetadataPartition<'a> {
-    let (image, leaders) = (state.topics.image(), state.topics.leaders());
-    let (present, replicas) = (leaders.resolve(&image, partition), image.replicas(partition).iter().copied());
+    let image = state.topics.image();
+    let leaders = state.topics.leaders();
+    let present = leaders.resolve(&image, partition);
+    let replicas = image.replicas(partition).iter().copied();
     let leader = present.leader.filter(|leader| nodes.iter().any(|advertised| advertised.id == *leader)).map(node);
     MetadataPartition {
         error_code: if leader.is_some() { KafkaError::NONE } else { KafkaError::LEADER_NOT_AVAILABLE },

@@ -70,7 +70,8 @@ impl ProduceConnection for KafkaConnection {
             let mut refusals = refusals.iter().map(String::as_str);
             let partitions: SmallVec<[ProducePartitionResponse<'_>; 4]> =
                 appends.iter().map(|append| partition_response(self, append, &mut refusals, &mut hints)).collect();
-            let (mut name_from, mut partitions_from) = (0, 0);
+            let mut name_from = 0;
+            let mut partitions_from = 0;
             let of_topic = |&(name_to, partitions_to): &(usize, usize)| {
                 let name = &topics.names[std::mem::replace(&mut name_from, name_to)..name_to];
                 let partitions = &partitions[std::mem::replace(&mut partitions_from, partitions_to)..partitions_to];
@@ -151,7 +152,8 @@ pub(crate) async fn dispatch(
     let state = &connection.state;
     names::look_up(state, produce.topic_data.iter().map(|topic| topic.name)).await;
     let refused = refusal(&produce);
-    let (mut batches, mut topics) = (Vec::new(), connection.take_topics());
+    let mut batches = Vec::new();
+    let mut topics = connection.take_topics();
     for topic in &produce.topic_data {
         let topic_id = names::topic_id(state, topic.name);
         topics.push(topic.name, topic.partition_data.len());
@@ -207,7 +209,8 @@ fn partition_response<'a>(
     refusals: &mut impl Iterator<Item = &'a str>,
     hints: &mut LeaderHints,
 ) -> ProducePartitionResponse<'a> {
-    let (index, outcome) = (append.at.partition.0.cast_signed(), append.outcome());
+    let index = append.at.partition.0.cast_signed();
+    let outcome = append.outcome();
     if outcome.error.is_none() {
         ProducePartitionResponse {
             index,

@@ -43,7 +43,8 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
 }
 
 fn describe<'a>(state: &ShardState, voters: &[NodeId]) -> QuorumPartitionResponse<'a> {
-    let (image, leaders) = (state.topics.image(), state.topics.leaders());
+    let image = state.topics.image();
+    let leaders = state.topics.leaders();
     let (leader, term, in_sync) = match leaders.leader(SetId::METADATA).zip(leaders.statuses.get(&SetId::METADATA)) {
         Some((leader, status)) => (leader, status.term, status.in_sync.as_slice()),
         None if image.members().is_empty() => (state.node, 0, voters),

@@ -75,7 +75,8 @@ fn cut<'a>(
     first: (&str, usize),
     limit: usize,
 ) -> (Vec<(usize, Range<usize>)>, Option<Position<'a>>) {
-    let (mut page, mut left) = (Vec::new(), limit);
+    let mut page = Vec::new();
+    let mut left = limit;
     for (position, (name, count)) in topics.enumerate().skip_while(|(_, (name, _))| *name < first.0) {
         if left == 0 {
             return (page, Some((name, 0)));
@@ -158,7 +159,9 @@ mod tests {
         let topics = [("a", 3), ("b", 0), ("c", 1), ("d", 4)];
         let all: Vec<(usize, usize)> = vec![(0, 0), (0, 1), (0, 2), (2, 0), (3, 0), (3, 1), (3, 2), (3, 3)];
         for limit in 1..10 {
-            let (mut seen, mut next, mut pages) = (Vec::new(), Some(("", 0)), 0);
+            let mut seen = Vec::new();
+            let mut next = Some(("", 0));
+            let mut pages = 0;
             while let Some(first) = next {
                 let (page, after) = cut(topics.into_iter(), first, limit);
                 let partitions: Vec<(usize, usize)> = page

@@ -52,7 +52,8 @@ pub(crate) async fn establish(
     file: &NodeStateFile,
     controller: &mut Controller,
 ) -> Result<Identity, StartError> {
-    let (path, members) = (setup.data_dir.clone(), controller.image().members());
+    let path = setup.data_dir.clone();
+    let members = controller.image().members();
     file.state().map_or(Ok(()), |state| check(&state, setup, controller.image()))?;
     if !members.is_empty() && setup.cluster.peer.is_none() {
         return Err(StartError::PeerMissing { path });
@@ -60,7 +61,8 @@ pub(crate) async fn establish(
     // The device number is left out, because it can change at every boot.
     let (inode, birth_ns) =
         shard.fs().birth(file.path()).await.map_err(|source| StartError::DataDir { path, source })?;
-    let (fingerprint, drawn) = (Fingerprint { inode, birth_ns }, DirectoryId(shard.random()));
+    let fingerprint = Fingerprint { inode, birth_ns };
+    let drawn = DirectoryId(shard.random());
     let known = members.get(&setup.node).map(|member| member.registration.directory_id);
     let directory_id = match (file.state(), known) {
         // No other node relies on the only member.

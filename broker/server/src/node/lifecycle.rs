@@ -169,7 +169,8 @@ impl Lifecycle {
     /// Spawns a task that the shard cannot work without. If the task ends before the stop, the shard ends, and with it
     /// the broker. The thread that waits for the shard notices this.
     fn spawn_vital(&mut self, state: &Rc<ShardState>, name: &'static str, task: impl Future<Output = ()> + 'static) {
-        let (state, failed) = (Rc::clone(state), Rc::clone(&self.failed));
+        let state = Rc::clone(state);
+        let failed = Rc::clone(&self.failed);
         self.tasks.push(self.shard.spawn(async move {
             task.await;
             if !state.stopping.is_set() {
@@ -314,7 +315,8 @@ impl Lifecycle {
     /// Accepts clients once the metadata is up to date, or after a while without a majority of the cluster.
     async fn accept(&mut self) {
         let (groups, connections) = self.running.as_ref().expect("a shard serves before it accepts");
-        let (topics, deadline) = (&groups.state.topics, groups.state.serving_since + limits::CLUSTER_WAIT);
+        let topics = &groups.state.topics;
+        let deadline = groups.state.serving_since + limits::CLUSTER_WAIT;
         let _ = timeout_at(&self.shard, deadline, topics.until(|| topics.leaders().is_started)).await;
         self.accepting = Some(accept::start(&groups.state, groups, connections, std::mem::take(&mut self.listeners)));
     }

@@ -123,7 +123,8 @@ pub(crate) async fn recover(
     for lost in &report.lost {
         let named = image.partitions().find(|(_, _, partition)| partition.partition_id == lost.partition);
         let (topic, partition) = named.map_or(("?", 0), |(topic, index, _)| (topic.name.as_str(), index.0));
-        let (from, end) = (lost.from.0, lost.end.0);
+        let from = lost.from.0;
+        let end = lost.end.0;
         tracing::error!(
             topic,
             partition,
@@ -315,8 +316,10 @@ async fn expect(
 
 /// Logs how far recovery is.
 pub(crate) fn log_progress(progress: &RecoveryProgress) {
-    let (journals, journals_total) = (progress.journals(), progress.journals_total());
-    let (bytes, bytes_max) = (progress.bytes(), progress.bytes_max());
+    let journals = progress.journals();
+    let journals_total = progress.journals_total();
+    let bytes = progress.bytes();
+    let bytes_max = progress.bytes_max();
     tracing::info!(journals, journals_total, bytes, bytes_max, "recovering");
 }
 

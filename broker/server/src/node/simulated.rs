@@ -42,10 +42,13 @@ impl SimulatedNode {
         config.check().expect("the settings are possible");
         let bound = listeners::bind_with(config, &|_, address, _| Ok(world.listen(address)), false);
         let listeners::BoundSockets { addresses, shards: listeners, .. } = bound.expect("simulated ports are free");
-        let (node, connections, mut shards) = (Rc::<Self>::default(), Arc::default(), Vec::new());
+        let node = Rc::<Self>::default();
+        let connections = Arc::default();
+        let mut shards = Vec::new();
         for index in 0..config.shards {
             let setup = ShardSetup { store: store.clone(), ..config.shard_setup(ShardIndex(index), &connections) };
-            let (node, watcher) = (Rc::clone(&node), Rc::clone(&node));
+            let watcher = Rc::clone(&node);
+            let node = Rc::clone(&node);
             world.start(machine, index, |shard| {
                 let (up, lifecycle) =
                     lifecycle::begin(shard, setup, config.groups, move |state| watcher.shards.borrow_mut().push(state));
@@ -56,7 +59,8 @@ impl SimulatedNode {
                 }
             });
         }
-        let (main, data_dir) = (Rc::clone(&node), config.data_dir.clone());
+        let main = Rc::clone(&node);
+        let data_dir = config.data_dir.clone();
         world.start(machine, u16::MAX, |shard| async move {
             shard.fs().create_dir_all(&data_dir).await.expect("the data directory can be created");
             if let Err(error) = steps::bring_up(&shards, listeners, &Arc::new(addresses), Arc::default()).await {
@@ -141,12 +145,14 @@ impl SimulatedShard {
 
     /// Logs the state of the store and of each replica.
     pub fn log(&self) {
-        let (node, shard) = (self.0.node.0, self.0.index.0);
+        let node = self.0.node.0;
+        let shard = self.0.index.0;
         tracing::info!(node, shard, stats = ?self.0.store.stats(), "store");
         for (set, replica) in self.0.replicas.borrow().iter() {
             let state = replica.state();
             let log = (state.term(), state.applied(), state.committed(), state.last());
-            let (is_copying, is_writing) = (state.offer().is_some(), state.next_write().is_some());
+            let is_copying = state.offer().is_some();
+            let is_writing = state.next_write().is_some();
             tracing::info!(node, set = set.0, role = ?state.role(), ?log, is_copying, is_writing, "replica");
         }
     }
@@ -164,7 +170,8 @@ impl SimulatedShard {
         partition: PartitionIndex,
         to: Offset,
     ) -> oneshot::Receiver<Option<Offset>> {
-        let (state, requests) = (Rc::clone(&self.0), [(PartitionRef { topic_id, partition }, Some(to))]);
+        let state = Rc::clone(&self.0);
+        let requests = [(PartitionRef { topic_id, partition }, Some(to))];
         self.spawn(async move { owner::delete_records(&state, &requests).await.pop()?.ok() })
     }
 

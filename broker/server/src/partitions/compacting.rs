@@ -55,7 +55,8 @@ async fn look(
     snapshot_offset: &impl Fn(PartitionIndex) -> Option<Offset>,
 ) -> Vec<CompactionCandidate> {
     let image = state.topics.image();
-    let (mut found, mut checked_count) = (Vec::new(), 0_usize);
+    let mut found = Vec::new();
+    let mut checked_count = 0_usize;
     for topic in image.topics() {
         let Some(rules) = rules_of(topic) else { continue };
         for (index, partition) in (0..).zip(&topic.partitions).filter(|(_, partition)| state.topics.stores(partition)) {
@@ -102,7 +103,8 @@ fn tell(
     took: Duration,
     outcome: Result<CompactionResult, StorageError>,
 ) {
-    let (shard, (topic, partition)) = (state.index.0, &due.name);
+    let shard = state.index.0;
+    let (topic, partition) = &due.name;
     match outcome {
         Ok(CompactionResult { bytes_before, bytes_after, records_removed, keys }) => {
             let ms = took.as_millis();

@@ -32,7 +32,8 @@ pub(crate) async fn ends(state: &ShardState, requests: &[(PartitionRef, LeaderEp
 
 async fn end(state: &ShardState, at: PartitionRef, epoch: LeaderEpoch) -> Result<EpochEnd, ErrorCode> {
     let partition = state.readable(at)?;
-    let (id, current) = (partition.partition_id, partition.leader_epoch);
+    let id = partition.partition_id;
+    let current = partition.leader_epoch;
     let code = |error: StorageError| error_map::of_storage(&error);
     let log_end = state.store.durable_end(id).map_err(code)?;
     let end = if epoch > current {
@@ -105,7 +106,8 @@ impl Search {
 
     /// Returns the offset whose batch has to be checked next; `None` once the end is found.
     fn next(&self) -> Option<Offset> {
-        let (from, to) = (self.from.0, self.to.0);
+        let from = self.from.0;
+        let to = self.to.0;
         if from >= to {
             return None;
         }
@@ -157,7 +159,8 @@ mod tests {
     }
 
     fn random_log(rng: &mut SmallRng) -> Vec<BatchHeader> {
-        let (mut base, mut epoch) = (0, 0);
+        let mut base = 0;
+        let mut epoch = 0;
         let mut log = Vec::new();
         for _ in 0..rng.random_range(0..40) {
             epoch += u32::from(rng.random_ratio(1, 4)) * rng.random_range(1..4);

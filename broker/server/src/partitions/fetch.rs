@@ -37,7 +37,8 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
     requests: &[Read],
     fetch_limits: FetchLimits,
 ) -> Result<(Vec<ReadOutcome>, (Permit, Permit)), ConnectionError> {
-    let (state, deadline) = (&connection.state, fetch_limits.deadline);
+    let state = &connection.state;
+    let deadline = fetch_limits.deadline;
     let bytes_most = bytes_most(state, fetch_limits.bytes_max);
     let bytes_min = fetch_limits.bytes_min.min(bytes_most);
     let mut seen = Vec::new();
@@ -95,7 +96,8 @@ async fn read_within_memory<Read: AsRef<ReadRequest>>(
     requests: &[Read],
     bytes_max: usize,
 ) -> Result<(Vec<ReadOutcome>, (Permit, Permit), bool), ConnectionError> {
-    let (state, memory) = (&connection.state, &connection.state.memory);
+    let state = &connection.state;
+    let memory = &connection.state.memory;
     let bytes = bytes_max.max(first_batch_bytes(state, routes));
     let of_connection = connection.response_bytes.acquire(bytes.min(limits::CONNECTION_RESPONSE_BYTES_MAX));
     let of_connection = connection.unless_closed(of_connection).await?;
@@ -168,7 +170,8 @@ async fn read<Read: AsRef<ReadRequest>>(
     for (shard, indices) in by_shard(routes) {
         let requests: Vec<ReadRequest> =
             indices.iter().filter_map(|index| requests.get(*index).map(|request| *request.as_ref())).collect();
-        let (left, at_least_one) = (bytes_max.saturating_sub(used), at_least_one && used == 0);
+        let left = bytes_max.saturating_sub(used);
+        let at_least_one = at_least_one && used == 0;
         for (index, outcome) in indices.iter().zip(read_from(state, shard, requests, left, at_least_one).await) {
             used += outcome.bytes();
             if let Some(slot) = outcomes.get_mut(*index) {

@@ -256,7 +256,8 @@ pub(crate) async fn read(
     at_least_one: bool,
 ) -> Vec<ReadOutcome> {
     let mut outcomes = Vec::with_capacity(requests.len());
-    let (mut used, mut deadline) = (0, None);
+    let mut used = 0;
+    let mut deadline = None;
     let mut prefetched = 0;
     for request in requests {
         let left = bytes_max.saturating_sub(used).min(request.bytes_max);
@@ -398,7 +399,8 @@ pub(crate) async fn offset_in(
     partition: Partition,
     spec: OffsetSpec,
 ) -> Result<OffsetOutcome, ErrorCode> {
-    let (id, store) = (partition.partition_id, &state.store);
+    let id = partition.partition_id;
+    let store = &state.store;
     let code = |error: StorageError| error_map::of_storage(&error);
     let high_watermark = store.durable_end(id).map_err(code)?;
     let found = match spec {
@@ -512,7 +514,8 @@ pub(crate) async fn serve_produce_queue(state: Rc<ShardState>, mut inbox: Inbox<
             state.topics.reached(message.version).await;
             for part in message.parts {
                 let mut batches = append(&state, part.appends).await;
-                let (task_state, response) = (Rc::clone(&state), part.response);
+                let task_state = Rc::clone(&state);
+                let response = part.response;
                 state.shard.spawn(async move {
                     produced(&task_state, &mut batches).await;
                     let outcomes = batches.iter().map(|batch| batch.outcome).collect();

@@ -92,7 +92,8 @@ pub(crate) fn by_shard(routes: &[Result<Route, ErrorCode>]) -> Vec<(ouzel_protoc
 
 /// Returns the status of this node's replicas, leaders or followers, in the order of the partitions.
 pub(crate) async fn statuses(state: &ShardState, partitions: &[PartitionRef]) -> Vec<PartitionStatus> {
-    let (image, shards) = (state.topics.image(), u16::try_from(state.links.len()).unwrap_or(u16::MAX));
+    let image = state.topics.image();
+    let shards = u16::try_from(state.links.len()).unwrap_or(u16::MAX);
     let route = |at: &PartitionRef| {
         let topic = image.topic(at.topic_id)?;
         let shard = image.shard_on(topic.partition(at.partition)?, state.node, shards)?;

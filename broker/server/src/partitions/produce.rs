@@ -123,7 +123,8 @@ pub(crate) fn try_dispatch<C: ProduceConnection>(
     let mut appends = connection.producing().appends();
     let mut refused: Vec<(PartitionRef, ProducerId)> = Vec::new();
     // The clocks are read once for all batches, because reading them costs as much as a small append.
-    let (taken, now_ms) = (state.shard.now(), state.shard.wall_ms());
+    let taken = state.shard.now();
+    let now_ms = state.shard.wall_ms();
     let mut coming = targets.list.iter();
     coming.by_ref().take(LOOK_AHEAD).for_each(|target| target.partition.expect_append(target.batch.len()));
     for Target { at, batch, topic, partition, owned, inspected } in &*targets.list {
@@ -178,7 +179,8 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
     let routes = routes(state, batches.iter().map(|batch| batch.at)).await;
     let mut appends = connection.producing().appends();
     let mut checked = Vec::with_capacity(batches.len());
-    let (mut turn, mut compressed) = (Turn::default(), Vec::new());
+    let mut turn = Turn::default();
+    let mut compressed = Vec::new();
     for (Batch { at, bytes, refused }, route) in batches.into_iter().zip(&routes) {
         let length = bytes.len();
         let request = match refused.map_or(route.as_ref().map_err(|error| *error), Err) {
@@ -191,7 +193,8 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
         appends.push(PartitionAppend { at, bytes: length, batch: DispatchedBatch::refused(error, state.shard.now()) });
         checked.push(request.ok());
     }
-    let (mut local, mut remote) = ((Vec::new(), Vec::new()), Vec::new());
+    let mut local = (Vec::new(), Vec::new());
+    let mut remote = Vec::new();
     for (shard, indices) in by_shard(&routes) {
         let (indices, batches): (Vec<_>, Vec<_>) =
             indices.into_iter().filter_map(|index| Some((index, checked.get_mut(index)?.take()?))).unzip();

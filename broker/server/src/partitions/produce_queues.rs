@@ -65,9 +65,11 @@ impl PartitionAppend {
 
     /// Returns the reason why the batch was refused, with the topic's limit if that is the reason.
     pub(crate) fn refusal(&self, image: &MetadataImage) -> String {
-        let (error, bytes) = (self.outcome().error, self.bytes);
+        let error = self.outcome().error;
+        let bytes = self.bytes;
         let Some(topic) = image.topic(self.at.topic_id) else { return error.to_string() };
-        let (name, limit) = (&topic.name, topic.config.rules().message_bytes_max as usize);
+        let name = &topic.name;
+        let limit = topic.config.rules().message_bytes_max as usize;
         match error {
             ErrorCode::MessageTooLarge if bytes > limit => format!(
                 "the batch has {bytes} bytes, and max.message.bytes of topic {name} is {limit}; send smaller batches, \

@@ -34,7 +34,9 @@ pub(crate) async fn keeper(state: Rc<ShardState>) {
 
 async fn look(state: &ShardState) {
     let image = state.topics.image();
-    let (mut expired, mut checked_count, mut changed) = (Vec::new(), 0_usize, 0);
+    let mut expired = Vec::new();
+    let mut checked_count = 0_usize;
+    let mut changed = 0;
     // Committed offsets are not subject to retention: their groups expire them.
     for topic in image.topics().filter(|topic| !topic.is_internal()) {
         let ours = |partition: &&_| state.topics.stores(partition);

@@ -47,7 +47,8 @@ mod tests {
     fn a_buffer_is_reused_only_after_its_last_reader() {
         let mut buffers = Buffers::default();
         let entry = buffers.lend(vec![7; 10_000].into());
-        let (address, part) = (entry.as_ptr(), entry.slice(5..9));
+        let address = entry.as_ptr();
+        let part = entry.slice(5..9);
         drop(entry);
         assert_ne!(buffers.take(10_000).as_ptr(), address);
         drop(part);

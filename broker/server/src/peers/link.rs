@@ -78,7 +78,10 @@ impl Link {
 
     /// Makes a connection the present one, and ends an earlier one.
     pub(crate) fn attach(&self, wire: &Wire) -> Rc<Session> {
-        let (outbox, filled, last_id, calls) = Default::default();
+        let outbox = Default::default();
+        let filled = Default::default();
+        let last_id = Default::default();
+        let calls = Default::default();
         let session = Rc::new(Session { socket: wire.socket.clone(), outbox, filled, last_id, calls });
         self.session_count.set(self.session_count.get() + 1);
         if let Some(earlier) = self.session.replace(Some(Rc::clone(&session))) {

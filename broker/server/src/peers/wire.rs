@@ -28,7 +28,9 @@ pub(crate) struct Wire {
 
 impl Wire {
     pub(crate) fn new(socket: Socket) -> Self {
-        let (is_heard, unread, buffers) = Default::default();
+        let is_heard = Default::default();
+        let unread = Default::default();
+        let buffers = Default::default();
         Self { socket, is_heard, unread, buffer_bytes: *REUSED_BYTES.start(), buffers }
     }
 

@@ -132,7 +132,8 @@ impl LocalReplica {
 
     /// Changes the state machine, and does everything that follows.
     pub(crate) fn event<T>(&self, change: impl FnOnce(&mut Replica) -> T) -> T {
-        let (mut replica, mut outbox) = (self.replica.borrow_mut(), self.outbox.take());
+        let mut replica = self.replica.borrow_mut();
+        let mut outbox = self.outbox.take();
         let result = change(&mut replica);
         replica.advance(&mut outbox);
         outbox.drain(..).for_each(|message| self.send(&mut replica, message));
@@ -143,7 +144,9 @@ impl LocalReplica {
         if replica.applied() < replica.committed() || replica.offer().is_some() {
             self.has_committed.notify_all();
         }
-        let (role, term, applied) = (replica.role(), replica.term(), replica.applied());
+        let role = replica.role();
+        let term = replica.term();
+        let applied = replica.applied();
         drop(replica);
         self.proposals.borrow_mut().decide(matches!(role, Role::Leading | Role::Elected).then_some(term), applied);
         if role != self.role() {
@@ -158,7 +161,8 @@ impl LocalReplica {
     }
 
     fn send(&self, replica: &mut Replica, mut message: RaftMessage) {
-        let (node, links) = (message.to.node(), self.links.borrow());
+        let node = message.to.node();
+        let links = self.links.borrow();
         let has_capacity =
             |link: &Link| message.entries.is_empty() || link.queued_bytes() <= 2 * self.config.window_bytes_max;
         let Some(link) = links.get(&node).filter(|link| link.is_up() && has_capacity(link)) else {
@@ -172,7 +176,8 @@ impl LocalReplica {
     }
 
     fn change_role(&self, role: Role, term: u64) {
-        let (set, was_leading) = (self.config.set.0, self.role.replace(role) == Role::Leading);
+        let set = self.config.set.0;
+        let was_leading = self.role.replace(role) == Role::Leading;
         if was_leading {
             tracing::info!(set, term, "no longer the leader of a replica set");
             self.proposals.borrow_mut().abandon();
@@ -197,7 +202,8 @@ impl LocalReplica {
 
     /// Announces the status if it has changed.
     fn announce(&self) {
-        let (now_ms, mut announced) = (self.now_ms(), self.announced.borrow_mut());
+        let now_ms = self.now_ms();
+        let mut announced = self.announced.borrow_mut();
         let mut status = match &*announced {
             Some((last, _)) if self.role() != Role::Leading => SetStatus { leader: None, ..last.clone() },
             last => SetStatus {

@@ -33,7 +33,8 @@ pub(crate) fn start(
     replica: Replica,
     machine: Rc<dyn Machine>,
 ) -> (Rc<LocalReplica>, [TaskHandle; 4]) {
-    let (local, flushes) = (Rc::new(LocalReplica::new(shard, store, config, replica, &machine)), Rc::default());
+    let local = Rc::new(LocalReplica::new(shard, store, config, replica, &machine));
+    let flushes = Rc::default();
     let tasks = [
         shard.spawn(write(Rc::clone(&local), Rc::clone(&flushes))),
         shard.spawn(await_flushes(Rc::clone(&local), flushes)),
@@ -80,7 +81,8 @@ async fn await_flushes(local: Rc<LocalReplica>, flushes: Rc<Flushes>) {
 
 async fn apply(local: Rc<LocalReplica>, machine: Rc<dyn Machine>) {
     loop {
-        let (entry, offer) = (local.state().next_committed(), local.state().offer().cloned());
+        let entry = local.state().next_committed();
+        let offer = local.state().offer().cloned();
         match (entry, offer) {
             (Some((index, body)), _) => match machine.apply(index, body.bytes()).await {
                 Ok(()) => local.event(|replica| replica.note_applied(index)),
@@ -98,7 +100,9 @@ async fn apply(local: Rc<LocalReplica>, machine: Rc<dyn Machine>) {
 
 /// Copies the content of a snapshot. Returns whether that has succeeded.
 async fn restore(local: &LocalReplica, machine: &dyn Machine, offer: RaftMessage) -> bool {
-    let (set, leader, begun) = (offer.set.0, offer.from.node(), local.shard.now());
+    let set = offer.set.0;
+    let leader = offer.from.node();
+    let begun = local.shard.now();
     let link = local.links.borrow().get(&leader).cloned().unwrap_or_default();
     let Some(snapshot) = offer.snapshot else { return false };
     let mut outcome = machine.restore(&link, snapshot.content.bytes()).await;

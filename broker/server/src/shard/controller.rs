@@ -48,7 +48,8 @@ impl Draft {
 
     /// Decides a command. No replica set has a term above `term_max`.
     pub(crate) fn decide(&mut self, command: Command, term_max: u64) -> Result<Record, MetadataError> {
-        let (prerequisite, mut record) = (self.image.prerequisite(&command), self.image.propose(command)?);
+        let prerequisite = self.image.prerequisite(&command);
+        let mut record = self.image.propose(command)?;
         // The epochs of a deleted topic of this name included the terms of its sets (rule G10).
         if let Record::TopicCreated { leader_epoch, .. } | Record::TopicAltered { leader_epoch, .. } = &mut record
             && leader_epoch.0 > 0
@@ -156,7 +157,8 @@ impl Controller {
     /// Handles messages until every sender is gone.
     pub(crate) async fn run(mut self, mut inbox: Inbox<ControllerMessage>, links: Rc<[ShardLink]>) {
         while let Some(first) = inbox.recv().await {
-            let (mut commands, mut waiting) = (Vec::new(), Vec::new());
+            let mut commands = Vec::new();
+            let mut waiting = Vec::new();
             let mut next = Some(first);
             while let Some(message) = next {
                 match message {

@@ -25,7 +25,9 @@ pub struct Leaders {
 
 impl Leaders {
     pub(crate) fn new(node: NodeId, shards: u16, is_started: bool) -> Self {
-        let (linked, departed, statuses) = Default::default();
+        let linked = Default::default();
+        let departed = Default::default();
+        let statuses = Default::default();
         Self { own: (node, shards), is_started, linked, departed, statuses }
     }
 

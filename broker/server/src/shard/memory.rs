@@ -241,7 +241,8 @@ mod tests {
         for mib in [16, 64, 256, 4096] {
             let budget = ConnectionBudget::new(mib * MIB);
             for announced in [1, 2 * KIB + 1, 65 * KIB, MIB, budget.frame_bytes_max] {
-                let (mut arrived, mut steps) = (1, 0);
+                let mut arrived = 1;
+                let mut steps = 0;
                 while arrived < announced {
                     let granted = grant_bytes(&budget.bodies, arrived, announced);
                     assert!(granted > arrived && granted <= announced, "{arrived} of {announced}");

@@ -48,7 +48,8 @@ impl TopicTable {
     pub(crate) fn new(setup: &ShardSetup, incarnation: Incarnation, image: Arc<MetadataImage>) -> Self {
         let ShardSetup { node, index: shard, shards, .. } = *setup;
         let leaders = RefCell::new(Arc::new(Leaders::new(node, shards, has_start(&image, node, incarnation))));
-        let (changed, resigned) = Default::default();
+        let changed = Default::default();
+        let resigned = Default::default();
         Self { node, shard, shards, incarnation, image: RefCell::new(image), leaders, changed, resigned }
     }
 
@@ -59,7 +60,8 @@ impl TopicTable {
 
     /// Notes news of leaders or links.
     pub(crate) fn hear(&self, change: impl FnOnce(&mut Leaders)) {
-        let (old, mut new) = (self.leaders(), Leaders::clone(&self.leaders()));
+        let old = self.leaders();
+        let mut new = Leaders::clone(&self.leaders());
         change(&mut new);
         if old.statuses.keys().any(|set| old.leader(*set) == Some(self.node) && new.leader(*set) != Some(self.node)) {
             self.resigned.notify_all();
@@ -202,7 +204,8 @@ impl Plan {
         };
         // A topic may have changed more than once.
         for topic_id in changed.iter().copied().collect::<BTreeSet<_>>() {
-            let (before, now) = (old.topic(topic_id), new.topic(topic_id));
+            let before = old.topic(topic_id);
+            let now = new.topic(topic_id);
             let known = ours(before);
             let Some(topic) = now else {
                 plan.dropped.extend(known.into_iter().map(|partition_id| (topic_id, partition_id)));

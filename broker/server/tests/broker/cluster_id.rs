@@ -29,7 +29,8 @@ fn named(data_dir: &Path, shards: u16) -> String {
 
 #[test]
 fn a_cluster_keeps_its_id_and_no_two_clusters_have_the_same() {
-    let (first, second) = (directory(), directory());
+    let first = directory();
+    let second = directory();
     let name = named(first.path(), 2);
     // The id has Kafka's format: a UUID of version 4 in URL-safe base64.
     assert_eq!(name.len(), 22, "{name}");

@@ -156,7 +156,8 @@ async fn a_second_member_takes_its_share_and_gives_it_back_when_it_leaves() {
     assert_eq!(all, (0..4).collect());
     assert_eq!(listener.take(), [("revoked", numbers(&two))]);
     produce(&client, "orders", 4, 40..80).await;
-    let (of_one, of_two) = (values(&mut one, 20).await, values(&mut two, 20).await);
+    let of_one = values(&mut one, 20).await;
+    let of_two = values(&mut two, 20).await;
     assert_eq!(of_one.union(&of_two).copied().collect::<BTreeSet<_>>(), (40..80).collect());
 
     let of_second = numbers(&two);
@@ -314,8 +315,8 @@ async fn offsets_of_a_deleted_topic_are_not_committed_to_a_new_topic_of_the_same
     client.admin().delete_topic("orders").await.expect("deleted");
     create(&client, "orders", 2).await;
     produce(&client, "orders", 2, 100..120).await;
-    let (orders, others) =
-        (TopicPartition::new("orders", PartitionIndex(0)), TopicPartition::new("others", PartitionIndex(0)));
+    let orders = TopicPartition::new("orders", PartitionIndex(0));
+    let others = TopicPartition::new("others", PartitionIndex(0));
     let late = before.commit(&[(orders, Offset(5)), (others, Offset(0))]).await.expect_err("that topic is gone");
     assert!(matches!(late, ouzel_client::ClientError::UnknownTopic { .. }), "{late}");
     let all = (50..60).chain(100..120).collect();
@@ -357,7 +358,8 @@ async fn a_static_member_that_returns_in_time_keeps_its_partitions() {
     let mut one = client.group_consumer(named("one")).expect("a member");
     let mut two = client.group_consumer(named("two")).expect("a member");
     until(&mut [&mut one, &mut two], |members| members.iter().all(|member| numbers(member).len() == 2)).await;
-    let (of_one, epoch) = (numbers(&one), client.admin().describe_group("g").await.expect("a group").epoch);
+    let of_one = numbers(&one);
+    let epoch = client.admin().describe_group("g").await.expect("a group").epoch;
     one.close().await.expect("it is away");
     assert_eq!(client.admin().describe_group("g").await.expect("a group").members.len(), 2);
     let mut again = client.group_consumer(named("one")).expect("a member");

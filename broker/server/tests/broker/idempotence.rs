@@ -115,7 +115,8 @@ fn after_a_refused_batch_the_next_ones_of_its_producer_are_refused_too() {
     let broker = start(dir.path(), 1);
     let mut client = Client::connect(broker.addresses().native);
     let topic = client.created("orders", 1, &[]);
-    let (first, other) = (producer_id(&mut client), producer_id(&mut client));
+    let first = producer_id(&mut client);
+    let other = producer_id(&mut client);
     assert_eq!(sent(&mut client, topic, &stamped(first, 0, 0, &["a"])).0, ErrorCode::None);
     let partitions = [stamped(first, 0, 5, &["gap"]), stamped(first, 0, 1, &["next"]), stamped(other, 0, 0, &["b"])];
     let partitions: Vec<_> = partitions.iter().map(|batch| (topic, 0, batch.as_slice())).collect();

@@ -39,7 +39,8 @@ fn copy(from: &Path, to: &Path) {
 
 /// Tries two starts with another metadata log, or with none. Then puts the right one back.
 fn refusal(dir: &Path, other: Option<&Path>) -> MetadataMismatch {
-    let (metadata, aside) = (dir.join("metadata"), dir.with_extension("aside"));
+    let metadata = dir.join("metadata");
+    let aside = dir.with_extension("aside");
     fs::rename(&metadata, &aside).expect("a metadata log");
     other.inspect(|other| copy(other, &metadata));
     let [first, second] = [(); 2].map(|()| match try_start(config(dir, 2)).err() {

@@ -140,12 +140,14 @@ fn responses_leave_in_the_order_of_the_requests_even_behind_a_long_poll() {
 fn a_connection_has_64_requests_in_flight_and_192_more_with_large_batches() {
     let dir = directory();
     let broker = start(dir.path(), 2);
-    let (mut client, mut other) = (KafkaClient::connect(&broker), KafkaClient::connect(&broker));
+    let mut client = KafkaClient::connect(&broker);
+    let mut other = KafkaClient::connect(&broker);
     // Consecutive topics are on different shards.
     let topics = [("small", 100, 64), ("large", 4096, 256), ("far", 4096, 256)];
     topics.iter().for_each(|(topic, ..)| other.create(topic));
     for (topic, bytes, in_flight) in topics {
-        let (quiet, batch) = (format!("{topic}-quiet"), batch(Codec::None, &[&"x".repeat(bytes)]));
+        let quiet = format!("{topic}-quiet");
+        let batch = batch(Codec::None, &[&"x".repeat(bytes)]);
         other.create(&quiet);
         // No response can leave before that of the long poll.
         client.send(11, &fetch_request(&quiet, 0, 0, 30_000));

@@ -308,7 +308,8 @@ fn topics_follow_the_cluster_defaults_before_and_after_a_restart() {
     let mut client = KafkaClient::connect(&broker);
     create(&mut client, "follows", &[]);
     create(&mut client, "differs", &[("retention.ms", "5000")]);
-    let (set, delete) = (config_operation::SET, config_operation::DELETE);
+    let set = config_operation::SET;
+    let delete = config_operation::DELETE;
     let all_brokers = (resource_type::BROKER, "");
     let unknown = [("log.dirs", set, Some("/tmp"))];
     assert_eq!(change_of(&mut client, all_brokers, &unknown, false), KafkaError::INVALID_CONFIG);
@@ -352,8 +353,10 @@ fn a_resource_gets_all_changes_or_none() {
     let broker = start(dir.path(), 1);
     let mut client = KafkaClient::connect(&broker);
     create(&mut client, "orders", &[("segment.bytes", "1048576")]);
-    let (set, append, subtract, delete) =
-        (config_operation::SET, config_operation::APPEND, config_operation::SUBTRACT, config_operation::DELETE);
+    let set = config_operation::SET;
+    let append = config_operation::APPEND;
+    let subtract = config_operation::SUBTRACT;
+    let delete = config_operation::DELETE;
     let refused: [(Changes<'_>, KafkaError); 9] = [
         (&[("max.message.bytes", set, Some("2000")), ("retention.ms", set, Some("-2"))], KafkaError::INVALID_CONFIG),
         (&[("max.message.bytes", set, Some("2000")), ("no.such.key", append, Some("1"))], KafkaError::INVALID_CONFIG),

@@ -179,7 +179,8 @@ fn topics_are_described_page_by_page() {
     let response = client.ask(0, &request);
     let found: DescribeTopicPartitionsResponse<'_> = response.decode();
     let errors: Vec<_> = found.topics.iter().map(|topic| topic.error_code).collect();
-    let (unknown, illegal) = (KafkaError::UNKNOWN_TOPIC_OR_PARTITION, KafkaError::INVALID_TOPIC_EXCEPTION);
+    let unknown = KafkaError::UNKNOWN_TOPIC_OR_PARTITION;
+    let illegal = KafkaError::INVALID_TOPIC_EXCEPTION;
     assert_eq!(errors, [KafkaError::NONE, illegal, unknown], "by name");
     for (topic_name, partition_index) in [("a", -1), ("b", 0)] {
         let cursor = Some(TopicPartitionsCursor { topic_name, partition_index });
@@ -206,7 +207,8 @@ fn the_configurable_resources_are_listed() {
             .map(|resource| (resource.resource_type, resource.resource_name.to_owned()));
         (response.error_code, resources.collect::<Vec<_>>())
     };
-    let (orders, node) = ((resource_type::TOPIC, "orders".to_owned()), (resource_type::BROKER, "0".to_owned()));
+    let orders = (resource_type::TOPIC, "orders".to_owned());
+    let node = (resource_type::BROKER, "0".to_owned());
     assert_eq!(list(0, &[]), (KafkaError::NONE, vec![]), "only telemetry, and there is none");
     assert_eq!(list(1, &[]), (KafkaError::NONE, vec![orders.clone(), node]));
     assert_eq!(list(1, &[resource_type::TOPIC, resource_type::GROUP]), (KafkaError::NONE, vec![orders]));

@@ -361,7 +361,8 @@ fn a_member_of_an_unknown_group_cannot_commit() {
 fn two_members_share_the_partitions_and_the_last_one_takes_over() {
     let dir = directory();
     let broker = start(dir.path(), 2);
-    let (mut one, mut two) = (KafkaClient::connect(&broker), KafkaClient::connect(&broker));
+    let mut one = KafkaClient::connect(&broker);
+    let mut two = KafkaClient::connect(&broker);
     find(&mut one, &["shared"]);
     let first = join_alone(&mut one, "shared");
     let given = join(&mut two, "shared", "");
@@ -569,7 +570,8 @@ fn the_broker_assigns_and_moves_partitions_and_a_restart_causes_no_rebalance() {
 
 /// Lets a second member join and wait for the first one, which does not rejoin.
 fn wait_for_the_first(broker: &RunningBroker) -> (KafkaClient, KafkaClient, JoinResult) {
-    let (mut one, mut two) = (KafkaClient::connect(broker), KafkaClient::connect(broker));
+    let mut one = KafkaClient::connect(broker);
+    let mut two = KafkaClient::connect(broker);
     find(&mut one, &["shared"]);
     let first = join_alone(&mut one, "shared");
     let given = join(&mut two, "shared", "");

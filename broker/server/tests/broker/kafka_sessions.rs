@@ -126,7 +126,8 @@ fn partitions_are_added_to_a_session_and_removed() {
 fn a_request_that_does_not_fit_the_session_is_refused_as_a_whole() {
     let dir = directory();
     let broker = broker_with(&dir, 1, &[("orders", 1)]);
-    let (mut client, mut other) = (KafkaClient::connect(&broker), KafkaClient::connect(&broker));
+    let mut client = KafkaClient::connect(&broker);
+    let mut other = KafkaClient::connect(&broker);
     client.produce("orders", 0, &batch(Codec::None, &["one"]));
     let partitions = [("orders", 0, 0)];
     let id = opened(&mut client, &partitions);
@@ -400,7 +401,8 @@ fn beside_a_large_frame(broker: &RunningBroker, poller: &mut KafkaClient, reques
 fn a_long_poll_holds_the_memory_of_its_frame_outside_of_a_session_only() {
     let dir = directory();
     let broker = broker_with(&dir, 1, &[("orders", 1), ("lines", 1)]);
-    let (mut poller, mut other) = (KafkaClient::connect(&broker), KafkaClient::connect(&broker));
+    let mut poller = KafkaClient::connect(&broker);
+    let mut other = KafkaClient::connect(&broker);
     let outside = fetch_request("orders", 0, 0, 0);
     let mut producer = beside_a_large_frame(&broker, &mut poller, outside);
     for _ in 0..20 {

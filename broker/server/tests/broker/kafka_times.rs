@@ -78,7 +78,8 @@ fn a_record_is_found_by_its_time_inside_a_dense_batch_of_every_codec() {
     let mut client = KafkaClient::connect(&broker);
     client.create("dense");
     for (number, codec) in (0..).zip(Codec::ALL) {
-        let (from, base) = (100_000 * (number + 1), 1000 * number);
+        let from = 100_000 * (number + 1);
+        let base = 1000 * number;
         assert_eq!(client.produce("dense", 0, &dense(codec, from)).base_offset, base);
         for step in [0, 1, 499, 777, 999] {
             let expected = if step > 500 { found(base + 500, from + 5000) } else { found(base + step, from + step) };

@@ -70,7 +70,9 @@ fn a_client_gets_the_addresses_of_its_listener() {
     let bound = |name: &str| {
         addresses.listeners.iter().find(|listener| listener.endpoint.listener == name).expect("a listener").bound
     };
-    let (kafka, external, plain) = (bound("kafka"), bound("external"), bound("plain"));
+    let kafka = bound("kafka");
+    let external = bound("external");
+    let plain = bound("plain");
     assert_eq!(Some(kafka), addresses.kafka);
     for (address, expected) in [
         (kafka, format!("broker.lan:{}", kafka.port())),

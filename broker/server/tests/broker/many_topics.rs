@@ -64,7 +64,8 @@ fn topics_of_one_request_share_a_log_entry_and_have_their_own_outcomes() {
 
     // One of these topics exists already. The others are created all the same.
     let some = ["new-1".to_owned(), names[0].clone(), "a/b".to_owned(), "new-2".to_owned()];
-    let (exists, invalid) = (KafkaError::TOPIC_ALREADY_EXISTS, KafkaError::INVALID_TOPIC_EXCEPTION);
+    let exists = KafkaError::TOPIC_ALREADY_EXISTS;
+    let invalid = KafkaError::INVALID_TOPIC_EXCEPTION;
     assert_eq!(create(&mut client, &some), [KafkaError::NONE, exists, invalid, KafkaError::NONE]);
     let made = epochs(&mut client);
     assert_eq!(made.len(), 102);

@@ -36,7 +36,8 @@ fn each_request_and_record_is_counted_once() {
     let (broker, admin) = start(directory.path());
     // The client connects to shard 0, which owns one of the two partitions. Batches for the other one go to shard 1.
     let mut client = Client::connect(broker.addresses().shards[0]);
-    let (orders, other) = (client.created("orders", 2, &[]), client.created("other", 1, &[]));
+    let orders = client.created("orders", 2, &[]);
+    let other = client.created("other", 1, &[]);
     let bytes = batch(&["one", "two"]).len() as f64;
     for partition in [0, 1, 0, 1] {
         client.produced(orders, partition, &["one", "two"]);

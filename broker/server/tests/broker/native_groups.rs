@@ -183,7 +183,8 @@ fn offsets_of_a_group_without_members_are_kept_changed_and_deleted() {
         for (number, address) in (0..12).zip(broker.addresses().shards.iter().cycle()) {
             let mut client = Client::connect(*address);
             let partitions = [(topic, 2, 7), (TopicId(9), 0, 1), (topic, 3, 1), (topic, 0, number)];
-            let (unknown_id, unknown) = (KafkaError::UNKNOWN_TOPIC_ID, KafkaError::UNKNOWN_TOPIC_OR_PARTITION);
+            let unknown_id = KafkaError::UNKNOWN_TOPIC_ID;
+            let unknown = KafkaError::UNKNOWN_TOPIC_OR_PARTITION;
             let expected = [KafkaError::NONE, unknown_id, unknown, KafkaError::NONE];
             assert_eq!(commit(&mut client, &format!("group-{number}"), NOBODY, &partitions), expected);
         }
@@ -216,8 +217,8 @@ fn offsets_of_a_group_without_members_are_kept_changed_and_deleted() {
 fn two_members_share_a_topic_and_a_partition_moves_only_after_its_release() {
     let dir = directory();
     let broker = start(dir.path(), 2);
-    let (mut one, mut two) =
-        (Client::connect(broker.addresses().shards[0]), Client::connect(broker.addresses().shards[1]));
+    let mut one = Client::connect(broker.addresses().shards[0]);
+    let mut two = Client::connect(broker.addresses().shards[1]);
     let topic = one.created("orders", 4, &[]);
     let first = heartbeat(&mut one, &joining("g", "a")).expect("it joins");
     assert_eq!(first.partitions, Some(vec![0, 1, 2, 3]));

@@ -291,7 +291,8 @@ fn a_reader_that_catches_up_from_disk_gets_small_responses_and_all_records() {
     let fetched = client.fetch(&fetch_one(topic, 0, 0, 0, 1)).partitions.remove(0);
     let bytes: usize = fetched.records.iter().map(Bytes::len).sum();
     assert!((60_000..=256 * 1024).contains(&bytes), "{bytes} bytes in one response");
-    let (mut at, mut responses) = (0, 0);
+    let mut at = 0;
+    let mut responses = 0;
     while at < count {
         let result = client.fetch(&fetch_one(topic, 0, at, 0, 1)).partitions.remove(0);
         let (last, _) = values(&result.records, at).pop().expect("records below the high watermark");
@@ -311,7 +312,8 @@ fn a_fetch_of_many_partitions_ends_early_if_the_background_budget_is_small() {
     };
     let broker = support::try_start(slow()).expect("the broker starts");
     let mut client = Client::connect(broker.addresses().native);
-    let (topic, value) = (client.created("old", 30, &[]), "x".repeat(100_000));
+    let topic = client.created("old", 30, &[]);
+    let value = "x".repeat(100_000);
     let mut request = fetch_one(topic, 0, 0, 0, 1);
     let first = request.partitions.remove(0);
     request.max_bytes = 8 << 20;

@@ -73,7 +73,8 @@ fn a_second_broker_on_the_data_directory_is_refused_until_the_first_is_gone() {
 
 #[test]
 fn a_port_in_use_and_a_journal_without_room_are_refused_and_leave_nothing_running() {
-    let (dir, other) = (directory(), directory());
+    let dir = directory();
+    let other = directory();
     let first = start(dir.path(), 1);
     let taken = BrokerConfig { native: first.addresses().native, ..config(other.path(), 1) };
     let refusal = try_start(taken).expect_err("the port is taken");
@@ -190,7 +191,8 @@ fn an_ended_shard_is_reported_to_clients_and_by_the_stop() {
         let owned = partitions.iter().find(|partition| partition.shard.0 == shard);
         owned.expect("each shard owns one").index.0
     };
-    let (alive, gone) = (of_shard(0), of_shard(1));
+    let alive = of_shard(0);
+    let gone = of_shard(1);
     broker.fail_shard(1);
     let mut produce = |partition: u32| client.produce(-1, &[(topic, partition, &batch(&["x"]))]).remove(0).error;
     // The shard may still handle some requests before it ends.

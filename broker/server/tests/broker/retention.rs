@@ -21,7 +21,9 @@ fn until(client: &mut Client, topic: &str, is_there: impl Fn(u64, u64, u64) -> b
     let began = Instant::now();
     loop {
         let partition = client.describe(topic).partitions.remove(0);
-        let (start, end, bytes) = (partition.log_start.0, partition.end_offset.0, partition.bytes);
+        let start = partition.log_start.0;
+        let end = partition.end_offset.0;
+        let bytes = partition.bytes;
         if is_there(start, end, bytes) {
             return (start, end, bytes);
         }

@@ -38,7 +38,8 @@ pub(crate) fn until<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
 impl Nodes {
     pub(crate) fn new(shards: [u16; 3]) -> Self {
         static NEXT_HOST: AtomicU8 = AtomicU8::new(2);
-        let (first, [.., high, low]) = (NEXT_HOST.fetch_add(3, Ordering::Relaxed), std::process::id().to_be_bytes());
+        let first = NEXT_HOST.fetch_add(3, Ordering::Relaxed);
+        let [.., high, low] = std::process::id().to_be_bytes();
         let address = |node: u8, port| SocketAddr::from(([127, high, low, first + node], port));
         let directory = support::directory();
         let configs = [0, 1, 2].map(|node: u8| {

@@ -294,7 +294,8 @@ fn a_small_request_cannot_grow_beyond_the_memory_for_requests() {
     let partitions: Vec<_> = (0..PARTITIONS).map(|partition| (topic, partition, batch.as_slice())).collect();
     let errors: Vec<_> = native.produce(-1, &partitions).iter().map(|result| result.error).collect();
     let count = |error: ErrorCode| errors.iter().filter(|got| **got == error).count();
-    let (stored, refused) = (count(ErrorCode::None), count(ErrorCode::Overloaded));
+    let stored = count(ErrorCode::None);
+    let refused = count(ErrorCode::Overloaded);
     assert!(stored > 0 && refused > PARTITIONS as usize / 2 && stored + refused == errors.len(), "{errors:?}");
     assert_eq!(native.produce(-1, &partitions[199..])[0].error, ErrorCode::None, "the memory is free again");
     broker.stop().expect("a clean stop");

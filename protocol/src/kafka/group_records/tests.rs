@@ -10,7 +10,8 @@ use crate::kafka::sample::Sampler;
 const ROUNDS: u64 = 200;
 
 fn encoded(record: &StoredGroupRecord<'_>) -> (Vec<u8>, Option<Vec<u8>>) {
-    let (mut key, mut value) = (Vec::new(), Vec::new());
+    let mut key = Vec::new();
+    let mut value = Vec::new();
     record.encode_key(&mut key).unwrap();
     let present = record.encode_value(&mut value).unwrap();
     (key, present.then_some(value))
@@ -23,7 +24,8 @@ fn text(bytes: &[u8]) -> String {
 /// Checks a record against its bytes in both directions. The bytes are hexadecimal digits with blanks between the
 /// fields.
 fn golden(record: &StoredGroupRecord<'_>, key: &str, value: &str) {
-    let (their_key, their_value) = (key.replace(' ', ""), value.replace(' ', ""));
+    let their_key = key.replace(' ', "");
+    let their_value = value.replace(' ', "");
     let (key, value) = encoded(record);
     assert_eq!((text(&key), text(value.as_deref().unwrap_or_default())), (their_key, their_value));
     assert_eq!(StoredGroupRecord::decode(&key, value.as_deref()), Ok(Some(record.clone())));

@@ -187,7 +187,8 @@ fn check_chain(first: &[u32_ule], second: &[u32_ule], start: u32) -> Result<u32,
     let mut before = start;
     let mut rising = true;
     for (a, b) in first.iter().zip(second) {
-        let (a, b) = (a.to_native(), b.to_native());
+        let a = a.to_native();
+        let b = b.to_native();
         rising &= (before <= a) & (a <= b);
         before = b;
     }

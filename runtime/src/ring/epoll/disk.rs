@@ -68,7 +68,8 @@ impl Disk {
         pool.shared.lock().submitted.push_back(op);
         pool.shared.changed.notify_one();
         if pool.threads.len() < pool.in_flight.min(THREADS_MAX) {
-            let (shared, event) = (Arc::clone(&pool.shared), Arc::clone(&self.event));
+            let shared = Arc::clone(&pool.shared);
+            let event = Arc::clone(&self.event);
             let builder = thread::Builder::new().name(format!("disk-{}", self.shard)).stack_size(STACK_BYTES);
             pool.threads.extend(builder.spawn(move || while shared.run_next(&event) {}));
         }

@@ -123,7 +123,8 @@ fn only_ranges_that_overlap_the_requested_bytes_are_returned() {
 #[test]
 fn stored_bytes_verify_only_unchanged_whole_and_in_their_place() {
     let map = sample();
-    let (first, last) = (map.slots()[0], map.slots()[2]);
+    let first = map.slots()[0];
+    let last = map.slots()[2];
     let bytes = stored(0, 4096);
     map.verify(&first, &bytes).unwrap();
     map.verify(&last, &stored(69632, 8192)).unwrap();
@@ -144,7 +145,8 @@ fn stored_bytes_verify_only_unchanged_whole_and_in_their_place() {
 
 #[test]
 fn a_damaged_side_file_keeps_every_slot_but_the_damaged_one() {
-    let (sound, valid_bytes) = (sample(), 77824);
+    let sound = sample();
+    let valid_bytes = 77824;
     for_every_flipped_bit(&sound.to_bytes(), |at, bytes| {
         let (map, problem) = CheckMap::salvage(SEGMENT, bytes, valid_bytes).expect("a version that is known");
         assert!(problem.is_some() && map.covered_bytes() == valid_bytes, "byte {at}");

@@ -208,7 +208,8 @@ impl EntryBytes {
         FormatError::equal("reserved bytes of journal entry", 0u8, self.reserved.get())?;
         let kind = EntryKind::from_byte(self.kind)?;
         if kind.carries_batches() {
-            let (base, end) = (self.base_offset.get(), self.end_offset.get());
+            let base = self.base_offset.get();
+            let end = self.end_offset.get();
             FormatError::at_least("end offset of journal entry (at least)", base, end)?;
         }
         Ok(EntryHeader {

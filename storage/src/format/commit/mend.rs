@@ -31,7 +31,8 @@ pub struct RepairedCommit {
 /// one exists. Ignores bytes after the commit. Returns `None` if the damage is more than one flipped bit.
 pub fn mend(bytes: &[u8], checksum: Option<u32>) -> Option<RepairedCommit> {
     let field = |at: usize| Some(u32::from_le_bytes(*bytes.get(at..)?.first_chunk()?));
-    let (length, stored) = (field(LENGTH_AT)?, field(CHECKSUM_AT)?);
+    let length = field(LENGTH_AT)?;
+    let stored = field(CHECKSUM_AT)?;
     let checksum = checksum.unwrap_or(stored);
     // If the length is damaged, the checksum may cover another number of bytes, or the length may be invalid. So each
     // bit of the length is tried first.

@@ -105,7 +105,8 @@ impl ReplayedSets {
 /// Returns the body of the entry that a replicated direct write refers to; `None` if its blocks are damaged or missing.
 async fn read_body(fs: &Fs, data_dir: &Path, reference: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
     let Ok(reference) = ReplicatedDirectWriteRef::decode(reference) else { return Ok(None) };
-    let (location, path) = (reference.location, segment_path(data_dir, reference.location.segment(), "segment"));
+    let location = reference.location;
+    let path = segment_path(data_dir, reference.location.segment(), "segment");
     let file = match fs.open(&path, OpenMode::ReadWrite).await {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         opened => opened.during("open segment", &path)?,

@@ -81,7 +81,8 @@ fn a_drop_also_removes_a_carry_before_it_in_the_same_commit() {
     let last_drops = BTreeMap::from([(PARTITION, SEQUENCE)]);
     let outcome = run_sim(1, SimDisk::new(1), |shard| async move {
         let assigned = AssignedIds { next: PartitionId(2) };
-        let (data_dir, store) = (Path::new("/data"), StoreConfig::default());
+        let data_dir = Path::new("/data");
+        let store = StoreConfig::default();
         let mut replay = Replay::new(&shard, data_dir, &store, &checkpoint(), &live, assigned, &last_drops)?;
         let commit = CommitRef::new(0, 0, &parse_commit(&bytes).expect("whole"));
         replay.apply_commit(&bytes, &commit, Path::new("/data/journal")).await.expect("applied");

@@ -77,7 +77,8 @@ impl Partition {
     /// reference to them.
     pub(crate) fn note_direct_write(&mut self, direct: Range<u64>, now: Instant) -> DirectWriteRef {
         assert!(direct.start >= self.durable, "a direct write precedes its commit");
-        let (from, to) = (align_down(direct.start), align_down(direct.end));
+        let from = align_down(direct.start);
+        let to = align_down(direct.end);
         self.note_written_ahead(from..to, now);
         let header = |batch: &BatchRef| {
             let mut bytes = [0; BATCH_HEADER_BYTES];

@@ -62,7 +62,8 @@ pub(crate) struct Tail {
 
 impl Tail {
     pub(super) fn new(ledger: Arc<ChunkLedger>) -> Self {
-        let (chunks, batches) = (VecDeque::new(), VecDeque::new());
+        let chunks = VecDeque::new();
+        let batches = VecDeque::new();
         Self { chunks, ledger, bytes: 0, chunk_bytes_max: CHUNK_BYTES_MAX, batches }
     }
 
@@ -206,7 +207,9 @@ impl Tail {
 /// Does the same as [`VecDeque::partition_point`], with steps that double from the back. Most searches end among the
 /// newest items, which are still in the core's cache.
 fn partition_point_from_back<T>(items: &VecDeque<T>, is_before: impl Fn(&T) -> bool) -> usize {
-    let (mut low, mut high, mut step) = (0, items.len(), 1_usize);
+    let mut low = 0;
+    let mut high = items.len();
+    let mut step = 1_usize;
     while low < high {
         let at = high.saturating_sub(step).max(low.midpoint(high));
         if is_before(&items[at]) {

@@ -208,8 +208,10 @@ fn the_verdicts_on_any_schedule_equal_those_of_a_model_that_remembers_every_batc
     for seed in seeds() {
         let _seed = SeedOnPanic(seed);
         let mut rng = SmallRng::seed_from_u64(seed);
-        let (mut model, mut state, mut settled, mut now_ms) =
-            (Model::default(), ProducerState::default(), Offset(0), 0);
+        let mut model = Model::default();
+        let mut state = ProducerState::default();
+        let mut settled = Offset(0);
+        let mut now_ms = 0;
         let mut last = Offset::ZERO;
         for step in 1..300u64 {
             now_ms += [0, 1, 20, 1000][rng.random_range(0..4) * usize::from(rng.random_ratio(1, 3))];

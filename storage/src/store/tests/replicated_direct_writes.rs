@@ -18,7 +18,8 @@ fn config() -> StoreConfig {
 fn entry(offset: u64, term: u64) -> LogEntry {
     let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
     builder.push(1, None, Some(&vec![(offset + 100 * (term - 1)) as u8; 600_000]), &[]);
-    let (batch, mut body) = (builder.build().expect("a batch"), Vec::new());
+    let batch = builder.build().expect("a batch");
+    let mut body = Vec::new();
     let header = parse_header(&batch).expect("own");
     let header = BatchHeader { base_offset: Offset(offset), leader_epoch: LeaderEpoch(term as u32), ..header };
     write_batch(ID, &header, &batch, &mut body);
@@ -71,7 +72,8 @@ async fn leave_two_direct_writes(store: &Store) {
 fn recovered_set(disk: &SimDisk) -> StoredSet {
     let outcome = run_sim(2, disk.clone(), async |shard| {
         let committed = Some(CommittedStart { incarnation: Incarnation(1), shards: 1 });
-        let (live, assigned) = ([(ID, PartitionConfig::default())].into(), AssignedIds { next: PartitionId(1) });
+        let live = [(ID, PartitionConfig::default())].into();
+        let assigned = AssignedIds { next: PartitionId(1) };
         crate::recover(&shard, Path::new("/data"), &config(), committed, &live, assigned).await.expect("recovered").sets
     });
     let SimOutcome::Done(mut sets) = outcome else { panic!("recovery did not end") };
@@ -178,7 +180,9 @@ fn an_entry_is_not_written_to_the_place_of_another_partition_that_has_taken_its_
         apply(store, 2, 1).await;
         write_state(store, 3).await.await.expect("durable");
         // The stale entry 4 has an offset that its partition has already. The new entry 4 has the same size and epoch.
-        let (stale, first, mut body) = (entry(2, 1), entry(0, 1), Vec::new());
+        let stale = entry(2, 1);
+        let first = entry(0, 1);
+        let mut body = Vec::new();
         let Some(Ok((_, Operation::Batch { header, bytes, position }))) = operations(first.body.bytes()).next() else {
             panic!()
         };

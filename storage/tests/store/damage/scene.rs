@@ -130,7 +130,8 @@ impl Appender {
             *sequence += 1;
             permitted.push((PartitionId(*id), self.store.reserve(batch.len()).await.expect("reserved"), batch));
         }
-        let (mut placed, mut acks) = (Vec::new(), Vec::new());
+        let mut placed = Vec::new();
+        let mut acks = Vec::new();
         for (id, reservation, batch) in permitted {
             let header = parse_header(&batch).expect("own batch");
             let appended = self.store.append(reservation, id, LeaderEpoch(1), &header, &batch).expect("appended");
@@ -149,7 +150,8 @@ pub(crate) fn scene(history: History, last_batches: &[(u64, usize)]) -> Scene {
     let disk = SimDisk::new(1);
     let run_disk = disk.clone();
     let outcome = run_sim(1, disk.clone(), |shard| async move {
-        let (incarnation, index) = (Incarnation(1), ShardIndex(0));
+        let incarnation = Incarnation(1);
+        let index = ShardIndex(0);
         let store = Store::create(&shard, Path::new(DATA), index, incarnation, 0x5eed_1234_5678, config(), Vec::new());
         let store = store.await.expect("created");
         store.begin();
@@ -187,7 +189,8 @@ pub(crate) fn scene(history: History, last_batches: &[(u64, usize)]) -> Scene {
 fn last_commit(before: &SimDisk, after: &SimDisk) -> (PathBuf, Range<usize>) {
     let mut found = None;
     for path in files(after).into_iter().filter(|path| path.extension().is_some_and(|kind| kind == "journal")) {
-        let (old, new) = (before.read_file(&path).unwrap_or_default(), after.read_file(&path).expect("there"));
+        let old = before.read_file(&path).unwrap_or_default();
+        let new = after.read_file(&path).expect("there");
         let Some(block) = new.chunks(BLOCK).zip(old.chunks(BLOCK)).position(|(new, old)| new != old) else { continue };
         let commit = parse_commit(&new[block * BLOCK..]).expect("whole");
         assert!(found.is_none(), "one commit is the last");
@@ -235,7 +238,8 @@ pub(crate) async fn open(shard: &Shard) -> Result<(Store, RecoveryReport), Stora
 pub(crate) async fn read_all(store: &Store) -> Result<Outcome, StorageError> {
     let mut outcome = Outcome { partitions: BTreeMap::new(), cut: Vec::new(), mended: Vec::new(), refused: Vec::new() };
     for id in live().into_keys() {
-        let (log_start, end) = (store.log_start(id)?, store.durable_end(id)?);
+        let log_start = store.log_start(id)?;
+        let end = store.durable_end(id)?;
         let mut producers = store.producers(id)?;
         producers.producers.iter_mut().for_each(|(_, producer)| producer.last_used_ms = 0);
         let mut bytes = Vec::new();

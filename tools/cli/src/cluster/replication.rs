@@ -69,11 +69,13 @@ impl Replication {
 
     /// Returns the health of the cluster in one line.
     pub(super) fn summary(&self) -> String {
-        let (up, all) = (self.nodes.iter().filter(|node| node.live).count(), self.nodes.len());
+        let up = self.nodes.iter().filter(|node| node.live).count();
+        let all = self.nodes.len();
         if self.is_whole() {
             return format!("{up} of {all} nodes are up, and all replicas are in sync");
         }
-        let (under, leaderless) = (self.under_replicated_partitions, self.leaderless_partitions);
+        let under = self.under_replicated_partitions;
+        let leaderless = self.leaderless_partitions;
         let metadata = if self.metadata_leader().is_none() { "; the metadata has no leader" } else { "" };
         format!("{up} of {all} nodes are up; partitions: {under} under-replicated, {leaderless} leaderless{metadata}")
     }

@@ -48,8 +48,9 @@ pub(crate) fn run(args: &TryArgs, json: bool) -> Result<()> {
     let ports = nodes.iter().map(|node| Http::new(&node.address(Port::Admin))).collect();
     let mut trial = Trial { args, directory, nodes, ports, is_founded: false };
     block_on(async {
-        let (mut interrupt, mut terminate, mut hangup) =
-            (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?, signal(SignalKind::hangup())?);
+        let mut interrupt = signal(SignalKind::interrupt())?;
+        let mut terminate = signal(SignalKind::terminate())?;
+        let mut hangup = signal(SignalKind::hangup())?;
         let outcome = tokio::select! {
             outcome = trial.watch(json) => outcome,
             _ = interrupt.recv() => Ok(()),
@@ -106,7 +107,8 @@ impl Trial<'_> {
         self.is_founded = true;
         self.create_topic().await?;
         self.until_whole().await?;
-        let (begun, mut shown) = (Instant::now(), None);
+        let begun = Instant::now();
+        let mut shown = None;
         loop {
             self.keep_running()?;
             if let Some(report) = self.report().await.filter(|report| shown.as_ref() != Some(report)) {
@@ -191,7 +193,8 @@ impl Trial<'_> {
     }
 
     fn hints(&self, Report { kafka, native, nodes, .. }: &Report) -> String {
-        let (admin, seconds) = (&nodes[0].admin, self.args.restart_seconds);
+        let admin = &nodes[0].admin;
+        let seconds = self.args.restart_seconds;
         let kill = nodes[1].pid.map_or_else(|| "PID".to_owned(), |pid| pid.to_string());
         let data = if self.args.data_dir.is_some() { "keeps" } else { "deletes" };
         format!(

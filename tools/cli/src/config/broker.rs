@@ -25,7 +25,8 @@ impl EffectiveSettings {
         self.set_number("shards", &mut config.shards);
         config.cpus = self.cores("cpus");
         // `auto` depends on the number of shards, which is set above.
-        let (memory, journal) = (self.number("memory.bytes.max"), self.number("journal.bytes.max"));
+        let memory = self.number("memory.bytes.max");
+        let journal = self.number("journal.bytes.max");
         config.memory_bytes_max = memory.unwrap_or_else(|| BrokerConfig::memory_bytes_auto(config.shards));
         config.journal_bytes_max = journal.unwrap_or_else(|| BrokerConfig::journal_bytes_auto(config.shards));
         config.background_bytes_per_second_max = self.number("background.bytes.per.second.max");
@@ -60,7 +61,8 @@ impl EffectiveSettings {
     /// Sets the id of the node and its way to the others. `config` has the native address already.
     fn set_cluster(&self, config: &mut BrokerConfig) -> Result<()> {
         self.set_number("node.id", &mut config.node.0);
-        let (cluster, Value { text, source }) = (&mut config.cluster, self.value("join"));
+        let cluster = &mut config.cluster;
+        let Value { text, source } = self.value("join");
         cluster.join = addresses::peers(text).expect("checked when it was read");
         if !cluster.join.is_empty() && self.value("node.id").source == DEFAULT {
             bail!(
@@ -141,7 +143,8 @@ impl EffectiveSettings {
         config: &BrokerConfig,
     ) -> Result<(SocketAddr, Vec<ListenerConfig>)> {
         let Value { text, source } = self.value(key);
-        let (mut first, mut more) = (None, Vec::new());
+        let mut first = None;
+        let mut more = Vec::new();
         for (name, address) in addresses::named(text) {
             let bind = self.resolve(key, address)?;
             match name {
@@ -211,7 +214,8 @@ mod tests {
             (config.kafka.expect("a listener").to_string(), config.native.to_string())
         };
         let of = |kafka: &str, native: &str| (kafka.to_owned(), native.to_owned());
-        let (here, everywhere) = (of("127.0.0.1:9092", "127.0.0.1:9192"), of("0.0.0.0:9092", "0.0.0.0:9192"));
+        let here = of("127.0.0.1:9092", "127.0.0.1:9192");
+        let everywhere = of("0.0.0.0:9092", "0.0.0.0:9192");
         assert_eq!(bound(&[]), here);
         assert_eq!(bound(&[("advertise", "localhost:19092")]), here);
         assert_eq!(bound(&[("advertise", "broker.example")]), everywhere);
@@ -285,7 +289,8 @@ mod tests {
 
     #[test]
     fn defaults_are_those_of_the_broker() {
-        let (config, plain) = (load(&[]).broker_config().expect("possible"), BrokerConfig::new("./ouzel-data"));
+        let config = load(&[]).broker_config().expect("possible");
+        let plain = BrokerConfig::new("./ouzel-data");
         assert_eq!(config.shards, plain.shards);
         assert_eq!(config.groups, plain.groups);
         assert_eq!(

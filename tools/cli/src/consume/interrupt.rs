@@ -27,7 +27,8 @@ impl Interrupt {
             terminate: signal(SignalKind::terminate())?,
             hangup: (!is_ignored(SignalKind::hangup())).then(|| signal(SignalKind::hangup())).transpose()?,
         };
-        let ((tell, signalled), (printed, is_printed)) = (watch::channel(false), oneshot::channel());
+        let (tell, signalled) = watch::channel(false);
+        let (printed, is_printed) = oneshot::channel();
         tokio::spawn(async move {
             let first = signals.next().await;
             tell.send_replace(true);

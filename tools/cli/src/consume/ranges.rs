@@ -36,9 +36,11 @@ impl<'a> Ranges<'a> {
         selection: &'a Selection,
         topics: Topics,
     ) -> Result<Ranges<'a>> {
-        let (admin, consumer) = (client.admin(), client.consumer(ConsumerConfig::default())?);
+        let admin = client.admin();
+        let consumer = client.consumer(ConsumerConfig::default())?;
         let stop = args.stop().filter(|stop| args.last.is_some() || !is_ahead(*stop));
-        let (is_bounded, searched) = (stop.is_some(), Instant::now());
+        let is_bounded = stop.is_some();
+        let searched = Instant::now();
         let mut ranges = Ranges { args, selection, admin, consumer, topics, is_bounded, searched };
         let logs = ranges.logs().await?;
         if let Position::Offset(offset) = args.start() {

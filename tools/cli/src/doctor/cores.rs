@@ -84,7 +84,8 @@ fn quota() -> Option<f64> {
 /// Parses `cpu.max`: time and period in microseconds. Returns `None` for `max`.
 fn parse_quota(text: &str) -> Option<f64> {
     let (time, period) = text.trim().split_once(' ')?;
-    let (time, period): (f64, f64) = (time.parse().ok()?, period.parse().ok()?);
+    let time: f64 = time.parse().ok()?;
+    let period: f64 = period.parse().ok()?;
     (period > 0.0).then_some(time / period)
 }
 

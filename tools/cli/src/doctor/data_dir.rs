@@ -62,7 +62,8 @@ impl DataDir {
     /// Reports whether the data directory can be used.
     pub(super) fn look(&self) -> Option<Finding> {
         let check = "data directory";
-        let (shown, measured) = (self.data_dir.display(), self.measured.display());
+        let shown = self.data_dir.display();
+        let measured = self.measured.display();
         match &self.path_error {
             Some(PathError::NotADirectory(path)) => {
                 let seen = format!("{} is not a directory", path.display());

@@ -36,9 +36,12 @@ impl Mount {
     fn parse(line: &str) -> Option<Self> {
         let (front, back) = line.split_once(" - ")?;
         let mut front = front.split(' ').skip(4);
-        let (point, of_mount) = (front.next()?, front.next()?);
+        let point = front.next()?;
+        let of_mount = front.next()?;
         let mut back = back.split(' ');
-        let (kind, source, of_file_system) = (back.next()?, back.next()?, back.next().unwrap_or(""));
+        let kind = back.next()?;
+        let source = back.next()?;
+        let of_file_system = back.next().unwrap_or("");
         let options = of_mount.split(',').chain(of_file_system.split(',')).map(str::to_owned).collect();
         Some(Self { point: unescape(point).into(), kind: kind.to_owned(), source: unescape(source), options })
     }
@@ -92,7 +95,8 @@ fn missing(fstab: &str, mountinfo: &str, dir: &Path) -> Option<PathBuf> {
 /// Checks the file system that holds `data_dir`.
 pub(super) fn look(mount: &Mount, data_dir: &Path) -> Finding {
     let check = "file system";
-    let (point, kind) = (mount.point.display(), &mount.kind);
+    let point = mount.point.display();
+    let kind = &mount.kind;
     let seen = format!("{kind} on {} at {point}", mount.source);
     if mount.is_read_only() {
         let point = shell_word(&point.to_string());

@@ -23,7 +23,8 @@ pub(super) fn free_bytes(dir: &Path) -> Option<u64> {
 
 pub(super) fn look(dir: &DataDir, config: &BrokerConfig) -> Option<Finding> {
     let stat = statvfs(&dir.measured).ok()?;
-    let (free, all) = (stat.f_bavail.saturating_mul(stat.f_frsize), stat.f_blocks.saturating_mul(stat.f_frsize));
+    let free = stat.f_bavail.saturating_mul(stat.f_frsize);
+    let all = stat.f_blocks.saturating_mul(stat.f_frsize);
     // Virtual file systems, such as `/proc`, have no size.
     if all == 0 {
         return None;

@@ -232,7 +232,8 @@ fn verify_segments(
             partition.segments.iter().rposition(|segment| segment.base_offset <= summary.log_start).unwrap_or(0);
         let directory = path.join("partitions").join(format!("{:016x}", partition.partition.0));
         for known in partition.segments.iter().skip(first) {
-            let (partition, generation) = (partition.partition, known.generation);
+            let partition = partition.partition;
+            let generation = known.generation;
             let id = SegmentId { partition, base: known.base_offset, generation };
             let file = directory.join(format!("{}.segment", id.file_stem()));
             if known.bytes > 0 && !file.exists() {
@@ -254,7 +255,8 @@ fn verify_direct_writes(
 ) -> Result<()> {
     let known = journal.checkpoint.iter().flat_map(|checkpoint| &checkpoint.partitions);
     let covered: BTreeMap<_, _> = known.map(|known| (known.partition, known.end_offset)).collect();
-    let (mut payload, mut of_sets) = (Vec::new(), BTreeMap::new());
+    let mut payload = Vec::new();
+    let mut of_sets = BTreeMap::new();
     for (entry, fragment) in journal.commits.values().flat_map(|commit| &commit.direct_writes) {
         if entry.first_fragment {
             payload.clear();

@@ -56,7 +56,8 @@ impl Section {
         numbers: impl IntoIterator<Item = usize>,
         rows: impl IntoIterator<Item = Vec<String>>,
     ) -> Section {
-        let (numbers, rows) = (numbers.into_iter().collect(), rows.into_iter().collect());
+        let numbers = numbers.into_iter().collect();
+        let rows = rows.into_iter().collect();
         Section { title: title.into(), header, numbers, rows }
     }
 

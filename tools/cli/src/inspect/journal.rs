@@ -99,7 +99,8 @@ fn walk(
     broken: &mut Vec<DamagedCommit>,
 ) -> Result<()> {
     let mut window = Window::open(path, u64::MAX)?;
-    let (mut position, mut wanted) = (0, BLOCK);
+    let mut position = 0;
+    let mut wanted = BLOCK;
     while position < window.end() {
         let bytes = window.get(position, wanted).with_context(|| format!("cannot read {}", path.display()))?;
         let at_hand = bytes.len();
@@ -286,7 +287,8 @@ pub(super) fn inspect_file(path: &Path, verify: bool) -> Result<Inspection> {
 pub(super) fn inspect_checkpoint(path: &Path) -> Result<Inspection> {
     let bytes = read_file(path, CHECKPOINT_BYTES_MAX)?;
     let mut findings = Findings::default();
-    let (mut rows, mut json) = (Vec::new(), json!({}));
+    let mut rows = Vec::new();
+    let mut json = json!({});
     let mut title = format!("{}: no checkpoint", path.display());
     match Checkpoint::decode(&bytes) {
         Ok(checkpoint) => {

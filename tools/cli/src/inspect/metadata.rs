@@ -43,7 +43,8 @@ pub(super) fn read(directory: &Path) -> Result<Log> {
     let mut last = Log::default();
     for generation in generations.iter().rev() {
         let path = directory.join(format!("{generation:016x}.log"));
-        let (mut log, copy_path) = (read_file(&path)?, path.with_extension("copy"));
+        let mut log = read_file(&path)?;
+        let copy_path = path.with_extension("copy");
         if copy_path.exists() {
             let mut copy = read_file(&copy_path)?;
             if !log.findings.damage.is_empty() && copy.findings.damage.is_empty() {
@@ -67,7 +68,8 @@ pub(super) fn read(directory: &Path) -> Result<Log> {
 fn read_file(path: &Path) -> Result<Log> {
     let mut log = Log::default();
     let mut window = Window::open(path, u64::MAX)?;
-    let (mut position, mut wanted) = (0, BLOCK);
+    let mut position = 0;
+    let mut wanted = BLOCK;
     let mut previous: Option<u32> = None;
     let mut broken: Option<(u64, String)> = None;
     let mut durable = 0;

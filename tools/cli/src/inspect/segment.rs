@@ -108,7 +108,8 @@ fn covered_bytes(id: SegmentId, bytes: &[u8]) -> u64 {
 /// Returns the number of slots, without the header, for the first `covered` bytes. Trusts the length fields of the
 /// slots.
 fn covered_slots(bytes: &[u8], covered: u64) -> usize {
-    let (mut slots, mut sum) = (0, 0);
+    let mut slots = 0;
+    let mut sum = 0;
     while sum < covered {
         let Some(length) = slot_length(bytes, slots) else { break };
         sum += length;

@@ -59,7 +59,8 @@ const NUMBERS: [(&str, &str); 4] = [
 
 /// Returns the problem, a hint if there is one, and the command that shows the help.
 pub(super) fn line(error: &Error, words: &[OsString]) -> String {
-    let (command, text) = (command_of(words), error.to_string());
+    let command = command_of(words);
+    let text = error.to_string();
     let lines =
         text.lines().take_while(|line| !line.starts_with("Usage:") && !line.starts_with("For more information"));
     let (tips, problem): (Vec<&str>, Vec<&str>) =
@@ -73,7 +74,8 @@ pub(super) fn line(error: &Error, words: &[OsString]) -> String {
 /// Returns the command that the words name, from the name of the binary on.
 fn command_of(words: &[OsString]) -> String {
     let root = Cli::command();
-    let (mut command, mut names) = (&root, vec![root.get_name()]);
+    let mut command = &root;
+    let mut names = vec![root.get_name()];
     for word in words {
         if let Some(below) = command.find_subcommand(word) {
             command = below;

@@ -35,8 +35,9 @@ pub(super) fn run(address: &str, interval: Duration) -> Result<()> {
 }
 
 async fn follow(screen: &mut Screen, mut view: View, interval: Duration) -> Result<()> {
-    let (mut interrupt, mut terminate, mut hang_up) =
-        (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?, signal(SignalKind::hangup())?);
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut hang_up = signal(SignalKind::hangup())?;
     let (wants_connections, wanted) = watch::channel(false);
     let mut updates = ask(Sampler::new(&view.address), interval, wanted);
     let mut keys = read_keys()?;

@@ -124,7 +124,8 @@ fn between(before: &[(f64, f64)], now: &[(f64, f64)]) -> Vec<(f64, f64)> {
 fn quantile(buckets: &[(f64, f64)], share: f64) -> Option<f64> {
     let (_, all) = *buckets.last()?;
     let wanted = all * share;
-    let (mut lower, mut below) = (0.0, 0.0);
+    let mut lower = 0.0;
+    let mut below = 0.0;
     for (bound, count) in buckets.iter().copied().filter(|_| all > 0.0) {
         if count >= wanted {
             let is_last = bound.is_infinite() || count == below;
@@ -197,7 +198,8 @@ mod tests {
         assert_eq!(quantile(&[(0.1, 1.0), (0.2, 1.0), (all, 100.0)], 0.99), Some(0.2));
         assert_eq!(quantile(&[(0.1, 0.0), (all, 0.0)], 0.99), None);
         assert_eq!(quantile(&[], 0.99), None);
-        let (before, now) = ([(0.1, 9.0), (all, 10.0)], [(0.1, 9.0), (0.2, 12.0), (all, 14.0)]);
+        let before = [(0.1, 9.0), (all, 10.0)];
+        let now = [(0.1, 9.0), (0.2, 12.0), (all, 14.0)];
         assert_eq!(between(&before, &now), [(0.1, 0.0), (0.2, 12.0), (all, 4.0)]);
         assert_eq!(between(&[], &now), now);
     }

@@ -162,8 +162,10 @@ fn with_cpu(mut shards: Vec<Shard>, metrics: &Metrics) -> Vec<Shard> {
 
 fn with_traffic(listed: Topics, metrics: &Metrics) -> BTreeMap<String, Topic> {
     let of = |metric| metrics.by(metric, "topic");
-    let (bytes_in, bytes_out) = (of("ouzel_topic_bytes_in_total"), of("ouzel_topic_bytes_out_total"));
-    let (records_in, stored_bytes) = (of("ouzel_topic_records_in_total"), of("ouzel_topic_stored_bytes"));
+    let bytes_in = of("ouzel_topic_bytes_in_total");
+    let bytes_out = of("ouzel_topic_bytes_out_total");
+    let records_in = of("ouzel_topic_records_in_total");
+    let stored_bytes = of("ouzel_topic_stored_bytes");
     let with_traffic = |ListedTopic { topic, partitions }| {
         let at = |values: &BTreeMap<&str, f64>| values.get(topic.as_str()).copied();
         let seen = Topic {

@@ -137,7 +137,8 @@ fn help_and_pause_are_visible() {
 fn without_colours_letters_are_bold_and_reversed_only() {
     let mut view = view();
     view.picture.as_mut().expect("a picture").notes.push("something".to_string());
-    let (plain, coloured) = (drawn(&mut view, 80, 24, Styles::new(false)), drawn(&mut view, 80, 24, Styles::new(true)));
+    let plain = drawn(&mut view, 80, 24, Styles::new(false));
+    let coloured = drawn(&mut view, 80, 24, Styles::new(true));
     let is_coloured =
         |buffer: &Buffer| buffer.content().iter().any(|cell| cell.fg != Color::Reset || cell.bg != Color::Reset);
     assert!(!is_coloured(&plain) && is_coloured(&coloured));

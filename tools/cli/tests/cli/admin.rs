@@ -45,7 +45,8 @@ fn the_json_of_the_admin_port_equals_that_of_the_commands() {
     let printed = broker.json(&["group", "list"])["groups"][0].clone();
     let fields = printed.as_object().expect("a group");
     assert!(fields.iter().all(|(field, value)| listed.get(field) == Some(value)), "{listed} has not all of {printed}");
-    let (cluster, status) = (json(&broker, "/api/v1/cluster"), broker.json(&["cluster", "status"]));
+    let cluster = json(&broker, "/api/v1/cluster");
+    let status = broker.json(&["cluster", "status"]);
     assert_eq!(cluster["cluster_id"], status["cluster_id"]);
 
     let settings = ["--shards", "2", "--native", "127.0.0.1:0", "--kafka", "127.0.0.1:0", "--admin", "127.0.0.1:0"];

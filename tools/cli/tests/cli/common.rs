@@ -125,7 +125,8 @@ impl Broker {
         stdout.read_line(&mut ready).expect("a ready line");
         let address =
             |prefix| ready.split(' ').find_map(|word| word.strip_prefix(prefix)).expect("an address").to_string();
-        let (native, admin) = (address("native="), address("admin="));
+        let native = address("native=");
+        let admin = address("admin=");
         let stdin = child.stdin.take();
         Broker { child, stdin, data_dir: data_dir.to_path_buf(), ready: ready.trim_end().to_string(), native, admin }
     }

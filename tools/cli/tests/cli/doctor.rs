@@ -57,7 +57,8 @@ fn a_directory_that_a_broker_uses_can_be_examined() {
 
 #[test]
 fn a_broker_on_epoll_keeps_records_over_a_kill_and_the_doctor_warns_of_epoll() {
-    let (root, epoll) = (directory(), ["--executor", "epoll"]);
+    let root = directory();
+    let epoll = ["--executor", "epoll"];
     let words = [epoll, ["--shards", "2"]].concat();
     let broker = Broker::start(root.path(), &words);
     broker.stdout(&["topic", "create", "orders"]);

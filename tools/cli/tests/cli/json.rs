@@ -50,8 +50,10 @@ fn runs(broker: &Broker, data_dir: &str, scratch: &str) -> Vec<(&'static str, Ve
 
 #[test]
 fn every_command_takes_json_and_prints_objects() {
-    let (directory, scratch) = (directory(), directory());
-    let (data_dir, scratch) = (directory.path().to_str().expect("text"), scratch.path().join("place"));
+    let scratch = directory();
+    let directory = directory();
+    let data_dir = directory.path().to_str().expect("text");
+    let scratch = scratch.path().join("place");
     std::fs::create_dir(&scratch).expect("made");
     let scratch = scratch.to_str().expect("text");
     let broker = Broker::start(directory.path(), &["--shards", "1"]);

@@ -29,7 +29,8 @@ impl Proxy {
         let port = listener.local_addr().expect("bound").port();
         let target = Arc::new(Mutex::new(target.to_owned()));
         let responses = Arc::new(AtomicU32::new(0));
-        let (to, counter) = (Arc::clone(&target), Arc::clone(&responses));
+        let to = Arc::clone(&target);
+        let counter = Arc::clone(&responses);
         // The thread ends with the process, as the threads of its connections do.
         std::thread::spawn(move || {
             for client in listener.incoming().flatten() {
@@ -38,7 +39,8 @@ impl Proxy {
                 let Ok(broker) = TcpStream::connect(address) else { continue };
                 client.set_nodelay(true).expect("a socket");
                 broker.set_nodelay(true).expect("a socket");
-                let (mut from_client, mut to_broker) = (clone(&client), clone(&broker));
+                let mut from_client = clone(&client);
+                let mut to_broker = clone(&broker);
                 std::thread::spawn(move || {
                     let _ = std::io::copy(&mut from_client, &mut to_broker);
                     let _ = to_broker.shutdown(Shutdown::Both);

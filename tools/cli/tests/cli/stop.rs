@@ -156,7 +156,8 @@ fn topic_id(native: &str) -> TopicId {
 /// Returns a connection that requests more than its socket can hold, and reads only the beginning of the responses.
 fn reads_nothing(native: &str, topic_id: TopicId) -> TcpStream {
     let mut stream = TcpStream::connect(native).expect("the broker accepts");
-    let (version_min, version_max) = (PROTOCOL_VERSION, PROTOCOL_VERSION);
+    let version_min = PROTOCOL_VERSION;
+    let version_max = PROTOCOL_VERSION;
     let hello = HelloRequest { version_min, version_max, features: 0, client: "test".to_owned() };
     let row = FetchPartition { topic_id, partition: PartitionIndex(0), offset: Offset(0), max_bytes: u32::MAX };
     let fetch = FetchRequest { max_wait_ms: 0, min_bytes: 1, max_bytes: u32::MAX, partitions: vec![row] };

@@ -26,7 +26,8 @@ pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
 /// Returns the record of a draw, unless it is too long.
 fn record(kind: i16, draw: u64) -> Option<Vec<u8>> {
     let record = StoredGroupRecord::sample(kind, &mut Sampler::new(u64::from(kind.unsigned_abs()) << 32 | draw));
-    let (mut out, mut key) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut key = Vec::new();
     record.encode_key(&mut key).expect("short names");
     out.push(u8::try_from(key.len()).ok()?);
     out.append(&mut key);

@@ -51,7 +51,8 @@ fn lived() -> (MetadataImage, Vec<Record>) {
 
 /// Returns the commands that lead to three members and a replicated topic.
 pub(super) fn cluster_commands() -> Vec<Command> {
-    let (listener, host) = ("peer".to_owned(), Some("host".to_owned()));
+    let listener = "peer".to_owned();
+    let host = Some("host".to_owned());
     let endpoints = vec![Endpoint { listener, protocol: ListenerProtocol::Peer, host, port: 9, shard_ports: vec![9] }];
     let registration = Registration { directory_id: DirectoryId(7), rack: Some("a".to_owned()), endpoints };
     let join = |node| Command::RegisterNode {
@@ -61,13 +62,15 @@ pub(super) fn cluster_commands() -> Vec<Command> {
         may_lose: false,
     };
     let start = Command::NodeStarted { node: NodeId(0), incarnation: Incarnation(1), shards: 1 };
-    let (name, topic_id) = ("orders".to_owned(), TopicId(9));
+    let name = "orders".to_owned();
+    let topic_id = TopicId(9);
     let create = Command::CreateTopic { name, topic_id, partitions: 2, replication_factor: 3, configs: Vec::new() };
     vec![start, join(0), join(1), join(2), create]
 }
 
 fn carry_out(commands: impl IntoIterator<Item = Command>) -> (MetadataImage, Vec<Record>) {
-    let (mut image, mut records) = (MetadataImage::new(), Vec::new());
+    let mut image = MetadataImage::new();
+    let mut records = Vec::new();
     for command in commands {
         let prerequisite = image.prerequisite(&command);
         for record in prerequisite.into_iter().chain([image.propose(command).expect("legal in this order")]) {

@@ -31,14 +31,16 @@ pub(super) fn entry() -> LogEntry {
 }
 
 fn two_operations() -> Vec<u8> {
-    let (batch, mut body) = (super::store::stored(20), Vec::new());
+    let batch = super::store::stored(20);
+    let mut body = Vec::new();
     write_batch(PartitionId(2), &parse_header(&batch).expect("it was built"), &batch, &mut body);
     write_log_start(PartitionId(2), Offset(10), &mut body);
     body
 }
 
 fn messages() -> Vec<Message> {
-    let (set, body) = (SetId(1), Payload::new("body"));
+    let set = SetId(1);
+    let body = Payload::new("body");
     let raft = |kind, entries, snapshot| {
         Message::Raft(RaftMessage {
             set,

@@ -70,7 +70,8 @@ fn checkpoint_with_sets() -> Checkpoint {
 
 /// Returns the entries of a replica set: one for its log, the batch that is applied from there, and its state.
 fn set_entries() -> Vec<(EntryHeader, Vec<u8>)> {
-    let (mut origin, mut state) = (Vec::new(), Vec::new());
+    let mut origin = Vec::new();
+    let mut state = Vec::new();
     ((SetId(1), 6u64), (13usize, stored(20).len())).write(&mut origin);
     super::peers::state().write(&mut state);
     vec![
@@ -82,7 +83,9 @@ fn set_entries() -> Vec<(EntryHeader, Vec<u8>)> {
 
 /// Returns a replicated direct write, and the entry that applies its batch.
 fn replicated_direct_write_entries() -> Vec<(EntryHeader, Vec<u8>)> {
-    let (mut batch, mut reference, mut origin) = (stored(20), Vec::new(), Vec::new());
+    let mut batch = stored(20);
+    let mut reference = Vec::new();
+    let mut origin = Vec::new();
     // The length field makes the batch one block and 12 bytes long.
     batch[8..12].copy_from_slice(&(BLOCK as u32).to_be_bytes());
     ((2u64, 10u64), BLOCK).write(&mut reference);
@@ -142,7 +145,8 @@ fn every_entry() -> Vec<(EntryHeader, Vec<u8>)> {
 fn after_checkpoint() -> Vec<(EntryHeader, Vec<u8>)> {
     let batch = stored(20);
     let append = EntryHeader { segment_base: Offset(10), ..entry(EntryKind::Data, 2, 20, 21, 4096) };
-    let (count, bytes) = (4096 / batch.len() as u64, batch.len() as u64);
+    let count = 4096 / batch.len() as u64;
+    let bytes = batch.len() as u64;
     let mut reference = (count as u32).to_le_bytes().to_vec();
     reference.extend((21..21 + count).flat_map(|offset| stored(offset).into_iter().take(61)));
     reference.resize(reference.len() + 4 + ((count + 1) * bytes % 4096) as usize, 7);

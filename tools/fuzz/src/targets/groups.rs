@@ -32,7 +32,8 @@ pub(super) fn assignment(bytes: &[u8]) -> bool {
 }
 
 fn written(record: &StoredGroupRecord<'_>) -> (Vec<u8>, Option<Vec<u8>>) {
-    let (mut key, mut value) = (Vec::new(), Vec::new());
+    let mut key = Vec::new();
+    let mut value = Vec::new();
     record.encode_key(&mut key).unwrap_or_else(|error| panic!("{record:?}: {error}"));
     let present = record.encode_value(&mut value).unwrap_or_else(|error| panic!("{record:?}: {error}"));
     (key, present.then_some(value))

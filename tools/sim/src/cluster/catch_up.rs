@@ -30,8 +30,8 @@ pub(super) fn play(seed: u64) -> u64 {
     let mut cluster = Cluster::found(seed, [1; NODE_COUNT], store);
     cluster.expect(Cluster::flaw);
     cluster.world.set_byte_ns(BYTE_NS);
-    let (nodes, load) =
-        (Rc::clone(&cluster.nodes), Load::Steady { bytes: BATCH_BYTES, every: BATCH_EVERY * PRODUCER_COUNT });
+    let nodes = Rc::clone(&cluster.nodes);
+    let load = Load::Steady { bytes: BATCH_BYTES, every: BATCH_EVERY * PRODUCER_COUNT };
     cluster.clients.spawn(async move |clients| {
         let ledger = admin::create(&clients, &nodes, Kind::Plain, 1).await.remove(0);
         for (producer, ledger) in (0..PRODUCER_COUNT).zip(std::iter::repeat(ledger)) {
@@ -45,10 +45,13 @@ pub(super) fn play(seed: u64) -> u64 {
     cluster.world.kill(cluster.machines[follower]);
     cluster.world.run_for(OUTAGE);
     cluster.start(follower);
-    let (begun, batches, copies) = (cluster.world.now(), acknowledged(), events::counted(COPIED));
+    let begun = cluster.world.now();
+    let batches = acknowledged();
+    let copies = events::counted(COPIED);
     let last_copy = std::cell::Cell::new((copies, begun));
     cluster.expect(|cluster| {
-        let (now, count) = (cluster.world.now(), events::counted(COPIED));
+        let now = cluster.world.now();
+        let count = events::counted(COPIED);
         last_copy.update(|last| if count == last.0 { last } else { (count, now) });
         let is_steady = count > copies && now > last_copy.get().1 + STEADY;
         cluster.flaw().or_else(|| (!is_steady).then(|| format!("the follower has copied {} times", count - copies)))

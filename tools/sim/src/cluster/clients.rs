@@ -48,7 +48,10 @@ struct PendingBatch {
 
 impl Clients {
     pub(super) fn new(shard: Shard) -> Rc<Self> {
-        let (ledgers, is_ending, busy, sent) = Default::default();
+        let ledgers = Default::default();
+        let is_ending = Default::default();
+        let busy = Default::default();
+        let sent = Default::default();
         Rc::new(Self { shard, ledgers, is_ending, busy, sent })
     }
 
@@ -72,7 +75,8 @@ impl Clients {
     }
 
     pub(super) async fn produce(&self, ledger: &SharedLedger, producer: u32, load: Load) {
-        let (mut connection, mut due) = (Connection::new(&self.shard), self.shard.now());
+        let mut connection = Connection::new(&self.shard);
+        let mut due = self.shard.now();
         // A partition without replicas takes any sequence from a new producer, so its first batch travels alone.
         let mut burst = if ledger.borrow().replicas > 1 && matches!(load, Load::Random { .. }) { 3 } else { 1 };
         loop {
@@ -124,7 +128,8 @@ impl Clients {
 
     /// Follows a partition, and sometimes goes back.
     pub(super) async fn consume(&self, ledger: &SharedLedger) {
-        let (mut connection, mut offset) = (Connection::new(&self.shard), 0);
+        let mut connection = Connection::new(&self.shard);
+        let mut offset = 0;
         while !self.is_ending.get() {
             let Ledger { topic_id, partition, floor, .. } = *ledger.borrow();
             let partitions = vec![FetchPartition { topic_id, partition, offset: Offset(offset), max_bytes: 32_000 }];
@@ -171,7 +176,9 @@ async fn deliver(
                 break;
             }
             let PendingBatch { sequence, records, .. } = pending.pop_front().expect("each response has a request");
-            let (mut ledger, offset, node) = (ledger.borrow_mut(), result.base_offset.0, connection.node);
+            let mut ledger = ledger.borrow_mut();
+            let offset = result.base_offset.0;
+            let node = connection.node;
             tracing::debug!(kind = ?ledger.kind, producer, sequence, offset, node, "batch acknowledged");
             (0..records).for_each(|at| ledger.note(offset + u64::from(at), (producer, sequence + at)));
             ledger.note_leader(floor, node, result.leader_epoch.0);

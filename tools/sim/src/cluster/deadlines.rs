@@ -64,7 +64,9 @@ fn nodes_hear_who_leads(cluster: &mut Cluster, fault: fn(&mut World, MachineId),
     cluster.settle();
     let away = (0..NODE_COUNT).max_by_key(|node| cluster.led(*node).len()).expect("there are nodes");
     let others = [1, 2].map(|step| (away + step) % NODE_COUNT);
-    let (mut unheard, mut elected, begun) = (cluster.led(away), BTreeMap::new(), cluster.world.now());
+    let mut unheard = cluster.led(away);
+    let mut elected = BTreeMap::new();
+    let begun = cluster.world.now();
     fault(&mut cluster.world, cluster.machines[away]);
     while !unheard.is_empty() {
         cluster.world.run_for(Duration::from_millis(1));

@@ -52,7 +52,9 @@ struct Log {
 
 impl<S: Subscriber> Layer<S> for Log {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let (mut message, mut fields, level) = (String::new(), String::new(), *event.metadata().level());
+        let mut message = String::new();
+        let mut fields = String::new();
+        let level = *event.metadata().level();
         event.record(&mut |field: &Field, value: &dyn Debug| match field.name() {
             "message" => message = format!("{value:?}"),
             name if self.is_verbose || level <= Level::WARN => _ = write!(fields, " {name}={value:?}"),

@@ -58,7 +58,13 @@ pub(super) struct Ledger {
 
 impl Ledger {
     pub(super) fn new(kind: Kind, topic_id: TopicId, partition: PartitionIndex, replicas: u16) -> Self {
-        let (floor, is_void, leaders, sent, records, offsets, epochs) = Default::default();
+        let floor = Default::default();
+        let is_void = Default::default();
+        let leaders = Default::default();
+        let sent = Default::default();
+        let records = Default::default();
+        let offsets = Default::default();
+        let epochs = Default::default();
         let log_start_max = if kind == Kind::Retained { u64::MAX } else { 0 };
         Self {
             kind,
@@ -124,12 +130,14 @@ impl Ledger {
 
     /// Notes the batches of a read from offset `from`. Returns the offset of the next read.
     pub(super) fn note_read(&mut self, from: u64, bytes: &[u8]) -> u64 {
-        let (kind, mut next) = (self.kind, from);
+        let kind = self.kind;
+        let mut next = from;
         for batch in batches(bytes) {
             let (header, bytes) = batch.expect("a node returns batches");
             let batch = DecodedBatch::decode(bytes, &DecodeLimits::default()).expect("a batch is undamaged");
             for record in batch.records().map(|record| record.expect("a record is undamaged")) {
-                let (offset, epoch) = (record.offset.0, header.leader_epoch.0);
+                let offset = record.offset.0;
+                let epoch = header.leader_epoch.0;
                 let words = record.value.expect("a record has a value").as_chunks().0;
                 self.note(offset, (u32::from_le_bytes(words[0]), u32::from_le_bytes(words[1])));
                 assert_eq!(

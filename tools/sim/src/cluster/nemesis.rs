@@ -37,7 +37,9 @@ pub(super) fn strike(cluster: &mut Cluster, rng: &mut SmallRng, fault: Fault) {
     let node = if rng.random() { cluster.clients.sent.get().1 } else { rng.random_range(0..NODE_COUNT) };
     let other = (node + rng.random_range(1..NODE_COUNT)) % NODE_COUNT;
     tracing::info!(node, other, "fault: {fault:?}");
-    let (machines, machine, peer) = (cluster.machines, cluster.machines[node], cluster.machines[other]);
+    let machines = cluster.machines;
+    let machine = cluster.machines[node];
+    let peer = cluster.machines[other];
     match fault {
         Fault::Kill | Fault::PowerCut => crash(cluster, rng, node, fault, 30),
         Fault::PowerCutOfAll => {
@@ -98,7 +100,8 @@ pub(super) fn restart(cluster: &mut Cluster, rng: &mut SmallRng, node: usize) {
 
 /// Ends a node at one of its next disk events.
 fn crash(cluster: &mut Cluster, rng: &mut SmallRng, node: usize, fault: Fault, events_max: u64) {
-    let (machine, disk) = (cluster.machines[node], cluster.world.disk(cluster.machines[node]));
+    let machine = cluster.machines[node];
+    let disk = cluster.world.disk(cluster.machines[node]);
     let last = disk.stats().events + rng.random_range(0..events_max);
     cluster.world.run_until(Duration::from_millis(events_max), || disk.stats().events >= last);
     cluster.count(node);

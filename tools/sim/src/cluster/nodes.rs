@@ -63,7 +63,8 @@ impl Cluster {
     pub(super) fn found(seed: u64, shards: [u16; NODE_COUNT], store: StoreConfig) -> Self {
         let mut world = ManuallyDrop::new(World::new(seed));
         let machines = std::array::from_fn(|node| world.add_machine(native_address(node).ip()));
-        let (machine, mut clients) = (world.add_machine([10, 0, 1, 1]), None);
+        let machine = world.add_machine([10, 0, 1, 1]);
+        let mut clients = None;
         world.start(machine, 0, |shard| {
             clients = Some(Clients::new(shard));
             std::future::pending::<()>()
@@ -91,7 +92,8 @@ impl Cluster {
         if self.world.is_running(self.machines[node]) {
             return;
         }
-        let (shards, native) = (self.shards[node], native_address(node));
+        let shards = self.shards[node];
+        let native = native_address(node);
         let mut config = BrokerConfig {
             node: NodeId(node as u32),
             native,

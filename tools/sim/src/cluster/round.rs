@@ -56,7 +56,8 @@ fn has_direct_writes(seed: u64) -> bool {
 }
 
 pub(super) fn draw_store(seed: u64, rng: &mut SmallRng) -> StoreConfig {
-    let (journal_file_bytes, dirty_bytes_max) = (64 * KIB as u64, rng.random_range(1..=6) * 64 * KIB);
+    let journal_file_bytes = 64 * KIB as u64;
+    let dirty_bytes_max = rng.random_range(1..=6) * 64 * KIB;
     StoreConfig {
         journal_bytes_max: rng.random_range(4..=6) * journal_file_bytes,
         journal_file_bytes,

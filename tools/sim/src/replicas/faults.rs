@@ -50,7 +50,8 @@ impl Fault {
 pub(super) fn inject(world: &mut World, fault: Fault) {
     let count = world.nodes.len();
     let node = world.leader().filter(|_| world.dice.chance(40)).unwrap_or_else(|| world.dice.index(count));
-    let (peer, until) = (world.dice.index(count), world.now + world.dice.outage());
+    let peer = world.dice.index(count);
+    let until = world.now + world.dice.outage();
     if !world.is_awake(node) {
         return;
     }
@@ -102,7 +103,8 @@ fn register(world: &mut World, node: usize) {
 fn can_lose_a_disk(world: &mut World) -> bool {
     let Some(leader) = world.leader() else { return false };
     let replica = &world.process(leader).replica;
-    let (members, lag) = (replica.members().clone(), replica.last() - replica.committed() + replica.lag_entries());
+    let members = replica.members().clone();
+    let lag = replica.last() - replica.committed() + replica.lag_entries();
     members.voters.len() >= 3 && lag == 0 && world.membership.is_reached(&members)
 }
 

@@ -55,7 +55,9 @@ impl History {
     /// Checks a node after each of its events, and responds to its proposals as the broker does.
     pub(super) fn observe(&mut self, node: &mut Node) {
         let Some(process) = &mut node.process else { return };
-        let (role, term, applied) = (process.replica.role(), process.replica.term(), process.replica.applied());
+        let role = process.replica.role();
+        let term = process.replica.term();
+        let applied = process.replica.applied();
         assert!(role != Role::Damaged || node.is_rolled_back, "a replica with a sound disk is damaged");
         self.applied = self.applied.max(applied);
         if let Some((missing, _)) = self.bodies.range(process.written.content + 1..).next() {
@@ -80,7 +82,8 @@ impl History {
             self.acknowledged.insert(term, index);
             self.count("acknowledgements");
         }
-        let (config, (pending, window)) = (node.config, process.replica.memory_bytes());
+        let config = node.config;
+        let (pending, window) = process.replica.memory_bytes();
         assert!(window <= config.window_bytes_max || !process.is_idle(), "the window has {window} bytes");
         // A full follower takes one more message, and each leader adds entries of its own.
         let excess = (self.message_entries_max + 2 * self.leaders.len()) * ENTRY_BYTES_MAX;
@@ -91,7 +94,8 @@ impl History {
     pub(super) fn check_leases(&self, nodes: &[Node], now: u64) {
         let newest = self.leaders.last_key_value().map_or(0, |(term, _)| *term);
         for process in nodes.iter().filter_map(|node| node.process.as_ref()) {
-            let (replica, term) = (&process.replica, process.replica.term());
+            let replica = &process.replica;
+            let term = process.replica.term();
             let is_stale = term < newest && replica.role() == Role::Leading && replica.has_lease(process.clock_ms(now));
             assert!(!is_stale, "the leader of term {term} has a lease, but term {newest} has a leader");
         }

@@ -16,7 +16,8 @@ impl Membership {
     pub(super) fn new(nodes: usize, rotation: usize) -> Self {
         let mut membership = Self { image: MetadataImage::new(), set: SetId::METADATA };
         (0..nodes).for_each(|node| membership.register(node));
-        let (name, replication_factor) = ("topic".to_owned(), nodes as u16);
+        let name = "topic".to_owned();
+        let replication_factor = nodes as u16;
         let create =
             Command::CreateTopic { name, topic_id: TopicId(1), partitions: 1, replication_factor, configs: Vec::new() };
         if let Some(sets) = membership.image.prerequisite(&create) {
@@ -28,7 +29,8 @@ impl Membership {
 
     /// Lets a node join with an empty data directory.
     pub(super) fn register(&mut self, node: usize) {
-        let (listener, protocol) = ("peer".to_owned(), ListenerProtocol::Peer);
+        let listener = "peer".to_owned();
+        let protocol = ListenerProtocol::Peer;
         let endpoints = vec![Endpoint { listener, protocol, host: None, port: 1, shard_ports: vec![1] }];
         let registration =
             Registration { directory_id: DirectoryId(self.image.version().0.into()), rack: None, endpoints };

@@ -40,8 +40,10 @@ pub(super) fn play(seed: u64, is_verbose: bool) -> (Counts, u64) {
 
 fn disturb(world: &mut World) {
     let faults: Vec<Fault> = Fault::ALL.into_iter().filter(|_| world.dice.chance(40)).collect();
-    let (fault_percent, pause_max) = (world.dice.pick(&[5, 15, 40]), world.dice.pick(&[40 * MS, 150 * MS, 300 * MS]));
-    let (load_percent, node_count) = (world.dice.pick(&[10, 40, 80]), world.dice.pick(&[1, 2, 3, 3, 3, 4, 5, 5, 6]));
+    let fault_percent = world.dice.pick(&[5, 15, 40]);
+    let pause_max = world.dice.pick(&[40 * MS, 150 * MS, 300 * MS]);
+    let load_percent = world.dice.pick(&[10, 40, 80]);
+    let node_count = world.dice.pick(&[1, 2, 3, 3, 3, 4, 5, 5, 6]);
     for _ in 0..60 {
         // Short pauses let a fault hit the work that the step before has caused.
         let longest = world.dice.pick(&[MS, pause_max, pause_max]);

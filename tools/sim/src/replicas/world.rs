@@ -181,7 +181,8 @@ impl World {
             return;
         }
         let body = Payload::new(self.dice.below(u64::MAX).to_le_bytes().repeat(self.dice.pick(&[1, 64])));
-        let (now, bytes_max) = (self.now, self.nodes[node].config.pending_bytes_max + ENTRY_BYTES_MAX);
+        let now = self.now;
+        let bytes_max = self.nodes[node].config.pending_bytes_max + ENTRY_BYTES_MAX;
         let process = self.process(node);
         let role = process.replica.role();
         let result = process.replica.propose(process.clock_ms(now), body.clone());
@@ -259,7 +260,8 @@ impl World {
     }
 
     fn receive(&mut self, from: usize, to: usize) {
-        let (now, link) = (self.now, &mut self.links[from][to]);
+        let now = self.now;
+        let link = &mut self.links[from][to];
         if link.cut_until > now {
             return self.at(self.links[from][to].cut_until, to, Event::Receive(from));
         }

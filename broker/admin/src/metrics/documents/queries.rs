@@ -100,7 +100,8 @@ fn called(call: &Call) -> Result<Labels, String> {
 }
 
 fn combined(binary: &BinaryExpr) -> Result<Labels, String> {
-    let (left, right) = (follow(&binary.lhs)?, follow(&binary.rhs)?);
+    let left = follow(&binary.lhs)?;
+    let right = follow(&binary.rhs)?;
     match (binary.lhs.value_type(), binary.rhs.value_type()) {
         (ValueType::Scalar, _) => return Ok(right),
         (_, ValueType::Scalar) => return Ok(left),

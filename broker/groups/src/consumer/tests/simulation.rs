@@ -328,7 +328,8 @@ impl World {
 
     /// Checks that the durable epochs of the group never decrease.
     fn check_epochs(&self) {
-        let (mut group, mut target) = (Generation(0), Generation(0));
+        let mut group = Generation(0);
+        let mut target = Generation(0);
         for record in &self.scene.records {
             match record {
                 ConsumerRecord::Group(Some(stored)) => {

@@ -146,7 +146,8 @@ impl Scene {
         request: &ConsumerGroupHeartbeatRequest<'_>,
         effects: &mut Effects,
     ) -> Result<HeartbeatOutcome, GroupError> {
-        let (config, topics) = (&self.config, &self.topics);
+        let config = &self.config;
+        let topics = &self.topics;
         let ctx = ConsumerContext { now: at(self.now), config, topics, pattern_pace: &self.pattern_pace };
         self.group.heartbeat(ctx, request, caller(self.drawn), effects)
     }

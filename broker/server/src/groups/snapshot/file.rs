@@ -133,13 +133,16 @@ impl SnapshotWriter {
     /// file in bytes. After an error, the partition has either its earlier snapshot or this one.
     pub(super) async fn finish(&mut self, offset: Offset) -> Result<u64, SnapshotError> {
         self.write_blocks().await?;
-        let (partition_id, body_bytes, body_crc) = (self.partition_id, self.body_bytes, self.body_crc);
+        let partition_id = self.partition_id;
+        let body_bytes = self.body_bytes;
+        let body_crc = self.body_crc;
         let header = SnapshotHeader { partition_id, offset, body_bytes, body_crc };
         let mut block = AlignedBuf::zeroed(HEADER_BYTES);
         block.copy_from_slice(&header.encode());
         self.file.write_at(block, 0).await.0.map_err(SnapshotError::io("write"))?;
         self.file.fdatasync().await.map_err(SnapshotError::io("fdatasync"))?;
-        let (from, to) = (unfinished_path(&self.data_dir, self.partition_id), path(&self.data_dir, self.partition_id));
+        let from = unfinished_path(&self.data_dir, self.partition_id);
+        let to = path(&self.data_dir, self.partition_id);
         self.fs.rename(&from, &to).await.map_err(SnapshotError::io("rename"))?;
         let directory = directory(&self.data_dir);
         self.fs.sync_dir(&directory).await.map_err(SnapshotError::io("sync of the directory"))?;

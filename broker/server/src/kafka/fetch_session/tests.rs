@@ -196,7 +196,8 @@ fn a_response_lists_partitions_with_news_by_topic() {
 
 #[test]
 fn topics_are_looked_up_again_after_new_metadata_an_unknown_name_or_a_new_partition() {
-    let (first, second) = (MetadataVersion(1), MetadataVersion(2));
+    let first = MetadataVersion(1);
+    let second = MetadataVersion(2);
     let mut session = kept(&[("a", 0, 0), ("a", 1, 0), ("b", 0, 0)]).expect("a session");
     assert!(!session.is_found_at(first));
     session.find(first, |name| TopicId(u128::from(name == "a")));
@@ -251,7 +252,8 @@ fn forgotten_partitions_free_their_memory() {
     let mut bytes = Vec::new();
     for epoch in 1..200 {
         // Each request adds a topic, and the next request forgets it.
-        let (added, gone) = (format!("topic-{:05}", epoch), format!("topic-{:05}", epoch - 1));
+        let added = format!("topic-{:05}", epoch);
+        let gone = format!("topic-{:05}", epoch - 1);
         let request = forgets(asks(ID, epoch, &[(&added, 0, 0)]), &[(&gone, 0)]);
         kept = take_up(&mut kept, &request, 0, PLENTY).expect("legal");
         bytes.push(kept.as_ref().map(FetchSession::bytes));

@@ -85,7 +85,8 @@ fn described<'a>(group: &'a GroupDescription, blank: DescribedGroup<'a>) -> Desc
 pub(super) async fn list(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let body: ListGroupsRequest<'_> = request.message()?;
     let owned = |filter: Vec<&str>| filter.into_iter().map(str::to_owned).collect::<Vec<_>>();
-    let (states, kinds) = (owned(body.states_filter.iter().collect()), owned(body.types_filter.iter().collect()));
+    let states = owned(body.states_filter.iter().collect());
+    let kinds = owned(body.types_filter.iter().collect());
     let (listed, failed) = list_groups(&connection.groups, &states, &kinds).await;
     let error_code = failed.map_or(KafkaError::NONE, errors::of_unavailable);
     let groups = listed.iter().map(|group| ListedGroup {

@@ -45,7 +45,8 @@ fn coordinator_response<'a>(
     found: &'a LookupOutcome,
     key: &'a str,
 ) -> Coordinator<'a> {
-    let (error_code, error_message) = (found.error, found.message.as_deref());
+    let error_code = found.error;
+    let error_message = found.message.as_deref();
     let nobody = Coordinator { key, node_id: -1, host: "", port: -1, error_code, error_message };
     if !error_code.is_none() {
         return nobody;

@@ -6,7 +6,8 @@ use crate::common::{Broker, OUZEL, assert_refused, directory, ouzel, stdout_of};
 
 #[test]
 fn flags_win_over_variables_and_variables_over_the_profile_in_use() {
-    let (directory, home) = (directory(), directory());
+    let home = directory();
+    let directory = directory();
     let broker = Broker::start(directory.path(), &["--shards", "2"]);
     let kafka = broker.ready.split(' ').find_map(|word| word.strip_prefix("kafka=")).expect("an address");
     let run = |line: &str, variables: &[(&str, &str)]| {

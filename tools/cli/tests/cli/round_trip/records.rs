@@ -74,7 +74,8 @@ fn keys_headers_tombstones_and_files_are_sent_and_printed() {
     let offsets: String = (8..1008).map(|offset| format!("t partition 0 offset {offset}\n")).collect();
     assert_eq!(stdout_of(&broker.produce(&["t", "-v"], &numbers(1000))), offsets);
 
-    let (large, remedy) = ("x".repeat(3000), "topic alter t --config max.message.bytes=4KiB");
+    let large = "x".repeat(3000);
+    let remedy = "topic alter t --config max.message.bytes=4KiB";
     assert_refused(&broker.produce(&["t"], &large), &["a batch of 3", "max.message.bytes of 1000", remedy]);
     broker.stdout(&words(remedy));
     stdout_of(&broker.produce(&["t"], &large));
