@@ -285,31 +285,34 @@ mod tests {
     #[test]
     fn reads_beside_the_tail_back_off_only_for_a_while_after_a_stall() {
         for (first_ms, idle_s, expected_ms) in [(1, 0, 10), (30, 0, 39), (30, 60, 10)] {
-            duration_ms(async |lane| {
+            duration_ms(async |queue| {
                 let read = async |ms| {
-                    lane.note_commit(lane.shard.now(), 4096);
-                    lane.read(async { lane.shard.sleep(Duration::from_millis(ms)).await }).await;
+                    queue.note_commit(queue.shard.now(), 4096);
+                    queue.read(async { queue.shard.sleep(Duration::from_millis(ms)).await }).await;
                 };
                 read(1).await;
                 read(first_ms).await;
-                lane.shard.sleep(Duration::from_secs(idle_s)).await;
-                let begun = lane.shard.now();
+                queue.shard.sleep(Duration::from_secs(idle_s)).await;
+                let begun = queue.shard.now();
                 for _ in 0..10 {
                     read(1).await;
                 }
-                assert!((lane.shard.now() - begun).as_millis().abs_diff(expected_ms) <= 2, "{first_ms} ms, {idle_s} s");
+                assert!(
+                    (queue.shard.now() - begun).as_millis().abs_diff(expected_ms) <= 2,
+                    "{first_ms} ms, {idle_s} s"
+                );
             });
         }
     }
 
     #[test]
     fn concurrent_operations_share_one_budget() {
-        let ms = duration_ms(async |lane| {
+        let ms = duration_ms(async |queue| {
             let read_a_megabyte = async || {
                 for _ in 0..100 {
-                    let _turn = lane.turn().await;
-                    lane.shard.sleep(Duration::from_millis(2)).await;
-                    lane.spend(10_000);
+                    let _turn = queue.turn().await;
+                    queue.shard.sleep(Duration::from_millis(2)).await;
+                    queue.spend(10_000);
                 }
             };
             crate::both::both(read_a_megabyte(), read_a_megabyte()).await;
@@ -320,16 +323,16 @@ mod tests {
     #[test]
     fn a_pause_ends_at_the_next_gap_but_does_not_wait_long_for_one() {
         for (gap_ms, expected_ms) in [(3, 3), (50, 1 + GAP_WAIT_MAX.as_millis())] {
-            duration_ms(async |lane| {
-                let begun = lane.shard.now();
-                lane.note_gap(begun);
+            duration_ms(async |queue| {
+                let begun = queue.shard.now();
+                queue.note_gap(begun);
                 let commit = async {
-                    lane.shard.sleep(Duration::from_millis(gap_ms)).await;
-                    lane.note_gap(lane.shard.now());
+                    queue.shard.sleep(Duration::from_millis(gap_ms)).await;
+                    queue.note_gap(queue.shard.now());
                 };
                 let work = async {
-                    lane.pause(Duration::from_micros(260), 0).await;
-                    assert_eq!((lane.shard.now() - begun).as_millis(), expected_ms);
+                    queue.pause(Duration::from_micros(260), 0).await;
+                    assert_eq!((queue.shard.now() - begun).as_millis(), expected_ms);
                 };
                 crate::both::both(commit, work).await;
             });
@@ -338,27 +341,27 @@ mod tests {
 
     #[test]
     fn the_journal_trickles_only_while_small_commits_follow_one_another() {
-        duration_ms(async |lane| {
+        duration_ms(async |queue| {
             for (count, bytes, expected) in
                 [(1, 4096, false), (99, 4096, true), (1, 65_536, true), (2, 65_536, false), (9, 4096, true)]
             {
-                (0..count).for_each(|_| lane.note_commit(lane.shard.now(), bytes));
-                lane.note_gap(lane.shard.now());
-                assert_eq!(lane.is_trickling(), expected, "after {count} commits of {bytes} bytes");
+                (0..count).for_each(|_| queue.note_commit(queue.shard.now(), bytes));
+                queue.note_gap(queue.shard.now());
+                assert_eq!(queue.is_trickling(), expected, "after {count} commits of {bytes} bytes");
             }
-            lane.shard.sleep(2 * GAP_WAIT_MAX).await;
-            assert!(!lane.is_trickling());
+            queue.shard.sleep(2 * GAP_WAIT_MAX).await;
+            assert!(!queue.is_trickling());
         });
     }
 
     #[test]
     fn segment_writes_never_wait_for_the_budget_and_do_not_starve_other_work() {
-        let ms = duration_ms(async |lane| {
+        let ms = duration_ms(async |queue| {
             for _ in 0..100 {
-                let _turn = lane.urgent_turn().await;
-                lane.spend_urgently(1_000_000);
+                let _turn = queue.urgent_turn().await;
+                queue.spend_urgently(1_000_000);
             }
-            lane.turn().await;
+            queue.turn().await;
         });
         assert_eq!(ms, (URGENT_DEBT_MAX - CREDIT_MAX).as_millis());
     }

@@ -239,20 +239,20 @@ mod tests {
 
     #[tokio::test]
     async fn an_old_connection_finishes_its_request_before_it_closes() {
-        let asked = Arc::new(Notify::new());
+        let received = Arc::new(Notify::new());
         let go_on = Arc::new(Notify::new());
-        let is_asked = Arc::clone(&asked);
+        let is_received = Arc::clone(&received);
         let goes_on = Arc::clone(&go_on);
         let server = Server::new(Router::new().route(
             "/",
             get(async move || {
-                is_asked.notify_one();
+                is_received.notify_one();
                 goes_on.notified().await;
                 "all of it"
             }),
         ));
         let (mut client, connection) = connected(&server, ActiveRequests::default(), async move {
-            asked.notified().await;
+            received.notified().await;
             go_on.notify_one();
         })
         .await;

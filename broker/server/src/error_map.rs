@@ -297,17 +297,17 @@ mod tests {
     }
 
     /// Lists each error with its code, and whether a retry can help.
-    fn told<E: Debug, T>(refusals: Vec<(E, bool)>, tell: impl Fn(&E) -> T) -> Vec<(String, T, bool)> {
-        refusals.iter().map(|(error, helps)| (format!("{error:?}"), tell(error), *helps)).collect()
+    fn mapped<E: Debug, T>(refusals: Vec<(E, bool)>, map: impl Fn(&E) -> T) -> Vec<(String, T, bool)> {
+        refusals.iter().map(|(error, helps)| (format!("{error:?}"), map(error), *helps)).collect()
     }
 
     #[test]
     fn clients_retry_only_where_a_retry_can_help() {
         let of_all = [
-            told(of_batch_errors(), of_batch),
-            told(of_records_errors(), of_records),
-            told(of_metadata_errors(), of_metadata),
-            told(of_metadata_log_errors(), of_metadata_log),
+            mapped(of_batch_errors(), of_batch),
+            mapped(of_records_errors(), of_records),
+            mapped(of_metadata_errors(), of_metadata),
+            mapped(of_metadata_log_errors(), of_metadata_log),
         ];
         for (error, code, waiting_helps) in of_all.into_iter().flatten() {
             assert_eq!(code.is_retriable(), waiting_helps, "{error} is told as {code:?}");
@@ -319,7 +319,7 @@ mod tests {
 
     #[test]
     fn consumers_retry_only_where_a_retry_can_help() {
-        for (error, code, waiting_helps) in told(of_storage_errors(), of_storage) {
+        for (error, code, waiting_helps) in mapped(of_storage_errors(), of_storage) {
             // Producers send a damaged batch again. Consumers end with an exception that names the offset.
             let is_fetched_again = |error: KafkaError| error.is_retriable() && error != KafkaError::CORRUPT_MESSAGE;
             assert_eq!(

@@ -251,12 +251,12 @@ mod tests {
 
     #[test]
     fn bind_waits_for_a_port_that_is_released_soon() {
-        let held = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let wanted = held.local_addr().expect("its address");
+        let occupant = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let wanted = occupant.local_addr().expect("its address");
         let kafka = BrokerConfig { kafka: Some(wanted), ..config(0) };
         let holder = std::thread::spawn(move || {
             std::thread::sleep(Duration::from_millis(2 * PORT_RETRY_MS));
-            drop(held);
+            drop(occupant);
         });
         let bound = bind(&kafka).expect("it is free before patience ends");
         holder.join().expect("it let go");

@@ -254,11 +254,11 @@ async fn the_native_client_leaves_a_leader_that_does_not_respond() {
     let leader = nodes.leader(nodes.create("t", 1, &[]), 0);
     let client = connect(&nodes, leader).await;
     in_time(client.admin().partition_count("t")).await;
-    let told = nodes.native(leader).metadata(None).nodes.remove(leader);
+    let advertised = nodes.native(leader).metadata(None).nodes.remove(leader);
     nodes.stop(leader);
     // The kernel accepts connections and nobody reads them, as with a frozen process.
-    let _mute = [told.port, told.shard_ports[0]]
-        .map(|port| until("a free port", || TcpListener::bind((&*told.host, port)).ok()));
+    let _mute = [advertised.port, advertised.shard_ports[0]]
+        .map(|port| until("a free port", || TcpListener::bind((&*advertised.host, port)).ok()));
     let producer = client.producer(ProducerConfig::default()).expect("a producer");
     let sent = tokio::time::timeout(Duration::from_secs(2), producer.send(Record::to("t").value(b"v"))).await;
     assert_eq!(sent.expect("within two seconds").expect("acknowledged").offset, Offset(0));

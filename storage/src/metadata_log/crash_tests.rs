@@ -26,10 +26,10 @@ struct Ledger {
 }
 
 impl Ledger {
-    fn payload(&mut self, filler_bytes: usize) -> Vec<u8> {
+    fn payload(&mut self, padding_bytes: usize) -> Vec<u8> {
         self.next += 1;
         let mut payload = self.next.to_le_bytes().to_vec();
-        payload.resize(4 + filler_bytes, self.next as u8);
+        payload.resize(4 + padding_bytes, self.next as u8);
         payload
     }
 
@@ -82,8 +82,8 @@ async fn work(shard: Shard, ledger: Rc<RefCell<Ledger>>, seed: u64, steps: u32) 
         let count = if rng.random_ratio(1, 2) { 1 } else { rng.random_range(2..5) };
         let payloads: Vec<Vec<u8>> = (0..count)
             .map(|_| {
-                let filler_bytes = if rng.random_ratio(1, 3) { rng.random_range(0..4 * BLOCK) } else { 10 };
-                ledger.borrow_mut().payload(filler_bytes)
+                let padding_bytes = if rng.random_ratio(1, 3) { rng.random_range(0..4 * BLOCK) } else { 10 };
+                ledger.borrow_mut().payload(padding_bytes)
             })
             .collect();
         ledger.borrow_mut().possible.clone_from(&payloads);

@@ -165,11 +165,11 @@ mod tests {
 
     #[test]
     fn progress_is_reported_until_the_start_ends() {
-        let (told, waits) = mpsc::channel();
+        let (reports, waits) = mpsc::channel();
         let start = move || [(); 3].map(|()| waits.recv().is_ok());
         // After `start` has ended, nobody receives this.
         let tell = || {
-            let _ = told.send(());
+            let _ = reports.send(());
         };
         let outcome = watch(Duration::from_micros(1), start, || None, tell);
         assert_eq!(outcome, StartOutcome::Ended([true; 3]));

@@ -159,13 +159,13 @@ impl ConnectionMemory {
         }
     }
 
-    /// Returns the kinds of memory that are short. `held` is the chunk memory that only responses still hold.
-    pub(crate) fn shortage(&self, held: usize) -> Shortage {
+    /// Returns the kinds of memory that are short. `held_bytes` is the chunk memory that only responses still hold.
+    pub(crate) fn shortage(&self, held_bytes: usize) -> Shortage {
         Shortage {
             requests: self.bodies.iter().any(|part| part.waiting() > 0),
             responses: self.records.waiting() + self.new_reader_records.waiting() > 0
                 || self.response_bytes.get() > self.budget.response_bytes
-                || held > self.budget.held_bytes,
+                || held_bytes > self.budget.held_bytes,
         }
     }
 

@@ -140,7 +140,7 @@ fn pages_of_other_sites_change_nothing_and_see_no_record() {
             assert_eq!(outcome.status, 403, "{method} with {headers:?}: {}", outcome.body);
         }
     }
-    let asked =
+    let send_with =
         |path: &str, headers: &[(&str, &str)]| http::try_send(admin, "GET", path, headers, "").expect("a response");
     let from_other_site = [own[0], ("Sec-Fetch-Site", "cross-site")];
     for path in [
@@ -160,17 +160,17 @@ fn pages_of_other_sites_change_nothing_and_see_no_record() {
     ] {
         let path = format!("/api/v1/{path}");
         for headers in [&rebound[..1], &other_origin, &from_other_site] {
-            let outcome = asked(&path, headers);
+            let outcome = send_with(&path, headers);
             assert_eq!(outcome.status, 403, "{path} with {headers:?}: {}", outcome.body);
         }
-        assert!([200, 404].contains(&asked(&path, &own[..1]).status), "{path}");
+        assert!([200, 404].contains(&send_with(&path, &own[..1]).status), "{path}");
     }
     // Programs that only watch the broker may use any host name for it, but pages of other sites are refused.
     for path in ["/metrics", "/health", "/ready"] {
         let named = ("Host", "broker-1.example:9191");
-        assert_eq!(asked(path, &[named]).status, 200, "{path}");
+        assert_eq!(send_with(path, &[named]).status, 200, "{path}");
         for page in [("Origin", "http://evil.example"), ("Sec-Fetch-Site", "cross-site")] {
-            assert_eq!(asked(path, &[named, page]).status, 403, "{path} with {page:?}");
+            assert_eq!(send_with(path, &[named, page]).status, 403, "{path} with {page:?}");
         }
     }
     let preflight = http::try_send(admin, "OPTIONS", "/api/v1/topics/orders", &other_origin, "").expect("a response");
@@ -353,12 +353,12 @@ fn the_memory_of_shown_records_is_released() {
     for _ in 0..40 {
         assert_eq!(offsets(&shown(admin, "orders 0", "limit=2")), [0, 1]);
     }
-    let held = |shards: &Value| {
+    let memory_bytes = |shards: &Value| {
         shards["shards"]
             .as_array()
             .map(|shards| shards.iter().filter_map(|shard| shard["memory"]["connection_bytes"].as_u64()).sum::<u64>())
     };
-    while held(&http::json(admin, "/api/v1/shards")).is_none_or(|bytes| bytes >= value.len() as u64) {}
+    while memory_bytes(&http::json(admin, "/api/v1/shards")).is_none_or(|bytes| bytes >= value.len() as u64) {}
 }
 
 #[test]

@@ -214,14 +214,14 @@ async fn the_next_member_starts_at_a_manually_committed_offset() {
 
 /// A listener that returns from a revocation when the test tells it to.
 struct SlowListener {
-    asked: mpsc::UnboundedSender<(Vec<TopicPartition>, OffsetCommitter)>,
+    revocation_sender: mpsc::UnboundedSender<(Vec<TopicPartition>, OffsetCommitter)>,
     response: Arc<Notify>,
 }
 
 impl RebalanceListener for SlowListener {
     fn revoked<'a>(&'a mut self, partitions: &'a [TopicPartition], offsets: &'a OffsetCommitter) -> ListenerFuture<'a> {
         Box::pin(async move {
-            self.asked.send((partitions.to_vec(), offsets.clone())).expect("the test listens");
+            self.revocation_sender.send((partitions.to_vec(), offsets.clone())).expect("the test listens");
             self.response.notified().await;
         })
     }
@@ -234,11 +234,11 @@ async fn a_partition_is_not_reassigned_before_the_application_releases_it() {
     let client = connect(&broker).await;
     create(&client, "orders", 2).await;
     produce(&client, "orders", 2, 0..20).await;
-    let (asked, mut revocations) = mpsc::unbounded_channel();
+    let (revocation_sender, mut revocations) = mpsc::unbounded_channel();
     let response = Arc::new(Notify::new());
     let mut one =
         client.group_consumer(GroupConsumerConfig { auto_commit_interval: None, ..config("g") }).expect("a member");
-    one.set_listener(SlowListener { asked, response: Arc::clone(&response) });
+    one.set_listener(SlowListener { revocation_sender, response: Arc::clone(&response) });
     values(&mut one, 20).await;
     let mut two = client.group_consumer(config("g")).expect("a member");
     let one = tokio::spawn(async move {

@@ -131,31 +131,31 @@ fn a_request_that_does_not_fit_the_session_is_refused_as_a_whole() {
     client.produce("orders", 0, &batch(Codec::None, &["one"]));
     let partitions = [("orders", 0, 0)];
     let id = opened(&mut client, &partitions);
-    let told = |session, client: &mut KafkaClient| ask(client, &session_request(session, &partitions, &[]));
+    let fetch_in = |session, client: &mut KafkaClient| ask(client, &session_request(session, &partitions, &[]));
     let invalid = refusal(KafkaError::INVALID_FETCH_SESSION_EPOCH);
     let not_found = refusal(KafkaError::FETCH_SESSION_ID_NOT_FOUND);
     for (session, expected) in [((id, 2), &invalid), ((id, -2), &invalid), ((id ^ 1, 1), &not_found)] {
-        assert_eq!(told(session, &mut client), *expected, "{session:?}");
+        assert_eq!(fetch_in(session, &mut client), *expected, "{session:?}");
     }
-    assert_eq!(told((id, 1), &mut other), not_found, "a session is its connection's");
-    assert_eq!(told((id, 1), &mut client).session_id, id, "none of that moved it on");
-    assert_eq!(told((id, 1), &mut client), invalid, "the same again");
+    assert_eq!(fetch_in((id, 1), &mut other), not_found, "a session is its connection's");
+    assert_eq!(fetch_in((id, 1), &mut client).session_id, id, "none of that moved it on");
+    assert_eq!(fetch_in((id, 1), &mut client), invalid, "the same again");
     // A request with the final epoch is served without a session. It closes the session that it names.
     for (named, next) in [(0, (id, 2)), (-1, (id, 3)), (id, (id, 4))] {
-        let outside = told((named, FINAL), &mut client);
+        let outside = fetch_in((named, FINAL), &mut client);
         assert_eq!((outside.error, outside.session_id), (KafkaError::NONE, 0));
         assert_eq!(outside.with_records(), [("orders", 0)]);
         let expected = if named == id { KafkaError::FETCH_SESSION_ID_NOT_FOUND } else { KafkaError::NONE };
-        assert_eq!(told(next, &mut client).error, expected, "after {named} was named");
+        assert_eq!(fetch_in(next, &mut client).error, expected, "after {named} was named");
     }
     // A new session replaces the session of the connection, even if the request does not name it.
     let mut ids = BTreeSet::from([id]);
     let mut last = id;
     for named in [0, last] {
-        let made = told((named, NEW), &mut client);
+        let made = fetch_in((named, NEW), &mut client);
         assert!(made.error.is_none() && ids.insert(made.session_id), "{made:?}");
-        assert_eq!(told((last, 1), &mut client), not_found);
-        assert_eq!(told((made.session_id, 1), &mut client).session_id, made.session_id);
+        assert_eq!(fetch_in((last, 1), &mut client), not_found);
+        assert_eq!(fetch_in((made.session_id, 1), &mut client).session_id, made.session_id);
         last = made.session_id;
     }
 }

@@ -315,7 +315,7 @@ fn a_classic_group_shows_the_partitions_that_its_leader_assigned() {
     assert_eq!(commit(&mut native, "g", NOBODY, &[(topic, 0, 1)]), [KafkaError::NONE]);
     let mut kafka = KafkaClient::connect(&broker);
     let subscription = b"\x00\x01\x00\x00\x00\x01\x00\x06orders\xff\xff\xff\xff\x00\x00\x00\x00";
-    let asked = |member_id| JoinGroupRequest {
+    let join_request = |member_id| JoinGroupRequest {
         group_id: "g",
         session_timeout_ms: 10_000,
         rebalance_timeout_ms: 10_000,
@@ -324,9 +324,9 @@ fn a_classic_group_shows_the_partitions_that_its_leader_assigned() {
         protocols: [JoinProtocol { name: "range", metadata: subscription }].into_iter().collect(),
         ..JoinGroupRequest::default()
     };
-    let response = kafka.ask(9, &asked(""));
+    let response = kafka.ask(9, &join_request(""));
     let member_id = response.decode::<JoinGroupResponse<'_>>().member_id.to_owned();
-    let response = kafka.ask(9, &asked(&member_id));
+    let response = kafka.ask(9, &join_request(&member_id));
     let joined: JoinGroupResponse<'_> = response.decode();
     assert_eq!(joined.error_code, KafkaError::NONE);
     let assignment = b"\x00\x01\x00\x00\x00\x01\x00\x06orders\x00\x00\x00\x03\x00\x00\x00\x03\x00\x00\x00\x01\x00\x00\x00\x03\xff\xff\xff\xff";

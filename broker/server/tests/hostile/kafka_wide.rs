@@ -18,7 +18,7 @@ const DATA_ELEMENTS: usize = 200_000;
 const ADMIN_ELEMENTS: usize = 60_000;
 
 /// Sends a request and returns its response. Checks that another client is served in the meantime.
-fn asked<'a, M: Message<'a>>(scene: &mut Scene, version: i16, request: &M) -> RawResponse {
+fn response_to<'a, M: Message<'a>>(scene: &mut Scene, version: i16, request: &M) -> RawResponse {
     let mut client = KafkaClient::connect(&scene.broker);
     client.send(version, request);
     scene.serves();
@@ -47,7 +47,7 @@ fn a_fetch_that_lists_one_partition_many_times_stays_within_its_limit() {
         topics: [topic].into_iter().collect(),
         ..FetchRequest::default()
     };
-    let response = asked(&mut scene, 11, &request);
+    let response = response_to(&mut scene, 11, &request);
     let topic = response.decode::<FetchResponse<'_>>().responses.iter().next().expect("one topic");
     let bytes: usize =
         topic.partitions.iter().map(|partition| partition.records.bytes().unwrap_or_default().len()).sum();
@@ -63,7 +63,7 @@ fn a_produce_with_empty_partitions_has_an_outcome_for_each_partition() {
     let topic =
         ProduceTopic { name: "orders", partition_data: copies(&partition, DATA_ELEMENTS), ..ProduceTopic::default() };
     let request = ProduceRequest { acks: -1, topic_data: [topic].into_iter().collect(), ..ProduceRequest::default() };
-    let response = asked(&mut scene, 8, &request);
+    let response = response_to(&mut scene, 8, &request);
     let topic = response.decode::<ProduceResponse<'_>>().responses.iter().next().expect("one topic");
     assert_eq!(topic.partition_responses.len(), DATA_ELEMENTS);
     scene.ends();
@@ -78,7 +78,7 @@ fn many_searches_by_time_do_not_delay_other_clients() {
     let topic = ListOffsetsTopic { name: "orders", partitions: copies(&partition, DATA_ELEMENTS / 10) };
     let request =
         ListOffsetsRequest { replica_id: -1, topics: [topic].into_iter().collect(), ..ListOffsetsRequest::default() };
-    let response = asked(&mut scene, 5, &request);
+    let response = response_to(&mut scene, 5, &request);
     let topic = response.decode::<ListOffsetsResponse<'_>>().topics.iter().next().expect("one topic");
     assert_eq!(topic.partitions.len(), DATA_ELEMENTS / 10);
     scene.ends();
@@ -89,7 +89,7 @@ fn wide_administrative_requests_have_an_outcome_for_each_element() {
     let mut scene = Scene::start(patient());
     let bad = CreatableTopic { name: "a/b", num_partitions: 1, replication_factor: 1, ..CreatableTopic::default() };
     let request = CreateTopicsRequest { topics: copies(&bad, ADMIN_ELEMENTS), ..CreateTopicsRequest::default() };
-    let response = asked(&mut scene, 5, &request);
+    let response = response_to(&mut scene, 5, &request);
     assert!(response.decode::<CreateTopicsResponse<'_>>().topics.len() <= ADMIN_ELEMENTS);
 
     let resource = DescribeConfigsResource {
@@ -102,7 +102,7 @@ fn wide_administrative_requests_have_an_outcome_for_each_element() {
         include_documentation: true,
         include_synonyms: true,
     };
-    let response = asked(&mut scene, 4, &request);
+    let response = response_to(&mut scene, 4, &request);
     assert_eq!(response.decode::<DescribeConfigsResponse<'_>>().results.len(), ADMIN_ELEMENTS);
 
     let resource = AlterConfigsResource {
@@ -112,7 +112,7 @@ fn wide_administrative_requests_have_an_outcome_for_each_element() {
     };
     let request =
         AlterConfigsRequest { resources: copies(&resource, ADMIN_ELEMENTS), ..AlterConfigsRequest::default() };
-    let response = asked(&mut scene, 2, &request);
+    let response = response_to(&mut scene, 2, &request);
     assert_eq!(response.decode::<AlterConfigsResponse<'_>>().responses.len(), ADMIN_ELEMENTS);
     scene.ends();
 }

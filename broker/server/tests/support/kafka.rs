@@ -170,7 +170,7 @@ pub fn session_request<'a>(
     partitions: &[(&'a str, i32, i64)],
     forgotten: &[(&'a str, i32)],
 ) -> FetchRequest<'a> {
-    let asked = |partitions: &[(&'a str, i32, i64)]| FetchTopic {
+    let fetch_topic = |partitions: &[(&'a str, i32, i64)]| FetchTopic {
         topic: partitions[0].0,
         partitions: partitions
             .iter()
@@ -192,7 +192,7 @@ pub fn session_request<'a>(
     FetchRequest {
         session_id,
         session_epoch,
-        topics: partitions.chunk_by(|one, next| one.0 == next.0).map(asked).collect(),
+        topics: partitions.chunk_by(|one, next| one.0 == next.0).map(fetch_topic).collect(),
         forgotten_topics_data: forgotten.iter().map(gone).collect(),
         ..fetch_request("", 0, 0, 0)
     }

@@ -177,7 +177,7 @@ fn partitions_that_had_records_are_read_last_in_the_next_fetch() {
 fn a_response_lists_partitions_with_news_by_topic() {
     let session = kept(&[("a", 0, 0), ("a", 1, 0), ("b", 4, 0), ("a", 2, 0)]).expect("a session");
     let partition_results: Vec<_> = [0, 1, 2, 3].map(|position| (position, IDLE)).into();
-    let told = |partition_results: &[(usize, PartitionResult)]| -> Vec<(String, Vec<i32>)> {
+    let reported = |partition_results: &[(usize, PartitionResult)]| -> Vec<(String, Vec<i32>)> {
         let numbers = |topic: &FetchTopicResponse<'_>| {
             topic.partitions.iter().map(|partition| partition.partition_index).collect()
         };
@@ -189,9 +189,9 @@ fn a_response_lists_partitions_with_news_by_topic() {
             .collect()
     };
     let topic = |name: &str, numbers: &[i32]| (name.to_owned(), numbers.to_vec());
-    assert_eq!(told(&partition_results), [topic("a", &[0, 1]), topic("b", &[4]), topic("a", &[2])]);
-    assert_eq!(told(&partition_results[2..3]), [topic("b", &[4])]);
-    assert_eq!(told(&[]), []);
+    assert_eq!(reported(&partition_results), [topic("a", &[0, 1]), topic("b", &[4]), topic("a", &[2])]);
+    assert_eq!(reported(&partition_results[2..3]), [topic("b", &[4])]);
+    assert_eq!(reported(&[]), []);
 }
 
 #[test]
@@ -292,9 +292,9 @@ fn a_session_with_topic_ids_refuses_names_and_the_reverse() {
     assert!(session.is_found_at(MetadataVersion(1)) && session.names().next().is_none());
     let partition_results = [(0, IDLE), (1, IDLE)];
     let responses = session.partition_responses(&partition_results);
-    let told: Vec<u128> =
+    let reported: Vec<u128> =
         session.responses(&partition_results, &responses).iter().map(|topic| topic.topic_id.0).collect();
-    assert_eq!(told, [2, 3]);
+    assert_eq!(reported, [2, 3]);
     let mut kept = self::kept(&[("orders", 0, 0)]);
     let refused = take(&mut kept, &request(1, &[]), TopicNaming::Id);
     assert_eq!(code(refused), Some(KafkaError::FETCH_SESSION_TOPIC_ID_ERROR));
