@@ -82,11 +82,11 @@ def built(package, name, profile, kind="bin"):
     return os.path.join(TARGET, directory_of(profile), "examples" if kind == "example" else "", name)
 
 
-def mutated(name, profile):
-    """Builds a program with the mutations. Returns its path."""
+def mutated(profile):
+    """Builds the broker with the mutations. Returns its path."""
     # With the workspace and an example, cargo selects the features of ci/test, and reuses its dependencies.
-    build(name, profile, "--workspace", "--bin", name, "--example", "echo", **MUTATED)
-    return os.path.join(MUTATED["CARGO_TARGET_DIR"], directory_of(profile), name)
+    build("ouzel", profile, "--workspace", "--bin", "ouzel", "--example", "echo", **MUTATED)
+    return os.path.join(MUTATED["CARGO_TARGET_DIR"], directory_of(profile), "ouzel")
 
 
 def ouzel(profile):

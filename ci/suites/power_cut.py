@@ -84,7 +84,7 @@ def cut(asked, steps):
     disk = command.built("ouzel-vdisk", "ouzel-vdisk", asked.profile)
     if asked.mutation:
         os.environ["OUZEL_MUTATION"] = asked.mutation
-    broker = command.mutated("ouzel", asked.profile) if asked.mutation else command.ouzel(asked.profile)
+    broker = command.mutated(asked.profile) if asked.mutation else command.ouzel(asked.profile)
     words = ["--vdisk", disk, "--data-dir", asked.data_dir, *asked.seed, *["--keep"] * asked.keep]
     steps.suite(f"{asked.real_rounds} rounds with a real broker on a disk whose power is cut", broker, "bench", "verify", "--rounds", asked.real_rounds,
                 *words)
@@ -95,7 +95,8 @@ def cut(asked, steps):
 def mutate(asked, steps):
     """Runs the simulator with each mutation."""
     steps.heading("the simulator with each rule taken out")
-    simulator = command.mutated("ouzel-sim", asked.profile)
+    # The simulator of the dev profile has the mutations.
+    simulator = command.built("ouzel-sim", "ouzel-sim", "dev")
     _, output = steps.run([simulator, "power-cut", "--rounds", asked.rounds, "--mutations", *asked.seed])
     found = report(output)
     # The code without a mutation must pass. Otherwise "caught" means nothing.

@@ -214,7 +214,7 @@ def binary(asked):
     if not asked.mutation:
         return command.ouzel(asked.profile)
     os.environ["OUZEL_MUTATION"] = asked.mutation
-    return command.mutated("ouzel", asked.profile)
+    return command.mutated(asked.profile)
 
 
 def compaction(asked, steps):
