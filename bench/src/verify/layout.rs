@@ -62,6 +62,8 @@ pub(super) async fn create_topics(bootstrap: &str) -> Result<()> {
             .config(DURABILITY_KEY, durability.to_string())
             .config("ouzel.flush.interval.ms", FLUSH_INTERVAL.as_millis().to_string())
             .config("max.message.bytes", BATCH_BYTES_MAX.to_string())
+            // The timestamps of the records are years old, and the ledger expects every record.
+            .config("retention.ms", "-1")
             .config("segment.bytes", SEGMENT_BYTES.to_string());
         admin.create_topic(topic).await?;
     }
