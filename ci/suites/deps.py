@@ -28,7 +28,7 @@ ALLOWED = {
     "ouzel-fuzz": "ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol",
     "ouzel-vdisk": "",
 }
-# Further edges for tests and examples. The broker is tested through the client and the admin server that its users have.
+# Further edges for tests and examples. The broker is tested through the real client and admin server.
 ALLOWED_IN_TESTS = {("ouzel-broker", "ouzel-client", "dev"), ("ouzel-broker", "ouzel-admin", "dev")}
 UNSAFE_CRATE = "ouzel-runtime"
 # A word in back quotes that looks like a path of this repository. It may be a glob.

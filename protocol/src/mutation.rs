@@ -1,5 +1,5 @@
-//! Deliberate faults that prove that the tests find them (rule M5). They are in this crate because storage and the state
-//! machines share no other one.
+//! Deliberate faults that prove that the tests find them (rule M5). They are in this crate because storage and the
+//! state machines share no other one.
 //!
 //! | Build | A mutation is selected by |
 //! |---|---|

@@ -134,7 +134,7 @@ impl StoreConfig {
         let eighth = journal_bytes_max / 8 / BLOCK as u64 * BLOCK as u64;
         let journal_file_bytes = eighth.min(64 * 1024 * 1024);
         let producers_max = (memory_bytes_max / 16 / PRODUCER_MEMORY_BYTES).min(PRODUCERS_LIMIT);
-        // A quarter is left for other partitions. Also, the producers of one partition fit into an eighth of the journal.
+        // A quarter is left for other partitions. Those of one partition also fit into an eighth of the journal.
         let partition_producers_max = (producers_max / 4 * 3).min(eighth as usize / PRODUCER_BYTES_MAX).max(1);
         Self {
             journal_bytes_max,
