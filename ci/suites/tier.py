@@ -19,9 +19,6 @@ BUILD_ONCE = {
     # Incremental compilation and several codegen units only slow down a build into an empty directory.
     "CARGO_INCREMENTAL": "0",
     "CARGO_PROFILE_DEV_CODEGEN_UNITS": "1",
-    # Otherwise the debug information of macros depends on the selected targets, and a suite that builds one target
-    # compiles every user of a macro again.
-    "CARGO_PROFILE_DEV_BUILD_OVERRIDE_DEBUG": "false",
 }
 DEV_DIRECTORY = os.path.join(command.TARGET, "debug")
 RELEASE_BINARY = os.path.join(command.TARGET, "release", "ouzel")
