@@ -378,12 +378,12 @@ impl Load {
             Some(retention) => open.store.expire(id, retention).await,
             None => open.store.advance_log_start(id, to).await.map(|_| to),
         };
-        open.moves.set(open.moves.get() - 1);
         let moved = match moved {
             // The partition was dropped meanwhile.
             Err(StorageError::UnknownPartition { .. }) if open.gone.get() => return Ok(()),
             moved => moved.map_err(|error| format!("log start of partition {id} to {to}: {error}"))?,
         };
+        open.moves.set(open.moves.get() - 1);
         let mut ledger = self.node.world.ledger.borrow_mut();
         ledger.moved_log_start(id, moved);
         if open.moves.get() == 0 {

@@ -70,7 +70,7 @@ pub(crate) struct OpenPartition {
     pub(crate) store: Store,
     pub(crate) epoch: LeaderEpoch,
     pub(crate) config: RefCell<PartitionConfig>,
-    /// Number of log-start moves in progress.
+    /// Number of log-start moves that are in progress or have failed. A move that has failed may be durable.
     pub(crate) moves: Cell<u32>,
     pub(crate) gone: Cell<bool>,
     /// The next sequence of each idempotent producer.
