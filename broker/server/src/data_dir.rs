@@ -13,7 +13,7 @@ use crate::error::StartError;
 #[derive(Debug)]
 pub(crate) struct DataDir {
     path: PathBuf,
-    _lock: File,
+    lock: File,
 }
 
 impl DataDir {
@@ -24,7 +24,7 @@ impl DataDir {
         let file =
             OpenOptions::new().create(true).truncate(false).write(true).open(path.join("lock")).map_err(unusable)?;
         match file.try_lock() {
-            Ok(()) => Ok(Self { path: path.to_owned(), _lock: file }),
+            Ok(()) => Ok(Self { path: path.to_owned(), lock: file }),
             Err(TryLockError::WouldBlock) => Err(StartError::Locked { path: path.to_owned() }),
             Err(TryLockError::Error(source)) => Err(unusable(source)),
         }
@@ -32,6 +32,14 @@ impl DataDir {
 
     pub(crate) fn path(&self) -> &Path {
         &self.path
+    }
+}
+
+impl Drop for DataDir {
+    fn drop(&mut self) {
+        // Closing the file is not enough: a child process has a copy of the descriptor between its fork and its exec.
+        // If this fails, the lock ends with the last copy.
+        let _ = self.lock.unlock();
     }
 }
 
@@ -77,6 +85,7 @@ mod tests {
         let path = parent.path().join("a/b");
         let first = DataDir::lock(&path).expect("free");
         assert!(matches!(DataDir::lock(&path), Err(StartError::Locked { .. })));
+        let _copy_of_a_child = first.lock.try_clone().expect("a free descriptor");
         drop(first);
         DataDir::lock(&path).expect("free again");
     }
