@@ -1,6 +1,6 @@
 //! Counters for three things that a steady path should avoid: to allocate memory, to copy payload, and to enter the
 //! kernel. They exist only with the cargo feature `counting`, for tests. Without the feature, [`copied`] and
-//! [`entered`] are empty and cost nothing. The counters are process-wide; any core may use them.
+//! `entered` are empty and cost nothing. The counters are process-wide; any core may use them.
 
 #[cfg(feature = "counting")]
 pub use on::{CountingAllocator, Counts, counts, exempt_this_thread};

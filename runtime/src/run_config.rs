@@ -5,7 +5,7 @@ use crate::executor_kind::ExecutorKind;
 /// The settings of a shard.
 #[derive(Debug, Clone)]
 pub struct RunConfig {
-    /// The shard's number, as [`Shard::index`] returns it.
+    /// The shard's number, as [`crate::Shard::index`] returns it.
     pub shard: u16,
     /// The CPU to pin the thread to. If pinning fails, for example because a cgroup forbids it, a warning is logged.
     pub cpu: Option<usize>,
