@@ -62,10 +62,9 @@ impl Bell {
         if let Some(ring) = driver.inner.borrow_mut().ring.as_mut() {
             ring.completion().enable_eventfd();
         }
-        // The kernel first queues work for this thread, then checks whether the bell is on. This code does both in the
-        // reverse order, so either the bell rings or this thread sees the work. The bell rings for the first piece of
-        // work only, so no older work may be left when the sleep begins. `enter` runs a limited number of pieces, hence
-        // the second check.
+        // The kernel first posts a completion, then checks whether the bell is on. This code does both in the reverse
+        // order, so either the bell rings or this thread sees the completion. Work that the kernel queues for this
+        // thread later interrupts the sleep and posts its completion then: this ring has no DEFER_TASKRUN.
         fence(Ordering::SeqCst);
         if driver.wants_enter() {
             driver.enter(None);

@@ -21,7 +21,7 @@ pub(super) unsafe fn ring(config: &RunConfig, pool: &RecvPool) -> io::Result<Opt
         return Ok(None);
     }
     // SAFETY: as the caller promises.
-    match build(config.ring_entries).and_then(|ring| unsafe { pool.register(&ring.submitter()) }.map(|()| ring)) {
+    match build(config).and_then(|ring| unsafe { pool.register(&ring.submitter()) }.map(|()| ring)) {
         Err(error) if config.executor == ExecutorKind::Own => {
             tracing::warn!(shard = config.shard, %error, "cannot set up io_uring; using epoll, see docs/containers.md");
             Ok(None)
@@ -30,11 +30,16 @@ pub(super) unsafe fn ring(config: &RunConfig, pool: &RecvPool) -> io::Result<Opt
     }
 }
 
-fn build(entries: u32) -> io::Result<IoUring> {
-    let entries = entries.clamp(8, 32_768);
-    let ring = IoUring::builder()
+fn build(config: &RunConfig) -> io::Result<IoUring> {
+    let entries = config.ring_entries.clamp(8, 32_768);
+    let mut builder = IoUring::builder();
+    // A shard on glommio sleeps on the ring's eventfd. With this flag, a socket's wake-up would signal that eventfd,
+    // and the kernel defers such a nested signal by an RCU grace period.
+    if config.executor != ExecutorKind::Glommio {
+        builder.setup_defer_taskrun();
+    }
+    let ring = builder
         .setup_single_issuer()
-        .setup_defer_taskrun()
         .setup_coop_taskrun()
         .setup_taskrun_flag()
         .setup_submit_all()
