@@ -4,6 +4,7 @@
 
 use std::fs::File;
 use std::io::Write;
+use std::path::PathBuf;
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
@@ -17,8 +18,8 @@ use super::load::Load;
 use super::stage::{Stage, written_loss};
 use crate::embedded::own_binary;
 
-/// Time of load before the fault, in milliseconds.
-const LOAD_MS: std::ops::RangeInclusive<u64> = 200..=1000;
+/// Records that are acknowledged before a flush fails. They fill a small part of the disk, however fast it is.
+const RECORDS_BEFORE_FAULT: std::ops::RangeInclusive<u64> = 10_000..=100_000;
 /// Time of load after the fault, so that a wrong acknowledgement would be seen.
 const AFTER_FAULT: Duration = Duration::from_millis(500);
 /// Time limit for an effect, such as a full disk or a write that succeeds again.
@@ -26,6 +27,8 @@ const EFFECT_WAIT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(10);
 /// Bytes of the file that is removed to free space.
 const BALLAST_BYTES: usize = 96 * 1024 * 1024;
+/// Bytes of the file that keeps space for a restart. After a failed flush, the other shards may fill the disk.
+const RESTART_BALLAST_BYTES: usize = 32 * 1024 * 1024;
 /// Records that must be acknowledged after space was freed.
 const RECORDS_AGAIN: u64 = 1000;
 /// A group whose offsets are moved before, during and after the time of the full disk.
@@ -36,20 +39,18 @@ static BALLAST_PIECE: [u8; 1024 * 1024] = [0xB5; 1024 * 1024];
 /// Runs the scenario of this round on a new stage. Returns a summary in one line.
 pub(super) fn scenario(stage: &mut Stage<'_>, round: u32, rng: &mut SmallRng) -> Result<String> {
     let seed = rng.random();
-    let load_ms = rng.random_range(LOAD_MS);
-    let played = if round.is_multiple_of(2) {
-        disk_full(stage, seed)
-    } else {
-        failed_flush(stage, seed, Duration::from_millis(load_ms))
-    };
+    let records_before = rng.random_range(RECORDS_BEFORE_FAULT);
+    let played =
+        if round.is_multiple_of(2) { disk_full(stage, seed) } else { failed_flush(stage, seed, records_before) };
     played.map_err(|error| stage.blame(error))
 }
 
 /// Lets one flush of the device fail. The partitions that depended on it must not acknowledge the covered batches, or
 /// any later ones.
-fn failed_flush(stage: &mut Stage<'_>, seed: u64, lasting: Duration) -> Result<String> {
+fn failed_flush(stage: &mut Stage<'_>, seed: u64, records_before: u64) -> Result<String> {
+    let ballast = write_ballast(stage, RESTART_BALLAST_BYTES)?;
     let load = stage.start_load(seed, true);
-    std::thread::sleep(lasting);
+    wait_for(stage, &load, "records are acknowledged", |totals| totals.records_acked >= records_before)?;
     load.disk_dying();
     let failed_at = Instant::now();
     stage.disk()?.send("fail flushes 1")?;
@@ -65,6 +66,8 @@ fn failed_flush(stage: &mut Stage<'_>, seed: u64, lasting: Duration) -> Result<S
     let refused = stage.ledger.lock().totals().batches_storage_failed;
     // The power cut removes the data that the failed flush did not make safe. None of it may have been acknowledged.
     end_load(stage, load, true)?;
+    std::fs::remove_file(&ballast)?;
+    stage.embedded.restart(None)?;
     let lost = stage.read_everything(written_loss(failed_at))?;
     Ok(format!(
         "a flush failed: {failed_count} of {} partitions refused {refused} batches and acknowledged none, describe \
@@ -76,9 +79,8 @@ fn failed_flush(stage: &mut Stage<'_>, seed: u64, lasting: Duration) -> Result<S
 
 /// Fills the disk under load, reads while it is full, and frees space without a restart.
 fn disk_full(stage: &mut Stage<'_>, seed: u64) -> Result<String> {
-    let ballast = stage.disk()?.mount().join("ballast");
     ensure!(reset_group(stage, "--to-earliest")?, "a group cannot be reset before the fault is injected");
-    write_ballast(&ballast).context("cannot write the ballast")?;
+    let ballast = write_ballast(stage, BALLAST_BYTES)?;
     let load = stage.start_load(seed, true);
     wait_for(stage, &load, "a producer receives a disk-full error", |totals| totals.batches_disk_full > 0)?;
     std::thread::sleep(AFTER_FAULT);
@@ -101,6 +103,7 @@ fn disk_full(stage: &mut Stage<'_>, seed: u64) -> Result<String> {
     ensure!(at > 0, "the group's offset did not move");
     let refused = stage.ledger.lock().totals().batches_disk_full;
     end_load(stage, load, false)?;
+    stage.embedded.restart(None)?;
     ensure!(committed(stage)? == at, "an acknowledged offset of a group changed after a restart");
     stage.read_everything(Loss::None)?;
     Ok(format!(
@@ -109,16 +112,19 @@ fn disk_full(stage: &mut Stage<'_>, seed: u64) -> Result<String> {
     ))
 }
 
-/// Writes the ballast file. A mere reservation would have different effects on different file systems.
-fn write_ballast(path: &std::path::Path) -> Result<()> {
-    let mut file = File::create(path)?;
-    for _ in 0..BALLAST_BYTES / BALLAST_PIECE.len() {
-        file.write_all(&BALLAST_PIECE)?;
+/// Writes a durable file of this size, and returns its path. A mere reservation would have different effects on
+/// different file systems.
+fn write_ballast(stage: &mut Stage<'_>, bytes: usize) -> Result<PathBuf> {
+    let path = stage.disk()?.mount().join("ballast");
+    let mut file = File::create(&path)?;
+    for _ in 0..bytes / BALLAST_PIECE.len() {
+        file.write_all(&BALLAST_PIECE).context("cannot write the ballast")?;
     }
-    Ok(file.sync_all()?)
+    file.sync_all()?;
+    Ok(path)
 }
 
-/// Kills the broker, with a power cut if `cut` is set, and starts it again.
+/// Kills the broker, with a power cut if `cut` is set.
 fn end_load(stage: &mut Stage<'_>, load: Load, cut: bool) -> Result<()> {
     load.ending();
     if cut {
@@ -130,7 +136,7 @@ fn end_load(stage: &mut Stage<'_>, load: Load, cut: bool) -> Result<()> {
     if cut {
         stage.power_on()?;
     }
-    stage.embedded.restart(None)
+    Ok(())
 }
 
 /// Waits until the totals of the ledger show an effect. Fails if the load has found a fault.
