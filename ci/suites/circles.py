@@ -6,7 +6,7 @@ import os
 import re
 
 # The largest circle that each crate may have, in files. Numbers may only go down.
-LARGEST = {"bench": 2, "broker/admin": 2, "broker/core": 2, "broker/groups": 3, "broker/server": 5,
+LARGEST = {"bench": 2, "broker/admin": 1, "broker/core": 2, "broker/groups": 3, "broker/server": 5,
            "client": 4, "protocol": 5, "runtime": 2, "storage": 2}
 # The folders of a crate, from the lowest to the highest. A folder imports only from the folders before it. `*` stands
 # for the files outside of folders. Without it, such files lie between the folders, and only circles limit them.

@@ -1,7 +1,7 @@
 //! The admin server: metrics, health, JSON and the web console over HTTP, on a port and a thread of its own. Owns that
 //! thread and its tokio runtime, which never run the work of a shard. The server reaches the shards of its node through
 //! a [`BrokerHandle`] and waits for them for a limited time (`shards.rs`). It can hold up no shard. It reaches other
-//! nodes as a client (`remote.rs`).
+//! nodes as a client (`remote.rs`), and decodes records with schemas in a child process (`schemas.rs`).
 //!
 //! The server listens before recovery begins, so that monitoring sees a broker that starts and not one that is missing.
 //! It ends after the shards. Its router is made of parts (`routes.rs`): a new endpoint is a new part there.
@@ -41,11 +41,8 @@ use ouzel_broker::{BrokerConfig, ShownSetting};
 use ouzel_protocol::NodeId;
 use tokio::sync::oneshot;
 
+pub use schemas::{SCHEMA_DECODER_COMMAND, run_schema_decoder};
 use shards::ShardCalls;
-
-/// The stack of the admin thread. Decoders recurse up to their depth limits,
-/// with large frames in the build of the tests.
-const STACK_BYTES: usize = 16 << 20;
 
 /// State that all request handlers share.
 #[derive(Debug)]
@@ -63,6 +60,12 @@ impl Admin {
     /// Starts the time limit for the calls of one request to the shards.
     fn calls(&self) -> ShardCalls<'_> {
         ShardCalls::new(self.broker.shards())
+    }
+
+    async fn end_idle_decoder(self: Arc<Self>) {
+        if let Some(registry) = &self.registry {
+            registry.end_idle_decoder().await;
+        }
     }
 }
 
@@ -94,8 +97,9 @@ impl AdminServer {
             registry: config.schema_registry.as_deref().map(schemas::Registry::new),
         });
         let (end, ended) = oneshot::channel();
-        let thread = std::thread::Builder::new().name("admin".to_owned()).stack_size(STACK_BYTES).spawn(move || {
+        let thread = std::thread::Builder::new().name("admin".to_owned()).spawn(move || {
             runtime.spawn(history::record(Arc::clone(&admin)));
+            runtime.spawn(Arc::clone(&admin).end_idle_decoder());
             runtime.block_on(server::serve(listener, admin, ended));
         })?;
         Ok(Self { end: Some(end), thread: Some(thread) })

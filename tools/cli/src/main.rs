@@ -64,6 +64,9 @@ fn main() -> ExitCode {
     if words.get(1).is_some_and(|word| word == completions::NAMES_COMMAND) {
         return completions::print_names(&words[1..]);
     }
+    if words.get(1).is_some_and(|word| word == ouzel_admin::SCHEMA_DECODER_COMMAND) {
+        return ouzel_admin::run_schema_decoder();
+    }
     let cli = match Cli::from_words(&words) {
         Ok(cli) => cli,
         Err(error) => return refusal::report_usage(&error, &words),

@@ -10,8 +10,9 @@ use apache_avro::{BigDecimal, Schema, util};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::ser::{Error, Serialize, Serializer};
 
+use super::json;
 use super::lookup::Source;
-use super::{Reason, json};
+use super::reason::Reason;
 
 /// The memory for one decoded payload. A few bytes can declare billions of nulls.
 const MEMORY_BYTES_MAX: usize = 4 * 1024 * 1024;

@@ -7,46 +7,66 @@ use hyper::client::conn::http1::handshake;
 use hyper::{Request, Uri, header};
 use hyper_util::rt::TokioIo;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 
-use super::Reason;
+use super::reason::Reason;
 
 /// The size of all responses for one schema.
 pub(super) const BYTES_MAX: usize = 1024 * 1024;
 const REFERENCE_COUNT_MAX: usize = 64;
 
 /// A schema as the registry has it.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Source {
     /// The name under which another schema refers to this one.
-    #[serde(skip)]
+    #[serde(default)]
     pub(super) name: String,
     pub(super) schema: String,
-    pub(super) schema_type: Option<String>,
+    schema_type: Option<String>,
     references: Option<Vec<Reference>>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, Serialize)]
 struct Reference {
     name: String,
     subject: String,
     version: i32,
 }
 
+/// The language of a schema.
+#[derive(Clone, Copy, Debug, strum::IntoStaticStr)]
+pub(super) enum Format {
+    Avro,
+    Protobuf,
+    #[strum(serialize = "JSON")]
+    Json,
+}
+
+impl Source {
+    pub(super) fn format(&self) -> Result<Format, Reason> {
+        match self.schema_type.as_deref() {
+            None | Some("AVRO") => Ok(Format::Avro),
+            Some("PROTOBUF") => Ok(Format::Protobuf),
+            Some("JSON") => Ok(Format::Json),
+            Some(other) => Err(format!("schemas of type {other} are not supported").into()),
+        }
+    }
+}
+
 /// Returns a schema, and all schemas that it needs. Each of those follows the ones that it needs itself.
 pub(super) async fn sources(url: &str, id: u32) -> Result<(Source, Vec<Source>), Reason> {
     let mut bytes_left = BYTES_MAX;
     let mut current = get(&format!("{url}/schemas/ids/{id}"), &mut bytes_left).await?;
-    let format = match current.schema_type.as_deref() {
+    let format = match current.format()? {
         // The serialized format is a descriptor, so no parser of `.proto` files is needed.
-        Some("PROTOBUF") => {
+        Format::Protobuf => {
             current = get(&format!("{url}/schemas/ids/{id}?format=serialized"), &mut bytes_left).await?;
             "&format=serialized"
         }
-        Some("JSON") => return Ok((current, Vec::new())),
-        _ => "",
+        Format::Json => return Ok((current, Vec::new())),
+        Format::Avro => "",
     };
     let mut waiting = Vec::<Source>::new();
     let mut done = Vec::new();

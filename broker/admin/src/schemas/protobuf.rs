@@ -7,8 +7,9 @@ use prost_reflect::prost_types::field_descriptor_proto::Type;
 use prost_reflect::prost_types::{DescriptorProto, FileDescriptorProto};
 use prost_reflect::{DescriptorPool, DynamicMessage, FileDescriptor, MessageDescriptor, SerializeOptions};
 
+use super::json;
 use super::lookup::Source;
-use super::{Reason, json};
+use super::reason::Reason;
 
 /// The name of the file that has the schema itself.
 const ROOT: &str = "(schema)";

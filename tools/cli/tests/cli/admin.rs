@@ -1,6 +1,7 @@
 //! The admin port of the real binary: the ready line has its address, and its JSON equals the output of the commands.
 
 mod cluster;
+mod schemas;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

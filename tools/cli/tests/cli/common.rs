@@ -131,6 +131,11 @@ impl Broker {
         Broker { child, stdin, data_dir: data_dir.to_path_buf(), ready: ready.trim_end().to_string(), native, admin }
     }
 
+    /// Returns the process id.
+    pub(crate) fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
     /// Runs a command against this broker.
     pub(crate) fn run(&self, words: &[&str]) -> Output {
         let port = if words[0] == "cluster" { ["--admin", &self.admin] } else { ["--bootstrap", &self.native] };

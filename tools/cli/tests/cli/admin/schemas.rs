@@ -1,0 +1,116 @@
+//! Schemas that make a decoder panic, loop or allocate without end. Each costs one value, and the broker goes on.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::path::Path;
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+
+use super::get;
+use crate::common::{Broker, directory, stdout_of};
+
+/// The descriptor of `message M { repeated E f = 1; message E { option map_entry = true; } }`, as Base64.
+const MAP_WITHOUT_FIELDS: &str = "Ih0KAU0SDwoBZhgBIAMoCzIELk0uRRoHCgFFOgI4AWIGcHJvdG8z";
+
+/// Returns the URL of a registry with these schemas. Their ids begin at 1.
+fn registry(schemas: Vec<Value>) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let url = format!("http://{}", listener.local_addr().expect("an address"));
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let head: Vec<String> =
+                BufReader::new(&stream).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+            let id: usize = head[0].split(['/', '?', ' ']).find_map(|word| word.parse().ok()).expect("an id");
+            write!(stream, "HTTP/1.0 200 OK\r\n\r\n{}", schemas[id - 1]).expect("the broker reads");
+        }
+    });
+    url
+}
+
+fn avro(schema: &Value) -> Value {
+    json!({ "schema": schema.to_string() })
+}
+
+/// Returns a record type whose default value has 2 to the power of `levels` leaves.
+fn doubling(levels: u32) -> Value {
+    let field = |name: &str, kind: Value| json!({ "name": name, "type": kind, "default": {} });
+    let fields = match levels {
+        0 => json!([]),
+        _ => json!([field("a", doubling(levels - 1)), field("b", format!("R{}", levels - 1).into())]),
+    };
+    json!({ "type": "record", "name": format!("R{levels}"), "fields": fields })
+}
+
+fn start(data_dir: &Path, schemas: Vec<Value>) -> Broker {
+    let setting = format!("schema.registry.url={}", registry(schemas));
+    let broker = Broker::start(data_dir, &["--shards", "1", "--set", &setting]);
+    broker.stdout(&["topic", "create", "t", "--partitions", "1"]);
+    broker
+}
+
+/// Stores a value, and returns it as the console gets it.
+fn shown(broker: &Broker, id: u8, payload: &str) -> Value {
+    stdout_of(&broker.produce(&["t"], &format!("\0\0\0\0{}{payload}\n", char::from(id))));
+    let offset =
+        super::json(broker, "/api/v1/topics/t")["partitions"][0]["end_offset"].as_u64().expect("an offset") - 1;
+    super::json(broker, &format!("/api/v1/topics/t/partitions/0/records?offset={offset}"))["records"][0]["value"].take()
+}
+
+/// Returns the children of the broker.
+fn decoders(broker: &Broker) -> Vec<Pid> {
+    let is_child = |pid: &i32| {
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+        status.contains(&format!("\nPPid:\t{}\n", broker.pid()))
+    };
+    let names = std::fs::read_dir("/proc").expect("processes").flatten().map(|entry| entry.file_name());
+    names.filter_map(|name| name.to_str()?.parse().ok()).filter(is_child).filter_map(Pid::from_raw).collect()
+}
+
+#[test]
+fn a_hostile_schema_costs_only_the_values_that_use_it() {
+    let hostile =
+        [(json!({ "schemaType": "PROTOBUF", "schema": MAP_WITHOUT_FIELDS }), "\0"), (avro(&doubling(30)), "")];
+    let directory = directory();
+    let schemas = [avro(&json!("int"))].into_iter().chain(hostile.iter().map(|(schema, _)| schema.clone()));
+    let broker = start(directory.path(), schemas.collect());
+    for (id, (schema, payload)) in (2..).zip(&hostile) {
+        let value = shown(&broker, id, payload);
+        assert!(value["schema"]["error"].is_string(), "{schema}: {value}");
+        assert_eq!(shown(&broker, 1, "\x0e")["text"], "7");
+    }
+    assert_eq!(decoders(&broker).len(), 1);
+    broker.stop();
+}
+
+#[test]
+fn a_decoder_that_hangs_is_replaced_and_holds_up_neither_health_nor_the_stop() {
+    let directory = directory();
+    let broker = start(directory.path(), vec![avro(&json!("int"))]);
+    let stop_decoder = || {
+        assert_eq!(shown(&broker, 1, "\x0e")["text"], "7");
+        let [decoder] = decoders(&broker)[..] else { panic!("the broker has not exactly one child") };
+        kill_process(decoder, Signal::STOP).expect("it runs");
+    };
+    stop_decoder();
+    assert_eq!(shown(&broker, 1, "\x0e")["schema"]["error"], "the decoder needed more than 2s");
+    stop_decoder();
+    get(&broker, "/health");
+    broker.stop();
+}
+
+#[test]
+fn a_decoder_has_a_limit_on_its_memory_and_is_within_it() {
+    let directory = directory();
+    let broker = start(directory.path(), vec![avro(&json!("int"))]);
+    assert_eq!(shown(&broker, 1, "\x0e")["text"], "7");
+    let number = |file: &str, label: &str| -> u64 {
+        let text =
+            std::fs::read_to_string(format!("/proc/{}/{file}", decoders(&broker)[0].as_raw_pid())).expect("text");
+        let rest = text.split_once(label).expect("the label").1;
+        rest.split_whitespace().next().and_then(|word| word.parse().ok()).expect("a number")
+    };
+    // The limit applies only to new mappings. An allocator that has mapped more before would evade it.
+    assert_eq!(number("limits", "Max data size"), 128 << 20);
+    assert!(number("status", "VmData:") << 10 < 128 << 20);
+}
