@@ -2,7 +2,7 @@
 //! start. This module only formats; the broker counts. Runs on the CLI's main thread.
 
 mod child;
-mod replication;
+pub(crate) mod replication;
 pub(crate) mod trial;
 
 use anyhow::{Context, Result};

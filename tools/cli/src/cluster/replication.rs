@@ -10,7 +10,7 @@ const METADATA: u32 = 0;
 /// The cluster as one node sees it. A single node has no replica sets.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Replication {
+pub(crate) struct Replication {
     pub(super) nodes: Vec<Node>,
     pub(super) replica_sets: Vec<ReplicaSet>,
     under_replicated_partitions: u64,
@@ -39,7 +39,7 @@ pub(super) struct ReplicaSet {
 }
 
 impl Replication {
-    pub(super) fn parse(body: &[u8]) -> serde_json::Result<Self> {
+    pub(crate) fn parse(body: &[u8]) -> serde_json::Result<Self> {
         let mut parsed: Self = serde_json::from_slice(body)?;
         parsed.nodes.sort_by_key(|node| node.id);
         Ok(parsed)
@@ -65,6 +65,11 @@ impl Replication {
         let nodes = table(&["node", "state", "rack", "kafka", "admin"], &[0], nodes);
         let header = ["replica set", "leader", "term", "replicas", "in sync", "lag", "partitions"];
         format!("{nodes}\n\n{}\n\n{}", table(&header, &[0, 1, 2, 5, 6], sets), self.summary())
+    }
+
+    /// Returns the summary if these are the nodes of a cluster, and it is not whole.
+    pub(crate) fn warning(&self) -> Option<String> {
+        (!self.replica_sets.is_empty() && !self.is_whole()).then(|| self.summary())
     }
 
     /// Returns the health of the cluster in one line.

@@ -31,6 +31,7 @@ pub(super) fn sample(at: Instant) -> Sample {
     Sample {
         at,
         node: Node { node: 1, version: "0.1.0".to_string(), phase: "serving".to_string(), uptime_ms: 3_723_000 },
+        node_count: 1,
         cluster_id: Some("AAAAAAAAAAAAAAAAAAAAAA".to_string()),
         partitions: 6,
         started_s: 1_000.0,

@@ -8,7 +8,10 @@ use crate::units::{human_age, human_bytes, human_rate};
 pub(super) fn identity(overview: &Overview) -> Vec<String> {
     vec![
         format!("ouzel {}", overview.version),
-        format!("node {}", overview.node),
+        match overview.node_count {
+            0 | 1 => format!("node {}", overview.node),
+            count => format!("node {} (one of {count})", overview.node),
+        },
         overview.phase.clone(),
         format!("up {}", human_age(overview.uptime_ms)),
     ]
@@ -35,7 +38,7 @@ pub(super) fn holdings(overview: &Overview) -> Vec<String> {
     ]
 }
 
-/// Returns the warnings: shards with a problem, and missing data.
+/// Returns the warnings: shards or a cluster with a problem, and missing data.
 pub(super) fn warnings(picture: &Picture) -> Vec<String> {
     let ill = picture.shards.iter().filter(|shard| !shard.reason.is_empty());
     let ill = ill.map(|shard| format!("shard {} is {}: {}", shard.shard, shard.state, shard.reason));

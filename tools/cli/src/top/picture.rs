@@ -15,7 +15,7 @@ pub(super) struct Picture {
     pub(super) groups: Vec<GroupRow>,
     /// `None` if the connections were not requested.
     pub(super) connections: Option<Vec<Connection>>,
-    /// Notes about missing data, in sentences.
+    /// Notes about the health of the cluster and about missing data, in sentences.
     pub(super) notes: Vec<String>,
 }
 
@@ -23,6 +23,8 @@ pub(super) struct Picture {
 pub(super) struct Overview {
     pub(super) cluster_id: Option<String>,
     pub(super) node: u64,
+    /// Nodes of the cluster. Traffic, groups and connections are those of this node alone.
+    pub(super) node_count: usize,
     pub(super) version: String,
     pub(super) phase: String,
     pub(super) uptime_ms: u64,

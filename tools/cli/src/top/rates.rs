@@ -49,6 +49,7 @@ fn overview(before: Option<&Sample>, now: &Sample, seconds: f64) -> Overview {
     Overview {
         cluster_id: now.cluster_id.clone(),
         node: now.node.node,
+        node_count: now.node_count,
         version: now.node.version.clone(),
         phase: now.node.phase.clone(),
         uptime_ms: now.node.uptime_ms,

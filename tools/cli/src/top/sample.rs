@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 pub(super) struct Sample {
     pub(super) at: Instant,
     pub(super) node: Node,
+    pub(super) node_count: usize,
     pub(super) cluster_id: Option<String>,
     pub(super) partitions: u64,
     /// Start time of the broker. Samples with different start times are of different processes.
@@ -26,7 +27,7 @@ pub(super) struct Sample {
     pub(super) shards: Vec<Shard>,
     pub(super) topics: BTreeMap<String, Topic>,
     pub(super) groups: BTreeMap<String, Group>,
-    /// Notes about lists that are missing or incomplete, in sentences.
+    /// Notes about the health of the cluster and about lists that are incomplete, in sentences.
     pub(super) notes: Vec<String>,
 }
 

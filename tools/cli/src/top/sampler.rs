@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 
 use super::exposition::Metrics;
 use super::sample::{Connections, Group, Node, Sample, Shard, Topic};
+use crate::cluster::replication::Replication;
 
 /// Names of a produce request in the metrics: lower case in the native protocol, Kafka's own name in Kafka's.
 pub(super) const PRODUCE: &[&str] = &["produce", "Produce"];
@@ -19,7 +20,8 @@ pub(super) const PRODUCE: &[&str] = &["produce", "Produce"];
 struct Cluster {
     cluster_id: Option<String>,
     partitions: u64,
-    nodes: Vec<Node>,
+    /// The first node is the one that responds. Only that one has the fields of a [`Node`].
+    nodes: Vec<serde_json::Value>,
 }
 
 #[derive(Deserialize)]
@@ -67,13 +69,15 @@ impl Sampler {
     /// Returns a sample of everything but the connections, of which there may be many. After an error, the next call
     /// tries again.
     pub(super) async fn sample(&mut self) -> Result<Sample> {
-        let Cluster { cluster_id, partitions, nodes } = match self.json(CLUSTER_PATH).await {
-            Ok(cluster) => cluster,
-            Err(error) => return Err(self.why_not_ready(error).await),
+        let body = match self.http.get(CLUSTER_PATH).await {
+            Ok(body) => body,
+            Err(error) => return Err(self.why_not_ready(error.into()).await),
         };
-        let node = nodes.into_iter().next().context("the broker reports no node")?;
+        let unparsed = || cannot_parse(CLUSTER_PATH);
+        let Cluster { cluster_id, partitions, nodes } = serde_json::from_slice(&body).with_context(unparsed)?;
+        let node = Node::deserialize(nodes.first().context("the broker reports no node")?).with_context(unparsed)?;
+        let mut notes = Vec::from_iter(Replication::parse(&body).with_context(unparsed)?.warning());
         let Shards { shards } = self.json("/api/v1/shards").await?;
-        let mut notes = Vec::new();
         let topics: Topics = self.json_or_note("/api/v1/topics", "topics", &mut notes).await?;
         let groups: Groups = self.json_or_note("/api/v1/groups", "groups", &mut notes).await?;
         let text = self.http.get("/metrics").await?;
@@ -88,6 +92,7 @@ impl Sampler {
         Ok(Sample {
             at,
             node,
+            node_count: nodes.len(),
             cluster_id,
             partitions,
             started_s: metrics.total("process_start_time_seconds"),
@@ -111,7 +116,7 @@ impl Sampler {
 
     async fn json<T: DeserializeOwned>(&mut self, path: &str) -> Result<T> {
         let body = self.http.get(path).await?;
-        serde_json::from_slice(&body).with_context(|| format!("this version of `ouzel top` cannot parse {path}"))
+        serde_json::from_slice(&body).with_context(|| cannot_parse(path))
     }
 
     /// Returns a list. If the broker cannot make the list now, for example because a shard is silent, returns an empty
@@ -145,6 +150,10 @@ impl Sampler {
             _ => error,
         }
     }
+}
+
+fn cannot_parse(path: &str) -> String {
+    format!("this version of `ouzel top` cannot parse {path}")
 }
 
 fn left_out(what: &str, count: u64) -> Option<String> {

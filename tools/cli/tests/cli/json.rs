@@ -1,4 +1,5 @@
-//! `--json` of every command: one JSON object, or one object for each line if the output continues.
+//! `--json` of every command: one JSON object, or one object for each line if the output continues. Every
+//! command runs against one node and against three.
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -11,11 +12,18 @@ fn object(line: &str) -> Value {
     value
 }
 
+/// The node that the commands ask.
+struct Target<'a> {
+    bootstrap: &'a str,
+    admin: &'a str,
+    data_dir: &'a str,
+}
+
 /// Returns one run of every command that ends by itself: the words that name the command, and its arguments. In this
 /// order, each command finds the topics, records and groups that it needs. `admin.rs` tests `cluster try --json`,
 /// and `round_trip.rs` the commands that change profiles.
-fn runs(broker: &Broker, data_dir: &str, scratch: &str) -> Vec<(&'static str, Vec<String>)> {
-    let ask = ["--bootstrap", &broker.native];
+fn runs(Target { bootstrap, admin, data_dir }: &Target<'_>, scratch: &str) -> Vec<(&'static str, Vec<String>)> {
+    let ask = ["--bootstrap", bootstrap];
     let apart = [&["--data-dir", scratch, "--shards", "1"], SMALL].concat();
     let of = |name: &'static str, words: &[&str], more: &[&str]| {
         (name, [words, more].concat().into_iter().map(str::to_string).collect())
@@ -32,8 +40,8 @@ fn runs(broker: &Broker, data_dir: &str, scratch: &str) -> Vec<(&'static str, Ve
         of("group reset-offsets", &["billing", "--to-earliest"], &ask),
         of("group delete", &["billing"], &ask),
         of("topic delete", &["orders"], &ask),
-        of("cluster status", &["--admin", &broker.admin], &[]),
-        of("top", &["--admin", &broker.admin, "--interval-ms", "100"], &[]),
+        of("cluster status", &["--admin", admin], &[]),
+        of("top", &["--admin", admin, "--interval-ms", "100"], &[]),
         of("bench produce", &["--records", "100"], &ask),
         of("bench consume", &["--records", "100"], &ask),
         of("bench e2e", &["--records", "100"], &ask),
@@ -48,16 +56,12 @@ fn runs(broker: &Broker, data_dir: &str, scratch: &str) -> Vec<(&'static str, Ve
     ]
 }
 
-#[test]
-fn every_command_takes_json_and_prints_objects() {
-    let scratch = directory();
+/// Runs every command with these flags. Returns the name and the output of each.
+fn run_every_command(target: &Target<'_>, flags: &[&str]) -> Vec<(&'static str, String)> {
     let directory = directory();
-    let data_dir = directory.path().to_str().expect("text");
-    let scratch = scratch.path().join("place");
+    let scratch = directory.path().join("place");
     std::fs::create_dir(&scratch).expect("made");
-    let scratch = scratch.to_str().expect("text");
-    let broker = Broker::start(directory.path(), &["--shards", "1"]);
-    let runs = runs(&broker, data_dir, scratch);
+    let runs = runs(target, scratch.to_str().expect("text"));
 
     let mut tried: Vec<&str> = runs.iter().map(|(name, _)| *name).chain(["serve", "cluster try"]).collect();
     tried.extend(["profile set", "profile use", "profile delete"]);
@@ -66,13 +70,44 @@ fn every_command_takes_json_and_prints_objects() {
     let is_leaf = |name: &&String| !all.iter().any(|other| other.starts_with(&format!("{name} ")));
     assert_eq!(tried, all.iter().filter(is_leaf).collect::<Vec<_>>());
 
-    for (name, more) in &runs {
-        let words: Vec<&str> = name.split(' ').chain(more.iter().map(String::as_str)).chain(["--json"]).collect();
-        let stdout = stdout_of(&run_with_input(&words, b"a\nb\n"));
+    let run = |(name, more): (&'static str, Vec<String>)| {
+        let words: Vec<&str> = name.split(' ').chain(more.iter().map(String::as_str)).collect();
+        (name, stdout_of(&run_with_input(&[&words, flags].concat(), b"a\nb\n")))
+    };
+    runs.into_iter().map(run).collect()
+}
+
+fn assert_every_command_prints_objects(target: &Target<'_>) {
+    for (name, stdout) in run_every_command(target, &["--json"]) {
         let objects: Vec<Value> = stdout.lines().map(object).collect();
-        assert_eq!(objects.len(), if *name == "consume" { 2 } else { 1 }, "{name}: {stdout}");
+        assert_eq!(objects.len(), if name == "consume" { 2 } else { 1 }, "{name}: {stdout}");
     }
+}
+
+#[test]
+fn every_command_takes_json_and_prints_objects() {
+    let directory = directory();
+    let data_dir = directory.path().to_str().expect("text");
+    let broker = Broker::start(directory.path(), &["--shards", "1"]);
+    assert_every_command_prints_objects(&Target { bootstrap: &broker.native, admin: &broker.admin, data_dir });
     broker.stop();
+}
+
+#[test]
+fn every_command_works_against_three_nodes() {
+    let directory = directory();
+    let path = directory.path().to_str().expect("text");
+    let mut trial = RunningCommand::start(&["cluster", "try", "--json", "--data-dir", path]);
+    let ready = object(&trial.line());
+    let data_dirs = [0, 2].map(|node| format!("{path}/node-{node}"));
+    let target = |node: usize, data_dir| Target {
+        bootstrap: ready["native"].as_str().and_then(|all| all.split(',').nth(node)).expect("an address"),
+        admin: ready["nodes"][node]["admin"].as_str().expect("an address"),
+        data_dir,
+    };
+    assert_every_command_prints_objects(&target(0, &data_dirs[0]));
+    let outputs = run_every_command(&target(2, &data_dirs[1]), &[]);
+    assert!(outputs.iter().any(|(name, text)| *name == "top" && text.contains("node 2 (one of 3)")), "{outputs:?}");
 }
 
 #[test]

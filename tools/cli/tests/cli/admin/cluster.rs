@@ -59,6 +59,8 @@ fn every_node_shows_its_copies_and_the_loss_of_another_node() {
     send(first["nodes"][0]["pid"].clone(), Signal::KILL);
     let summary = "2 of 3 nodes are up; partitions: 6 under-replicated, 1 leaderless";
     until(|| stdout_of(&run(&["cluster", "status", "--admin", admins[1]])).trim_end().ends_with(summary));
+    let top = || stdout_of(&run(&["top", "--interval-ms", "100", "--admin", admins[1]]));
+    until(|| top().contains(&format!("warning: {summary}")));
     until(|| has_metrics(admins[2], &["ouzel_cluster_nodes_down 1", "ouzel_cluster_under_replicated_partitions 6"]));
     until(|| parsed(&trial.line())["summary"] == summary);
     ask(&["produce", "demo", "--partition", "0"]);
