@@ -9,6 +9,7 @@
 //! assignment epoch is the group's epoch for which the assignment was made. A member's epoch is that of the assignment
 //! that it has. No partition is held by two members ([`CurrentAssignment::owned`]).
 
+mod assignment_epochs;
 mod classic_members;
 mod config;
 mod describe;
@@ -31,6 +32,7 @@ use std::sync::Arc;
 
 use ouzel_protocol::MetadataVersion;
 
+pub use assignment_epochs::AssignmentEpochs;
 pub use config::{ConsumerGroupConfig, Migration};
 pub use describe::{ConsumerGroupDescription, ConsumerGroupPhase, ConsumerMemberDescription};
 pub use heartbeat::HeartbeatOutcome;
@@ -47,6 +49,7 @@ use super::offsets::RetentionStart;
 use super::partition_set::{PartitionSet, TopicPartition};
 use super::pattern_pace::PatternPace;
 use super::record::GroupRecord;
+use super::request::CommitTopic;
 use super::topics::Topics;
 
 /// The time, settings and topics, which every event needs.
@@ -171,10 +174,30 @@ impl ConsumerGroup {
     }
 
     /// Checks whether a member may commit offsets. A commit does not renew its session: only heartbeats do.
-    pub(crate) fn check_commit(&self, member_id: &str, epoch: Generation) -> Result<(), GroupError> {
+    ///
+    /// With an earlier epoch, the member may commit the partitions that it has had since that epoch (KIP-1251). One
+    /// other partition refuses the whole commit, as in Kafka.
+    pub(crate) fn check_commit(
+        &self,
+        member_id: &str,
+        epoch: Generation,
+        topics: &[CommitTopic<'_>],
+    ) -> Result<(), GroupError> {
         // A caller that is not a member may store offsets of a group without members.
         if epoch.0 < 0 && self.members.is_empty() {
             return Ok(());
+        }
+        if let Some(Member { current, .. }) = self.members.get(member_id)
+            && epoch < current.epoch
+        {
+            let has_had = |topic: &CommitTopic<'_>, partition| {
+                let since =
+                    topic.topic_id.and_then(|topic_id| current.since.get(TopicPartition { topic_id, partition }));
+                since.is_some_and(|since| since <= epoch)
+            };
+            if topics.iter().all(|topic| topic.partitions.iter().all(|commit| has_had(topic, commit.partition))) {
+                return Ok(());
+            }
         }
         self.check_epoch(member_id, epoch)
     }

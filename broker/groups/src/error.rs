@@ -58,8 +58,8 @@ pub enum GroupError {
     /// The epoch of a heartbeat is not the member's. The caller must give up all partitions and join again.
     #[error("wrong member epoch {got}: expected {expected}")]
     FencedMemberEpoch { expected: Generation, got: Generation },
-    /// The caller commits or fetches offsets with an epoch that is not its own. It must first learn its assignment from
-    /// a heartbeat.
+    /// The caller fetches offsets with an epoch that is not its own, or commits a partition that it has not had since
+    /// the epoch. It must first learn its assignment from a heartbeat.
     #[error("epoch {got} is stale: the member's is {expected}")]
     StaleMemberEpoch { expected: Generation, got: Generation },
     /// Another member has the caller's instance id and has not left.

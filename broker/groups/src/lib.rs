@@ -32,9 +32,9 @@ pub use assignor::{AssignmentInput, Assignor, MemberIndex, TopicIndex};
 pub use classic::{ClassicGroup, ClassicPhase};
 pub use config::GroupConfig;
 pub use consumer::{
-    ClassicSubscription, ConsumerGroup, ConsumerGroupConfig, ConsumerGroupDescription, ConsumerGroupPhase,
-    ConsumerMemberDescription, ConsumerRecord, CurrentAssignment, HeartbeatCaller, HeartbeatOutcome, LEFT_EPOCH,
-    MemberState, Migration, ResolvedPattern, StoredConsumerGroup, Subscription,
+    AssignmentEpochs, ClassicSubscription, ConsumerGroup, ConsumerGroupConfig, ConsumerGroupDescription,
+    ConsumerGroupPhase, ConsumerMemberDescription, ConsumerRecord, CurrentAssignment, HeartbeatCaller,
+    HeartbeatOutcome, LEFT_EPOCH, MemberState, Migration, ResolvedPattern, StoredConsumerGroup, Subscription,
 };
 pub use coordinator::{
     Group, GroupCoordinator, GroupDescription, GroupKind, GroupListing, SnapshotCursor, partition_for,

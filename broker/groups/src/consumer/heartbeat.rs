@@ -10,7 +10,7 @@ use ouzel_protocol::kafka::{ConsumerGroupHeartbeatRequest, MemberTopic};
 use super::member::{HeartbeatCaller, Member, updated};
 use super::reconcile::{CurrentAssignment, LEFT_EPOCH, MemberState};
 use super::record::{ConsumerRecord, Subscription};
-use super::{ConsumerContext, ConsumerGroup};
+use super::{AssignmentEpochs, ConsumerContext, ConsumerGroup};
 use crate::assignor::Assignor;
 use crate::effects::Effects;
 use crate::error::GroupError;
@@ -236,6 +236,7 @@ impl ConsumerGroup {
         let mut current = self.members[before.as_str()].current.clone();
         current.epoch = Generation(0);
         current.previous_epoch = Generation(0);
+        current.since = AssignmentEpochs::default();
         self.remove(before, effects);
         self.members.insert(member_id.clone(), Member::new(subscription, CurrentAssignment::new()));
         self.set_current(member_id, current.clone());

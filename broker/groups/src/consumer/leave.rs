@@ -3,10 +3,10 @@
 
 use ouzel_protocol::kafka::ConsumerGroupHeartbeatRequest;
 
-use super::ConsumerGroup;
 use super::heartbeat::HeartbeatOutcome;
 use super::reconcile::{CurrentAssignment, LEFT_EPOCH};
 use super::record::ConsumerRecord;
+use super::{AssignmentEpochs, ConsumerGroup};
 use crate::effects::Effects;
 use crate::error::GroupError;
 use crate::ids::{Generation, MemberId};
@@ -44,6 +44,7 @@ impl ConsumerGroup {
         let current = CurrentAssignment {
             epoch: LEFT_EPOCH,
             revoking: PartitionSet::default(),
+            since: AssignmentEpochs::default(),
             state: super::MemberState::Stable,
             ..self.members[member_id.as_str()].current.clone()
         };

@@ -10,6 +10,7 @@
 //! ```
 //! KIP-848, "Reconciliation"; Kafka's `CurrentAssignmentBuilder`.
 
+use super::assignment_epochs::AssignmentEpochs;
 use crate::ids::Generation;
 use crate::partition_set::{PartitionSet, TopicPartition};
 
@@ -39,6 +40,8 @@ pub struct CurrentAssignment {
     pub assigned: PartitionSet,
     /// Partitions that the member must revoke. No other member gets them before it has.
     pub revoking: PartitionSet,
+    /// The epochs in which the member got the partitions of both sets.
+    pub since: AssignmentEpochs,
 }
 
 /// The epoch of a static member that has left and may come back.
@@ -54,6 +57,7 @@ impl CurrentAssignment {
             state: MemberState::Stable,
             assigned: PartitionSet::default(),
             revoking: PartitionSet::default(),
+            since: AssignmentEpochs::default(),
         }
     }
 
@@ -66,6 +70,12 @@ impl CurrentAssignment {
     /// Returns all partitions that no other member may get because of this one.
     pub fn owned(&self) -> impl Iterator<Item = TopicPartition> + '_ {
         self.assigned.iter().chain(self.revoking.iter())
+    }
+
+    /// Returns the epoch in which the member got one of its partitions.
+    #[must_use]
+    pub fn epoch_of(&self, partition: TopicPartition) -> Generation {
+        self.since.get(partition).unwrap_or(self.epoch)
     }
 
     /// Returns the next step towards `target`; `None` if no step is possible now. `owned` says whether the member
@@ -107,7 +117,13 @@ impl CurrentAssignment {
         revoking: PartitionSet,
     ) -> Option<CurrentAssignment> {
         let same = epoch == self.epoch && state == self.state && assigned == self.assigned && revoking == self.revoking;
-        (!same).then_some(CurrentAssignment { epoch, previous_epoch: self.epoch, state, assigned, revoking })
+        if same {
+            return None;
+        }
+        // A partition that the member has revoked and gets back counts as a new one.
+        let kept = assigned.iter().chain(revoking.iter()).filter(|partition| self.assigned.contains(*partition));
+        let since = AssignmentEpochs::before(epoch, kept.map(|partition| (partition, self.epoch_of(partition))));
+        Some(CurrentAssignment { epoch, previous_epoch: self.epoch, state, assigned, revoking, since })
     }
 }
 
@@ -130,7 +146,8 @@ mod tests {
     fn current(epoch: i32, state: MemberState, assigned: &PartitionSet, revoking: &PartitionSet) -> CurrentAssignment {
         let assigned = assigned.clone();
         let revoking = revoking.clone();
-        CurrentAssignment { epoch: Generation(epoch), previous_epoch: Generation(epoch), state, assigned, revoking }
+        let epoch = Generation(epoch);
+        CurrentAssignment { epoch, previous_epoch: epoch, state, assigned, revoking, ..CurrentAssignment::new() }
     }
 
     const NOBODY: fn(TopicPartition) -> bool = |_| false;
@@ -175,6 +192,8 @@ mod tests {
         let done = set([0]);
         let next = member.next(Generation(5), &set([0, 1]), |p| done.contains(p), |p| owned.contains(p)).unwrap();
         assert_eq!((next.state, &next.assigned), (MemberState::Stable, &set([0, 1])));
+        let epochs: Vec<_> = next.owned().map(|partition| next.epoch_of(partition).0).collect();
+        assert_eq!(epochs, [3, 5], "the partition counts as a new one");
     }
 
     #[test]

@@ -8,6 +8,7 @@ use support::*;
 
 use super::*;
 use crate::limits::PATTERN_REFRESH_INTERVAL_MS;
+use crate::request::CommitPartition;
 
 fn epoch(outcome: Result<HeartbeatOutcome, GroupError>) -> i32 {
     outcome.unwrap().epoch.0
@@ -359,17 +360,55 @@ fn the_group_uses_the_assignor_that_most_members_prefer() {
 }
 
 #[test]
-fn offsets_are_committed_in_the_members_epoch() {
+fn a_member_commits_a_partition_with_any_epoch_since_it_got_the_partition() {
+    let mut scene = pair();
+    let old = scene.assigned("one");
+    scene.hear(&beat("two", -1)).unwrap();
+    assert_eq!(epoch(scene.hear(&beat("one", 2))), 3);
+    let all = scene.assigned("one");
+    let new = all.minus(&old);
+    scene.hear(&join("two", &["other"])).unwrap();
+    assert_eq!(epoch(scene.hear(&beat("one", 3))), 4);
+    // The member must revoke some partitions now, and may still commit them.
+    scene.hear(&join("three", &["orders"])).unwrap();
+    assert_eq!(scene.hear(&beat("one", 4)).unwrap().assignment.map(|kept| kept.len()), Some(3));
+    for _ in 0..2 {
+        for (partitions, since) in [(&old, 1), (&new, 3), (&all, 3)] {
+            for got in -1..=5 {
+                let stale = GroupError::StaleMemberEpoch { expected: Generation(4), got: Generation(got) };
+                let expected = if (since..=4).contains(&got) { Ok(()) } else { Err(stale) };
+                assert_eq!(commit(&scene, "one", got, partitions), expected, "{partitions:?} in epoch {got}");
+            }
+        }
+        scene.restart();
+    }
+    let kept = scene.assigned("one");
+    assert_eq!(epoch(scene.hear(&owning("one", 4, &kept))), 5);
+    assert_eq!(commit(&scene, "one", 4, &kept), Ok(()));
+    assert!(commit(&scene, "one", 4, &all.minus(&kept)).is_err(), "another member may have them");
+}
+
+fn commit(scene: &Scene, member_id: &str, epoch: i32, partitions: &PartitionSet) -> Result<(), GroupError> {
+    let of_partition = |at: TopicPartition| CommitTopic {
+        topic: "orders",
+        topic_id: Some(at.topic_id),
+        partitions: vec![CommitPartition { partition: at.partition, offset: None, leader_epoch: None, metadata: "" }],
+    };
+    scene.group.check_commit(member_id, Generation(epoch), &partitions.iter().map(of_partition).collect::<Vec<_>>())
+}
+
+#[test]
+fn only_members_commit_and_fetch_offsets_with_an_epoch() {
     let scene = pair();
     let stale = |got| GroupError::StaleMemberEpoch { expected: Generation(2), got: Generation(got) };
-    assert_eq!(scene.group.check_commit("one", Generation(2)), Ok(()));
-    assert_eq!(scene.group.check_commit("one", Generation(1)), Err(stale(1)));
-    assert_eq!(scene.group.check_commit("", Generation(-1)), Err(GroupError::UnknownMember));
+    assert_eq!(commit(&scene, "two", 2, &scene.assigned("one")), Ok(()));
+    assert_eq!(commit(&scene, "two", 1, &scene.assigned("one")), Err(stale(1)));
+    assert_eq!(scene.group.check_commit("", Generation(-1), &[]), Err(GroupError::UnknownMember));
     assert_eq!(scene.group.check_fetch(None, Generation(-1)), Ok(()));
     assert_eq!(scene.group.check_fetch(Some("one"), Generation(3)), Err(stale(3)));
     assert_eq!(scene.group.check_fetch(Some("three"), Generation(2)), Err(GroupError::UnknownMember));
     let empty = Scene::new(&[]);
-    assert_eq!(empty.group.check_commit("", Generation(-1)), Ok(()));
+    assert_eq!(empty.group.check_commit("", Generation(-1), &[]), Ok(()));
 }
 
 #[test]

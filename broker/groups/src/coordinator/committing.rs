@@ -10,7 +10,7 @@ use crate::ids::{GroupId, TopicName};
 use crate::limits::{OFFSET_COUNT_MAX, OFFSET_METADATA_BYTES_MAX};
 use crate::now::{Now, WallMs};
 use crate::record::{CommittedOffset, GroupRecord};
-use crate::request::{Caller, CommitPartition, DeleteTopicOffsets, OffsetCommitRequest};
+use crate::request::{CommitPartition, DeleteTopicOffsets, OffsetCommitRequest};
 
 impl GroupCoordinator {
     /// Commits offsets. In a group with members, only members may commit, in their generation. In a group without
@@ -23,7 +23,7 @@ impl GroupCoordinator {
         request: OffsetCommitRequest<'_>,
     ) -> Effects {
         let mut effects = Effects::new();
-        if let Err(error) = self.check_commit(now, group_id, request.caller) {
+        if let Err(error) = self.check_commit(now, group_id, &request) {
             effects.respond(waiter, Response::OffsetCommit(Err(error)));
             return effects;
         }
@@ -58,14 +58,15 @@ impl GroupCoordinator {
         effects
     }
 
-    fn check_commit(&mut self, now: Now, group_id: &str, caller: Caller<'_>) -> Result<(), GroupError> {
+    fn check_commit(&mut self, now: Now, group_id: &str, request: &OffsetCommitRequest<'_>) -> Result<(), GroupError> {
+        let caller = request.caller;
         check_group_id(group_id, 0)?;
         if caller.generation.0 >= 0 && !self.groups.contains_key(group_id) {
             return Err(GroupError::UnknownGroup);
         }
         match &mut find_or_create(&mut self.groups, group_id, now)?.kind {
             GroupKind::Classic(group) => group.check_commit(caller, now),
-            GroupKind::Consumer(group) => group.check_commit(caller.member_id, caller.generation),
+            GroupKind::Consumer(group) => group.check_commit(caller.member_id, caller.generation, &request.topics),
         }
     }
 
@@ -200,7 +201,7 @@ mod tests {
     use super::*;
     use crate::config::GroupConfig;
     use crate::ids::Generation;
-    use crate::request::CommitTopic;
+    use crate::request::{Caller, CommitTopic};
 
     #[test]
     fn at_the_limit_of_offsets_existing_offsets_can_still_be_committed() {

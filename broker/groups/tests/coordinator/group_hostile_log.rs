@@ -5,10 +5,10 @@
 use std::sync::Arc;
 
 use ouzel_groups::{
-    ClassicGroupState, ClassicMemberState, ClassicProtocol, ClassicSubscription, CommittedOffset, ConsumerRecord,
-    CurrentAssignment, Effects, Generation, GroupConfig, GroupCoordinator, GroupRecord, HeartbeatCaller, JoinRequest,
-    LeavingMember, MemberState, MonotonicMs, Now, PartitionSet, ResolvedPattern, SnapshotCursor, StoredConsumerGroup,
-    Subscription, TopicPartition, Waiter, WallMs,
+    AssignmentEpochs, ClassicGroupState, ClassicMemberState, ClassicProtocol, ClassicSubscription, CommittedOffset,
+    ConsumerRecord, CurrentAssignment, Effects, Generation, GroupConfig, GroupCoordinator, GroupRecord,
+    HeartbeatCaller, JoinRequest, LeavingMember, MemberState, MonotonicMs, Now, PartitionSet, ResolvedPattern,
+    SnapshotCursor, StoredConsumerGroup, Subscription, TopicPartition, Waiter, WallMs,
 };
 use ouzel_protocol::kafka::ConsumerGroupHeartbeatRequest;
 use ouzel_protocol::{MetadataVersion, Offset, PartitionIndex, TopicId};
@@ -96,6 +96,7 @@ impl Generator {
             state: self.of(&[MemberState::Stable, MemberState::Unrevoked, MemberState::Unreleased]),
             assigned: self.partitions(),
             revoking: self.partitions(),
+            since: AssignmentEpochs::before(Generation(2), self.partitions().iter().map(|at| (at, Generation(1)))),
         }
     }
 

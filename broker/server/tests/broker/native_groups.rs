@@ -242,8 +242,7 @@ fn two_members_share_a_topic_and_a_partition_moves_only_after_its_release() {
     all.sort_unstable();
     assert_eq!(all, [0, 1, 2, 3]);
 
-    // Only members with the current epoch may commit.
-    assert_eq!(commit(&mut one, "g", ("a", first.epoch), &[(topic, 0, 6)]), [KafkaError::STALE_MEMBER_EPOCH]);
+    // Only members may commit.
     assert_eq!(commit(&mut one, "g", ("c", result.epoch), &[(topic, 0, 6)]), [KafkaError::UNKNOWN_MEMBER_ID]);
     assert_eq!(commit(&mut one, "g", NOBODY, &[(topic, 0, 6)]), [KafkaError::UNKNOWN_MEMBER_ID]);
     assert_eq!(commit(&mut one, "g", ("a", result.epoch), &[(topic, 0, 6)]), [KafkaError::NONE]);
@@ -268,6 +267,28 @@ fn two_members_share_a_topic_and_a_partition_moves_only_after_its_release() {
     assert_eq!(heartbeat(&mut two, &living("g", "b", given.epoch, None)), Err(KafkaError::UNKNOWN_MEMBER_ID));
     let wrong = result.epoch + 7;
     assert_eq!(heartbeat(&mut one, &living("g", "a", wrong, None)), Err(KafkaError::FENCED_MEMBER_EPOCH));
+    broker.stop().expect("a clean stop");
+}
+
+#[test]
+fn a_commit_with_an_earlier_epoch_counts_for_the_partitions_of_that_epoch_even_after_a_restart() {
+    let dir = directory();
+    let mut broker = start(dir.path(), 2);
+    let mut client = Client::connect(broker.addresses().native);
+    let topic = client.created("orders", 1, &[]);
+    let first = heartbeat(&mut client, &joining("g", "a")).expect("it joins").epoch;
+    assert_eq!(client.grow("orders", 2).error, ErrorCode::None);
+    let second = heartbeat(&mut client, &living("g", "a", first, None)).expect("it lives");
+    assert_eq!((second.epoch, second.partitions), (first + 1, Some(vec![0, 1])));
+    let stale = KafkaError::STALE_MEMBER_EPOCH;
+    for _ in 0..2 {
+        let mut commit = |epoch, partition| commit(&mut client, "g", ("a", epoch), &[(topic, partition, 1)])[0];
+        let errors = [commit(first - 1, 0), commit(first, 0), commit(first, 1), commit(first + 1, 1)];
+        assert_eq!(errors, [stale, KafkaError::NONE, stale, KafkaError::NONE]);
+        broker.stop().expect("a clean stop");
+        broker = start(dir.path(), 1);
+        client = Client::connect(broker.addresses().native);
+    }
     broker.stop().expect("a clean stop");
 }
 

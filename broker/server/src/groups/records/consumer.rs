@@ -4,8 +4,9 @@
 use std::sync::Arc;
 
 use ouzel_groups::{
-    ClassicSubscription, ConsumerRecord, CurrentAssignment, Generation, GroupId, GroupRecord, InstanceId, MemberId,
-    MemberState, PartitionSet, ResolvedPattern, StoredConsumerGroup, Subscription, TopicName, TopicPartition, WallMs,
+    AssignmentEpochs, ClassicSubscription, ConsumerRecord, CurrentAssignment, Generation, GroupId, GroupRecord,
+    InstanceId, MemberId, MemberState, PartitionSet, ResolvedPattern, StoredConsumerGroup, Subscription, TopicName,
+    TopicPartition, WallMs,
 };
 use ouzel_protocol::kafka::{
     Array, ClassicMemberMetadata, ClassicMemberProtocol, ConsumerGroupKey, ConsumerGroupMemberKey,
@@ -143,8 +144,8 @@ fn current_value(current: &CurrentAssignment) -> CurrentMemberAssignmentValue<'s
         member_epoch: current.epoch.0,
         previous_member_epoch: current.previous_epoch.0,
         state: current.state as i8,
-        assigned_partitions: current_topics(&current.assigned),
-        partitions_pending_revocation: current_topics(&current.revoking),
+        assigned_partitions: current_topics(current, &current.assigned),
+        partitions_pending_revocation: current_topics(current, &current.revoking),
     }
 }
 
@@ -152,13 +153,22 @@ fn current(value: &CurrentMemberAssignmentValue<'_>) -> Option<CurrentAssignment
     let set = |topics: &Array<'_, CurrentTopicPartitions<'_>>| {
         topics.iter().flat_map(|topic| partitions(topic.topic_id, &topic.partitions)).collect()
     };
+    let topics = value.assigned_partitions.iter().chain(value.partitions_pending_revocation.iter());
+    let epochs = topics.flat_map(|topic| assignment_epochs(&topic));
     Some(CurrentAssignment {
         epoch: Generation(value.member_epoch),
         previous_epoch: Generation(value.previous_member_epoch),
         state: MemberState::from_repr(value.state)?,
         assigned: set(&value.assigned_partitions),
         revoking: set(&value.partitions_pending_revocation),
+        since: AssignmentEpochs::before(Generation(value.member_epoch), epochs),
     })
+}
+
+/// Returns the epoch in which a member got each partition of a topic, as far as the record has these epochs.
+fn assignment_epochs(topic: &CurrentTopicPartitions<'_>) -> Vec<(TopicPartition, Generation)> {
+    let epochs = topic.assignment_epochs.iter().flatten().map(Generation);
+    partitions(topic.topic_id, &topic.partitions).into_iter().zip(epochs).collect()
 }
 
 fn pattern_value(resolved: &ResolvedPattern) -> RegularExpressionValue<'_> {
@@ -183,11 +193,13 @@ fn target_topics(set: &PartitionSet) -> Array<'static, TargetTopicPartitions<'st
         .collect()
 }
 
-fn current_topics(set: &PartitionSet) -> Array<'static, CurrentTopicPartitions<'static>> {
+fn current_topics(current: &CurrentAssignment, set: &PartitionSet) -> Array<'static, CurrentTopicPartitions<'static>> {
+    let epochs = |partitions: &[TopicPartition]| partitions.iter().map(|at| current.epoch_of(*at).0).collect();
     let to_topic = |(topic_id, partitions): (TopicId, &[TopicPartition])| CurrentTopicPartitions {
         topic_id,
         partitions: numbers(partitions),
-        assignment_epochs: None,
+        // Without epochs, all partitions are of the member's epoch.
+        assignment_epochs: (!current.since.is_empty()).then(|| epochs(partitions)),
     };
     set.topics().map(to_topic).collect()
 }
