@@ -22,6 +22,7 @@ use crate::error::StorageError;
 use crate::format::producers::ProducerSnapshot;
 use crate::lifecycle::Stage;
 use crate::metrics::{PartitionSegments, PartitionTraffic, StoreMeasures, StoreStats};
+use crate::read::epochs;
 use crate::read::fetch;
 use crate::read::timestamps;
 use crate::read::{self, ReadPlan};
@@ -323,6 +324,23 @@ impl Store {
     /// Waits until the durable end is beyond `offset`, the partition is dropped, or the store stops. Cancel-safe.
     pub async fn wait_durable(&self, id: PartitionId, offset: Offset) {
         read::wait_durable(&self.0, id, offset).await;
+    }
+
+    /// Returns the header of the batch that holds an offset, or `None` at the durable end. If compaction has removed that
+    /// batch, returns the header of the next one. A read from disk waits for a turn among the background work.
+    ///
+    /// # Errors
+    /// The errors of [`Store::read`].
+    pub async fn header_at(&self, id: PartitionId, offset: Offset) -> Result<Option<BatchHeader>, StorageError> {
+        epochs::header_at(&self.0, id, offset).await
+    }
+
+    /// Returns the leader epoch of the batch of [`header_at`](Self::header_at). Reads the batch at the log start once.
+    ///
+    /// # Errors
+    /// The errors of [`Store::read`].
+    pub async fn epoch_at(&self, id: PartitionId, offset: Offset) -> Result<Option<LeaderEpoch>, StorageError> {
+        epochs::epoch_at(&self.0, id, offset).await
     }
 
     /// Returns the offset and timestamp of the first record at or after `timestamp` (milliseconds), or `None` if there

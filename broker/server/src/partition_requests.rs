@@ -125,13 +125,16 @@ pub(crate) struct OffsetOutcome {
     pub(crate) offset: Offset,
     /// Timestamp of its record in milliseconds since 1970, or -1.
     pub(crate) timestamp: i64,
-    /// The leader epoch that the response names.
-    pub(crate) leader_epoch: LeaderEpoch,
+    /// The leader epoch under which the offset was written; the current one for the end of the log. `None` if the batch
+    /// cannot be read.
+    pub(crate) offset_epoch: Option<LeaderEpoch>,
+    /// The current epoch of the partition.
+    pub(crate) current_epoch: LeaderEpoch,
 }
 
 impl OffsetOutcome {
     pub(crate) fn refused(error: ErrorCode) -> Self {
-        Self { error, offset: Offset::ZERO, timestamp: -1, leader_epoch: LeaderEpoch::NONE }
+        Self { error, offset: Offset::ZERO, timestamp: -1, offset_epoch: None, current_epoch: LeaderEpoch::NONE }
     }
 }
 

@@ -124,6 +124,8 @@ pub(crate) struct Partition {
     pub(crate) ownership_epoch: u32,
     pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) log_start: Offset,
+    /// A log start, and the leader epoch of its batch once that was read.
+    pub(crate) start_epoch: Option<(Offset, LeaderEpoch)>,
     /// Offset of the next batch.
     pub(crate) end_offset: Offset,
     /// Offset after the last durable batch.
@@ -179,6 +181,7 @@ impl Partition {
             phase: Phase::Open,
             ownership_epoch: 0,
             leader_epoch: LeaderEpoch(0),
+            start_epoch: None,
             log_start: Offset::ZERO,
             end_offset: Offset::ZERO,
             durable_end: Offset::ZERO,

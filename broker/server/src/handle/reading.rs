@@ -55,7 +55,7 @@ pub(crate) async fn read(
     }
     let topic = state.topics.image().topic(at.topic_id).cloned().ok_or(ErrorCode::UnknownTopicId)?;
     let partition = *topic.partition(at.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    let found = async |spec| owner::offset_in(state, partition, spec).await.map(|outcome| outcome.offset);
+    let found = async |spec| owner::offset_in(state, partition, spec).await.map(|(offset, _)| offset);
     let log_start = found(OffsetSpec::Earliest).await?;
     let high_watermark = found(OffsetSpec::Latest).await?;
     let from = match from {

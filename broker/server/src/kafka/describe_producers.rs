@@ -1,4 +1,4 @@
-//! DescribeProducers: the idempotent producers that partitions remember, from the owners of the partitions. Owns the
+//! DescribeProducers: the idempotent producers that partitions remember, from leaders or followers. Owns the
 //! limit of producers in one response.
 
 use ouzel_protocol::ErrorCode;
@@ -13,7 +13,7 @@ use crate::kafka::names;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::partition_requests::{KnownProducer, PartitionRef};
 use crate::partitions::owner;
-use crate::partitions::owners::of_owners;
+use crate::partitions::owners::of_replicas;
 use crate::shard::state::ShardState;
 
 /// Number of producers at which a response is full. The remaining partitions are refused, and the client has to ask for
@@ -46,7 +46,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     ticket.respond(connection, &response)
 }
 
-/// Asks the owners for the producers of a few partitions at a time, until the response is full.
+/// Asks the replicas for the producers of a few partitions at a time, until the response is full.
 async fn find(state: &ShardState, requests: &[(PartitionRef, ())]) -> Vec<Result<Vec<KnownProducer>, ErrorCode>> {
     let mut outcomes = Vec::with_capacity(requests.len());
     let mut found = 0;
@@ -55,7 +55,7 @@ async fn find(state: &ShardState, requests: &[(PartitionRef, ())]) -> Vec<Result
             outcomes.extend(some.iter().map(|_| Err(ErrorCode::PolicyViolation)));
             continue;
         }
-        let of_some = of_owners(state, some, Err, async |state, requests| owner::producers(state, requests));
+        let of_some = of_replicas(state, some, Err, async |state, requests| owner::producers(state, requests));
         let of_some = of_some.await;
         found += of_some.iter().flatten().map(Vec::len).sum::<usize>();
         outcomes.extend(of_some);

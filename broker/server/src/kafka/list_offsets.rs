@@ -5,7 +5,7 @@ use ouzel_protocol::kafka::{
     KafkaError, ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopicResponse,
 };
-use ouzel_protocol::{ErrorCode, OffsetSpec};
+use ouzel_protocol::{ErrorCode, LeaderEpoch, OffsetSpec};
 
 use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
@@ -106,8 +106,9 @@ fn partition_response(
     if outcome.error != ErrorCode::None {
         return refused(error_map::of_partition(outcome.error));
     }
-    let epoch = i32::try_from(outcome.leader_epoch.0).unwrap_or(i32::MAX);
-    if let Err(error) = crate::kafka::fetch::check_epoch(partition.current_leader_epoch, epoch) {
+    let signed = |epoch: LeaderEpoch| i32::try_from(epoch.0).unwrap_or(i32::MAX);
+    if let Err(error) = crate::kafka::fetch::check_epoch(partition.current_leader_epoch, signed(outcome.current_epoch))
+    {
         return refused(error);
     }
     // No record matches, so there is no offset. The owner returns the end of the log in this case.
@@ -121,6 +122,6 @@ fn partition_response(
         error_code: KafkaError::NONE,
         timestamp: outcome.timestamp,
         offset: if is_none { -1 } else { i64::try_from(outcome.offset.0).unwrap_or(i64::MAX) },
-        leader_epoch: if is_none || version < EPOCH_FROM { -1 } else { epoch },
+        leader_epoch: if is_none || version < EPOCH_FROM { -1 } else { outcome.offset_epoch.map_or(-1, signed) },
     }
 }

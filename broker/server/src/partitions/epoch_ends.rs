@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use ouzel_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, parse_header};
-use ouzel_protocol::{ErrorCode, LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId};
+use ouzel_protocol::batch::BatchHeader;
+use ouzel_protocol::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, TopicId};
 use ouzel_storage::StorageError;
 
 use crate::error_map;
@@ -44,7 +44,7 @@ async fn end(state: &ShardState, at: PartitionRef, epoch: LeaderEpoch) -> Result
     } else {
         let mut search = Search::new(epoch, state.store.log_start(id).map_err(code)?, log_end);
         while let Some(offset) = search.next() {
-            match batch_at(state, id, offset).await {
+            match state.store.header_at(id, offset).await {
                 Ok(Some(header)) => search.saw(offset, &header),
                 Ok(None) => {
                     tracing::error!(
@@ -66,21 +66,6 @@ async fn end(state: &ShardState, at: PartitionRef, epoch: LeaderEpoch) -> Result
         Some(search.end())
     };
     Ok(EpochEnd { error: ErrorCode::None, current, end })
-}
-
-/// Returns the header of the batch that holds an offset. If compaction has removed that batch, returns the header of
-/// the next one. Reads from disk wait for a turn, as those for consumers that are behind do, and are planned after
-/// that.
-async fn batch_at(state: &ShardState, id: PartitionId, offset: Offset) -> Result<Option<BatchHeader>, StorageError> {
-    let plan = state.store.plan_read(id, offset, 1, true)?;
-    let pieces = if plan.needs_disk() {
-        let _turn = state.store.background_turn().await;
-        state.store.read(state.store.plan_read(id, offset, 1, true)?).await?
-    } else {
-        state.store.read(plan).await?
-    };
-    let head: Vec<u8> = pieces.iter().flatten().take(BATCH_HEADER_BYTES).copied().collect();
-    Ok(parse_header(&head).ok())
 }
 
 /// The search for the first batch of a later epoch.
@@ -144,7 +129,7 @@ impl Search {
 
 #[cfg(test)]
 mod tests {
-    use ouzel_protocol::{BatchBuilder, Codec, Dialect};
+    use ouzel_protocol::{BatchBuilder, Codec, Dialect, parse_header};
     use rand::rngs::SmallRng;
     use rand::{RngExt, SeedableRng};
 

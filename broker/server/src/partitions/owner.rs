@@ -390,15 +390,22 @@ pub(crate) async fn offsets(state: &ShardState, requests: &[(PartitionRef, Offse
 }
 
 async fn offset_one(state: &ShardState, at: PartitionRef, spec: OffsetSpec) -> Result<OffsetOutcome, ErrorCode> {
-    offset_in(state, state.readable(at)?, spec).await
+    let partition = state.readable(at)?;
+    let (offset, timestamp) = offset_in(state, partition, spec).await?;
+    let current_epoch = partition.leader_epoch;
+    // The offset is right even if its batch is damaged or was just deleted. A fetch reports that.
+    let written = state.store.epoch_at(partition.partition_id, offset).await.ok();
+    let offset_epoch = written.map(|written| written.unwrap_or(current_epoch));
+    Ok(OffsetOutcome { error: ErrorCode::None, offset, timestamp, offset_epoch, current_epoch })
 }
 
-/// Looks up an offset in this shard's copy of a partition, whether the shard leads it or not.
+/// Looks up an offset in this shard's copy of a partition, whether the shard leads it or not. Also returns the
+/// timestamp of its record, or -1.
 pub(crate) async fn offset_in(
     state: &ShardState,
     partition: Partition,
     spec: OffsetSpec,
-) -> Result<OffsetOutcome, ErrorCode> {
+) -> Result<(Offset, i64), ErrorCode> {
     let id = partition.partition_id;
     let store = &state.store;
     let code = |error: StorageError| error_map::of_storage(&error);
@@ -413,8 +420,7 @@ pub(crate) async fn offset_in(
         tracing::error!(shard = state.index.0, partition = id.0, %error, "a lookup by time failed");
         code(error)
     })?;
-    let (offset, timestamp) = found.unwrap_or((high_watermark, -1));
-    Ok(OffsetOutcome { error: ErrorCode::None, offset, timestamp, leader_epoch: partition.leader_epoch })
+    Ok(found.unwrap_or((high_watermark, -1)))
 }
 
 /// Raises the log start of partitions durably, to an offset or to the high watermark. Returns the new log starts.
@@ -465,13 +471,14 @@ pub(crate) fn status(state: &ShardState, partitions: &[PartitionRef]) -> Vec<Par
     partitions.iter().map(|at| of_partition(at).unwrap_or(PartitionStatus::OFFLINE)).collect()
 }
 
-/// Returns the idempotent producers that partitions remember. Only durable records count.
+/// Returns the idempotent producers that this shard's replicas remember. Only durable records count.
 pub(crate) fn producers(
     state: &ShardState,
     partitions: &[(PartitionRef, ())],
 ) -> Vec<Result<Vec<KnownProducer>, ErrorCode>> {
     let of_partition = |(at, ()): &(PartitionRef, ())| {
-        let partition = state.topics.owned(*at)?;
+        let image = state.topics.image();
+        let partition = image.partition(at.topic_id, at.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let known = state.store.producers(partition.partition_id).map_err(|error| error_map::of_storage(&error))?;
         let known = known.producers.iter().map(|(id, producer)| KnownProducer {
             id: *id,

@@ -43,6 +43,30 @@ where
     along(state, &routes, requests, refused, work).await
 }
 
+/// Runs `work` on the shard that stores each partition on this node, as its leader or as a follower. Returns the results
+/// in the order of the partition requests.
+pub(crate) async fn of_replicas<Outcome, Work>(
+    state: &ShardState,
+    requests: &[(PartitionRef, ())],
+    refused: impl Fn(ErrorCode) -> Outcome,
+    work: Work,
+) -> Vec<Outcome>
+where
+    Outcome: Clone + Send + 'static,
+    Work: AsyncFn(&ShardState, &[(PartitionRef, ())]) -> Vec<Outcome> + Copy + Send + 'static,
+{
+    let image = state.topics.image();
+    let shards = u16::try_from(state.links.len()).unwrap_or(u16::MAX);
+    let route = |(at, ()): &(PartitionRef, ())| {
+        let topic = image.topic(at.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
+        let partition = topic.partition(at.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        let shard = image.shard_on(partition, state.node, shards).ok_or(ErrorCode::NotLeader)?;
+        Ok(Route { shard, topic: Arc::clone(topic) })
+    };
+    let routes: Vec<_> = requests.iter().map(route).collect();
+    along(state, &routes, requests, refused, work).await
+}
+
 /// Runs `work` for each partition request on the shard that its route names.
 async fn along<Argument, Outcome, Work>(
     state: &ShardState,
@@ -92,20 +116,12 @@ pub(crate) fn by_shard(routes: &[Result<Route, ErrorCode>]) -> Vec<(ouzel_protoc
 
 /// Returns the status of this node's replicas, leaders or followers, in the order of the partitions.
 pub(crate) async fn statuses(state: &ShardState, partitions: &[PartitionRef]) -> Vec<PartitionStatus> {
-    let image = state.topics.image();
-    let shards = u16::try_from(state.links.len()).unwrap_or(u16::MAX);
-    let route = |at: &PartitionRef| {
-        let topic = image.topic(at.topic_id)?;
-        let shard = image.shard_on(topic.partition(at.partition)?, state.node, shards)?;
-        Some(Route { shard, topic: Arc::clone(topic) })
-    };
-    let routes: Vec<_> = partitions.iter().map(|at| route(at).ok_or(ErrorCode::UnknownTopicOrPartition)).collect();
     let requests: Vec<(PartitionRef, ())> = partitions.iter().map(|at| (*at, ())).collect();
     let status = async |state: &ShardState, requests: &[(PartitionRef, ())]| {
         let partitions: Vec<PartitionRef> = requests.iter().map(|(at, ())| *at).collect();
         owner::status(state, &partitions)
     };
-    along(state, &routes, &requests, |_| PartitionStatus::OFFLINE, status).await
+    of_replicas(state, &requests, |_| PartitionStatus::OFFLINE, status).await
 }
 
 /// Looks up offsets at the owners, in the order of the partition requests.

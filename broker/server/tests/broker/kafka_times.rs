@@ -8,7 +8,8 @@ use ouzel_protocol::kafka::{
 };
 use ouzel_protocol::{BatchBuilder, Codec, Dialect, ErrorCode, parse_header};
 
-use crate::support::kafka::{KafkaClient, batch, start};
+use crate::kafka_admin::delete_records;
+use crate::support::kafka::{KafkaClient, batch, listed_offset, start};
 use crate::support::{Client, directory};
 
 /// The special timestamp that asks for the newest record.
@@ -109,6 +110,38 @@ fn a_search_for_the_newest_record_skips_deleted_records() {
     assert_eq!(delete(501), found(999, 100_999));
     assert_eq!(delete(1000), found(1001, 1001));
     assert_eq!(delete(1002), NOTHING);
+    broker.stop().expect("a clean stop");
+}
+
+#[test]
+fn a_listed_offset_has_the_leader_epoch_under_which_it_was_written() {
+    let dir = directory();
+    // Each start begins an epoch. The first three write 1,000 records each, and the second has the newest one.
+    for from in [100_000, 300_000, 200_000] {
+        let broker = start(dir.path(), 1);
+        let mut client = KafkaClient::connect(&broker);
+        client.create("orders");
+        client.produce("orders", 0, &dense(Codec::Lz4, from));
+        broker.stop().expect("a clean stop");
+    }
+    let broker = start(dir.path(), 2);
+    let mut client = KafkaClient::connect(&broker);
+    let cases = [
+        (-2, (0, 0)),
+        (-4, (0, 0)),
+        (100_007, (7, 0)),
+        (200_000, (1000, 1)),
+        (NEWEST, (1500, 1)),
+        (400_000, (-1, -1)),
+        (-1, (3000, 3)),
+    ];
+    for (timestamp, expected) in cases {
+        assert_eq!(listed_offset(&mut client, "orders", timestamp), expected, "{timestamp}");
+    }
+    for (start, epoch) in [(999, 0), (1000, 1), (2999, 2), (3000, 3)] {
+        assert_eq!(delete_records(&mut client, 0, start), (KafkaError::NONE, start));
+        assert_eq!([-2; 2].map(|earliest| listed_offset(&mut client, "orders", earliest)), [(start, epoch); 2]);
+    }
     broker.stop().expect("a clean stop");
 }
 

@@ -9,9 +9,9 @@ use ouzel_broker::RunningBroker;
 use ouzel_protocol::batch::parse_header;
 use ouzel_protocol::kafka::{
     ApiKey, FetchPartition, FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopic, ForgottenTopic,
-    KafkaError, Message, MetadataRequest, MetadataRequestTopic, MetadataResponse, ProducePartition,
-    ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopic, Records, append_request,
-    decode_response_header,
+    KafkaError, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic, Message,
+    MetadataRequest, MetadataRequestTopic, MetadataResponse, ProducePartition, ProducePartitionResponse,
+    ProduceRequest, ProduceResponse, ProduceTopic, Records, append_request, decode_response_header,
 };
 use ouzel_protocol::{BatchBuilder, Codec, Dialect};
 
@@ -262,4 +262,15 @@ pub fn as_sent(stored: &[u8]) -> Vec<u8> {
     bytes[..8].fill(0);
     bytes[12..16].copy_from_slice(&(-1i32).to_be_bytes());
     bytes
+}
+
+/// Returns the offset for a timestamp or a special value, and the leader epoch that comes with it.
+pub fn listed_offset(client: &mut KafkaClient, topic: &str, timestamp: i64) -> (i64, i32) {
+    let partitions = [ListOffsetsPartition { timestamp, ..ListOffsetsPartition::default() }].into();
+    let topics = [ListOffsetsTopic { name: topic, partitions }].into();
+    let response = client.ask(11, &ListOffsetsRequest { replica_id: -1, topics, ..ListOffsetsRequest::default() });
+    let topic = response.decode::<ListOffsetsResponse<'_>>().topics.iter().next().expect("one topic");
+    let result = topic.partitions.iter().next().expect("one partition");
+    assert_eq!(result.error_code, KafkaError::NONE);
+    (result.offset, result.leader_epoch)
 }
