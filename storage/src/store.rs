@@ -326,8 +326,8 @@ impl Store {
         read::wait_durable(&self.0, id, offset).await;
     }
 
-    /// Returns the header of the batch that holds an offset, or `None` at the durable end. If compaction has removed that
-    /// batch, returns the header of the next one. A read from disk waits for a turn among the background work.
+    /// Returns the header of the batch that holds an offset, or `None` at the durable end. If compaction has removed
+    /// that batch, returns the header of the next one. A read from disk waits for a turn among the background work.
     ///
     /// # Errors
     /// The errors of [`Store::read`].

@@ -5,6 +5,7 @@ use std::io;
 
 use ouzel_broker_core::MetadataError;
 use ouzel_protocol::kafka::{KafkaError, RecordsError};
+use ouzel_protocol::records::RecordFault;
 use ouzel_protocol::{BatchError, CodecError, ErrorCode};
 use ouzel_storage::StorageError;
 
@@ -58,6 +59,14 @@ pub(crate) fn of_batch(error: &BatchError) -> ErrorCode {
     }
 }
 
+pub(crate) fn of_fault(fault: RecordFault) -> ErrorCode {
+    match fault {
+        RecordFault::MissingKey => ErrorCode::MissingKey,
+        RecordFault::TooOld | RecordFault::TooNew => ErrorCode::InvalidTimestamp,
+        RecordFault::Malformed(_) => ErrorCode::InvalidRecord,
+    }
+}
+
 pub(crate) fn of_records(error: &RecordsError) -> ErrorCode {
     match error {
         RecordsError::Missing | RecordsError::Several { .. } | RecordsError::Magic { .. } => ErrorCode::InvalidRecord,
@@ -85,6 +94,14 @@ pub(crate) fn kafka(code: ErrorCode) -> KafkaError {
 /// LEADER_NOT_AVAILABLE there, so not every client retries at that code.
 pub(crate) fn of_partition(code: ErrorCode) -> KafkaError {
     if kafka(code) == KafkaError::LEADER_NOT_AVAILABLE { KafkaError::NOT_LEADER_OR_FOLLOWER } else { kafka(code) }
+}
+
+/// Maps the error of a partition in a produce response.
+pub(crate) fn of_produce(code: ErrorCode, topics_by: TopicNaming) -> KafkaError {
+    match code {
+        ErrorCode::UnknownTopicId if topics_by == TopicNaming::Id => KafkaError::UNKNOWN_TOPIC_ID,
+        code => of_partition(code),
+    }
 }
 
 /// Maps the error of allocating producer ids. Without a leader of the metadata, the code is the one that Kafka's

@@ -18,7 +18,7 @@ use ouzel_protocol::kafka::*;
 use ouzel_protocol::{
     BatchBuilder, Codec, Dialect, ErrorCode, Offset, OffsetSpec, PartitionIndex, ShardIndex, TopicId, peer,
 };
-use support::kafka::{fetch_request, produce_request, produce_result};
+use support::kafka::{fetch_request, listed_offset, produce_request, produce_result};
 use support::{batch, numbered};
 
 fn first<'a, T: Field<'a>>(elements: &Array<'a, T>) -> T {
@@ -73,7 +73,11 @@ fn every_node_describes_the_whole_cluster() {
         assert_eq!((cluster.brokers.len(), cluster.controller_id), (3, metadata.controller_id));
 
         let log = QuorumTopic { topic_name: "__cluster_metadata", partitions: [QuorumPartition::default()].into() };
-        let response = kafka.ask(1, &DescribeQuorumRequest { topics: [log].into() });
+        let response = kafka.ask(2, &DescribeQuorumRequest { topics: [log].into() });
+        let voters = response.decode::<DescribeQuorumResponse<'_>>().nodes;
+        let listeners: Vec<_> =
+            voters.iter().map(|voter| first(&voter.listeners)).map(|at| (at.name, at.port)).collect();
+        assert_eq!(listeners, [0, 1, 2].map(|node| ("KAFKA", support::kafka::address(nodes.broker(node)).port())));
         let quorum = first(&first(&response.decode::<DescribeQuorumResponse<'_>>().topics).partitions);
         assert_eq!((quorum.leader_id, quorum.current_voters.len()), (metadata.controller_id, 3));
 
@@ -84,6 +88,29 @@ fn every_node_describes_the_whole_cluster() {
         let response = kafka.ask(0, &DescribeTopicPartitionsRequest::default());
         let described = first(&response.decode::<DescribeTopicPartitionsResponse<'_>>().topics);
         assert_eq!(first(&described.partitions).isr_nodes.len(), 3);
+    }
+}
+
+#[test]
+fn followers_describe_the_producers_of_their_replicas() {
+    let nodes = Nodes::new([1, 2, 1]);
+    let topic = nodes.create("t", 1, &[]);
+    let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
+    builder.set_producer(7, 0, 0);
+    builder.push(1000, None, Some(b"a"), &[]);
+    assert!(
+        nodes.kafka(nodes.leader(topic, 0)).produce("t", 0, &builder.build().expect("a batch")).error_code.is_none()
+    );
+    let request =
+        DescribeProducersRequest { topics: [ProducersTopic { name: "t", partition_indexes: [0].into() }].into() };
+    for mut kafka in (0..3).map(|node| nodes.kafka(node)) {
+        let producer = until("the replica has the batch", || {
+            let response = kafka.ask(0, &request);
+            let partition = first(&first(&response.decode::<DescribeProducersResponse<'_>>().topics).partitions);
+            assert_eq!(partition.error_code, KafkaError::NONE);
+            partition.active_producers.iter().next()
+        });
+        assert_eq!(producer.producer_id, 7);
     }
 }
 
@@ -130,6 +157,8 @@ fn a_leader_hands_over_at_a_clean_stop_and_followers_name_its_successor() {
     let response = leader.ask(4, &OffsetForLeaderEpochRequest { topics, ..Default::default() });
     let end = first(&first(&response.decode::<OffsetForLeaderEpochResponse<'_>>().topics).partitions);
     assert_eq!((end.leader_epoch, end.end_offset), (old_epoch, 2));
+    let listed = [-2, 0, -1].map(|timestamp| listed_offset(&mut leader, "t", timestamp));
+    assert_eq!(listed, [(0, old_epoch), (0, old_epoch), (3, hint.leader_epoch)]);
 
     let response = until("the old leader is no longer listed", || {
         let response = follower.ask(12, &all_topics());
@@ -143,6 +172,9 @@ fn a_leader_hands_over_at_a_clean_stop_and_followers_name_its_successor() {
         (2, 2, vec![old as i32])
     );
     assert_ne!(metadata.controller_id, old as i32);
+    let response = follower.ask(2, &DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() });
+    let fenced: Vec<_> = response.decode::<DescribeClusterResponse<'_>>().brokers.iter().map(|b| b.is_fenced).collect();
+    assert_eq!(fenced, [0, 1, 2].map(|node| node == old));
 }
 
 #[test]

@@ -321,6 +321,8 @@ def extras(s):
     found = s.helper.call("describe", topic=s.topic()).get("ok", {"partitions": [{"leader": 0}]})
     s.step("log dirs", "log_dirs", topic=s.topic(), broker=found["partitions"][0]["leader"])
     s.step("reassignments", "reassignments")
+    s.step("quorum", "quorum")
+    s.step("endpoints", "endpoints")
 
 
 def run(name, client, helper, prefix, base):

@@ -170,6 +170,17 @@ class Tools(Client):
         nodes = self.tool("org.apache.kafka.tools.BrokerApiVersionsCommand", "--bootstrap-server", "BOOTSTRAP")
         return {"brokers": nodes.count("-> ("), "controller_is_a_broker": None, "has_id": bool(re.search(r"Cluster ID: \S+", printed))}
 
+    def do_quorum(self):
+        words = ("org.apache.kafka.tools.MetadataQuorumCommand", "--bootstrap-server", "BOOTSTRAP", "describe")
+        voters = json.loads(re.search(r"^CurrentVoters:\s+(.*)", self.tool(*words, "--status"), re.M)[1])
+        leaders = re.findall(r"\sLeader\s*$", self.tool(*words, "--replication"), re.M)
+        return {"voters_have_endpoints": all(voter.get("endpoints") for voter in voters), "leaders": len(leaders)}
+
+    def do_endpoints(self):
+        printed = self.tool("org.apache.kafka.tools.ClusterTool", "list-endpoints", "--bootstrap-server", "BOOTSTRAP",
+                            "--include-fenced-brokers")
+        return sorted(set(re.findall(r"\b(?:un)?fenced\b", printed)))
+
     def do_reassignments(self):
         return self.tool("org.apache.kafka.tools.reassign.ReassignPartitionsCommand", "--bootstrap-server", "BOOTSTRAP", "--list").strip()
 

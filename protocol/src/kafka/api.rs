@@ -75,20 +75,20 @@ const NEVER: i16 = i16::MAX;
 
 apis! {
     // name                        key codec    offered        flexible cap
-    Produce                     = 0,  0..=13,  Some(0..=11),  9,       DATA_ELEMENTS_MAX;
-    Fetch                       = 1,  4..=17,  Some(4..=17),  12,      DATA_ELEMENTS_MAX;
+    Produce                     = 0,  0..=13,  Some(0..=13),  9,       DATA_ELEMENTS_MAX;
+    Fetch                       = 1,  4..=18,  Some(4..=18),  12,      DATA_ELEMENTS_MAX;
     ListOffsets                 = 2,  1..=11,  Some(1..=11),  6,       DATA_ELEMENTS_MAX;
     Metadata                    = 3,  0..=13,  Some(0..=13),  9,       DATA_ELEMENTS_MAX;
     OffsetCommit                = 8,  2..=10,  Some(2..=10),  8,       DATA_ELEMENTS_MAX;
     OffsetFetch                 = 9,  1..=10,  Some(1..=10),  6,       DATA_ELEMENTS_MAX;
-    FindCoordinator             = 10, 0..=6,   Some(0..=4),   3,       ADMIN_ELEMENTS_MAX;
+    FindCoordinator             = 10, 0..=6,   Some(0..=6),   3,       ADMIN_ELEMENTS_MAX;
     JoinGroup                   = 11, 0..=9,   Some(0..=9),   6,       ADMIN_ELEMENTS_MAX;
     Heartbeat                   = 12, 0..=4,   Some(0..=4),   4,       FEW_ELEMENTS_MAX;
     LeaveGroup                  = 13, 0..=5,   Some(0..=5),   4,       ADMIN_ELEMENTS_MAX;
     SyncGroup                   = 14, 0..=5,   Some(0..=5),   4,       ADMIN_ELEMENTS_MAX;
-    DescribeGroups              = 15, 0..=6,   Some(0..=5),   5,       ADMIN_ELEMENTS_MAX;
+    DescribeGroups              = 15, 0..=6,   Some(0..=6),   5,       ADMIN_ELEMENTS_MAX;
     ListGroups                  = 16, 0..=5,   Some(0..=5),   3,       ADMIN_ELEMENTS_MAX;
-    ApiVersions                 = 18, 0..=4,   Some(0..=4),   3,       FEW_ELEMENTS_MAX;
+    ApiVersions                 = 18, 0..=5,   Some(0..=5),   3,       FEW_ELEMENTS_MAX;
     CreateTopics                = 19, 0..=7,   Some(0..=7),   5,       ADMIN_ELEMENTS_MAX;
     DeleteTopics                = 20, 0..=6,   Some(0..=6),   4,       ADMIN_ELEMENTS_MAX;
     DeleteRecords               = 21, 0..=2,   Some(0..=2),   2,       ADMIN_ELEMENTS_MAX;
@@ -99,15 +99,15 @@ apis! {
     DeleteAcls                  = 31, 1..=3,   Some(1..=3),   2,       ADMIN_ELEMENTS_MAX;
     DescribeConfigs             = 32, 1..=4,   Some(1..=4),   4,       ADMIN_ELEMENTS_MAX;
     AlterConfigs                = 33, 0..=2,   Some(0..=2),   2,       ADMIN_ELEMENTS_MAX;
-    DescribeLogDirs             = 35, 1..=4,   Some(1..=4),   2,       DATA_ELEMENTS_MAX;
+    DescribeLogDirs             = 35, 1..=5,   Some(1..=5),   2,       DATA_ELEMENTS_MAX;
     CreatePartitions            = 37, 0..=3,   Some(0..=3),   2,       ADMIN_ELEMENTS_MAX;
-    DeleteGroups                = 42, 0..=2,   Some(0..=2),   2,       ADMIN_ELEMENTS_MAX;
+    DeleteGroups                = 42, 0..=3,   Some(0..=3),   2,       ADMIN_ELEMENTS_MAX;
     IncrementalAlterConfigs     = 44, 0..=1,   Some(0..=1),   1,       ADMIN_ELEMENTS_MAX;
     ListPartitionReassignments  = 46, 0..=0,   Some(0..=0),   0,       DATA_ELEMENTS_MAX;
     OffsetDelete                = 47, 0..=0,   Some(0..=0),   NEVER,   DATA_ELEMENTS_MAX;
-    DescribeQuorum              = 55, 0..=1,   Some(0..=1),   0,       FEW_ELEMENTS_MAX;
+    DescribeQuorum              = 55, 0..=2,   Some(0..=2),   0,       FEW_ELEMENTS_MAX;
     UpdateFeatures              = 57, 0..=2,   Some(0..=2),   0,       FEW_ELEMENTS_MAX;
-    DescribeCluster             = 60, 0..=2,   Some(0..=1),   0,       FEW_ELEMENTS_MAX;
+    DescribeCluster             = 60, 0..=2,   Some(0..=2),   0,       FEW_ELEMENTS_MAX;
     DescribeProducers           = 61, 0..=0,   Some(0..=0),   0,       DATA_ELEMENTS_MAX;
     ConsumerGroupHeartbeat      = 68, 0..=1,   Some(0..=1),   0,       DATA_ELEMENTS_MAX;
     ConsumerGroupDescribe       = 69, 0..=1,   Some(0..=1),   0,       DATA_ELEMENTS_MAX;
@@ -170,6 +170,46 @@ mod tests {
                 assert_eq!(theirs.request_header_version(version), 1 + i16::from(flexible), "{key:?} {version}");
                 let response = i16::from(key.has_flexible_response_header(version));
                 assert_eq!(theirs.response_header_version(version), response, "{key:?} {version}");
+            }
+        }
+    }
+
+    /// The newest stable version of each API that a broker of Kafka 4.4.0 offers, by key. `-` is an API that only
+    /// controllers have, or that was removed. The source is `common/message/*Request.json` in Kafka's client library.
+    const NEWEST_OF_KAFKA: &str = "
+        13 18 11 13  -  -  -  - 10 10
+         6  9  4  5  5  6  5  1  5  7
+         6  2  5  4  5  4  5  2  6  3
+         3  3  4  2  2  5  2  3  3  2
+         2  3  3  2  1  1  0  0  1  1
+         0  0  -  -  -  2  -  2  -  -
+         2  0  -  -  0  0  2  -  1  1
+         -  0  0  -  1  0  1  1  2  2
+         1  0  -  0  0  1  0  1  1  1
+         1  0  0  0  0";
+
+    /// The keys of the APIs that are not offered in Kafka's newest version, by the feature that they need.
+    const GAPS: [(&str, &[i16]); 10] = [
+        ("transactions", &[22, 24, 25, 26, 27, 28, 65, 66]),
+        ("SASL and SCRAM", &[17, 36, 50, 51]),
+        ("quotas", &[48, 49]),
+        ("delegation tokens", &[38, 39, 40, 41]),
+        ("several log directories", &[34]),
+        ("moves of partitions", &[43, 45, 64]),
+        ("KRaft's voters and controllers", &[80, 81, 94]),
+        ("client telemetry", &[71, 72]),
+        ("share groups", &[76, 77, 78, 79, 83, 84, 85, 86, 87, 90, 91, 92]),
+        ("Streams groups", &[88, 89, 93]),
+    ];
+
+    #[test]
+    fn every_api_is_offered_in_kafkas_newest_version_or_is_a_named_gap() {
+        for (key, theirs) in (0..).zip(NEWEST_OF_KAFKA.split_whitespace()) {
+            let theirs = theirs.parse::<i16>().ok();
+            let ours = ApiKey::from_wire(key).and_then(|key| key.api().offered.as_ref()).map(|offered| *offered.end());
+            match GAPS.iter().find(|(_, keys)| keys.contains(&key)) {
+                Some((feature, _)) => assert!(ours < theirs, "key {key} is no gap: remove it from {feature}"),
+                None => assert_eq!(ours, theirs, "the newest version of key {key}"),
             }
         }
     }

@@ -2,7 +2,8 @@
 //! version, and the rule for names of client software. Any core.
 //!
 //! Changes by version: 1 throttling; 2 the broker responds before it throttles; 3 flexible, the client's software,
-//! features (KIP-511, KIP-584); 4 features whose lowest version is 0. The header of the response is never flexible.
+//! features (KIP-511, KIP-584); 4 features whose lowest version is 0; 5 the cluster and the node that the client
+//! expects (KIP-1242). The header of the response is never flexible.
 
 use super::api::ApiKey;
 use super::array::Array;
@@ -10,10 +11,14 @@ use super::error::KafkaError;
 use super::table::structures;
 
 structures! {
-    /// The client's software.
+    /// The client's software, and the node that the client wants to reach.
     ApiVersionsRequest<'a> {
         client_software_name: &'a str => 3.., ignorable true;
         client_software_version: &'a str => 3.., ignorable true;
+        /// Id of the cluster; null if the client does not know it yet.
+        cluster_id: Option<&'a str> => 5.., default None, ignorable true;
+        /// Id of the node; -1 if the client does not know it yet.
+        node_id: i32 => 5.., default -1, ignorable true;
     }
 
     /// The APIs and features of the broker.
@@ -99,7 +104,7 @@ mod tests {
     fn an_unknown_version_gets_a_response_in_version_0_with_the_range_to_use() {
         let mut out = Vec::new();
         append_response(&mut out, 0, 7, &ApiVersionsResponse::unsupported_version()).unwrap();
-        assert_eq!(out, [0, 0, 0, 16, 0, 0, 0, 7, 0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 4]);
+        assert_eq!(out, [0, 0, 0, 16, 0, 0, 0, 7, 0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 5]);
     }
 
     #[test]
@@ -109,8 +114,8 @@ mod tests {
         assert!(apis.is_sorted_by_key(|api| api.api_key));
         let versions =
             |key: ApiKey| apis.iter().find(|api| api.api_key == key.to_wire()).map(|r| (r.min_version, r.max_version));
-        assert_eq!(versions(ApiKey::Produce), Some((0, 11)));
-        assert_eq!(versions(ApiKey::Fetch), Some((4, 17)));
+        assert_eq!(versions(ApiKey::Produce), Some((0, 13)));
+        assert_eq!(versions(ApiKey::Fetch), Some((4, 18)));
         let mut out = Vec::new();
         response.encode(3, &mut out).unwrap();
         assert_eq!(ApiVersionsResponse::decode(&out, 3), Ok(response));

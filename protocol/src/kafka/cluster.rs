@@ -2,7 +2,7 @@
 //! Owns their layouts. Any core.
 //!
 //! Changes by version. DescribeCluster: 1 brokers or controllers; 2 fenced brokers. DescribeLogDirs: 2 flexible; 3 an
-//! error for the whole response; 4 sizes of the volume.
+//! error for the whole response; 4 sizes of the volume; 5 cordoned directories (KIP-1066).
 
 use super::array::Array;
 use super::error::KafkaError;
@@ -75,6 +75,8 @@ structures! {
         total_bytes: i64 => 4.., default -1, ignorable true;
         /// Free bytes of the volume; -1 if not known.
         usable_bytes: i64 => 4.., default -1, ignorable true;
+        /// Whether the directory takes no new partitions.
+        is_cordoned: bool => 5.., ignorable true;
     }
 
     /// The partitions of one topic in the directory.

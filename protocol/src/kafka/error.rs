@@ -124,6 +124,7 @@ numbers! {
     UNSUPPORTED_ENDPOINT_TYPE = 115, false, "there is no endpoint of this kind";
     UNKNOWN_CONTROLLER_ID = 116, false, "there is no such controller";
     INVALID_REGULAR_EXPRESSION = 128, false, "the regular expression is invalid";
+    REBOOTSTRAP_REQUIRED = 129, false, "the client has reached another cluster or node than it expected";
     UNKNOWN_SERVER_ERROR = -1, false, "an unexpected error occurred on the broker";
 }
 

@@ -3,7 +3,7 @@
 //! Changes since version 4 (the oldest with magic 2): 5 log start; 7 fetch sessions (KIP-227); 9 the leader epoch that
 //! the client knows (KIP-320); 11 racks and preferred replicas (KIP-392); 12 flexible, diverging epochs; 13 topic ids
 //! instead of names; 15 the replica id becomes a tagged field; 16 endpoints of new leaders (KIP-951); 17 the log
-//! directory of a follower.
+//! directory of a follower; 18 the high watermark that a follower knows (KIP-1166).
 
 use super::array::Array;
 use super::error::KafkaError;
@@ -68,6 +68,8 @@ structures! {
         partition_max_bytes: i32 => 0..;
         /// Id of the directory in which the follower stores the partition.
         replica_directory_id: TopicId => 17.., tag 0, ignorable true;
+        /// High watermark that the follower knows; `i64::MAX` for a consumer.
+        high_watermark: i64 => 18.., default i64::MAX, tag 1, ignorable true;
     }
 
     /// Partitions of one topic to remove from the session.

@@ -2,7 +2,7 @@
 //! core.
 //!
 //! Changes by version. DescribeGroups: 1 throttling; 3 authorized operations; 4 static members; 5 flexible; 6 messages.
-//! ListGroups: 1 throttling; 3 flexible; 4 states; 5 types. DeleteGroups: 2 flexible.
+//! ListGroups: 1 throttling; 3 flexible; 4 states; 5 types. DeleteGroups: 2 flexible; 3 messages.
 
 use super::array::Array;
 use super::error::KafkaError;
@@ -91,5 +91,6 @@ structures! {
     DeletedGroup<'a> {
         group_id: &'a str => 0..;
         error_code: KafkaError => 0..;
+        error_message: Option<&'a str> => 3.., default None, ignorable true;
     }
 }

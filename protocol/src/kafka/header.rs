@@ -151,8 +151,8 @@ mod tests {
 
     #[test]
     fn errors_for_unknown_keys_and_versions_keep_the_correlation_id() {
-        let frame = [0, 18, 0, 5, 0, 0, 0, 9, 0x80];
-        let error = HeaderError::UnknownVersion { api: ApiKey::ApiVersions, version: 5, correlation_id: 9 };
+        let frame = [0, 18, 0, 6, 0, 0, 0, 9, 0x80];
+        let error = HeaderError::UnknownVersion { api: ApiKey::ApiVersions, version: 6, correlation_id: 9 };
         assert_eq!(RequestHeader::decode(&frame), Err(error));
         let frame = [0x7f, 0, 0, 1, 0, 0, 0, 9];
         let error = HeaderError::UnknownApi { key: 0x7f00, version: 1, correlation_id: 9 };

@@ -31,8 +31,22 @@ structures! {
         error_code: KafkaError => 0..;
         error_message: Option<&'a str> => 2.., default Some(""), ignorable true;
         topics: Array<'a, QuorumTopicResponse<'a>> => 0..;
-        /// Always empty: the codec ends before the version that has addresses.
-        nodes: Array<'a, i32> => 2..;
+        /// Addresses of the voters.
+        nodes: Array<'a, QuorumNode<'a>> => 2..;
+    }
+
+    /// The addresses of one voter.
+    QuorumNode<'a> {
+        node_id: i32 => 2..;
+        listeners: Array<'a, QuorumListener<'a>> => 2..;
+    }
+
+    /// One address of a voter.
+    QuorumListener<'a> {
+        /// Name of the listener. Kafka's admin client refuses a name with lower-case letters.
+        name: &'a str => 2..;
+        host: &'a str => 2..;
+        port: u16 => 2..;
     }
 
     /// The quorums of one topic.

@@ -6,7 +6,7 @@
 //! not allocate for each batch. Any core.
 
 use super::kafka2::RecordsCheck;
-use super::{DecodeLimits, native};
+use super::{DecodeLimits, InvalidRecord, RecordFault, RecordRules, native};
 use crate::batch::{BATCH_HEADER_BYTES, BatchError, BatchHeader, Magic};
 use crate::codec::{Codec, CodecError, Decompressor};
 use crate::ids::Offset;
@@ -35,12 +35,21 @@ impl RecordQuery {
 pub struct Inspection {
     /// The highest timestamp of the records that were read, from the query's offset on, in ms.
     pub newest_timestamp: i64,
-    /// The lowest timestamp of the same records, in ms; `i64::MAX` for a native batch, where it is not known.
+    /// The lowest timestamp of the same records, in ms, except -1, which means none. `i64::MAX` for a native batch,
+    /// where it is not known.
     pub oldest_timestamp: i64,
     /// The record to find, if the batch has it. The inspection then ends, and may not have read all records after it.
     pub found: Option<OffsetAndTimestamp>,
     /// Whether a record that was read has no key. A compacted topic cannot keep such records.
     pub has_null_key: bool,
+}
+
+impl Inspection {
+    /// Returns a rule that one of the inspected records breaks, or `None` if all are valid.
+    #[must_use]
+    pub fn fault(&self, rules: &RecordRules) -> Option<RecordFault> {
+        rules.fault(!self.has_null_key, self.oldest_timestamp, self.newest_timestamp)
+    }
 }
 
 impl Default for Inspection {
@@ -114,6 +123,22 @@ impl Inspector {
         Ok(())
     }
 
+    /// Makes the inspection that has just begun list the first `count_max` records that break `rules`. Only batches of
+    /// magic 2 have such a list, because only Kafka's protocol can carry it (KIP-467).
+    pub fn list_invalid(&mut self, rules: RecordRules, count_max: usize) {
+        if let Task::Kafka2(check) = &mut self.task {
+            check.list_invalid(rules, count_max);
+        }
+    }
+
+    /// Takes the list of [`list_invalid`](Self::list_invalid), in the order of the batch.
+    pub fn take_invalid(&mut self) -> Vec<InvalidRecord> {
+        match &mut self.task {
+            Task::Kafka2(check) => check.take_invalid(),
+            Task::NativeBlob { .. } | Task::Done(_) => Vec::new(),
+        }
+    }
+
     /// Inspects the next piece of the batch; `None` if more pieces are left.
     ///
     /// # Errors
@@ -154,5 +179,6 @@ impl Inspector {
     /// Frees the memory that only an unusual batch needs. Call it at the end of a batch.
     pub fn shrink(&mut self) {
         self.decompressor.shrink();
+        self.task = Task::default();
     }
 }

@@ -10,6 +10,7 @@ pub(crate) mod kafka2;
 pub(crate) mod native;
 mod recompress;
 mod rewriter;
+mod rules;
 mod varint;
 
 use std::borrow::Cow;
@@ -24,6 +25,7 @@ pub use builder::BatchBuilder;
 pub use inspector::{Inspection, Inspector, OffsetAndTimestamp, RecordQuery};
 pub use recompress::recompressed;
 pub use rewriter::BatchRewriter;
+pub use rules::{InvalidRecord, RecordFault, RecordRules};
 
 /// The dialect of a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

@@ -81,7 +81,8 @@ fn batches_of_every_codec_dialect_and_size_are_accepted() {
             let inspected = inspected.expect("sound");
             let found = (inspected.newest_timestamp, inspected.found, inspected.has_null_key);
             assert_eq!(found, (newest, None, has_null_key), "{header:?}");
-            let oldest = records.iter().map(|record| record.timestamp).min().unwrap();
+            let oldest = records.iter().map(|record| record.timestamp).filter(|time| *time != -1).min();
+            let oldest = oldest.unwrap_or(i64::MAX);
             assert!([oldest, i64::MAX].contains(&inspected.oldest_timestamp), "{header:?}");
         }
     }

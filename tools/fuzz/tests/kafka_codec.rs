@@ -131,18 +131,23 @@ fn parse(rest: &mut &str) -> Tree {
     })
 }
 
-/// Removes the fields that only the other side has, for versions that are not known here.
+/// Removes the fields that only one side has, for versions that the other side does not know.
 fn forget_newer(tree: &mut Tree) {
     match tree {
         Tree::Atom(_) => {}
         Tree::List(elements) => elements.iter_mut().for_each(forget_newer),
         Tree::Fields(fields) => {
-            // Fields of Fetch 18 and of InitProducerId 6, and fields without a version so far.
+            // Fields of InitProducerId 6, and fields without a version so far.
             const NEWER: [&str; 4] =
                 ["enable_2_pc", "keep_prepared_txn", "ongoing_txn_producer_epoch", "ongoing_txn_producer_id"];
-            let fetched = fields.iter().any(|(name, _)| name == "fetch_offset");
+            let has = |wanted: &str| fields.iter().any(|(name, _)| name == wanted);
+            let is_api_versions = has("client_software_name");
+            let is_deleted_group = has("group_id") && has("error_code") && fields.len() == 3 && has("error_message");
             fields.retain(|(name, value)| match name.as_str() {
-                "high_watermark" => !fetched,
+                // Fields of ApiVersions 5, DeleteGroups 3 and DescribeLogDirs 5.
+                "cluster_id" | "node_id" => !is_api_versions,
+                "error_message" => !is_deleted_group,
+                "is_cordoned" => false,
                 // A field of OffsetCommit 10 and OffsetFetch 10. In other messages it is zero on both sides.
                 "topic_id" => *value != Tree::Atom("0".repeat(32)),
                 name => !NEWER.contains(&name),

@@ -42,6 +42,11 @@ pub(crate) fn advertised_and_departed_nodes(connection: &Connection) -> Vec<Adve
     nodes_where(connection, |leaders, node| leaders.is_live(node) || leaders.departed.contains(&node))
 }
 
+/// Returns all nodes of the cluster that have the listener of this connection, whether they run or not.
+pub(crate) fn registered_nodes(connection: &Connection) -> Vec<AdvertisedNode> {
+    nodes_where(connection, |_, _| true)
+}
+
 fn nodes_where(connection: &Connection, is_advertised: fn(&Leaders, NodeId) -> bool) -> Vec<AdvertisedNode> {
     let state = &connection.state;
     let own = &connection.listener().endpoint;

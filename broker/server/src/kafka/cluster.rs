@@ -6,7 +6,7 @@ use ouzel_protocol::kafka::{
 };
 
 use super::metadata::{self, CLUSTER_OPERATIONS};
-use crate::connection::advertised_nodes::advertised_nodes;
+use crate::connection::advertised_nodes::{advertised_nodes, registered_nodes};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 
@@ -35,12 +35,14 @@ pub(super) fn describe(connection: &KafkaConnection, request: &KafkaRequest, tic
     }
     let cluster_id = state.cluster_id().to_string();
     let nodes = advertised_nodes(connection);
-    let brokers = nodes.iter().map(|advertised| ClusterBroker {
+    // A node that does not run is fenced, in Kafka's terms.
+    let registered = body.include_fenced_brokers.then(|| registered_nodes(connection));
+    let brokers = registered.as_ref().unwrap_or(&nodes).iter().map(|advertised| ClusterBroker {
         broker_id: metadata::node(advertised.id),
         host: &advertised.host,
         port: advertised.port.into(),
         rack: advertised.rack.as_deref(),
-        is_fenced: false,
+        is_fenced: nodes.binary_search_by_key(&advertised.id, |node| node.id).is_err(),
     });
     let response = DescribeClusterResponse {
         cluster_id: &cluster_id,

@@ -79,6 +79,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         topics: topics.into(),
         total_bytes: signed(total_bytes),
         usable_bytes: signed(usable_bytes),
+        is_cordoned: false,
     };
     let response =
         DescribeLogDirsResponse { results: [directory].into_iter().collect(), ..DescribeLogDirsResponse::default() };

@@ -6,9 +6,11 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use ouzel_protocol::kafka::{
-    ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopicResponse, check_records, range_in,
+    ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopic, ProduceTopicResponse, RecordError,
+    check_records, range_in,
 };
-use ouzel_protocol::{BatchHeader, ErrorCode};
+use ouzel_protocol::records::InvalidRecord;
+use ouzel_protocol::{BatchHeader, ErrorCode, TopicId};
 use smallvec::SmallVec;
 
 use super::leader_hint::LeaderHints;
@@ -22,8 +24,13 @@ use crate::partitions::produce::{self, Batch, Targets};
 use crate::partitions::produce_queues::{
     PartitionAppend, PendingProduce, ProduceConnection, ProduceQueues, may_keep_spare,
 };
+use crate::shard::state::ShardState;
+use crate::wire_protocol::TopicNaming;
 
 const ACKS: [i16; 3] = [-1, 0, 1];
+
+/// First version in which requests name topics by id (KIP-516).
+const IDS_FROM: i16 = 13;
 
 /// Refused batches of one request whose message has figures and names. This bounds the memory for the messages.
 const EXPLAINED_COUNT_MAX: usize = 16;
@@ -33,15 +40,22 @@ const EXPLAINED_COUNT_MAX: usize = 16;
 pub(crate) struct Topics {
     /// The names of all topics, one after the other.
     names: String,
-    /// The end of each topic's name, and the end of its partitions.
-    ends: SmallVec<[(usize, usize); 2]>,
+    ends: SmallVec<[TopicEnd; 2]>,
+}
+
+/// The end of one topic's name and the end of its partitions, with the id that the request gave.
+#[derive(Clone, Copy)]
+struct TopicEnd {
+    name: usize,
+    partitions: usize,
+    topic_id: TopicId,
 }
 
 impl Topics {
-    fn push(&mut self, name: &str, partition_count: usize) {
-        let partitions_before = self.ends.last().map_or(0, |(_, end)| *end);
-        self.names.push_str(name);
-        self.ends.push((self.names.len(), partitions_before + partition_count));
+    fn push(&mut self, topic: &ProduceTopic<'_>) {
+        let partitions = self.ends.last().map_or(0, |end| end.partitions) + topic.partition_data.len();
+        self.names.push_str(topic.name);
+        self.ends.push(TopicEnd { name: self.names.len(), partitions, topic_id: topic.topic_id });
     }
 }
 
@@ -64,18 +78,21 @@ impl ProduceConnection for KafkaConnection {
         if acks == 0 {
             ticket.respond_nothing(self);
         } else {
+            let topics_by = TopicNaming::of(header.version, IDS_FROM);
             let mut hints = LeaderHints::default();
             let refused = appends.iter().filter(|append| !append.outcome().error.is_none()).take(EXPLAINED_COUNT_MAX);
             let refusals: Vec<String> = refused.map(|append| append.refusal(&self.state.topics.image())).collect();
             let mut refusals = refusals.iter().map(String::as_str);
-            let partitions: SmallVec<[ProducePartitionResponse<'_>; 4]> =
-                appends.iter().map(|append| partition_response(self, append, &mut refusals, &mut hints)).collect();
+            let partitions: SmallVec<[ProducePartitionResponse<'_>; 4]> = appends
+                .iter()
+                .map(|append| partition_response(self, append, topics_by, &mut refusals, &mut hints))
+                .collect();
             let mut name_from = 0;
             let mut partitions_from = 0;
-            let of_topic = |&(name_to, partitions_to): &(usize, usize)| {
+            let of_topic = |&TopicEnd { name: name_to, partitions: partitions_to, topic_id }: &TopicEnd| {
                 let name = &topics.names[std::mem::replace(&mut name_from, name_to)..name_to];
                 let partitions = &partitions[std::mem::replace(&mut partitions_from, partitions_to)..partitions_to];
-                ProduceTopicResponse { name, partition_responses: partitions.into(), ..ProduceTopicResponse::default() }
+                ProduceTopicResponse { name, topic_id, partition_responses: partitions.into() }
             };
             let responses: SmallVec<[ProduceTopicResponse<'_>; 2]> = topics.ends.iter().map(of_topic).collect();
             let response = ProduceResponse {
@@ -100,7 +117,7 @@ impl KafkaConnection {
     /// Keeps a list of topics for a later request.
     fn give_back(&self, mut topics: Topics) {
         let mut spare = self.spare_topics.borrow_mut();
-        if may_keep_spare(spare.len(), topics.names.capacity() + topics.ends.capacity() * size_of::<(usize, usize)>()) {
+        if may_keep_spare(spare.len(), topics.names.capacity() + topics.ends.capacity() * size_of::<TopicEnd>()) {
             topics.names.clear();
             topics.ends.clear();
             spare.push(topics);
@@ -123,8 +140,8 @@ pub(crate) fn try_dispatch(
     let mut topics = connection.take_topics();
     let mut targets = Targets::new(&connection.scratch.targets);
     for topic in &produce.topic_data {
-        let topic_id = names::topic_id(state, topic.name);
-        topics.push(topic.name, topic.partition_data.len());
+        let topic_id = topic_id(state, &topic, header.version);
+        topics.push(&topic);
         for partition in &topic.partition_data {
             let at = names::partition_ref(topic_id, partition.index);
             if !targets.add(state, at, frame, partition.records.bytes().unwrap_or_default()) {
@@ -151,19 +168,19 @@ pub(crate) async fn dispatch(
     let produce: ProduceRequest<'_> = request.message()?;
     let state = &connection.state;
     names::look_up(state, produce.topic_data.iter().map(|topic| topic.name)).await;
+    let header = request.header;
     let refused = refusal(&produce);
     let mut batches = Vec::new();
     let mut topics = connection.take_topics();
     for topic in &produce.topic_data {
-        let topic_id = names::topic_id(state, topic.name);
-        topics.push(topic.name, topic.partition_data.len());
+        let topic_id = topic_id(state, &topic, header.version);
+        topics.push(&topic);
         for partition in &topic.partition_data {
             let records = partition.records.bytes().and_then(|records| range_in(&request.frame, records));
             let bytes = records.map_or_else(Bytes::new, |range| request.frame.slice(range));
             batches.push(Batch { at: names::partition_ref(topic_id, partition.index), bytes, refused });
         }
     }
-    let header = request.header;
     let pending = pending_produce(
         &produce,
         header,
@@ -172,6 +189,13 @@ pub(crate) async fn dispatch(
     );
     produce::dispatch(connection, pending, batches, parse(header.version)).await;
     Ok(())
+}
+
+fn topic_id(state: &ShardState, topic: &ProduceTopic<'_>, version: i16) -> TopicId {
+    match TopicNaming::of(version, IDS_FROM) {
+        TopicNaming::Name => names::topic_id(state, topic.name),
+        TopicNaming::Id => topic.topic_id,
+    }
 }
 
 /// Returns the error that refuses the whole request, if there is one.
@@ -206,6 +230,7 @@ fn parse(version: i16) -> impl Fn(&[u8]) -> Result<BatchHeader, ErrorCode> {
 fn partition_response<'a>(
     connection: &KafkaConnection,
     append: &PartitionAppend,
+    topics_by: TopicNaming,
     refusals: &mut impl Iterator<Item = &'a str>,
     hints: &mut LeaderHints,
 ) -> ProducePartitionResponse<'a> {
@@ -220,16 +245,21 @@ fn partition_response<'a>(
             ..ProducePartitionResponse::default()
         }
     } else {
-        let error_code = error_map::of_partition(outcome.error);
+        let error_code = error_map::of_produce(outcome.error, topics_by);
         ProducePartitionResponse {
             index,
             error_code,
             current_leader: hints.of(connection, error_code, || append.at),
             base_offset: -1,
+            record_errors: append.invalid_records.iter().map(record_error).collect(),
             error_message: refusals.next().or(Some(outcome.error.sentence())),
             ..ProducePartitionResponse::default()
         }
     }
+}
+
+fn record_error(invalid: &InvalidRecord) -> RecordError<'static> {
+    RecordError { batch_index: invalid.index.cast_signed(), batch_index_error_message: Some(invalid.fault.sentence()) }
 }
 
 fn signed(offset: u64) -> i64 {

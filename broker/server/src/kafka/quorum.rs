@@ -4,17 +4,20 @@
 use std::rc::Rc;
 
 use ouzel_protocol::kafka::{
-    DescribeQuorumRequest, DescribeQuorumResponse, KafkaError, QuorumPartitionResponse, QuorumReplica,
-    QuorumTopicResponse,
+    DescribeQuorumRequest, DescribeQuorumResponse, KafkaError, QuorumListener, QuorumNode, QuorumPartitionResponse,
+    QuorumReplica, QuorumTopicResponse,
 };
 use ouzel_protocol::{NodeId, SetId};
 
 use super::metadata::node;
+use crate::connection::advertised_nodes::registered_nodes;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::shard::state::ShardState;
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
+/// First version with the addresses of the voters (KIP-853).
+const ADDRESSES_FROM: i16 = 2;
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let body: DescribeQuorumRequest<'_> = request.message()?;
@@ -36,10 +39,20 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         });
         QuorumTopicResponse { topic_name: topic.topic_name, partitions: partitions.collect() }
     });
-    ticket.respond(
-        connection,
-        &DescribeQuorumResponse { error_code: KafkaError::NONE, topics: topics.collect(), ..Default::default() },
-    )
+    let mut nodes = registered_nodes(connection);
+    nodes.retain(|advertised| request.version >= ADDRESSES_FROM && voters.contains(&advertised.id));
+    let name = &connection.listener().endpoint.listener.to_uppercase();
+    let nodes = nodes.iter().map(|advertised| QuorumNode {
+        node_id: node(advertised.id),
+        listeners: [QuorumListener { name, host: &advertised.host, port: advertised.port }].into(),
+    });
+    let response = DescribeQuorumResponse {
+        error_code: KafkaError::NONE,
+        error_message: None,
+        topics: topics.collect(),
+        nodes: nodes.collect(),
+    };
+    ticket.respond(connection, &response)
 }
 
 fn describe<'a>(state: &ShardState, voters: &[NodeId]) -> QuorumPartitionResponse<'a> {
@@ -51,12 +64,21 @@ fn describe<'a>(state: &ShardState, voters: &[NodeId]) -> QuorumPartitionRespons
         None => return refused(0, KafkaError::NOT_LEADER_OR_FOLLOWER),
     };
     let high_watermark = i64::try_from(image.version().0).unwrap_or(i64::MAX);
-    let replica = |id: &NodeId| QuorumReplica {
-        replica_id: node(*id),
-        log_end_offset: if in_sync.contains(id) && leaders.is_live(*id) { high_watermark } else { -1 },
-        ..QuorumReplica::default()
+    let now_ms = state.shard.wall_ms();
+    let replica = |id: &NodeId| {
+        // Only the leader knows how far a replica lags, so the others say only whether the replica keeps up.
+        let (log_end_offset, seen_ms) =
+            if in_sync.contains(id) && leaders.is_live(*id) { (high_watermark, now_ms) } else { (-1, -1) };
+        QuorumReplica {
+            replica_id: node(*id),
+            log_end_offset,
+            last_fetch_timestamp: seen_ms,
+            last_caught_up_timestamp: seen_ms,
+            ..QuorumReplica::default()
+        }
     };
     QuorumPartitionResponse {
+        error_message: None,
         leader_id: node(leader),
         leader_epoch: i32::try_from(term).unwrap_or(i32::MAX),
         high_watermark,
@@ -67,5 +89,12 @@ fn describe<'a>(state: &ShardState, voters: &[NodeId]) -> QuorumPartitionRespons
 }
 
 fn refused<'a>(partition_index: i32, error_code: KafkaError) -> QuorumPartitionResponse<'a> {
-    QuorumPartitionResponse { partition_index, error_code, leader_id: -1, ..QuorumPartitionResponse::default() }
+    let error_message = Some(error_code.sentence());
+    QuorumPartitionResponse {
+        partition_index,
+        error_code,
+        error_message,
+        leader_id: -1,
+        ..QuorumPartitionResponse::default()
+    }
 }

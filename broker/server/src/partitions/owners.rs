@@ -43,8 +43,8 @@ where
     along(state, &routes, requests, refused, work).await
 }
 
-/// Runs `work` on the shard that stores each partition on this node, as its leader or as a follower. Returns the results
-/// in the order of the partition requests.
+/// Runs `work` on the shard that stores each partition on this node, as its leader or as a follower. Returns the
+/// results in the order of the partition requests.
 pub(crate) async fn of_replicas<Outcome, Work>(
     state: &ShardState,
     requests: &[(PartitionRef, ())],

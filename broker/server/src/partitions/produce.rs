@@ -17,7 +17,7 @@ use bytes::Bytes;
 use ouzel_broker_core::{Partition, Topic};
 use ouzel_protocol::batch::{parse_header, with_append_time, with_max_timestamp};
 use ouzel_protocol::kafka::range_in;
-use ouzel_protocol::records::{Inspection, recompressed};
+use ouzel_protocol::records::{Inspection, InvalidRecord, RecordFault, RecordRules, recompressed};
 use ouzel_protocol::{BatchError, BatchHeader, ErrorCode, ProducerId};
 use ouzel_runtime::remote_oneshot;
 use ouzel_runtime::sync::Permit;
@@ -37,6 +37,9 @@ use crate::shard::state::ShardState;
 /// Distance between the batch that is appended and the one whose memory is prefetched, in batches. The batches of a
 /// request may belong to as many partitions, and none of these may be in the core's cache.
 const LOOK_AHEAD: usize = 8;
+
+/// Invalid records that the response to one request names. This bounds the memory for them, about 100 bytes each.
+const INVALID_RECORD_COUNT_MAX: usize = 16_384;
 
 /// A batch of a request that is read in the receive buffer.
 struct Target {
@@ -88,8 +91,8 @@ impl<'s> Targets<'s> {
     }
 
     /// Inspects the records of all batches. Returns false if that takes longer than a slice, if a batch is malformed,
-    /// or if it must be compressed again.
-    fn inspect(&mut self, state: &ShardState, body: &[u8]) -> bool {
+    /// has an invalid record, or must be compressed again.
+    fn inspect(&mut self, state: &ShardState, body: &[u8], now_ms: i64) -> bool {
         let mut inspector = state.inspectors.inline();
         self.list.iter_mut().all(|target| {
             let batch = &body[target.batch.clone()];
@@ -100,7 +103,7 @@ impl<'s> Targets<'s> {
             }
             let Some(inspected) = inspector.inspect(&header, batch, rules.compaction.is_some()) else { return false };
             target.inspected = inspected;
-            true
+            inspected.fault(&record_rules(&target.topic, now_ms)).is_none()
         })
     }
 }
@@ -117,14 +120,14 @@ pub(crate) fn try_dispatch<C: ProduceConnection>(
 ) -> Option<PendingProduce<C::Request>> {
     let state = &connection.state;
     let Some(mut reservation) = state.store.try_reserve(targets.bytes) else { return Some(pending) };
-    if !targets.inspect(state, body) {
+    let now_ms = state.shard.wall_ms();
+    if !targets.inspect(state, body, now_ms) {
         return Some(pending);
     }
     let mut appends = connection.producing().appends();
     let mut refused: Vec<(PartitionRef, ProducerId)> = Vec::new();
     // The clocks are read once for all batches, because reading them costs as much as a small append.
     let taken = state.shard.now();
-    let now_ms = state.shard.wall_ms();
     let mut coming = targets.list.iter();
     coming.by_ref().take(LOOK_AHEAD).for_each(|target| target.partition.expect_append(target.batch.len()));
     for Target { at, batch, topic, partition, owned, inspected } in &*targets.list {
@@ -137,14 +140,19 @@ pub(crate) fn try_dispatch<C: ProduceConnection>(
             .map_or_else(|| AppendReservation::Journal(reservation.split(batch.len())), AppendReservation::Set);
         let to = Destination { partition: *owned, handle: partition, copies_min: copies_min(topic, pending.acks) };
         let admitted = check(state, topic, batch, &parse)
-            .and_then(|header| admit(topic, header, batch, inspected, now_ms))
+            .map(|header| stamp(topic, header, batch, inspected, now_ms))
             .and_then(|(header, log_append_ms)| {
                 owner::append_in_order(&mut refused, *at, &header, || {
                     owner::append_to(state, reserved, to, (&header, batch), log_append_ms, taken)
                 })
             });
         let dispatched = admitted.unwrap_or_else(|error| DispatchedBatch::refused(error, taken));
-        appends.push(PartitionAppend { at: *at, bytes: batch.len(), batch: dispatched });
+        appends.push(PartitionAppend {
+            at: *at,
+            bytes: batch.len(),
+            batch: dispatched,
+            invalid_records: Box::default(),
+        });
     }
     drop(targets);
     let appended = state.shard.now();
@@ -179,18 +187,16 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
     let routes = routes(state, batches.iter().map(|batch| batch.at)).await;
     let mut appends = connection.producing().appends();
     let mut checked = Vec::with_capacity(batches.len());
-    let mut turn = Turn::default();
-    let mut compressed = Vec::new();
+    let mut checks = RequestChecks::default();
     for (Batch { at, bytes, refused }, route) in batches.into_iter().zip(&routes) {
         let length = bytes.len();
         let request = match refused.map_or(route.as_ref().map_err(|error| *error), Err) {
-            Ok(route) => {
-                check_whole(state, (&route.topic, pending.acks), at, bytes, &mut turn, &mut compressed, &parse).await
-            }
+            Ok(route) => check_whole(state, (&route.topic, pending.acks), at, bytes, &mut checks, &parse).await,
             Err(error) => Err(error),
         };
         let error = request.as_ref().err().copied().unwrap_or(ErrorCode::Unknown);
-        appends.push(PartitionAppend { at, bytes: length, batch: DispatchedBatch::refused(error, state.shard.now()) });
+        let batch = DispatchedBatch::refused(error, state.shard.now());
+        appends.push(PartitionAppend { at, bytes: length, batch, invalid_records: checks.take_invalid() });
         checked.push(request.ok());
     }
     let mut local = (Vec::new(), Vec::new());
@@ -219,9 +225,58 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
     if remote.is_empty() {
         // The batches were copied, so the memory can be released.
         pending.resources.body = None;
-        compressed.clear();
+        checks.compressed.clear();
     }
-    respond_when_produced(connection, DispatchedProduce { pending, appends, remote, _compressed: compressed });
+    respond_when_produced(connection, DispatchedProduce { pending, appends, remote, _compressed: checks.compressed });
+}
+
+/// The state that the checks of one request's batches share.
+#[derive(Default)]
+struct RequestChecks {
+    turn: Turn,
+    /// Memory of the batches that were compressed again.
+    compressed: Vec<Permit>,
+    /// The invalid records of the batch that was checked last.
+    invalid: Vec<InvalidRecord>,
+    /// Number of invalid records of the batches before that one.
+    invalid_count: usize,
+}
+
+impl RequestChecks {
+    /// Inspects the records of a batch. If the batch is refused for some of them, notes these (KIP-467).
+    async fn inspect(
+        &mut self,
+        state: &ShardState,
+        topic: &Topic,
+        header: &BatchHeader,
+        batch: &[u8],
+    ) -> Result<Inspection, ErrorCode> {
+        let rules = record_rules(topic, state.shard.wall_ms());
+        let room = INVALID_RECORD_COUNT_MAX.saturating_sub(self.invalid_count);
+        match state.inspectors.inspect((header, batch), rules, room, &mut self.turn).await {
+            Ok((inspected, invalid)) => {
+                let Some(fault) = inspected.fault(&rules) else { return Ok(inspected) };
+                self.invalid = invalid;
+                // As in Kafka, an invalid timestamp decides the error even if another record has no key.
+                let mut faults = self.invalid.iter().map(|record| record.fault);
+                Err(error_map::of_fault(faults.find(|fault| *fault != RecordFault::MissingKey).unwrap_or(fault)))
+            }
+            Err(error) => {
+                // Bytes after the last record have the index of a record that does not exist.
+                if let BatchError::Record { index, what } = error
+                    && index < header.record_count
+                {
+                    self.invalid = vec![InvalidRecord { index, fault: RecordFault::Malformed(what) }];
+                }
+                Err(refused(&error))
+            }
+        }
+    }
+
+    fn take_invalid(&mut self) -> Box<[InvalidRecord]> {
+        self.invalid_count += self.invalid.len();
+        std::mem::take(&mut self.invalid).into()
+    }
 }
 
 /// Checks a batch and its records. Returns the batch in the form in which it is appended. The check of a long batch
@@ -231,23 +286,22 @@ async fn check_whole(
     (topic, acks): (&Topic, i8),
     at: PartitionRef,
     mut batch: Bytes,
-    turn: &mut Turn,
-    compressed: &mut Vec<Permit>,
+    checks: &mut RequestChecks,
     parse: &impl Fn(&[u8]) -> Result<BatchHeader, ErrorCode>,
 ) -> Result<AppendRequest, ErrorCode> {
     let mut header = check(state, topic, &batch, parse)?;
-    let inspected = state.inspectors.inspect(&header, &batch, turn).await.map_err(|error| refused(&error))?;
+    let inspected = checks.inspect(state, topic, &header, &batch).await?;
     // Only now are the records known to be valid, and their decompressed size to be within the limits.
     if let Some((codec, level)) = topic.config.rules().compression()
         && header.codec() != Ok(codec)
     {
         let made = recompressed(&header, &batch, codec, level).map_err(|error| refused(&error))?;
         // The new batch may be much larger than the old one, whose memory is granted already.
-        compressed.push(state.memory.try_reserve_body(made.len(), made.len()).ok_or(ErrorCode::Overloaded)?);
+        checks.compressed.push(state.memory.try_reserve_body(made.len(), made.len()).ok_or(ErrorCode::Overloaded)?);
         header = check(state, topic, &made, parse)?;
         batch = made.into();
     }
-    let (header, log_append_ms) = admit(topic, header, &batch, &inspected, state.shard.wall_ms())?;
+    let (header, log_append_ms) = stamp(topic, header, &batch, &inspected, state.shard.wall_ms());
     Ok(AppendRequest { at, header, batch, copies_min: copies_min(topic, acks), log_append_ms })
 }
 
@@ -277,31 +331,28 @@ fn check(
     if header.is_transactional() { Err(ErrorCode::InvalidRecord) } else { Ok(header) }
 }
 
-/// Applies the topic's rules for keys and timestamps to a batch. `now_ms` is the wall clock in milliseconds since 1970.
-/// Returns the header that the stored batch gets, and the append time if the topic wants one, else [`NO_STAMP`].
-fn admit(
-    topic: &Topic,
-    header: BatchHeader,
-    batch: &[u8],
-    inspected: &Inspection,
-    now_ms: i64,
-) -> Result<(BatchHeader, i64), ErrorCode> {
+/// Returns a topic's rules for keys and timestamps. `now_ms` is the wall clock in milliseconds since 1970.
+fn record_rules(topic: &Topic, now_ms: i64) -> RecordRules {
     let rules = topic.config.rules();
-    if inspected.has_null_key && rules.compaction.is_some() {
-        return Err(ErrorCode::MissingKey);
-    }
+    let needs_key = rules.compaction.is_some();
     if rules.is_log_append_time {
-        return Ok((with_append_time(&header, batch, now_ms), now_ms));
+        return RecordRules { needs_key, ..RecordRules::NONE };
     }
-    let newest = inspected.newest_timestamp;
-    if newest > now_ms.saturating_add(rules.timestamp_after_ms_max)
-        || inspected.oldest_timestamp < now_ms.saturating_sub(rules.timestamp_before_ms_max)
-    {
-        return Err(ErrorCode::InvalidTimestamp);
+    RecordRules {
+        needs_key,
+        timestamp_min: now_ms.saturating_sub(rules.timestamp_before_ms_max),
+        timestamp_max: now_ms.saturating_add(rules.timestamp_after_ms_max),
+    }
+}
+
+/// Returns the header that the stored batch gets, and the append time if the topic wants one, else [`NO_STAMP`].
+fn stamp(topic: &Topic, header: BatchHeader, batch: &[u8], inspected: &Inspection, now_ms: i64) -> (BatchHeader, i64) {
+    if topic.config.rules().is_log_append_time {
+        return (with_append_time(&header, batch, now_ms), now_ms);
     }
     // Some producers do not set this field, but the index and every lookup by time use it.
-    let header = if newest == header.max_timestamp { header } else { with_max_timestamp(&header, batch, newest) };
-    Ok((header, NO_STAMP))
+    let newest = inspected.newest_timestamp;
+    (if newest == header.max_timestamp { header } else { with_max_timestamp(&header, batch, newest) }, NO_STAMP)
 }
 
 /// Logs the reason why a batch is malformed, and returns the error for its client.

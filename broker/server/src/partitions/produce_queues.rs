@@ -10,6 +10,7 @@ use std::ops::Deref;
 use std::rc::Rc;
 
 use ouzel_broker_core::MetadataImage;
+use ouzel_protocol::records::InvalidRecord;
 use ouzel_protocol::{Durability, ErrorCode};
 use ouzel_runtime::Instant;
 use ouzel_runtime::remote_oneshot::Receiver;
@@ -56,6 +57,8 @@ pub(crate) struct PartitionAppend {
     /// Size of the batch as the client sent it.
     pub(crate) bytes: usize,
     pub(crate) batch: DispatchedBatch,
+    /// The records for which the batch was refused, as far as they are known.
+    pub(crate) invalid_records: Box<[InvalidRecord]>,
 }
 
 impl PartitionAppend {

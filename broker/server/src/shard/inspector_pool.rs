@@ -7,7 +7,7 @@
 
 use std::cell::RefCell;
 
-use ouzel_protocol::records::{Inspection, Inspector};
+use ouzel_protocol::records::{Inspection, Inspector, InvalidRecord, RecordRules};
 use ouzel_protocol::{BatchError, BatchHeader, Codec};
 use ouzel_runtime::sync::{Permit, Semaphore};
 use ouzel_runtime::{Instant, Shard};
@@ -35,36 +35,21 @@ impl InspectorPool {
         }
     }
 
-    /// Returns the findings about the records of a batch, after the last record. `turn` is the turn of the request.
+    /// Returns the findings about the records of a batch, after the last record, and the first `invalid_count_max`
+    /// records that break `rules`. `turn` is the turn of the request.
     pub(crate) async fn inspect(
         &self,
-        header: &BatchHeader,
-        batch: &[u8],
+        (header, batch): (&BatchHeader, &[u8]),
+        rules: RecordRules,
+        invalid_count_max: usize,
         turn: &mut Turn,
-    ) -> Result<Inspection, BatchError> {
+    ) -> Result<(Inspection, Vec<InvalidRecord>), BatchError> {
         if turn.is_over {
             turn.end(&self.shard).await;
         }
-        let mut task = Task::new(self);
-        task.inspector.begin(header, batch, None)?;
-        if let Some(inspected) = task.slice(batch, turn)? {
-            return Ok(inspected);
-        }
-        let long = task.enter(&self.long, header, batch).await?;
-        while task.inspector.inspected_bytes() < limits::INSPECTING_BYTES_MAX {
-            turn.end(&self.shard).await;
-            if let Some(inspected) = task.slice(batch, turn)? {
-                return Ok(inspected);
-            }
-        }
-        drop(long);
-        let _outsized = task.enter(&self.outsized, header, batch).await?;
-        loop {
-            turn.end(&self.shard).await;
-            if let Some(inspected) = task.slice(batch, turn)? {
-                return Ok(inspected);
-            }
-        }
+        let mut task = Task::new(self, rules, invalid_count_max);
+        let inspected = task.run(header, batch, turn).await?;
+        Ok((inspected, task.inspector.take_invalid()))
     }
 
     /// Begins to inspect the batches of one request within one slice.
@@ -92,8 +77,8 @@ impl InlineInspector<'_> {
         if header.codec() != Ok(Codec::None) && batch.len() > limits::INLINE_INSPECTION_BYTES_MAX {
             return None;
         }
-        let task = self.task.get_or_insert_with(|| Task::new(self.inspectors));
-        task.inspector.begin(header, batch, None).ok()?;
+        let task = self.task.get_or_insert_with(|| Task::new(self.inspectors, RecordRules::NONE, 0));
+        task.begin(header, batch).ok()?;
         let inspected = task.slice(batch, &mut self.turn).ok()??;
         (!self.turn.is_over).then_some(inspected)
     }
@@ -130,12 +115,44 @@ impl Turn {
 struct Task<'s> {
     inspectors: &'s InspectorPool,
     inspector: Inspector,
+    rules: RecordRules,
+    invalid_count_max: usize,
 }
 
 impl<'s> Task<'s> {
-    fn new(inspectors: &'s InspectorPool) -> Self {
+    fn new(inspectors: &'s InspectorPool, rules: RecordRules, invalid_count_max: usize) -> Self {
         let inspector = inspectors.spare.borrow_mut().pop().unwrap_or_default();
-        Self { inspectors, inspector }
+        Self { inspectors, inspector, rules, invalid_count_max }
+    }
+
+    /// Inspects a batch to its last record, in as many turns as that takes.
+    async fn run(&mut self, header: &BatchHeader, batch: &[u8], turn: &mut Turn) -> Result<Inspection, BatchError> {
+        let pool = self.inspectors;
+        self.begin(header, batch)?;
+        if let Some(inspected) = self.slice(batch, turn)? {
+            return Ok(inspected);
+        }
+        let long = self.enter(&pool.long, header, batch).await?;
+        while self.inspector.inspected_bytes() < limits::INSPECTING_BYTES_MAX {
+            turn.end(&pool.shard).await;
+            if let Some(inspected) = self.slice(batch, turn)? {
+                return Ok(inspected);
+            }
+        }
+        drop(long);
+        let _outsized = self.enter(&pool.outsized, header, batch).await?;
+        loop {
+            turn.end(&pool.shard).await;
+            if let Some(inspected) = self.slice(batch, turn)? {
+                return Ok(inspected);
+            }
+        }
+    }
+
+    fn begin(&mut self, header: &BatchHeader, batch: &[u8]) -> Result<(), BatchError> {
+        self.inspector.begin(header, batch, None)?;
+        self.inspector.list_invalid(self.rules, self.invalid_count_max);
+        Ok(())
     }
 
     /// Inspects records until the turn is over. Returns the findings after the last record.
@@ -161,7 +178,7 @@ impl<'s> Task<'s> {
         self.give_back();
         let permit = permits.acquire(1).await;
         self.inspector = self.inspectors.spare.borrow_mut().pop().unwrap_or_default();
-        self.inspector.begin(header, batch, None)?;
+        self.begin(header, batch)?;
         Ok(permit)
     }
 

@@ -29,8 +29,9 @@ fn every_version_of_api_versions_gets_a_response() {
     let dir = directory();
     let broker = start(dir.path(), 1);
     let mut client = KafkaClient::connect(&broker);
-    for version in 0..=4 {
-        let request = ApiVersionsRequest { client_software_name: "test", client_software_version: "1.0" };
+    let request =
+        ApiVersionsRequest { client_software_name: "test", client_software_version: "1", ..Default::default() };
+    for version in 0..=5 {
         let response = client.ask(version, &request);
         let versions: ApiVersionsResponse<'_> = response.decode();
         assert_eq!(versions.error_code, KafkaError::NONE);
@@ -42,7 +43,7 @@ fn every_version_of_api_versions_gets_a_response() {
             versions.finalized_features.iter().map(|feature| (feature.name, feature.max_version_level)).collect();
         assert_eq!(features, if version >= 3 { vec![("group.version", 1)] } else { vec![] });
     }
-    let nameless = client.ask(3, &ApiVersionsRequest { client_software_name: "-", client_software_version: "1" });
+    let nameless = client.ask(3, &ApiVersionsRequest { client_software_name: "-", ..request });
     assert_eq!(nameless.decode::<ApiVersionsResponse<'_>>().error_code, KafkaError::INVALID_REQUEST);
     // A request with an unknown version gets a response in the oldest version.
     client.stream.write_all(&[0, 0, 0, 11, 0, 18, 0, 99, 0, 0, 0, 77, 255, 255, 0]).expect("the broker reads");

@@ -110,14 +110,14 @@ fn unknown_apis_and_versions_end_their_connection() {
 fn an_unknown_version_of_api_versions_gets_the_list_of_versions() {
     let scene = Scene::start(patient());
     let mut stream = scene.stranger();
-    for version in [5_i16, 99, i16::MAX, -1, i16::MIN] {
+    for version in [6_i16, 99, i16::MAX, -1, i16::MIN] {
         let body = [&[0, 18][..], &version.to_be_bytes(), &[0, 0, 0, 9, 255, 255], &[0xaa; 9]].concat();
         stream.write_all(&framed(&body)).expect("the broker reads");
         let frame = read_frame(&mut stream);
         let (correlation_id, body) = decode_response_header(ApiKey::ApiVersions, 0, &frame).expect("a header");
         let response = ApiVersionsResponse::decode(body, 0).expect("a response of version 0");
         assert_eq!((correlation_id, response.error_code), (9, KafkaError::UNSUPPORTED_VERSION));
-        assert!(response.api_keys.iter().any(|api| api.api_key == 18 && api.max_version == 4));
+        assert!(response.api_keys.iter().any(|api| api.api_key == 18 && api.max_version == 5));
     }
     drop(stream);
     scene.ends();

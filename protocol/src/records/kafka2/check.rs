@@ -1,9 +1,11 @@
 //! The check of Kafka's records, piece by piece as a decompressor returns them.
 //!
 //! Owns the same rules as [`Records`](super::Records), for callers that need no values: every record's fields fit in
-//! its length, offsets ascend, and the count is right. Skips keys, values and headers. Allocates nothing. Any core.
+//! its length, offsets ascend, and the count is right. Skips keys, values and headers. Allocates only to list
+//! invalid records. Any core.
 
 use crate::batch::BatchHeader;
+use crate::records::rules::{InvalidRecord, NO_TIMESTAMP, RecordFault, RecordRules};
 use crate::records::varint::Cursor;
 use crate::records::{Inspection, RecordQuery};
 
@@ -42,6 +44,10 @@ pub(crate) struct RecordsCheck {
     headers: u32,
     query: Option<RecordQuery>,
     inspected: Inspection,
+    rules: RecordRules,
+    /// The first records that break `rules`.
+    invalid: Vec<InvalidRecord>,
+    invalid_count_max: usize,
     /// The end of the last piece, if it may have cut a field.
     partial: [u8; STEP_BYTES_MAX],
     partial_bytes: usize,
@@ -63,9 +69,23 @@ impl RecordsCheck {
             headers: 0,
             query,
             inspected: Inspection::default(),
+            rules: RecordRules::NONE,
+            invalid: Vec::new(),
+            invalid_count_max: 0,
             partial: [0; STEP_BYTES_MAX],
             partial_bytes: 0,
         }
+    }
+
+    /// Lists the first `count_max` records that break `rules`.
+    pub(crate) fn list_invalid(&mut self, rules: RecordRules, count_max: usize) {
+        self.rules = rules;
+        self.invalid_count_max = count_max;
+    }
+
+    /// Takes the list of [`list_invalid`](Self::list_invalid).
+    pub(crate) fn take_invalid(&mut self) -> Vec<InvalidRecord> {
+        std::mem::take(&mut self.invalid)
     }
 
     /// Returns the index of the current record, which is at fault after an error.
@@ -181,14 +201,27 @@ impl RecordsCheck {
         let offset = self.base_offset.saturating_add(offset_delta.unsigned_abs());
         if self.query.is_none_or(|query| offset >= query.offset.0) {
             self.inspected.newest_timestamp = self.inspected.newest_timestamp.max(timestamp);
-            self.inspected.oldest_timestamp = self.inspected.oldest_timestamp.min(timestamp);
+            if timestamp != NO_TIMESTAMP {
+                self.inspected.oldest_timestamp = self.inspected.oldest_timestamp.min(timestamp);
+            }
         }
         if let Some(query) = self.query {
             self.inspected.found = self.inspected.found.or_else(|| query.meets(offset, timestamp));
         }
-        self.inspected.has_null_key |= !self.field(cursor)?;
+        let has_key = self.field(cursor)?;
+        self.inspected.has_null_key |= !has_key;
+        if let Some(fault) = self.rules.fault_of(has_key, timestamp) {
+            self.note(fault);
+        }
         self.next = NextField::Value;
         Ok(())
+    }
+
+    #[cold]
+    fn note(&mut self, fault: RecordFault) {
+        if self.invalid.len() < self.invalid_count_max {
+            self.invalid.push(InvalidRecord { index: self.index, fault });
+        }
     }
 
     /// Skips to the next record if the rest of this one is here, is sound and has no headers. Most records are such.

@@ -118,7 +118,8 @@ pub(super) async fn delete(connection: &KafkaConnection, request: &KafkaRequest,
             }
             Err(error) => errors::of_unavailable(error),
         };
-        results.push(DeletedGroup { group_id, error_code });
+        let error_message = (!error_code.is_none()).then(|| error_code.sentence());
+        results.push(DeletedGroup { group_id, error_code, error_message });
     }
     ticket.respond(connection, &DeleteGroupsResponse { results: (&results).into(), ..DeleteGroupsResponse::default() })
 }
