@@ -32,7 +32,7 @@ use crate::write::settle::{is_needed, settle};
 /// A batch that a leader has accepted.
 #[derive(Clone, Copy, Debug)]
 pub struct StagedBatch {
-    /// The header with the batch's offset and epoch.
+    /// The header with the batch's offset and epoch. A duplicate has the offset and the time of its first copy.
     pub header: BatchHeader,
     /// Set if the producer has sent the batch before. It must not be proposed again.
     pub is_duplicate: bool,
@@ -100,8 +100,9 @@ impl Store {
             }
             error => error,
         })?;
-        let header =
-            BatchHeader { base_offset: first.map_or(next, |first| first.base_offset), leader_epoch: epoch, ..*header };
+        let (base_offset, max_timestamp) =
+            first.map_or((next, header.max_timestamp), |first| (first.base_offset, first.max_timestamp));
+        let header = BatchHeader { base_offset, max_timestamp, leader_epoch: epoch, ..*header };
         if first.is_none() {
             partition.staged = Some((set, header.end_offset()));
         }

@@ -321,6 +321,7 @@ def extras(s):
     found = s.helper.call("describe", topic=s.topic()).get("ok", {"partitions": [{"leader": 0}]})
     s.step("log dirs", "log_dirs", topic=s.topic(), broker=found["partitions"][0]["leader"])
     s.step("reassignments", "reassignments")
+    s.step("name by id", "name_by_id", topic=s.topic())
     s.step("quorum", "quorum")
     s.step("endpoints", "endpoints")
 

@@ -170,6 +170,10 @@ class Tools(Client):
         nodes = self.tool("org.apache.kafka.tools.BrokerApiVersionsCommand", "--bootstrap-server", "BOOTSTRAP")
         return {"brokers": nodes.count("-> ("), "controller_is_a_broker": None, "has_id": bool(re.search(r"Cluster ID: \S+", printed))}
 
+    def do_name_by_id(self, topic):
+        topic_id = re.search(r"TopicId: (\S+)", self.topics("--describe", "--topic", topic))[1]
+        return re.search(r"Topic: (\S+)", self.topics("--describe", f"--topic-id={topic_id}"))[1] == topic
+
     def do_quorum(self):
         words = ("org.apache.kafka.tools.MetadataQuorumCommand", "--bootstrap-server", "BOOTSTRAP", "describe")
         voters = json.loads(re.search(r"^CurrentVoters:\s+(.*)", self.tool(*words, "--status"), re.M)[1])

@@ -27,7 +27,7 @@ structures! {
     MetadataRequestTopic<'a> {
         /// Id of the topic; zero if it is requested by name.
         topic_id: TopicId => 10.., ignorable true;
-        /// Name of the topic; null if it is requested by id.
+        /// Name of the topic. It has no meaning if there is an id.
         name: Option<&'a str> => 0.., null 10.., default Some("");
     }
 }

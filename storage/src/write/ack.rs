@@ -17,6 +17,8 @@ use crate::journal::AckLevel;
 pub struct AppendResult {
     pub base_offset: Offset,
     pub last_offset: Offset,
+    /// Newest timestamp of the batch in the log, which is the first copy if the producer has sent the batch before.
+    pub max_timestamp: i64,
     pub log_start: Offset,
     /// Resolves when the batch has reached the partition's durability level.
     pub ack: Ack,

@@ -59,7 +59,8 @@ pub(crate) fn append(
     if let Some(first) = admit_producer(core, &mut partition, header, base_offset)? {
         let base_offset = first.base_offset;
         let last_offset = first.last_offset();
-        return Ok(AppendResult { base_offset, last_offset, log_start, ack: ack(first.journal_index) });
+        let max_timestamp = first.max_timestamp;
+        return Ok(AppendResult { base_offset, last_offset, max_timestamp, log_start, ack: ack(first.journal_index) });
     }
     let mut entry = append_to_tail(core, handle, &mut partition, epoch, header, batch);
     entry.sync_within_ms = (durability == Durability::Written).then_some(partition.config.flush_interval_ms);
@@ -74,7 +75,7 @@ pub(crate) fn append(
     // commit.
     core.admit_waiting();
     core.evict();
-    Ok(AppendResult { base_offset, last_offset, log_start, ack: ack(index) })
+    Ok(AppendResult { base_offset, last_offset, max_timestamp: header.max_timestamp, log_start, ack: ack(index) })
 }
 
 /// Checks that the partition takes a batch of this size now.

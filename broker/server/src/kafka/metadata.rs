@@ -35,7 +35,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         None => all(state).await,
         Some(topics) if topics.is_empty() && request.version == EMPTY_IS_ALL => all(state).await,
         Some(topics) => {
-            names::look_up(state, topics.iter().filter_map(|topic| topic.name)).await;
+            names::look_up(state, topics.iter().filter_map(|topic| name_of(&topic))).await;
             // Each topic is described once, as in Kafka, because a response can be thousands of times as long as its
             // request.
             let mut seen = BTreeSet::new();
@@ -65,11 +65,17 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
 
 /// Returns whether a request would try to create a topic now.
 pub(super) fn creates_topics(state: &ShardState, request: &MetadataRequest<'_>) -> bool {
-    let mut named = request.topics.iter().flatten().filter_map(|topic| topic.name);
+    let mut named = request.topics.iter().flatten().filter_map(|topic| name_of(&topic));
     request.allow_auto_topic_creation
         && state.topic_defaults.auto_create
         && has_controller(state)
         && named.any(|name| names::topic(state, name).is_none())
+}
+
+/// Returns the name by which a request asks for a topic, or `None` if it asks by id. Java's clients send an empty name
+/// with an id.
+fn name_of<'a>(topic_request: &MetadataRequestTopic<'a>) -> Option<&'a str> {
+    topic_request.name.filter(|_| topic_request.topic_id == TopicId(0))
 }
 
 /// Returns whether this node is alone, or knows a leader of the metadata.
@@ -117,7 +123,7 @@ async fn find(state: &ShardState, topic_request: &MetadataRequestTopic<'_>, may_
         name: topic_request.name.map(str::to_owned),
         topic_id: topic_request.topic_id,
     };
-    let Some(name) = topic_request.name else {
+    let Some(name) = name_of(topic_request) else {
         let known = state.topics.image().topic(topic_request.topic_id).cloned();
         if let Some(topic) = known {
             return TopicLookup::Known(topic);

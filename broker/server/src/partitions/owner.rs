@@ -20,7 +20,7 @@ use ouzel_storage::{Ack, PartitionHandle, Reservation, StorageError};
 use crate::error_map;
 use crate::limits;
 use crate::partition_requests::{
-    AppendOutcome, AppendRequest, AppendTimes, KnownProducer, OffsetOutcome, PartitionRef, PartitionStatus,
+    AppendOutcome, AppendRequest, AppendTimes, KnownProducer, NO_STAMP, OffsetOutcome, PartitionRef, PartitionStatus,
     ReadOutcome, ReadRequest,
 };
 use crate::replication::local::PendingProposal;
@@ -141,14 +141,14 @@ pub(crate) fn append_to(
     taken: Instant,
 ) -> Result<DispatchedBatch, ErrorCode> {
     let epoch = to.partition.leader_epoch;
-    let (base_offset, log_start, ack) = match reservation {
+    let (base_offset, max_timestamp, log_start, ack) = match reservation {
         AppendReservation::Set(set) => propose(state, set, &to, header, batch)?,
         AppendReservation::Journal(reservation) => {
             let appended = state
                 .store
                 .append_to(reservation, to.handle, epoch, header, batch)
                 .map_err(|error| refused(state, &error))?;
-            (appended.base_offset, appended.log_start, PendingAck::Journal(appended.ack))
+            (appended.base_offset, appended.max_timestamp, appended.log_start, PendingAck::Journal(appended.ack))
         }
     };
     let outcome = AppendOutcome {
@@ -158,19 +158,20 @@ pub(crate) fn append_to(
         durability: Durability::Disk,
         log_start,
         times: AppendTimes { taken, appended: taken, committed: taken },
-        log_append_ms,
+        // A batch that was sent again has the append time of its first copy.
+        log_append_ms: if log_append_ms == NO_STAMP { NO_STAMP } else { max_timestamp },
     };
     Ok(DispatchedBatch { outcome, ack: Some(ack) })
 }
 
-/// Adds a batch to the open entry of its replica set. Returns its offset and the log start.
+/// Adds a batch to the open entry of its replica set. Returns its offset, its newest timestamp and the log start.
 fn propose(
     state: &ShardState,
     set: SetId,
     to: &Destination<'_>,
     header: &BatchHeader,
     batch: &[u8],
-) -> Result<(Offset, Offset, PendingAck), ErrorCode> {
+) -> Result<(Offset, i64, Offset, PendingAck), ErrorCode> {
     let replica = state.replica(set).ok_or(ErrorCode::NotLeader)?;
     if to.copies_min > 1 && replica.state().in_sync().count() < to.copies_min {
         return Err(replica.refuse());
@@ -196,7 +197,7 @@ fn propose(
         Ok(staged)
     })?;
     proposed.copies_min = to.copies_min;
-    Ok((staged.header.base_offset, staged.log_start, PendingAck::Majority(proposed)))
+    Ok((staged.header.base_offset, staged.header.max_timestamp, staged.log_start, PendingAck::Majority(proposed)))
 }
 
 /// Raises the log start on all replicas of a partition that this shard leads.
@@ -440,6 +441,11 @@ async fn delete_records_of(state: &ShardState, at: PartitionRef, to: Option<Offs
     let (partition, topic) = state.topics.owned_with_topic(at)?;
     if topic.is_internal() {
         return Err(ErrorCode::InvalidTopic);
+    }
+    let rules = topic.config.rules();
+    // Such a topic promises to keep the latest record of each key.
+    if rules.compaction.is_some() && !rules.is_deleting {
+        return Err(ErrorCode::PolicyViolation);
     }
     // Without a lease, the high watermark may be an old one.
     let id = state.readable(at)?.partition_id;

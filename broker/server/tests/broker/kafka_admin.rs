@@ -152,6 +152,19 @@ pub(crate) fn delete_records(client: &mut KafkaClient, partition_index: i32, off
 }
 
 #[test]
+fn records_of_a_compacted_topic_are_deleted_only_if_its_policy_has_delete_too() {
+    let dir = directory();
+    let broker = start(dir.path(), 1);
+    let mut native = crate::support::Client::connect(broker.addresses().native);
+    let mut client = KafkaClient::connect(&broker);
+    native.created("orders", 1, &[("cleanup.policy", "compact")]);
+    client.produce("orders", 0, &batch(Codec::None, &["a"]));
+    assert_eq!(delete_records(&mut client, 0, 1), (KafkaError::POLICY_VIOLATION, -1));
+    native.alter("orders", &[("cleanup.policy", Some("compact,delete"))]);
+    assert_eq!(delete_records(&mut client, 0, 1), (KafkaError::NONE, 1));
+}
+
+#[test]
 fn deleted_records_stay_deleted() {
     let dir = directory();
     let restart = |broker: RunningBroker, shards| {

@@ -146,6 +146,21 @@ fn a_listed_offset_has_the_leader_epoch_under_which_it_was_written() {
 }
 
 #[test]
+fn a_batch_that_is_sent_again_has_the_append_time_of_its_first_copy() {
+    let dir = directory();
+    let broker = start(dir.path(), 1);
+    Client::connect(broker.addresses().native).created("stamped", 1, &[("message.timestamp.type", "LogAppendTime")]);
+    let mut client = KafkaClient::connect(&broker);
+    let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
+    builder.set_producer(7, 0, 0);
+    builder.push(1000, None, Some(b"a"), &[]);
+    let idempotent = builder.build().expect("a batch");
+    let first = client.produce("stamped", 0, &idempotent);
+    while client.produce("stamped", 0, &batch(Codec::None, &["b"])).log_append_time_ms == first.log_append_time_ms {}
+    assert_eq!(client.produce("stamped", 0, &idempotent), first);
+}
+
+#[test]
 fn a_topic_refuses_records_of_the_far_future_from_native_clients_too() {
     let dir = directory();
     let broker = start(dir.path(), 1);

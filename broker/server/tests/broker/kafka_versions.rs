@@ -59,6 +59,28 @@ fn records_are_produced_and_fetched_by_topic_id() {
 }
 
 #[test]
+fn a_topic_is_described_by_its_id_with_or_without_a_name() {
+    let dir = directory();
+    let broker = start(dir.path(), 1);
+    let mut client = KafkaClient::connect(&broker);
+    let orders = Client::connect(broker.addresses().native).created("orders", 1, &[]);
+    for name in [None, Some(""), Some("other")] {
+        for (topic_id, error, partitions) in
+            [(orders, KafkaError::NONE, 1), (TopicId(7), KafkaError::UNKNOWN_TOPIC_ID, 0)]
+        {
+            let topics = Some([MetadataRequestTopic { topic_id, name }].into());
+            let response = client.ask(13, &MetadataRequest { topics, ..Default::default() });
+            let found = response.decode::<MetadataResponse<'_>>().topics.iter().next().expect("one topic");
+            assert_eq!(
+                (found.topic_id, found.error_code, found.partitions.len()),
+                (topic_id, error, partitions),
+                "{name:?}"
+            );
+        }
+    }
+}
+
+#[test]
 fn a_missing_group_is_an_error_with_a_message() {
     let dir = directory();
     let broker = start(dir.path(), 1);

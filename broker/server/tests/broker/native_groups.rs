@@ -202,8 +202,9 @@ fn offsets_of_a_group_without_members_are_kept_changed_and_deleted() {
     assert_eq!(list(&mut client, &["stable"], &[]), 0);
     let described = describe(&broker, "group-3").expect("a group");
     assert_eq!((described.kind.as_str(), described.state.as_str(), described.members.len()), ("Classic", "Empty", 0));
-    let codes = delete_offsets(&mut client, "group-3", &[("orders", 0), ("bills", 0), ("orders", 1)]);
-    assert_eq!(codes, Ok(vec![KafkaError::NONE, KafkaError::UNKNOWN_TOPIC_OR_PARTITION, KafkaError::NONE]));
+    let codes = delete_offsets(&mut client, "group-3", &[("orders", 0), ("bills", 0), ("orders", 1), ("orders", 3)]);
+    let unknown = KafkaError::UNKNOWN_TOPIC_OR_PARTITION;
+    assert_eq!(codes, Ok(vec![KafkaError::NONE, unknown, KafkaError::NONE, unknown]));
     assert_eq!(committed(&mut client, "group-3", None), [(2, 7)]);
     assert_eq!(delete(&mut client, "group-3"), KafkaError::NONE);
     assert_eq!(committed(&mut client, "group-3", None), []);

@@ -16,8 +16,8 @@ use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 /// First version in which a missing group is an error (KIP-1043). Earlier versions describe the group as dead.
 const NOT_FOUND_FROM: i16 = 6;
 /// Operations that every client may do with a group, as bits of Kafka's `AclOperation`: read (3), delete (6), describe
-/// (8).
-pub(super) const GROUP_OPERATIONS: i32 = 0b1_0100_1000;
+/// (8), and describe (10) and alter (11) its configurations.
+pub(super) const GROUP_OPERATIONS: i32 = 0b1101_0100_1000;
 
 pub(super) async fn describe(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let body: DescribeGroupsRequest<'_> = request.message()?;

@@ -360,7 +360,8 @@ async fn delete_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeRe
     };
     let image = coordinator.state().topics.image();
     let topics = request.topics.iter().zip(&outcomes).map(|(topic, outcomes)| {
-        let is_known = image.topic_named(topic.name).is_some();
+        let is_known =
+            |index| image.topic_named(topic.name).is_some_and(|known| known.partition(number(index)).is_some());
         let partitions = topic.partitions.iter().zip(&outcomes.partitions);
         OffsetDeleteTopicResponse {
             name: topic.name,
@@ -368,7 +369,7 @@ async fn delete_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeRe
                 .map(|(partition, outcome)| OffsetDeletePartitionResponse {
                     partition_index: partition.partition_index,
                     error_code: match &outcome.outcome {
-                        Ok(()) if !is_known => KafkaError::UNKNOWN_TOPIC_OR_PARTITION,
+                        Ok(()) if !is_known(partition.partition_index) => KafkaError::UNKNOWN_TOPIC_OR_PARTITION,
                         outcome => outcome.as_ref().err().map_or(KafkaError::NONE, errors::of_group),
                     },
                 })
