@@ -11,6 +11,8 @@ from suites.tier import Step, cargo_test, on_dev, simulator
 
 # The clients of ci/groups that start at once. ci/full has all.
 FAST_MEMBERS = "--only confluent-kafka --only 'confluent-kafka, consumer' --only native"
+# kafkajs puts the batches of all partitions into one request, and confluent-kafka sends one request for each.
+WIDE_PRODUCERS = "--only confluent-kafka --only kafkajs --feature matrix"
 
 STEPS = [
     Step("self-test", 5, "ci/self-test"),
@@ -21,6 +23,8 @@ STEPS = [
     simulator("sim-replicas", 15, "replicas --seeds 1000 --mutations"),
     simulator("sim-cluster", 65, "cluster --seeds 500"),
     on_dev("clients", 160, "ci/clients"),
+    on_dev("clients-16-shards", 30, f"ci/clients --shards 16 {WIDE_PRODUCERS}"),
+    on_dev("clients-64-shards", 30, f"ci/clients --shards 64 {WIDE_PRODUCERS}"),
     on_dev("groups", 70, f"ci/groups {FAST_MEMBERS}"),
     on_dev("cluster", 30, "ci/cluster --rounds 3 --only confluent-kafka --only native"),
     on_dev("log-life", 30, "ci/log-life"),

@@ -178,12 +178,13 @@ impl StoreConfig {
         (self.journal_bytes_max / 4).min(FREE_BYTES_MIN)
     }
 
-    /// Returns the number of journal files that this shard may have.
+    /// Returns the number of journal files that this shard may have, unless a large entry needs more.
     pub fn journal_files_max(&self) -> usize {
         (self.journal_bytes_max / self.journal_file_bytes) as usize
     }
 
-    /// Returns the size of the largest batch that this shard can journal and hold.
+    /// Returns the size of the largest batch that stays within the sizes above. A larger one waits until it is alone in
+    /// memory, and the journal gets more files for it (rule J14).
     pub fn batch_bytes_max(&self) -> usize {
         (self.journal_bytes_max as usize / 4).min(self.dirty_bytes_max)
     }

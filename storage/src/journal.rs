@@ -130,6 +130,8 @@ pub(crate) struct Journal {
     checkpoint: Cell<(u64, u64)>,
     /// Bytes of direct writes since the last checkpoint for them.
     direct_write_bytes: Cell<u64>,
+    /// Files that the largest entry of this start has needed.
+    files_needed: Cell<usize>,
 }
 
 impl Journal {
@@ -144,6 +146,7 @@ impl Journal {
             checkpointing: Semaphore::new(1),
             checkpoint: Cell::new((0, 0)),
             direct_write_bytes: Cell::new(0),
+            files_needed: Cell::new(0),
         }
     }
 
@@ -283,7 +286,8 @@ impl Journal {
 
     /// Returns the share of the journal with commits that replay may need, 0..=1.
     pub(crate) fn occupancy(&self, config: &StoreConfig) -> f64 {
-        self.used_bytes() as f64 / config.journal_bytes_max as f64
+        let bytes_max = config.journal_bytes_max.max(self.files_max(config) as u64 * config.journal_file_bytes);
+        self.used_bytes() as f64 / bytes_max as f64
     }
 
     /// Returns the bytes of commits that replay may need.
@@ -305,7 +309,7 @@ impl Journal {
     /// would cost a sync of every segment that it pins, and partitions could not gather enough bytes for large writes.
     pub(crate) fn is_recycling_due(&self, config: &StoreConfig) -> bool {
         let used = self.state.borrow().used.len();
-        used > 1 && used > (config.journal_files_max() - 1) / 2
+        used > 1 && used > (self.files_max(config) - 1) / 2
     }
 
     /// Returns the newest file that the next recycling releases: the last one of the older half, or the last full one
@@ -357,9 +361,19 @@ impl Journal {
         state.used.len() + state.free.len() + usize::from(state.preparing)
     }
 
+    /// Returns the number of files that the journal may have.
+    pub(crate) fn files_max(&self, config: &StoreConfig) -> usize {
+        config.journal_files_max().max(self.files_needed.get())
+    }
+
+    /// Lets the journal have this many files until the next start.
+    pub(crate) fn allow_files(&self, count: usize) {
+        self.files_needed.set(count);
+    }
+
     /// Returns whether another file is being created, or may be.
     pub(crate) fn can_grow(&self, config: &StoreConfig) -> bool {
-        self.state.borrow().preparing || self.file_count() < config.journal_files_max()
+        self.state.borrow().preparing || self.file_count() < self.files_max(config)
     }
 
     /// Begins to create another file. Returns its position among the files, or `None` if another one is being created
@@ -367,7 +381,7 @@ impl Journal {
     pub(crate) fn begin_file(&self, config: &StoreConfig) -> Option<usize> {
         let slot = self.file_count();
         let mut state = self.state.borrow_mut();
-        if state.preparing || slot >= config.journal_files_max() {
+        if state.preparing || slot >= self.files_max(config) {
             return None;
         }
         state.preparing = true;

@@ -49,7 +49,7 @@ impl Store {
     /// Waits for capacity in the journal for a write of a replica set, ahead of all producers. Cancel-safe.
     ///
     /// # Errors
-    /// The log is poisoned or closed, or the journal is too small for this many bytes.
+    /// The log is poisoned or closed.
     pub async fn reserve_for_set(&self, bytes: usize) -> Result<Reservation, StorageError> {
         self.0.permit(bytes).await
     }

@@ -1,6 +1,7 @@
 //! The division of a shard's memory among its connections. Values only: `shard/memory.rs` grants the memory.
 
-use ouzel_protocol::native::FRAME_BYTES_MAX;
+use ouzel_protocol::kafka::limits::FRAME_BYTES_MAX;
+use ouzel_protocol::limits::BATCH_BYTES_MAX;
 
 use crate::limits;
 
@@ -33,11 +34,16 @@ pub(crate) struct ConnectionBudget {
     /// Chunks that the cache has dropped and unsent responses still hold. Beyond this limit, clients that take no
     /// responses are closed.
     pub(crate) held_bytes: usize,
-    /// Largest frame that is accepted. It must fit into the budget, or it would wait for ever.
+    /// Memory that the node lends to all shards together, for bodies beyond their largest grant (`body_pool.rs`).
+    pub(crate) pool_bytes: usize,
+    /// Largest frame that is accepted. It must fit into the largest grant and the pool, or it would wait for ever.
     pub(crate) frame_bytes_max: usize,
 }
 
 impl ConnectionBudget {
+    /// Memory with which a node of any number of shards accepts the largest frame of Kafka.
+    pub(crate) const NODE_BYTES_FOR_ALL_FRAMES: usize = 384 * 1024 * 1024;
+
     /// Divides a shard's memory, in 64ths:
     /// - 9 are reserved for fixed uses: receive buffers, journal images, indexes, connections.
     /// - Requests, responses and fetch sessions use at most 28 of the other 55, and only as many as they need.
@@ -59,7 +65,36 @@ impl ConnectionBudget {
             response_bytes: part,
             session_bytes: 2 * part,
             held_bytes: 4 * part,
+            pool_bytes: 0,
             frame_bytes_max: largest.grant_bytes_max.min(FRAME_BYTES_MAX),
         }
+    }
+
+    /// Returns the budget as one of this many equal shards. A frame may be as large as their largest grants together.
+    pub(crate) fn among(self, shards: u16) -> Self {
+        let own_bytes = self.grant_bytes_max();
+        // The pool has room for the largest batch and for the same batch in another codec. On a large node, it grows
+        // with the shards.
+        let wanted_bytes = (2 * BATCH_BYTES_MAX).max(own_bytes / 4 * usize::from(shards));
+        let pool_bytes = wanted_bytes.min(own_bytes * usize::from(shards - 1));
+        Self { pool_bytes, frame_bytes_max: (own_bytes + pool_bytes).min(FRAME_BYTES_MAX), ..self }
+    }
+
+    /// Returns the size of the largest body that needs no loan from the pool.
+    pub(crate) fn grant_bytes_max(&self) -> usize {
+        let [.., largest] = self.bodies;
+        largest.grant_bytes_max
+    }
+
+    /// Returns whether an idle node has memory for a body and for a batch that replaces one of its batches.
+    pub(crate) fn can_hold_both(&self, body_bytes: usize, batch_bytes: usize) -> bool {
+        let loan_bytes = (body_bytes + batch_bytes).saturating_sub(self.grant_bytes_max());
+        loan_bytes == 0 || loan_bytes.max(batch_bytes) <= self.pool_bytes
+    }
+
+    /// Returns the memory for a produce request above the limit, which is kept without its batches.
+    pub(crate) fn outline_bytes_max(&self) -> usize {
+        let [.., large, _] = self.bodies;
+        large.grant_bytes_max
     }
 }

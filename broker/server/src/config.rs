@@ -6,7 +6,6 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 
 use ouzel_broker_core::{ListenerProtocol, TopicConfig};
 use ouzel_groups::GroupConfig;
@@ -16,9 +15,12 @@ use ouzel_runtime::ExecutorKind;
 use ouzel_storage::{SEGMENT_DESCRIPTORS, StoreConfig};
 
 use crate::advertise::{AdvertisedAddress, ListenerConfig, ListenerPlan};
+use crate::body_pool::BodyPool;
 use crate::budget::ConnectionBudget;
-use crate::limits::RECV_BUFFER_BYTES_MIN;
+use crate::host_size::HostSize;
+use crate::limits::{RECV_BUFFER_BYTES_MIN, SHARD_JOURNAL_BYTES_MIN, SHARD_MEMORY_BYTES_MIN};
 use crate::setup::{ClientLimits, ClusterConfig, ShardSetup, TopicDefaults};
+use crate::size_limits::SizeLimits;
 
 const MIB: u64 = 1024 * 1024;
 /// Larger receive buffers take the queued requests of a busy connection with fewer system calls.
@@ -63,6 +65,8 @@ pub struct BrokerConfig {
     pub memory_bytes_max: u64,
     /// Size of the journals of all shards together, in bytes.
     pub journal_bytes_max: u64,
+    /// Set if the operator has not chosen that size. A journal then grows for a batch that does not fit into it.
+    pub is_journal_auto: bool,
     /// Budget of all shards together for disk operations that can wait; `None` for no limit.
     pub background_bytes_per_second_max: Option<u64>,
     /// Core of each shard, by index. If it is empty, the kernel places the shards.
@@ -111,27 +115,14 @@ pub struct ShownSetting {
 
 impl BrokerConfig {
     /// Smallest journal of one shard, in bytes: four files that each hold two commits.
-    pub const JOURNAL_BYTES_MIN: u64 = 8 * MIB;
+    pub const JOURNAL_BYTES_MIN: u64 = SHARD_JOURNAL_BYTES_MIN;
     /// Smallest memory of one shard, in bytes.
-    pub const MEMORY_BYTES_MIN: u64 = 16 * MIB;
+    pub const MEMORY_BYTES_MIN: u64 = SHARD_MEMORY_BYTES_MIN;
     /// Smallest background budget of one shard.
     pub const BACKGROUND_BYTES_PER_SECOND_MIN: u64 = MIB;
 
-    /// Returns the default size of the journals of this many shards together, in bytes. Most hosts get the same 512
-    /// MiB. A host with more cores gets as much as its shards need.
-    #[must_use]
-    pub fn journal_bytes_auto(shards: u16) -> u64 {
-        (512 * MIB).max(u64::from(shards) * Self::JOURNAL_BYTES_MIN)
-    }
-
-    /// Returns the default memory of this many shards together, in bytes. The rule is that of
-    /// [`Self::journal_bytes_auto`].
-    #[must_use]
-    pub fn memory_bytes_auto(shards: u16) -> u64 {
-        (512 * MIB).max(u64::from(shards) * Self::MEMORY_BYTES_MIN)
-    }
-
-    /// Returns the defaults for a data directory: loopback addresses, the usual ports, one shard for each core.
+    /// Returns the defaults for a data directory: loopback addresses, the usual ports, one shard for each core, and
+    /// the sizes for a host with enough memory and disk space.
     pub fn new(data_dir: impl Into<PathBuf>) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let shards = u16::try_from(cores).unwrap_or(u16::MAX).min(ouzel_broker_core::limits::SHARD_COUNT_MAX);
@@ -145,8 +136,9 @@ impl BrokerConfig {
             listeners: Vec::new(),
             advertised: Vec::new(),
             shards,
-            memory_bytes_max: Self::memory_bytes_auto(shards),
-            journal_bytes_max: Self::journal_bytes_auto(shards),
+            memory_bytes_max: HostSize::UNLIMITED.memory_bytes_auto(shards),
+            journal_bytes_max: HostSize::UNLIMITED.journal_bytes_auto(shards),
+            is_journal_auto: false,
             background_bytes_per_second_max: None,
             cpus: Vec::new(),
             spin_us: 0,
@@ -347,10 +339,22 @@ impl BrokerConfig {
         usize::try_from(self.memory_bytes_max / u64::from(self.shards)).unwrap_or(usize::MAX)
     }
 
-    /// Returns the configuration of one shard. All shards of a node count their connections in `connections`.
-    pub(crate) fn shard_setup(&self, index: ShardIndex, connections: &Arc<AtomicUsize>) -> ShardSetup {
-        ShardSetup {
-            index,
+    fn connection_budget(&self) -> ConnectionBudget {
+        ConnectionBudget::new(self.shard_bytes()).among(self.shards)
+    }
+
+    /// Returns the largest request and the largest batch. The settings must have passed [`Self::check`].
+    #[must_use]
+    pub fn size_limits(&self) -> SizeLimits {
+        let journal_bytes = (!self.is_journal_auto).then(|| self.journal_bytes_max / u64::from(self.shards));
+        SizeLimits::new(&self.connection_budget(), journal_bytes, self.shards)
+    }
+
+    /// Returns the configuration of each shard, by index.
+    pub(crate) fn shard_setups(&self) -> Vec<ShardSetup> {
+        let budget = self.connection_budget();
+        let first = ShardSetup {
+            index: ShardIndex(0),
             node: self.node,
             cluster: self.cluster.clone(),
             shards: self.shards,
@@ -358,12 +362,15 @@ impl BrokerConfig {
             journal_bytes_max: self.journal_bytes_max,
             accept_loss: self.accept_loss,
             store: self.store_config(),
-            budget: ConnectionBudget::new(self.shard_bytes()),
+            budget,
+            size_limits: self.size_limits(),
             limits: self.clients,
             topic_defaults: self.topic_defaults,
             topic_config: self.topic_config.clone(),
-            connections: Arc::clone(connections),
-        }
+            connections: Arc::default(),
+            body_pool: BodyPool::new(budget.pool_bytes, self.shards),
+        };
+        (0..self.shards).map(|index| ShardSetup { index: ShardIndex(index), ..first.clone() }).collect()
     }
 }
 
@@ -375,6 +382,9 @@ fn is_on_one_host(one: SocketAddr, other: SocketAddr) -> bool {
 pub(crate) fn impossible(key: &'static str, reason: String) -> Result<(), ImpossibleSetting> {
     Err(ImpossibleSetting { key, reason })
 }
+
+#[cfg(test)]
+mod size_tests;
 
 #[cfg(test)]
 mod tests {
@@ -438,44 +448,5 @@ mod tests {
             let refusal = config.check().expect_err(expected).to_string();
             assert!(refusal.contains(expected), "{refusal}");
         }
-    }
-
-    #[test]
-    fn defaults_are_possible_on_a_host_of_any_size() {
-        for shards in 1..=ouzel_broker_core::limits::SHARD_COUNT_MAX {
-            let memory_bytes_max = BrokerConfig::memory_bytes_auto(shards);
-            let journal_bytes_max = BrokerConfig::journal_bytes_auto(shards);
-            assert!(memory_bytes_max >= 512 * MIB && journal_bytes_max >= 512 * MIB);
-            assert_sane(&BrokerConfig { shards, memory_bytes_max, journal_bytes_max, ..BrokerConfig::new("d") });
-        }
-        let here = BrokerConfig::new("d");
-        assert_eq!(here.memory_bytes_max, BrokerConfig::memory_bytes_auto(here.shards));
-        assert_eq!(here.journal_bytes_max, BrokerConfig::journal_bytes_auto(here.shards));
-    }
-
-    #[test]
-    fn every_legal_size_gives_sane_budgets() {
-        for (shards, mib) in [(1, 16), (2, 512), (7, 1000), (64, 4096)] {
-            assert_sane(&BrokerConfig {
-                shards,
-                memory_bytes_max: mib * MIB,
-                journal_bytes_max: u64::from(shards) * 8 * MIB,
-                ..BrokerConfig::new("d")
-            });
-        }
-    }
-
-    fn assert_sane(config: &BrokerConfig) {
-        config.check().expect("legal");
-        config.store_config().assert_sane();
-        let budget = ConnectionBudget::new(config.shard_bytes());
-        let requests: usize = budget.bodies.iter().map(|body| body.total_bytes).sum();
-        let records = budget.record_bytes + budget.small_record_bytes + budget.new_reader_record_bytes;
-        let connections = requests + records + budget.response_bytes + budget.session_bytes;
-        assert!(budget.shared_bytes - connections >= config.store_config().cache_bytes_max / 2);
-        assert!((budget.shared_bytes as u64) < config.memory_bytes_max / u64::from(config.shards));
-        assert!(budget.bodies.is_sorted_by_key(|body| body.grant_bytes_max));
-        assert!(budget.bodies.iter().all(|body| body.grant_bytes_max <= body.total_bytes));
-        assert!(budget.frame_bytes_max <= budget.bodies[3].grant_bytes_max);
     }
 }

@@ -36,6 +36,7 @@ use crate::connection::response_queue::ResponseQueue;
 use crate::connection::watch::{ReceiveState, Watch};
 use crate::connection_error::ConnectionError;
 use crate::limits;
+use crate::shard::memory::BodyGrant;
 use crate::shard::state::ShardState;
 use crate::wire_protocol::WireProtocol;
 
@@ -229,7 +230,7 @@ impl Connection {
         frames: &FrameReader,
         taken: usize,
         body_bytes: usize,
-    ) -> Result<Permit, ConnectionError> {
+    ) -> Result<BodyGrant, ConnectionError> {
         let ShardState { memory, shard, .. } = &*self.state;
         if let Some(permit) = memory.try_reserve_body(taken + frames.here(), body_bytes) {
             return Ok(permit);

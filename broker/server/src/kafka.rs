@@ -30,6 +30,7 @@ mod list_offsets;
 mod log_dirs;
 mod metadata;
 pub(crate) mod names;
+mod oversized;
 mod produce;
 mod quorum;
 mod refusal;
@@ -40,6 +41,8 @@ mod topic_partitions;
 
 use std::rc::Rc;
 
+use ouzel_protocol::ErrorCode;
+use ouzel_protocol::kafka::limits::FRAME_BYTES_MAX;
 use ouzel_protocol::kafka::{ApiKey, ApiVersionsResponse, FRAME_LENGTH_BYTES, HeaderError, append_response};
 
 use crate::connection::frame_reader::FrameReader;
@@ -61,13 +64,19 @@ pub(crate) async fn read_requests(
     loop {
         let slot = connection.acquire_slot().await?;
         let Some(bytes) = frames.kafka_frame(&state.shard, connection.watch()).await? else { return Ok(()) };
-        if bytes > state.budget.frame_bytes_max {
-            return Err(ConnectionError::TooLarge { got: bytes, max: state.budget.frame_bytes_max });
+        // Kafka closes the connection too. Such a length is usually the beginning of another protocol.
+        if bytes > FRAME_BYTES_MAX {
+            return Err(ConnectionError::TooLarge { got: bytes, max: FRAME_BYTES_MAX });
         }
         state.metrics.received(WireProtocol::Kafka, FRAME_LENGTH_BYTES + bytes);
         let started = state.shard.now();
         let incoming =
             ReceivedRequest { header: None, received: started, resources: RequestResources::new(slot, state, started) };
+        if bytes > state.budget.frame_bytes_max {
+            // On the heap, because each connection would otherwise have memory for this rare case.
+            Box::pin(refuse_oversized(connection, frames, bytes, incoming.resources)).await?;
+            continue;
+        }
         let handler = |incoming: ReceivedRequest<Option<Header>>, frame: &[u8]| try_handle(connection, incoming, frame);
         let Some((incoming, frame)) = read_request(connection, frames, incoming, bytes, handler).await? else {
             continue;
@@ -86,7 +95,7 @@ pub(crate) async fn read_requests(
         let request = KafkaRequest { header, frame, received };
         if header.api == ApiKey::Produce {
             // Awaited, so that the order of produce requests is fixed before the next frame is read.
-            produce::dispatch(connection, request, resources).await?;
+            produce::dispatch(connection, request, resources, None).await?;
             continue;
         }
         let ticket = Ticket::new(header, resources);
@@ -114,6 +123,21 @@ fn try_handle(
         ApiKey::Fetch => fetch::try_handle(connection, header, request, frame),
         _ => Ok(Some(request)),
     }
+}
+
+/// Reads a produce request that exceeds this node's limit, and refuses all of its batches.
+async fn refuse_oversized(
+    connection: &Rc<KafkaConnection>,
+    frames: &mut FrameReader,
+    frame_bytes: usize,
+    mut resources: RequestResources,
+) -> Result<(), ConnectionError> {
+    let (frame, permits) = oversized::read_without_batches(connection, frames, frame_bytes).await?;
+    resources.body = Some(permits);
+    resources.asks(RequestKind::Kafka(ApiKey::Produce));
+    let header = Header::parse(connection, &frame)?;
+    let request = KafkaRequest { header, frame, received: connection.state.shard.now() };
+    produce::dispatch(connection, request, resources, Some(ErrorCode::MessageTooLarge)).await
 }
 
 /// Responds to a request in a version that this broker does not know.

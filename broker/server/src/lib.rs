@@ -25,6 +25,7 @@
 
 mod addresses;
 mod advertise;
+mod body_pool;
 mod budget;
 mod cluster;
 mod config;
@@ -35,6 +36,7 @@ mod error;
 mod error_map;
 mod groups;
 pub mod handle;
+mod host_size;
 mod kafka;
 mod limits;
 mod listeners;
@@ -48,12 +50,14 @@ mod replication;
 mod settings;
 mod setup;
 mod shard;
+mod size_limits;
 mod wire_protocol;
 
 pub use addresses::{Addresses, BoundListener};
 pub use advertise::{AdvertisedAddress, ListenerConfig};
 pub use config::{BrokerConfig, ImpossibleSetting, ShownSetting};
 pub use error::{MetadataMismatch, StartError, StopError};
+pub use host_size::HostSize;
 pub use log_limit::LogLimit;
 pub use node::pulse::{NoPulse, Pulse};
 pub use node::recovery::{PreviousShutdown, RecoverySummary};
@@ -65,3 +69,4 @@ pub use ouzel_broker_core::{Endpoint, ListenerProtocol};
 pub use ouzel_storage::RecoveryProgress;
 pub use settings::{Kind, SETTINGS, Scope, Setting};
 pub use setup::{ClientLimits, ClusterConfig, TopicDefaults};
+pub use size_limits::SizeLimits;

@@ -5,6 +5,10 @@ use std::time::Duration;
 
 use ouzel_protocol::native::FRAME_HEADER_BYTES;
 
+/// Smallest memory of one shard, in bytes. The values that follow from a shard's memory have their floors here.
+pub(crate) const SHARD_MEMORY_BYTES_MIN: u64 = 16 * 1024 * 1024;
+/// Smallest journal of one shard, in bytes.
+pub(crate) const SHARD_JOURNAL_BYTES_MIN: u64 = 8 * 1024 * 1024;
 /// Requests of one connection without a response yet. At this number, reading stops.
 pub(crate) const CONNECTION_REQUEST_COUNT_MAX: usize = 64;
 /// Further requests of one connection that wait for the disk with [`BULK_BYTES_MIN`] of batches or more. The backlog of

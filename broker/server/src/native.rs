@@ -17,13 +17,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use ouzel_protocol::ErrorCode;
-use ouzel_protocol::native::{Api, FrameHeader, PROTOCOL_VERSION};
+use ouzel_protocol::native::{Api, FRAME_BYTES_MAX, FrameHeader, PROTOCOL_VERSION};
 use ouzel_runtime::timeout_at;
 
 use crate::connection::advertised_nodes::await_elections;
 use crate::connection::frame_reader::FrameReader;
 use crate::connection::read_request;
 use crate::connection::request::{ReceivedRequest, Request, RequestResources};
+use crate::connection::watch::ReceiveState;
 use crate::connection_error::ConnectionError;
 use crate::limits;
 use crate::native::connection::NativeConnection;
@@ -112,15 +113,31 @@ async fn next_request(
     frames: &mut FrameReader,
 ) -> Result<Option<Request>, ConnectionError> {
     let handler = |request: ReceivedRequest<FrameHeader>, body: &[u8]| try_handle(connection, request, body);
-    while let Some((request, body_bytes)) =
-        read_header(connection, frames, connection.state.budget.frame_bytes_max).await?
-    {
-        if let Some((request, body)) = read_request(connection, frames, request, body_bytes, handler).await? {
+    while let Some((request, body_bytes)) = read_header(connection, frames, FRAME_BYTES_MAX).await? {
+        if request.header.frame_bytes() > connection.state.budget.frame_bytes_max {
+            // On the heap, because each connection would otherwise have memory for this rare case.
+            Box::pin(refuse_oversized(connection, frames, request)).await?;
+        } else if let Some((request, body)) = read_request(connection, frames, request, body_bytes, handler).await? {
             let ReceivedRequest { header, received, resources } = request;
             return Ok(Some(Request { header, body, received, resources }));
         }
     }
     Ok(None)
+}
+
+/// Discards the body of a request that exceeds this node's limit, and refuses the request.
+async fn refuse_oversized(
+    connection: &NativeConnection,
+    frames: &mut FrameReader,
+    request: ReceivedRequest<FrameHeader>,
+) -> Result<(), ConnectionError> {
+    let ReceivedRequest { header, received, resources } = request;
+    connection.watch().frame(received, frames.position(), header.body_bytes());
+    frames.pass(header.body_bytes(), |_| {}).await?;
+    connection.watch().receiving(ReceiveState::Nothing);
+    let reason = ConnectionError::TooLarge { got: header.frame_bytes(), max: connection.state.budget.frame_bytes_max };
+    connection.refuse(&header, ErrorCode::MessageTooLarge, &format!("{reason}; send smaller requests"), resources);
+    Ok(())
 }
 
 /// Returns the first request; `None` if the client ended the connection.

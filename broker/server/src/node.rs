@@ -23,7 +23,7 @@ use std::net::TcpListener;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 
-use ouzel_protocol::{Incarnation, ShardIndex};
+use ouzel_protocol::Incarnation;
 use ouzel_runtime::{ExecutorKind, RunConfig, Signals, block_on_thread, probe};
 use ouzel_storage::RecoveryProgress;
 
@@ -109,6 +109,10 @@ impl Broker {
         for warning in &report.warnings {
             tracing::warn!(%warning, "host");
         }
+        let limits = config.size_limits();
+        if let Some(remedy) = limits.remedy() {
+            tracing::warn!("{limits}; larger ones get MESSAGE_TOO_LARGE: {remedy}");
+        }
         let BoundSockets { addresses, shards: listeners, admin } = listeners::bind(&config)?;
         let handle = BrokerHandle::new(addresses.clone());
         let admin = admin
@@ -154,9 +158,8 @@ fn spawn_shards(
     exits: &mpsc::Sender<u16>,
 ) -> Result<Vec<(ShardSenders, ShardThread)>, StartError> {
     let mut shards = Vec::with_capacity(usize::from(config.shards));
-    let connections = Arc::default();
-    for index in 0..config.shards {
-        let mut setup = config.shard_setup(ShardIndex(index), &connections);
+    for mut setup in config.shard_setups() {
+        let index = setup.index.0;
         setup.store.segments_open_max = setup.store.segments_open_max.min(config.segments_open_max(open_files_max));
         let groups = config.groups;
         let run = RunConfig {

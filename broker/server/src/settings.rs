@@ -224,14 +224,14 @@ const OF_BROKERS: &[Setting] = &[
     Setting::of_node("memory.bytes.max", Kind::Bytes { least_a_shard: BrokerConfig::MEMORY_BYTES_MIN }, "auto")
         .explain("Memory for records, requests, responses and the tail cache, of all shards together")
         .why(
-            "auto is 512MiB, or 16MiB for each shard if that is more: small enough for a shared host; on a dedicated \
-             host use half of the memory, because recent records are served from it",
+            "auto is 256MiB for each shard and at least 512MiB, within half of the memory of the host or its cgroup; \
+             it is taken only as needed, and recent records are served from it",
         ),
     Setting::of_node("journal.bytes.max", Kind::Bytes { least_a_shard: BrokerConfig::JOURNAL_BYTES_MIN }, "auto")
         .explain("Total size of all journals on disk; a larger size absorbs longer bursts but lengthens recovery")
         .why(
-            "auto is 512MiB, or 8MiB for each shard if that is more: a start after a crash reads it in about a second \
-             from flash; more lets bursts run longer before producers are slowed",
+            "auto is 64MiB for each shard and at least 512MiB, within a quarter of the disk; a start reads it, and \
+             more lets bursts run longer before producers are slowed",
         ),
     Setting::of_node("background.bytes.per.second.max", BACKGROUND_BYTES, "auto")
         .explain("Disk bytes per second for segment writes, compaction, scrubbing and reads of old records, in all")

@@ -10,8 +10,10 @@ use ouzel_broker_core::TopicConfig;
 use ouzel_protocol::{NodeId, ShardIndex};
 use ouzel_storage::StoreConfig;
 
+use crate::body_pool::BodyPool;
 use crate::budget::ConnectionBudget;
 use crate::limits;
+use crate::size_limits::SizeLimits;
 
 /// The configuration of one shard. `BrokerConfig` explains the settings.
 #[derive(Clone, Debug)]
@@ -25,11 +27,14 @@ pub(crate) struct ShardSetup {
     pub(crate) accept_loss: bool,
     pub(crate) store: StoreConfig,
     pub(crate) budget: ConnectionBudget,
+    pub(crate) size_limits: SizeLimits,
     pub(crate) limits: ClientLimits,
     pub(crate) topic_defaults: TopicDefaults,
     pub(crate) topic_config: TopicConfig,
     /// Connections of the whole node, over all shards.
     pub(crate) connections: Arc<AtomicUsize>,
+    /// The same pool for all shards of the node.
+    pub(crate) body_pool: Arc<BodyPool>,
 }
 
 /// The settings that make a node part of a cluster. The default is a single node.

@@ -438,3 +438,28 @@ fn peer_ports_refuse_strangers_and_client_ports_refuse_peers() {
     let topic = nodes.create("t", 1, &[]);
     assert_eq!(nodes.native(nodes.leader(topic, 0)).produced(topic, 0, &["a"]), 0);
 }
+
+#[test]
+fn a_follower_with_a_small_journal_stores_the_large_batches_of_its_leader() {
+    const MIB: u64 = 1024 * 1024;
+    let mut nodes = Nodes::new([1, 1, 1]);
+    let topic = nodes.create("t", 1, &[("max.message.bytes", "67108864")]);
+    for (node, journal_mib) in [(0, 32), (1, 8), (2, 8)] {
+        nodes.stop(node);
+        nodes.configs[node].journal_bytes_max = journal_mib * MIB;
+        nodes.start(node);
+    }
+    nodes.make_leader(0, topic, 0);
+    let value = "x".repeat(7 * MIB as usize);
+    let produce = |nodes: &Nodes| nodes.native(0).produce(-1, &[(topic, 0, &batch(&[&value]))])[0].error;
+    // One follower gets the first batch in an entry, and the second one in a copy.
+    assert_eq!(produce(&nodes), ErrorCode::None);
+    nodes.settle();
+    nodes.kill(2);
+    assert_eq!(produce(&nodes), ErrorCode::None);
+    nodes.start(2);
+    nodes.settle();
+    nodes.stop(0);
+    let records = nodes.native(nodes.leader(topic, 0)).read_all(topic, 0, 0);
+    assert!(records == numbered(0, &[&value, &value]));
+}

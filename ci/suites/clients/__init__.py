@@ -12,7 +12,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from suites import brokers, command, hosts, install, nodes
-from suites.clients import features, matrix, native, table
+from suites.clients import features, matrix, native, sizes, table
 from suites.results import Cells
 
 HERE = os.path.dirname(os.path.abspath(__file__))
@@ -36,7 +36,10 @@ def arguments():
     parser.add_argument("--kills", type=int, default=5, help="default: 5")
     parser.add_argument("--seed", type=int, help="the seed of an earlier run with --kill")
     parser.add_argument("--nodes", type=int, choices=[1, 3], default=1, help="3: a cluster of ouzel, and topics with three replicas")
+    parser.add_argument("--shards", type=int, default=1, help="the shards of each ouzel, which may exceed the cores; default: 1")
     asked = parser.parse_args()
+    if asked.shards != 1 and (asked.broker != "ouzel" or asked.bootstrap):
+        parser.error("--shards excludes --broker and --bootstrap")
     if asked.nodes > 1 and (asked.broker != "ouzel" or asked.record or asked.kill):
         parser.error("--nodes excludes --broker, --record and --kill; ci/cluster kills nodes")
     return asked
@@ -75,7 +78,7 @@ def broker_of(asked, binary, jars, directory):
         return brokers.Running(asked.bootstrap)
     if asked.broker == "kafka":
         return brokers.Kafka(jars, directory)
-    return nodes.ouzel(binary, directory, asked.nodes) if binary else brokers.Started(directory)
+    return nodes.ouzel(binary, directory, asked.nodes, shards=asked.shards) if binary else brokers.Started(directory)
 
 
 def run(asked, installed, broker, results, logs):
@@ -110,6 +113,8 @@ def run(asked, installed, broker, results, logs):
             matrix.run(clients, helper, results, prefix, base, count, codec_count, logs)
             if isinstance(broker, (brokers.Ouzel, nodes.Cluster)):
                 native.run(broker, helper, results, prefix, base)
+            if isinstance(broker, brokers.Ouzel):
+                sizes.run(broker, results, prefix, base)
             print(f"everything read by everyone after {time.monotonic() - started:.0f} s")
         run_features(asked, clients, results, prefix, base, logs)
     finally:

@@ -3,6 +3,8 @@
 
 use std::rc::Rc;
 
+use ouzel_protocol::limits::BATCH_BYTES_MAX;
+
 use crate::config::BLOCK;
 use crate::core::Core;
 use crate::error::StorageError;
@@ -18,10 +20,10 @@ impl Core {
 
     /// See [`crate::Store::reserve`].
     pub(crate) async fn reserve(self: &Rc<Self>, rank: Rank, bytes: usize) -> Result<Reservation, StorageError> {
-        let limit = self.config.batch_bytes_max();
-        if bytes > limit {
-            return Err(StorageError::BatchTooLarge { bytes, limit });
+        if bytes > BATCH_BYTES_MAX {
+            return Err(StorageError::BatchTooLarge { bytes, limit: BATCH_BYTES_MAX });
         }
+        self.make_room_for(bytes);
         let has_capacity = |reserved, bytes| {
             let has_capacity = self.has_capacity(reserved, bytes, EntryTotals::one(bytes));
             if !has_capacity {
@@ -56,13 +58,9 @@ impl Core {
 
     /// Waits for the permit of an entry that appends no records. Such entries have priority over batches and are
     /// accepted on a full disk. The caller must not hold anything that recycling waits for: a write-back or a sync.
-    /// Cancel-safe. Fails with [`StorageError::BatchTooLarge`] for more bytes than the journal can ever take.
+    /// Cancel-safe.
     pub(crate) async fn permit(self: &Rc<Self>, payload_bytes: usize) -> Result<Reservation, StorageError> {
-        let cost = self.config.journal_cost(EntryTotals::one(payload_bytes));
-        let limit = self.config.recycled_capacity();
-        if cost > limit {
-            return Err(StorageError::BatchTooLarge { bytes: payload_bytes, limit: limit as usize });
-        }
+        self.make_room_for(payload_bytes);
         let has_capacity = |_, bytes| {
             let has_capacity = self.has_journal_capacity(EntryTotals::one(bytes), 0);
             if !has_capacity {
@@ -73,6 +71,21 @@ impl Core {
         };
         let refusal = || self.lifecycle.check_running().err();
         self.permits.changes.reserve(Rank::Other, payload_bytes.max(1), has_capacity, refusal).await
+    }
+
+    /// Lets the journal grow beyond its size if an entry would never fit otherwise. A replica must store every batch
+    /// that its leader has accepted, even if its own journal is smaller.
+    fn make_room_for(&self, payload_bytes: usize) {
+        if payload_bytes <= self.config.batch_bytes_max() {
+            return;
+        }
+        let files = self.config.journal_files_for(payload_bytes);
+        if files > self.journal.files_max(&self.config) {
+            self.journal.allow_files(files);
+            let journal_bytes = files as u64 * self.config.journal_file_bytes;
+            let shard = self.shard_index;
+            tracing::info!(shard, payload_bytes, journal_bytes, "the journal grows for a large batch until a restart");
+        }
     }
 
     /// Grants the permits that fit now.

@@ -24,7 +24,8 @@
 //! (files - 1) * file_capacity - carry_bytes_max >= carry_bytes_max + cost of the largest batch
 //! ```
 //!
-//! [`StoreConfig::assert_sane`] refuses sizes that break this relation.
+//! [`StoreConfig::assert_sane`] refuses sizes that break this relation. For an entry above
+//! [`StoreConfig::batch_bytes_max`], the number of files rises until the relation holds again.
 
 use ouzel_protocol::BATCH_HEADER_BYTES;
 
@@ -138,6 +139,12 @@ impl StoreConfig {
         (self.journal_files_max() as u64 - 1) * self.file_capacity(self.journal_file_bytes)
     }
 
+    /// Returns the number of files with which an entry of this size fits beside all carries.
+    pub(crate) fn journal_files_for(&self, payload_bytes: usize) -> usize {
+        let capacity = 2 * self.carry_bytes_max() + self.journal_cost(EntryTotals::one(payload_bytes));
+        1 + capacity.div_ceil(self.file_capacity(self.journal_file_bytes)) as usize
+    }
+
     /// Returns the most journal bytes that one recycling carries. Producers leave at most this much free for it.
     pub(crate) fn carry_bytes_max(&self) -> u64 {
         let largest = self.journal_cost(EntryTotals::one(self.batch_bytes_max()));
@@ -184,6 +191,7 @@ mod tests {
             let largest = config.journal_cost(EntryTotals::one(config.batch_bytes_max()));
             assert!(config.recycled_capacity() - config.carry_bytes_max() >= config.carry_bytes_max() + largest);
             assert!(config.carry_bytes_max() >= config.journal_bytes_max / 16, "{config:?}");
+            assert_eq!(config.journal_files_for(config.batch_bytes_max()), config.journal_files_max());
         }
     }
 }

@@ -81,7 +81,7 @@ pub(crate) fn append(
 /// Checks that the partition takes a batch of this size now.
 pub(crate) fn check_batch(core: &Core, partition: &Partition, bytes: usize) -> Result<(), StorageError> {
     core.check_appends()?;
-    let limit = (partition.config.batch_bytes_max as usize).min(core.config.batch_bytes_max());
+    let limit = partition.config.batch_bytes_max as usize;
     if bytes > limit {
         return Err(StorageError::BatchTooLarge { bytes, limit });
     }

@@ -5,6 +5,7 @@
 mod addresses;
 mod broker;
 mod file;
+mod host;
 mod nearest;
 pub(crate) mod setting;
 

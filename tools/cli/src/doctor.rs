@@ -13,6 +13,7 @@ mod limits;
 mod mount;
 mod progress;
 mod report;
+mod sizes;
 mod space;
 mod verdict;
 
@@ -109,6 +110,7 @@ fn examine(config: &BrokerConfig, plan: FlushPlan, progress: &Progress) -> Exami
         findings.push(guarantee.look(mount.as_ref(), device.as_ref()));
     }
     findings.extend(space::look(&dir, config));
+    findings.push(sizes::look(config));
     findings.extend(kernel::look(config.executor));
     findings.extend(limits::look(config));
     findings.extend(cores::look(config));

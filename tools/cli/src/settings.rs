@@ -32,7 +32,9 @@ pub(crate) fn run(args: &ConfigArgs, json: bool) -> Result<()> {
             print_line(&table(&["key", "value", "from"], &[], rows))?;
         }
     }
-    Ok(())
+    let limits = config.size_limits();
+    let remedy = limits.remedy().map(|remedy| format!("\nLarger ones get MESSAGE_TOO_LARGE: {remedy}."));
+    print_line(&format!("\nWith these settings, {limits}.{}", remedy.unwrap_or_default()))
 }
 
 /// Formats a value as given. If the effective value is another one, it follows in brackets: `auto (2)`.
@@ -78,5 +80,9 @@ fn as_json(effective: &EffectiveSettings, config: &BrokerConfig, explain: bool) 
         }
         (setting.key.to_owned(), entry)
     });
-    entries.collect()
+    let mut entries: Map<String, Value> = entries.collect();
+    let limits = config.size_limits();
+    entries["memory.bytes.max"]["request_bytes_max"] = limits.request_bytes_max.into();
+    entries["journal.bytes.max"]["batch_bytes_max"] = limits.batch_bytes_max.into();
+    entries
 }

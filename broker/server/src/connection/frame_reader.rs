@@ -163,6 +163,19 @@ impl FrameReader {
         Ok(body)
     }
 
+    /// Passes the next `bytes` bytes to `take` as they arrive. Takes no memory for them.
+    pub(crate) async fn pass(&mut self, bytes: usize, mut take: impl FnMut(&[u8])) -> Result<(), ConnectionError> {
+        let mut got = 0;
+        while got < bytes {
+            let chunk = self.chunk().await?.ok_or(ConnectionError::Cut { expected: bytes, got })?;
+            let taken = chunk.len().min(bytes - got);
+            take(chunk.get(..taken).unwrap_or_default());
+            self.consume(taken);
+            got += taken;
+        }
+        Ok(())
+    }
+
     /// Returns how many of the next bytes are in the receive buffer. Reading them takes no waiting.
     pub(crate) fn here(&self) -> usize {
         self.chunk.as_ref().map_or(0, |chunk| chunk.len())

@@ -8,6 +8,7 @@ use ouzel_protocol::native::FrameHeader;
 use ouzel_runtime::Instant;
 use ouzel_runtime::sync::Permit;
 
+use crate::shard::memory::BodyGrant;
 use crate::shard::state::{RequestInFlight, ShardState};
 use crate::wire_protocol::RequestKind;
 
@@ -62,7 +63,7 @@ impl RequestResources {
 /// Permits for the memory of a body, from the connection's budget and from the shard's.
 pub(crate) struct BodyPermits {
     pub(crate) _of_connection: Permit,
-    pub(crate) _of_shard: Permit,
+    pub(crate) _of_shard: BodyGrant,
 }
 
 /// Bytes of a response without records, counted until it is sent.

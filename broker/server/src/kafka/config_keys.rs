@@ -167,7 +167,7 @@ pub(super) fn broker_entries(state: &ShardState, groups: GroupConfig, peer: Sock
             INT,
             request_bytes,
             false,
-            "The largest request that is accepted, in bytes; it depends on the memory of a shard.",
+            "The largest request that is accepted, in bytes; it is lower on a node with little memory.",
         ),
     ];
     let rack = state.topics.image().members().get(&state.node).and_then(|member| member.registration.rack.clone());

@@ -30,7 +30,7 @@ use crate::wire_protocol::TopicNaming;
 const ACKS: [i16; 3] = [-1, 0, 1];
 
 /// First version in which requests name topics by id (KIP-516).
-const IDS_FROM: i16 = 13;
+pub(super) const IDS_FROM: i16 = 13;
 
 /// Refused batches of one request whose message has figures and names. This bounds the memory for the messages.
 const EXPLAINED_COUNT_MAX: usize = 16;
@@ -81,7 +81,7 @@ impl ProduceConnection for KafkaConnection {
             let topics_by = TopicNaming::of(header.version, IDS_FROM);
             let mut hints = LeaderHints::default();
             let refused = appends.iter().filter(|append| !append.outcome().error.is_none()).take(EXPLAINED_COUNT_MAX);
-            let refusals: Vec<String> = refused.map(|append| append.refusal(&self.state.topics.image())).collect();
+            let refusals: Vec<String> = refused.map(|append| append.refusal(&self.state)).collect();
             let mut refusals = refusals.iter().map(String::as_str);
             let partitions: SmallVec<[ProducePartitionResponse<'_>; 4]> = appends
                 .iter()
@@ -159,17 +159,18 @@ pub(crate) fn try_dispatch(
     }))
 }
 
-/// Dispatches any request.
+/// Dispatches any request. With `refused`, every batch gets that error.
 pub(crate) async fn dispatch(
     connection: &Rc<KafkaConnection>,
     request: KafkaRequest,
     resources: RequestResources,
+    refused: Option<ErrorCode>,
 ) -> Result<(), ConnectionError> {
     let produce: ProduceRequest<'_> = request.message()?;
     let state = &connection.state;
     names::look_up(state, produce.topic_data.iter().map(|topic| topic.name)).await;
     let header = request.header;
-    let refused = refusal(&produce);
+    let refused = refusal(&produce).or(refused);
     let mut batches = Vec::new();
     let mut topics = connection.take_topics();
     for topic in &produce.topic_data {

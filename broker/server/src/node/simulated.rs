@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ouzel_broker_core::replica::Role;
 use ouzel_broker_core::{Command, MetadataImage};
-use ouzel_protocol::{ErrorCode, NodeId, Offset, PartitionIndex, SetId, ShardIndex, TopicId};
+use ouzel_protocol::{ErrorCode, NodeId, Offset, PartitionIndex, SetId, TopicId};
 use ouzel_runtime::sim::{MachineId, World};
 use ouzel_runtime::sync::{Event, oneshot};
 use ouzel_storage::{Store, StoreConfig};
@@ -43,10 +43,10 @@ impl SimulatedNode {
         let bound = listeners::bind_with(config, &|_, address, _| Ok(world.listen(address)), false);
         let listeners::BoundSockets { addresses, shards: listeners, .. } = bound.expect("simulated ports are free");
         let node = Rc::<Self>::default();
-        let connections = Arc::default();
         let mut shards = Vec::new();
-        for index in 0..config.shards {
-            let setup = ShardSetup { store: store.clone(), ..config.shard_setup(ShardIndex(index), &connections) };
+        for setup in config.shard_setups() {
+            let index = setup.index.0;
+            let setup = ShardSetup { store: store.clone(), ..setup };
             let watcher = Rc::clone(&node);
             let node = Rc::clone(&node);
             world.start(machine, index, |shard| {

@@ -20,7 +20,6 @@ use ouzel_protocol::kafka::range_in;
 use ouzel_protocol::records::{Inspection, InvalidRecord, RecordFault, RecordRules, recompressed};
 use ouzel_protocol::{BatchError, BatchHeader, ErrorCode, ProducerId};
 use ouzel_runtime::remote_oneshot;
-use ouzel_runtime::sync::Permit;
 use ouzel_storage::PartitionHandle;
 
 use crate::error_map;
@@ -31,6 +30,7 @@ use crate::partitions::produce_queues::{
     DispatchedProduce, PartitionAppend, PendingProduce, ProduceConnection, RemoteAppend, respond_when_produced,
 };
 use crate::shard::inspector_pool::Turn;
+use crate::shard::memory::BodyGrant;
 use crate::shard::queues::ProducePart;
 use crate::shard::state::ShardState;
 
@@ -235,7 +235,7 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
 struct RequestChecks {
     turn: Turn,
     /// Memory of the batches that were compressed again.
-    compressed: Vec<Permit>,
+    compressed: Vec<BodyGrant>,
     /// The invalid records of the batch that was checked last.
     invalid: Vec<InvalidRecord>,
     /// Number of invalid records of the batches before that one.
@@ -296,9 +296,12 @@ async fn check_whole(
         && header.codec() != Ok(codec)
     {
         let made = recompressed(&header, &batch, codec, level).map_err(|error| refused(&error))?;
-        // The new batch may be much larger than the old one, whose memory is granted already.
-        checks.compressed.push(state.memory.try_reserve_body(made.len(), made.len()).ok_or(ErrorCode::Overloaded)?);
         header = check(state, topic, &made, parse)?;
+        // The new batch may be much larger than the old one, whose memory is granted already. Clients retry only if
+        // both can fit at once.
+        let can_fit = state.budget.can_hold_both(batch.len(), made.len());
+        let error = if can_fit { ErrorCode::Overloaded } else { ErrorCode::MessageTooLarge };
+        checks.compressed.push(state.memory.try_reserve_batch(made.len()).ok_or(error)?);
         batch = made.into();
     }
     let (header, log_append_ms) = stamp(topic, header, &batch, &inspected, state.shard.wall_ms());
@@ -323,7 +326,7 @@ fn check(
     if topic.is_internal() {
         return Err(ErrorCode::InvalidTopic);
     }
-    if batch.len() > topic.config.rules().message_bytes_max as usize {
+    if batch.len() > state.size_limits.batch_bytes_max.min(topic.config.rules().message_bytes_max as usize) {
         return Err(ErrorCode::MessageTooLarge);
     }
     let header = parse(batch)?;

@@ -9,12 +9,10 @@ use std::cell::RefCell;
 use std::ops::Deref;
 use std::rc::Rc;
 
-use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::records::InvalidRecord;
 use ouzel_protocol::{Durability, ErrorCode};
 use ouzel_runtime::Instant;
 use ouzel_runtime::remote_oneshot::Receiver;
-use ouzel_runtime::sync::Permit;
 
 use crate::connection::Connection;
 use crate::connection::request::RequestResources;
@@ -22,6 +20,8 @@ use crate::connection::work_queue::WorkQueue;
 use crate::connection_error::ConnectionError;
 use crate::partition_requests::{AppendOutcome, PartitionRef};
 use crate::partitions::owner::{self, DispatchedBatch, PendingAck};
+use crate::shard::memory::BodyGrant;
+use crate::shard::state::ShardState;
 
 /// Returns whether a connection that keeps `count` lists for its next requests may keep one more, with `bytes` of
 /// memory. A deep pipeline needs many small lists.
@@ -67,7 +67,9 @@ impl PartitionAppend {
     }
 
     /// Returns the reason why the batch was refused, with the topic's limit if that is the reason.
-    pub(crate) fn refusal(&self, image: &MetadataImage) -> String {
+    pub(crate) fn refusal(&self, state: &ShardState) -> String {
+        let image = state.topics.image();
+        let sizes = state.size_limits;
         let error = self.outcome().error;
         let bytes = self.bytes;
         let Some(topic) = image.topic(self.at.topic_id) else { return error.to_string() };
@@ -78,9 +80,18 @@ impl PartitionAppend {
                 "the batch has {bytes} bytes, and max.message.bytes of topic {name} is {limit}; send smaller batches, \
                  or raise that setting"
             ),
+            // The batches of a request above the limit are discarded as they arrive.
+            ErrorCode::MessageTooLarge if bytes == 0 => format!(
+                "the request exceeds {} bytes, the limit that follows from memory.bytes.max of the broker; send \
+                 smaller requests, or raise that setting",
+                sizes.request_bytes_max
+            ),
+            ErrorCode::MessageTooLarge if bytes > sizes.batch_bytes_max => {
+                format!("the batch has {bytes} bytes, and on this broker {sizes}; send smaller batches")
+            }
             ErrorCode::MessageTooLarge => format!(
-                "the batch has {bytes} bytes, and is too large for topic {name} after unpacking or recompression, or for \
-                 the broker's journal or memory; send smaller batches"
+                "the batch has {bytes} bytes, and is too large for topic {name} after unpacking or recompression; send \
+                 smaller batches"
             ),
             ErrorCode::InvalidTopic => format!("topic {name} is internal, and only the broker writes to it"),
             _ => error.to_string(),
@@ -107,7 +118,7 @@ pub(crate) struct DispatchedProduce<R> {
     pub(crate) appends: Vec<PartitionAppend>,
     pub(crate) remote: Vec<RemoteAppend>,
     /// Memory of batches that were compressed again, until the other shards have them.
-    pub(crate) _compressed: Vec<Permit>,
+    pub(crate) _compressed: Vec<BodyGrant>,
 }
 
 /// Indices of a connection's queues: one for each durability level, and one for requests with batches of other shards.

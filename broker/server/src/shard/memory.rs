@@ -10,13 +10,17 @@
 //! of a megabyte. A grant for a whole body may also use the parts for larger grants, down to half of each. A request
 //! that has arrived completely may use that half too.
 //!
-//! There is no deadlock. A body that holds a step waits only for parts of larger grants. The holder of a whole grant
-//! waits only for its client, whose progress `watch.rs` checks.
+//! A body beyond the largest grant takes the whole last part, and borrows the rest from the node (`body_pool.rs`).
+//!
+//! There is no deadlock. A body that holds a step waits only for parts of larger grants, and for the pool last. The
+//! holder of a whole grant waits only for its client, whose progress `watch.rs` checks.
 
 use std::cell::Cell;
+use std::sync::Arc;
 
 use ouzel_runtime::sync::{Notify, Permit, Semaphore};
 
+use crate::body_pool::{BodyPool, Loan};
 use crate::budget::{BodyBudget, ConnectionBudget};
 use crate::limits::{BODY_GROWTH, SMALL_RECORDS_BYTES};
 
@@ -35,11 +39,31 @@ impl Shortage {
     }
 }
 
+/// Memory for a body or for a step of it: from the shard, from the node's pool, or from both.
+pub(crate) struct BodyGrant {
+    own: Option<Permit>,
+    loan: Option<Loan>,
+}
+
+impl BodyGrant {
+    /// Returns the bytes that the body may have in total.
+    pub(crate) fn count(&self) -> usize {
+        self.own.as_ref().map_or(0, Permit::count) + self.loan.as_ref().map_or(0, Loan::bytes)
+    }
+}
+
+impl From<Permit> for BodyGrant {
+    fn from(own: Permit) -> Self {
+        Self { own: Some(own), loan: None }
+    }
+}
+
 /// The permits of one shard.
 pub(crate) struct ConnectionMemory {
     budget: ConnectionBudget,
     /// One semaphore for each of [`ConnectionBudget::bodies`].
     bodies: [Semaphore; 4],
+    pool: Arc<BodyPool>,
     records: Semaphore,
     small_records: Semaphore,
     new_reader_records: Semaphore,
@@ -52,10 +76,11 @@ pub(crate) struct ConnectionMemory {
 }
 
 impl ConnectionMemory {
-    pub(crate) fn new(budget: ConnectionBudget) -> Self {
+    pub(crate) fn new(budget: ConnectionBudget, pool: Arc<BodyPool>) -> Self {
         Self {
             budget,
             bodies: budget.bodies.map(|body| Semaphore::new(body.total_bytes)),
+            pool,
             records: Semaphore::new(budget.record_bytes),
             small_records: Semaphore::new(budget.small_record_bytes),
             new_reader_records: Semaphore::new(budget.new_reader_record_bytes),
@@ -67,35 +92,49 @@ impl ConnectionMemory {
     }
 
     /// Grants a whole body its memory, if at least half of a part stays free.
-    pub(crate) fn whole_body(&self, bytes: usize) -> Option<Permit> {
+    pub(crate) fn whole_body(&self, bytes: usize) -> Option<BodyGrant> {
         self.whole_body_down_to(bytes, |total_bytes| total_bytes / 2)
     }
 
-    /// Grants memory for a whole body or for its next step. The permit counts the bytes that the body may have in
-    /// total. `None` if the body would have to wait.
-    pub(crate) fn try_reserve_body(&self, arrived: usize, announced: usize) -> Option<Permit> {
+    /// Grants memory for a whole body or for its next step. `None` if the body would have to wait.
+    pub(crate) fn try_reserve_body(&self, arrived: usize, announced: usize) -> Option<BodyGrant> {
         let bytes = grant_bytes(&self.budget.bodies, arrived, announced);
-        let permit = self.part_for(bytes).try_acquire(bytes);
-        if permit.is_some() || bytes < announced {
-            return permit;
+        let own_bytes = bytes.min(self.budget.grant_bytes_max());
+        let own = self.part_for(own_bytes).try_acquire(own_bytes);
+        if own_bytes < bytes {
+            return Some(BodyGrant { own: Some(own?), loan: Some(self.pool.try_borrow(bytes - own_bytes)?) });
+        }
+        if own.is_some() || bytes < announced {
+            return own.map(BodyGrant::from);
         }
         if arrived >= announced { self.whole_body_down_to(bytes, |_| 0) } else { self.whole_body(bytes) }
     }
 
     /// Grants memory as [`try_reserve_body`](Self::try_reserve_body) does, but waits for it in line. Cancel-safe.
-    pub(crate) async fn body(&self, arrived: usize, announced: usize) -> Permit {
+    pub(crate) async fn body(&self, arrived: usize, announced: usize) -> BodyGrant {
         let bytes = grant_bytes(&self.budget.bodies, arrived, announced);
-        self.take(self.part_for(bytes), bytes).await
+        let own_bytes = bytes.min(self.budget.grant_bytes_max());
+        let own = self.take(self.part_for(own_bytes), own_bytes).await;
+        let loan = if own_bytes < bytes { Some(self.pool.borrow(bytes - own_bytes).await) } else { None };
+        BodyGrant { own: Some(own), loan }
+    }
+
+    /// Grants memory for a batch that replaces one of a body. The body may hold all memory of this shard, so the pool
+    /// is tried too. Never waits, because the holders of that memory may be doing the same.
+    pub(crate) fn try_reserve_batch(&self, bytes: usize) -> Option<BodyGrant> {
+        let borrowed = || Some(BodyGrant { own: None, loan: Some(self.pool.try_borrow(bytes)?) });
+        self.try_reserve_body(bytes, bytes).or_else(borrowed)
     }
 
     /// Takes the memory of a whole body from the first part in which `left` bytes stay free. `left` gets the size of
     /// the part.
-    fn whole_body_down_to(&self, bytes: usize, left: impl Fn(usize) -> usize) -> Option<Permit> {
+    fn whole_body_down_to(&self, bytes: usize, left: impl Fn(usize) -> usize) -> Option<BodyGrant> {
         let parts = self.budget.bodies.iter().zip(&self.bodies);
         let mut fitting = parts.filter(|(budget, _)| bytes <= budget.grant_bytes_max);
-        fitting.find_map(|(budget, part)| {
+        let own = fitting.find_map(|(budget, part)| {
             if part.available() >= bytes + left(budget.total_bytes) { part.try_acquire(bytes) } else { None }
-        })
+        });
+        own.map(BodyGrant::from)
     }
 
     /// Returns the part for grants of this size.
@@ -103,7 +142,7 @@ impl ConnectionMemory {
         let mut parts = self.budget.bodies.iter().zip(&self.bodies);
         let (_, part) = parts
             .find(|(budget, _)| bytes <= budget.grant_bytes_max)
-            .expect("frames are no larger than the largest grant");
+            .expect("the pool lends the bytes beyond the largest grant");
         part
     }
 
@@ -161,8 +200,11 @@ impl ConnectionMemory {
 
     /// Returns the kinds of memory that are short. `held_bytes` is the chunk memory that only responses still hold.
     pub(crate) fn shortage(&self, held_bytes: usize) -> Shortage {
+        // A body with a loan holds the whole last part.
+        let [.., largest] = &self.bodies;
+        let is_loan_awaited = largest.available() == 0 && self.pool.is_awaited();
         Shortage {
-            requests: self.bodies.iter().any(|part| part.waiting() > 0),
+            requests: is_loan_awaited || self.bodies.iter().any(|part| part.waiting() > 0),
             responses: self.records.waiting() + self.new_reader_records.waiting() > 0
                 || self.response_bytes.get() > self.budget.response_bytes
                 || held_bytes > self.budget.held_bytes,
@@ -174,7 +216,8 @@ impl ConnectionMemory {
         self.budget.shared_bytes.saturating_sub(self.used_bytes())
     }
 
-    /// Returns the bytes that requests, fetch sessions and responses hold now.
+    /// Returns the bytes that requests, fetch sessions and responses hold now. The loans of the node count against
+    /// all shards equally.
     pub(crate) fn used_bytes(&self) -> usize {
         let used = |total_bytes: usize, part: &Semaphore| total_bytes.saturating_sub(part.available());
         let of_bodies = self.budget.bodies.iter().zip(&self.bodies).map(|(body, part)| used(body.total_bytes, part));
@@ -182,7 +225,8 @@ impl ConnectionMemory {
             + used(self.budget.small_record_bytes, &self.small_records)
             + used(self.budget.new_reader_record_bytes, &self.new_reader_records);
         let of_responses = of_records + self.response_bytes.get();
-        of_bodies.sum::<usize>() + of_responses + used(self.budget.session_bytes, &self.sessions)
+        let of_requests = of_bodies.sum::<usize>() + self.pool.lent_bytes_per_shard();
+        of_requests + of_responses + used(self.budget.session_bytes, &self.sessions)
     }
 
     async fn take(&self, part: &Semaphore, bytes: usize) -> Permit {
@@ -208,6 +252,8 @@ fn grant_bytes(parts: &[BodyBudget; 4], arrived: usize, announced: usize) -> usi
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
+
     use super::*;
 
     const KIB: usize = 1024;
@@ -215,7 +261,8 @@ mod tests {
 
     /// Returns the memory of a shard with 256 MiB, as with the defaults on two cores.
     fn memory() -> ConnectionMemory {
-        ConnectionMemory::new(ConnectionBudget::new(256 * MIB))
+        let budget = ConnectionBudget::new(256 * MIB).among(2);
+        ConnectionMemory::new(budget, BodyPool::new(budget.pool_bytes, 2))
     }
 
     #[test]
@@ -239,7 +286,7 @@ mod tests {
     #[test]
     fn every_body_can_grow_to_its_full_size() {
         for mib in [16, 64, 256, 4096] {
-            let budget = ConnectionBudget::new(mib * MIB);
+            let budget = ConnectionBudget::new(mib * MIB).among(64);
             for announced in [1, 2 * KIB + 1, 65 * KIB, MIB, budget.frame_bytes_max] {
                 let mut arrived = 1;
                 let mut steps = 0;
@@ -257,7 +304,8 @@ mod tests {
     fn thousands_of_stalled_large_frames_leave_memory_for_smaller_requests() {
         for arrived in [1, 2 * KIB, 64 * KIB] {
             let memory = memory();
-            let stalled: Vec<Permit> = (0..2000).filter_map(|_| memory.try_reserve_body(arrived, 30 * MIB)).collect();
+            let stalled: Vec<BodyGrant> =
+                (0..2000).filter_map(|_| memory.try_reserve_body(arrived, 30 * MIB)).collect();
             assert!(stalled.iter().all(|permit| permit.count() <= 2 * MIB));
             for whole in [100, 10 * KIB, 64 * KIB] {
                 assert!(
@@ -272,9 +320,25 @@ mod tests {
     }
 
     #[test]
+    fn a_shard_that_holds_a_loan_has_a_shortage_while_another_one_waits() {
+        let one = memory();
+        let other = ConnectionMemory::new(one.budget, Arc::clone(&one.pool));
+        let idle = ConnectionMemory::new(one.budget, Arc::clone(&one.pool));
+        let body = one.try_reserve_body(2 * MIB, 100 * MIB).expect("free");
+        let batch = one.try_reserve_batch(20 * MIB).expect("the pool has more");
+        assert_eq!((body.count(), idle.used_bytes()), (100 * MIB, 26 * MIB));
+        let mut waiting = Box::pin(other.body(2 * MIB, 100 * MIB));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        assert!(one.shortage(0).requests && !idle.shortage(0).requests);
+        drop((body, batch));
+        assert_eq!(waiting.now_or_never().map(|grant| grant.count()), Some(100 * MIB));
+        assert_eq!(one.used_bytes() + other.used_bytes(), 0);
+    }
+
+    #[test]
     fn a_request_that_has_arrived_completely_may_use_the_reserved_half() {
         let memory = memory();
-        let begun: Vec<Permit> = (0..10_000).map_while(|_| memory.try_reserve_body(2 * KIB, 60 * KIB)).collect();
+        let begun: Vec<BodyGrant> = (0..10_000).map_while(|_| memory.try_reserve_body(2 * KIB, 60 * KIB)).collect();
         assert!(begun.len() > 500, "{} bodies of 60 KiB", begun.len());
         assert!(memory.try_reserve_body(60 * KIB, 60 * KIB).is_some());
     }

@@ -30,6 +30,7 @@ use crate::shard::producer_ids::ProducerIds;
 use crate::shard::queues::{ShardAddress, ShardLink};
 use crate::shard::spare_bodies::SpareBodies;
 use crate::shard::topic_table::TopicTable;
+use crate::size_limits::SizeLimits;
 
 /// The state that the tasks of a serving shard share.
 pub(crate) struct ShardState {
@@ -53,6 +54,7 @@ pub(crate) struct ShardState {
     pub(crate) addresses: Arc<Addresses>,
     /// The division of `memory`.
     pub(crate) budget: ConnectionBudget,
+    pub(crate) size_limits: SizeLimits,
     pub(crate) producer_ids: ProducerIds,
     /// Limits after which connections are refused or closed.
     pub(crate) limits: ClientLimits,
@@ -97,10 +99,11 @@ impl ShardState {
             links: shard_addresses.into_iter().map(ShardLink::new).collect(),
             addresses,
             budget,
+            size_limits: setup.size_limits,
             producer_ids: ProducerIds::new(),
             limits: setup.limits,
             topic_defaults: setup.topic_defaults,
-            memory: ConnectionMemory::new(budget),
+            memory: ConnectionMemory::new(budget, Arc::clone(&setup.body_pool)),
             spare_bodies: SpareBodies::default(),
             disk_readers: Semaphore::new(limits::DISK_READER_COUNT_MAX),
             inspectors: InspectorPool::new(shard),

@@ -29,4 +29,5 @@ mod node_status;
 mod produce_fetch;
 mod restart;
 mod retention;
+mod sizes;
 mod topics;

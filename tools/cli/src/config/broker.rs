@@ -1,13 +1,14 @@
 //! Converts the settings into the configuration of a broker. The broker decides which settings contradict each other;
 //! this module adds the key and its source to the error. Runs on the CLI's main thread before a broker starts.
 
+use std::cell::LazyCell;
 use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
 
 use anyhow::{Context, Result, anyhow, bail};
 use ouzel_broker::{BrokerConfig, ListenerConfig, ListenerProtocol, ShownSetting};
 use ouzel_broker_core::TopicConfig;
 
-use super::{DEFAULT, EffectiveSettings, SETTINGS, Value, addresses, setting};
+use super::{DEFAULT, EffectiveSettings, SETTINGS, Value, addresses, host, setting};
 use crate::units::exact_bytes;
 
 impl EffectiveSettings {
@@ -24,11 +25,7 @@ impl EffectiveSettings {
         self.set_cluster(&mut config)?;
         self.set_number("shards", &mut config.shards);
         config.cpus = self.cores("cpus");
-        // `auto` depends on the number of shards, which is set above.
-        let memory = self.number("memory.bytes.max");
-        let journal = self.number("journal.bytes.max");
-        config.memory_bytes_max = memory.unwrap_or_else(|| BrokerConfig::memory_bytes_auto(config.shards));
-        config.journal_bytes_max = journal.unwrap_or_else(|| BrokerConfig::journal_bytes_auto(config.shards));
+        self.set_sizes(&mut config);
         config.background_bytes_per_second_max = self.number("background.bytes.per.second.max");
         self.set_number("spin.us", &mut config.spin_us);
         config.executor = self.value("executor").text.parse()?;
@@ -56,6 +53,16 @@ impl EffectiveSettings {
             anyhow!("`{}` from {source}: {}; see `ouzel config --explain`", refusal.key, refusal.reason)
         })?;
         Ok(config)
+    }
+
+    /// Sets the sizes of memory and journal. `config` has the number of shards already.
+    fn set_sizes(&self, config: &mut BrokerConfig) {
+        let shards = config.shards;
+        let host = LazyCell::new(|| host::measure(&config.data_dir, shards));
+        let journal = self.number("journal.bytes.max");
+        config.memory_bytes_max = self.number("memory.bytes.max").unwrap_or_else(|| host.memory_bytes_auto(shards));
+        config.journal_bytes_max = journal.unwrap_or_else(|| host.journal_bytes_auto(shards));
+        config.is_journal_auto = journal.is_none();
     }
 
     /// Sets the id of the node and its way to the others. `config` has the native address already.
@@ -252,9 +259,9 @@ mod tests {
 
     #[test]
     fn a_host_with_any_number_of_cores_starts_with_the_defaults() {
-        for (shards, memory_mib, journal_mib) in [(1, 512, 512), (32, 512, 512), (33, 528, 512), (256, 4096, 2048)] {
+        for shards in [1, 32, 33, 256] {
             let config = load(&[("shards", &shards.to_string())]).broker_config().expect("possible");
-            assert_eq!((config.memory_bytes_max >> 20, config.journal_bytes_max >> 20), (memory_mib, journal_mib));
+            assert_eq!(config.size_limits().remedy(), None, "{shards} shards");
         }
     }
 
@@ -267,7 +274,8 @@ mod tests {
         }
         let effective = load(&[("shards", "40"), ("memory.bytes.max", "1GiB")]);
         let config = effective.broker_config().expect("possible");
-        for (key, text) in [("shards", "40"), ("memory.bytes.max", "1GiB"), ("journal.bytes.max", "512MiB")] {
+        let journal = exact_bytes(config.journal_bytes_max);
+        for (key, text) in [("shards", "40"), ("memory.bytes.max", "1GiB"), ("journal.bytes.max", &journal)] {
             assert_eq!(effective.comes_to(key, &config), text);
         }
     }
@@ -293,10 +301,9 @@ mod tests {
         let plain = BrokerConfig::new("./ouzel-data");
         assert_eq!(config.shards, plain.shards);
         assert_eq!(config.groups, plain.groups);
-        assert_eq!(
-            (config.memory_bytes_max, config.journal_bytes_max),
-            (plain.memory_bytes_max, plain.journal_bytes_max)
-        );
+        // The host may lower these two.
+        assert!(config.memory_bytes_max <= plain.memory_bytes_max);
+        assert!(config.journal_bytes_max <= plain.journal_bytes_max);
         assert_eq!(
             (config.clients.count_max, config.clients.idle_ms),
             (plain.clients.count_max, plain.clients.idle_ms)

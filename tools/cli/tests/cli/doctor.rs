@@ -46,6 +46,21 @@ fn a_missing_directory_is_measured_in_its_nearest_ancestor_and_not_created() {
 }
 
 #[test]
+fn doctor_and_config_name_the_limits_that_small_settings_cause() {
+    let root = directory();
+    let (_, report) = doctor(root.path());
+    let sizes = finding(&report, "request size");
+    assert_eq!(sizes["state"], "wanting");
+    for text in [sizes.to_string(), common::stdout_of(&run(&[&["config"], SMALL].concat()))] {
+        for words in ["request is 17.0 MiB", "batch is 8.0 MiB", "memory.bytes.max to 384MiB", "MESSAGE_TOO_LARGE"] {
+            assert!(text.contains(words), "{text}");
+        }
+    }
+    let text = common::stdout_of(&run(&["config", "--shards", "64"]));
+    assert!(text.contains("request is 100.0 MiB") && !text.contains("MESSAGE_TOO_LARGE"), "{text}");
+}
+
+#[test]
 fn a_directory_that_a_broker_uses_can_be_examined() {
     let root = directory();
     let broker = Broker::start(root.path(), &["--shards", "1"]);
