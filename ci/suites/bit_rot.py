@@ -1,6 +1,7 @@
 """Flips one bit in every kind of structure in the data directory of a stopped broker, starts a broker on it, reads
 everything back, and prints the loss of each case. A case fails if the broker does not start, if it serves a wrong byte,
-or if records are missing without an error or a log line.
+or if records are missing without an error or a log line. Then destroys each commit of a journal in turn, and goes on
+with --accept-loss (destroyed_commits.py).
 
 The last line is `N passed, N failed, N skipped`, in cases. A case that fails keeps its data directory and log.
 """
@@ -13,7 +14,7 @@ import subprocess
 import tempfile
 import time
 
-from suites import brokers, command, wire
+from suites import brokers, command, destroyed_commits, wire
 from suites.results import Results, until
 
 CODECS = ["none", "zstd", "lz4", "snappy", "gzip"]
@@ -211,7 +212,7 @@ def flip(path, at, bit):
 
 def main():
     parser = command.parser("ci/bit-rot", __doc__)
-    parser.add_argument("--short", action="store_true", help="one bit for each kind of structure (default: four bits)")
+    parser.add_argument("--short", action="store_true", help="one bit for each kind of structure, and a few commits (default: four bits, and all)")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), help="the seed of an earlier run: the bits follow from it")
     parser.add_argument("--data-dir", help="where the data directories are made (default: a directory beside the build)")
     asked = parser.parse_args()
@@ -222,6 +223,8 @@ def main():
     os.makedirs(place, exist_ok=True)
     with results.directory("bit-rot", asked.keep, place) as directory:
         run(binary, asked, results, directory)
+        destroyed_commits.on_one_node(binary, asked, results, directory)
+        destroyed_commits.on_a_cluster(binary, asked, results, directory)
     return results.end()
 
 

@@ -43,13 +43,13 @@ def array(elements):
     return struct.pack(">i", len(elements)) + b"".join(elements)
 
 
-def batch(*values, timestamp=0):
-    """Returns a batch with these values. docs/formats/batches.md has the layout."""
+def batch(*values, timestamp=0, producer=(-1, -1, -1)):
+    """Returns a batch with these values. `producer` is (id, epoch, sequence). docs/formats/batches.md has the layout."""
     records = b""
     for index, value in enumerate(values):
         record = b"\0\0" + varint(index) + varint(-1) + varint(len(value)) + value + b"\0"
         records += varint(len(record)) + record
-    covered = struct.pack(">hiqqqhii", 0, len(values) - 1, timestamp, timestamp, -1, -1, -1, len(values)) + records
+    covered = struct.pack(">hiqqqhii", 0, len(values) - 1, timestamp, timestamp, *producer, len(values)) + records
     return struct.pack(">qiibI", 0, 9 + len(covered), -1, 2, crc32c(covered)) + covered
 
 

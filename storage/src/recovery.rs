@@ -1,5 +1,6 @@
 //! The start of a node: reads the journals of the last start, replays them, and creates the stores of the new one.
 
+mod agreement;
 pub(crate) mod create;
 pub(crate) mod node_state;
 pub(crate) mod recover;

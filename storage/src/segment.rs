@@ -11,6 +11,7 @@ pub(crate) mod freeing;
 mod side;
 mod spares;
 mod survey;
+mod whole_end;
 
 use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
@@ -33,6 +34,7 @@ use crate::state::partition::{BatchRef, Slices};
 pub(crate) use damage::ReadRequest;
 pub(crate) use files::SegmentFiles;
 pub(crate) use spares::{SPARE_KIND, Spare};
+pub(crate) use whole_end::WholeEnd;
 
 /// Largest step in which segment files grow. The first steps are smaller, so that small partitions stay small.
 const GROW_BYTES_MAX: u64 = 16 * 1024 * 1024;

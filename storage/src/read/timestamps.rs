@@ -99,14 +99,15 @@ pub(crate) async fn newest_record(
     if let Some(found) = offset_for_timestamp(core, id, newest).await? {
         return Ok(Some(found));
     }
-    match newest_visible(core, &handle).await? {
+    match newest_visible(core, &handle, newest).await? {
         Some(newest) => offset_for_timestamp(core, id, newest).await,
         None => Ok(None),
     }
 }
 
-/// Returns the highest timestamp of the records that are durable and not deleted.
-async fn newest_visible(core: &Rc<Core>, handle: &SharedPartition) -> Result<Option<i64>, StorageError> {
+/// Returns the highest timestamp of the records that are durable and not deleted. None of them has the timestamp
+/// `missing`. A segment that claims it may have lost that record in a recovery, so its batches are read.
+async fn newest_visible(core: &Rc<Core>, handle: &SharedPartition, missing: i64) -> Result<Option<i64>, StorageError> {
     let (segments, visible) = {
         let partition = handle.borrow();
         (partition.segments.iter().cloned().collect::<Vec<_>>(), (partition.log_start, partition.high_watermark()))
@@ -114,7 +115,7 @@ async fn newest_visible(core: &Rc<Core>, handle: &SharedPartition) -> Result<Opt
     let mut newest = None;
     for segment in segments.iter().filter(|segment| segment.end_offset > visible.0 && segment.base < visible.1) {
         let is_whole = segment.base >= visible.0 && segment.end_offset <= visible.1;
-        newest = newest.max(match is_whole {
+        newest = newest.max(match is_whole && segment.max_timestamp < missing {
             true => Some(segment.max_timestamp),
             false => newest_of_part(core, handle, segment, visible).await?,
         });

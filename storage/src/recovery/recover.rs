@@ -16,7 +16,7 @@
 //! | 1 | none valid (each holds its content twice) | any | any | refuse | a committed start has synced slot 1 before its node state |
 //! | 2a | one valid or both | damaged by one flipped bit | `D >= N` | repaired in memory, reported | the next commit and the checksum tell which bit (`format/commit/mend.rs`) |
 //! | 2b | one valid or both | anything else | `D >= N` | refuse, naming file and byte | `N` was acknowledged: damage, not a torn write (J4) |
-//! | 2c | as 2b, and the operator accepts losses | | | continue after `N`; each partition ends where it misses records | every lost range is reported |
+//! | 2c | as 2b, and the operator accepts losses | | | continue after the *gap*; each partition ends where it misses records (`replay/gaps.rs`) | every lost range is reported |
 //! | 3 | valid | blank or of an older lap | `D < N` | clean end | nothing was being written, or nothing of it reached the disk |
 //! | 4 | valid | damaged, or a valid later commit exists | `D < N` | torn tail: cut, reported | `N` was never synced, so never acknowledged |
 //! | 5 | valid | whole, but its chain is broken | `D < N` | torn tail: cut, reported | left over from an earlier cut (J1) |
@@ -51,23 +51,27 @@
 //! | n | applied batch | as data, with the bytes of its set's entry; as row d if that entry is gone |
 //! | o | direct write | as data, but note the checksums of its blocks, which the segment has already; refuse if its file is too short |
 //! | p | applied batch of a replicated direct write | as a direct write, behind the bytes of its first block |
+//! | q | after a gap, an entry of rows d or i | skip; its offsets count as lost unless a later carry has them |
 //!
+//! At the end, the parts of every partition must agree (`agreement.rs`), or the start is refused.
 //! Everything accepted is synced before recovery returns (J3): journals before they are read, segments at the end.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use futures_util::StreamExt;
-use ouzel_protocol::{Incarnation, PartitionId};
+use ouzel_protocol::{Incarnation, Offset, PartitionId};
 use ouzel_runtime::Shard;
 
 use crate::config::{PartitionConfig, StoreConfig};
 use crate::error::{IoContext, StorageError};
-use crate::recovery::replay::Replay;
+use crate::recovery::agreement;
+use crate::recovery::replay::{Replay, ReplayedJournal};
 use crate::recovery::scan::{JournalScan, LossPolicy, scan_journal};
 use crate::space::reserve::remove_reserves_but;
 use crate::state::recovered::{
-    AssignedIds, CommittedStart, CutReport, RecoveredPartition, RecoveryProgress, RecoveryReport, RecoveryResult,
+    AssignedIds, CommittedStart, CutReport, LostRecords, RecoveredPartition, RecoveryProgress, RecoveryReport,
+    RecoveryResult,
 };
 
 /// Returns the directory of one journal.
@@ -113,25 +117,23 @@ pub async fn recover_watched(
     let mut report = RecoveryReport::default();
     let mut partitions = BTreeMap::new();
     let mut sets = BTreeMap::new();
+    let mut salvaged_ends = Vec::new();
     if let Some(committed) = committed {
         for index in 0..committed.shards {
             let directory = journal_dir(data_dir, committed.incarnation, index);
             let scan = scan_journal(shard, &directory, committed.incarnation, losses, progress).await?;
             note_scan(&mut report, &scan);
-            let mut replay = Replay::new(shard, data_dir, config, &scan.checkpoint, live, assigned, &scan.last_drops)
+            let replay = Replay::new(shard, data_dir, config, &scan.checkpoint, live, assigned, &scan.last_drops)
                 .map_err(|error| StorageError::corrupt("checkpoint", &directory, 0, error))?;
-            if !scan.given_up.is_empty() {
-                replay.accept_gaps();
-            }
-            let mut commits = scan.commits();
-            while let Some((commit, bytes)) = commits.next().await {
-                progress.read(commit.bytes);
-                report.entries += replay.apply_commit(&bytes?, commit, scan.path(commit)).await?;
-            }
-            report.lost.extend(replay.lost());
-            let (replayed, mut replayed_sets) = replay.finish(losses).await?;
-            sets.append(&mut replayed_sets);
-            for (id, recovered) in replayed {
+            let mut replayed = replay_commits(replay, &scan, losses, progress, &mut report).await?;
+            salvaged_ends.extend(scan.salvaged_ends);
+            report.lost.append(&mut replayed.lost);
+            sets.append(&mut replayed.sets);
+            for recovered in replayed.partitions {
+                let id = recovered.id;
+                agreement::check(&recovered).map_err(|error| {
+                    StorageError::corrupt("partition", &directory, 0, format!("partition {id}: {error}"))
+                })?;
                 if partitions.insert(id, recovered).is_some() {
                     let detail = format!("partition {id} appears in two journals of one start");
                     return Err(StorageError::corrupt("journal", &directory, 0, detail));
@@ -141,10 +143,48 @@ pub async fn recover_watched(
         }
     }
     for id in live.keys() {
-        partitions.entry(*id).or_insert_with(|| RecoveredPartition::empty(*id));
+        partitions.entry(*id).or_insert_with(|| {
+            // A partition that is newer than the checkpoint may have had all of its entries in a gap.
+            let lost = LostRecords { partition: *id, from: Offset::ZERO, end: Offset::ZERO, is_end_known: false };
+            report.lost.extend((!report.given_up.is_empty()).then_some(lost));
+            RecoveredPartition::empty(*id)
+        });
     }
+    extend_losses(&mut report.lost, salvaged_ends);
     report.elapsed = shard.now() - started;
     Ok(RecoveryResult { partitions, sets, report })
+}
+
+/// Applies the accepted commits of one journal, and notes the gaps between them.
+async fn replay_commits(
+    mut replay: Replay<'_>,
+    scan: &JournalScan,
+    losses: LossPolicy,
+    progress: &RecoveryProgress,
+    report: &mut RecoveryReport,
+) -> Result<ReplayedJournal, StorageError> {
+    let mut gaps = scan.given_up.iter().map(|gap| gap.sequence).peekable();
+    let mut commits = scan.commits();
+    while let Some((commit, bytes)) = commits.next().await {
+        while let Some(gap) = gaps.next_if(|gap| *gap < commit.sequence) {
+            replay.note_gap(gap);
+        }
+        progress.read(commit.bytes);
+        report.entries += replay.apply_commit(&bytes?, commit, scan.path(commit)).await?;
+    }
+    gaps.for_each(|gap| replay.note_gap(gap));
+    replay.finish(losses).await
+}
+
+/// Extends the losses whose end no later entry proves to the end offsets that were readable in damaged commits.
+fn extend_losses(lost: &mut [LostRecords], salvaged_ends: Vec<(PartitionId, Offset)>) {
+    let unknown = lost.iter_mut().filter(|lost| !lost.is_end_known);
+    let mut unknown: BTreeMap<_, _> = unknown.map(|lost| (lost.partition, lost)).collect();
+    for (id, end) in salvaged_ends {
+        if let Some(lost) = unknown.get_mut(&id) {
+            lost.end = lost.end.max(end);
+        }
+    }
 }
 
 fn note_scan(report: &mut RecoveryReport, scan: &JournalScan) {

@@ -3,6 +3,7 @@
 //! because replay writes the full blocks of large tails into their segments.
 
 mod blocks;
+mod gaps;
 mod partition;
 mod sets;
 
@@ -21,14 +22,22 @@ use crate::format::commit::{EntryHeader, EntryKind, parse_commit, split_carried}
 use crate::format::direct_write::DirectWriteRef;
 use crate::format::replicated_direct_write::ReplicatedDirectWriteRef;
 use crate::format::sets::StoredSets;
+use crate::recovery::agreement;
 use crate::recovery::scan::{CommitRef, LossPolicy};
 use crate::segment::SegmentFiles;
 use crate::state::partition::{BatchRef, align_down, align_up};
 use crate::state::recovered::{AssignedIds, LostRecords, RecoveredPartition, RecoveredSegment};
 
-use blocks::{cut_half_batch, note_blocks, open_last, write_back_blocks};
+use blocks::{note_blocks, open_last, write_back_blocks};
 use partition::{FragmentOutcome, ReplayedPartition, assemble, orphan, restore};
 use sets::ReplayedSets;
+
+/// The result of replaying one journal.
+pub(crate) struct ReplayedJournal {
+    pub(crate) partitions: Vec<RecoveredPartition>,
+    pub(crate) sets: StoredSets,
+    pub(crate) lost: Vec<LostRecords>,
+}
 
 pub(crate) struct Replay<'a> {
     fs: Fs,
@@ -40,8 +49,8 @@ pub(crate) struct Replay<'a> {
     live: &'a BTreeMap<PartitionId, PartitionConfig>,
     assigned: AssignedIds,
     last_drops: &'a BTreeMap<PartitionId, u64>,
-    /// Set if commits were given up, so that entries may miss earlier records.
-    has_gaps: bool,
+    /// The first commit of the last gap so far. After a gap, entries may miss earlier records.
+    last_gap: Option<u64>,
     partitions: BTreeMap<PartitionId, ReplayedPartition>,
     sets: ReplayedSets,
 }
@@ -73,26 +82,17 @@ impl<'a> Replay<'a> {
             live,
             assigned,
             last_drops,
-            has_gaps: false,
+            last_gap: None,
             partitions: partitions?,
             sets: ReplayedSets::new(&checkpoint.sets),
         })
     }
 
-    /// Allows missing commits, by the operator's decision. Entries that need them are skipped and reported.
-    pub(crate) fn accept_gaps(&mut self) {
-        self.has_gaps = true;
-    }
-
-    /// Returns the lost records of each partition.
-    pub(crate) fn lost(&self) -> Vec<LostRecords> {
-        let lost = self.partitions.iter().filter(|(_, partition)| partition.lost_end > partition.state.end_offset);
-        let of = |(id, partition): (&PartitionId, &ReplayedPartition)| LostRecords {
-            partition: *id,
-            from: partition.state.end_offset,
-            end: partition.lost_end,
-        };
-        lost.map(of).collect()
+    /// Notes that the commits from `sequence` up to the next applied one are given up, by the operator's decision.
+    pub(crate) fn note_gap(&mut self, sequence: u64) {
+        self.last_gap = Some(sequence);
+        self.partitions.values_mut().for_each(ReplayedPartition::note_gap);
+        self.sets.note_gap();
     }
 
     /// Applies every entry of one commit. Returns the number of entries.
@@ -120,28 +120,31 @@ impl<'a> Replay<'a> {
                 continue; // row b: dropped partition
             }
             let partition = self.partitions.entry(id).or_insert_with(|| ReplayedPartition::empty(id, 0));
-            if partition.is_obsolete(&header, commit.sequence, self.last_drops.get(&id).copied().unwrap_or(0)) {
+            let last_drop = self.last_drops.get(&id).copied().unwrap_or(0);
+            if commit.sequence >= last_drop {
+                partition.note_end(&header, commit.sequence);
+            }
+            if partition.is_obsolete(&header, commit.sequence, last_drop) {
                 continue; // row c: obsolete entry
             }
-            if self.has_gaps {
-                let is_orphan = payload.is_err() || (!header.first_fragment && partition.open.is_none());
-                if is_orphan || partition.misses_records_before(&header) {
-                    partition.lost_end = partition.lost_end.max(header.end_offset);
-                    continue;
-                }
-            }
             let before = partition.state.tail.len();
+            let is_after_gap = self.last_gap.is_some();
             let problem = match payload
                 .map_or(FragmentOutcome::Orphan, |payload| assemble(&mut partition.open, &header, payload))
             {
                 FragmentOutcome::Whole(header, payload) => {
+                    if is_after_gap && !gaps::follows(&self.files, partition, &header).await? {
+                        continue; // row q: records before the entry are lost
+                    }
                     let problem = apply(&self.files, partition, &header, &payload, commit.sequence).await?;
-                    if problem.is_none() {
+                    // A carry repeats batches that the producers know already, unless they were in a gap.
+                    if problem.is_none() && (is_after_gap || header.kind != EntryKind::Carry) {
                         partition.roll_producers(&header, &payload, written_at_ms, self.limits);
                     }
                     problem
                 }
                 FragmentOutcome::Partial => None,
+                FragmentOutcome::Orphan if is_after_gap => None, // row q
                 FragmentOutcome::Orphan => orphan(partition, &header, bytes), // row d: fragment without its first
             };
             if let Some(problem) = problem {
@@ -170,11 +173,9 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// Writes large tails into their segments, syncs everything and returns the partitions and the sets.
-    pub(crate) async fn finish(
-        mut self,
-        losses: LossPolicy,
-    ) -> Result<(Vec<(PartitionId, RecoveredPartition)>, StoredSets), StorageError> {
+    /// Writes large tails into their segments, ends each log that may miss records, and syncs everything.
+    pub(crate) async fn finish(mut self, losses: LossPolicy) -> Result<ReplayedJournal, StorageError> {
+        let mut lost = Vec::new();
         for partition in self.partitions.values_mut() {
             let is_kept = |base| partition.state.segments.iter().any(|segment| segment.base == base);
             match partition.missing_direct_write.take().filter(|(base, _)| is_kept(*base)) {
@@ -185,26 +186,20 @@ impl<'a> Replay<'a> {
             if partition.state.tail.len() >= CARRY_BYTES_MAX {
                 write_back_blocks(&self.files, partition).await?;
             }
-            partition.reopen_unwritten();
-            if self.has_gaps && partition.state.tail.is_empty() && partition.valid_bytes() > 0 {
-                let open = open_last(&self.files, partition).await?;
-                if let Err(error) = cut_half_batch(&open, partition).await {
-                    tracing::error!(%error, "the end of a segment is damaged too");
-                }
+            if self.last_gap.is_none() {
+                partition.complete();
+            }
+            if self.last_gap.is_some() || (losses == LossPolicy::Accept && agreement::check(&partition.state).is_err())
+            {
+                lost.extend(gaps::cut(&self.files, partition, self.last_gap.unwrap_or(0)).await?);
             }
         }
         for segment in self.files.dirty(|_| true) {
             self.files.with_reserves_of_before(async || segment.sync().await).await?;
         }
         self.files.with_reserves_of_before(async || self.files.sync_directories().await).await?;
-        let partitions = self.partitions.into_iter().map(|(id, mut partition)| {
-            let valid = partition.valid_bytes();
-            let tail_bytes = partition.state.tail.len();
-            partition.state.tail_first_batch =
-                partition.batches.front().map_or(tail_bytes, |batch| (batch.position - valid) as usize);
-            (id, partition.state)
-        });
-        Ok((partitions.collect(), self.sets.finish(&self.fs, &self.data_dir, losses).await?))
+        let partitions = self.partitions.into_values().map(|partition| partition.state).collect();
+        Ok(ReplayedJournal { partitions, sets: self.sets.finish(&self.fs, &self.data_dir, losses).await?, lost })
     }
 }
 

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use futures_util::{Stream, StreamExt, stream};
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::{Incarnation, PartitionId};
+use ouzel_protocol::{Incarnation, Offset, PartitionId};
 use ouzel_runtime::{AlignedBuf, File, OpenMode, Shard};
 
 use crate::config::BLOCK;
@@ -91,6 +91,8 @@ pub(crate) struct JournalScan {
     pub(crate) mended: Vec<CutReport>,
     /// Acknowledged commits that are damaged, and that the operator gave up.
     pub(crate) given_up: Vec<CutReport>,
+    /// End offsets that are still readable in the commits that were given up.
+    pub(crate) salvaged_ends: Vec<(PartitionId, Offset)>,
     pub(crate) unsealed: bool,
     pub(crate) wraps: u64,
     /// Commit of the last drop of each partition. Earlier entries of the partition are obsolete.
@@ -162,6 +164,7 @@ pub(crate) async fn scan_journal(
     let mut chain = Chain::new(&checkpoint);
     let mut mended = Vec::new();
     let mut given_up = Vec::new();
+    let mut salvaged_ends = Vec::new();
     loop {
         chain.follow(&found);
         if vouched(&checkpoint, &found) < chain.next {
@@ -174,6 +177,7 @@ pub(crate) async fn scan_journal(
             mended.push(report);
         } else if losses == LossPolicy::Accept {
             given_up.push(chain.report(&files, &found, &remains));
+            salvaged_ends.extend(remains.ends_in_gap(&chain, &found));
             remains.forget(&chain);
             if !chain.skip(&found) {
                 break;
@@ -184,7 +188,7 @@ pub(crate) async fn scan_journal(
             return Err(chain.refusal(&files, &found, &remains, &problems, vouched(&checkpoint, &found)));
         }
     }
-    Ok(JournalScan { mended, given_up, ..decide(checkpoint, files, &found, &remains, chain) })
+    Ok(JournalScan { mended, given_up, salvaged_ends, ..decide(checkpoint, files, &found, &remains, chain) })
 }
 
 /// The commits that replay accepts so far, and the identity of the next one.
@@ -401,6 +405,15 @@ impl CommitRemains {
         self.damaged.iter().find(|(_, _, salvage)| salvage.continues(chain.next, chain.previous_checksum))
     }
 
+    /// Returns the end offsets in the remains of the next commit of a chain, and of the damaged commits after it.
+    fn ends_in_gap(&self, chain: &Chain, found: &BTreeMap<u64, CommitRef>) -> Vec<(PartitionId, Offset)> {
+        let gap = chain.next..found.range(chain.next + 1..).next().map_or(u64::MAX, |(sequence, _)| *sequence);
+        let salvages = self.damaged.iter().map(|(_, _, salvage)| salvage).filter(|salvage| {
+            gap.contains(&salvage.sequence) || salvage.continues(chain.next, chain.previous_checksum)
+        });
+        salvages.flat_map(|salvage| salvage.ends.iter().copied()).collect()
+    }
+
     /// Removes the remains of the next commit of a chain, because the decision about it was made. They must not count
     /// as evidence about the end of the journal, even if their sequence is damaged.
     fn forget(&mut self, chain: &Chain) {
@@ -477,7 +490,8 @@ fn decide(
     let last_drops = last_drops(&accepted);
     let mended = Vec::new();
     let given_up = Vec::new();
-    JournalScan { checkpoint, accepted, last_drops, cut, mended, given_up, unsealed, wraps, files }
+    let salvaged_ends = Vec::new();
+    JournalScan { checkpoint, accepted, last_drops, cut, mended, given_up, salvaged_ends, unsealed, wraps, files }
 }
 
 fn last_drops(accepted: &[CommitRef]) -> BTreeMap<PartitionId, u64> {

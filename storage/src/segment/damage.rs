@@ -113,7 +113,7 @@ impl OpenSegment {
     }
 
     /// Returns the position and offset of an indexed batch at or below a byte position.
-    fn mark_at_or_below(&self, position: u64) -> (u64, Offset) {
+    pub(super) fn mark_at_or_below(&self, position: u64) -> (u64, Offset) {
         let index = self.index.borrow();
         let after = index.slots().partition_point(|slot| slot.position <= position);
         let slot = after.checked_sub(1).and_then(|last| index.slots().get(last));

@@ -193,6 +193,25 @@ impl ProducerState {
         *self = Self { undo: std::mem::take(&mut self.undo), ..Self::of(std::mem::take(&mut self.producers)) };
     }
 
+    /// Forgets the batches from `end_offset` on, because they are lost. Forgets a producer that has no older batch, so
+    /// that any of its sequences is accepted. Called during replay.
+    pub(crate) fn forget_from(&mut self, end_offset: Offset) {
+        assert!(self.undo.is_empty(), "replay takes no batch back");
+        let mut producers = std::mem::take(&mut self.producers);
+        producers.retain(|_, producer| producer.batches()[0].last_offset() < end_offset);
+        for producer in producers.values_mut() {
+            while producer.last().last_offset() >= end_offset {
+                producer.unpush(None);
+            }
+        }
+        *self = Self::of(producers);
+    }
+
+    /// Returns the offset after the newest remembered batch.
+    pub(crate) fn end_offset(&self) -> Offset {
+        self.producers.values().map(|producer| producer.last().last_offset().next()).max().unwrap_or(Offset::ZERO)
+    }
+
     fn insert(&mut self, stamp: ProducerStamp, header: &BatchHeader, context: AppendContext, limits: ProducerLimits) {
         let batch = remembered(stamp, header, context);
         let end_offset = batch.last_offset().next();

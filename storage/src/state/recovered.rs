@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use ouzel_protocol::{Incarnation, LeaderEpoch, Offset, PartitionId};
+use ouzel_protocol::{BatchHeader, Incarnation, LeaderEpoch, Offset, PartitionId};
 
 use crate::config::PartitionConfig;
 use crate::format::sets::StoredSets;
@@ -54,7 +54,7 @@ pub struct RecoveryReport {
     pub mended: Vec<CutReport>,
     /// Acknowledged commits that are damaged, and that the operator gave up.
     pub given_up: Vec<CutReport>,
-    /// Records that are lost with these commits.
+    /// Records that are lost with these commits, or may be; at most one element for each partition.
     pub lost: Vec<LostRecords>,
     /// Journals whose last commit is no seal: the process died with a commit in flight or soon after one.
     pub unsealed: usize,
@@ -204,6 +204,19 @@ impl RecoveredPartition {
             producers: ProducerState::default(),
         }
     }
+
+    /// Moves the end offset up to `end` with a placeholder batch, so that no new record gets an offset below `end`.
+    pub fn skip_to(&mut self, end: Offset) {
+        while self.end_offset < end {
+            if self.segments.is_empty() {
+                self.segments.push(RecoveredSegment::empty(self.end_offset));
+            }
+            let placeholder = BatchHeader::placeholder(self.end_offset, end, self.leader_epoch);
+            self.tail.extend_from_slice(&placeholder.to_bytes());
+            self.end_offset = placeholder.end_offset();
+            self.segments.last_mut().expect("a segment exists").end_offset = self.end_offset;
+        }
+    }
 }
 
 /// Acknowledged records that a start gave up, by the operator's decision.
@@ -211,8 +224,11 @@ impl RecoveredPartition {
 pub struct LostRecords {
     /// The partition.
     pub partition: PartitionId,
-    /// First lost offset. The next record gets it.
+    /// First lost offset: the end offset of the recovered partition.
     pub from: Offset,
-    /// Offset after the last record that is known to be lost.
+    /// Offset after the last record that is known to be lost; `from` if none is known.
     pub end: Offset,
+    /// Unset if the partition has no entry after the last damaged commit. That commit may then have had records from
+    /// `end` on.
+    pub is_end_known: bool,
 }

@@ -12,8 +12,10 @@
 //! | an index | nothing: it is built again |
 //! | blank space and bytes after the valid part of a file | nothing; a report in a journal that has not wrapped |
 //!
-//! The metadata log and the marker of a clean stop have tests of their own beside their code.
+//! `losses.rs` destroys whole commits. The metadata log and the marker of a clean stop have tests of their own
+//! beside their code.
 
+mod losses;
 mod scene;
 
 use std::collections::BTreeMap;
@@ -436,7 +438,7 @@ fn a_destroyed_commit_is_refused_until_its_loss_is_accepted_and_then_every_lost_
             let lost = report.lost.iter().find(|lost| lost.partition == *id);
             let named = report.given_up[0].detail.contains(&format!("partition {id} "));
             assert!(found.end == sound.end || lost.is_some() || named, "partition {id} lost records in silence");
-            if let Some(lost) = lost {
+            if let Some(lost) = lost.filter(|lost| lost.from < lost.end) {
                 assert_eq!((lost.from, lost.end), (found.end, sound.end));
                 lost_records += lost.end.0 - lost.from.0;
             }

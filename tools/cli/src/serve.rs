@@ -149,7 +149,7 @@ fn with_next_step(error: ServeError, data_dir: &Path) -> anyhow::Error {
         anyhow!("{said}; `ouzel doctor --data-dir {}` checks all requirements for a start", data_dir.display())
     } else if matches!(
         error,
-        ServeError::Start(StartError::Storage(StorageError::Corrupt { what: "journal commit", .. }))
+        ServeError::Start(StartError::Storage(StorageError::Corrupt { what: "journal commit" | "partition", .. }))
     ) {
         let path = data_dir.display();
         anyhow!(

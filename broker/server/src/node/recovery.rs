@@ -112,27 +112,15 @@ pub(crate) async fn recover(
     let assigned = AssignedIds { next: image.next_partition_id() };
     let losses = if setup.accept_loss { LossPolicy::Accept } else { LossPolicy::Refuse };
     let store = &setup.store;
-    let recovered =
+    let mut recovered =
         recover_watched(shard, &setup.data_dir, store, committed, &live, assigned, losses, progress).await?;
     // The metadata log has a partition before any record of it is stored.
     if let Some((&partition, _)) = recovered.partitions.range(assigned.next..).next() {
         let mismatch = MetadataMismatch::UnknownPartition { partition };
         return Err(StartError::MetadataMismatch { path: setup.data_dir.clone(), mismatch });
     }
+    give_up_lost_records(image, &mut recovered);
     let report = &recovered.report;
-    for lost in &report.lost {
-        let named = image.partitions().find(|(_, _, partition)| partition.partition_id == lost.partition);
-        let (topic, partition) = named.map_or(("?", 0), |(topic, index, _)| (topic.name.as_str(), index.0));
-        let from = lost.from.0;
-        let end = lost.end.0;
-        tracing::error!(
-            topic,
-            partition,
-            from,
-            end,
-            "acknowledged records are discarded: the next record gets offset `from`"
-        );
-    }
     let after = match &committed {
         None => PreviousShutdown::Nothing,
         Some(last) if clean_mark::read(shard, &setup.data_dir).await == Some(last.incarnation) => {
@@ -162,6 +150,37 @@ pub(crate) async fn recover(
     let mut started = image.clone();
     started.apply(&started.propose(command)?)?;
     Ok(NodeRecovery { summary, incarnation, shards: by_shard(setup, &started, recovered) })
+}
+
+/// Logs every lost range. A partition without other replicas skips the lost offsets, so that no new record gets one
+/// (rule J10). A replica stays short, because it can only fetch the records behind its end.
+fn give_up_lost_records(image: &MetadataImage, recovered: &mut RecoveryResult) {
+    let losses: BTreeMap<_, _> = recovered.report.lost.iter().map(|lost| (lost.partition, lost)).collect();
+    for (topic, index, partition) in image.partitions() {
+        let id = partition.partition_id;
+        let Some((lost, state)) = losses.get(&id).zip(recovered.partitions.get_mut(&id)) else { continue };
+        let consequence = if image.replicas(partition).len() == 1 {
+            state.skip_to(lost.end);
+            "no new record gets their offsets"
+        } else {
+            "only other replicas can have them"
+        };
+        let topic = topic.name.as_str();
+        let partition = index.0;
+        let from = lost.from.0;
+        let end = lost.end.0;
+        if from < end {
+            tracing::error!(topic, partition, from, end, "acknowledged records are discarded: {consequence}");
+        }
+        if !lost.is_end_known {
+            tracing::error!(
+                topic,
+                partition,
+                from = end,
+                "records may be lost: if the damaged commits had any from this offset on, their offsets are used again"
+            );
+        }
+    }
 }
 
 /// Gives each partition and each replica set to its shard.

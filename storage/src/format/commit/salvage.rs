@@ -1,14 +1,15 @@
 //! The readable parts of a damaged commit: its identity, and its partitions and offsets. Recovery uses the identity to
-//! find the commit's position in the chain, and the rest only in reports. Nothing is ever applied from here. Pure
+//! find the commit's position in the chain, and the rest to name lost offsets. No record is ever taken from here. Pure
 //! functions over bytes; any thread may call them.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-use ouzel_protocol::{Incarnation, Offset, PartitionId, check_batch};
+use ouzel_protocol::{Incarnation, Offset, PartitionId, check_batch, parse_header};
 use zerocopy::FromBytes;
 
-use super::{COMMIT_HEADER_BYTES, COMMIT_MAGIC, Entries, EntryKind, HeaderBytes};
+use super::{COMMIT_HEADER_BYTES, COMMIT_MAGIC, Entries, EntryHeader, EntryKind, HeaderBytes};
+use crate::format::direct_write::DirectWriteRef;
 
 /// Partitions that a report names. The others are only counted.
 const NAMED_MAX: usize = 16;
@@ -20,6 +21,8 @@ pub struct Salvage {
     pub sequence: u64,
     /// Checksum of the commit before it, as in the header.
     pub previous_checksum: u32,
+    /// Partition and end offset of each entry that has this offset twice, so that damage would show.
+    pub ends: Vec<(PartitionId, Offset)>,
     entry_count: u32,
     entries_read: u32,
     /// Entries whose batch matches its own checksum.
@@ -53,6 +56,7 @@ pub fn salvage(bytes: &[u8], journal_id: u64, incarnation: Incarnation) -> Optio
     let mut salvage = Salvage {
         sequence: raw.sequence.get(),
         previous_checksum: raw.previous_checksum.get(),
+        ends: Vec::new(),
         entry_count: raw.entry_count.get(),
         entries_read: 0,
         batches_whole: 0,
@@ -65,15 +69,33 @@ pub fn salvage(bytes: &[u8], journal_id: u64, incarnation: Incarnation) -> Optio
         .and_then(|length| body.get(..length))
         .unwrap_or(body);
     for (entry, payload) in Entries::new(body, salvage.entry_count).map_while(Result::ok) {
+        salvage.entries_read += 1;
+        if entry.kind.is_of_set() {
+            continue;
+        }
         let from = entry.base_offset.min(entry.end_offset);
         let offsets = salvage.offsets.entry(entry.partition).or_insert((from, entry.end_offset));
         *offsets = (offsets.0.min(from), offsets.1.max(entry.end_offset));
-        salvage.entries_read += 1;
+        if repeated_end(&entry, payload) == Some(entry.end_offset) {
+            salvage.ends.push((entry.partition, entry.end_offset));
+        }
         let is_whole = entry.kind == EntryKind::Data
             && check_batch(payload).is_ok_and(|batch| batch.base_offset == entry.base_offset);
         salvage.batches_whole += u32::from(is_whole);
     }
     Some(salvage)
+}
+
+/// Returns the second copy of an entry's end offset, if the entry has one.
+fn repeated_end(entry: &EntryHeader, payload: &[u8]) -> Option<Offset> {
+    match entry.kind {
+        EntryKind::Data if entry.first_fragment => Some(parse_header(payload).ok()?.end_offset()),
+        EntryKind::DirectWrite => {
+            Some(DirectWriteRef::decode(payload, entry.position).ok()?.batches.last()?.end_offset())
+        }
+        EntryKind::Carry => Some(entry.base_offset),
+        _ => None,
+    }
 }
 
 impl fmt::Display for Salvage {

@@ -2,8 +2,6 @@
 
 use std::rc::Rc;
 
-use ouzel_protocol::batch::batches;
-
 use super::partition::ReplayedPartition;
 use crate::config::{BLOCK, SEGMENT_WRITE_BYTES_MAX};
 use crate::error::StorageError;
@@ -11,7 +9,7 @@ use crate::format::check::SegmentId;
 use crate::segment::{Growth, OpenSegment, SegmentFiles};
 use crate::state::block_checksums;
 use crate::state::entry::shared_bytes;
-use crate::state::partition::{BatchRef, Slices};
+use crate::state::partition::Slices;
 
 /// Writes every whole block of the tail into the last segment. The rest stays in the tail.
 pub(super) async fn write_back_blocks(
@@ -54,30 +52,4 @@ pub(super) fn note_blocks(open: &OpenSegment, partition: &mut ReplayedPartition,
     let starting: Vec<_> = partition.batches.drain(..count).filter(|batch| batch.position >= segment.bytes).collect();
     open.note_blocks(segment.bytes, checksums, 0, &starting);
     segment.bytes = end;
-}
-
-/// Ends a log without a tail at its last whole batch. The segment may have the beginning of a batch whose rest was in a
-/// lost commit. The bytes behind the last whole range become the tail. Changes no file.
-pub(super) async fn cut_half_batch(open: &OpenSegment, partition: &mut ReplayedPartition) -> Result<(), StorageError> {
-    let valid = partition.valid_bytes();
-    let floor = |position| open.index.borrow().last_start_within(position).unwrap_or(0);
-    let range_at = |position| {
-        open.check
-            .borrow()
-            .ranges_covering(position, position + 1)
-            .first()
-            .map_or(position, |slot| u64::from(slot.position))
-    };
-    let mut end = floor(range_at(floor(valid - 1)));
-    let (buf, start, bytes) = open.read(end, valid).await?;
-    let mut whole = Vec::new();
-    for (header, stored) in batches(&buf[(end - start) as usize..bytes]).map_while(Result::ok) {
-        whole.push(BatchRef::of(&header, end));
-        end += stored.len() as u64;
-    }
-    let boundary = range_at(end);
-    partition.state.tail = buf[(boundary - start) as usize..(end - start) as usize].to_vec();
-    partition.batches = whole.into_iter().filter(|batch| batch.position >= boundary).collect();
-    partition.state.segments.last_mut().expect("the segment is open").bytes = boundary;
-    Ok(())
 }

@@ -3,14 +3,14 @@
 use std::borrow::Cow;
 use std::collections::VecDeque;
 
-use ouzel_protocol::batch::{BatchHeader, parse_header};
+use ouzel_protocol::batch::{BatchHeader, batches, parse_header};
 use ouzel_protocol::{Offset, PartitionId};
 
 use crate::config::ProducerLimits;
 use crate::error::StorageError;
 use crate::format::FormatError;
 use crate::format::checkpoint::PartitionCheckpoint;
-use crate::format::commit::{EntryHeader, EntryKind};
+use crate::format::commit::{EntryHeader, EntryKind, split_carried};
 use crate::format::direct_write::DirectWriteRef;
 use crate::format::producers::ProducerSnapshot;
 use crate::format::replicated_direct_write::ReplicatedDirectWriteRef;
@@ -36,8 +36,10 @@ pub(super) struct ReplayedPartition {
     pub(super) open: Option<(EntryHeader, Vec<u8>)>,
     /// `state.producers` contains every batch below this offset.
     pub(super) producers_end: Offset,
-    /// Offset after the last record that could not be appended, because records before it are lost.
-    pub(super) lost_end: Offset,
+    /// The highest end offset that the entries so far prove, including those that could not be applied.
+    pub(super) known_end: Offset,
+    /// The last commit whose entries prove the end offset at its time, or 0.
+    pub(super) last_sequence: u64,
     /// The last segment whose file lacks a direct write. That is an error unless a later entry removes the segment.
     pub(super) missing_direct_write: Option<(Offset, StorageError)>,
 }
@@ -53,7 +55,8 @@ impl ReplayedPartition {
             batches: VecDeque::new(),
             open: None,
             producers_end: Offset::ZERO,
-            lost_end: Offset::ZERO,
+            known_end: Offset::ZERO,
+            last_sequence: 0,
             missing_direct_write: None,
         }
     }
@@ -75,22 +78,24 @@ impl ReplayedPartition {
         sequence < replay_from || (sequence == replay_from && self.begun < replay_from)
     }
 
-    /// Returns whether an entry cannot be applied because earlier records are lost. A later carry may contain them.
-    pub(super) fn misses_records_before(&self, header: &EntryHeader) -> bool {
-        let end_offset = self.state.end_offset;
-        match (header.kind, self.state.segments.last()) {
-            (EntryKind::Data | EntryKind::DirectWrite | EntryKind::ReplicatedDirectWrite, _) => {
-                header.base_offset > end_offset
-            }
-            (EntryKind::Carry, Some(last)) if last.base == header.segment_base => header.position > self.tail_end(),
-            (EntryKind::Carry, last) if last.is_none_or(|last| last.base < header.segment_base) => {
-                header.segment_base > end_offset || (header.segment_base == end_offset && header.position > 0)
-            }
-            _ => false,
+    /// Notes the end offset that a fragment of commit `sequence` proves, whether or not its entry is applied.
+    pub(super) fn note_end(&mut self, header: &EntryHeader, sequence: u64) {
+        // Without its last fragment, an entry may never have been acknowledged.
+        let end = if header.last_fragment { header.end_offset } else { header.base_offset };
+        self.known_end = self.known_end.max(end);
+        if header.kind != EntryKind::LogStart {
+            self.last_sequence = sequence;
         }
     }
 
-    /// Updates the producers with the batches of an entry. Carries need no such update, because they repeat batches.
+    /// Gives up an entry whose next fragment is lost.
+    pub(super) fn note_gap(&mut self) {
+        if let Some((header, _)) = self.open.take() {
+            self.known_end = self.known_end.max(header.end_offset);
+        }
+    }
+
+    /// Updates the producers with the batches of an entry.
     pub(super) fn roll_producers(
         &mut self,
         header: &EntryHeader,
@@ -106,6 +111,11 @@ impl ReplayedPartition {
         };
         match header.kind {
             EntryKind::Data => parse_header(payload).into_iter().for_each(roll),
+            EntryKind::Carry => split_carried(payload)
+                .into_iter()
+                .flat_map(|(first_batch, bytes)| batches(&bytes[first_batch..]).flatten())
+                .map(|(batch, _)| batch)
+                .for_each(roll),
             EntryKind::DirectWrite => DirectWriteRef::decode(payload, header.position)
                 .into_iter()
                 .flat_map(|direct| direct.batches)
@@ -135,7 +145,7 @@ impl ReplayedPartition {
 
     /// Continues in an unwritten segment if the log ends exactly where that segment begins. The segment before it may
     /// have its padding already, and nothing may be appended behind padding.
-    pub(super) fn reopen_unwritten(&mut self) {
+    fn reopen_unwritten(&mut self) {
         let state = &mut self.state;
         let last = state.segments.last().map(|segment| segment.base);
         if state.tail.is_empty()
@@ -149,6 +159,17 @@ impl ReplayedPartition {
 
     pub(super) fn tail_end(&self) -> u64 {
         self.valid_bytes() + self.state.tail.len() as u64
+    }
+
+    /// See [`RecoveredPartition::tail_first_batch`].
+    pub(super) fn tail_first_batch(&self) -> usize {
+        self.batches.front().map_or(self.state.tail.len(), |batch| (batch.position - self.valid_bytes()) as usize)
+    }
+
+    /// Completes the state once replay has ended.
+    pub(super) fn complete(&mut self) {
+        self.reopen_unwritten();
+        self.state.tail_first_batch = self.tail_first_batch();
     }
 }
 

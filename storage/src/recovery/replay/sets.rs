@@ -33,6 +33,11 @@ impl ReplayedSets {
         Self { sets: checkpointed.clone(), checkpointed: checkpointed.clone(), references: BTreeSet::new(), open: None }
     }
 
+    /// Forgets an entry whose next fragment is lost.
+    pub(super) fn note_gap(&mut self) {
+        self.open = None;
+    }
+
     /// Applies row m. An entry that begins before the start of replay is applied, replaced or in the checkpoint.
     pub(super) fn apply(&mut self, header: &EntryHeader, payload: &[u8]) -> Result<(), DecodeError> {
         let FragmentOutcome::Whole(header, payload) = assemble(&mut self.open, header, payload) else { return Ok(()) };
