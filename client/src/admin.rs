@@ -1,13 +1,14 @@
 //! Requests to create, delete, alter, describe and list topics, and to look up offsets and the cluster. This module
 //! never reads or writes records.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ouzel_protocol::kafka::{
-    CreatableConfig, CreatableTopic, CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
-    CreateTopicsRequest, CreateTopicsResponse, DeletableTopic, DeleteTopicsRequest, DeleteTopicsResponse,
-    DescribeClusterRequest, DescribeClusterResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+    CONFIG_WARNING_MARK, CreatableConfig, CreatableTopic, CreatePartitionsRequest, CreatePartitionsResponse,
+    CreatePartitionsTopic, CreateTopicsRequest, CreateTopicsResponse, DeletableTopic, DeleteTopicsRequest,
+    DeleteTopicsResponse, DescribeClusterRequest, DescribeClusterResponse, DescribeConfigsRequest,
+    DescribeConfigsResource, DescribeConfigsResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
     IncrementalConfig, IncrementalResource, KafkaError, config_operation, resource_type,
 };
 use ouzel_protocol::native::{Api, DescribeTopicRequest, DescribeTopicResponse, MetadataRequest, MetadataResponse};
@@ -211,6 +212,31 @@ impl Admin {
         let mut response = connection.decoded(DescribeTopicResponse::decode(&body))?;
         refused_topic(name, response.error, std::mem::take(&mut response.message))?;
         Ok(response)
+    }
+
+    /// Returns a warning for each config of a topic that the broker stores but does not obey as written, by the name of
+    /// the config. A warning is a sentence without a full stop.
+    ///
+    /// # Errors
+    /// If the topic does not exist, or the broker cannot be reached within the operation timeout.
+    pub async fn topic_warnings(&self, name: &str) -> Result<BTreeMap<String, String>, ClientError> {
+        check_topic_name(name)?;
+        self.cluster.retried(|| self.ask_for_warnings(name)).await
+    }
+
+    async fn ask_for_warnings(&self, name: &str) -> Result<BTreeMap<String, String>, ClientError> {
+        let resource_type = resource_type::TOPIC;
+        let resources =
+            [DescribeConfigsResource { resource_type, resource_name: name, configuration_keys: None }].into();
+        let request = DescribeConfigsRequest { resources, include_synonyms: false, include_documentation: true };
+        let response = self.cluster.ask(version::DESCRIBE_CONFIGS, &request).await?;
+        let result = response.only(&response.decode::<DescribeConfigsResponse<'_>>()?.results)?;
+        check_topic(name, result.error_code, result.error_message)?;
+        let warnings = result.configs.iter().filter_map(|config| {
+            let (_, warning) = config.documentation?.split_once(CONFIG_WARNING_MARK)?;
+            Some((config.name.to_owned(), warning.trim_end_matches('.').to_owned()))
+        });
+        Ok(warnings.collect())
     }
 
     /// Returns the name, id and number of partitions of every topic.

@@ -28,6 +28,8 @@ pub(crate) mod version {
     pub(crate) const OFFSET_FETCH_BY_NAME: i16 = 9;
     /// The last version that asks for one coordinator.
     pub(crate) const FIND_COORDINATOR: i16 = 3;
+    /// Returns the documentation of each setting.
+    pub(crate) const DESCRIBE_CONFIGS: i16 = 4;
     pub(crate) const DESCRIBE_GROUPS: i16 = 5;
     /// Can select groups by type.
     pub(crate) const LIST_GROUPS: i16 = 5;

@@ -12,11 +12,12 @@ use ouzel_client::{Client, ClientError, ProducerConfig, Record, ResetTo};
 use ouzel_protocol::{Offset, PartitionIndex, ShardIndex, TopicId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Map, Value, json};
 
 use super::Admin;
 use super::remote::{CLIENT_TIMEOUT, Failure, RemoteClient};
 use super::responses::{HandlerResult, PathParams, Refusal, json_of, with_status};
+use super::topics;
 use crate::limits;
 
 /// A topic to create. Absent fields have their defaults.
@@ -98,7 +99,13 @@ pub(super) async fn create(State(admin): State<Arc<Admin>>, body: Bytes) -> Hand
         configs: configs.into_iter().collect(),
     };
     let shortfall = propose(&admin, command, &topic, "created").await?;
-    let created = json!({ "topic": topic, "topic_id": topic_id.to_string(), "created": true, "shortfall": shortfall });
+    let created = json!({
+        "topic": topic,
+        "topic_id": topic_id.to_string(),
+        "created": true,
+        "shortfall": shortfall,
+        "warnings": warnings(&admin, &topic).await,
+    });
     Ok(with_status(StatusCode::CREATED, &created))
 }
 
@@ -116,7 +123,8 @@ pub(super) async fn alter(
     let TopicChange { partitions, configs } = parse(&body, "change a topic")?;
     let command = Command::AlterTopic { name: topic.clone(), partitions, configs: configs.into_iter().collect() };
     let shortfall = propose(&admin, command, &topic, "changed").await?;
-    Ok(json_of(&json!({ "topic": topic, "changed": true, "shortfall": shortfall })))
+    let warnings = warnings(&admin, &topic).await;
+    Ok(json_of(&json!({ "topic": topic, "changed": true, "shortfall": shortfall, "warnings": warnings })))
 }
 
 pub(super) async fn produce(
@@ -206,6 +214,12 @@ async fn propose(admin: &Admin, command: Command, topic: &str, done: &str) -> Re
     let response = admin.calls().one_slow(ShardIndex(0), |shard| shard.propose(command)).await;
     let refusal = |code, message| failed(&format!("topic {topic}"), done, Failure { code, message });
     response.map_err(|why| refusal(None, why.to_string()))?.map_err(|(error, why)| refusal(Some(error), why))
+}
+
+/// Returns the warnings for the settings of a topic that was just changed; `None` if they cannot be read.
+async fn warnings(admin: &Admin, topic: &str) -> Option<Map<String, Value>> {
+    let image = admin.calls().view().await.ok()?.image;
+    image.topic_named(topic).map(|topic| topics::warnings(topic))
 }
 
 fn failed(subject: &str, done: &str, Failure { code, message }: Failure) -> Refusal {

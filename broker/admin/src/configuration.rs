@@ -14,10 +14,13 @@ use super::responses::json_of;
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Response {
     // Before the broker serves, there is no image, and the response has the settings of the start.
     let image = admin.calls().view().await.ok().map(|view| view.image);
+    let warnings = image.as_ref().map(|image| image.topic_defaults().warnings_as_defaults()).unwrap_or_default();
     let mut settings = admin.settings.clone();
     for setting in &mut settings {
         if let Some(changed) = image.as_ref().and_then(|image| changed_value(image, &setting.key)) {
             (setting.value, setting.effective, setting.source) = (changed.clone(), changed, "cluster".to_owned());
+            let warning = warnings.iter().find(|warning| warning.key == setting.key);
+            setting.warning = warning.map(|warning| warning.message.clone());
         }
     }
     json_of(&json!({ "settings": settings }))

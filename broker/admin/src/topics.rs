@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use ouzel_broker::handle::{PartitionRef, PartitionStatus, ShardHandle, View};
-use ouzel_broker_core::{ConfigOrigin, Partition, Topic, TopicConfig};
+use ouzel_broker_core::{ConfigOrigin, Partition, Topic};
 use ouzel_protocol::ShardIndex;
 use serde_json::{Map, Value, json};
 
@@ -60,6 +60,7 @@ pub(super) async fn describe(State(admin): State<Arc<Admin>>, PathParams(name): 
         "topic": topic.name,
         "topic_id": topic.topic_id.to_string(),
         "configs": configs(topic),
+        "warnings": warnings(topic),
         "partitions": partitions.collect::<Vec<_>>(),
     })))
 }
@@ -68,7 +69,8 @@ pub(super) async fn describe(State(admin): State<Arc<Admin>>, PathParams(name): 
 pub(super) async fn settings(State(admin): State<Arc<Admin>>, PathParams(name): PathParams<String>) -> HandlerResult {
     let image = admin.calls().view().await?.image;
     let topic = image.topic_named(&name).ok_or_else(|| Refusal::no_topic(&name))?;
-    let rows = TopicConfig::settings().iter().filter_map(|setting| {
+    let warnings = warnings(topic);
+    let rows = topic.config.listed().filter_map(|setting| {
         let values = || topic.config.values(setting, ConfigOrigin::Topic);
         let (value, origin) = values().next()?;
         let (default, _) = values().find(|(_, origin)| *origin != ConfigOrigin::Topic)?;
@@ -85,6 +87,7 @@ pub(super) async fn settings(State(admin): State<Arc<Admin>>, PathParams(name): 
             "default": default,
             "explain": setting.about,
             "range": setting.expected(),
+            "warning": warnings.get(setting.name),
         }))
     });
     Ok(json_of(&json!({ "topic": name, "settings": rows.collect::<Vec<_>>() })))
@@ -121,6 +124,11 @@ pub(super) async fn of_topic(
         }
     }
     statuses
+}
+
+/// Returns the warning for each setting that ouzel does not obey as written, by the name of the setting.
+pub(super) fn warnings(topic: &Topic) -> Map<String, Value> {
+    topic.warnings().into_iter().map(|warning| (warning.key.to_owned(), warning.message.into())).collect()
 }
 
 fn configs(topic: &Topic) -> Map<String, Value> {

@@ -26,7 +26,8 @@ pub enum MetadataError {
     #[error("invalid partition count {got} for this topic: expected {min} to {max}")]
     InvalidPartitions { got: u32, min: u32, max: u32 },
     #[error(
-        "replication factor {got} is not possible: the cluster has {nodes} node(s), and the factor must be 1, 3 or 5"
+        "replication factor {got} is not possible: the cluster has {nodes} node(s); 2 and 3 need three nodes, 4 and 5 \
+         need five, and there is no higher factor"
     )]
     InvalidReplicationFactor { got: u16, nodes: usize },
     /// There is no such topic setting. `known` has the settings that share a word with the requested name, or all

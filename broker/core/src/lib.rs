@@ -24,4 +24,5 @@ pub use endpoint::{Endpoint, ListenerProtocol};
 pub use error::MetadataError;
 pub use metadata::{Command, MetadataImage, NodeState, Partition, Placement, Record, ShardMove, Topic};
 pub use metadata::{Member, Registration, ReplicaSet, decode_entry, encode_entry};
-pub use topic_config::{CompactionRules, ConfigEntry, ConfigKind, ConfigOrigin, TopicConfig, TopicRules, TopicSetting};
+pub use topic_config::{CompactionRules, ConfigEntry, ConfigKind, ConfigOrigin, ConfigWarning};
+pub use topic_config::{TopicConfig, TopicRules, TopicSetting};

@@ -35,8 +35,12 @@ pub const SHARD_COUNT_MAX: u16 = 256;
 pub const ENTRY_RECORD_COUNT_MAX: usize = 1_024;
 /// Largest number of settings in one command or record.
 pub const CONFIG_ENTRY_COUNT_MAX: usize = 128;
-/// Longest name or value of a setting, in bytes.
+/// Longest name or value of a setting, in bytes, unless the value is a list.
 pub const CONFIG_TEXT_BYTES_MAX: usize = 1_024;
+/// Longest list in a setting, in bytes: the longest value that Kafka stores.
+pub const CONFIG_LIST_BYTES_MAX: usize = i16::MAX as usize;
+/// Largest sum of the lists above [`CONFIG_TEXT_BYTES_MAX`] in all topics, in bytes. Every snapshot holds them.
+pub const LONG_LIST_BYTES_MAX: usize = 16 * 1024 * 1024;
 pub use ouzel_protocol::limits::TOPIC_NAME_BYTES_MAX;
 
 /// Upper bound of `ouzel.flush.interval.ms`.
@@ -45,12 +49,10 @@ pub const FLUSH_INTERVAL_MS_MAX: u32 = 10_000;
 pub const SEGMENT_BYTES_MIN: u64 = 1024 * 1024;
 /// Upper bound of `segment.bytes`: the largest value of Kafka's signed 32-bit field.
 pub const SEGMENT_BYTES_MAX: u64 = i32::MAX as u64;
-/// Lower bound of `max.message.bytes`: slightly more than a batch header.
-pub const MESSAGE_BYTES_MAX_MIN: u32 = 128;
-/// Upper bound of `max.message.bytes`.
+/// Largest `max.message.bytes` that is obeyed. A higher value counts as this one.
 pub const MESSAGE_BYTES_MAX_MAX: u32 = BATCH_BYTES_MAX as u32;
 
-const _: () = assert!(MESSAGE_BYTES_MAX_MIN > ouzel_protocol::BATCH_HEADER_BYTES as u32);
+const _: () = assert!(CONFIG_LIST_BYTES_MAX <= ouzel_protocol::kafka::limits::STRING_BYTES_MAX);
 const _: () = assert!(TOPIC_PARTITION_COUNT_MAX as usize <= PARTITION_COUNT_MAX);
 const _: () = assert!(PARTITION_COUNT_MAX <= ouzel_protocol::native::limits::PARTITIONS_MAX);
 const _: () = assert!(TOPIC_PARTITION_COUNT_DEFAULT >= 1 && REPLICATION_FACTOR_DEFAULT >= 1);

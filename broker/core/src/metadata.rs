@@ -32,7 +32,7 @@ use rpds::RedBlackTreeMapSync;
 
 use self::counts::Counts;
 use crate::limits;
-use crate::topic_config::TopicConfig;
+use crate::topic_config::{ConfigWarning, TopicConfig};
 
 pub use cluster::{Member, Registration, ReplicaSet};
 pub use command::Command;
@@ -110,6 +110,11 @@ pub struct Partition {
 }
 
 impl Topic {
+    /// Returns a warning for each setting of the topic that ouzel does not obey as written.
+    pub fn warnings(&self) -> Vec<ConfigWarning> {
+        self.config.warnings(self.replication_factor)
+    }
+
     /// Returns the partition at `index`.
     pub fn partition(&self, index: PartitionIndex) -> Option<&Partition> {
         self.partitions.get(index.0 as usize)

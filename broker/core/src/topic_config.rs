@@ -1,5 +1,5 @@
-//! The settings of a topic, and the rules that follow from them. An unknown name is an error, and so is a value that
-//! ouzel would not keep. Nothing is ignored. The broker and storage act on the rules.
+//! The settings of a topic, and the rules that follow from them. An unknown name is an error, and so is an illegal
+//! value. A legal value that ouzel does not obey gets a warning. The broker and storage act on the rules.
 //!
 //! A setting has up to four sources: the topic's override, the cluster-wide default, the node's configuration, and the
 //! built-in default of the table in `settings.rs`. The first three have the same type: each [`TopicConfig`] follows the
@@ -7,17 +7,24 @@
 
 mod settings;
 mod value;
+mod warnings;
 
 use std::sync::{Arc, LazyLock};
 
 use ouzel_protocol::{Codec, Durability};
 
 use crate::error::MetadataError;
+use crate::limits::CONFIG_TEXT_BYTES_MAX;
 
 pub use settings::TopicSetting;
 pub use value::ConfigKind;
+pub use warnings::ConfigWarning;
 
 use settings::SETTINGS;
+use warnings::Circumstances;
+
+/// Longest part of an illegal value that an error repeats, in characters.
+const QUOTED_CHARS_MAX: usize = 100;
 
 /// The rules for the records of a topic, as the broker and storage need them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +39,7 @@ pub struct TopicRules {
     pub segment_ms: u64,
     /// Longest time by which a segment may end earlier, in ms (`segment.jitter.ms`).
     pub segment_jitter_ms: u64,
-    /// Largest batch accepted, in bytes (`max.message.bytes`).
+    /// Largest batch accepted, in bytes (`max.message.bytes`, up to ouzel's own limit).
     pub message_bytes_max: u32,
     /// Replicas that must have a batch with `acks=all` (`min.insync.replicas`).
     pub in_sync_min: usize,
@@ -222,7 +229,7 @@ impl TopicConfig {
         let setting = &SETTINGS[position];
         let value = setting.parse(text).map_err(|expected| MetadataError::InvalidConfig {
             key: setting.name,
-            value: text.to_owned(),
+            value: text.chars().take(QUOTED_CHARS_MAX).collect(),
             expected,
         })?;
         (setting.apply)(&mut self.rules, &value);
@@ -241,14 +248,42 @@ impl TopicConfig {
         }
     }
 
-    /// Returns every setting of a topic with its effective value, in the order of [`Self::settings`].
+    /// Returns the settings that describe a topic. Those of older Kafka versions and of its tests appear only if set.
+    pub fn listed(&self) -> impl Iterator<Item = &'static TopicSetting> {
+        SETTINGS.iter().filter(|setting| setting.is_listed || self.override_of(setting).is_some())
+    }
+
+    /// Returns the [listed](Self::listed) settings of a topic with their effective values.
     pub fn describe(&self) -> Vec<ConfigEntry> {
         let entry = |setting: &'static TopicSetting| {
             let (value, origin) =
                 self.values(setting, ConfigOrigin::Topic).next().expect("there is a built-in default");
             ConfigEntry { key: setting.name, value: value.to_owned(), origin }
         };
-        SETTINGS.iter().map(entry).collect()
+        self.listed().map(entry).collect()
+    }
+
+    /// Returns the warnings for these settings as the defaults of all topics, by the names that brokers have for them.
+    pub fn warnings_as_defaults(&self) -> Vec<ConfigWarning> {
+        SETTINGS.iter().filter_map(|setting| self.warning(setting.broker_name?, setting, None)).collect()
+    }
+
+    /// Returns the warnings for the effective values of a topic.
+    pub(crate) fn warnings(&self, replication_factor: u16) -> Vec<ConfigWarning> {
+        SETTINGS.iter().filter_map(|setting| self.warning(setting.name, setting, Some(replication_factor))).collect()
+    }
+
+    fn warning(
+        &self,
+        key: &'static str,
+        setting: &'static TopicSetting,
+        replication_factor: Option<u16>,
+    ) -> Option<ConfigWarning> {
+        let (text, _) = self.values(setting, ConfigOrigin::Topic).next()?;
+        let durability = self.rules.durability;
+        let lag_ms_min = self.rules.compaction_rules.lag_ms_min;
+        let predicate = setting.warning(text, Circumstances { durability, lag_ms_min, replication_factor })?;
+        Some(ConfigWarning { key, message: format!("{key} {predicate}") })
     }
 
     /// Returns the values of a setting: the effective one first, then those that would be effective without it. `own`
@@ -268,6 +303,11 @@ impl TopicConfig {
     fn override_of(&self, setting: &TopicSetting) -> Option<&str> {
         let own = self.overrides.iter().find(|(position, _)| SETTINGS[*position].name == setting.name);
         own.map(|(_, text)| text.as_str())
+    }
+
+    /// Returns the bytes of the overrides that are longer than any number or word.
+    pub(crate) fn long_list_bytes(&self) -> usize {
+        self.overrides.iter().map(|(_, text)| text.len()).filter(|bytes| *bytes > CONFIG_TEXT_BYTES_MAX).sum()
     }
 
     /// Returns the overrides, as records store them.
@@ -299,16 +339,37 @@ mod tests {
     fn every_setting_has_a_sentence_and_a_default_that_is_legal_and_changes_nothing() {
         let defaults = TopicConfig::default();
         assert!(SETTINGS.is_sorted_by_key(|setting| setting.name));
-        for (entry, setting) in defaults.describe().into_iter().zip(SETTINGS) {
-            assert_eq!((entry.key, entry.origin), (setting.name, ConfigOrigin::BuiltIn));
+        assert!(defaults.describe().iter().all(|entry| entry.origin == ConfigOrigin::BuiltIn));
+        for setting in SETTINGS {
             assert!(setting.about.ends_with('.') && setting.about.len() < 130, "{}", setting.name);
             let mut config = TopicConfig::default();
-            config.set(entry.key, Some(&entry.value)).expect("a default is a legal value");
-            assert_eq!(overrides(&config), [(entry.key, &*entry.value)]);
-            assert_eq!(config.rules(), defaults.rules());
-            config.set(entry.key, None).expect("every value can be taken back");
+            config.set(setting.name, Some(setting.default)).expect("a default is a legal value");
+            assert_eq!(overrides(&config), [(setting.name, setting.default)]);
+            assert_eq!((config.rules(), config.warnings(3)), (defaults.rules(), Vec::new()));
+            config.set(setting.name, None).expect("every value can be taken back");
             assert_eq!(config, defaults);
         }
+    }
+
+    #[test]
+    fn every_setting_changes_a_rule_or_gets_a_warning() {
+        let candidates = ["true", "false", "1", "2097152", "compact", "gzip", "LogAppendTime", "written"];
+        for setting in SETTINGS {
+            let differs = |text: &&str| *text != setting.default && setting.check(text).is_ok();
+            let text = candidates.into_iter().find(differs).expect(setting.name);
+            let config = TopicConfig::from_entries([(setting.name, text)]).expect("legal");
+            let is_obeyed = config.rules() != TopicConfig::default().rules();
+            assert!(is_obeyed || !config.warnings(1).is_empty(), "{}={text} is ignored in silence", setting.name);
+        }
+    }
+
+    #[test]
+    fn lags_that_contradict_each_other_get_a_warning() {
+        let lags = [("min.compaction.lag.ms", "2"), ("max.compaction.lag.ms", "1")];
+        let config = TopicConfig::from_entries(lags).expect("legal");
+        let keys = |warnings: Vec<ConfigWarning>| warnings.iter().map(|warning| warning.key).collect::<Vec<_>>();
+        assert_eq!(keys(config.warnings(1)), ["max.compaction.lag.ms"]);
+        assert_eq!(keys(config.warnings_as_defaults()), ["log.cleaner.max.compaction.lag.ms"]);
     }
 
     #[test]
@@ -324,7 +385,9 @@ mod tests {
             ("cleanup.policy", "delete, delete", "delete"),
             ("cleanup.policy", "compact, delete", "compact,delete"),
             ("min.cleanable.dirty.ratio", "0.01", "0.01"),
-            ("flush.messages", "1", "1"),
+            ("flush.messages", "\t+01\0", "1"),
+            ("cleanup.policy", " ", ""),
+            ("follower.replication.throttled.replicas", "0:1 , 1:1", "0:1,1:1"),
             ("preallocate", "false", "false"),
             ("leader.replication.throttled.replicas", "*", "*"),
         ] {
@@ -334,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_names_and_values_that_ouzel_does_not_keep_are_refused() {
+    fn unknown_names_and_illegal_values_are_refused() {
         let cases = [
             ("ouzel.durability", "memory"),
             ("ouzel.flush.interval.ms", "0"),
@@ -343,18 +406,18 @@ mod tests {
             ("segment.bytes", "1048575"),
             ("segment.bytes", "2147483648"),
             ("segment.bytes", "-1"),
-            ("max.message.bytes", "127"),
-            ("max.message.bytes", "67108865"),
+            ("max.message.bytes", "-1"),
+            ("max.message.bytes", "2147483648"),
             ("max.message.bytes", "18446744073709551616"),
             ("max.message.bytes", ""),
             ("cleanup.policy", "compacted"),
-            ("cleanup.policy", ""),
+            ("cleanup.policy", "delete,"),
             ("compression.type", "brotli"),
             ("min.insync.replicas", "0"),
             ("retention.ms", "-2"),
             ("retention.ms", "a week"),
             ("min.cleanable.dirty.ratio", "1.5"),
-            ("unclean.leader.election.enable", "true"),
+            ("unclean.leader.election.enable", "1"),
             ("message.timestamp.type", "Sometimes"),
             ("retention.hours", "1"),
             ("", "1"),
@@ -389,8 +452,8 @@ mod tests {
     fn a_refusal_suggests_a_valid_alternative() {
         let refusal = |key, value| TopicConfig::default().set(key, Some(value)).expect_err("illegal").to_string();
         assert_eq!(
-            refusal("remote.storage.enable", "true"),
-            "illegal value \"true\" of topic config remote.storage.enable: expected false: this version has no remote storage"
+            refusal("remote.storage.enable", "yes"),
+            "illegal value \"yes\" of topic config remote.storage.enable: expected true or false"
         );
         assert_eq!(
             refusal("retention.hours", "1"),

@@ -111,6 +111,8 @@ pub struct ShownSetting {
     pub explain: String,
     /// Reason for the default.
     pub why: String,
+    /// A sentence that says why the value is not obeyed as written; `None` if it is obeyed.
+    pub warning: Option<String>,
 }
 
 impl BrokerConfig {

@@ -2,6 +2,8 @@
 
 #[path = "cluster/nodes.rs"]
 mod nodes;
+#[path = "cluster/settings.rs"]
+mod settings;
 mod support;
 
 use std::io::Write;

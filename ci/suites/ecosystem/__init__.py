@@ -12,21 +12,21 @@ import traceback
 from suites import brokers, command, install
 from suites.results import Results
 
-# Each tool is a module with a function `run`. The first one is the short form.
+# Each tool is a module with a function `run`, and may have `BROKER_SETTINGS`. The first one is the short form.
 TOOLS = {"streams": "Kafka Streams", "connect": "Kafka Connect", "debezium": "Debezium", "flink": "Apache Flink",
          "mirror": "MirrorMaker 2", "migration": "Migration from Apache Kafka", "faust": "Faust", "quix": "Quix Streams"}
 
 
-def broker_of(kind, asked, found, directory):
+def broker_of(kind, asked, found, directory, given):
     if kind == "ouzel":
-        return brokers.Ouzel(asked.ouzel, directory, shards=2, settings={"log.retention.check.interval.ms": 100})
+        return brokers.Ouzel(asked.ouzel, directory, shards=2, settings={"log.retention.check.interval.ms": 100} | given)
     # By default Kafka looks for records to compact every 15 s and for records to delete every 5 min, and creates 50
     # partitions for committed offsets.
     settings = {"log.cleaner.backoff.ms": 200, "log.retention.check.interval.ms": 200, "log.initial.task.delay.ms": 200,
                 "offsets.topic.num.partitions": 4}
     # Kafka starts in two thirds of the time if the JVM compiles less.
     os.environ["JDK_JAVA_OPTIONS"] = "-XX:TieredStopAtLevel=1"
-    return brokers.Kafka(found.jars(), directory, heap="512M", settings=settings)
+    return brokers.Kafka(found.jars(), directory, heap="512M", settings=settings | given)
 
 
 def try_tool(name, asked, found, checks, directory):
@@ -37,9 +37,9 @@ def try_tool(name, asked, found, checks, directory):
     print(TOOLS[name])
     os.makedirs(directory)
 
-    def start(subdirectory, kind=asked.broker):
+    def start(subdirectory, settings=None, kind=asked.broker):
         """Starts a broker, which runs until the checks end. Returns its client."""
-        broker = broker_of(kind, asked, found, os.path.join(directory, subdirectory))
+        broker = broker_of(kind, asked, found, os.path.join(directory, subdirectory), settings or {})
         running.callback(broker.stop)
         broker.start()
         client = kafka.Client(broker.bootstrap)
@@ -48,7 +48,8 @@ def try_tool(name, asked, found, checks, directory):
 
     with contextlib.ExitStack() as running:
         try:
-            importlib.import_module(f"suites.ecosystem.{name}").run(start("broker"), found, checks, directory)
+            tool = importlib.import_module(f"suites.ecosystem.{name}")
+            tool.run(start("broker", getattr(tool, "BROKER_SETTINGS", None)), found, checks, directory)
         except install.Unavailable as why:
             checks.fail(why)
         except Exception as error:

@@ -9,6 +9,9 @@ use super::array::Array;
 use super::error::KafkaError;
 use super::table::structures;
 
+/// The text that ouzel puts between the documentation of a setting and a warning about its value.
+pub const CONFIG_WARNING_MARK: &str = " Warning: ";
+
 /// Types of resources that have a configuration (`org.apache.kafka.common.config.ConfigResource`).
 pub mod resource_type {
     /// A topic, by name.

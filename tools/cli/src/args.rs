@@ -308,7 +308,8 @@ pub(crate) struct TopicCreateArgs {
     /// Number of partitions [default: the broker's]
     #[arg(short, long, value_name = "N", value_parser = partition_count())]
     pub(crate) partitions: Option<u32>,
-    /// Number of replicas of each partition: 1, 3 or 5 [default: 3, or 1 with fewer than three nodes]
+    /// Number of replicas of each partition: 1, 3 or 5; 2 and 4 are rounded up [default: 3, or 1 with fewer than three
+    /// nodes]
     #[arg(short, long, value_name = "R", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) replication_factor: Option<u16>,
     /// Configuration of the topic, may be repeated: ouzel.durability (disk, written), ouzel.flush.interval.ms,
@@ -331,7 +332,7 @@ pub(crate) struct TopicAlterArgs {
     /// New number of partitions; it can only grow
     #[arg(short, long, value_name = "N", value_parser = partition_count())]
     pub(crate) partitions: Option<u32>,
-    /// Configuration to change, may be repeated; an empty value restores the default
+    /// Configuration to change, may be repeated; an empty value restores the default, and [] is an empty list
     #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = parse_pair)]
     pub(crate) configs: Vec<(String, String)>,
 }

@@ -8,6 +8,7 @@ mod file;
 mod host;
 mod nearest;
 pub(crate) mod setting;
+mod warnings;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -17,20 +18,14 @@ use anyhow::{Result, anyhow, bail};
 
 pub(crate) use ouzel_broker::{SETTINGS, Scope, Setting};
 
+pub(crate) use self::warnings::unknown_variables;
 use crate::args::SettingArgs;
 use crate::units::parse_bytes;
 
 /// Variables that begin with `OUZEL_` and are not settings: flags of the command line, and variables of the tools
 /// around the binary.
-const ENVIRONMENT_OTHERS: &[&str] = &[
-    "OUZEL_BOOTSTRAP",
-    "OUZEL_PROFILE",
-    "OUZEL_LOG",
-    "OUZEL_CONFIG",
-    "OUZEL_BIN",
-    "OUZEL_MUTATION",
-    "OUZEL_MUTATIONS",
-];
+const ENVIRONMENT_OTHERS: &[&str] =
+    &["OUZEL_BOOTSTRAP", "OUZEL_PROFILE", "OUZEL_LOG", "OUZEL_CONFIG", "OUZEL_BIN", "OUZEL_MUTATION"];
 
 /// The source of a value that nobody has set.
 const DEFAULT: &str = "default";
@@ -283,7 +278,7 @@ mod tests {
             ("executor = \"tokio\"", "no executor is called \"tokio\""),
             ("shards = ", "not TOML"),
             ("log.retention.ms = \"a week\"", "`log.retention.ms` from file"),
-            ("unclean.leader.election.enable = true", "acknowledged records are never discarded"),
+            ("unclean.leader.election.enable = 1", "expected true or false"),
         ] {
             let text = format!("{:#}", load(Some(file), &[], SettingArgs::default()).expect_err("wrong"));
             assert!(text.contains(word), "{text}");

@@ -4,7 +4,7 @@
 use std::io::IsTerminal;
 
 use anyhow::{Context, Result};
-use tracing_subscriber::filter::Targets;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
@@ -30,7 +30,8 @@ fn filter(text: &str) -> Option<Targets> {
     let items: Vec<_> = text.split(',').map(str::trim).filter(|item| !item.is_empty()).collect();
     // `Targets` takes any other text for the name of a module, and then logs nothing.
     let is_plain = |item: &&str| item.chars().all(|letter| letter.is_ascii_alphanumeric() || "_-:=".contains(letter));
-    items.iter().all(is_plain).then(|| items.join(",").parse().ok())?
+    let has_level = |item: &&str| item.contains('=') || item.parse::<LevelFilter>().is_ok();
+    items.iter().all(|item| is_plain(item) && has_level(item)).then(|| items.join(",").parse().ok())?
 }
 
 #[cfg(test)]
@@ -45,6 +46,6 @@ mod tests {
         assert!(parsed.would_enable("ouzel_storage::write::commit", &Level::DEBUG));
         assert!(parsed.would_enable("ouzel_broker", &Level::INFO));
         assert!(!parsed.would_enable("ouzel_broker", &Level::DEBUG));
-        assert!(["?", "ouzel_storage=loud"].iter().all(|text| filter(text).is_none()));
+        assert!(["?", "warning", "info,verbose", "ouzel_storage=loud"].iter().all(|text| filter(text).is_none()));
     }
 }

@@ -81,6 +81,10 @@ fn main() -> ExitCode {
 fn run(cli: Cli) -> anyhow::Result<()> {
     let is_server = matches!(cli.command, Command::Serve(_));
     logging::install(cli.global.log_level.as_deref(), is_server)?;
+    // The commands that read the settings of a broker refuse such a variable.
+    if !matches!(cli.command, Command::Serve(_) | Command::Config(_) | Command::Doctor(_)) {
+        config::unknown_variables(std::env::vars_os()).iter().for_each(|warning| tracing::warn!("{warning}"));
+    }
     match cli.command {
         Command::Serve(args) => serve::run(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Try(args)) => cluster::trial::run(&args, cli.global.json),

@@ -43,6 +43,9 @@ pub(crate) fn run(args: &ServeArgs, json: bool) -> Result<()> {
     let marker = args.data_dir_marker.as_ref().map(|file| DataDirMarker::check(file, &data_dir)).transpose()?;
     warn_of_data_in_memory(&data_dir);
     warn_of_unreachable_addresses(&config);
+    for warning in config.settings.iter().filter_map(|shown| shown.warning.as_ref()) {
+        tracing::warn!("{warning}");
+    }
     let stop_with_stdin = args.stop_with_stdin;
     notify("STATUS=recovering");
     let mut bytes_reported = 0;

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use crate::args::ConfigArgs;
 use crate::config::setting::{heading, range, unit, variable};
 use crate::config::{EffectiveSettings, SETTINGS, Scope, Setting};
-use crate::output::{print_json, print_line, table};
+use crate::output::{print_json, print_line, print_note, table};
 
 /// Prints every setting with its value and its source.
 pub(crate) fn run(args: &ConfigArgs, json: bool) -> Result<()> {
@@ -31,6 +31,9 @@ pub(crate) fn run(args: &ConfigArgs, json: bool) -> Result<()> {
             });
             print_line(&table(&["key", "value", "from"], &[], rows))?;
         }
+    }
+    for warning in config.settings.iter().filter_map(|shown| shown.warning.as_ref()) {
+        print_note(&format!("warning: {warning}"));
     }
     let limits = config.size_limits();
     let remedy = limits.remedy().map(|remedy| format!("\nLarger ones get MESSAGE_TOO_LARGE: {remedy}."));
@@ -71,6 +74,11 @@ fn as_json(effective: &EffectiveSettings, config: &BrokerConfig, explain: bool) 
             "default": setting.default,
             "scope": setting.scope.name(),
         });
+        if let Some(warning) =
+            config.settings.iter().find(|shown| shown.key == setting.key).and_then(|shown| shown.warning.clone())
+        {
+            entry["warning"] = warning.into();
+        }
         if explain {
             entry["explain"] = setting.explain.into();
             entry["unit"] = unit(setting).into();

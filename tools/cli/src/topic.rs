@@ -7,15 +7,18 @@ use anyhow::{Context, Result, bail, ensure};
 use ouzel_broker_core::metadata::internal::is_internal;
 use ouzel_client::{Admin, ClientError, ErrorCode, NewTopic, Replicas, TopicChange};
 use ouzel_protocol::native::{DescribeTopicResponse, DescribedPartition};
-use ouzel_protocol::{PartitionIndex, check_topic_name};
+use ouzel_protocol::{PartitionIndex, TopicId, check_topic_name};
 use serde_json::{Map, Value, json};
 
 use crate::args::{BrokerArgs, TopicAlterArgs, TopicCommand, TopicCreateArgs};
 use crate::connect::{block_on, connect};
-use crate::output::{listed, print_json, print_line, table};
+use crate::output::{listed, print_json, print_line, print_note, table};
 use crate::position::now_ms;
 use crate::refusal::{explained, is_broken_pipe};
 use crate::units::{human_age, human_bytes};
+
+/// Warnings about a topic, by the name of their setting.
+type Warnings = BTreeMap<String, String>;
 
 pub(crate) fn run(command: TopicCommand, broker: &BrokerArgs, json: bool) -> Result<()> {
     // Arguments that no broker could accept are refused without a connection.
@@ -101,13 +104,21 @@ async fn create(admin: &Admin, name: &str, args: &TopicCreateArgs, json: bool) -
         topic = topic.replication_factor(replication_factor);
     }
     for (key, value) in &args.configs {
-        topic = topic.config(key, value);
+        topic = topic.config(key, without_brackets(value));
     }
     match admin.create_topic(topic).await {
-        Ok(topic_id) if json => {
-            print_json(&json!({ "topic": name, "topic_id": topic_id.to_string(), "created": true }))
+        Ok(topic_id) => {
+            let mut warnings = warnings_after_change(admin, name).await;
+            warnings.extend(rounded_factor(admin, topic_id, args.replication_factor).await);
+            if json {
+                let topic_id = topic_id.to_string();
+                return print_json(
+                    &json!({ "topic": name, "topic_id": topic_id, "created": true, "warnings": warnings }),
+                );
+            }
+            print_warnings(name, &warnings);
+            print_line(&format!("created topic {name} ({topic_id})"))
         }
-        Ok(topic_id) => print_line(&format!("created topic {name} ({topic_id})")),
         Err(error) if args.if_not_exists && error.code() == Some(ErrorCode::TopicAlreadyExists) => {
             if json {
                 return print_json(&json!({ "topic": name, "created": false }));
@@ -118,6 +129,32 @@ async fn create(admin: &Admin, name: &str, args: &TopicCreateArgs, json: bool) -
     }
 }
 
+/// Drops the brackets around a list, as Kafka's tools do. `[]` is the empty list.
+fn without_brackets(value: &str) -> &str {
+    value.strip_prefix('[').and_then(|list| list.strip_suffix(']')).unwrap_or(value)
+}
+
+/// Returns the warnings for a topic that was just changed. The change is made, so a failure is no error of the command.
+async fn warnings_after_change(admin: &Admin, name: &str) -> Warnings {
+    admin.topic_warnings(name).await.unwrap_or_else(|error| {
+        print_note(&format!("warning: the settings of topic {name} were not checked: {error}"));
+        Warnings::new()
+    })
+}
+
+/// Returns a warning if a new topic has more replicas than were requested.
+async fn rounded_factor(admin: &Admin, topic_id: TopicId, requested: Option<u16>) -> Option<(String, String)> {
+    let requested = requested.filter(|factor| factor.is_multiple_of(2))?;
+    let factor = admin.replicas(topic_id).await.ok()?.values().next()?.nodes.len();
+    Some(("replication.factor".to_owned(), format!("the replication factor {requested} is rounded up to {factor}")))
+}
+
+fn print_warnings(name: &str, warnings: &Warnings) {
+    for warning in warnings.values() {
+        print_note(&format!("warning: topic {name}: {warning}"));
+    }
+}
+
 /// Settings that are shown even if they have their defaults.
 const MAIN_CONFIGS: [&str; 6] =
     ["cleanup.policy", "max.message.bytes", "ouzel.durability", "retention.bytes", "retention.ms", "segment.bytes"];
@@ -125,8 +162,9 @@ const MAIN_CONFIGS: [&str; 6] =
 async fn describe(admin: &Admin, name: &str, json: bool) -> Result<()> {
     let topic = admin.describe_topic(name).await?;
     let replicas = admin.replicas(topic.topic_id).await?;
+    let warnings = admin.topic_warnings(name).await?;
     if json {
-        return print_json(&as_json(&topic, &replicas));
+        return print_json(&as_json(&topic, &replicas, &warnings));
     }
     let policy = topic.configs.iter().find(|(key, ..)| key == "cleanup.policy").map_or("", |(_, value, _)| value);
     let is_compacted = policy.split(',').any(|part| part == "compact");
@@ -168,10 +206,12 @@ async fn describe(admin: &Admin, name: &str, json: bool) -> Result<()> {
     });
     let configs = table(&["config", "value", "from"], &[], configs);
     print_line(&format!("{} ({})\n\n{partitions}\n\n{configs}", topic.name, topic.topic_id))?;
-    print_line(&format!("\n{left_out} more have their defaults: --json lists them"))
+    print_line(&format!("\n{left_out} more have their defaults: --json lists them"))?;
+    print_warnings(name, &warnings);
+    Ok(())
 }
 
-fn as_json(topic: &DescribeTopicResponse, replicas: &BTreeMap<PartitionIndex, Replicas>) -> Value {
+fn as_json(topic: &DescribeTopicResponse, replicas: &BTreeMap<PartitionIndex, Replicas>, warnings: &Warnings) -> Value {
     let partitions: Vec<Value> = topic
         .partitions
         .iter()
@@ -201,6 +241,7 @@ fn as_json(topic: &DescribeTopicResponse, replicas: &BTreeMap<PartitionIndex, Re
         "topic": topic.name,
         "topic_id": topic.topic_id.to_string(),
         "configs": configs,
+        "warnings": warnings,
         "partitions": partitions,
     })
 }
@@ -212,12 +253,15 @@ fn nodes_of(replicas: &BTreeMap<PartitionIndex, Replicas>, partition: &Described
 }
 
 async fn alter(admin: &Admin, args: TopicAlterArgs, json: bool) -> Result<()> {
-    let reset_if_empty = |(key, value): (String, String)| (key, Some(value).filter(|value| !value.is_empty()));
+    let reset_if_empty =
+        |(key, value): (String, String)| (key, (!value.is_empty()).then(|| without_brackets(&value).to_owned()));
     let configs = args.configs.into_iter().map(reset_if_empty).collect();
     admin.alter_topic(&args.topic, TopicChange { partitions: args.partitions, configs }).await?;
+    let warnings = warnings_after_change(admin, &args.topic).await;
     if json {
-        return print_json(&json!({ "topic": args.topic, "altered": true }));
+        return print_json(&json!({ "topic": args.topic, "altered": true, "warnings": warnings }));
     }
+    print_warnings(&args.topic, &warnings);
     print_line(&format!("altered topic {}", args.topic))
 }
 

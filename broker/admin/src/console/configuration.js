@@ -1,7 +1,7 @@
 // The settings of the broker: their values, sources and effects.
 
 import { get } from "./api.js";
-import { badge, el, empty, fill, pending, table } from "./dom.js";
+import { badge, el, empty, fill, pending, table, warningNotices } from "./dom.js";
 
 export function configuration() {
   const list = pending("the settings");
@@ -26,10 +26,10 @@ function described({ explain, range, default: unset, why }) {
 
 function listOf(settings) {
   if (settings.length === 0) return empty("Nothing to show.", "Every setting has its default.");
-  return table("Settings", [
+  return [warningNotices(settings.map(({ warning }) => warning)), table("Settings", [
     { name: "Key", kind: "name", of: ({ key }) => el("code", {}, key) },
     { name: "Value", of: ({ value, effective }) => el("code", {}, value === effective ? value : `${value} (${effective})`) },
     { name: "From", kind: "name", of: ({ source }) => (source === "default" ? "default" : badge(source.replace(/^flag --set .*/, "flag --set"), "busy")) },
     { name: "Description", kind: "prose", of: described },
-  ], settings);
+  ], settings)];
 }

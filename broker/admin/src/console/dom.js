@@ -45,6 +45,11 @@ export function notice(kind, what, why = "") {
   return el("p", { class: `notice ${kind}`, role: kind === "bad" ? "alert" : null }, el("strong", {}, what), why && ` ${why}`);
 }
 
+/** Returns a notice for each setting that the broker does not obey as written. A null stands for no warning. */
+export function warningNotices(messages) {
+  return messages.filter(Boolean).map((message) => notice("busy", "Warning:", `${message}.`));
+}
+
 /** Returns the notice for a refusal or an error. */
 export function failure({ what, why, message }) {
   return notice("bad", what ?? message, why);

@@ -1,7 +1,7 @@
 // The settings of one topic, each with its source and its default, and a dialog to change one.
 
 import { change, get } from "./api.js";
-import { badge, el, field, fill, notice, pending, table } from "./dom.js";
+import { badge, el, field, fill, notice, pending, table, warningNotices } from "./dom.js";
 import { bytes, duration } from "./format.js";
 import { form } from "./forms.js";
 import { topicPage } from "./topics.js";
@@ -36,7 +36,7 @@ export function settings(topic) {
 }
 
 function listOf(all, edit) {
-  return table("Settings", [
+  return [warningNotices(all.map(({ warning }) => warning)), table("Settings", [
     { name: "Key", kind: "name", of: ({ key }) => el("code", {}, key) },
     { name: "Value", kind: "name", of: ({ key, value }) => shown(key, value) },
     { name: "From", kind: "name", of: ({ source }) => (source === "default" ? source : badge(source, "busy")) },
@@ -44,7 +44,7 @@ function listOf(all, edit) {
     { name: "Description", kind: "prose", of: ({ explain }) => el("span", { class: "quiet" }, explain) },
     { name: "Action", of: (setting) =>
       el("button", { class: "small", "data-key": setting.key, "aria-label": `Change ${setting.key}`, onclick: () => edit(setting) }, "Change") },
-  ], all.toSorted((a, b) => (a.source === "default") - (b.source === "default")));
+  ], all.toSorted((a, b) => (a.source === "default") - (b.source === "default")))];
 }
 
 /** Returns a value. A size or a time also gets its unit. */

@@ -2,7 +2,7 @@
 
 import { change, get } from "./api.js";
 import { REPLICA_COLUMNS } from "./cluster.js";
-import { badge, el, facts, field, fill, link, notice, pending, table } from "./dom.js";
+import { badge, el, facts, field, fill, link, notice, pending, table, warningNotices } from "./dom.js";
 import { bytes, count } from "./format.js";
 import { deletion, form, panel } from "./forms.js";
 import { isInternal, messagesHash, topicPage } from "./topics.js";
@@ -28,13 +28,14 @@ export function topic(name) {
   ]);
 }
 
-function described({ topic: name, topic_id, partitions }) {
+function described({ topic: name, topic_id, partitions, warnings }) {
   const total = (value) => partitions.reduce((sum, partition) => sum + value(partition), 0);
   const at = (partition) => `${messagesHash(name)}?partition=${partition}`;
   const known = (name, say) => (partition) => (partition.state === "offline" ? "–" : say(partition[name]));
   return [
     partitions.some(({ state }) => state === "offline")
       && notice("bad", "Some partitions are offline.", "The sums leave them out."),
+    warningNotices(Object.values(warnings)),
     facts([
       ["Records", count(total(({ end_offset, log_start_offset }) => end_offset - log_start_offset))],
       ["Stored", bytes(total((partition) => partition.bytes))],

@@ -58,11 +58,14 @@ impl MetadataImage {
         (!sets.is_empty()).then_some(Record::SetsFounded { sets })
     }
 
-    fn replication_factor(&self, requested: u16) -> Result<u16, MetadataError> {
+    /// Returns the replication factor of a new topic; 0 requests the default. An even factor is rounded up, because a
+    /// majority of two or four replicas survives no more failures than one replica fewer.
+    pub fn replication_factor(&self, requested: u16) -> Result<u16, MetadataError> {
         match requested {
             0 => Ok(self.replication_factor_default()),
             1 => Ok(1),
-            3 | 5 if usize::from(requested) <= self.members.len() => Ok(requested),
+            2 | 3 if self.members.len() >= 3 => Ok(3),
+            4 | 5 if self.members.len() >= 5 => Ok(5),
             got => {
                 Err(MetadataError::InvalidReplicationFactor { got, nodes: self.members.len().max(self.nodes.len()) })
             }
@@ -141,6 +144,7 @@ impl MetadataImage {
         }
         check_config_count(configs.len())?;
         let config = TopicConfig::from_entries(configs.iter().map(|(key, value)| (key.as_str(), value.as_str())))?;
+        self.check_long_lists(0, &config)?;
         if self.nodes.is_empty() {
             return Err(MetadataError::NoNode);
         }
@@ -167,12 +171,24 @@ impl MetadataImage {
         for (key, value) in configs {
             config.set(key, value.as_deref())?;
         }
+        self.check_long_lists(topic.config.long_list_bytes(), &config)?;
         let added = match partitions {
             None => Vec::new(),
             Some(requested) => self.place_partitions(Some(topic), topic.replication_factor, requested)?,
         };
         let leader_epoch = self.first_leader_epoch;
         Ok(Record::TopicAltered { topic_id: topic.topic_id, config, leader_epoch, added })
+    }
+
+    /// Checks that the metadata has room for the long lists of a topic, which had `old_bytes` of them so far.
+    fn check_long_lists(&self, old_bytes: usize, config: &TopicConfig) -> Result<(), MetadataError> {
+        let added = config.long_list_bytes().saturating_sub(old_bytes);
+        let stored = || self.topics().map(|topic| topic.config.long_list_bytes()).sum::<usize>();
+        if added > 0 && stored() + added > limits::LONG_LIST_BYTES_MAX {
+            let what = "bytes in lists of throttled replicas";
+            return Err(MetadataError::LimitReached { what, limit: limits::LONG_LIST_BYTES_MAX });
+        }
+        Ok(())
     }
 
     /// Proposes settings of the cluster, by the names that Kafka's brokers have for them. Removing an override that
@@ -331,6 +347,25 @@ mod tests {
         let cluster = |value| Command::AlterCluster { configs: vec![("log.retention.ms".to_owned(), value)] };
         assert!(!image.is_changed_by(&image.propose(cluster(None)).expect("legal")));
         assert!(image.is_changed_by(&image.propose(cluster(Some("1".to_owned()))).expect("legal")));
+    }
+
+    #[test]
+    fn the_longest_lists_fit_into_records_and_snapshots() {
+        let mut image = started(1);
+        let list = Some("0".repeat(limits::CONFIG_LIST_BYTES_MAX));
+        let configs = vec![("leader.replication.throttled.replicas".to_owned(), list)];
+        let fitting = limits::LONG_LIST_BYTES_MAX / limits::CONFIG_LIST_BYTES_MAX;
+        let alter =
+            |id: usize| Command::AlterTopic { name: id.to_string(), partitions: None, configs: configs.clone() };
+        commit(&mut image, create("0", 9_999, 1));
+        for id in 1..=fitting {
+            for command in [create(&id.to_string(), id as u128, 1), alter(id)] {
+                let record = image.propose(command).expect("there is room");
+                image.apply(&Record::decode(&record.encode()).expect("our own record")).expect("fits");
+            }
+        }
+        assert!(matches!(image.propose(alter(0)), Err(MetadataError::LimitReached { .. })));
+        MetadataImage::decode_snapshot(&image.encode_snapshot()).expect("our own snapshot");
     }
 
     #[test]

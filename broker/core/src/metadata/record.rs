@@ -276,7 +276,7 @@ pub(super) fn read_config(reader: &mut Reader<'_>) -> Result<TopicConfig, Metada
     let mut config = TopicConfig::default();
     for _ in 0..count {
         let key = reader.text("config key", limits::CONFIG_TEXT_BYTES_MAX)?;
-        let value = reader.text("config value", limits::CONFIG_TEXT_BYTES_MAX)?;
+        let value = reader.text("config value", limits::CONFIG_LIST_BYTES_MAX)?;
         config.set(key, Some(value)).map_err(|refusal| malformed(reader, refusal.to_string()))?;
     }
     Ok(config)

@@ -1,12 +1,13 @@
 //! The table of topic settings. A new setting takes one row here and the code for its effect.
 //!
-//! The table has all topic settings of Kafka 4.4. A row refuses a value only if ouzel would not keep it, and gives the
-//! reason. Rows without a rule have no effect: ouzel behaves the same for each of their values. Constants only.
+//! The table has all topic settings of Kafka 4.4, and takes the values that Kafka takes. A row has a rule, or says why
+//! it has no effect. Constants only.
 
 use ouzel_protocol::{Codec, Durability};
 
 use super::TopicRules;
 use super::value::{ConfigKind, Domain, Value};
+use super::warnings::{self, Circumstances, Obeyed};
 use crate::limits;
 
 /// One setting of topics.
@@ -21,8 +22,9 @@ pub struct TopicSetting {
     /// Its effect, in a sentence.
     pub about: &'static str,
     pub(super) domain: Domain,
-    /// The only values that ouzel keeps, and the reason why it refuses the others; `None` if it keeps all.
-    kept: Option<(&'static [&'static str], &'static str)>,
+    obeyed: Obeyed,
+    /// Whether the setting is described even if nobody has set it.
+    pub(super) is_listed: bool,
     /// Applies the value to the rules of the topic.
     pub(super) apply: fn(&mut TopicRules, &Value),
 }
@@ -33,27 +35,34 @@ impl TopicSetting {
         self.domain.kind()
     }
 
-    /// Parses a value. The error has the legal values, and the reason for a refusal.
-    pub(super) fn parse(&self, text: &str) -> Result<Value, String> {
-        let value = self.domain.parse(text).ok_or_else(|| self.expected())?;
-        match self.kept {
-            Some((kept, why)) if !kept.contains(&&*value.text) => Err(format!("{}: {why}", kept.join(" or "))),
-            _ => Ok(value),
-        }
-    }
-
-    /// Checks a value. The error has the legal values, and the reason for a refusal.
+    /// Checks a value. The error has the legal values.
     pub fn check(&self, text: &str) -> Result<(), String> {
         self.parse(text).map(drop)
     }
 
     /// Describes the legal values.
     pub fn expected(&self) -> String {
-        self.kept.map_or_else(|| self.domain.expected(), |(kept, why)| format!("{}: {why}", kept.join(" or ")))
+        self.domain.expected()
+    }
+
+    /// Parses a value. The error has the legal values.
+    pub(super) fn parse(&self, text: &str) -> Result<Value, String> {
+        self.domain.parse(text).ok_or_else(|| self.expected())
+    }
+
+    /// Returns the predicate of a warning if ouzel does not obey a stored value. The default never gets a warning.
+    pub(super) fn warning(&self, text: &str, circumstances: Circumstances) -> Option<String> {
+        match self.obeyed {
+            _ if text == self.default => None,
+            Obeyed::Always => None,
+            Obeyed::Never(why) => Some(format!("has no effect: {why}")),
+            Obeyed::Unless(warning) => warning(&self.parse(text).expect("a stored value is legal"), circumstances),
+        }
     }
 
     const fn new(name: &'static str, default: &'static str, domain: Domain) -> Self {
-        Self { name, broker_name: None, default, about: "", domain, kept: None, apply: |_, _| {} }
+        let obeyed = Obeyed::Always;
+        Self { name, broker_name: None, default, about: "", domain, obeyed, is_listed: true, apply: |_, _| {} }
     }
 
     const fn about(self, about: &'static str) -> Self {
@@ -64,8 +73,16 @@ impl TopicSetting {
         Self { broker_name: Some(name), ..self }
     }
 
-    const fn keeps_only(self, values: &'static [&'static str], why: &'static str) -> Self {
-        Self { kept: Some((values, why)), ..self }
+    const fn without_effect(self, why: &'static str) -> Self {
+        Self { obeyed: Obeyed::Never(why), ..self }
+    }
+
+    const fn warns(self, warning: fn(&Value, Circumstances) -> Option<String>) -> Self {
+        Self { obeyed: Obeyed::Unless(warning), ..self }
+    }
+
+    const fn unlisted(self) -> Self {
+        Self { is_listed: false, ..self }
     }
 
     const fn does(self, apply: fn(&mut TopicRules, &Value)) -> Self {
@@ -74,17 +91,19 @@ impl TopicSetting {
 }
 
 const INT_MAX: i64 = i32::MAX as i64;
-const DECOMPRESSED_MAX: i64 = ouzel_protocol::limits::DECOMPRESSED_BYTES_MAX as i64;
 const LONG_MAX: i64 = i64::MAX;
 /// The largest 64-bit value. Kafka uses it for "no bound".
 const FOR_EVER: &str = "9223372036854775807";
 
-const NO_TIERS: &str = "this version has no remote storage";
+const NO_TIERS: &str = "this version has no remote storage; records stay on the nodes as long as retention allows";
+const NO_FLUSHES: &str = "ouzel.durability decides when the log is synced; by default, before every acknowledgement";
+const NO_THROTTLES: &str = "this version does not throttle single replicas";
+const NO_CONVERSION: &str = "as in Kafka since 4.0, records are not converted to older formats";
 
 /// All settings, ordered by name.
 pub(super) static SETTINGS: &[TopicSetting] = &[
-    TopicSetting::new("cleanup.policy", "delete", Domain::List(&["delete", "compact"]))
-        .about("Policy for old records: delete removes them by age and size, compact keeps the latest of each key.")
+    TopicSetting::new("cleanup.policy", "delete", Domain::Words(&["delete", "compact"]))
+        .about("For old records: delete removes them by age and size, compact keeps the latest of each key, no policy keeps all.")
         .of_broker("log.cleanup.policy")
         .does(|rules, value| {
             let has = |policy| value.text.split(',').any(|part| part == policy);
@@ -96,7 +115,8 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         .of_broker("compression.gzip.level")
         .does(|rules, value| rules.gzip_level = value.number as i32),
     TopicSetting::new("compression.lz4.level", "9", Domain::Number(1, 17))
-        .about("Level of lz4 if compression.type is lz4. Has no effect: ouzel's lz4 has only one level.")
+        .about("Level of lz4 if compression.type is lz4.")
+        .without_effect("ouzel's lz4 has only one level")
         .of_broker("compression.lz4.level"),
     TopicSetting::new(
         "compression.type",
@@ -124,46 +144,68 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         .of_broker("log.cleaner.delete.retention.ms")
         .does(|rules, value| rules.change_compaction(|rules| rules.tombstone_ms = value.count())),
     TopicSetting::new("errors.deadletterqueue.group.enable", "false", Domain::Switch)
-        .about("Whether share groups may use the topic as a dead-letter queue. Has no effect without share groups."),
+        .about("Whether share groups may use the topic as a dead-letter queue.")
+        .without_effect("this version has no share groups"),
     TopicSetting::new("file.delete.delay.ms", "60000", Domain::Time(0, LONG_MAX))
-        .about("Delay before segment files are deleted. ouzel deletes them at once; reads in progress still complete.")
+        .about("Delay before Kafka deletes a segment file, in milliseconds.")
+        .without_effect("ouzel deletes segment files at once; reads in progress still complete")
         .of_broker("log.segment.delete.delay.ms"),
     TopicSetting::new("flush.messages", FOR_EVER, Domain::Number(1, LONG_MAX))
-        .about("Number of records between two fsyncs. Has no effect: ouzel.durability decides when the log is synced.")
+        .about("Number of records between two fsyncs of Kafka. Here ouzel.durability decides.")
+        .without_effect(NO_FLUSHES)
         .of_broker("log.flush.interval.messages"),
     TopicSetting::new("flush.ms", FOR_EVER, Domain::Time(0, LONG_MAX))
-        .about("Time between two fsyncs. Has no effect: ouzel.durability decides when the log is synced.")
+        .about("Time between two fsyncs of Kafka, in milliseconds. Here ouzel.durability decides.")
+        .without_effect(NO_FLUSHES)
         .of_broker("log.flush.interval.ms"),
-    TopicSetting::new("follower.replication.throttled.replicas", "", Domain::Text)
-        .about("Replicas whose replication is throttled on followers. Has no effect without a throttle rate."),
+    TopicSetting::new("follower.replication.throttled.replicas", "", Domain::List)
+        .about("Replicas whose replication Kafka throttles on followers.")
+        .without_effect(NO_THROTTLES),
     TopicSetting::new("index.interval.bytes", "4096", Domain::Bytes(0, INT_MAX))
-        .about("Bytes between two entries of Kafka's index. ouzel's index uses its own interval.")
+        .about("Bytes between two entries of Kafka's index.")
+        .without_effect("ouzel's index has its own interval")
         .of_broker("log.index.interval.bytes"),
-    TopicSetting::new("leader.replication.throttled.replicas", "", Domain::Text)
-        .about("Replicas whose replication is throttled on leaders. Has no effect without a throttle rate."),
+    TopicSetting::new("internal.segment.bytes", "1073741824", Domain::Bytes(i32::MIN as i64, INT_MAX))
+        .about("Size of a segment in Kafka's own tests, in bytes.")
+        .without_effect("segment.bytes is the size of a segment")
+        .unlisted(),
+    TopicSetting::new("leader.replication.throttled.replicas", "", Domain::List)
+        .about("Replicas whose replication Kafka throttles on leaders.")
+        .without_effect(NO_THROTTLES),
     TopicSetting::new("local.retention.bytes", "-2", Domain::Bytes(-2, LONG_MAX))
         .about("Size of the local log of a topic with remote storage, in bytes.")
+        .without_effect(NO_TIERS)
         .of_broker("log.local.retention.bytes"),
     TopicSetting::new("local.retention.ms", "-2", Domain::Time(-2, LONG_MAX))
         .about("Age of local records of a topic with remote storage, in milliseconds.")
+        .without_effect(NO_TIERS)
         .of_broker("log.local.retention.ms"),
     TopicSetting::new("max.compaction.lag.ms", FOR_EVER, Domain::Time(1, LONG_MAX))
         .about("Longest time that a record of a compacted topic may stay uncompacted, in milliseconds.")
         .of_broker("log.cleaner.max.compaction.lag.ms")
-        .does(|rules, value| rules.change_compaction(|rules| rules.lag_ms_max = value.count())),
-    TopicSetting::new("max.decompressed.message.bytes", "2147483639", Domain::Bytes(DECOMPRESSED_MAX, INT_MAX))
-        .about("Largest record after decompression. ouzel limits each batch to 128 MiB and keeps no lower limit."),
+        .does(|rules, value| rules.change_compaction(|rules| rules.lag_ms_max = value.count()))
+        .warns(warnings::below_shortest_lag),
+    TopicSetting::new("max.decompressed.message.bytes", "2147483639", Domain::Bytes(1, INT_MAX))
+        .about("Largest record after decompression in Kafka, in bytes. ouzel limits each batch to 128 MiB.")
+        .without_effect("ouzel limits each decompressed batch to 128 MiB, and has no limit for single records")
+        .of_broker("max.decompressed.message.bytes"),
     TopicSetting::new(
         "max.message.bytes",
         "1048588",
-        Domain::Bytes(limits::MESSAGE_BYTES_MAX_MIN as i64, limits::MESSAGE_BYTES_MAX_MAX as i64),
+        Domain::Bytes(0, INT_MAX),
     )
     .about("The largest batch that is accepted, in bytes.")
     .of_broker("message.max.bytes")
-    .does(|rules, value| rules.message_bytes_max = value.number as u32),
+    .does(|rules, value| rules.message_bytes_max = (value.number as u32).min(limits::MESSAGE_BYTES_MAX_MAX))
+    .warns(warnings::above_largest_batch),
     TopicSetting::new("message.downconversion.enable", "true", Domain::Switch)
-        .about("Has no effect, as in Kafka since 4.0: records are not converted to older formats.")
+        .about("Whether Kafka 3 converts records for old consumers.")
+        .without_effect(NO_CONVERSION)
         .of_broker("log.message.downconversion.enable"),
+    TopicSetting::new("message.format.version", "3.0-IV1", Domain::Text)
+        .about("Format in which Kafka 2 stores records.")
+        .without_effect(NO_CONVERSION)
+        .unlisted(),
     TopicSetting::new("message.timestamp.after.max.ms", "3600000", Domain::Time(0, LONG_MAX))
         .about("How far the timestamp of a record may be in the future, in milliseconds.")
         .of_broker("log.message.timestamp.after.max.ms")
@@ -172,6 +214,10 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         .about("How far the timestamp of a record may be in the past, in milliseconds.")
         .of_broker("log.message.timestamp.before.max.ms")
         .does(|rules, value| rules.timestamp_before_ms_max = value.number),
+    TopicSetting::new("message.timestamp.difference.max.ms", FOR_EVER, Domain::Time(0, LONG_MAX))
+        .about("How far the timestamp of a record may be from the clock in Kafka 3, in milliseconds.")
+        .without_effect("set message.timestamp.before.max.ms and message.timestamp.after.max.ms instead")
+        .unlisted(),
     TopicSetting::new("message.timestamp.type", "CreateTime", Domain::Word(&["CreateTime", "LogAppendTime"]))
         .about("Source of record timestamps: the producer (CreateTime) or the broker (LogAppendTime).")
         .of_broker("log.message.timestamp.type")
@@ -187,32 +233,40 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
     TopicSetting::new("min.insync.replicas", "1", Domain::Number(1, INT_MAX))
         .about("Replicas that must have a batch before acks=all is acknowledged. A majority always must.")
         .of_broker("min.insync.replicas")
-        .does(|rules, value| rules.in_sync_min = value.count() as usize),
+        .does(|rules, value| rules.in_sync_min = value.count() as usize)
+        .warns(warnings::above_replication_factor),
     TopicSetting::new("ouzel.durability", "disk", Domain::Word(&["disk", "written"]))
         .about("When a batch is acknowledged: after the fsync (disk) or after the write (written).")
         .does(|rules, value| {
             rules.durability = if value.text == "written" { Durability::Written } else { Durability::Disk };
-        }),
+        })
+        .warns(warnings::written_with_replicas),
     TopicSetting::new("ouzel.flush.interval.ms", "10", Domain::Time(1, limits::FLUSH_INTERVAL_MS_MAX as i64))
         .about("With ouzel.durability=written: the longest time from the response to the fsync, in milliseconds.")
-        .does(|rules, value| rules.flush_interval_ms = value.number as u32),
+        .does(|rules, value| rules.flush_interval_ms = value.number as u32)
+        .warns(warnings::written_with_replicas),
     TopicSetting::new("preallocate", "false", Domain::Switch)
-        .about("Whether segment files are allocated in full. ouzel allocates them in steps, ahead of the records.")
+        .about("Whether Kafka allocates segment files in full.")
+        .without_effect("ouzel allocates segment files in steps, ahead of the records")
         .of_broker("log.preallocate"),
-    TopicSetting::new("remote.copy.lag.bytes", "0", Domain::Bytes(-1, LONG_MAX))
+    TopicSetting::new("remote.copy.lag.bytes", "-1", Domain::Bytes(-1, LONG_MAX))
         .about("Bytes that stay local before they are copied to remote storage.")
+        .without_effect(NO_TIERS)
         .of_broker("log.remote.copy.lag.bytes"),
     TopicSetting::new("remote.copy.lag.ms", "0", Domain::Time(-1, LONG_MAX))
         .about("Time that records stay local before they are copied to remote storage, in milliseconds.")
+        .without_effect(NO_TIERS)
         .of_broker("log.remote.copy.lag.ms"),
     TopicSetting::new("remote.log.copy.disable", "false", Domain::Switch)
-        .about("Whether copying to remote storage is disabled."),
+        .about("Whether copying to remote storage is disabled.")
+        .without_effect(NO_TIERS),
     TopicSetting::new("remote.log.delete.on.disable", "false", Domain::Switch)
-        .about("Whether remote records are deleted when remote storage is disabled."),
+        .about("Whether remote records are deleted when remote storage is disabled.")
+        .without_effect(NO_TIERS),
     TopicSetting::new("remote.storage.enable", "false", Domain::Switch)
         .about("Whether old records move to remote storage.")
-        .keeps_only(&["false"], NO_TIERS),
-    TopicSetting::new("retention.bytes", "-1", Domain::Bytes(-1, LONG_MAX))
+        .without_effect(NO_TIERS),
+    TopicSetting::new("retention.bytes", "-1", Domain::Bytes(i64::MIN, LONG_MAX))
         .about("Size of a partition beyond which its oldest segments are deleted, in bytes; -1 for no limit.")
         .of_broker("log.retention.bytes")
         .does(|rules, value| rules.retention_bytes = value.bound()),
@@ -229,7 +283,8 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
     .of_broker("log.segment.bytes")
     .does(|rules, value| rules.segment_bytes = value.count()),
     TopicSetting::new("segment.index.bytes", "10485760", Domain::Bytes(4, INT_MAX))
-        .about("Size of Kafka's index file. ouzel's index grows with its segment.")
+        .about("Size of Kafka's index file, in bytes.")
+        .without_effect("ouzel's index grows with its segment")
         .of_broker("log.index.size.max.bytes"),
     TopicSetting::new("segment.jitter.ms", "0", Domain::Time(0, LONG_MAX))
         .about("Maximum jitter subtracted from segment.ms so that segments do not all roll at once, in milliseconds.")
@@ -242,5 +297,5 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
     TopicSetting::new("unclean.leader.election.enable", "false", Domain::Switch)
         .about("Whether a replica that lacks acknowledged records may lead.")
         .of_broker("unclean.leader.election.enable")
-        .keeps_only(&["false"], "acknowledged records are never discarded"),
+        .without_effect("acknowledged records are never discarded; a partition waits for a majority of its replicas"),
 ];

@@ -1,6 +1,10 @@
-//! The types of values of topic settings, and their parsers. `7d` and `604800000` are the same value.
+//! The types of values of topic settings, and their parsers. `7d` and `604800000` are the same value. The
+//! parsers follow Kafka's: they drop blanks around a value and around each element of a list, and only switches ignore
+//! the case.
 
 use ouzel_protocol::units::{parse_bytes, parse_ms};
+
+use crate::limits::{CONFIG_LIST_BYTES_MAX, CONFIG_TEXT_BYTES_MAX};
 
 /// The type of a setting's values, as Kafka's DescribeConfigs reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +34,10 @@ pub(super) enum Domain {
     Ratio,
     Switch,
     Word(&'static [&'static str]),
-    List(&'static [&'static str]),
+    /// None or more of these words.
+    Words(&'static [&'static str]),
+    /// None or more of any texts.
+    List,
     Text,
 }
 
@@ -63,7 +70,7 @@ impl Domain {
             Self::Number(..) | Self::Time(..) | Self::Bytes(..) => ConfigKind::Long,
             Self::Ratio => ConfigKind::Double,
             Self::Switch => ConfigKind::Boolean,
-            Self::List(_) => ConfigKind::List,
+            Self::Words(_) | Self::List => ConfigKind::List,
             Self::Word(_) | Self::Text => ConfigKind::Word,
         }
     }
@@ -77,14 +84,19 @@ impl Domain {
             Self::Ratio => "a number from 0 to 1".to_owned(),
             Self::Switch => "true or false".to_owned(),
             Self::Word(words) => words.join(" or "),
-            Self::List(words) => format!("one or more of {}", words.join(", ")),
-            Self::Text => "any text".to_owned(),
+            Self::Words(words) => format!("a list of {}, which may be empty", words.join(" and ")),
+            Self::List => format!("a list of at most {CONFIG_LIST_BYTES_MAX} bytes"),
+            Self::Text => format!("a text of at most {CONFIG_TEXT_BYTES_MAX} bytes"),
         }
     }
 
     /// Parses a value; `None` if it is not legal.
     pub(super) fn parse(self, text: &str) -> Option<Value> {
-        let text = text.trim();
+        let text = trimmed(text);
+        let bytes_max = if matches!(self, Self::List) { CONFIG_LIST_BYTES_MAX } else { CONFIG_TEXT_BYTES_MAX };
+        if text.len() > bytes_max {
+            return None;
+        }
         let within = |number: i64, (least, most): (i64, i64)| {
             (least..=most).contains(&number).then(|| Value { text: number.to_string(), number })
         };
@@ -96,18 +108,16 @@ impl Domain {
             Self::Bytes(least, most) => {
                 within(text.parse().ok().or_else(|| with_unit(parse_bytes(text)))?, (least, most))
             }
-            Self::Ratio => {
-                let ratio = text.parse().ok().filter(|ratio: &f64| (0.0..=1.0).contains(ratio))?;
-                Some(Value { text: text.to_owned(), number: (ratio * 1e6).round() as i64 })
-            }
+            Self::Ratio => Some(Value { text: text.to_owned(), number: (ratio(text)? * 1e6).round() as i64 }),
             Self::Switch => {
                 let is_on = text.to_ascii_lowercase().parse::<bool>().ok()?;
                 Some(Value { text: is_on.to_string(), number: i64::from(is_on) })
             }
             Self::Word(words) => words.contains(&text).then(|| word(text)),
-            Self::List(words) => {
+            Self::Words(_) if text.is_empty() => Some(word(text)),
+            Self::Words(words) => {
                 let mut chosen: Vec<&str> = Vec::new();
-                for part in text.split(',').map(str::trim) {
+                for part in text.split(',').map(trimmed) {
                     let known = words.iter().find(|known| **known == part)?;
                     if !chosen.contains(known) {
                         chosen.push(known);
@@ -115,7 +125,23 @@ impl Domain {
                 }
                 Some(word(&chosen.join(",")))
             }
+            Self::List => Some(word(&text.split(',').map(trimmed).collect::<Vec<_>>().join(","))),
             Self::Text => Some(word(text)),
         }
     }
+}
+
+/// Drops blanks at both ends. Java counts control characters as blanks.
+fn trimmed(text: &str) -> &str {
+    text.trim_matches(|letter: char| letter <= ' ' || letter.is_whitespace())
+}
+
+/// Parses a number from 0 to 1, which may have the suffix of a Java literal. Kafka also takes `NaN`. No ratio is above
+/// that, so it acts as 1.
+fn ratio(text: &str) -> Option<f64> {
+    if text == "NaN" {
+        return Some(1.0);
+    }
+    let number = text.strip_suffix(['d', 'D', 'f', 'F']).unwrap_or(text);
+    number.parse().ok().filter(|ratio| (0.0..=1.0).contains(ratio))
 }

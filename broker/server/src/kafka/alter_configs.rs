@@ -168,18 +168,13 @@ fn operation(subject: &Subject, config: &IncrementalConfig<'_>) -> Result<Option
 
 /// Returns a list to which missing elements were added, or from which elements were removed.
 fn changed_list(list: &str, elements: &str, appends: bool) -> String {
-    let split = |text: &str| -> Vec<String> {
-        text.split(',').map(str::trim).filter(|element| !element.is_empty()).map(str::to_owned).collect()
-    };
-    let mut list = split(list);
-    for element in split(elements) {
-        if !appends {
-            list.retain(|present| *present != element);
-        } else if !list.contains(&element) {
-            list.push(element);
-        }
-    }
-    list.join(",")
+    let (added, removed) = if appends { (elements, "") } else { ("", elements) };
+    let mut left_out: BTreeSet<&str> = split(removed).collect();
+    split(list).chain(split(added)).filter(|element| left_out.insert(element)).collect::<Vec<_>>().join(",")
+}
+
+fn split(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|element| !element.is_empty())
 }
 
 #[cfg(test)]

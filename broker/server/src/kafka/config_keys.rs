@@ -5,10 +5,10 @@ use std::borrow::Cow;
 use std::net::SocketAddr;
 
 use ouzel_broker_core::metadata::internal::OFFSETS_PARTITION_COUNT;
-use ouzel_broker_core::{ConfigKind, ConfigOrigin, ListenerProtocol, Topic, TopicConfig, TopicSetting};
+use ouzel_broker_core::{ConfigKind, ConfigOrigin, ConfigWarning, ListenerProtocol, Topic, TopicConfig, TopicSetting};
 use ouzel_groups::GroupConfig;
-use ouzel_protocol::kafka::config_source;
 use ouzel_protocol::kafka::config_type::{BOOLEAN, DOUBLE, INT, LIST, LONG, STRING};
+use ouzel_protocol::kafka::{CONFIG_WARNING_MARK, config_source};
 
 use super::metadata;
 use crate::addresses::BoundListener;
@@ -52,8 +52,18 @@ fn kind(kind: ConfigKind) -> i8 {
 }
 
 pub(super) fn topic_entries(topic: &Topic) -> Vec<ConfigEntry> {
-    let entries = TopicConfig::settings().iter();
-    entries.map(|setting| topic_entry(setting.name, setting, &topic.config, ConfigOrigin::Topic)).collect()
+    let entries = topic.config.listed();
+    let entries = entries.map(|setting| topic_entry(setting.name, setting, &topic.config, ConfigOrigin::Topic));
+    with_warnings(entries.collect(), topic.warnings())
+}
+
+/// Appends each warning to the documentation of its setting. Kafka's protocol has no other place for a warning.
+fn with_warnings(mut entries: Vec<ConfigEntry>, warnings: Vec<ConfigWarning>) -> Vec<ConfigEntry> {
+    for ConfigWarning { key, message } in warnings {
+        let entry = entries.iter_mut().find(|entry| entry.name == key).expect("a setting with a warning is listed");
+        entry.about = format!("{}{CONFIG_WARNING_MARK}{message}.", entry.about).into();
+    }
+    entries
 }
 
 /// Returns a topic setting, or its cluster-wide default. `own` is the origin of the overrides in `config`.
@@ -88,7 +98,7 @@ pub(super) fn cluster_entries(state: &ShardState) -> Vec<ConfigEntry> {
     let of_topics = TopicConfig::settings().iter().filter_map(|setting| {
         Some(topic_entry(setting.broker_name?, setting, image.topic_defaults(), ConfigOrigin::Cluster))
     });
-    let mut entries: Vec<ConfigEntry> = of_topics.collect();
+    let mut entries = with_warnings(of_topics.collect(), image.topic_defaults().warnings_as_defaults());
     let mut count =
         setting("num.partitions", INT, state.topic_defaults.partitions, TopicDefaults::default().partitions);
     count.read_only = false;

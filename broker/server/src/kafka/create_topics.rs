@@ -33,8 +33,44 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     let repeated = repeated(body.topics.iter().map(|topic| topic.name));
     let changes = body.topics.iter().map(|topic| to_create(state, &topic, &repeated, body.validate_only)).collect();
     let outcomes = change_all(state, changes, body.validate_only).await;
+    if !body.validate_only {
+        warn_of_surprises(state, &body, &outcomes);
+    }
     let topics = body.topics.iter().zip(&outcomes).map(|(topic, outcome)| topic_response(topic.name, outcome));
     ticket.respond(connection, &CreateTopicsResponse { topics: topics.collect(), ..CreateTopicsResponse::default() })
+}
+
+/// Logs the topics that have not become what their creator asked for. A program may ignore the response, as MirrorMaker
+/// does. Only the first refusal of a request is logged.
+fn warn_of_surprises(state: &ShardState, request: &CreateTopicsRequest<'_>, outcomes: &[Result<NewTopic, Refusal>]) {
+    let mut has_warned = false;
+    for (topic, outcome) in request.topics.iter().zip(outcomes) {
+        match outcome {
+            Ok(created) if (1..created.replication_factor.cast_signed()).contains(&topic.replication_factor) => {
+                let requested = topic.replication_factor;
+                let replicas = created.replication_factor;
+                tracing::warn!(topic = %topic.name, requested, replicas, "an even replication factor is rounded up");
+            }
+            Err(refusal) if state.topic_defaults.auto_create && !has_warned && leaves_name_free(refusal) => {
+                has_warned = true;
+                tracing::warn!(topic = ?topic.name, reason = ?refusal.message,
+                    "a topic was refused; a client that uses it all the same creates it with the default settings, \
+                     unless auto.create.topics.enable is false");
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Returns whether a refusal is about the settings or the counts of a topic, so that its first use can create it.
+fn leaves_name_free(refusal: &Refusal) -> bool {
+    matches!(
+        refusal.error,
+        KafkaError::INVALID_CONFIG
+            | KafkaError::INVALID_PARTITIONS
+            | KafkaError::INVALID_REPLICATION_FACTOR
+            | KafkaError::INVALID_REPLICA_ASSIGNMENT
+    )
 }
 
 fn to_create(
@@ -65,7 +101,8 @@ fn to_create(
     let created = NewTopic {
         topic_id: if validate_only { TopicId(0) } else { topic_id },
         partitions,
-        replication_factor,
+        // An impossible factor is refused when the command is proposed.
+        replication_factor: state.topics.image().replication_factor(replication_factor).unwrap_or(replication_factor),
         configs: effective,
     };
     Ok((created, command))

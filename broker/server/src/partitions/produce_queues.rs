@@ -76,7 +76,7 @@ impl PartitionAppend {
         let name = &topic.name;
         let limit = topic.config.rules().message_bytes_max as usize;
         match error {
-            ErrorCode::MessageTooLarge if bytes > limit => format!(
+            ErrorCode::MessageTooLarge if bytes > limit && bytes <= sizes.batch_bytes_max => format!(
                 "the batch has {bytes} bytes, and max.message.bytes of topic {name} is {limit}; send smaller batches, \
                  or raise that setting"
             ),

@@ -25,13 +25,15 @@ use ouzel_storage::StorageError;
 use ouzel_storage::metadata_log::{LoadedLog, METADATA_PAYLOAD_BYTES_MAX, MetadataLog};
 
 use crate::limits;
+use crate::shard::config_warnings;
 use crate::shard::controller_messages::{AppliedChange, ControllerMessage, ProposeError, Shortfall};
 use crate::shard::queues::ShardLink;
 
 // A turn takes messages until it has enough commands. The last message may contain as many again.
 const _: () = assert!(2 * limits::CHANGE_COUNT_MAX <= core_limits::ENTRY_RECORD_COUNT_MAX);
-/// Upper bound for the bytes of a record: 14 for each partition, and the name and the settings.
-const RECORD_BYTES_MAX: usize = 14 * core_limits::TOPIC_PARTITION_COUNT_MAX as usize + 64 * 1024;
+/// Upper bound for the bytes of a record: 14 for each partition, two lists of throttled replicas, and the rest.
+const RECORD_BYTES_MAX: usize =
+    14 * core_limits::TOPIC_PARTITION_COUNT_MAX as usize + 2 * core_limits::CONFIG_LIST_BYTES_MAX + 16 * 1024;
 const _: () = assert!(2 * limits::CHANGE_COUNT_MAX * RECORD_BYTES_MAX <= METADATA_PAYLOAD_BYTES_MAX);
 
 /// Changes that are decided but not durable yet.
@@ -103,6 +105,7 @@ impl Controller {
         let mut image = replay(&loaded)?;
         image.set_node_defaults(node_defaults.clone());
         image.assert_invariants();
+        config_warnings::log_at_start(&image);
         Ok(Self { log, node_defaults, image })
     }
 
@@ -192,6 +195,7 @@ impl Controller {
         self.store(&records).await?;
         self.adopt(image).await;
         tracing::info!(version = self.image.version().0, change = %in_words(&records), "metadata changed");
+        config_warnings::log_changes(&records, &self.image);
         Ok(publish(&Arc::new(self.image.clone()), &changed_topics(&records, &self.image), links).await)
     }
 

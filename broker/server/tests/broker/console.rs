@@ -24,6 +24,7 @@ fn start(data_dir: &Path) -> (RunningBroker, SocketAddr) {
         range: "1 to 128".to_owned(),
         explain: "how many".to_owned(),
         why: "one a core".to_owned(),
+        warning: None,
     };
     let config = BrokerConfig { admin: Some(any), settings: vec![setting], ..support::config(data_dir, 2) };
     let broker = support::try_start(config).expect("the broker starts");
@@ -48,6 +49,22 @@ fn offsets(shown: &Value) -> Vec<u64> {
 
 fn text(text: &str) -> Value {
     json!({ "bytes": text.len(), "text": text, "cut": false })
+}
+
+#[test]
+fn a_setting_that_is_not_obeyed_has_a_warning_in_every_response() {
+    let dir = directory();
+    let (_broker, admin) = start(dir.path());
+    let body = r#"{"topic": "orders", "configs": {"preallocate": "true"}}"#;
+    let warnings = http::own_page(admin, "POST", "/api/v1/topics", body).json()["warnings"].clone();
+    assert!(warnings["preallocate"].as_str().is_some_and(|text| text.starts_with("preallocate has no effect: ")));
+    let changed = http::own_page(admin, "PATCH", "/api/v1/topics/orders", r#"{"partitions": 2}"#);
+    assert_eq!(changed.json()["warnings"], warnings);
+    assert_eq!(http::json(admin, "/api/v1/topics/orders")["warnings"], warnings);
+    let settings = http::json(admin, "/api/v1/topics/orders/settings");
+    for setting in settings["settings"].as_array().expect("a list") {
+        assert_eq!(setting["warning"], warnings[setting["key"].as_str().expect("a key")]);
+    }
 }
 
 #[test]

@@ -67,7 +67,7 @@ fn topics_are_created_as_asked_and_refused_as_kafka_does() {
         (by_hand(vec![placed(0, 7)]), KafkaError::INVALID_REPLICA_ASSIGNMENT),
         (by_hand(vec![placed(1, 0)]), KafkaError::INVALID_REPLICA_ASSIGNMENT),
         (with("unknown", "no.such.key", "1"), KafkaError::INVALID_CONFIG),
-        (with("tiered", "remote.storage.enable", "true"), KafkaError::INVALID_CONFIG),
+        (with("tiered", "remote.storage.enable", "yes"), KafkaError::INVALID_CONFIG),
         (with("old", "retention.ms", "soon"), KafkaError::INVALID_CONFIG),
     ];
     for (request, expected) in refused {

@@ -193,6 +193,24 @@ fn settings_are_described_and_changed_in_both_ways() {
 }
 
 #[test]
+fn every_list_takes_and_loses_elements_until_it_is_empty() {
+    let dir = directory();
+    let broker = start(dir.path(), 1);
+    let mut client = KafkaClient::connect(&broker);
+    create(&mut client, "orders", &[]);
+    let throttled = "leader.replication.throttled.replicas";
+    for (key, operation, elements, expected) in [
+        ("cleanup.policy", config_operation::SUBTRACT, "delete", ""),
+        ("cleanup.policy", config_operation::APPEND, "compact, compact", "compact"),
+        (throttled, config_operation::APPEND, "0:1,1:1", "0:1,1:1"),
+        (throttled, config_operation::SUBTRACT, "0:1", "1:1"),
+    ] {
+        assert_eq!(change(&mut client, "orders", &[(key, operation, Some(elements))]), KafkaError::NONE, "{key}");
+        assert_eq!(setting(&mut client, "orders", key), (expected.to_owned(), config_source::TOPIC));
+    }
+}
+
+#[test]
 fn settings_of_a_topic_are_distinguished_from_defaults() {
     let dir = directory();
     let broker = start(dir.path(), 2);
@@ -365,7 +383,7 @@ fn a_resource_gets_all_changes_or_none() {
         (&[("max.message.bytes", 9, Some("2000"))], KafkaError::INVALID_REQUEST),
         (&[("max.message.bytes", append, Some("2000"))], KafkaError::INVALID_CONFIG),
         (&[("retention.ms", subtract, Some("-1"))], KafkaError::INVALID_CONFIG),
-        (&[("cleanup.policy", subtract, Some("delete"))], KafkaError::INVALID_CONFIG),
+        (&[("cleanup.policy", set, Some("delete,"))], KafkaError::INVALID_CONFIG),
         (&[("cleanup.policy", append, Some("delete,compress"))], KafkaError::INVALID_CONFIG),
     ];
     let before = describe(&mut client, resource_type::TOPIC, "orders");

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use ouzel_broker::{BrokerConfig, ListenerConfig, ListenerProtocol, ShownSetting};
 use ouzel_broker_core::TopicConfig;
 
-use super::{DEFAULT, EffectiveSettings, SETTINGS, Value, addresses, host, setting};
+use super::{DEFAULT, EffectiveSettings, SETTINGS, Value, addresses, host, setting, warnings};
 use crate::units::exact_bytes;
 
 impl EffectiveSettings {
@@ -130,6 +130,7 @@ impl EffectiveSettings {
                 range: setting::range(setting),
                 explain: setting.explain.to_owned(),
                 why: setting.why.to_owned(),
+                warning: warnings::of_setting(setting.key, config),
             }
         });
         shown.collect()

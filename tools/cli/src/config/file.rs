@@ -81,6 +81,7 @@ fn scalar(value: &Spanned<DeValue<'_>>) -> Option<String> {
         DeValue::String(text) => Some(text.to_string()),
         // TOML also has hexadecimal, octal and binary integers. Settings are decimal.
         DeValue::Integer(number) => i64::from_str_radix(number.as_str(), number.radix()).ok().map(|n| n.to_string()),
+        DeValue::Float(number) => Some(number.as_str().to_owned()),
         DeValue::Boolean(switch) => Some(switch.to_string()),
         _ => None,
     }
@@ -114,7 +115,7 @@ mod tests {
 
     #[test]
     fn an_invalid_value_is_refused_with_its_line() {
-        for (text, words) in [("\nshards = ", "f:2 is not TOML"), ("\n\na = []", "f:3"), ("a = 1.5", "float")] {
+        for (text, words) in [("\nshards = ", "f:2 is not TOML"), ("\n\na = []", "f:3"), ("a = 07:30:00", "datetime")] {
             let error = parse("f", text).expect_err(text).to_string();
             assert!(error.contains(words), "{error}");
         }

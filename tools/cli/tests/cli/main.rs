@@ -17,4 +17,5 @@ mod round_trip;
 mod stop;
 mod tables;
 mod top;
+mod warnings;
 mod words;
