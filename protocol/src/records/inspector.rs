@@ -6,6 +6,7 @@
 //! not allocate for each batch. Any core.
 
 use super::kafka2::RecordsCheck;
+use super::rules::NO_TIMESTAMP;
 use super::{DecodeLimits, InvalidRecord, RecordFault, RecordRules, native};
 use crate::batch::{BATCH_HEADER_BYTES, BatchError, BatchHeader, Magic};
 use crate::codec::{Codec, CodecError, Decompressor};
@@ -36,7 +37,7 @@ pub struct Inspection {
     /// The highest timestamp of the records that were read, from the query's offset on, in ms.
     pub newest_timestamp: i64,
     /// The lowest timestamp of the same records, in ms, except -1, which means none. `i64::MAX` for a native batch,
-    /// where it is not known.
+    /// until [`find_oldest_timestamp`](Self::find_oldest_timestamp) is called.
     pub oldest_timestamp: i64,
     /// The record to find, if the batch has it. The inspection then ends, and may not have read all records after it.
     pub found: Option<OffsetAndTimestamp>,
@@ -49,6 +50,16 @@ impl Inspection {
     #[must_use]
     pub fn fault(&self, rules: &RecordRules) -> Option<RecordFault> {
         rules.fault(!self.has_null_key, self.oldest_timestamp, self.newest_timestamp)
+    }
+
+    /// Sets `oldest_timestamp` for a native batch. That takes another pass over its columns.
+    ///
+    /// # Errors
+    /// The batch is not a sound native batch; the caller is at fault.
+    pub fn find_oldest_timestamp(&mut self, header: &BatchHeader, batch: &[u8]) -> Result<(), BatchError> {
+        let timestamps = native::check_archive(header, batch, &DecodeLimits::default())?.timestamps(header);
+        self.oldest_timestamp = timestamps.filter(|timestamp| *timestamp != NO_TIMESTAMP).min().unwrap_or(i64::MAX);
+        Ok(())
     }
 }
 

@@ -209,6 +209,11 @@ impl ArchivedColumns {
         inspected
     }
 
+    /// Returns the timestamp that the producer gave to each record.
+    pub(crate) fn timestamps(&self, header: &BatchHeader) -> impl Iterator<Item = i64> {
+        (0..self.key_ends.len()).map(|index| header.base_timestamp.wrapping_add(self.timestamp_delta(index)))
+    }
+
     #[inline]
     fn timestamp_delta(&self, index: usize) -> i64 {
         match self.timestamps.get(index) {

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ouzel_broker_core::{Partition, Topic};
-use ouzel_protocol::batch::{parse_header, with_append_time, with_max_timestamp};
+use ouzel_protocol::batch::{Magic, parse_header, with_append_time, with_max_timestamp};
 use ouzel_protocol::kafka::range_in;
 use ouzel_protocol::records::{Inspection, InvalidRecord, RecordFault, RecordRules, recompressed};
 use ouzel_protocol::{BatchError, BatchHeader, ErrorCode, ProducerId};
@@ -91,14 +91,16 @@ impl<'s> Targets<'s> {
     }
 
     /// Inspects the records of all batches. Returns false if that takes longer than a slice, if a batch is malformed,
-    /// has an invalid record, or must be compressed again.
+    /// has an invalid record, needs a pass for its oldest timestamp, or must be compressed again.
     fn inspect(&mut self, state: &ShardState, body: &[u8], now_ms: i64) -> bool {
         let mut inspector = state.inspectors.inline();
         self.list.iter_mut().all(|target| {
             let batch = &body[target.batch.clone()];
             let rules = target.topic.config.rules();
             let Ok(header) = parse_header(batch) else { return false };
-            if rules.compression().is_some_and(|(codec, _)| header.codec() != Ok(codec)) {
+            if rules.compression().is_some_and(|(codec, _)| header.codec() != Ok(codec))
+                || needs_oldest_timestamp(&target.topic, &header)
+            {
                 return false;
             }
             let Some(inspected) = inspector.inspect(&header, batch, rules.compaction.is_some()) else { return false };
@@ -254,7 +256,10 @@ impl RequestChecks {
         let rules = record_rules(topic, state.shard.wall_ms());
         let room = INVALID_RECORD_COUNT_MAX.saturating_sub(self.invalid_count);
         match state.inspectors.inspect((header, batch), rules, room, &mut self.turn).await {
-            Ok((inspected, invalid)) => {
+            Ok((mut inspected, invalid)) => {
+                if needs_oldest_timestamp(topic, header) {
+                    inspected.find_oldest_timestamp(header, batch).map_err(|error| refused(&error))?;
+                }
                 let Some(fault) = inspected.fault(&rules) else { return Ok(inspected) };
                 self.invalid = invalid;
                 // As in Kafka, an invalid timestamp decides the error even if another record has no key.
@@ -346,6 +351,11 @@ fn record_rules(topic: &Topic, now_ms: i64) -> RecordRules {
         timestamp_min: now_ms.saturating_sub(rules.timestamp_before_ms_max),
         timestamp_max: now_ms.saturating_add(rules.timestamp_after_ms_max),
     }
+}
+
+/// Returns whether the topic bounds the age of records, and the inspection of this batch does not find its oldest one.
+fn needs_oldest_timestamp(topic: &Topic, header: &BatchHeader) -> bool {
+    header.magic == Magic::Native && topic.config.rules().timestamp_before_ms_max < i64::MAX
 }
 
 /// Returns the header that the stored batch gets, and the append time if the topic wants one, else [`NO_STAMP`].

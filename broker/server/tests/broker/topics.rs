@@ -1,6 +1,8 @@
 //! Tests of the life of topics: they are created, altered, described and deleted, and illegal requests are refused.
 
-use ouzel_protocol::ErrorCode;
+use std::time::SystemTime;
+
+use ouzel_protocol::{BatchBuilder, Codec, Dialect, ErrorCode};
 
 use crate::support::{Client, batch, directory, fetch_one, numbered, start};
 
@@ -125,4 +127,31 @@ fn illegal_requests_are_refused_with_an_error_code_and_a_message() {
     let names: Vec<_> = topics.iter().map(|topic| (topic.name.as_str(), topic.partitions.len())).collect();
     assert_eq!(names, [("orders", 2)], "nothing that was refused exists");
     broker.stop().expect("a clean stop");
+}
+
+#[test]
+fn the_bound_for_old_timestamps_holds_for_each_record_in_both_formats() {
+    let dir = directory();
+    let broker = start(dir.path(), 2);
+    let mut client = Client::connect(broker.addresses().native);
+    let topic = client.created("recent", 2, &[("message.timestamp.before.max.ms", "1h")]);
+    let now_ms = SystemTime::UNIX_EPOCH.elapsed().expect("after 1970").as_millis() as i64;
+    for (dialect, codec) in
+        [(Dialect::Native, Codec::None), (Dialect::Native, Codec::Lz4), (Dialect::Kafka2, Codec::None)]
+    {
+        for (age_ms, expected) in [(1_000, ErrorCode::None), (7_200_000, ErrorCode::InvalidTimestamp)] {
+            let mut builder = BatchBuilder::new(dialect, codec, None);
+            for timestamp in [now_ms, now_ms - age_ms, now_ms] {
+                builder.push(timestamp, None, Some(b"value"), &[]);
+            }
+            let batch = builder.build().expect("a legal batch");
+            for partition in 0..2 {
+                assert_eq!(
+                    client.produce(-1, &[(topic, partition, &batch)])[0].error,
+                    expected,
+                    "{dialect:?} {codec:?}"
+                );
+            }
+        }
+    }
 }
