@@ -25,7 +25,7 @@ ALLOWED = {
     "ouzel-bench": "ouzel-client ouzel-protocol",
     "ouzel": "ouzel-protocol ouzel-runtime ouzel-storage ouzel-broker-core ouzel-groups ouzel-broker ouzel-admin ouzel-client ouzel-bench",
     "ouzel-sim": "ouzel-broker ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol",
-    "ouzel-fuzz": "ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol",
+    "ouzel-fuzz": "ouzel-broker ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol",
     "ouzel-vdisk": "",
 }
 # Further edges for tests and examples. The broker is tested through the real client and admin server.

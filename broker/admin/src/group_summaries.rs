@@ -13,7 +13,7 @@ use super::Admin;
 use super::groups::{Sources, lag, of_node};
 use super::remote::LOOK_MS_MAX;
 use super::responses::{HandlerResult, PathParams, Refusal, json_of};
-use crate::limits::ADMIN_ROW_COUNT_MAX;
+use crate::limits::{ADMIN_LIST_BYTES_MAX, ADMIN_ROW_COUNT_MAX};
 
 /// Topics that the summary of one group names.
 const TOPIC_COUNT_MAX: usize = 8;
@@ -44,11 +44,23 @@ async fn list(admin: &Admin, topic: Option<&str>) -> HandlerResult {
     let mut groups = Vec::new();
     let mut unexamined = Vec::new();
     let ends = Instant::now() + Duration::from_millis(LOOK_MS_MAX);
+    let mut bytes = 0;
     for name in names.into_iter().take(ADMIN_ROW_COUNT_MAX) {
+        if bytes > ADMIN_LIST_BYTES_MAX {
+            is_complete = false;
+            break;
+        }
         let detail = if Instant::now() < ends { sources.group(&name).await.ok() } else { None };
         match detail {
-            Some(detail) => groups.extend(summary(admin, &mut sources, &name, detail, topic).await),
-            None => unexamined.push(name),
+            Some(detail) => {
+                let row = summary(admin, &mut sources, &name, detail, topic).await;
+                bytes += row.as_ref().map_or(0, |row| row.to_string().len());
+                groups.extend(row);
+            }
+            None => {
+                bytes += name.len();
+                unexamined.push(name);
+            }
         }
     }
     Ok(json_of(&json!({ "groups": groups, "unexamined": unexamined, "complete": is_complete })))

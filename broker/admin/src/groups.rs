@@ -17,13 +17,14 @@ use serde_json::{Value, json};
 
 use super::Admin;
 use super::remote::{LOOK_MS_MAX, RemoteClient};
-use super::responses::{HandlerResult, PathParams, Refusal, json_of};
+use super::responses::{HandlerResult, PathParams, Refusal, first_rows, json_of};
 use super::shards::ShardCalls;
 use super::topics::{of_topic, statuses};
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> HandlerResult {
     let GroupsSnapshot { groups, group_count, unread_count, .. } = of_node(&admin).await?;
+    let groups = first_rows(groups.iter().map(|group| json!(group)));
     let left_out = group_count - groups.len();
     Ok(json_of(&json!({ "groups": groups, "left_out": left_out, "coordinators_not_loaded": unread_count })))
 }
@@ -122,21 +123,18 @@ pub(super) async fn describe(
     for at in rows.keys() {
         ends.push(sources.end(&mut calls, *at).await);
     }
-    let offsets: Vec<Value> = rows
-        .iter()
-        .zip(ends)
-        .map(|((&(topic, partition), &GroupPartition { committed, member }), end)| {
-            json!({
-                "topic": topic,
-                "partition": partition.0,
-                "committed_offset": committed.map(|offset| offset.0),
-                "end_offset": end.map(|end| end.0),
-                "lag": committed.zip(end).map(|(committed, end)| lag(committed, end)),
-                "member": member,
-            })
+    let offsets = rows.iter().zip(ends).map(|((&(topic, partition), &GroupPartition { committed, member }), end)| {
+        json!({
+            "topic": topic,
+            "partition": partition.0,
+            "committed_offset": committed.map(|offset| offset.0),
+            "end_offset": end.map(|end| end.0),
+            "lag": committed.zip(end).map(|(committed, end)| lag(committed, end)),
+            "member": member,
         })
-        .collect();
-    let members: Vec<Value> = described.members.iter().map(member).collect();
+    });
+    let offsets = first_rows(offsets);
+    let members = first_rows(described.members.iter().map(member));
     Ok(json_of(&json!({
         "group": group_id,
         "kind": described.kind,
@@ -146,9 +144,9 @@ pub(super) async fn describe(
         "epoch": described.epoch.map(|epoch| epoch.0),
         "assignment_epoch": described.assignment_epoch.map(|epoch| epoch.0),
         "members": members,
-        "members_left_out": members_left_out,
+        "members_left_out": members_left_out + described.members.len() - members.len(),
         "offsets": offsets,
-        "left_out": left_out,
+        "left_out": left_out + rows.len() - offsets.len(),
     })))
 }
 

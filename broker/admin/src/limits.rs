@@ -34,6 +34,8 @@ pub(crate) const ADMIN_RECORD_COUNT_MAX: usize = 500;
 pub(crate) const ADMIN_RECORD_COUNT_DEFAULT: usize = 50;
 /// Bytes of JSON at which such a response accepts no further record.
 pub(crate) const ADMIN_RESPONSE_BYTES_MAX: usize = 1024 * 1024;
+/// Bytes of JSON of one list of groups, members or offsets. Clients choose the names in them, which may be long.
+pub(crate) const ADMIN_LIST_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Bytes that the response shows of one record at most: key, headers and value together.
 pub(crate) const ADMIN_RECORD_BYTES_MAX: usize = 448 * 1024;
 /// Default for the bytes that the response shows of one record.

@@ -1,6 +1,7 @@
 //! Responses of the JSON API: JSON, or an error with `what` failed and `why`. Owns the format and the status codes of
 //! errors. Knows no route.
 
+use crate::limits::ADMIN_LIST_BYTES_MAX;
 use axum::extract::{FromRequestParts, Path};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
@@ -87,6 +88,16 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for PathPar
 /// The result of a handler of the JSON API.
 pub(super) type HandlerResult = Result<Response, Refusal>;
 
+/// Returns the first rows that have at most [`ADMIN_LIST_BYTES_MAX`] of JSON together. Makes no row after these.
+pub(super) fn first_rows(rows: impl Iterator<Item = Value>) -> Vec<Value> {
+    let mut bytes = 0;
+    rows.take_while(|row| {
+        bytes += row.to_string().len();
+        bytes <= ADMIN_LIST_BYTES_MAX
+    })
+    .collect()
+}
+
 /// Returns a 200 response with this JSON.
 pub(super) fn json_of(value: &Value) -> Response {
     with_status(StatusCode::OK, value)
@@ -96,4 +107,15 @@ pub(super) fn json_of(value: &Value) -> Response {
 pub(super) fn with_status(status: StatusCode, value: &Value) -> Response {
     let headers = [(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-store")];
     (status, headers, format!("{value}\n")).into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_that_repeats_a_long_name_ends_at_its_limit() {
+        let row = json!("x".repeat(ADMIN_LIST_BYTES_MAX / 4 - 2));
+        assert_eq!(first_rows(std::iter::repeat(row)).len(), 4);
+    }
 }

@@ -56,13 +56,10 @@ pub(super) async fn describe(State(admin): State<Arc<Admin>>, PathParams(name): 
             "state": state,
         })
     });
-    Ok(json_of(&json!({
-        "topic": topic.name,
-        "topic_id": topic.topic_id.to_string(),
-        "configs": configs(topic),
-        "warnings": warnings(topic),
-        "partitions": partitions.collect::<Vec<_>>(),
-    })))
+    let mut described = json!({ "topic": topic.name, "topic_id": topic.topic_id.to_string(), "configs": configs(topic), "warnings": warnings(topic) });
+    // `json!` would copy all rows.
+    described["partitions"] = partitions.collect();
+    Ok(json_of(&described))
 }
 
 /// Returns each setting with its value and source, and with the default that holds unless the topic overrides it.

@@ -21,6 +21,7 @@ use crate::host_size::HostSize;
 use crate::limits::{RECV_BUFFER_BYTES_MIN, SHARD_JOURNAL_BYTES_MIN, SHARD_MEMORY_BYTES_MIN};
 use crate::setup::{ClientLimits, ClusterConfig, ShardSetup, TopicDefaults};
 use crate::size_limits::SizeLimits;
+use crate::work_budget::WorkBudget;
 
 const MIB: u64 = 1024 * 1024;
 /// Larger receive buffers take the queued requests of a busy connection with fewer system calls.
@@ -365,11 +366,13 @@ impl BrokerConfig {
             accept_loss: self.accept_loss,
             store: self.store_config(),
             budget,
+            work_budget: WorkBudget::new(self.shard_bytes(), self.shards),
             size_limits: self.size_limits(),
             limits: self.clients,
             topic_defaults: self.topic_defaults,
             topic_config: self.topic_config.clone(),
             connections: Arc::default(),
+            has_excess: Arc::default(),
             body_pool: BodyPool::new(budget.pool_bytes, self.shards),
         };
         (0..self.shards).map(|index| ShardSetup { index: ShardIndex(index), ..first.clone() }).collect()

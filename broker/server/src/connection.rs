@@ -17,6 +17,7 @@ pub(crate) mod watch;
 pub(crate) mod work_queue;
 
 use std::cell::{Cell, OnceCell};
+use std::fmt;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
@@ -31,13 +32,14 @@ use ouzel_runtime::{Instant, PeerProgress, Socket, TaskHandle, counting};
 
 use crate::addresses::BoundListener;
 use crate::connection::frame_reader::FrameReader;
-use crate::connection::request::{BodyPermits, ReceivedRequest, RequestResources, ResponseBytes};
+use crate::connection::request::{BodyPermits, ReceivedRequest, RequestResources};
 use crate::connection::response_queue::ResponseQueue;
 use crate::connection::watch::{ReceiveState, Watch};
 use crate::connection_error::ConnectionError;
 use crate::limits;
 use crate::shard::memory::BodyGrant;
 use crate::shard::state::ShardState;
+use crate::shard::work_memory::{OverBudget, WorkGrant};
 use crate::wire_protocol::WireProtocol;
 
 /// State that the tasks of one connection share.
@@ -147,10 +149,10 @@ impl Connection {
     }
 
     pub(crate) fn respond(&self, frame: Vec<u8>, resources: RequestResources) {
-        let response = ResponseBytes::of(&self.state, frame.len());
+        let resources = resources.with_response(&self.state, frame.len());
         self.responses.push(|out| {
             out.push(Bytes::from(frame));
-            RequestResources { _response: Some(response), ..resources }
+            resources
         });
     }
 
@@ -159,12 +161,25 @@ impl Connection {
         self.responses.push(|out| {
             let before = out.len();
             out.write(write);
-            RequestResources { _response: Some(ResponseBytes::of(&self.state, out.len() - before)), ..resources }
+            resources.with_response(&self.state, out.len() - before)
         });
     }
 
     pub(crate) fn refuse(&self, header: &FrameHeader, error: ErrorCode, message: &str, resources: RequestResources) {
         self.respond(error_frame(header.api, header.correlation, error, message), resources);
+    }
+
+    /// Refuses a native request that needs too much memory.
+    pub(crate) fn refuse_over_budget(&self, header: &FrameHeader, error: OverBudget, resources: RequestResources) {
+        self.log_over_budget(&header.api, error);
+        self.refuse(header, ErrorCode::PolicyViolation, &error.to_string(), resources);
+    }
+
+    /// Logs that a request of `api` is refused, within the limits of [`LogLimit`](crate::log_limit::LogLimit).
+    pub(crate) fn log_over_budget(&self, api: &dyn fmt::Debug, error: OverBudget) {
+        if self.state.lines.over_budget.admits(self.state.shard.now()) {
+            tracing::warn!(shard = self.state.index.0, peer = %self.peer, ?api, %error, "a request was refused");
+        }
     }
 
     /// See [`ResponseQueue::rank_task`].
@@ -309,6 +324,8 @@ pub(crate) async fn read_request<H>(
             return Ok(None);
         };
         (request, is_offered) = (left, true);
+        // A request must not hold work memory while it waits for other memory.
+        request.resources.work = WorkGrant::default();
     }
     let (body, permits) = read_body(connection, frames, body_bytes).await?;
     request.resources.body = Some(permits);
@@ -319,6 +336,7 @@ pub(crate) async fn read_request<H>(
             return Ok(None);
         };
         request = left;
+        request.resources.work = WorkGrant::default();
     }
     Ok(Some((request, body.freeze())))
 }

@@ -12,6 +12,9 @@ pub(crate) enum ConnectionError {
     Frame(#[from] FrameError),
     #[error("a frame of {got} bytes exceeds the limit of {max} bytes")]
     TooLarge { got: usize, max: usize },
+    /// A request needs too much memory, and no response can say so.
+    #[error("{0}")]
+    OverBudget(String),
     /// The client ended the connection within the header or the body of a frame.
     #[error("the connection ended within a frame: expected {expected} bytes, got {got}")]
     Cut { expected: usize, got: usize },

@@ -52,6 +52,7 @@ mod setup;
 mod shard;
 mod size_limits;
 mod wire_protocol;
+mod work_budget;
 
 pub use addresses::{Addresses, BoundListener};
 pub use advertise::{AdvertisedAddress, ListenerConfig};

@@ -41,6 +41,26 @@ pub(crate) const BODY_GROWTH: usize = 64;
 /// Pause before a body that waits for memory is checked again. Each further pause is four times as long. More of the
 /// body may have arrived by then, which may give it memory at once.
 pub(crate) const ARRIVED_MORE_MS: u64 = 5;
+/// Work memory that a request has without a grant, in bytes. It counts among the fixed memory of a connection.
+pub(crate) const WORK_FREE_BYTES: usize = 16 * 1024;
+/// Largest grant from the part of the work memory that is reserved for small requests, in bytes.
+pub(crate) const WORK_SMALL_BYTES_MAX: usize = 1024 * 1024;
+/// Most work memory of one request on any node, in bytes.
+pub(crate) const WORK_BYTES_MAX: usize = 384 * 1024 * 1024;
+/// Pause between two checks of a request that waits for, or holds, work memory that nothing signals.
+pub(crate) const WORK_CHECK_PAUSE: Duration = Duration::from_millis(250);
+/// Work memory of one partition of a fetch, in bytes: its plan, its long poll and its result.
+pub(crate) const FETCH_PARTITION_BYTES: usize = 512;
+/// Work memory of one batch of a produce request, in bytes, without its records.
+pub(crate) const PRODUCE_PARTITION_BYTES: usize = 1024;
+/// Work memory of one partition whose owner is asked for its status, in bytes.
+pub(crate) const STATUS_PARTITION_BYTES: usize = 512;
+/// Work memory for one byte of a name or another string: copies, an error message, and the response while it grows.
+pub(crate) const TEXT_COPY_COUNT: usize = 4;
+/// Requests of one native connection that are in flight without a permit for their tasks.
+pub(crate) const TASK_FREE_COUNT: usize = 8;
+/// Memory of the task of a native request, in bytes.
+pub(crate) const TASK_BYTES: usize = 4096;
 /// Largest frame of a native client before its Hello is handled.
 pub(crate) const HELLO_FRAME_BYTES_MAX: usize = 66 * 1024 + FRAME_HEADER_BYTES;
 /// Bytes of a client's name that the broker keeps.
@@ -224,6 +244,9 @@ const _: () = {
     let [small, medium, large] = BODY_GRANTS_BYTES;
     assert!(small * BODY_GROWTH >= medium && medium * BODY_GROWTH > large && large < CONNECTION_REQUEST_BYTES_MAX);
 };
+const _: () = assert!(WORK_FREE_BYTES < WORK_SMALL_BYTES_MAX && WORK_SMALL_BYTES_MAX < WORK_BYTES_MAX);
+// A response that repeats the names of its request fits into a native frame.
+const _: () = assert!(WORK_BYTES_MAX / TEXT_COPY_COUNT < ouzel_protocol::native::FRAME_BYTES_MAX);
 const _: () = assert!(SHORTAGE_MS_MAX < PEER_WAIT_MS_MAX && PEER_WAIT_MS_MAX < IDLE_MS_MAX);
 const _: () = assert!(SHORTAGE_BYTES_PER_MS_MIN < PEER_BYTES_PER_MS_MIN);
 const _: () = assert!(REQUEST_CREDIT_COUNT >= CONNECTION_REQUEST_COUNT_MAX);

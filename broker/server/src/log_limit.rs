@@ -50,6 +50,8 @@ pub(crate) struct ConnectionLines {
     pub(crate) refused: LogLimit,
     /// Connections that could not be accepted because the host lacks a resource.
     pub(crate) not_accepted: LogLimit,
+    /// Requests that were refused because they need too much memory.
+    pub(crate) over_budget: LogLimit,
 }
 
 impl ConnectionLines {
@@ -59,6 +61,7 @@ impl ConnectionLines {
             (&self.closed, "more connections were closed; log level debug shows each one"),
             (&self.refused, "more connections were refused: there are too many"),
             (&self.not_accepted, "more connections were not accepted"),
+            (&self.over_budget, "more requests were refused: they need too much memory"),
         ] {
             if let Some(count) = limit.take_left_out(now) {
                 tracing::warn!(shard, count, "{what}");

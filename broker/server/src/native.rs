@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use ouzel_protocol::ErrorCode;
 use ouzel_protocol::native::{Api, FRAME_BYTES_MAX, FrameHeader, PROTOCOL_VERSION};
+use ouzel_runtime::sync::Permit;
 use ouzel_runtime::timeout_at;
 
 use crate::connection::advertised_nodes::await_elections;
@@ -94,8 +95,10 @@ pub(crate) async fn read_requests(
             // Awaited, so that the order of produce requests is fixed before the next frame is read.
             Api::Produce => produce::dispatch(connection, request).await?,
             _ => {
+                let task = admit_task(connection).await;
                 let connection = Rc::clone(connection);
                 shard.spawn(async move {
+                    let _task = task;
                     if let Err(error) = handle(&connection, request).await {
                         connection.fail(&error);
                     }
@@ -104,6 +107,19 @@ pub(crate) async fn read_requests(
         }
     }
     Ok(())
+}
+
+/// Waits until the connection may start another task. Returns the permit for the task's memory, unless the connection
+/// has only a few requests in flight.
+async fn admit_task(connection: &NativeConnection) -> Option<Permit> {
+    let state = &connection.state;
+    while connection.request_in_flight_count() > limits::TASK_FREE_COUNT {
+        let deadline = state.shard.now() + limits::WORK_CHECK_PAUSE;
+        if let Ok(permit) = timeout_at(&state.shard, deadline, state.work.tasks.acquire(1)).await {
+            return Some(permit);
+        }
+    }
+    None
 }
 
 /// Returns the next request that needs a task of its own; `None` if the client ended the connection. Simpler requests

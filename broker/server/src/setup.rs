@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use ouzel_broker_core::TopicConfig;
@@ -14,6 +14,7 @@ use crate::body_pool::BodyPool;
 use crate::budget::ConnectionBudget;
 use crate::limits;
 use crate::size_limits::SizeLimits;
+use crate::work_budget::WorkBudget;
 
 /// The configuration of one shard. `BrokerConfig` explains the settings.
 #[derive(Clone, Debug)]
@@ -28,6 +29,7 @@ pub(crate) struct ShardSetup {
     pub(crate) store: StoreConfig,
     pub(crate) budget: ConnectionBudget,
     pub(crate) size_limits: SizeLimits,
+    pub(crate) work_budget: WorkBudget,
     pub(crate) limits: ClientLimits,
     pub(crate) topic_defaults: TopicDefaults,
     pub(crate) topic_config: TopicConfig,
@@ -35,6 +37,8 @@ pub(crate) struct ShardSetup {
     pub(crate) connections: Arc<AtomicUsize>,
     /// The same pool for all shards of the node.
     pub(crate) body_pool: Arc<BodyPool>,
+    /// Set while one request exceeds the work memory of its shard.
+    pub(crate) has_excess: Arc<AtomicBool>,
 }
 
 /// The settings that make a node part of a cluster. The default is a single node.

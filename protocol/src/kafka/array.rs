@@ -25,17 +25,24 @@ enum Elements<'a, T> {
     },
     Slice(&'a [T]),
     List(Vec<T>),
+    /// The number of elements that a [`RowWriter`](super::RowWriter) writes.
+    Elsewhere(usize),
 }
 
 impl<'a, T> Array<'a, T> {
     /// The array without elements.
     pub const EMPTY: Array<'a, T> = Array(Elements::Slice(&[]));
 
+    /// Returns an array of `count` elements that the caller writes itself. It yields no element.
+    pub(super) fn elsewhere(count: usize) -> Self {
+        Array(Elements::Elsewhere(count))
+    }
+
     /// Returns the number of elements.
     #[must_use]
     pub fn len(&self) -> usize {
         match &self.0 {
-            Elements::Wire { count, .. } => *count,
+            Elements::Wire { count, .. } | Elements::Elsewhere(count) => *count,
             Elements::Slice(slice) => slice.len(),
             Elements::List(list) => list.len(),
         }
@@ -55,6 +62,7 @@ impl<'a, T: Field<'a>> Array<'a, T> {
             Elements::Wire { reader, count } => IterState::Wire { reader: reader.clone(), count: *count },
             Elements::Slice(slice) => IterState::Slice(slice.iter()),
             Elements::List(list) => IterState::Slice(list.iter()),
+            Elements::Elsewhere(_) => IterState::Slice([].iter()),
         })
     }
 }
@@ -166,6 +174,7 @@ impl<'a, T: Field<'a>> Field<'a> for Option<Array<'a, T>> {
         for _ in 0..count {
             T::read(reader, what)?;
         }
+        reader.count_rows(elements.weight(), count);
         Ok(Some(Array(Elements::Wire { reader: elements, count })))
     }
 
@@ -199,6 +208,7 @@ impl<'a, T: Field<'a>> Field<'a> for Array<'a, T> {
         let elements = match &self.0 {
             Elements::Slice(slice) => slice,
             Elements::List(list) => list.as_slice(),
+            Elements::Elsewhere(count) => return writer.gap(what, *count),
             // The frame may have another version than the one being written.
             Elements::Wire { .. } => &self.iter().collect::<Vec<_>>(),
         };
@@ -212,10 +222,6 @@ impl<'a, T: Field<'a>> Field<'a> for Array<'a, T> {
 
     #[cfg(any(test, feature = "samples"))]
     fn sample(sampler: &mut Sampler, shape: Shape) -> Self {
-        let mut elements = Vec::new();
-        for _ in 0..sampler.below(4) {
-            elements.push(T::sample(sampler, shape));
-        }
-        elements.into()
+        sampler.rows(|sampler| T::sample(sampler, shape)).into()
     }
 }

@@ -81,7 +81,7 @@ impl<'a> Field<'a> for bool {
 
     #[cfg(any(test, feature = "samples"))]
     fn sample(sampler: &mut Sampler, _: Shape) -> Self {
-        sampler.below(2) == 1
+        sampler.flag()
     }
 }
 

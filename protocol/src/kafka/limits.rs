@@ -2,7 +2,8 @@
 //! numbers and the relations between them. Never enforces them: the reader does. Any core.
 //!
 //! A count is refused if it exceeds its limit, or if so many elements cannot fit in the remaining bytes. Memory is
-//! never allocated for a count that a peer claims, so the limits bound the work of one request, not its memory.
+//! never allocated for a count that a peer claims, and the broker grants memory by the
+//! [`Weight`](super::Weight) of a request. So the limits bound the work of one request, not its memory.
 
 use crate::limits::{BATCH_BYTES_MAX, TOPIC_NAME_BYTES_MAX};
 

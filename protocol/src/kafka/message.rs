@@ -6,7 +6,7 @@ use std::ops::Range;
 use super::api::ApiKey;
 use super::field::Field;
 use super::header::{RequestHeader, encode_response_header};
-use super::reader::{DecodeError, DecodeProblem, Reader, Shape};
+use super::reader::{DecodeError, DecodeProblem, Reader, Shape, Weight};
 use super::writer::{EncodeError, EncodeProblem, Gap, Writer};
 
 /// Size of the length at the start of every frame, in bytes. The length does not count itself.
@@ -38,6 +38,14 @@ pub trait Message<'a>: Field<'a> {
         read_from(body, version).map(|(message, _)| message)
     }
 
+    /// Reads a body as [`decode_from`](Self::decode_from) does, and also returns its weight.
+    ///
+    /// # Errors
+    /// As [`decode`](Self::decode).
+    fn decode_weighed(body: &'a [u8], version: i16) -> Result<(Self, Weight), DecodeError> {
+        read_from(body, version).map(|(message, reader)| (message, reader.weight()))
+    }
+
     /// Appends the body. Fields that the version does not have are omitted.
     ///
     /// # Errors
@@ -57,7 +65,7 @@ fn read_from<'a, M: Message<'a>>(body: &'a [u8], version: i16) -> Result<(M, Rea
     Ok((message, reader))
 }
 
-fn shape<'a, M: Message<'a>>(version: i16) -> Shape {
+pub(super) fn shape<'a, M: Message<'a>>(version: i16) -> Shape {
     Shape { version, flexible: M::API.is_flexible(version) }
 }
 
@@ -150,24 +158,24 @@ fn frame(
 ) -> Result<usize, EncodeError> {
     let start = out.len();
     out.extend_from_slice(&[0; FRAME_LENGTH_BYTES]);
-    let result = put(out).and_then(|elsewhere| {
-        let bytes = out.len() - start - FRAME_LENGTH_BYTES + elsewhere;
-        let too_long = EncodeProblem::TooLong { max: i32::MAX as usize, got: bytes };
-        let length = i32::try_from(bytes).map_err(|_| EncodeError {
-            message: "frame",
-            version: 0,
-            what: "length",
-            problem: too_long,
-        })?;
-        if let Some(slot) = out.get_mut(start..start + FRAME_LENGTH_BYTES) {
-            slot.copy_from_slice(&length.to_be_bytes());
-        }
-        Ok(bytes + FRAME_LENGTH_BYTES)
-    });
+    let result = put(out).and_then(|elsewhere| set_frame_length(out, start, elsewhere));
     if result.is_err() {
         out.truncate(start);
     }
     result
+}
+
+/// Sets the length of the frame that begins at `start` and ends `elsewhere` bytes after `out`. Returns the size of the
+/// whole frame.
+pub(super) fn set_frame_length(out: &mut [u8], start: usize, elsewhere: usize) -> Result<usize, EncodeError> {
+    let bytes = out.len() - start - FRAME_LENGTH_BYTES + elsewhere;
+    let problem = EncodeProblem::TooLong { max: i32::MAX as usize, got: bytes };
+    let length =
+        i32::try_from(bytes).map_err(|_| EncodeError { message: "frame", version: 0, what: "length", problem })?;
+    if let Some(slot) = out.get_mut(start..start + FRAME_LENGTH_BYTES) {
+        slot.copy_from_slice(&length.to_be_bytes());
+    }
+    Ok(bytes + FRAME_LENGTH_BYTES)
 }
 
 /// Returns the range of a slice within `frame`; `None` if the slice is not part of it. Slices from a decoder are always

@@ -36,6 +36,16 @@ macro_rules! messages {
             }
         )*
 
+        /// Checks the body of a request of any API, and returns its weight.
+        ///
+        /// # Errors
+        /// As [`Message::decode_from`].
+        pub fn weigh_request<'a>(api: ApiKey, version: i16, body: &'a [u8]) -> Result<Weight, DecodeError> {
+            match api {
+                $(ApiKey::$api => <$request>::decode_weighed(body, version).map(|(_, weight)| weight),)*
+            }
+        }
+
         #[cfg(any(test, feature = "samples"))]
         either! { Request: $($api: $request;)* }
         #[cfg(any(test, feature = "samples"))]

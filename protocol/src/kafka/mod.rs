@@ -46,6 +46,7 @@ mod produce;
 mod quorum;
 mod reader;
 mod records;
+mod row_writer;
 #[cfg(any(test, feature = "samples"))]
 pub mod sample;
 mod table;
@@ -84,8 +85,10 @@ pub use error::KafkaError;
 pub use field::{Field, Records, Structure};
 pub use header::{HeaderError, RequestHeader, decode_response_header, encode_response_header};
 pub use message::{FRAME_LENGTH_BYTES, Message, append_request, append_response, append_response_parts, range_in};
+pub use messages::weigh_request;
 #[cfg(any(test, feature = "samples"))]
 pub use messages::{Request, Response};
-pub use reader::{DecodeError, DecodeProblem, Reader, Shape};
+pub use reader::{DecodeError, DecodeProblem, Reader, Shape, Weight};
 pub use records::{RecordsError, check_records};
+pub use row_writer::RowWriter;
 pub use writer::{EncodeError, EncodeProblem, Gap, Writer};

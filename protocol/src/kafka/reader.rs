@@ -60,6 +60,18 @@ pub struct Shape {
     pub flexible: bool,
 }
 
+/// The parts of a message that take memory when it is handled. A row may have one byte on the wire, so the size of a
+/// message says little about them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Weight {
+    /// Elements of the message's own arrays, such as topics or groups.
+    pub outer_rows: u32,
+    /// Elements of the arrays inside those, such as partitions.
+    pub inner_rows: u32,
+    /// Bytes of all strings.
+    pub text_bytes: u32,
+}
+
 /// A cursor over the body of one message.
 #[derive(Debug, Clone)]
 pub struct Reader<'a> {
@@ -68,13 +80,29 @@ pub struct Reader<'a> {
     /// Position in the body of the end of `rest`.
     ends_at: usize,
     shape: Shape,
-    count_max: usize,
+    count_max: u32,
+    /// The weight of the bytes that were read.
+    weight: Weight,
 }
 
 impl<'a> Reader<'a> {
     /// Creates a reader of `bytes`. None of its arrays may have more than `count_max` elements.
     pub(super) fn new(message: &'static str, bytes: &'a [u8], shape: Shape, count_max: usize) -> Reader<'a> {
-        Reader { message, rest: bytes, ends_at: bytes.len(), shape, count_max }
+        let count_max = u32::try_from(count_max).unwrap_or(u32::MAX);
+        Reader { message, rest: bytes, ends_at: bytes.len(), shape, count_max, weight: Weight::default() }
+    }
+
+    /// Returns the weight of the bytes that were read.
+    pub(super) fn weight(&self) -> Weight {
+        self.weight
+    }
+
+    /// Counts an array of `count` elements that was just read. The arrays that were counted since `before` are inside
+    /// it.
+    pub(super) fn count_rows(&mut self, before: Weight, count: usize) {
+        let Weight { outer_rows, inner_rows, .. } = &mut self.weight;
+        *inner_rows = inner_rows.saturating_add(outer_rows.saturating_sub(before.outer_rows));
+        *outer_rows = before.outer_rows.saturating_add(u32::try_from(count).unwrap_or(u32::MAX));
     }
 
     /// Returns the version that is read, and its encoding.
@@ -183,7 +211,7 @@ impl<'a> Reader<'a> {
     /// Reads the count of an array; `None` for null. The count must be within the limit, and its elements, each of at
     /// least `element_bytes_min`, must fit in the remaining bytes.
     pub(super) fn count(&mut self, what: &'static str, element_bytes_min: usize) -> Result<Option<usize>, DecodeError> {
-        let count = self.length(what, self.count_max)?;
+        let count = self.length(what, self.count_max as usize)?;
         let expected = count.unwrap_or(0).saturating_mul(element_bytes_min);
         if expected > self.rest.len() {
             return Err(self.error(what, DecodeProblem::Truncated { expected, got: self.rest.len() }));
@@ -196,6 +224,7 @@ impl<'a> Reader<'a> {
     pub(super) fn string(&mut self, what: &'static str, flexible: bool) -> Result<Option<&'a str>, DecodeError> {
         let Some(length) = self.short_length(what, flexible)? else { return Ok(None) };
         let bytes = self.take(what, length)?;
+        self.weight.text_bytes = self.weight.text_bytes.saturating_add(u32::try_from(length).unwrap_or(u32::MAX));
         match std::str::from_utf8(bytes) {
             Ok(text) => Ok(Some(text)),
             Err(_) => Err(self.error(what, DecodeProblem::NotUtf8)),
@@ -218,6 +247,7 @@ impl<'a> Reader<'a> {
             let mut value = Reader { rest: bytes, ends_at, ..self.clone() };
             if known(tag, &mut value)? {
                 value.finish(WHAT)?;
+                self.weight = value.weight;
             }
         }
         Ok(())

@@ -67,7 +67,8 @@ pub struct FetchView<'a> {
     pub min_bytes: u32,
     /// As [`FetchRequest::max_bytes`].
     pub max_bytes: u32,
-    partition_count: usize,
+    /// Number of the partitions.
+    pub partition_count: usize,
     /// At the first partition of the table. All partitions were read once.
     table: Reader<'a>,
 }

@@ -114,7 +114,8 @@ pub struct ProduceView<'a> {
     pub timeout_ms: u32,
     /// As [`ProduceRequest::timings`].
     pub timings: bool,
-    partition_count: usize,
+    /// Number of the partitions.
+    pub partition_count: usize,
     /// At the first partition of the table. All partitions were read once.
     table: Reader<'a>,
     /// All batches, as long as the table says.

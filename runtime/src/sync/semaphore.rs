@@ -167,6 +167,15 @@ impl Permit {
         self.count -= count;
         Permit { inner: Rc::clone(&self.inner), count }
     }
+
+    /// Adds the permits of `other` to these.
+    ///
+    /// # Panics
+    /// If `other` belongs to another semaphore.
+    pub fn merge(&mut self, mut other: Permit) {
+        assert!(Rc::ptr_eq(&self.inner, &other.inner), "merged permits have one semaphore");
+        self.count += std::mem::take(&mut other.count);
+    }
 }
 
 impl Drop for Permit {

@@ -10,6 +10,7 @@ mod kafka;
 mod messages;
 mod metadata;
 mod peers;
+mod request_memory;
 mod store;
 
 use crate::corpus::Input;
@@ -20,6 +21,7 @@ pub fn of(target: &str) -> Vec<Input> {
         .or_else(|| batches::of(target))
         .or_else(|| groups::of(target))
         .or_else(|| kafka::of(target))
+        .or_else(|| request_memory::of(target))
         .or_else(|| peers::of(target))
         .or_else(|| store::of(target))
         .or_else(|| metadata::of(target))

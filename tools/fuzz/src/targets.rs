@@ -9,6 +9,7 @@ mod kafka;
 mod messages;
 mod metadata;
 mod peers;
+pub mod request_memory;
 mod store;
 
 use std::sync::LazyLock;
@@ -38,6 +39,8 @@ const PARSE: u32 = 5_000;
 const INFLATE: u32 = 1_500;
 /// Rounds of a target that recovers a simulated disk.
 const RECOVER: u32 = 120;
+/// Rounds of a target that starts a simulated broker.
+const SERVE: u32 = 8;
 
 /// All targets.
 pub static TARGETS: LazyLock<Vec<Target>> = LazyLock::new(|| {
@@ -72,6 +75,7 @@ const OTHERS: &[Target] = &[
     target("peer-manifest", peers::body::<Manifest>, PARSE),
     target("peer-copy-request", peers::body::<CopyRequest>, PARSE),
     target("kafka-records", kafka::records, PARSE),
+    target("request-memory", request_memory::run, SERVE),
     target("group-assignment", groups::assignment, PARSE),
     target("group-record", groups::record, PARSE),
     target("batch-header", batches::header, PARSE),

@@ -106,13 +106,14 @@ pub(crate) async fn watchman(connections: Rc<Connections>) {
     let state = &connections.state;
     let limits = state.limits;
     while !state.stopping.is_set() {
-        let shortage = state.memory.shortage(state.store.evicted_bytes());
+        let shortage = state.shortage();
         let pause = if shortage.is_any() { limits.shortage_ms / limits::LOOKS_PER_WAIT } else { limits.look_ms() };
         let due = state.shard.now() + Duration::from_millis(pause.max(1));
         let mut waking: Vec<Pin<Box<dyn Future<Output = ()> + '_>>> =
             vec![Box::pin(state.shard.sleep_until(due)), Box::pin(state.stopping.wait())];
         if !shortage.is_any() {
             waking.push(Box::pin(state.memory.short.notified()));
+            waking.push(Box::pin(state.work.changed.notified()));
         }
         select_all(waking).await;
         state.memory_changed();
@@ -126,7 +127,7 @@ pub(crate) async fn watchman(connections: Rc<Connections>) {
 /// connection was just closed: other requests may be waiting for the memory that the next one frees.
 async fn look(connections: &Connections) {
     let state = &connections.state;
-    let shortage = state.memory.shortage(state.store.evicted_bytes());
+    let shortage = state.shortage();
     let now = state.shard.now();
     let all = connections.all();
     let pause = limits::looking_pause(all.len());

@@ -10,6 +10,7 @@ use ouzel_runtime::sync::Permit;
 
 use crate::shard::memory::BodyGrant;
 use crate::shard::state::{RequestInFlight, ShardState};
+use crate::shard::work_memory::WorkGrant;
 use crate::wire_protocol::RequestKind;
 
 /// The resources of a request until its response is sent. Dropping this releases all of them.
@@ -21,8 +22,10 @@ pub(crate) struct RequestResources {
     pub(crate) body: Option<BodyPermits>,
     /// Permits for the records of the response, from the connection and from the shard.
     pub(crate) records: Option<(Permit, Permit)>,
-    /// Counts the bytes of a response without records.
-    pub(crate) _response: Option<ResponseBytes>,
+    /// The memory in which the request is handled. Later it covers the response without its records.
+    pub(crate) work: WorkGrant,
+    /// Counts the bytes of a response that are neither records nor covered by `work`.
+    _response: Option<ResponseBytes>,
     /// The API of the request, once it is known.
     pub(crate) kind: Option<RequestKind>,
     /// Time at which the first bytes were read.
@@ -38,6 +41,7 @@ impl RequestResources {
             in_flight: state.request_taken(),
             body: None,
             records: None,
+            work: WorkGrant::default(),
             _response: None,
             kind: None,
             started,
@@ -50,6 +54,12 @@ impl RequestResources {
         if self.kind.replace(kind).is_none() {
             self.in_flight.state().metrics.taken(kind);
         }
+    }
+
+    /// Returns the resources that an encoded response needs until it is sent. It has `bytes` without its records.
+    pub(crate) fn with_response(mut self, state: &Rc<ShardState>, bytes: usize) -> Self {
+        self._response = Some(ResponseBytes::of(state, self.work.keep(bytes)));
+        self
     }
 
     /// Measures the request. Call it when the kernel has accepted the response at `now`.
@@ -67,13 +77,13 @@ pub(crate) struct BodyPermits {
 }
 
 /// Bytes of a response without records, counted until it is sent.
-pub(crate) struct ResponseBytes {
+struct ResponseBytes {
     state: Rc<ShardState>,
     bytes: usize,
 }
 
 impl ResponseBytes {
-    pub(crate) fn of(state: &Rc<ShardState>, bytes: usize) -> Self {
+    fn of(state: &Rc<ShardState>, bytes: usize) -> Self {
         state.memory.response_changed(0, bytes);
         Self { state: Rc::clone(state), bytes }
     }

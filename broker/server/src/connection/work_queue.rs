@@ -33,6 +33,11 @@ impl<T> WorkQueue<T> {
         !self.is_served.replace(true)
     }
 
+    /// Returns whether the queue ever had an item.
+    pub(crate) fn is_served(&self) -> bool {
+        self.is_served.get()
+    }
+
     /// Waits for the next item. Returns `None` once the queue is closed. Cancel-safe.
     pub(crate) async fn next(&self) -> Option<T> {
         while !self.is_closed.get() {

@@ -8,15 +8,21 @@ use ouzel_protocol::ShardIndex;
 
 use super::{CoordinatorError, at_shard, offsets_topic, serving_here};
 use crate::groups::Groups;
+use crate::shard::work_memory::{Fitted, fitted};
+
+/// Work memory of one listed group without its names, in bytes.
+const LISTING_BYTES: usize = 288;
 
 /// Lists the groups in one of `states` and of one of `kinds`, in no order. An empty filter matches all groups. Also
-/// returns an error if groups may be missing.
+/// returns an error if groups may be missing. The list and its response may take `room` bytes.
 pub(crate) async fn list(
     groups: &Rc<Groups>,
     states: &[String],
     kinds: &[String],
-) -> (Vec<GroupListing>, Option<CoordinatorError>) {
+    room: usize,
+) -> Fitted<(Vec<GroupListing>, Option<CoordinatorError>)> {
     let mut listed = Vec::new();
+    let mut bytes = 0;
     let topics = &groups.state.topics;
     let topic = offsets_topic(&groups.state);
     let is_partial =
@@ -30,15 +36,31 @@ pub(crate) async fn list(
             let states: Vec<&str> = states.iter().map(String::as_str).collect();
             let kinds: Vec<&str> = kinds.iter().map(String::as_str).collect();
             let mut listed = Vec::new();
+            let mut bytes = bytes;
             for coordinator in serving_here(&groups).await? {
-                listed.extend(coordinator.read(|groups| groups.list(&states, &kinds)).await?);
+                let read = coordinator.read(|groups| {
+                    let of_coordinator = groups.list(&states, &kinds);
+                    bytes += of_coordinator.iter().map(work_bytes).sum::<usize>();
+                    if bytes <= room {
+                        listed.extend(of_coordinator);
+                    }
+                });
+                read.await?;
             }
-            Ok(listed)
+            Ok((listed, bytes))
         });
         match of_shard.await.flatten() {
-            Ok(of_shard) => listed.extend(of_shard),
+            Ok((of_shard, bytes_so_far)) => {
+                listed.extend(of_shard);
+                bytes = bytes_so_far;
+            }
             Err(error) => failed = Some(error),
         }
     }
-    (listed, failed)
+    fitted((listed, failed), bytes, room)
+}
+
+/// Returns the work memory of one group. The list shares the group's names, and a growing response has them twice.
+fn work_bytes(group: &GroupListing) -> usize {
+    LISTING_BYTES + 2 * (group.group_id.as_str().len() + group.protocol_type.len())
 }

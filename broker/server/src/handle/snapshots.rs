@@ -242,7 +242,7 @@ pub(crate) async fn shard(here: Rc<ShardParts>) -> Box<ShardSnapshot> {
         store: state.store.measures(),
         requests: state.metrics.snapshot(),
         requests_in_flight: state.request_in_flight_count() as u64,
-        connection_bytes: state.memory.used_bytes() as u64,
+        connection_bytes: state.connection_bytes() as u64,
     })
 }
 

@@ -7,7 +7,9 @@ use ouzel_protocol::kafka::{
 use super::metadata;
 use crate::connection::advertised_nodes::advertised_nodes;
 use crate::kafka::connection::KafkaConnection;
+use crate::kafka::over_budget::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::limits::TEXT_COPY_COUNT;
 use crate::shard::metadata_changes::refresh;
 
 /// First version that lists resources of all types. Version 0 lists only telemetry subscriptions, which this broker
@@ -22,7 +24,7 @@ const TYPES: [i8; 5] = [
     resource_type::GROUP,
 ];
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, mut ticket: Ticket) -> HandlerResult {
     let body: ListConfigResourcesRequest<'_> = request.message()?;
     if body.resource_types.iter().any(|kind| !TYPES.contains(&kind)) {
         let error_code = KafkaError::UNSUPPORTED_VERSION;
@@ -35,6 +37,10 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     let state = &connection.state;
     refresh(state).await;
     let image = state.topics.image();
+    let bytes = image.topics().map(|topic| 2 * size_of::<ConfigResource<'_>>() + topic.name.len() * TEXT_COPY_COUNT);
+    if let Err(error) = ticket.claim(connection, bytes.sum()).await {
+        return refuse(connection, request, ticket, error).await;
+    }
     let nodes: Vec<String> =
         advertised_nodes(connection).iter().map(|advertised| metadata::node(advertised.id).to_string()).collect();
     let resource = |resource_type, resource_name| ConfigResource { resource_name, resource_type };

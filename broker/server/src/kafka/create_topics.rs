@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use ouzel_broker_core::{Command, ConfigEntry, TopicConfig};
 use ouzel_protocol::kafka::{
-    CreatableTopic, CreateTopicsRequest, CreateTopicsResponse, CreatedConfig, CreatedTopic, KafkaError,
+    CreatableTopic, CreateTopicsRequest, CreateTopicsResponse, CreatedConfig, CreatedTopic, KafkaError, RowWriter,
 };
 use ouzel_protocol::{TopicId, check_topic_name};
 
 use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
 use super::{config_keys, replicas};
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket, unspeakable};
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 
@@ -23,7 +23,7 @@ struct NewTopic {
     topic_id: TopicId,
     partitions: u32,
     replication_factor: u16,
-    configs: Vec<ConfigEntry>,
+    config: TopicConfig,
 }
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
@@ -36,8 +36,16 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     if !body.validate_only {
         warn_of_surprises(state, &body, &outcomes);
     }
-    let topics = body.topics.iter().zip(&outcomes).map(|(topic, outcome)| topic_response(topic.name, outcome));
-    ticket.respond(connection, &CreateTopicsResponse { topics: topics.collect(), ..CreateTopicsResponse::default() })
+    // Each row has all settings of a topic, so only one row exists at a time.
+    let unspeakable = |error| unspeakable(request.api, &error);
+    let head = |topics| CreateTopicsResponse { topics, ..CreateTopicsResponse::default() };
+    let mut writer =
+        RowWriter::begin((request.version, request.correlation_id), 0, outcomes.len(), head).map_err(unspeakable)?;
+    for (topic, outcome) in body.topics.iter().zip(outcomes) {
+        let configs = outcome.as_ref().map(|created| created.config.describe()).unwrap_or_default();
+        writer.push(&topic_response(topic.name, &outcome, &configs)).map_err(unspeakable)?;
+    }
+    ticket.respond_rows(connection, writer)
 }
 
 /// Logs the topics that have not become what their creator asked for. A program may ignore the response, as MirrorMaker
@@ -96,14 +104,14 @@ fn to_create(
     let entries = configs.iter().map(|(key, value)| (key.as_str(), value.as_str()));
     // Illegal settings are refused when the command is proposed, with a message of their own.
     let effective = TopicConfig::from_entries(entries).unwrap_or_default();
-    let effective = effective.following(state.topics.image().topic_defaults()).describe();
+    let effective = effective.following(state.topics.image().topic_defaults());
     let command = Command::CreateTopic { name: name.to_owned(), topic_id, partitions, replication_factor, configs };
     let created = NewTopic {
         topic_id: if validate_only { TopicId(0) } else { topic_id },
         partitions,
         // An impossible factor is refused when the command is proposed.
         replication_factor: state.topics.image().replication_factor(replication_factor).unwrap_or(replication_factor),
-        configs: effective,
+        config: effective,
     };
     Ok((created, command))
 }
@@ -171,7 +179,11 @@ fn configs(topic_request: &CreatableTopic<'_>) -> Result<Vec<(String, String)>, 
     Ok(configs)
 }
 
-fn topic_response<'a>(name: &'a str, outcome: &'a Result<NewTopic, Refusal>) -> CreatedTopic<'a> {
+fn topic_response<'a>(
+    name: &'a str,
+    outcome: &'a Result<NewTopic, Refusal>,
+    configs: &'a [ConfigEntry],
+) -> CreatedTopic<'a> {
     let response = CreatedTopic {
         name,
         error_code: error_code(outcome),
@@ -179,7 +191,7 @@ fn topic_response<'a>(name: &'a str, outcome: &'a Result<NewTopic, Refusal>) -> 
         ..CreatedTopic::default()
     };
     let Ok(created) = outcome else { return response };
-    let configs = created.configs.iter().map(|entry| CreatedConfig {
+    let configs = configs.iter().map(|entry| CreatedConfig {
         name: entry.key,
         value: Some(&entry.value),
         read_only: false,

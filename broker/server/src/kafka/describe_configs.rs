@@ -12,6 +12,7 @@ use super::metadata;
 use super::refusal::{Refusal, error_code, error_message, known_topic, repeated};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::row_response::RowResponse;
 use crate::shard::metadata_changes::refresh;
 
 pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
@@ -20,16 +21,22 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     refresh(state).await;
     // A resource may appear only once, because a response is many times as long as its request.
     let repeated = repeated(body.resources.iter().map(|resource| (resource.resource_type, resource.resource_name)));
-    let described: Vec<_> = body.resources.iter().map(|resource| describe(connection, &resource, &repeated)).collect();
-    let results = body.resources.iter().zip(&described).map(|(resource, outcome)| DescribedResource {
-        error_code: error_code(outcome),
-        error_message: error_message(outcome),
-        resource_type: resource.resource_type,
-        resource_name: resource.resource_name,
-        configs: outcome.iter().flatten().map(|entry| config(&body, entry)).collect(),
-    });
-    let response = DescribeConfigsResponse { results: results.collect(), ..DescribeConfigsResponse::default() };
-    ticket.respond(connection, &response)
+    let head = |results| DescribeConfigsResponse { results, ..DescribeConfigsResponse::default() };
+    let mut response = RowResponse::begin(connection, request, ticket, body.resources.len(), head)?;
+    for resource in &body.resources {
+        let outcome = describe(connection, &resource, &repeated);
+        let result = DescribedResource {
+            error_code: error_code(&outcome),
+            error_message: error_message(&outcome),
+            resource_type: resource.resource_type,
+            resource_name: resource.resource_name,
+            configs: outcome.iter().flatten().map(|entry| config(&body, entry)).collect(),
+        };
+        if !response.push(result).await? {
+            break;
+        }
+    }
+    response.send().await
 }
 
 fn describe(

@@ -14,15 +14,16 @@ use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::partition_requests::{KnownProducer, PartitionRef};
 use crate::partitions::owner;
 use crate::partitions::owners::of_replicas;
-use crate::shard::state::ShardState;
 
 /// Number of producers at which a response is full. The remaining partitions are refused, and the client has to ask for
 /// them in another request.
 const PRODUCER_COUNT_MAX: usize = 100_000;
 /// Partitions whose producers are looked up together. The last of these groups can take a response over its limit.
-const CONCURRENT_COUNT_MAX: usize = 64;
+const CONCURRENT_COUNT_MAX: usize = 4;
+/// Work memory of one producer, in bytes.
+const PRODUCER_BYTES: usize = 192;
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, mut ticket: Ticket) -> HandlerResult {
     let body: DescribeProducersRequest<'_> = request.message()?;
     let state = &connection.state;
     names::look_up(state, body.topics.iter().map(|topic| topic.name)).await;
@@ -31,7 +32,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         let topic_id = names::topic_id(state, topic.name);
         requests.extend(topic.partition_indexes.iter().map(|index| (names::partition_ref(topic_id, index), ())));
     }
-    let outcomes = find(state, &requests).await;
+    let outcomes = find(connection, &mut ticket, &requests).await;
     let mut outcomes = outcomes.iter();
     let topics = body.topics.iter().map(|topic| ProducersTopicResponse {
         name: topic.name,
@@ -47,7 +48,12 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
 }
 
 /// Asks the replicas for the producers of a few partitions at a time, until the response is full.
-async fn find(state: &ShardState, requests: &[(PartitionRef, ())]) -> Vec<Result<Vec<KnownProducer>, ErrorCode>> {
+async fn find(
+    connection: &KafkaConnection,
+    ticket: &mut Ticket,
+    requests: &[(PartitionRef, ())],
+) -> Vec<Result<Vec<KnownProducer>, ErrorCode>> {
+    let state = &connection.state;
     let mut outcomes = Vec::with_capacity(requests.len());
     let mut found = 0;
     for some in requests.chunks(CONCURRENT_COUNT_MAX) {
@@ -57,8 +63,14 @@ async fn find(state: &ShardState, requests: &[(PartitionRef, ())]) -> Vec<Result
         }
         let of_some = of_replicas(state, some, Err, async |state, requests| owner::producers(state, requests));
         let of_some = of_some.await;
-        found += of_some.iter().flatten().map(Vec::len).sum::<usize>();
-        outcomes.extend(of_some);
+        let count = of_some.iter().flatten().map(Vec::len).sum::<usize>();
+        if ticket.claim(connection, count * PRODUCER_BYTES).await.is_ok() {
+            found += count;
+            outcomes.extend(of_some);
+        } else {
+            found = PRODUCER_COUNT_MAX;
+            outcomes.extend(some.iter().map(|_| Err(ErrorCode::PolicyViolation)));
+        }
     }
     outcomes
 }

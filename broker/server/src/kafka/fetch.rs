@@ -14,11 +14,11 @@ use ouzel_runtime::sync::Permit;
 use ouzel_runtime::{Instant, Outgoing};
 use smallvec::SmallVec;
 
-use super::convert;
 use super::fetch_session::{ChangedResults, FetchSession, PartitionResult, read_request};
 use super::leader_hint::LeaderHints;
-use super::names;
+use super::over_budget::refuse;
 use super::request::{Header, KafkaRequest, Ticket};
+use super::{convert, cost, names};
 use crate::connection::request::ReceivedRequest;
 use crate::connection_error::ConnectionError;
 use crate::error_map;
@@ -28,6 +28,7 @@ use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::partitions::fetch::{FetchLimits, collect, trim};
 use crate::partitions::local_fetch::{FetchResults, FetchResultsGuard, gather, next_of};
 use crate::shard::state::ShardState;
+use crate::shard::work_memory::{Growth, WorkGrant};
 use crate::wire_protocol::TopicNaming;
 
 /// First version in which requests name topics by id (KIP-516).
@@ -116,10 +117,14 @@ pub(crate) fn queue(connection: &Rc<KafkaConnection>, waiting: PendingFetch) {
 pub(crate) fn try_handle(
     connection: &Rc<KafkaConnection>,
     header: Header,
-    request: ReceivedRequest<Option<Header>>,
+    mut request: ReceivedRequest<Option<Header>>,
     frame: &[u8],
 ) -> Result<Option<ReceivedRequest<Option<Header>>>, ConnectionError> {
-    let fetch: FetchRequest<'_> = header.message(frame)?;
+    let (fetch, weight): (FetchRequest<'_>, _) = header.weighed(frame)?;
+    let Some(work) = connection.state.work.try_grant(cost::of_weight(header.api, weight)) else {
+        return Ok(Some(request));
+    };
+    request.resources.work = work;
     let is_turn = connection.response_order.is_turn_of(header.slot);
     if is_turn && (fetch.session_id, fetch.session_epoch) == NO_SESSION {
         return gather_outside(connection, header, &fetch, request);
@@ -153,7 +158,11 @@ async fn handle(
 ) -> Result<(), ConnectionError> {
     // Requests of other kinds come first. They must not wait for memory that this one holds.
     connection.response_order.turn_of(request.slot).await;
-    let fetch: FetchRequest<'_> = request.message()?;
+    let (fetch, weight): (FetchRequest<'_>, _) = request.weighed(&request.frame)?;
+    match connection.state.work.grant(cost::of_weight(request.api, weight), Growth::Fixed).await {
+        Ok(work) => ticket.resources.work = work,
+        Err(error) => return Box::pin(refuse(connection, &request, ticket, error)).await,
+    }
     let topics_by = TopicNaming::of(request.version, IDS_FROM);
     let fetch_limits = fetch_limits(&fetch, request.received);
     match connection.fetch_session.take_up(&connection.state, &fetch, topics_by) {
@@ -310,6 +319,9 @@ async fn handle_within(
     mut ticket: Ticket,
 ) -> Result<(), ConnectionError> {
     let state = &connection.state;
+    ticket.resources.work = WorkGrant::default();
+    let granted = state.work.grant(session_work_bytes(state, &session), Growth::Fixed).await;
+    ticket.resources.work = granted.expect("a session needs no more than one request may have");
     if !session.is_found_at(state.topics.version()) {
         names::look_up(state, session.names()).await;
         session.find(state.topics.version(), |name| names::topic_id(state, name));
@@ -337,9 +349,12 @@ fn respond_gathered(
     fetch_limits: &FetchLimits,
     mut ticket: Ticket,
 ) -> Result<Option<(FetchSession, Ticket)>, ConnectionError> {
-    if !session.is_found_at(connection.state.topics.version()) {
+    let state = &connection.state;
+    ticket.resources.work = WorkGrant::default();
+    let work = state.work.try_grant(session_work_bytes(state, &session));
+    let Some(work) = work.filter(|_| session.is_found_at(state.topics.version())) else {
         return Ok(Some((session, ticket)));
-    }
+    };
     let reads = session.partitions().iter().map(|cached| *cached.as_ref());
     let epochs = session.partitions().iter().map(|cached| cached.leader_epoch());
     let Some((mut fetched, permits)) = gather_for_kafka(connection, reads, epochs, fetch_limits) else {
@@ -353,9 +368,15 @@ fn respond_gathered(
         }
     }
     ticket.resources.records = Some(permits);
+    ticket.resources.work = work;
     let records = next_of(fetched.pieces.drain(..), Outgoing::share);
     respond_news(connection, session, &news, ticket, records)?;
     Ok(None)
+}
+
+/// Returns the work memory of a fetch within a session. It reads all partitions, however few its request names.
+fn session_work_bytes(state: &ShardState, session: &FetchSession) -> usize {
+    (session.partitions().len() * limits::FETCH_PARTITION_BYTES).min(state.work.request_bytes_max())
 }
 
 /// Sends the results that are news for the client, and puts the session back.

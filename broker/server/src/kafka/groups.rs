@@ -11,15 +11,19 @@ mod members;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ouzel_broker_core::MetadataImage;
+use ouzel_groups::GroupCoordinator;
 use ouzel_protocol::kafka::{ApiKey, KafkaError, Message, RequestHeader, append_response};
 
 use crate::connection::Connection;
 use crate::connection_error::ConnectionError;
 use crate::error_map;
-use crate::groups::errors::{self};
+use crate::groups::errors::{self, CoordinatorError};
 use crate::groups::{CoordinatorRef, at_coordinator, ensure_offsets_topic};
 use crate::kafka::connection::KafkaConnection;
+use crate::kafka::over_budget::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket, unspeakable};
+use crate::shard::work_memory::{Fitted, OverBudget, WorkGrant};
 
 /// Returns whether a request is about groups. Such a request may wait for other members. So it never takes a permit
 /// that requests with an immediate response share.
@@ -47,7 +51,17 @@ pub(super) fn is_of_member(api: ApiKey) -> bool {
     matches!(api, ApiKey::Heartbeat | ApiKey::ConsumerGroupHeartbeat | ApiKey::OffsetCommit | ApiKey::LeaveGroup)
 }
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+/// Returns whether a request may wait for the other members of its group.
+pub(super) fn waits_for_members(api: ApiKey) -> bool {
+    matches!(api, ApiKey::JoinGroup | ApiKey::SyncGroup)
+}
+
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, mut ticket: Ticket) -> HandlerResult {
+    if waits_for_members(request.api) {
+        // The other members need memory for their requests. The rows of this one exist only while the coordinator reads
+        // them.
+        ticket.resources.work = WorkGrant::default();
+    }
     match request.api {
         ApiKey::FindCoordinator => find::handle(connection, request, ticket).await,
         ApiKey::JoinGroup => members::join(connection, request, ticket).await,
@@ -68,6 +82,19 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
 
 /// The bytes of a response, or the reason why the connection ends without one.
 type EncodeResult = Result<Vec<u8>, ConnectionError>;
+
+/// The response of a coordinator.
+enum GroupResponse {
+    Encoded(Vec<u8>),
+    /// A response that shares the bytes of its group so far, and the work memory that encoding it takes.
+    Deferred(usize, Box<dyn FnOnce(&Frame) -> EncodeResult + Send>),
+}
+
+impl From<Vec<u8>> for GroupResponse {
+    fn from(encoded: Vec<u8>) -> Self {
+        Self::Encoded(encoded)
+    }
+}
 
 /// A request on its way to the shard of its coordinator, and the client that sent it.
 struct Frame {
@@ -111,10 +138,10 @@ impl Frame {
 /// Sends a request to the coordinator of its group, and responds with the result. If no coordinator is available,
 /// `refused` makes the response. If the request may create its group, it may also create `__consumer_offsets`, because
 /// native clients do not look for a coordinator first.
-async fn at_group<F: Future<Output = EncodeResult> + 'static>(
+async fn at_group<R: Into<GroupResponse> + Send + 'static, F: Future<Output = Result<R, ConnectionError>> + 'static>(
     connection: &KafkaConnection,
     request: &KafkaRequest,
-    ticket: Ticket,
+    mut ticket: Ticket,
     group_id: &str,
     may_create: bool,
     work: impl FnOnce(CoordinatorRef, Arc<Frame>) -> F + Send + 'static,
@@ -126,10 +153,43 @@ async fn at_group<F: Future<Output = EncodeResult> + 'static>(
         Ok(()) => {
             let sent = Arc::clone(&frame);
             let responded = at_coordinator(&connection.groups, group_id, move |coordinator| work(coordinator, sent));
-            responded.await.map_err(errors::of_unavailable)
+            responded.await.map(|response| response.map(Into::into)).map_err(errors::of_unavailable)
         }
         Err(error) => Err(error_map::without_coordinator(error)),
     };
-    ticket.respond_bytes(connection, responded.unwrap_or_else(|error| refused(&frame, error))?);
+    let encoded = match responded.unwrap_or_else(|error| refused(&frame, error).map(GroupResponse::Encoded))? {
+        GroupResponse::Encoded(encoded) => encoded,
+        GroupResponse::Deferred(bytes, encode) => match ticket.claim(connection, bytes).await {
+            Ok(()) => encode(&frame)?,
+            Err(error) => return refuse(connection, request, ticket, error).await,
+        },
+    };
+    ticket.respond_bytes(connection, encoded);
     Ok(())
+}
+
+/// Asks the coordinator of a group a question, and claims the work memory of its response. The question gets the bytes
+/// that its response may take, and may be asked again with more.
+async fn read_group<R: Send + 'static>(
+    connection: &KafkaConnection,
+    ticket: &mut Ticket,
+    group_id: &str,
+    question: impl Fn(&GroupCoordinator, &MetadataImage, &str, usize) -> Fitted<R> + Send + Sync + 'static,
+) -> Result<Result<R, CoordinatorError>, OverBudget> {
+    let shared = Arc::new((question, group_id.to_owned()));
+    let ask = |room| {
+        let shared = Arc::clone(&shared);
+        let read = async move |coordinator: CoordinatorRef| {
+            let (question, group_id) = &*shared;
+            let image = coordinator.state().topics.image();
+            coordinator.read(|groups| question(groups, &image, group_id, room)).await
+        };
+        async move {
+            match at_coordinator(&connection.groups, group_id, read).await.flatten() {
+                Ok(fitted) => fitted.map(|(response, bytes)| (Ok(response), bytes)),
+                Err(error) => Ok((Err(error), 0)),
+            }
+        }
+    };
+    connection.state.work.fit(&mut ticket.resources.work, ask).await
 }

@@ -3,16 +3,18 @@
 
 use futures_util::future::LocalBoxFuture;
 use ouzel_protocol::kafka::ApiKey;
+use ouzel_runtime::sync::Permit;
 
 use crate::connection::advertised_nodes::await_elections;
 use crate::connection_error::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 use crate::kafka::{
-    acls, alter_configs, api_versions, cluster, config_resources, create_partitions, create_topics, delete_records,
-    delete_topics, describe_configs, describe_producers, features, groups, init_producer_id, leader_epoch,
-    list_offsets, log_dirs, metadata, quorum, topic_partitions,
+    acls, alter_configs, api_versions, cluster, config_resources, cost, create_partitions, create_topics,
+    delete_records, delete_topics, describe_configs, describe_producers, features, groups, init_producer_id,
+    leader_epoch, list_offsets, log_dirs, metadata, over_budget, quorum, topic_partitions,
 };
+use crate::shard::work_memory::Growth;
 
 /// Handles a request that came on a connection of either protocol, and responds through `ticket`. The future is large,
 /// so it is boxed: the task of an idle connection stays small.
@@ -24,7 +26,7 @@ pub(crate) fn handle<'a>(
     Box::pin(dispatch(connection, request, ticket))
 }
 
-async fn dispatch(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+async fn dispatch(connection: &KafkaConnection, request: &KafkaRequest, mut ticket: Ticket) -> HandlerResult {
     let state = &connection.state;
     if request.api == ApiKey::ApiVersions {
         // Every client begins with this request, and the response has a few hundred bytes, so it does not wait until
@@ -38,18 +40,15 @@ async fn dispatch(connection: &KafkaConnection, request: &KafkaRequest, ticket: 
     if matches!(request.api, ApiKey::Metadata | ApiKey::FindCoordinator) {
         await_elections(state).await;
     }
+    let _one_of_few = wait_until_allowed(connection, request).await?;
+    let bytes = cost::of_request(request.api, request.version, &request.body())?;
+    match state.work.grant(bytes, growth(request.api)).await {
+        Ok(work) => ticket.resources.work = work,
+        Err(error) => return over_budget::refuse(connection, request, ticket, error).await,
+    }
     if groups::is_about_groups(request.api) {
-        // A member expires if its requests wait too long, so they do not wait until large responses are sent.
-        if !groups::is_of_member(request.api) {
-            state.memory.responses_allowed().await;
-        }
         return groups::handle(connection, request, ticket).await;
     }
-    // The size of these responses is known only once they are made. So only a few are made at once, and none while many
-    // wait to be sent.
-    let permits = if is_change(connection, request)? { &state.changing } else { &state.describing };
-    let _one_of_few = permits.acquire(1).await;
-    state.memory.responses_allowed().await;
     match request.api {
         ApiKey::Metadata => metadata::handle(connection, request, ticket).await,
         ApiKey::ListOffsets => list_offsets::handle(connection, request, ticket).await,
@@ -76,16 +75,48 @@ async fn dispatch(connection: &KafkaConnection, request: &KafkaRequest, ticket: 
     }
 }
 
+/// Waits until a request may be handled. Only a few descriptions and changes are handled at once, and none while many
+/// responses wait to be sent.
+async fn wait_until_allowed(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+) -> Result<Option<Permit>, ConnectionError> {
+    let state = &connection.state;
+    let mut one_of_few = None;
+    if !groups::is_about_groups(request.api) {
+        let permits = if is_change(connection, request)? { &state.changing } else { &state.describing };
+        one_of_few = Some(permits.acquire(1).await);
+    }
+    // A member expires if its requests wait too long.
+    if !groups::is_of_member(request.api) {
+        state.memory.responses_allowed().await;
+    }
+    Ok(one_of_few)
+}
+
+/// Returns whether the handler of an API may claim more memory than the rows of its request need.
+fn growth(api: ApiKey) -> Growth {
+    let may_wait_long = matches!(api, ApiKey::ListOffsets | ApiKey::DeleteGroups | ApiKey::OffsetDelete);
+    let waits_for_others = is_always_change(api) || groups::is_of_member(api) || groups::waits_for_members(api);
+    if may_wait_long || waits_for_others { Growth::Fixed } else { Growth::Growing }
+}
+
 /// Returns whether a request asks for a change that a majority of the nodes must commit.
 fn is_change(connection: &KafkaConnection, request: &KafkaRequest) -> Result<bool, ConnectionError> {
     Ok(match request.api {
         ApiKey::Metadata => metadata::creates_topics(&connection.state, &request.message()?),
-        ApiKey::CreateTopics
-        | ApiKey::DeleteTopics
-        | ApiKey::CreatePartitions
-        | ApiKey::AlterConfigs
-        | ApiKey::IncrementalAlterConfigs
-        | ApiKey::DeleteRecords => true,
-        _ => false,
+        api => is_always_change(api),
     })
+}
+
+fn is_always_change(api: ApiKey) -> bool {
+    matches!(
+        api,
+        ApiKey::CreateTopics
+            | ApiKey::DeleteTopics
+            | ApiKey::CreatePartitions
+            | ApiKey::AlterConfigs
+            | ApiKey::IncrementalAlterConfigs
+            | ApiKey::DeleteRecords
+    )
 }

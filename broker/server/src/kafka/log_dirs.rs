@@ -12,7 +12,9 @@ use ouzel_protocol::kafka::{
 
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
+use crate::kafka::over_budget::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::limits::{STATUS_PARTITION_BYTES, TEXT_COPY_COUNT};
 use crate::partition_requests::{PartitionRef, PartitionStatus};
 use crate::partitions::owners::statuses;
 use crate::shard::metadata_changes::refresh;
@@ -20,15 +22,22 @@ use crate::shard::metadata_changes::refresh;
 /// First version that describes the volume.
 const WITH_VOLUME: i16 = 4;
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, mut ticket: Ticket) -> HandlerResult {
     let body: DescribeLogDirsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
     let mut wanted: Vec<(Arc<Topic>, Vec<u32>)> = Vec::new();
     match &body.topics {
         None => {
+            let image = state.topics.image();
+            let bytes = |topic: &Arc<Topic>| {
+                topic.partitions.len() * STATUS_PARTITION_BYTES + topic.name.len() * TEXT_COPY_COUNT
+            };
+            if let Err(error) = ticket.claim(connection, image.topics().map(bytes).sum()).await {
+                return refuse(connection, request, ticket, error).await;
+            }
             let all = |topic: &Arc<Topic>| (Arc::clone(topic), topic.indexed().map(|(index, _)| index.0).collect());
-            wanted.extend(state.topics.image().topics().map(all));
+            wanted.extend(image.topics().map(all));
         }
         Some(topics) => {
             // Each partition is described once, however often the request names it.

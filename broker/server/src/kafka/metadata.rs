@@ -15,7 +15,9 @@ use crate::connection::advertised_nodes::{AdvertisedNode, advertised_and_departe
 use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
+use crate::kafka::over_budget::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::kafka::row_response::RowResponse;
 use crate::shard::metadata_changes::{create_with_defaults, refresh};
 use crate::shard::state::ShardState;
 
@@ -28,12 +30,18 @@ enum TopicLookup {
     Refused { error: KafkaError, name: Option<String>, topic_id: TopicId },
 }
 
-pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest, mut ticket: Ticket) -> HandlerResult {
     let body: MetadataRequest<'_> = request.message()?;
     let state = &connection.state;
-    let found = match &body.topics {
-        None => all(state).await,
-        Some(topics) if topics.is_empty() && request.version == EMPTY_IS_ALL => all(state).await,
+    let found = match body.topics.as_ref().filter(|topics| !(topics.is_empty() && request.version == EMPTY_IS_ALL)) {
+        None => {
+            refresh(state).await;
+            let image = state.topics.image();
+            if let Err(error) = ticket.claim(connection, 2 * image.topics().count() * size_of::<TopicLookup>()).await {
+                return refuse(connection, request, ticket, error).await;
+            }
+            image.topics().cloned().map(TopicLookup::Known).collect()
+        }
         Some(topics) => {
             names::look_up(state, topics.iter().filter_map(|topic| name_of(&topic))).await;
             // Each topic is described once, as in Kafka, because a response can be thousands of times as long as its
@@ -41,7 +49,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
             let mut seen = BTreeSet::new();
             let mut found = Vec::new();
             for topic in topics {
-                if seen.insert((topic.name, topic.topic_id)) {
+                if seen.insert(topic.name.ok_or(topic.topic_id)) {
                     found.push(find(state, &topic, body.allow_auto_topic_creation).await);
                 }
             }
@@ -52,15 +60,20 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     let nodes = advertised_and_departed_nodes(connection);
     let topic_operations = body.include_topic_authorized_operations.then_some(TOPIC_OPERATIONS);
     let cluster_operations = body.include_cluster_authorized_operations.then_some(CLUSTER_OPERATIONS);
-    let response = MetadataResponse {
+    let mut response = RowResponse::begin(connection, request, ticket, found.len(), |topics| MetadataResponse {
         brokers: nodes.iter().map(broker).collect(),
         cluster_id: Some(&cluster_id),
         controller_id: controller(state, &nodes),
-        topics: found.iter().map(|found| topic_metadata(state, &nodes, found, topic_operations)).collect(),
+        topics,
         cluster_authorized_operations: cluster_operations.unwrap_or(AUTHORIZED_OPERATIONS_NONE),
         ..MetadataResponse::default()
-    };
-    ticket.respond(connection, &response)
+    })?;
+    for found in found {
+        if !response.push(topic_metadata(state, &nodes, &found, topic_operations)).await? {
+            break;
+        }
+    }
+    response.send().await
 }
 
 /// Returns whether a request would try to create a topic now.
@@ -110,11 +123,6 @@ fn broker(advertised: &AdvertisedNode) -> MetadataBroker<'_> {
         port: advertised.port.into(),
         rack: advertised.rack.as_deref(),
     }
-}
-
-async fn all(state: &ShardState) -> Vec<TopicLookup> {
-    refresh(state).await;
-    state.topics.image().topics().cloned().map(TopicLookup::Known).collect()
 }
 
 async fn find(state: &ShardState, topic_request: &MetadataRequestTopic<'_>, may_create: bool) -> TopicLookup {

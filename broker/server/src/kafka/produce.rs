@@ -14,17 +14,20 @@ use ouzel_protocol::{BatchHeader, ErrorCode, TopicId};
 use smallvec::SmallVec;
 
 use super::leader_hint::LeaderHints;
-use super::names;
+use super::over_budget::refuse;
 use super::request::{Header, KafkaRequest, Ticket};
+use super::{cost, names};
 use crate::connection::request::{ReceivedRequest, RequestResources};
 use crate::connection_error::ConnectionError;
 use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
+use crate::limits::WORK_FREE_BYTES;
 use crate::partitions::produce::{self, Batch, Targets};
 use crate::partitions::produce_queues::{
     PartitionAppend, PendingProduce, ProduceConnection, ProduceQueues, may_keep_spare,
 };
 use crate::shard::state::ShardState;
+use crate::shard::work_memory::Growth;
 use crate::wire_protocol::TopicNaming;
 
 const ACKS: [i16; 3] = [-1, 0, 1];
@@ -129,14 +132,17 @@ impl KafkaConnection {
 pub(crate) fn try_dispatch(
     connection: &Rc<KafkaConnection>,
     header: Header,
-    request: ReceivedRequest<Option<Header>>,
+    mut request: ReceivedRequest<Option<Header>>,
     frame: &[u8],
 ) -> Result<Option<ReceivedRequest<Option<Header>>>, ConnectionError> {
-    let produce: ProduceRequest<'_> = header.message(frame)?;
-    if refusal(&produce).is_some() {
+    let (produce, weight): (ProduceRequest<'_>, _) = header.weighed(frame)?;
+    let bytes = cost::of_weight(header.api, weight);
+    if refusal(&produce).is_some() || must_wait_for_fetches(connection, header, bytes) {
         return Ok(Some(request));
     }
     let state = &connection.state;
+    let Some(work) = state.work.try_grant(bytes) else { return Ok(Some(request)) };
+    request.resources.work = work;
     let mut topics = connection.take_topics();
     let mut targets = Targets::new(&connection.scratch.targets);
     for topic in &produce.topic_data {
@@ -163,15 +169,25 @@ pub(crate) fn try_dispatch(
 pub(crate) async fn dispatch(
     connection: &Rc<KafkaConnection>,
     request: KafkaRequest,
-    resources: RequestResources,
+    mut resources: RequestResources,
     refused: Option<ErrorCode>,
 ) -> Result<(), ConnectionError> {
-    let produce: ProduceRequest<'_> = request.message()?;
+    let (produce, weight): (ProduceRequest<'_>, _) = request.weighed(&request.frame)?;
     let state = &connection.state;
+    let bytes = cost::of_weight(request.api, weight);
+    if must_wait_for_fetches(connection, request.header, bytes) {
+        connection.response_order.turn_of(request.slot).await;
+    }
+    match state.work.grant(bytes, Growth::Fixed).await {
+        Ok(work) => resources.work = work,
+        Err(error) => {
+            return Box::pin(refuse(connection, &request, Ticket::new(request.header, resources), error)).await;
+        }
+    }
     names::look_up(state, produce.topic_data.iter().map(|topic| topic.name)).await;
     let header = request.header;
     let refused = refusal(&produce).or(refused);
-    let mut batches = Vec::new();
+    let mut batches = Vec::with_capacity(weight.inner_rows as usize);
     let mut topics = connection.take_topics();
     for topic in &produce.topic_data {
         let topic_id = topic_id(state, &topic, header.version);
@@ -197,6 +213,12 @@ fn topic_id(state: &ShardState, topic: &ProduceTopic<'_>, version: i16) -> Topic
         TopicNaming::Name => names::topic_id(state, topic.name),
         TopicNaming::Id => topic.topic_id,
     }
+}
+
+/// Returns whether a request must not take `bytes` of work memory yet. Its response would hold them behind an earlier
+/// fetch, which may wait for the same memory.
+fn must_wait_for_fetches(connection: &KafkaConnection, header: Header, bytes: usize) -> bool {
+    bytes > WORK_FREE_BYTES && connection.fetches.is_served() && !connection.response_order.is_turn_of(header.slot)
 }
 
 /// Returns the error that refuses the whole request, if there is one.

@@ -26,6 +26,7 @@ impl Refusal {
     pub(super) fn new(error: KafkaError, message: impl Into<String>) -> Self {
         let mut message = message.into();
         message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
+        message.shrink_to_fit();
         Self { error, message }
     }
 

@@ -5,17 +5,18 @@ use std::ops::Deref;
 
 use bytes::Bytes;
 use ouzel_protocol::kafka::{
-    ApiKey, EncodeError, FRAME_LENGTH_BYTES, Gap, HeaderError, Message, RequestHeader, append_response,
-    append_response_parts,
+    ApiKey, EncodeError, FRAME_LENGTH_BYTES, Gap, HeaderError, Message, RequestHeader, RowWriter, Weight,
+    append_response, append_response_parts,
 };
 use ouzel_protocol::native::{Api, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, error_frame, response_frame};
 use ouzel_protocol::{CorrelationId, ErrorCode};
 use ouzel_runtime::{Instant, Outgoing};
 
 use super::response_order::ResponseSlot;
-use crate::connection::request::{RequestResources, ResponseBytes};
+use crate::connection::request::RequestResources;
 use crate::connection_error::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
+use crate::shard::work_memory::OverBudget;
 use crate::wire_protocol::RequestKind;
 
 /// The result of a handler. An error ends the connection.
@@ -58,6 +59,11 @@ impl Header {
     /// Decodes the message of the request. Its strings and records borrow from the frame.
     pub(crate) fn message<'a, M: Message<'a>>(&self, frame: &'a [u8]) -> Result<M, ConnectionError> {
         Ok(M::decode_from(frame.get(self.body_at..).unwrap_or_default(), self.version)?)
+    }
+
+    /// Decodes the message as [`message`](Self::message) does, and also returns its weight.
+    pub(super) fn weighed<'a, M: Message<'a>>(&self, frame: &'a [u8]) -> Result<(M, Weight), ConnectionError> {
+        Ok(M::decode_weighed(frame.get(self.body_at..).unwrap_or_default(), self.version)?)
     }
 }
 
@@ -107,6 +113,17 @@ impl Ticket {
         Self { header, resources }
     }
 
+    /// Returns whether the response is sent in a native frame.
+    pub(super) fn is_in_frame(&self) -> bool {
+        matches!(self.header.slot, ResponseSlot::InFrame(_))
+    }
+
+    /// Claims work memory for a part of the response that does not follow from the rows of the request. Call it before
+    /// that part is made.
+    pub(super) async fn claim(&mut self, connection: &KafkaConnection, bytes: usize) -> Result<(), OverBudget> {
+        connection.state.work.claim(&mut self.resources.work, bytes).await
+    }
+
     /// Sends a response. If the version of the request cannot express the response, the broker has a bug, and the
     /// connection ends.
     pub(crate) fn respond<'a>(
@@ -126,6 +143,13 @@ impl Ticket {
             out.write(|out| written = append_response(out, version, correlation_id, response));
         });
         written.map_err(|error| unspeakable(api, &error))
+    }
+
+    /// Sends a response whose rows are all written.
+    pub(super) fn respond_rows(self, connection: &KafkaConnection, writer: RowWriter) -> HandlerResult {
+        let response = writer.finish().map_err(|error| unspeakable(self.header.api, &error))?;
+        self.respond_bytes(connection, response);
+        Ok(())
     }
 
     /// Sends a response that was encoded elsewhere.
@@ -190,8 +214,7 @@ impl Ticket {
         connection.response_order.fill(&connection.responses, slot, |out| {
             let before = out.len();
             write(out);
-            let response = ResponseBytes::of(&connection.state, out.len() - before - records_bytes);
-            RequestResources { _response: Some(response), ..resources }
+            resources.with_response(&connection.state, out.len() - before - records_bytes)
         });
     }
 }

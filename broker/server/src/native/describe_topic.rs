@@ -10,19 +10,29 @@ use ouzel_protocol::{ErrorCode, TopicId};
 use crate::connection::request::Request;
 use crate::connection_error::ConnectionError;
 use crate::error_map;
+use crate::limits;
 use crate::native::connection::NativeConnection;
 use crate::partition_requests::{PartitionRef, PartitionStatus};
 use crate::partitions::owners::statuses;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
+use crate::shard::work_memory::Growth;
 
-pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<(), ConnectionError> {
+pub(crate) async fn handle(connection: &Rc<NativeConnection>, mut request: Request) -> Result<(), ConnectionError> {
     let DescribeTopicRequest { name } = DescribeTopicRequest::decode(&request.body)?;
     let state = &connection.state;
     if state.topics.image().topic_named(&name).is_none() {
         refresh(state).await;
     }
     let topic = state.topics.image().topic_named(&name).cloned();
+    let bytes = topic.as_ref().map_or(0, |topic| topic.partitions.len() * limits::STATUS_PARTITION_BYTES);
+    match state.work.grant(bytes, Growth::Fixed).await {
+        Ok(work) => request.resources.work = work,
+        Err(error) => {
+            connection.refuse_over_budget(&request.header, error, request.resources);
+            return Ok(());
+        }
+    }
     let response = match topic {
         Some(topic) => described(state, &topic).await,
         None => {

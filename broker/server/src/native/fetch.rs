@@ -14,6 +14,7 @@ use crate::native::connection::NativeConnection;
 use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::partitions::fetch::{FetchLimits, collect, trim};
 use crate::partitions::local_fetch::gather;
+use crate::shard::work_memory::Growth;
 
 /// Handles a fetch if all of its records are in this shard's memory and they are enough for a response. Otherwise
 /// returns the request.
@@ -23,6 +24,7 @@ pub(crate) fn try_handle(
     body: &[u8],
 ) -> Result<Option<ReceivedRequest<FrameHeader>>, ConnectionError> {
     let fetch = FetchView::parse(body)?;
+    let Some(work) = connection.state.work.try_grant(work_bytes(&fetch)) else { return Ok(Some(request)) };
     let reads = fetch.partitions().map(|partition_request| ReadRequest {
         at: PartitionRef { topic_id: partition_request.topic_id, partition: partition_request.partition },
         offset: partition_request.offset,
@@ -37,6 +39,7 @@ pub(crate) fn try_handle(
     let ReceivedRequest { header, mut resources, .. } = request;
     resources.body = None;
     resources.records = Some(permits);
+    resources.work = work;
     let gathered = &mut *gathered;
     respond(connection, header, resources, gathered.results.iter().copied(), |out| {
         gathered.pieces.drain(..).for_each(|piece| out.share(piece));
@@ -46,6 +49,13 @@ pub(crate) fn try_handle(
 
 pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<(), ConnectionError> {
     let Request { header, body, received, mut resources, .. } = request;
+    match connection.state.work.grant(work_bytes(&FetchView::parse(&body)?), Growth::Fixed).await {
+        Ok(work) => resources.work = work,
+        Err(error) => {
+            connection.refuse_over_budget(&header, error, resources);
+            return Ok(());
+        }
+    }
     let fetch = FetchRequest::decode(&body)?;
     drop(body);
     // A long poll must not keep the memory of its request.
@@ -76,6 +86,10 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
     Ok(())
 }
 
+fn work_bytes(fetch: &FetchView<'_>) -> usize {
+    fetch.partition_count * limits::FETCH_PARTITION_BYTES
+}
+
 fn fetch_limits((bytes_min, bytes_max): (u32, u32), wait_ms: u32, received: Instant) -> FetchLimits {
     let deadline = received + Duration::from_millis(wait_ms.min(limits::FETCH_WAIT_MS_MAX).into());
     FetchLimits { bytes_min: bytes_min as usize, bytes_max, deadline }
@@ -90,8 +104,10 @@ fn respond(
     records: impl FnOnce(&mut Outgoing),
 ) {
     connection.responses.push(|out| {
+        let before = out.len();
         out.write(|out| append_fetch_response(out, header.correlation, results));
+        let own_bytes = out.len() - before;
         records(out);
-        resources
+        resources.with_response(&connection.state, own_bytes)
     });
 }

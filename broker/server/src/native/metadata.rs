@@ -3,22 +3,61 @@
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::Arc;
 
-use ouzel_broker_core::{Partition, Topic};
+use ouzel_broker_core::{MetadataImage, Partition, Topic};
+use ouzel_protocol::kafka::DecodeError;
+use ouzel_protocol::native::limits::TOPICS_MAX;
 use ouzel_protocol::native::{
-    Api, MetadataRequest, MetadataResponse, NodeInfo, PartitionInfo, TopicInfo, response_frame,
+    Api, MetadataRequest, MetadataResponse, NodeInfo, PartitionInfo, Reader, TopicInfo, response_frame,
 };
 use ouzel_protocol::{ErrorCode, TopicId, check_topic_name};
 
 use crate::connection::advertised_nodes::{AdvertisedNode, advertised_nodes};
 use crate::connection::request::Request;
 use crate::connection_error::ConnectionError;
+use crate::limits::TEXT_COPY_COUNT;
 use crate::native::connection::NativeConnection;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
+use crate::shard::work_memory::{Growth, OverBudget, WorkGrant};
+
+/// Work memory of one topic without its name and its partitions, in bytes.
+const TOPIC_BYTES: usize = 224;
+/// Work memory of one partition, in bytes.
+const PARTITION_BYTES: usize = 64;
 
 pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<(), ConnectionError> {
-    let body = MetadataRequest::decode(&request.body)?;
+    let Request { header, body, mut resources, .. } = request;
+    let work = &connection.state.work;
+    let bytes = name_count(&body)? * TOPIC_BYTES + body.len() * TEXT_COPY_COUNT;
+    let described = match work.grant(bytes, Growth::Growing).await {
+        Ok(grant) => {
+            resources.work = grant;
+            described(connection, &MetadataRequest::decode(&body)?, &mut resources.work).await
+        }
+        Err(error) => Err(error),
+    };
+    match described {
+        Ok(response) => {
+            connection.respond(response_frame(Api::Metadata, header.correlation, |out| response.encode(out)), resources)
+        }
+        Err(error) => connection.refuse_over_budget(&header, error, resources),
+    }
+    Ok(())
+}
+
+/// Returns the number of names in a request, without decoding them.
+fn name_count(body: &[u8]) -> Result<usize, DecodeError> {
+    let mut reader = Reader::new("metadata request", body);
+    if reader.read("topics")? { reader.count("topics", size_of::<u16>(), TOPICS_MAX) } else { Ok(0) }
+}
+
+async fn described(
+    connection: &NativeConnection,
+    body: &MetadataRequest,
+    grant: &mut WorkGrant,
+) -> Result<MetadataResponse, OverBudget> {
     let state = &connection.state;
     let is_unknown = |name: &String| check_topic_name(name).is_ok() && state.topics.image().topic_named(name).is_none();
     // Also for all topics, because this shard may not know the newest one yet.
@@ -26,27 +65,29 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
         refresh(state).await;
     }
     let image = state.topics.image();
-    let topics = match &body.topics {
-        None => image.topics().map(|topic| known(state, topic)).collect(),
+    let names: Vec<&str> = match &body.topics {
+        None => {
+            state.work.claim(grant, image.topics().count() * TOPIC_BYTES).await?;
+            image.topics().map(|topic| topic.name.as_str()).collect()
+        }
         Some(names) => {
             // Each topic is returned once, because a response may be thousands of times as long as its request.
             let mut seen = BTreeSet::new();
-            names.iter().filter(|name| seen.insert(name.as_str())).map(|name| named(state, name)).collect()
+            names.iter().map(String::as_str).filter(|name| seen.insert(*name)).collect()
         }
     };
+    let topic_bytes =
+        |topic: &Arc<Topic>| topic.name.len() * TEXT_COPY_COUNT + topic.partitions.len() * PARTITION_BYTES;
+    state.work.claim(grant, names.iter().filter_map(|name| image.topic_named(name)).map(topic_bytes).sum()).await?;
+    let topics = names.iter().map(|name| named(state, &image, name)).collect();
     let node = |AdvertisedNode { id, host, port, shard_ports, .. }| NodeInfo { node: id, host, port, shard_ports };
     let nodes = advertised_nodes(connection).into_iter().map(node).collect();
-    let response = MetadataResponse { version: image.version(), nodes, topics };
-    connection.respond(
-        response_frame(Api::Metadata, request.header.correlation, |out| response.encode(out)),
-        request.resources,
-    );
-    Ok(())
+    Ok(MetadataResponse { version: image.version(), nodes, topics })
 }
 
-fn named(state: &ShardState, name: &str) -> TopicInfo {
+fn named(state: &ShardState, image: &MetadataImage, name: &str) -> TopicInfo {
     let refused = |error| TopicInfo { error, name: name.to_owned(), topic_id: TopicId(0), partitions: Vec::new() };
-    match state.topics.image().topic_named(name) {
+    match image.topic_named(name) {
         Some(topic) => known(state, topic),
         None if check_topic_name(name).is_err() => refused(ErrorCode::InvalidTopic),
         None if !state.topics.leaders().is_started => refused(ErrorCode::LeaderNotAvailable),

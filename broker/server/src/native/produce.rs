@@ -16,10 +16,12 @@ use ouzel_runtime::Instant;
 
 use crate::connection::request::{ReceivedRequest, Request};
 use crate::connection_error::ConnectionError;
+use crate::limits;
 use crate::native::connection::NativeConnection;
 use crate::partition_requests::{AppendOutcome, PartitionRef};
 use crate::partitions::produce::{self, Batch, Targets, refused};
 use crate::partitions::produce_queues::{PartitionAppend, PendingProduce, ProduceConnection, ProduceQueues};
+use crate::shard::work_memory::Growth;
 
 /// The part of a request that its response needs.
 pub(crate) struct ProduceContext {
@@ -58,10 +60,12 @@ impl ProduceConnection for NativeConnection {
 /// Dispatches a request if `partitions/produce.rs` can do that at once. Otherwise returns the request.
 pub(crate) fn try_dispatch(
     connection: &Rc<NativeConnection>,
-    incoming: ReceivedRequest<FrameHeader>,
+    mut incoming: ReceivedRequest<FrameHeader>,
     body: &[u8],
 ) -> Result<Option<ReceivedRequest<FrameHeader>>, ConnectionError> {
     let view = ProduceView::parse(body)?;
+    let Some(work) = connection.state.work.try_grant(work_bytes(&view)) else { return Ok(Some(incoming)) };
+    incoming.resources.work = work;
     let mut targets = Targets::new(&connection.scratch.targets);
     for partition_request in view.partitions() {
         let at = PartitionRef { topic_id: partition_request.topic_id, partition: partition_request.partition };
@@ -80,7 +84,16 @@ pub(crate) fn try_dispatch(
 
 /// Dispatches any produce request.
 pub(crate) async fn dispatch(connection: &Rc<NativeConnection>, request: Request) -> Result<(), ConnectionError> {
-    let Request { header, body, received, resources } = request;
+    let Request { header, body, received, mut resources } = request;
+    let view = ProduceView::parse(&body)?;
+    match connection.state.work.grant(work_bytes(&view), Growth::Fixed).await {
+        Ok(work) => resources.work = work,
+        Err(error) if view.acks == 0 => return Err(ConnectionError::OverBudget(error.to_string())),
+        Err(error) => {
+            connection.refuse_over_budget(&header, error, resources);
+            return Ok(());
+        }
+    }
     let decoded = ProduceRequest::decode(body)?;
     let pending = pending_produce(ReceivedRequest { header, received, resources }, decoded.acks, decoded.timings);
     let batches = decoded.partitions.into_iter().map(|partition_request| Batch {
@@ -90,6 +103,10 @@ pub(crate) async fn dispatch(connection: &Rc<NativeConnection>, request: Request
     });
     produce::dispatch(connection, pending, batches.collect(), parse).await;
     Ok(())
+}
+
+fn work_bytes(produce: &ProduceView<'_>) -> usize {
+    produce.partition_count * limits::PRODUCE_PARTITION_BYTES
 }
 
 fn pending_produce(

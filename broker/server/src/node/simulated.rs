@@ -1,5 +1,5 @@
-//! A node in a simulated world: the seam for `tools/sim`. It has the production shards, and their order of a start and
-//! a stop. It has no lock on the data directory, no probe of the host, and no admin server.
+//! A node in a simulated world: the seam for `tools/sim` and `tools/fuzz`. It has the production shards, and their
+//! order of a start and a stop. It has no lock on the data directory, no probe of the host, and no admin server.
 
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
@@ -77,6 +77,11 @@ impl SimulatedNode {
         node
     }
 
+    /// Returns the sizes of a shard's storage that follow from `config`.
+    pub fn store_config(config: &BrokerConfig) -> StoreConfig {
+        config.store_config()
+    }
+
     /// Lets the start fail on a full disk. The node then ends, as its process would.
     pub fn allow_full_disk(&self) {
         self.is_full_disk_allowed.set(true);
@@ -112,6 +117,11 @@ impl SimulatedShard {
     /// Returns the metadata that the shard has applied.
     pub fn image(&self) -> Arc<MetadataImage> {
         self.0.topics.image()
+    }
+
+    /// Returns the most work memory that requests had at once since the last call, in bytes.
+    pub fn take_work_bytes_max(&self) -> usize {
+        self.0.work.used_bytes_max.take()
     }
 
     /// Returns the sets that this shard leads.

@@ -200,7 +200,7 @@ async fn read_from(
 }
 
 /// Waits until any partition has visible records beyond its mark, or until the deadline. Also ends if the connection or
-/// the broker does.
+/// the broker does, or if other requests need the work memory of this one.
 async fn park<Read: AsRef<ReadRequest>>(
     connection: &Connection,
     routes: &[Result<Route, ErrorCode>],
@@ -214,6 +214,9 @@ async fn park<Read: AsRef<ReadRequest>>(
         Box::pin(state.stopping.wait()),
         Box::pin(state.shard.sleep_until(deadline)),
     ];
+    if requests.len() * limits::FETCH_PARTITION_BYTES > limits::WORK_FREE_BYTES {
+        waiting.push(Box::pin(state.work.until_short()));
+    }
     for (shard, indices) in by_shard(routes) {
         let beyond: Vec<(PartitionRef, Offset)> =
             indices.iter().filter_map(|index| Some((requests.get(*index)?.as_ref().at, *marks.get(*index)?))).collect();

@@ -254,7 +254,9 @@ impl RequestChecks {
         batch: &[u8],
     ) -> Result<Inspection, ErrorCode> {
         let rules = record_rules(topic, state.shard.wall_ms());
-        let room = INVALID_RECORD_COUNT_MAX.saturating_sub(self.invalid_count);
+        // The response may be ten times as long as the records, and has no grant for them.
+        let room = if state.shortage().responses { 1 } else { INVALID_RECORD_COUNT_MAX };
+        let room = room.saturating_sub(self.invalid_count);
         match state.inspectors.inspect((header, batch), rules, room, &mut self.turn).await {
             Ok((mut inspected, invalid)) => {
                 if needs_oldest_timestamp(topic, header) {

@@ -18,6 +18,7 @@ use crate::connection::Connection;
 use crate::connection::request::RequestResources;
 use crate::connection::work_queue::WorkQueue;
 use crate::connection_error::ConnectionError;
+use crate::limits::WORK_FREE_BYTES;
 use crate::partition_requests::{AppendOutcome, PartitionRef};
 use crate::partitions::owner::{self, DispatchedBatch, PendingAck};
 use crate::shard::memory::BodyGrant;
@@ -26,7 +27,7 @@ use crate::shard::state::ShardState;
 /// Returns whether a connection that keeps `count` lists for its next requests may keep one more, with `bytes` of
 /// memory. A deep pipeline needs many small lists.
 pub(crate) fn may_keep_spare(count: usize, bytes: usize) -> bool {
-    count < 8 || (count < 64 && bytes <= 4 * size_of::<PartitionAppend>())
+    (count < 8 && bytes <= WORK_FREE_BYTES) || (count < 64 && bytes <= 4 * size_of::<PartitionAppend>())
 }
 
 /// A connection as its produce requests see it.

@@ -24,12 +24,13 @@ use crate::replication::local::LocalReplica;
 use crate::setup::{ClientLimits, ShardSetup, TopicDefaults};
 use crate::shard::calls::Callee;
 use crate::shard::inspector_pool::InspectorPool;
-use crate::shard::memory::ConnectionMemory;
+use crate::shard::memory::{ConnectionMemory, Shortage};
 use crate::shard::metrics::Metrics;
 use crate::shard::producer_ids::ProducerIds;
 use crate::shard::queues::{ShardAddress, ShardLink};
 use crate::shard::spare_bodies::SpareBodies;
 use crate::shard::topic_table::TopicTable;
+use crate::shard::work_memory::WorkMemory;
 use crate::size_limits::SizeLimits;
 
 /// The state that the tasks of a serving shard share.
@@ -62,6 +63,8 @@ pub(crate) struct ShardState {
     pub(crate) topic_defaults: TopicDefaults,
     /// The memory of all connections.
     pub(crate) memory: ConnectionMemory,
+    /// The memory that requests take while they are handled.
+    pub(crate) work: WorkMemory,
     pub(crate) spare_bodies: SpareBodies,
     /// Limits the fetches of this shard's connections that hold memory while they read from disk, here or on other
     /// shards.
@@ -104,6 +107,7 @@ impl ShardState {
             limits: setup.limits,
             topic_defaults: setup.topic_defaults,
             memory: ConnectionMemory::new(budget, Arc::clone(&setup.body_pool)),
+            work: WorkMemory::new(shard, setup.work_budget, &setup.has_excess),
             spare_bodies: SpareBodies::default(),
             disk_readers: Semaphore::new(limits::DISK_READER_COUNT_MAX),
             inspectors: InspectorPool::new(shard),
@@ -163,7 +167,18 @@ impl ShardState {
 
     /// Gives the log's chunks the memory that connections do not use. Call it when that has changed.
     pub(crate) fn memory_changed(&self) {
-        self.store.set_memory_budget(self.memory.left_for_chunks());
+        self.store.set_memory_budget(self.memory.left_for_chunks().saturating_sub(self.work.used_bytes()));
+    }
+
+    /// Returns the bytes that requests, fetch sessions and responses hold now.
+    pub(crate) fn connection_bytes(&self) -> usize {
+        self.memory.used_bytes() + self.work.used_bytes()
+    }
+
+    /// Returns the kinds of memory that are short. Unsent responses hold work memory.
+    pub(crate) fn shortage(&self) -> Shortage {
+        let shortage = self.memory.shortage(self.store.evicted_bytes());
+        Shortage { responses: shortage.responses || self.work.is_short(), ..shortage }
     }
 
     /// Waits for `pause`, or until the broker stops. Returns whether the broker stops.

@@ -12,10 +12,10 @@ use ouzel_protocol::kafka::{
 use crate::support::kafka::{KafkaClient, RawResponse, batch};
 use crate::support::scene::{Scene, patient};
 
-/// Number of elements in requests for data and in administrative requests. The limits of the broker are somewhat
-/// higher.
-const DATA_ELEMENTS: usize = 200_000;
-const ADMIN_ELEMENTS: usize = 60_000;
+/// Number of elements in requests for data and in administrative requests. They need nearly all work memory of the
+/// broker. `over_budget.rs` has larger ones.
+const DATA_ELEMENTS: usize = 25_000;
+const ADMIN_ELEMENTS: usize = 5_000;
 
 /// Sends a request and returns its response. Checks that another client is served in the meantime.
 fn response_to<'a, M: Message<'a>>(scene: &mut Scene, version: i16, request: &M) -> RawResponse {
@@ -75,12 +75,12 @@ fn many_searches_by_time_do_not_delay_other_clients() {
     scene.honest.create("orders");
     scene.honest.produce("orders", 0, &batch(Codec::Zstd, &[&"x".repeat(1000), "two"]));
     let partition = ListOffsetsPartition { partition_index: 0, timestamp: 1001, ..ListOffsetsPartition::default() };
-    let topic = ListOffsetsTopic { name: "orders", partitions: copies(&partition, DATA_ELEMENTS / 10) };
+    let topic = ListOffsetsTopic { name: "orders", partitions: copies(&partition, DATA_ELEMENTS) };
     let request =
         ListOffsetsRequest { replica_id: -1, topics: [topic].into_iter().collect(), ..ListOffsetsRequest::default() };
     let response = response_to(&mut scene, 5, &request);
     let topic = response.decode::<ListOffsetsResponse<'_>>().topics.iter().next().expect("one topic");
-    assert_eq!(topic.partitions.len(), DATA_ELEMENTS / 10);
+    assert_eq!(topic.partitions.len(), DATA_ELEMENTS);
     scene.ends();
 }
 

@@ -8,3 +8,4 @@ mod kafka_batches;
 mod kafka_mutations;
 mod kafka_wide;
 mod native;
+mod over_budget;

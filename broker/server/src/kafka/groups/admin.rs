@@ -1,6 +1,7 @@
 //! DescribeGroups, ListGroups and DeleteGroups: groups as operators see them. Each group is handled by its own
 //! coordinator, a list by every shard.
 
+use ouzel_broker_core::MetadataImage;
 use ouzel_groups::{GroupCoordinator, GroupDescription, InstanceId, Response};
 use ouzel_protocol::kafka::{
     AUTHORIZED_OPERATIONS_NONE, DeleteGroupsRequest, DeleteGroupsResponse, DeletedGroup, DescribeGroupsRequest,
@@ -8,20 +9,34 @@ use ouzel_protocol::kafka::{
     ListedGroup,
 };
 
+use super::read_group;
 use crate::groups::errors::{self, CoordinatorError};
 use crate::groups::{at_coordinator, list as list_groups, offsets_topic};
 use crate::kafka::connection::KafkaConnection;
+use crate::kafka::over_budget::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::shard::work_memory::{OverBudget, fitted};
 
 /// First version in which a missing group is an error (KIP-1043). Earlier versions describe the group as dead.
 const NOT_FOUND_FROM: i16 = 6;
 /// Operations that every client may do with a group, as bits of Kafka's `AclOperation`: read (3), delete (6), describe
 /// (8), and describe (10) and alter (11) its configurations.
 pub(super) const GROUP_OPERATIONS: i32 = 0b1101_0100_1000;
+/// Work memory of one described member without its strings and partitions, in bytes.
+pub(super) const MEMBER_BYTES: usize = 768;
 
-pub(super) async fn describe(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn describe(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    mut ticket: Ticket,
+) -> HandlerResult {
     let body: DescribeGroupsRequest<'_> = request.message()?;
-    let found = describe_each(connection, body.groups.iter(), GroupCoordinator::describe_classic).await;
+    let group_ids = body.groups.iter();
+    let found =
+        match describe_each(connection, &mut ticket, group_ids, GroupCoordinator::describe_classic, work_bytes).await {
+            Ok(found) => found,
+            Err(error) => return refuse(connection, request, ticket, error).await,
+        };
     let operations = if body.include_authorized_operations { GROUP_OPERATIONS } else { AUTHORIZED_OPERATIONS_NONE };
     let messages: Vec<String> = body.groups.iter().map(|group_id| format!("Group {group_id} not found.")).collect();
     let groups = body.groups.iter().zip(&found).zip(&messages).map(|((group_id, found), message)| {
@@ -42,25 +57,40 @@ pub(super) async fn describe(connection: &KafkaConnection, request: &KafkaReques
     ticket.respond(connection, &response)
 }
 
-/// Describes each group at its coordinator. Returns `None` for a group that does not exist.
+/// Describes each group at its coordinator, and claims the `work_bytes` of each description. Returns `None` for a group
+/// that does not exist.
 pub(super) async fn describe_each<'a, R: Send + 'static>(
     connection: &KafkaConnection,
+    ticket: &mut Ticket,
     group_ids: impl Iterator<Item = &'a str>,
     describe: fn(&GroupCoordinator, &str) -> Option<R>,
-) -> Vec<Result<Option<R>, CoordinatorError>> {
+    work_bytes: fn(&MetadataImage, &R) -> usize,
+) -> Result<Vec<Result<Option<R>, CoordinatorError>>, OverBudget> {
     let mut found = Vec::new();
     for group_id in group_ids {
-        let id = group_id.to_owned();
-        let responded = at_coordinator(&connection.groups, group_id, async move |coordinator| {
-            coordinator.read(|groups| describe(groups, &id)).await
+        let responded = read_group(connection, ticket, group_id, move |groups, image, group_id, room| {
+            let group = describe(groups, group_id);
+            let bytes = group.as_ref().map_or(0, |group| work_bytes(image, group));
+            fitted(group, bytes, room)
         });
-        found.push(match responded.await.flatten() {
+        found.push(match responded.await? {
             // Without `__consumer_offsets` there is no group at all.
             Err(CoordinatorError::NotHere) if offsets_topic(&connection.state).is_none() => Ok(None),
             responded => responded,
         });
     }
-    found
+    Ok(found)
+}
+
+/// Returns the work memory of a description. It shares the group's bytes, and a growing response has them twice.
+fn work_bytes(_: &MetadataImage, group: &GroupDescription) -> usize {
+    let members = group.members.iter().map(|member| {
+        let instance_id = member.instance_id.as_ref().map_or("", InstanceId::as_str);
+        let names = [member.member_id.as_str(), instance_id, &member.client_id, &member.client_host];
+        MEMBER_BYTES
+            + 2 * (names.map(str::len).iter().sum::<usize>() + member.subscription.len() + member.assignment.len())
+    });
+    2 * (group.protocol_type.len() + group.protocol.len()) + members.sum::<usize>()
 }
 
 fn described<'a>(group: &'a GroupDescription, blank: DescribedGroup<'a>) -> DescribedGroup<'a> {
@@ -82,12 +112,16 @@ fn described<'a>(group: &'a GroupDescription, blank: DescribedGroup<'a>) -> Desc
     }
 }
 
-pub(super) async fn list(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn list(connection: &KafkaConnection, request: &KafkaRequest, mut ticket: Ticket) -> HandlerResult {
     let body: ListGroupsRequest<'_> = request.message()?;
     let owned = |filter: Vec<&str>| filter.into_iter().map(str::to_owned).collect::<Vec<_>>();
     let states = owned(body.states_filter.iter().collect());
     let kinds = owned(body.types_filter.iter().collect());
-    let (listed, failed) = list_groups(&connection.groups, &states, &kinds).await;
+    let ask = |room| list_groups(&connection.groups, &states, &kinds, room);
+    let (listed, failed) = match connection.state.work.fit(&mut ticket.resources.work, ask).await {
+        Ok(found) => found,
+        Err(error) => return refuse(connection, request, ticket, error).await,
+    };
     let error_code = failed.map_or(KafkaError::NONE, errors::of_unavailable);
     let groups = listed.iter().map(|group| ListedGroup {
         group_id: group.group_id.as_str(),

@@ -16,11 +16,14 @@ use ouzel_protocol::kafka::{
 };
 use ouzel_protocol::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 
-use super::{EncodeResult, Frame, at_group};
-use crate::groups::errors::{self, CoordinatorError};
-use crate::groups::{CoordinatorRef, at_coordinator, offsets_topic};
+use super::{EncodeResult, Frame, at_group, read_group};
+use crate::groups::errors;
+use crate::groups::{CoordinatorRef, offsets_topic};
 use crate::kafka::connection::KafkaConnection;
+use crate::kafka::over_budget::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::limits::TEXT_COPY_COUNT;
+use crate::shard::work_memory::OverBudget;
 use crate::wire_protocol::TopicNaming;
 
 /// First version of OffsetFetch that can ask for several groups.
@@ -31,6 +34,8 @@ const EPOCHS_FROM: i16 = 9;
 const WHOLE_ERROR_FROM: i16 = 2;
 /// First version in which OffsetCommit and OffsetFetch name topics by id.
 const IDS_FROM: i16 = 10;
+/// Work memory of a fetched offset or topic that the request does not name, in bytes and without its text.
+const OFFSET_BYTES: usize = 320;
 
 fn topic_of<'i>(image: &'i MetadataImage, topics_by: TopicNaming, name: &str, topic_id: TopicId) -> Option<&'i Topic> {
     let topic = match topics_by {
@@ -162,7 +167,6 @@ struct FetchedTopic {
 type RequestedTopics = Option<Vec<RequestedTopic>>;
 
 /// A topic by name or id, with the indexes of its partitions.
-#[derive(Clone)]
 struct RequestedTopic {
     name: String,
     topic_id: TopicId,
@@ -172,14 +176,17 @@ struct RequestedTopic {
 /// The member that fetches offsets, and its epoch. Only members of groups whose broker assigns partitions send them.
 type MemberIdentity = (Option<String>, Generation);
 
-pub(super) async fn fetch(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn fetch(connection: &KafkaConnection, request: &KafkaRequest, mut ticket: Ticket) -> HandlerResult {
     let body: OffsetFetchRequest<'_> = request.message()?;
     let topics_by = TopicNaming::of(request.version, IDS_FROM);
     if request.version < SEVERAL_FROM {
         let requested = requested_topics(body.topics.as_ref());
         let nobody = (None, Generation::NONE);
-        let found = fetch_group(connection, body.group_id, nobody, topics_by, requested.clone()).await;
-        let (topics, error) = outcome(found, &requested);
+        let (topics, error) =
+            match fetch_group(connection, &mut ticket, body.group_id, nobody, topics_by, requested).await {
+                Ok(found) => found,
+                Err(error) => return refuse(connection, request, ticket, error).await,
+            };
         // Clients of these versions look for the error in each partition.
         let partition_error = if request.version < WHOLE_ERROR_FROM { error } else { KafkaError::NONE };
         let response = OffsetFetchResponse {
@@ -193,10 +200,13 @@ pub(super) async fn fetch(connection: &KafkaConnection, request: &KafkaRequest, 
     for group in &body.groups {
         let requested = requested_topics(group.topics.as_ref());
         let asker = (group.member_id.map(str::to_owned), Generation(group.member_epoch));
-        found.push(outcome(
-            fetch_group(connection, group.group_id, asker, topics_by, requested.clone()).await,
-            &requested,
-        ));
+        match fetch_group(connection, &mut ticket, group.group_id, asker, topics_by, requested).await {
+            Ok(of_group) => found.push(of_group),
+            Err(error) => {
+                drop(found);
+                return refuse(connection, request, ticket, error).await;
+            }
+        }
     }
     let groups = body.groups.iter().zip(&found).map(|(group, (topics, error))| OffsetFetchGroupResponse {
         group_id: group.group_id,
@@ -215,28 +225,51 @@ fn requested_topics(topics: Option<&Array<'_, OffsetFetchTopic<'_>>>) -> Request
     topics.map(|topics| topics.iter().map(topic).collect())
 }
 
+/// Returns the offsets of one group as [`outcome`] does, and claims their work memory.
 async fn fetch_group(
     connection: &KafkaConnection,
+    ticket: &mut Ticket,
     group_id: &str,
     (member_id, epoch): MemberIdentity,
     topics_by: TopicNaming,
     requested: RequestedTopics,
-) -> Result<Vec<FetchedTopic>, KafkaError> {
+) -> Result<(Vec<FetchedTopic>, KafkaError), OverBudget> {
     if offsets_topic(&connection.state).is_none() {
         // There is no group at all, so the response has the topics of the request without offsets.
-        return Err(KafkaError::NONE);
+        return Ok(outcome(Err(KafkaError::NONE), &requested));
     }
-    let id = group_id.to_owned();
-    let responded = at_coordinator(&connection.groups, group_id, async move |coordinator| {
-        let image = coordinator.state().topics.image();
-        let response = |groups: &GroupCoordinator| {
-            groups.check_fetch(&id, member_id.as_deref(), epoch)?;
-            Ok(fetched(groups, &image, &id, topics_by, requested))
-        };
-        coordinator.read(response).await
+    let requested = Arc::new(requested);
+    let wanted = Arc::clone(&requested);
+    let responded = read_group(connection, ticket, group_id, move |groups, image, group_id, room| {
+        if let Err(error) = groups.check_fetch(group_id, member_id.as_deref(), epoch) {
+            return Ok((Err(errors::of_group(&error)), 0));
+        }
+        let bytes = work_bytes(groups, image, group_id, topics_by, &wanted);
+        if bytes <= room { Ok((Ok(fetched(groups, image, group_id, topics_by, &wanted)), bytes)) } else { Err(bytes) }
     });
-    let responded: Result<Result<_, GroupError>, CoordinatorError> = responded.await.flatten();
-    responded.map_err(errors::of_unavailable)?.map_err(|error| errors::of_group(&error))
+    Ok(outcome(responded.await?.map_err(errors::of_unavailable).flatten(), &requested))
+}
+
+/// Returns the work memory that [`fetched`] and its response take beyond the rows of the request.
+fn work_bytes(
+    groups: &GroupCoordinator,
+    image: &MetadataImage,
+    group_id: &str,
+    topics_by: TopicNaming,
+    requested: &RequestedTopics,
+) -> usize {
+    let Some(offsets) = groups.group(group_id).map(|group| group.offsets()) else { return 0 };
+    let text_bytes = |commit: CommittedOffset| commit.metadata.len() * TEXT_COPY_COUNT;
+    let Some(requested) = requested else {
+        let of_topics: usize = offsets.topics().map(|name| OFFSET_BYTES + name.as_str().len() * TEXT_COPY_COUNT).sum();
+        return of_topics + offsets.iter().map(|(_, _, commit)| OFFSET_BYTES + text_bytes(commit)).sum::<usize>();
+    };
+    let of_topics = requested.iter().map(|topic| {
+        let name = topic_of(image, topics_by, &topic.name, topic.topic_id).map_or(&topic.name, |known| &known.name);
+        let partitions = topic.indexes.iter().map(|index| PartitionIndex(index.cast_unsigned()));
+        partitions.filter_map(|partition| offsets.fetch(name, None, partition)).map(text_bytes).sum::<usize>()
+    });
+    of_topics.sum()
 }
 
 fn fetched(
@@ -244,7 +277,7 @@ fn fetched(
     image: &MetadataImage,
     group_id: &str,
     topics_by: TopicNaming,
-    requested: RequestedTopics,
+    requested: &RequestedTopics,
 ) -> Vec<FetchedTopic> {
     let offsets = groups.group(group_id).map(|group| group.offsets());
     let present_id = |name: &str| image.topic_named(name).map(|topic| topic.topic_id);
@@ -253,15 +286,15 @@ fn fetched(
         offsets?.fetch(name, present_id(name), partition)
     };
     if let Some(requested) = requested {
-        let topic = |RequestedTopic { name, topic_id, indexes }: RequestedTopic| {
-            let known = topic_of(image, topics_by, &name, topic_id);
+        let topic = |RequestedTopic { name, topic_id, indexes }: &RequestedTopic| {
+            let known = topic_of(image, topics_by, name, *topic_id);
             let is_unknown = topics_by == TopicNaming::Id && known.is_none();
-            let name = known.map_or(name, |known| known.name.clone());
-            let partitions = indexes.into_iter().map(|index| (index, one(&name, index))).collect();
+            let name = known.map_or(name, |known| &known.name).clone();
+            let partitions = indexes.iter().map(|index| (*index, one(&name, *index))).collect();
             let error = if is_unknown { KafkaError::UNKNOWN_TOPIC_ID } else { KafkaError::NONE };
-            FetchedTopic { name, topic_id, error, partitions }
+            FetchedTopic { name, topic_id: *topic_id, error, partitions }
         };
-        return requested.into_iter().map(topic).collect();
+        return requested.iter().map(topic).collect();
     }
     let Some(offsets) = offsets else { return Vec::new() };
     let all = offsets.topics().map(|name| {

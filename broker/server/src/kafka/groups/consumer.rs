@@ -15,11 +15,12 @@ use ouzel_protocol::kafka::{
     MemberTopic, NamedAssignment, NamedMemberTopic,
 };
 
-use super::admin::{GROUP_OPERATIONS, describe_each};
+use super::admin::{GROUP_OPERATIONS, MEMBER_BYTES, describe_each};
 use super::{EncodeResult, Frame, at_group};
 use crate::groups::errors::{self};
 use crate::groups::{CoordinatorRef, heartbeat_interval_ms, numbers};
 use crate::kafka::connection::KafkaConnection;
+use crate::kafka::over_budget::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
 
 /// First version in which members generate their own ids (KIP-1082).
@@ -83,10 +84,20 @@ fn refused(frame: &Frame, error_code: KafkaError, error: Option<&GroupError>) ->
     })
 }
 
-pub(super) async fn describe(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
+pub(super) async fn describe(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    mut ticket: Ticket,
+) -> HandlerResult {
     let body: ConsumerGroupDescribeRequest<'_> = request.message()?;
     let state = &connection.state;
-    let found = describe_each(connection, body.group_ids.iter(), GroupCoordinator::describe_consumer).await;
+    let group_ids = body.group_ids.iter();
+    let found = match describe_each(connection, &mut ticket, group_ids, GroupCoordinator::describe_consumer, work_bytes)
+        .await
+    {
+        Ok(found) => found,
+        Err(error) => return refuse(connection, request, ticket, error).await,
+    };
     let operations = if body.include_authorized_operations { GROUP_OPERATIONS } else { AUTHORIZED_OPERATIONS_NONE };
     let messages: Vec<String> = body
         .group_ids
@@ -107,6 +118,25 @@ pub(super) async fn describe(connection: &KafkaConnection, request: &KafkaReques
     let response =
         ConsumerGroupDescribeResponse { groups: groups.collect(), ..ConsumerGroupDescribeResponse::default() };
     ticket.respond(connection, &response)
+}
+
+/// Returns the work memory of a description. It shares the group's names, and a growing response has them twice.
+fn work_bytes(image: &MetadataImage, group: &ConsumerGroupDescription) -> usize {
+    let of_set = |set: &PartitionSet| {
+        let names = set.topics().filter_map(|(topic_id, _)| image.topic(topic_id)).map(|topic| topic.name.len());
+        names.map(|bytes| 2 * (size_of::<NamedMemberTopic<'_>>() + bytes)).sum::<usize>()
+            + 4 * size_of::<i32>() * set.len()
+    };
+    let members = group.members.iter().map(|member| {
+        let asks = &*member.subscription;
+        let optional =
+            [asks.instance_id.as_ref().map(InstanceId::as_str), asks.rack_id.as_deref(), asks.pattern.as_deref()];
+        let names = [member.member_id.as_str(), &asks.client_id, &asks.client_host].into_iter();
+        let names = names.chain(optional.into_iter().flatten()).chain(asks.topics.iter().map(TopicName::as_str));
+        let of_names: usize = names.map(|name| 2 * (size_of::<&str>() + name.len())).sum();
+        MEMBER_BYTES + of_names + of_set(&member.current.assigned) + of_set(&member.target)
+    });
+    members.sum()
 }
 
 fn described<'a>(

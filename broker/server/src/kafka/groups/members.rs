@@ -12,7 +12,8 @@ use ouzel_protocol::kafka::{
     LeaveGroupRequest, LeaveGroupResponse, LeftMember, SyncGroupRequest, SyncGroupResponse,
 };
 
-use super::{EncodeResult, Frame, at_group};
+use super::{EncodeResult, Frame, GroupResponse, at_group};
+use crate::connection_error::ConnectionError;
 use crate::groups::CoordinatorRef;
 use crate::groups::errors::{self};
 use crate::kafka::connection::KafkaConnection;
@@ -36,7 +37,7 @@ pub(super) async fn join(connection: &KafkaConnection, request: &KafkaRequest, t
     .await
 }
 
-async fn join_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeResult {
+async fn join_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Result<GroupResponse, ConnectionError> {
     let request: JoinGroupRequest<'_> = frame.message()?;
     let protocols = request.protocols.iter();
     let wish = JoinRequest {
@@ -56,13 +57,21 @@ async fn join_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeResu
     };
     let response = coordinator.ask(|groups, now, waiter| groups.join(now, waiter, request.group_id, wish)).await;
     match response {
-        Ok(Response::Join(Ok(outcome))) => joined(&frame, &outcome),
+        Ok(Response::Join(Ok(outcome))) => {
+            let members = outcome.members.iter().map(|member| {
+                let instance_bytes = member.instance_id.as_ref().map_or(0, |id| id.as_str().len());
+                size_of::<JoinedMember<'_>>() + member.member_id.as_str().len() + instance_bytes + member.metadata.len()
+            });
+            Ok(GroupResponse::Deferred(2 * members.sum::<usize>(), Box::new(move |frame| joined(frame, &outcome))))
+        }
         Ok(Response::Join(Err(JoinRefusal { member_id, error }))) => {
             let member_id = member_id.as_ref().map_or("", MemberId::as_str);
-            join_refused(&frame, errors::of_group(&error), member_id)
+            join_refused(&frame, errors::of_group(&error), member_id).map(GroupResponse::Encoded)
         }
         Ok(other) => unreachable!("a join got the response {other:?}"),
-        Err(error) => join_refused(&frame, errors::of_unavailable(error), request.member_id),
+        Err(error) => {
+            join_refused(&frame, errors::of_unavailable(error), request.member_id).map(GroupResponse::Encoded)
+        }
     }
 }
 
@@ -100,7 +109,7 @@ pub(super) async fn sync(connection: &KafkaConnection, request: &KafkaRequest, t
     at_group(connection, request, ticket, body.group_id, false, sync_here, sync_refused).await
 }
 
-async fn sync_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeResult {
+async fn sync_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Result<GroupResponse, ConnectionError> {
     let request: SyncGroupRequest<'_> = frame.message()?;
     let wish = SyncRequest {
         caller: Caller {
@@ -113,19 +122,23 @@ async fn sync_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeResu
         assignments: request.assignments.iter().map(|member| (member.member_id, member.assignment.into())).collect(),
     };
     match coordinator.ask(|groups, now, waiter| groups.sync(now, waiter, request.group_id, wish)).await {
-        Ok(Response::Sync(Ok(SyncOutcome { protocol_type, protocol, assignment }))) => {
-            frame.response(&SyncGroupResponse {
-                error_code: KafkaError::NONE,
-                protocol_type: Some(&protocol_type),
-                protocol_name: Some(&protocol),
-                assignment: &assignment,
-                ..SyncGroupResponse::default()
-            })
+        Ok(Response::Sync(Ok(outcome))) => {
+            Ok(GroupResponse::Deferred(2 * outcome.assignment.len(), Box::new(move |frame| synced(frame, &outcome))))
         }
-        Ok(Response::Sync(Err(error))) => sync_refused(&frame, errors::of_group(&error)),
+        Ok(Response::Sync(Err(error))) => sync_refused(&frame, errors::of_group(&error)).map(GroupResponse::Encoded),
         Ok(other) => unreachable!("a sync got the response {other:?}"),
-        Err(error) => sync_refused(&frame, errors::of_unavailable(error)),
+        Err(error) => sync_refused(&frame, errors::of_unavailable(error)).map(GroupResponse::Encoded),
     }
+}
+
+fn synced(frame: &Frame, outcome: &SyncOutcome) -> EncodeResult {
+    frame.response(&SyncGroupResponse {
+        error_code: KafkaError::NONE,
+        protocol_type: Some(&outcome.protocol_type),
+        protocol_name: Some(&outcome.protocol),
+        assignment: &outcome.assignment,
+        ..SyncGroupResponse::default()
+    })
 }
 
 fn sync_refused(frame: &Frame, error_code: KafkaError) -> EncodeResult {

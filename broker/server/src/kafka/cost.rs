@@ -1,0 +1,67 @@
+//! The work memory that a request of Kafka's protocol needs for its own rows and strings. Values only. A handler claims
+//! more for the state that it describes. The fuzz target `request-memory` checks these figures against the allocator.
+
+use ouzel_protocol::kafka::{
+    ApiKey, DecodeError, Message, OffsetCommitRequest, OffsetDeleteRequest, Weight, weigh_request,
+};
+use ouzel_protocol::limits::TOPIC_NAME_BYTES_MAX;
+
+use crate::limits::{FETCH_PARTITION_BYTES, PRODUCE_PARTITION_BYTES, STATUS_PARTITION_BYTES, TEXT_COPY_COUNT};
+
+/// Checks the body of a request, and returns the bytes that it needs.
+pub(super) fn of_request(api: ApiKey, version: i16, body: &[u8]) -> Result<usize, DecodeError> {
+    Ok(of_weight(api, weigh_request(api, version, body)?) + of_offset_keys(api, version, body)?)
+}
+
+/// Returns the bytes that a request with this weight needs.
+pub(super) fn of_weight(api: ApiKey, weight: Weight) -> usize {
+    let (outer_bytes, inner_bytes) = row_bytes(api);
+    weight.outer_rows as usize * outer_bytes
+        + weight.inner_rows as usize * inner_bytes
+        + weight.text_bytes as usize * TEXT_COPY_COUNT
+}
+
+/// Returns the bytes for one outer row, such as a topic, and for one inner row, such as a partition.
+fn row_bytes(api: ApiKey) -> (usize, usize) {
+    match api {
+        ApiKey::Produce => (256, PRODUCE_PARTITION_BYTES),
+        ApiKey::Fetch => (256, FETCH_PARTITION_BYTES),
+        ApiKey::OffsetCommit | ApiKey::OffsetDelete => (384, 448),
+        ApiKey::OffsetFetch => (512, 320),
+        ApiKey::Metadata | ApiKey::ConsumerGroupHeartbeat => (224, 128),
+        ApiKey::ListOffsets
+        | ApiKey::OffsetForLeaderEpoch
+        | ApiKey::DescribeLogDirs
+        | ApiKey::DescribeProducers
+        | ApiKey::ListPartitionReassignments
+        | ApiKey::DeleteRecords => (256, STATUS_PARTITION_BYTES),
+        ApiKey::FindCoordinator
+        | ApiKey::DescribeGroups
+        | ApiKey::ConsumerGroupDescribe
+        | ApiKey::DeleteGroups
+        | ApiKey::DescribeConfigs
+        | ApiKey::DescribeTopicPartitions
+        | ApiKey::SyncGroup
+        | ApiKey::LeaveGroup => (640, 128),
+        // A row stands for all settings of a topic.
+        ApiKey::CreateTopics | ApiKey::AlterConfigs => (5120, 256),
+        // Enough for a command, its outcome and an error message of the greatest length.
+        _ => (2048, 512),
+    }
+}
+
+/// Returns the bytes of the names that the log of groups repeats: each offset is a record with group and topic.
+fn of_offset_keys(api: ApiKey, version: i16, body: &[u8]) -> Result<usize, DecodeError> {
+    let keys = |group: &str, topic: &str, count: usize| count * (group.len() + topic.len().min(TOPIC_NAME_BYTES_MAX));
+    Ok(match api {
+        ApiKey::OffsetCommit => {
+            let body = OffsetCommitRequest::decode_from(body, version)?;
+            body.topics.iter().map(|topic| 2 * keys(body.group_id, topic.name, topic.partitions.len())).sum()
+        }
+        ApiKey::OffsetDelete => {
+            let body = OffsetDeleteRequest::decode_from(body, version)?;
+            body.topics.iter().map(|topic| 2 * keys(body.group_id, topic.name, topic.partitions.len())).sum()
+        }
+        _ => 0,
+    })
+}

@@ -1,0 +1,56 @@
+//! A response that describes the state of the broker row by row. Each row is encoded at once, and claims its work
+//! memory. Owns the ticket until the response is sent. Lives on the connection's shard.
+
+use ouzel_protocol::kafka::{Array, Field, Message, RowWriter};
+
+use crate::connection_error::ConnectionError;
+use crate::kafka::connection::KafkaConnection;
+use crate::kafka::over_budget::refuse;
+use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket, unspeakable};
+use crate::shard::work_memory::OverBudget;
+
+/// A response whose rows are being made.
+pub(super) struct RowResponse<'c> {
+    connection: &'c KafkaConnection,
+    request: &'c KafkaRequest,
+    ticket: Ticket,
+    writer: Result<RowWriter, OverBudget>,
+}
+
+impl<'c> RowResponse<'c> {
+    /// Begins a response with `count` rows. `response` puts the array of the rows into the response.
+    pub(super) fn begin<'a, M: Message<'a>, T: 'a>(
+        connection: &'c KafkaConnection,
+        request: &'c KafkaRequest,
+        ticket: Ticket,
+        count: usize,
+        response: impl FnOnce(Array<'a, T>) -> M,
+    ) -> Result<Self, ConnectionError> {
+        let writer = RowWriter::begin((request.version, request.correlation_id), 0, count, response)
+            .map_err(|error| unspeakable(request.api, &error))?;
+        Ok(Self { connection, request, ticket, writer: Ok(writer) })
+    }
+
+    /// Adds a row. Returns false if the response has become too large, so that further rows are of no use.
+    pub(super) async fn push<'a>(&mut self, row: impl Field<'a>) -> Result<bool, ConnectionError> {
+        let Ok(writer) = &mut self.writer else { return Ok(false) };
+        let before = writer.bytes();
+        writer.push(&row).map_err(|error| unspeakable(self.request.api, &error))?;
+        drop(row);
+        // A buffer that grows exists twice for a moment.
+        let bytes = 2 * (writer.bytes() - before);
+        if let Err(error) = self.ticket.claim(self.connection, bytes).await {
+            self.writer = Err(error);
+        }
+        Ok(self.writer.is_ok())
+    }
+
+    /// Sends the response, or refuses the request if the response has become too large.
+    pub(super) async fn send(self) -> HandlerResult {
+        let Self { connection, request, ticket, writer } = self;
+        match writer {
+            Ok(writer) => ticket.respond_rows(connection, writer),
+            Err(error) => refuse(connection, request, ticket, error).await,
+        }
+    }
+}

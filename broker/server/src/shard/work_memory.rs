@@ -1,0 +1,295 @@
+//! The work memory of one shard: the memory that requests take while they are decoded, handled and encoded, on this
+//! shard or on others. Owns the permits. A request gets its grant before it allocates, and keeps a part of it until its
+//! response is sent. Lives on the connections' shard.
+//!
+//! The first grant follows from the rows of the request. A response that is made from the state of the broker enlarges
+//! the grant while it is built. A request waits for memory that others hold, and is refused if no node of this size
+//! could grant it. One request of a node at a time may exceed the memory of its shard.
+//!
+//! There is no deadlock. Only the holder of the *turn* waits for the large part, and a request that waits for the turn
+//! holds nothing of that part. A grant that may grow keeps the turn from its first large permit to its response. No
+//! request waits for the small part while it holds a permit.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use ouzel_runtime::Shard;
+use ouzel_runtime::sync::{Notify, Permit, Semaphore};
+
+use crate::limits::{WORK_CHECK_PAUSE, WORK_FREE_BYTES, WORK_SMALL_BYTES_MAX};
+use crate::work_budget::WorkBudget;
+
+/// Error: a request needs more work memory than one request may have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the request needs at least {needed} bytes of memory, and the limit is {max}; split it, or raise memory.bytes.max"
+)]
+pub(crate) struct OverBudget {
+    pub(crate) needed: usize,
+    pub(crate) max: usize,
+}
+
+/// Whether a grant may be enlarged while its permits are in use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Growth {
+    /// The request may wait long, for records, the disk or other nodes. So it does not keep the turn.
+    Fixed,
+    /// The request describes the state of the broker.
+    Growing,
+}
+
+/// The result of a question whose response may take only a given number of bytes: the response with its bytes, or the
+/// bytes that it would take.
+pub(crate) type Fitted<R> = Result<(R, usize), usize>;
+
+/// Returns `response` if its `bytes` fit into `room`.
+pub(crate) fn fitted<R>(response: R, bytes: usize, room: usize) -> Fitted<R> {
+    if bytes <= room { Ok((response, bytes)) } else { Err(bytes) }
+}
+
+/// The work memory of one request. Dropping it releases the memory.
+#[derive(Default)]
+pub(crate) struct WorkGrant {
+    /// Bytes that the request has claimed.
+    used: usize,
+    permit: Option<Permit>,
+    /// Whether `permit` is of the large part.
+    is_large: bool,
+    turn: Option<Permit>,
+    excess: Option<Excess>,
+}
+
+impl WorkGrant {
+    /// Releases all but the memory of an encoded response of `bytes`. Returns the bytes that the grant does not cover.
+    pub(crate) fn keep(&mut self, bytes: usize) -> usize {
+        self.turn = None;
+        let Some(permit) = &mut self.permit else { return bytes };
+        if bytes <= permit.count() {
+            drop(permit.split(permit.count() - bytes));
+            self.excess = None;
+        }
+        bytes - permit.count()
+    }
+
+    /// Returns the bytes that the request may claim in total without another permit.
+    fn granted(&self) -> usize {
+        match (&self.excess, &self.permit) {
+            (Some(excess), _) => excess.bytes,
+            (None, Some(permit)) => permit.count(),
+            (None, None) => WORK_FREE_BYTES,
+        }
+    }
+
+    /// Returns the bytes that the grant holds of the large part, or of the small one.
+    fn held(&self, is_large: bool) -> usize {
+        self.permit.as_ref().filter(|_| self.is_large == is_large).map_or(0, Permit::count)
+    }
+
+    /// Adds a permit. It replaces a permit of the other part.
+    fn add(&mut self, more: Permit, is_large: bool) {
+        match &mut self.permit {
+            Some(permit) if self.is_large == is_large => permit.merge(more),
+            _ => (self.permit, self.is_large) = (Some(more), is_large),
+        }
+    }
+}
+
+/// The right of one request of a node to exceed the work memory of its shard, up to `bytes`.
+struct Excess {
+    bytes: usize,
+    of_node: Arc<AtomicBool>,
+    is_here: Rc<Cell<bool>>,
+}
+
+impl Drop for Excess {
+    fn drop(&mut self) {
+        self.is_here.set(false);
+        self.of_node.store(false, Ordering::Release);
+    }
+}
+
+/// The permits of one shard.
+pub(crate) struct WorkMemory {
+    shard: Shard,
+    budget: WorkBudget,
+    small: Semaphore,
+    large: Semaphore,
+    turn: Semaphore,
+    /// Set while a request of any shard has the [`Excess`].
+    excess_of_node: Arc<AtomicBool>,
+    is_excess_here: Rc<Cell<bool>>,
+    /// Limits the tasks of native requests.
+    pub(crate) tasks: Semaphore,
+    /// Signals that a request has begun to wait for memory, or has got a large permit.
+    pub(crate) changed: Notify,
+    /// The most bytes that were granted at once.
+    #[cfg(feature = "sim")]
+    pub(crate) used_bytes_max: Cell<usize>,
+}
+
+impl WorkMemory {
+    pub(crate) fn new(shard: &Shard, budget: WorkBudget, excess_of_node: &Arc<AtomicBool>) -> Self {
+        Self {
+            shard: shard.clone(),
+            budget,
+            small: Semaphore::new(budget.small_bytes),
+            large: Semaphore::new(budget.large_bytes),
+            turn: Semaphore::new(1),
+            excess_of_node: Arc::clone(excess_of_node),
+            is_excess_here: Rc::default(),
+            tasks: Semaphore::new(budget.task_count),
+            changed: Notify::new(),
+            #[cfg(feature = "sim")]
+            used_bytes_max: Cell::new(0),
+        }
+    }
+
+    /// Returns the most bytes that one request may have.
+    pub(crate) fn request_bytes_max(&self) -> usize {
+        self.budget.request_bytes_max
+    }
+
+    /// Returns a [fixed](Growth::Fixed) grant of `bytes`, if that takes no waiting.
+    pub(crate) fn try_grant(&self, bytes: usize) -> Option<WorkGrant> {
+        let mut grant = WorkGrant { used: bytes, ..WorkGrant::default() };
+        if bytes <= WORK_FREE_BYTES {
+            return Some(grant);
+        }
+        let may_use_large = bytes <= self.budget.request_bytes_max && self.turn.available() > 0;
+        match may_use_large.then(|| self.large.try_acquire(bytes)).flatten() {
+            Some(permit) => grant.add(permit, true),
+            None if bytes <= WORK_SMALL_BYTES_MAX => grant.add(self.small.try_acquire(bytes)?, false),
+            None => return None,
+        }
+        self.note_grant(&grant);
+        Some(grant)
+    }
+
+    /// Waits for a grant of `bytes`. The caller must hold no other grant of the same request. Cancel-safe.
+    pub(crate) async fn grant(&self, bytes: usize, growth: Growth) -> Result<WorkGrant, OverBudget> {
+        if (growth == Growth::Fixed || bytes <= WORK_FREE_BYTES)
+            && let Some(grant) = self.try_grant(bytes)
+        {
+            return Ok(grant);
+        }
+        self.check(bytes)?;
+        let mut grant = WorkGrant { used: bytes, ..WorkGrant::default() };
+        if bytes <= WORK_SMALL_BYTES_MAX {
+            grant.add(self.take(&self.small, bytes).await, false);
+        } else {
+            // On the heap, because each connection would otherwise have memory for this rare case.
+            Box::pin(self.enlarge(&mut grant, bytes, bytes)).await;
+        }
+        if growth == Growth::Fixed {
+            grant.turn = None;
+        }
+        self.note_grant(&grant);
+        Ok(grant)
+    }
+
+    /// Claims `bytes` more for a [growing](Growth::Growing) grant, or for one without permits. Waits if necessary.
+    pub(crate) async fn claim(&self, grant: &mut WorkGrant, bytes: usize) -> Result<(), OverBudget> {
+        self.make_room(grant, bytes).await?;
+        grant.used += bytes;
+        Ok(())
+    }
+
+    /// Asks a question whose response has an unknown size, and claims the memory of the response. `ask` gets the bytes
+    /// that the response may take. If they are too few, the grant is enlarged and the question is asked again.
+    pub(crate) async fn fit<R, F: Future<Output = Fitted<R>>>(
+        &self,
+        grant: &mut WorkGrant,
+        mut ask: impl FnMut(usize) -> F,
+    ) -> Result<R, OverBudget> {
+        loop {
+            match ask(grant.granted() - grant.used).await {
+                Ok((response, bytes)) => return self.claim(grant, bytes).await.map(|()| response),
+                Err(bytes) => self.make_room(grant, bytes).await?,
+            }
+        }
+    }
+
+    /// Returns whether requests wait for the memory of this shard, or may be waiting for it on other shards.
+    pub(crate) fn is_short(&self) -> bool {
+        self.small.waiting() + self.large.waiting() > 0 || self.is_excess_here.get()
+    }
+
+    /// Waits for a pause, and then until memory [is short](Self::is_short). Cancel-safe.
+    pub(crate) async fn until_short(&self) {
+        self.shard.sleep(WORK_CHECK_PAUSE).await;
+        while !self.is_short() {
+            self.shard.sleep(WORK_CHECK_PAUSE).await;
+        }
+    }
+
+    /// Returns the bytes of this shard that are granted now.
+    pub(crate) fn used_bytes(&self) -> usize {
+        self.budget.small_bytes - self.small.available() + self.budget.large_bytes - self.large.available()
+    }
+
+    fn check(&self, needed: usize) -> Result<(), OverBudget> {
+        let max = self.budget.request_bytes_max;
+        if needed <= max { Ok(()) } else { Err(OverBudget { needed, max }) }
+    }
+
+    /// Enlarges a grant until `bytes` more can be claimed. Takes an eighth more, so that a response grows in few steps.
+    async fn make_room(&self, grant: &mut WorkGrant, bytes: usize) -> Result<(), OverBudget> {
+        let needed = grant.used.saturating_add(bytes);
+        if needed <= grant.granted() {
+            return Ok(());
+        }
+        self.check(needed)?;
+        let wanted = needed + needed / 8;
+        if wanted <= WORK_SMALL_BYTES_MAX
+            && grant.turn.is_none()
+            && let Some(more) = self.small.try_acquire(wanted - grant.held(false))
+        {
+            grant.add(more, false);
+        } else {
+            Box::pin(self.enlarge(grant, needed, wanted)).await;
+        }
+        self.note_grant(grant);
+        Ok(())
+    }
+
+    /// Takes the turn, and gives a grant `wanted` bytes of the large part, or all of that part. Also takes the
+    /// [`Excess`] if `needed` is more than the part.
+    async fn enlarge(&self, grant: &mut WorkGrant, needed: usize, wanted: usize) {
+        if grant.turn.is_none() {
+            assert_eq!(grant.held(true), 0, "a fixed grant does not grow");
+            grant.turn = Some(self.turn.acquire(1).await);
+        }
+        let more = self.take(&self.large, wanted.min(self.budget.large_bytes) - grant.held(true)).await;
+        grant.add(more, true);
+        if needed > self.budget.large_bytes {
+            while self.excess_of_node.swap(true, Ordering::Acquire) {
+                self.shard.sleep(WORK_CHECK_PAUSE).await;
+            }
+            self.is_excess_here.set(true);
+            grant.excess = Some(Excess {
+                bytes: self.budget.request_bytes_max,
+                of_node: Arc::clone(&self.excess_of_node),
+                is_here: Rc::clone(&self.is_excess_here),
+            });
+        }
+    }
+
+    async fn take(&self, part: &Semaphore, bytes: usize) -> Permit {
+        if let Some(permit) = part.try_acquire(bytes) {
+            return permit;
+        }
+        self.changed.notify_one();
+        part.acquire(bytes).await
+    }
+
+    /// Signals a large grant, so that the log's cache makes room for it.
+    fn note_grant(&self, grant: &WorkGrant) {
+        #[cfg(feature = "sim")]
+        self.used_bytes_max.set(self.used_bytes_max.get().max(self.used_bytes()));
+        if grant.granted() > self.budget.small_bytes {
+            self.changed.notify_one();
+        }
+    }
+}

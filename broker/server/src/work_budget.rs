@@ -1,0 +1,31 @@
+//! The sizes of a shard's work memory: the memory that requests take between their bodies and their encoded responses.
+//! Values only: `shard/work_memory.rs` grants the memory.
+
+use crate::limits;
+
+/// The work memory of one shard, in bytes. The log's chunks use it while no request does.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WorkBudget {
+    /// The part that is reserved for grants of at most [`limits::WORK_SMALL_BYTES_MAX`].
+    pub(crate) small_bytes: usize,
+    /// The part for grants of any size.
+    pub(crate) large_bytes: usize,
+    /// The most that one request may have. It follows from the memory of the node, not from the number of shards.
+    pub(crate) request_bytes_max: usize,
+    /// Tasks of native requests beyond [`limits::TASK_FREE_COUNT`] for each connection.
+    pub(crate) task_count: usize,
+}
+
+impl WorkBudget {
+    /// Takes 4 of 64 parts of a shard's memory for small grants, 26 for large ones, and 2 for tasks.
+    pub(crate) fn new(shard_bytes: usize, shards: u16) -> Self {
+        let part = shard_bytes / 64;
+        let large_bytes = 26 * part;
+        Self {
+            small_bytes: (4 * part).max(limits::WORK_SMALL_BYTES_MAX),
+            large_bytes,
+            request_bytes_max: large_bytes.saturating_mul(shards.into()).min(limits::WORK_BYTES_MAX),
+            task_count: 2 * part / limits::TASK_BYTES,
+        }
+    }
+}
