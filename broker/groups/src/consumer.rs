@@ -69,8 +69,8 @@ pub struct ConsumerGroup {
     assignment_epoch: Generation,
     metadata_hash: i64,
     created_at: Option<WallMs>,
-    /// Time since which the group has no member, if it has none. A loaded group counts from its load.
-    vacant_since: WallMs,
+    /// Time at which a member last left. The offsets of a group without members expire from then on.
+    last_leave_at: Option<WallMs>,
     members: BTreeMap<MemberId, Member>,
     instances: BTreeMap<InstanceId, MemberId>,
     /// Target assignments. Only members have one.
@@ -100,7 +100,7 @@ impl ConsumerGroup {
             assignment_epoch: Generation(0),
             metadata_hash: 0,
             created_at: Some(now.wall),
-            vacant_since: now.wall,
+            last_leave_at: None,
             members: BTreeMap::new(),
             instances: BTreeMap::new(),
             targets: BTreeMap::new(),
@@ -149,7 +149,7 @@ impl ConsumerGroup {
         match self.is_vacant() {
             // Members commit only changes. A member that has read a quiet topic for long has old commits, and needs all
             // of them.
-            true => RetentionStart::Emptied(self.vacant_since),
+            true => self.last_leave_at.or(self.created_at).map_or(RetentionStart::Commit, RetentionStart::Emptied),
             // All subscribed topics are known. Offsets of other topics are kept for the retention time after their
             // commit.
             false => RetentionStart::Commit,
@@ -227,11 +227,12 @@ impl ConsumerGroup {
     /// Writes the group's own record.
     fn store(&mut self, effects: &mut Effects) {
         self.is_stored = true;
-        let epoch = self.epoch;
-        let metadata_hash = self.metadata_hash;
-        let created_at = self.created_at;
-        let stored = StoredConsumerGroup { epoch, metadata_hash, created_at };
-        self.record(ConsumerRecord::Group(Some(stored)), effects);
+        self.record(self.own_record(), effects);
+    }
+
+    fn own_record(&self) -> ConsumerRecord {
+        let Self { epoch, metadata_hash, created_at, last_leave_at, .. } = *self;
+        ConsumerRecord::Group(Some(StoredConsumerGroup { epoch, metadata_hash, created_at, last_leave_at }))
     }
 
     /// Begins a new epoch. The next heartbeat makes the assignment for it.

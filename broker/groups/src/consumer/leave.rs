@@ -58,7 +58,7 @@ impl ConsumerGroup {
         for member_id in &members {
             self.remove(member_id, effects);
         }
-        self.vacant_since = now.wall;
+        self.last_leave_at = Some(now.wall);
         self.forget_patterns(effects);
         self.bump(effects);
     }

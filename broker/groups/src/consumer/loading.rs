@@ -34,6 +34,7 @@ impl ConsumerGroup {
                 self.epoch = stored.epoch;
                 self.metadata_hash = stored.metadata_hash;
                 self.created_at = stored.created_at;
+                self.last_leave_at = stored.last_leave_at;
                 self.is_stored = true;
             }
             ConsumerRecord::Group(None) => self.is_stored = false,
@@ -77,8 +78,6 @@ impl ConsumerGroup {
     pub(crate) fn start(&mut self, now: Now, config: &ConsumerGroupConfig, effects: &mut Effects) {
         self.seen = None;
         self.hashed = None;
-        // The log does not have this time. With the present time, no offset expires too early.
-        self.vacant_since = now.wall;
         if !EPOCHS.contains(&self.epoch.0) {
             self.epoch = Generation(0);
         }
@@ -104,6 +103,11 @@ impl ConsumerGroup {
             self.fence(now, wrong, effects);
         }
         self.forget_patterns(effects);
+        // The records of Kafka and of older versions lack this time. With the present one, no offset expires early.
+        if self.is_stored && self.is_vacant() && self.last_leave_at.is_none() {
+            self.last_leave_at = Some(now.wall);
+            self.store(effects);
+        }
         self.begin_sessions(now.monotonic, config);
     }
 

@@ -36,6 +36,8 @@ pub struct StoredConsumerGroup {
     pub metadata_hash: i64,
     /// Time at which the group was created, if it is known.
     pub created_at: Option<WallMs>,
+    /// Time at which a member last left, if it is known.
+    pub last_leave_at: Option<WallMs>,
 }
 
 /// The subscription of a member (Kafka's `ConsumerGroupMemberMetadataValue`).

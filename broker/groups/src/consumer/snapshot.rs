@@ -4,22 +4,18 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::{ConsumerGroup, ConsumerRecord, StoredConsumerGroup};
+use super::{ConsumerGroup, ConsumerRecord};
 use crate::ids::MemberId;
 
 impl ConsumerGroup {
     /// Returns the records that belong to no single member. A pattern has the newest metadata version that it was
     /// matched against. The log gets that version only when the topics of the pattern change.
     pub(crate) fn own_records(&self) -> impl Iterator<Item = ConsumerRecord> {
-        let epoch = self.epoch;
-        let metadata_hash = self.metadata_hash;
-        let created_at = self.created_at;
-        let group = ConsumerRecord::Group(Some(StoredConsumerGroup { epoch, metadata_hash, created_at }));
         let target_epoch = ConsumerRecord::TargetEpoch(Some(self.assignment_epoch));
         let patterns = self.patterns.iter();
         let patterns =
             patterns.map(|(pattern, resolved)| ConsumerRecord::Pattern(Arc::clone(pattern), Some(resolved.clone())));
-        [group, target_epoch].into_iter().chain(patterns)
+        [self.own_record(), target_epoch].into_iter().chain(patterns)
     }
 
     /// Returns the records of each member behind `after`, which may have left.

@@ -59,7 +59,9 @@ impl GroupCoordinator {
             }
             self.settle(group_id.as_str());
         }
-        self.expiry_at = now.monotonic.after(self.config.offsets_retention_check_interval_ms);
+        // Loaded offsets do not wait for the interval, because a coordinator may not live that long.
+        let wait_ms = if self.offset_count > 0 { 0 } else { self.config.offsets_retention_check_interval_ms };
+        self.expiry_at = now.monotonic.after(wait_ms);
         effects
     }
 }

@@ -50,7 +50,22 @@ fn the_retention_of_old_offsets_begins_when_the_last_member_leaves() {
 }
 
 #[test]
-fn after_a_restart_the_retention_of_an_empty_group_begins_at_the_load() {
+fn offsets_expire_on_time_although_the_coordinator_restarts_more_often_than_it_checks() {
+    let mut scene = scene(brief());
+    hear(&mut scene, &first("one")).unwrap();
+    scene.commit(caller("one", 1), "orders", 0, 7).unwrap();
+    stay(&mut scene, "one", 1, 3);
+    hear(&mut scene, &beat("one", -1)).unwrap();
+    for seconds in (0..3_700).step_by(50) {
+        scene.restart();
+        scene.coordinator.set_topics(Arc::new(Orders(6)));
+        scene.pass(50_000);
+        assert_eq!(scene.offset("orders", 0), (seconds < 3_600).then_some(7), "a restart after {seconds} s");
+    }
+}
+
+#[test]
+fn after_a_restart_the_retention_counts_from_the_last_leave_or_from_the_expiry_of_the_last_member() {
     let mut scene = scene(brief());
     hear(&mut scene, &first("one")).unwrap();
     scene.commit(caller("one", 1), "orders", 0, 7).unwrap();
@@ -63,7 +78,7 @@ fn after_a_restart_the_retention_of_an_empty_group_begins_at_the_load() {
         scene.pass(10_000);
         scene.restart();
         scene.coordinator.set_topics(Arc::new(Orders(6)));
-        scene.pass(3_590_000);
+        scene.pass(3_580_000);
         assert_eq!(scene.offset("orders", 0), Some(7), "leaves: {leaves}");
         scene.pass(200_000);
         assert_eq!(scene.offset("orders", 0), None, "leaves: {leaves}");

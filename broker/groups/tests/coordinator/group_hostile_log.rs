@@ -107,6 +107,7 @@ impl Generator {
                 epoch: Generation(any.of(&NUMBERS)),
                 metadata_hash: any.of(&[0, -1, i64::MAX]),
                 created_at: None,
+                last_leave_at: None,
             })),
             2 | 3 => ConsumerRecord::Member(member_id, self.maybe(Self::subscription)),
             4 => ConsumerRecord::TargetEpoch(self.maybe(|any| Generation(any.of(&NUMBERS)))),

@@ -38,6 +38,8 @@ structures! {
         metadata_hash: i64 => 0.., tag 0;
         /// Creation time of the group, in ms of the wall clock; -1 if not known.
         creation_time_ms: i64 => 0.., default -1, tag 1;
+        /// Time at which a member last left, in ms of the wall clock; -1 if not known. Kafka does not have this field.
+        last_leave_time_ms: i64 => 0.., default -1, tag 100;
     }
 
     /// The topics that a group subscribes to, as the group knew them.

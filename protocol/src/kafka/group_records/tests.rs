@@ -88,9 +88,12 @@ fn a_consumer_group_is_written_as_kafka_writes_it() {
     let group = ConsumerGroupKey { group_id: "g" };
     let value = ConsumerGroupMetadataValue { epoch: 10, ..Default::default() };
     golden(&StoredGroupRecord::ConsumerGroupMetadata(group.clone(), Some(value)), "0003 000167", "0000 0000000a 00");
-    let value = ConsumerGroupMetadataValue { epoch: 10, metadata_hash: 2, creation_time_ms: 3 };
+    let value = ConsumerGroupMetadataValue { epoch: 10, metadata_hash: 2, creation_time_ms: 3, ..Default::default() };
     let record = StoredGroupRecord::ConsumerGroupMetadata(group.clone(), Some(value));
     golden(&record, "0003 000167", "0000 0000000a 02 00 08 0000000000000002 01 08 0000000000000003");
+    let value = ConsumerGroupMetadataValue { epoch: 10, last_leave_time_ms: 4, ..Default::default() };
+    let record = StoredGroupRecord::ConsumerGroupMetadata(group.clone(), Some(value));
+    golden(&record, "0003 000167", "0000 0000000a 01 64 08 0000000000000004");
     let value = TargetAssignmentMetadataValue { assignment_epoch: 4, ..Default::default() };
     golden(&StoredGroupRecord::TargetAssignmentMetadata(group, Some(value)), "0006 000167", "0000 00000004 00");
 

@@ -85,6 +85,7 @@ fn group_value(group: StoredConsumerGroup) -> ConsumerGroupMetadataValue {
         epoch: group.epoch.0,
         metadata_hash: group.metadata_hash,
         creation_time_ms: group.created_at.map_or(-1, |at| at.0),
+        last_leave_time_ms: group.last_leave_at.map_or(-1, |at| at.0),
     }
 }
 
@@ -93,6 +94,7 @@ fn group(value: &ConsumerGroupMetadataValue) -> StoredConsumerGroup {
         epoch: Generation(value.epoch),
         metadata_hash: value.metadata_hash,
         created_at: (value.creation_time_ms >= 0).then_some(WallMs(value.creation_time_ms)),
+        last_leave_at: (value.last_leave_time_ms >= 0).then_some(WallMs(value.last_leave_time_ms)),
     }
 }
 
