@@ -3,5 +3,6 @@
 
 pub(crate) mod compaction;
 pub(crate) mod delete;
+pub(crate) mod erasure;
 pub(crate) mod retention;
 pub(crate) mod strays;

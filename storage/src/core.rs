@@ -21,6 +21,7 @@ use crate::journal::set_logs::SetLogs;
 use crate::lifecycle::{Lifecycle, Stage};
 use crate::metrics::{Metrics, StoreStats};
 use crate::segment::freeing::FreeQueue;
+use crate::segment::replaced::ReplacedSegments;
 use crate::segment::{OpenSegment, SegmentFiles};
 use crate::space::Space;
 use crate::space::admission::Permits;
@@ -54,6 +55,7 @@ pub(crate) struct Core {
     pub(crate) space: Space,
     pub(crate) background: BackgroundQueue,
     pub(crate) freeing: FreeQueue,
+    pub(crate) replaced: ReplacedSegments,
     pub(crate) metrics: Metrics,
 }
 
@@ -80,6 +82,7 @@ impl Core {
             space: Space::new(Reserve::new(shard, &data_dir, shard_index, config.reserve_step_bytes())),
             background: BackgroundQueue::new(shard, config.background_bytes_per_second_max),
             freeing: FreeQueue::default(),
+            replaced: ReplacedSegments::default(),
             metrics: Metrics::default(),
             data_dir,
             config,

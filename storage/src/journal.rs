@@ -8,6 +8,7 @@
 
 mod build;
 mod direct_writes;
+mod erasure;
 pub(crate) mod overlap;
 pub(crate) mod replicated_direct_writes;
 pub(crate) mod set_logs;
@@ -39,6 +40,17 @@ pub(crate) struct JournalFile {
     pub(crate) path: Rc<Path>,
     pub(crate) file: File,
     pub(crate) bytes: u64,
+    /// End of the furthest commit since the file was filled with zeros.
+    pub(crate) written_bytes: u64,
+    /// Set if the file may hold records that an erasure must overwrite.
+    must_be_erased: bool,
+}
+
+impl JournalFile {
+    /// Returns a file that is filled with zeros.
+    pub(crate) fn blank(path: Rc<Path>, file: File, bytes: u64) -> Self {
+        Self { path, file, bytes, written_bytes: 0, must_be_erased: false }
+    }
 }
 
 /// A file with commits that replay may need.
@@ -51,6 +63,15 @@ struct UsedFile {
     journal_file: JournalFile,
     /// Position of the next commit.
     position: u64,
+    /// Set if an erasure has ended the file before it was full.
+    is_ended: bool,
+}
+
+impl UsedFile {
+    /// Returns the bytes that commits may still take.
+    fn bytes_left(&self) -> u64 {
+        if self.is_ended { 0 } else { self.journal_file.bytes - self.position }
+    }
 }
 
 /// A queued entry with its index. Earlier commits may hold a part of it.
@@ -279,7 +300,7 @@ impl Journal {
     /// take. See `space/capacity.rs`.
     pub(crate) fn capacity_bytes(&self, config: &StoreConfig) -> u64 {
         let state = self.state.borrow();
-        let current = state.used.back().map_or(0, |used| used.journal_file.bytes - used.position);
+        let current = state.used.back().map_or(0, UsedFile::bytes_left);
         let free: u64 = state.free.iter().map(|file| config.file_capacity(file.bytes)).sum();
         (config.file_capacity(current) + free).saturating_sub(config.queued_cost(state.queued_bytes as u64))
     }
@@ -398,7 +419,7 @@ impl Journal {
     /// Returns whether the current file has capacity for a commit.
     pub(crate) fn has_commit_capacity(&self, config: &StoreConfig) -> bool {
         let state = self.state.borrow();
-        state.used.back().is_some_and(|used| used.journal_file.bytes - used.position >= config.commit_capacity_min())
+        state.used.back().is_some_and(|used| used.bytes_left() >= config.commit_capacity_min())
     }
 
     /// Waits for the turn to write a checkpoint.
@@ -430,6 +451,7 @@ impl Journal {
             previous_checksum: state.previous_checksum,
             journal_file,
             position: 0,
+            is_ended: false,
         };
         state.used.push_back(used);
     }

@@ -12,7 +12,7 @@
 //! | `replicated` | Offers the API for replica sets: store their logs, and apply their committed batches. |
 //! | `store` | Offers the public API: open partitions, append, read, wait for an acknowledgement. |
 //! | `recovery/` | Scans and replays the journals after a start, creates the new store, and keeps the node state. |
-//! | `cleanup/` | Removes records by age, by key or with their partition, and finds files that no log knows. |
+//! | `cleanup/` | Removes records by age, by key or with their partition, erases the journal, finds stray files. |
 //! | `write/` | Appends, commits, writes and syncs segments, writes checkpoints, and recycles journal files. |
 //! | `read/` | Finds and reads records by offset and by time, and reads ahead for consumers that are behind. |
 //! | `core/` | Holds the parts below that tasks share. Grants permits, creates journal files, handles a full disk. |

@@ -8,6 +8,7 @@
 mod damage;
 mod files;
 pub(crate) mod freeing;
+pub(crate) mod replaced;
 mod side;
 mod spares;
 mod survey;

@@ -14,6 +14,7 @@ use ouzel_runtime::{Shard, SharedSlice, prefetch};
 use crate::background::BackgroundTurn;
 use crate::cleanup::compaction::{self, Compaction, CompactionResult};
 use crate::cleanup::delete;
+use crate::cleanup::erasure::erase_journal;
 use crate::cleanup::retention::{self, Retention};
 use crate::cleanup::strays::remove_strays;
 use crate::config::{CARRY_BYTES_MAX, PartitionConfig, StoreConfig};
@@ -33,7 +34,7 @@ use crate::state::recovered::RecoveredShard;
 use crate::write::ack::AppendResult;
 use crate::write::append::{PartitionHandle, append};
 use crate::write::checkpoint::write_checkpoint;
-use crate::write::removal::remove_spares;
+use crate::write::removal::{remove_replaced, remove_spares};
 use crate::write::sync::sync_segments;
 use crate::write::write_back::write_back_partition;
 
@@ -374,8 +375,7 @@ impl Store {
         delete::advance_log_start(&self.0, id, to).await
     }
 
-    /// Returns whether [`Self::expire`] would change anything. Cheap. Call it for every partition periodically: the age
-    /// of a segment counts from the first call.
+    /// Returns whether [`Self::expire`] would change anything. Cheap.
     ///
     /// # Errors
     /// [`StorageError::UnknownPartition`].
@@ -392,8 +392,7 @@ impl Store {
         retention::expire(&self.0, id, keep).await
     }
 
-    /// Returns the share of bytes written since the last compaction, if a compaction is due. Cheap. Call it for every
-    /// compacted partition periodically: the age of a segment counts from the first call.
+    /// Returns the share of bytes written since the last compaction, if a compaction is due. Cheap.
     ///
     /// # Errors
     /// [`StorageError::UnknownPartition`].
@@ -402,14 +401,31 @@ impl Store {
     }
 
     /// Rewrites the older segments so that only the latest record of each key is left. Works in short slices, and
-    /// pauses while somebody appends. The result is durable when this returns. Reads in progress complete. If the
-    /// future is dropped, the next start removes the unfinished files.
+    /// pauses while somebody appends. Reads in progress complete. The result is durable after
+    /// [`Self::remove_replaced`]. If the future is dropped, the next start removes the unfinished files.
     ///
     /// # Errors
     /// [`StorageError::UnknownPartition`] if the partition is dropped or retention deletes segments meanwhile, or the
     /// error of the disk. The log still has all of its records then.
     pub async fn compact(&self, id: PartitionId, rules: Compaction) -> Result<CompactionResult, StorageError> {
         compaction::compact(&self.0, id, rules).await
+    }
+
+    /// Makes all compactions durable, and removes the files of the segments that they have replaced.
+    ///
+    /// # Errors
+    /// The error of the disk.
+    pub async fn remove_replaced(&self) -> Result<(), StorageError> {
+        remove_replaced(&self.0).await
+    }
+
+    /// Overwrites the journal's copies of all records that have been removed from the log. Returns false if the disk
+    /// is full or the journal has had no file to spare. Must not be cancelled while the store runs.
+    ///
+    /// # Errors
+    /// [`StorageError::Closing`], or the error of the disk.
+    pub async fn erase_journal(&self) -> Result<bool, StorageError> {
+        erase_journal(&self.0).await
     }
 
     /// Waits for a turn to read from disk for a consumer that is behind. A task that has a turn must not wait for

@@ -160,16 +160,22 @@ pub(crate) const CHANGE_COUNT_MAX: usize = 128;
 pub(crate) const DROP_COUNT_MAX: usize = 64;
 /// Producer ids that a shard takes at once. The metadata changes once for this many producers.
 pub(crate) const PRODUCER_ID_BLOCK: u32 = 1000;
-/// Pause between two runs of retention while the disk is full, if the usual one is longer.
-pub(crate) const RETENTION_PAUSE_FULL: Duration = Duration::from_secs(1);
+/// Pause between two searches of retention or compaction, unless there are many partitions.
+pub(crate) const CLEANUP_PAUSE_MIN: Duration = Duration::from_secs(1);
+/// Pause for each topic and partition that a search has visited. A visit takes less than a hundredth of it.
+pub(crate) const CLEANUP_PAUSE_EACH: Duration = Duration::from_micros(100);
+/// The pause after an erasure of the journal is at least this many times as long as the erasure.
+pub(crate) const ERASURE_PAUSE_FACTOR: u32 = 10;
+/// Longest time from a start to its first scrub.
+pub(crate) const SCRUB_DELAY_MAX: Duration = Duration::from_secs(30);
+/// Reads of placeholder batches alone that one fetch of a partition skips.
+pub(crate) const SKIPPED_READ_COUNT_MAX: usize = 1024;
 /// Bytes that the scrub reads at once.
 pub(crate) const SCRUB_BYTES: usize = 256 * 1024;
 /// Pause after [`SCRUB_BYTES`]. The scrub reads about 1 MiB/s on each shard.
 pub(crate) const SCRUB_STEP: Duration = Duration::from_millis(250);
 /// Pause between two scrubs of all partitions.
 pub(crate) const SCRUB_PAUSE: Duration = Duration::from_secs(24 * 3600);
-/// Pause between two searches for partitions that are worth compacting.
-pub(crate) const COMPACTION_PAUSE: Duration = Duration::from_secs(15);
 /// Time until a damaged partition is compacted again.
 pub(crate) const COMPACTION_RETRY: Duration = Duration::from_secs(3600);
 /// Partitions that retention checks before other tasks run. They take a few microseconds.

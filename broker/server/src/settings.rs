@@ -144,8 +144,8 @@ const OF_BROKERS: &[Setting] = &[
         .explain("Partitions of a topic that a Kafka client creates without a partition count")
         .why("Kafka's default; one partition keeps all records in order, and more can be added"),
     Setting::of_cluster("log.retention.check.interval.ms", number("ms", 1, KAFKA_INT_MAX), "300000")
-        .explain("How often retention checks for old records to delete; every second while the disk is full")
-        .why("Kafka's default, five minutes: a check is cheap, and records are not deleted immediately"),
+        .explain("Longest pause between two runs of retention, and how long new records with old timestamps stay")
+        .why("Kafka's default, five minutes; with up to 10,000 partitions, retention runs every second"),
     Setting::of_cluster("group.initial.rebalance.delay.ms", number("ms", 0, SESSION_TIMEOUT_MS_MAX as u64), "3000")
         .explain("How long the first members of an empty group wait for others; 0 suits single consumers")
         .why("Kafka's default: a fleet that starts together then has one rebalance instead of one for each member"),

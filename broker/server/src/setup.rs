@@ -61,7 +61,7 @@ pub struct TopicDefaults {
     pub auto_create: bool,
     /// Partitions of a topic that is created without a partition count (`num.partitions`).
     pub partitions: u32,
-    /// Pause between two runs of retention in milliseconds (`log.retention.check.interval.ms`).
+    /// Longest pause between two runs of retention, and its grace, in milliseconds (`log.retention.check.interval.ms`).
     pub retention_check_ms: u64,
 }
 

@@ -1,5 +1,7 @@
 //! Tests of three nodes with real sockets: clients are told the leaders and follow them, and nodes leave and return.
 
+#[path = "cluster/compacted.rs"]
+mod compacted;
 #[path = "cluster/nodes.rs"]
 mod nodes;
 #[path = "cluster/settings.rs"]

@@ -9,8 +9,8 @@
 //! at any point leaves either the old files or the new ones in the log, and the next start removes the others
 //! (`strays.rs`).
 //!
-//! Only segments with synced bytes in a later segment are rewritten. Replay then skips their journal entries, and the
-//! last record of the log always stays.
+//! Only segments that have ended and are synced are rewritten. Replay skips their journal entries. The last record of
+//! the log always stays, so that consumers reach the end.
 //!
 //! A tombstone stays until every older record of its key is removed and its retention time has passed. The run that
 //! removes the older records writes the end of that time into the batch, as Kafka does (KIP-534). So a run must never
@@ -18,6 +18,7 @@
 
 mod keys;
 mod output;
+mod range;
 mod source;
 
 use std::rc::Rc;
@@ -29,19 +30,20 @@ use ouzel_protocol::{BatchError, BatchHeader, Offset, PartitionId};
 use ouzel_runtime::Instant;
 use ouzel_runtime::sync::oneshot;
 
-use crate::cleanup::retention::{is_past, newest_ms, see};
+use crate::cleanup::retention::clamp_times;
 use crate::core::Core;
 use crate::error::{IoContext, StorageError};
 use crate::format::check::SegmentId;
+use crate::format::segment_times::SegmentTimes;
 use crate::segment::partition_dir;
-use crate::state::partition::{Partition, Phase, Segment, SharedPartition, align_down};
-use crate::write::checkpoint::write_checkpoint;
-use crate::write::removal::{remove_leaving, remove_segment_files};
+use crate::state::partition::{Partition, Phase, Segment, SharedPartition};
+use crate::write::removal::{remove_replaced, remove_segment_files};
 use crate::write::sync::sync_partition;
 use crate::write::write_back::write_back_partition;
 
 use keys::LatestOffsets;
 use output::{Output, OutputSize};
+use range::{CleanableRange, grouped};
 use source::{BatchReader, StoredBatch};
 
 /// How long a run works before it lets others run.
@@ -62,6 +64,21 @@ pub struct Compaction {
     pub tombstone_ms: u64,
     /// Tombstones from this offset on stay, however old they are.
     pub tombstones_end: Offset,
+    /// Longest time between the appends of segments that are joined, in milliseconds. Retention deletes a segment by
+    /// its newest record, so it would never delete one that is joined with each new segment.
+    pub span_ms_max: u64,
+}
+
+impl Compaction {
+    /// The rules that remove records and tombstones as early as possible.
+    pub const EAGER: Self = Self {
+        dirty_ratio_min: 0.0,
+        lag_ms_min: 0,
+        lag_ms_max: u64::MAX,
+        tombstone_ms: 0,
+        tombstones_end: Offset(u64::MAX),
+        span_ms_max: u64::MAX,
+    };
 }
 
 /// The result of a run.
@@ -75,62 +92,14 @@ pub struct CompactionResult {
     pub keys: u64,
 }
 
-/// The segments that may be compacted.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct CleanableRange {
-    /// Number of segments, from the first one on.
-    count: usize,
-    clean_bytes: u64,
-    /// Bytes written since the last run.
-    dirty_bytes: u64,
-    /// Time when the oldest of these bytes were written, in milliseconds since 1970.
-    dirty_since_ms: i64,
-}
-
-impl CleanableRange {
-    /// Returns the extent that may be compacted once the log is synced up to position `synced`.
-    fn of(partition: &Partition, synced: u64, lag_ms_min: u64, now_ms: i64) -> Self {
-        let mut extent = Self { dirty_since_ms: i64::MAX, ..Self::default() };
-        if partition.phase != Phase::Open {
-            return extent;
-        }
-        let segments = &partition.segments;
-        let settled = segments.iter().rposition(|segment| synced > segment.start).unwrap_or(0);
-        for (index, segment) in segments.iter().enumerate().take(settled) {
-            let bytes = segment.end - segment.start;
-            if segments[index + 1].base <= partition.compacted_to {
-                extent.clean_bytes += bytes;
-            } else {
-                let newest_ms = newest_ms(segments, index, now_ms);
-                if lag_ms_min > 0 && !is_past(newest_ms, lag_ms_min, now_ms) {
-                    break;
-                }
-                extent.dirty_bytes += bytes;
-                extent.dirty_since_ms = extent.dirty_since_ms.min(segment.seen_ms.unwrap_or(now_ms)).min(newest_ms);
-            }
-            extent.count = index + 1;
-        }
-        extent
-    }
-
-    /// Returns the share of bytes written since the last run.
-    fn dirty_ratio(&self) -> f64 {
-        self.dirty_bytes as f64 / (self.clean_bytes + self.dirty_bytes).max(1) as f64
-    }
-}
-
 /// See [`crate::Store::compaction_due`].
 pub(crate) fn compaction_due(core: &Core, id: PartitionId, rules: Compaction) -> Result<Option<f64>, StorageError> {
     let handle = core.partitions.find(id)?;
     let now_ms = core.shard.wall_ms();
-    see(&mut handle.borrow_mut(), now_ms);
-    let extent = {
-        let partition = handle.borrow();
-        CleanableRange::of(&partition, align_down(partition.durable), rules.lag_ms_min, now_ms)
-    };
-    let ratio = extent.dirty_ratio();
-    let is_late = is_past(extent.dirty_since_ms, rules.lag_ms_max, now_ms);
-    Ok((extent.dirty_bytes > 0 && (ratio > rules.dirty_ratio_min || is_late)).then_some(ratio))
+    let mut partition = handle.borrow_mut();
+    clamp_times(&mut partition, now_ms);
+    let range = CleanableRange::of(&partition, partition.durable, rules, now_ms);
+    Ok(range.is_due(rules).then(|| range.dirty_ratio()))
 }
 
 /// See [`crate::Store::compact`].
@@ -147,8 +116,8 @@ pub(crate) async fn compact(
     settle(core, id).await?;
     let (segments, end, dirty_bytes) = {
         let partition = handle.borrow();
-        let extent = CleanableRange::of(&partition, partition.synced, rules.lag_ms_min, now_ms);
-        if extent.dirty_bytes == 0 || partition.compacting {
+        let extent = CleanableRange::of(&partition, partition.synced, rules, now_ms);
+        if !extent.has_work() || partition.compacting {
             return Ok(CompactionResult::default());
         }
         let segments: Vec<Segment> = partition.segments.iter().take(extent.count).cloned().collect();
@@ -159,7 +128,7 @@ pub(crate) async fn compact(
     cleaner.end = end;
     let concerned = segments.iter().take_while(|segment| segment.base < end).count();
     let segment_bytes = handle.borrow().config.segment_bytes;
-    let groups = grouped(&segments[..concerned], segment_bytes);
+    let groups = grouped(&segments[..concerned], segment_bytes, rules.span_ms_max);
     for (index, group) in groups.iter().enumerate() {
         cleaner.rewrite(group, index + 1 == groups.len()).await?;
     }
@@ -182,25 +151,6 @@ async fn settle(core: &Rc<Core>, id: PartitionId) -> Result<(), StorageError> {
     receiver.await.map_err(|_| StorageError::Closing)?
 }
 
-/// Splits segments into groups that fit into one segment each.
-fn grouped(segments: &[Segment], segment_bytes: u64) -> Vec<&[Segment]> {
-    let mut groups = Vec::new();
-    let mut from = 0;
-    let mut sum = 0;
-    for (index, segment) in segments.iter().enumerate() {
-        let bytes = segment.end - segment.start;
-        if index > from && sum + bytes > segment_bytes {
-            groups.push(&segments[from..index]);
-            (from, sum) = (index, 0);
-        }
-        sum += bytes;
-    }
-    if from < segments.len() {
-        groups.push(&segments[from..]);
-    }
-    groups
-}
-
 /// One run for one partition.
 struct Cleaner<'a> {
     core: &'a Rc<Core>,
@@ -211,6 +161,10 @@ struct Cleaner<'a> {
     latest: LatestOffsets,
     /// The keys of all records below this offset are noted, or were compacted before.
     end: Offset,
+    /// The durable end when the run began. The batch that ends there keeps its last record.
+    log_end: Offset,
+    /// The latest delete horizon of the tombstones that stay.
+    delete_horizon_ms: Option<i64>,
     slice_ends: Instant,
     /// Bytes written since the last run.
     dirty_bytes: u64,
@@ -233,10 +187,24 @@ impl<'a> Cleaner<'a> {
     ) -> Self {
         handle.borrow_mut().compacting = true;
         let id = handle.borrow().id;
+        let log_end = handle.borrow().durable_end;
         let latest = LatestOffsets::new(core.config.compaction_bytes_max);
         let slice_ends = core.shard.now() + SLICE;
         let result = CompactionResult::default();
-        Self { core, handle, id, rules, now_ms, latest, end: Offset::ZERO, slice_ends, dirty_bytes, result }
+        Self {
+            core,
+            handle,
+            id,
+            rules,
+            now_ms,
+            latest,
+            end: Offset::ZERO,
+            log_end,
+            delete_horizon_ms: None,
+            slice_ends,
+            dirty_bytes,
+            result,
+        }
     }
 
     /// Lets other tasks run when the slice is over, and pauses while somebody appends. Fails if the run must end,
@@ -308,14 +276,16 @@ impl<'a> Cleaner<'a> {
         let written = self.write(group, new).await;
         self.handle.borrow_mut().leaving.retain(|id| *id != new);
         let old: Vec<SegmentId> = group.iter().map(|segment| segment.id(self.id)).collect();
-        let replaced = written.and_then(|written| self.replace(first, new, &old, written, is_last));
+        let replaced = written.and_then(|written| self.replace(group, new, &old, written, is_last));
         if !replaced.as_ref().is_ok_and(|written| written.bytes > 0) {
             remove_segment_files(self.core, new).await?;
         }
         let written = replaced?;
-        write_checkpoint(self.core, self.core.journal.before_oldest()).await?;
-        remove_leaving(self.core, self.handle, &old).await?;
         let bytes_before = group.iter().map(|segment| segment.end - segment.start).sum::<u64>();
+        // A checkpoint grows with the number of partitions, so small segments of many partitions share one.
+        if self.core.replaced.add(&old, bytes_before) >= self.core.journal.checkpoint_bytes() {
+            remove_replaced(self.core).await?;
+        }
         self.result.bytes_before += bytes_before;
         self.result.bytes_after += written.bytes;
         self.core.metrics.count(|stats| {
@@ -329,15 +299,16 @@ impl<'a> Cleaner<'a> {
     /// some of the old segments meanwhile; the next run starts again.
     fn replace(
         &self,
-        first: &Segment,
+        group: &[Segment],
         new: SegmentId,
         old: &[SegmentId],
         written: OutputSize,
         is_last: bool,
     ) -> Result<OutputSize, StorageError> {
         let OutputSize { bytes, end_offset, max_timestamp } = written;
-        let generation = new.generation;
-        let segment = Segment { start: 0, end: bytes, end_offset, max_timestamp, generation, ..first.clone() };
+        let SegmentId { base, generation, .. } = new;
+        let times = group.iter().fold(SegmentTimes::NONE, |times, segment| times.join(segment.times));
+        let segment = Segment { base, start: 0, end: bytes, end_offset, max_timestamp, times, generation };
         let mut partition = self.handle.borrow_mut();
         let replace = |partition: &mut Partition| partition.replace_segments(old, (bytes > 0).then_some(segment));
         if !self.core.change(&mut partition, replace) {
@@ -345,6 +316,7 @@ impl<'a> Cleaner<'a> {
         }
         if is_last {
             partition.compacted_to = partition.compacted_to.max(self.end);
+            partition.delete_horizon_ms = self.delete_horizon_ms;
         }
         Ok(written)
     }
@@ -381,7 +353,7 @@ impl<'a> Cleaner<'a> {
             return Ok(BatchOutcome::Stays);
         }
         if header.is_placeholder() {
-            return Ok(BatchOutcome::Goes);
+            return Ok(if header.end_offset() == self.log_end { BatchOutcome::Stays } else { BatchOutcome::Goes });
         }
         let decoded = reader.decode(batch)?;
         self.judge_records(header, &decoded).map_err(|error| reader.damaged(batch, &error))
@@ -392,22 +364,23 @@ impl<'a> Cleaner<'a> {
         let is_over = has_horizon && header.base_timestamp <= self.now_ms;
         let mut stays = Vec::with_capacity(header.record_count as usize);
         let mut has_tombstone = false;
-        for record in decoded.records() {
+        for (number, record) in (1..).zip(decoded.records()) {
             let record = record?;
             let is_over = is_over && record.value.is_none() && record.offset < self.rules.tombstones_end;
             let is_kept = self.is_latest(&record) && !is_over;
             has_tombstone |= is_kept && record.value.is_none();
-            stays.push(is_kept);
+            stays.push(is_kept || (number == header.record_count && header.end_offset() == self.log_end));
         }
         let count = stays.iter().filter(|stays| **stays).count();
         self.result.records_removed += (stays.len() - count) as u64;
         // This run removes the older records of these keys, if it has noted all keys of the batch.
         let needs_horizon = has_tombstone && !has_horizon && header.end_offset() <= self.end;
+        let horizon = needs_horizon.then(|| self.now_ms.saturating_add_unsigned(self.rules.tombstone_ms));
+        let old_horizon = (has_tombstone && has_horizon).then_some(header.base_timestamp);
+        self.delete_horizon_ms = self.delete_horizon_ms.max(horizon).max(old_horizon);
         if count == stays.len() && !needs_horizon {
             return Ok(BatchOutcome::Stays);
         }
-        let tombstone_ms = i64::try_from(self.rules.tombstone_ms).unwrap_or(i64::MAX);
-        let horizon = needs_horizon.then(|| self.now_ms.saturating_add(tombstone_ms));
         let mut rewriter = BatchRewriter::new(header, horizon)?;
         for (record, _) in decoded.records().zip(stays).filter(|(_, stays)| *stays) {
             rewriter.push(&record?);
@@ -430,43 +403,4 @@ enum BatchOutcome {
     Goes,
     /// The bytes of the batch that takes its place.
     Changes(Vec<u8>),
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::cleanup::retention::tests::partition;
-
-    const MIB: u64 = 1 << 20;
-    const DAY: i64 = 86_400_000;
-
-    #[test]
-    fn compaction_stops_before_the_last_segment_and_before_young_records() {
-        let mut partition = partition(&[1, 2, 3 * DAY, 4 * DAY, 5 * DAY]);
-        let extent = |partition: &Partition, lag| CleanableRange::of(partition, partition.synced, lag, 5 * DAY);
-        let all = extent(&partition, 0);
-        assert_eq!((all.count, all.clean_bytes, all.dirty_bytes), (4, 0, 4 * MIB));
-        assert_eq!(extent(&partition, 2 * DAY as u64 - 1).count, 3);
-        assert_eq!(extent(&partition, 2 * DAY as u64).count, 2);
-        partition.compacted_to = Offset(25);
-        let rest = extent(&partition, 0);
-        assert_eq!(
-            (rest.clean_bytes, rest.dirty_bytes),
-            (2 * MIB, 2 * MIB),
-            "a part that is new makes a segment dirty"
-        );
-        partition.phase = Phase::Dropped;
-        assert_eq!(extent(&partition, 0).count, 0);
-    }
-
-    #[test]
-    fn small_segments_are_joined_up_to_the_size_of_one() {
-        let partition = partition(&[1; 5]);
-        let segments: Vec<Segment> = partition.segments.iter().cloned().collect();
-        let counts = |bytes| grouped(&segments, bytes).iter().map(|group| group.len()).collect::<Vec<_>>();
-        assert_eq!(counts(1), [1; 5]);
-        assert_eq!(counts(2 * MIB), [2, 2, 1]);
-        assert_eq!(counts(100 * MIB), [5]);
-        assert!(grouped(&[], 1).is_empty());
-    }
 }

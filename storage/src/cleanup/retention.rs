@@ -1,8 +1,11 @@
 //! Retention: decides which segments of a partition are too old or too many, and deletes them. It deletes whole
 //! segments, oldest first: the log start moves durably, then the files are removed. The caller derives the rules
 //! ([`Retention`]) from the topic. Lives on the owner shard.
+//!
+//! Ages count from times that are stored with the records (`format/segment_times.rs`). Timestamps in the far past
+//! make every segment old at once. So a segment has a grace after its first append, and timestamps alone end only one
+//! segment in each period of [`Retention::segment_ms_max`].
 
-use std::collections::VecDeque;
 use std::rc::Rc;
 
 use ouzel_protocol::{Offset, PartitionId};
@@ -22,8 +25,27 @@ pub struct Retention {
     pub bytes_max: Option<u64>,
     /// Age limit of a segment's newest record, in milliseconds. Older segments are deleted; `None` for no limit.
     pub age_ms_max: Option<u64>,
-    /// Age at which the active segment is ended even if it is not full, in milliseconds.
+    /// Age of its oldest record at which the active segment is ended even if it is not full, in milliseconds.
     pub segment_ms_max: u64,
+    /// Time after a segment's first append for which its age does not count, in milliseconds. A tenth of an age limit
+    /// applies if that is shorter.
+    pub grace_ms: u64,
+}
+
+impl Retention {
+    /// The rules that change nothing.
+    pub const KEEP_ALL: Self = Self { bytes_max: None, age_ms_max: None, segment_ms_max: u64::MAX, grace_ms: 0 };
+
+    /// Returns whether a record of `segment` with the time `record_ms` is older than `most`, and the grace is over.
+    fn is_old(self, segment: &Segment, record_ms: i64, most: u64, now_ms: i64) -> bool {
+        let grace_ms = self.grace_ms.min(most / 10);
+        is_past(record_ms, most, now_ms) && segment.times.first_append_ms.saturating_add_unsigned(grace_ms) <= now_ms
+    }
+
+    fn has_expired(self, segment: &Segment, now_ms: i64) -> bool {
+        let newest_ms = segment.times.newest_ms(segment.max_timestamp);
+        self.age_ms_max.is_some_and(|most| self.is_old(segment, newest_ms, most, now_ms))
+    }
 }
 
 /// The steps that retention takes for one partition.
@@ -42,20 +64,13 @@ impl Plan {
     }
 }
 
-/// Notes when retention first saw each segment. All records of a segment were appended before the next segment began.
-/// So this limits the age of records whose own timestamp is missing or in the future.
-pub(crate) fn see(partition: &mut Partition, now_ms: i64) {
+/// Moves the times of a partition that are in the future to the present, so that a clock that was wrong keeps no
+/// records.
+pub(crate) fn clamp_times(partition: &mut Partition, now_ms: i64) {
+    partition.rolled_ms = partition.rolled_ms.map(|rolled_ms| rolled_ms.min(now_ms));
     for segment in &mut partition.segments {
-        segment.seen_ms.get_or_insert(now_ms);
+        segment.times.clamp_to(now_ms);
     }
-}
-
-/// Returns the time of the newest record of a segment, in milliseconds since 1970. It is never later than the beginning
-/// of the next segment.
-pub(crate) fn newest_ms(segments: &VecDeque<Segment>, index: usize, now_ms: i64) -> i64 {
-    let ended_ms = segments.get(index + 1).and_then(|next| next.seen_ms).unwrap_or(now_ms);
-    let newest_ms = segments[index].max_timestamp;
-    if newest_ms < 0 { ended_ms } else { newest_ms.min(ended_ms) }
 }
 
 fn plan(partition: &Partition, keep: Retention, now_ms: i64) -> Plan {
@@ -64,20 +79,19 @@ fn plan(partition: &Partition, keep: Retention, now_ms: i64) -> Plan {
         return plan;
     }
     let segments = &partition.segments;
-    let is_old =
-        |index: usize| keep.age_ms_max.is_some_and(|most| is_past(newest_ms(segments, index, now_ms), most, now_ms));
     if let Some(active) = segments.back()
         && active.end > active.start
     {
-        let began_ms = active.seen_ms.unwrap_or(now_ms);
-        plan.ends_segment = is_past(began_ms, keep.segment_ms_max, now_ms) || is_old(segments.len() - 1);
+        let is_due = keep.is_old(active, active.times.oldest_ms, keep.segment_ms_max, now_ms)
+            && partition.rolled_ms.is_none_or(|rolled_ms| is_past(rolled_ms, keep.segment_ms_max, now_ms));
+        plan.ends_segment = is_due || keep.has_expired(active, now_ms);
     }
     let mut bytes_left = partition.stored_bytes();
     let ended_count = segments.len() - usize::from(!plan.ends_segment && !segments.is_empty());
     for (index, segment) in segments.iter().enumerate().take(ended_count) {
         let bytes = segment.end - segment.start;
         let is_beyond = keep.bytes_max.is_some_and(|most| bytes_left.saturating_sub(bytes) >= most);
-        if !(is_beyond || is_old(index)) || segment.end_offset > partition.high_watermark() {
+        if !(is_beyond || keep.has_expired(segment, now_ms)) || segment.end_offset > partition.high_watermark() {
             break;
         }
         bytes_left = bytes_left.saturating_sub(bytes);
@@ -98,7 +112,7 @@ pub(crate) fn is_past(since_ms: i64, most: u64, now_ms: i64) -> bool {
 pub(crate) fn has_expired(core: &Core, id: PartitionId, keep: Retention) -> Result<bool, StorageError> {
     let handle = core.partitions.find(id)?;
     let now_ms = core.shard.wall_ms();
-    see(&mut handle.borrow_mut(), now_ms);
+    clamp_times(&mut handle.borrow_mut(), now_ms);
     let is_due = !plan(&handle.borrow(), keep, now_ms).is_empty();
     Ok(is_due)
 }
@@ -118,7 +132,7 @@ pub(crate) fn roll(core: &Core, id: PartitionId, keep: Retention) -> Result<Opti
     let plan = plan(&handle.borrow(), keep, now_ms);
     if plan.ends_segment {
         core.end_segment(&mut handle.borrow_mut());
-        see(&mut handle.borrow_mut(), now_ms);
+        handle.borrow_mut().rolled_ms = Some(now_ms);
     }
     Ok(plan.log_start)
 }
@@ -149,10 +163,11 @@ pub(crate) mod tests {
 
     use super::*;
     use crate::config::PartitionConfig;
+    use crate::format::segment_times::SegmentTimes;
 
     const MIB: u64 = 1 << 20;
     const DAY: i64 = 86_400_000;
-    const KEEP_ALL: Retention = Retention { bytes_max: None, age_ms_max: None, segment_ms_max: u64::MAX };
+    const KEEP_ALL: Retention = Retention::KEEP_ALL;
 
     /// Returns a partition with one segment of 1 MiB and 10 records for each newest timestamp. The last segment is
     /// active.
@@ -165,10 +180,18 @@ pub(crate) mod tests {
             end: (index + 1) * MIB,
             end_offset: Offset(10 * (index + 1)),
             max_timestamp: *newest,
-            seen_ms: None,
+            times: SegmentTimes::of_batch(*newest, *newest),
             generation: 0,
         });
         partition.restore_segments(segments.collect(), count * MIB, Offset(10 * count));
+        partition
+    }
+
+    fn appended_at(append_ms: i64, newest_ms: &[i64]) -> Partition {
+        let mut partition = partition(newest_ms);
+        for segment in &mut partition.segments {
+            segment.times = SegmentTimes::of_batch(segment.max_timestamp, append_ms);
+        }
         partition
     }
 
@@ -191,10 +214,25 @@ pub(crate) mod tests {
     #[test]
     fn a_time_in_the_future_or_none_at_all_does_not_keep_a_segment_for_ever() {
         let keep = Retention { age_ms_max: Some(DAY as u64), ..KEEP_ALL };
-        let mut partition = partition(&[1000 * DAY, -1, 1000 * DAY]);
-        see(&mut partition, 10 * DAY);
-        assert_eq!(log_start(&partition, keep, 11 * DAY), None);
-        assert_eq!(log_start(&partition, keep, 11 * DAY + 1), Some(20), "what follows them was there a day ago");
+        let mut of_wrong_clock = appended_at(2000 * DAY, &[1000 * DAY, -1, i64::MAX]);
+        clamp_times(&mut of_wrong_clock, 10 * DAY);
+        for partition in [appended_at(10 * DAY, &[1000 * DAY, -1, i64::MAX]), of_wrong_clock] {
+            assert_eq!(log_start(&partition, keep, 11 * DAY), None);
+            assert_eq!(log_start(&partition, keep, 11 * DAY + 1), Some(30), "they were appended a day ago");
+        }
+    }
+
+    #[test]
+    fn timestamps_in_the_far_past_wait_for_the_grace_and_end_one_segment_in_a_period() {
+        let keep = Retention { segment_ms_max: DAY as u64, grace_ms: 1000, ..KEEP_ALL };
+        let deleting = Retention { age_ms_max: Some(DAY as u64), ..keep };
+        let mut partition = appended_at(10 * DAY, &[0]);
+        assert!(plan(&partition, deleting, 10 * DAY + 999).is_empty());
+        assert_eq!(log_start(&partition, deleting, 10 * DAY + 1000), Some(10));
+        assert!(plan(&partition, keep, 10 * DAY + 1000).ends_segment);
+        partition.rolled_ms = Some(10 * DAY);
+        assert!(plan(&partition, keep, 11 * DAY).is_empty());
+        assert!(plan(&partition, keep, 11 * DAY + 1).ends_segment);
     }
 
     #[test]
@@ -210,12 +248,10 @@ pub(crate) mod tests {
     #[test]
     fn a_segment_ends_after_its_time_limit_unless_it_is_empty() {
         let keep = Retention { segment_ms_max: DAY as u64, ..KEEP_ALL };
-        let mut partition = partition(&[5]);
-        see(&mut partition, DAY);
+        let mut partition = partition(&[DAY]);
         assert!(plan(&partition, keep, 2 * DAY).is_empty());
         assert_eq!(plan(&partition, keep, 2 * DAY + 1), Plan { ends_segment: true, ..Plan::default() });
         partition.end_segment();
-        see(&mut partition, 3 * DAY);
         assert!(plan(&partition, keep, 100 * DAY).is_empty());
     }
 }

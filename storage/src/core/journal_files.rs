@@ -100,12 +100,18 @@ pub(crate) async fn create_file(core: &Core, slot: usize, bytes: u64) -> Result<
         other => other?,
     };
     shard.fs().sync_dir(directory).await.during("sync journal directory", directory)?;
-    Ok(JournalFile { path: path.into(), file, bytes })
+    Ok(JournalFile::blank(path.into(), file, bytes))
 }
 
 async fn filled_file(core: &Core, path: &Path, bytes: u64) -> Result<File, StorageError> {
     let file = core.shard.fs().open(path, OpenMode::Create).await.during("create journal file", path)?;
     file.allocate(0, bytes).await.during("allocate journal file", path)?;
+    fill_with_zeros(core, &file, path, bytes).await?;
+    Ok(file)
+}
+
+/// Overwrites the first `bytes` of a journal file with zeros, and syncs it. Pauses while somebody appends.
+pub(crate) async fn fill_with_zeros(core: &Core, file: &File, path: &Path, bytes: u64) -> Result<(), StorageError> {
     let mut begun = None;
     let pace = async || {
         if let Some(begun) = begun {
@@ -114,7 +120,6 @@ async fn filled_file(core: &Core, path: &Path, bytes: u64) -> Result<File, Stora
         begun = Some(core.shard.now());
         if core.background.is_tail_busy() { ZEROS_BESIDE_TAIL_BYTES_MAX } else { ZEROS_BYTES_MAX }
     };
-    write_zeros(&file, 0, bytes, pace).await.during("fill journal file", path)?;
-    file.sync_all().await.during("sync new journal file", path)?;
-    Ok(file)
+    write_zeros(file, 0, bytes, pace).await.during("fill journal file", path)?;
+    file.sync_all().await.during("sync new journal file", path)
 }

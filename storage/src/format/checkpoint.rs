@@ -7,7 +7,7 @@
 //! | Bytes | Header field | Why here |
 //! |---|---|---|
 //! | 0..4 | magic `OZCK` | |
-//! | 4..6 | version = 2, or 3 if replica sets follow the partitions (`sets.rs`) | |
+//! | 4..6 | version = 4, or 5 if replica sets follow the partitions (`sets.rs`) | |
 //! | 6..8 | shard | |
 //! | 8..16 | generation | the higher valid one of the two slots counts |
 //! | 16..24 | journal id | a checkpoint of another journal directory is invalid |
@@ -21,7 +21,7 @@
 //! | 64..68 | checksum | CRC-32C over the padded slot with this field as zero |
 //! | 68..72 | zero | keeps the following bytes 8-byte aligned |
 //!
-//! Per partition, by ascending id, 56 bytes, then its segments, then its producer snapshot padded to 8 with zeros:
+//! Per partition, by ascending id, 64 bytes, then its segments, then its producer snapshot padded to 8 with zeros:
 //!
 //! | Bytes | Field |
 //! |---|---|
@@ -32,40 +32,47 @@
 //! | 32..40 | replay from: entries of this partition in commits below this sequence are obsolete |
 //! | 40..44, 44..48 | segment count, bytes of the producer snapshot |
 //! | 48..56 | compacted to: offset up to which the log is compacted |
+//! | 56..64 | delete horizon: time from which all tombstones in the compacted part may be removed; `i64::MAX` for none |
 //!
-//! Per segment, by ascending base offset, 32 bytes: base offset, valid bytes (u32), generation (u32), max timestamp,
-//! record end offset.
+//! Per segment, by ascending base offset, 56 bytes: base offset, valid bytes (u32), generation (u32), max timestamp,
+//! record end offset, and the three [`SegmentTimes`].
 //!
-//! Version 1 has no fields for compaction: its partitions take 48 bytes, and the bytes of the generation are 0.
+//! Versions 2 and 3 are 4 and 5 without times: a partition takes 56 bytes, and a segment 32. Version 1 has no fields
+//! for compaction either: its partitions take 48 bytes, and the bytes of the generation are 0.
 
 use ouzel_protocol::crc;
 use ouzel_protocol::{Incarnation, LeaderEpoch, Offset, PartitionId, ShardIndex};
 use zerocopy::byteorder::little_endian::{I64, U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use super::segment_times::SegmentTimes;
 use super::sets::{self, StoredSets};
 use super::{BLOCK, FormatError, checksum_with_hole, is_blank, padded_to_block};
 
 /// First bytes of every checkpoint slot.
 pub const CHECKPOINT_MAGIC: [u8; 4] = *b"OZCK";
-/// The version this code writes without replica sets. It reads version 1 too.
-pub const CHECKPOINT_VERSION: u16 = 2;
+/// The version this code writes without replica sets. It reads all older ones too.
+pub const CHECKPOINT_VERSION: u16 = 4;
 /// Size of the header of a slot.
 pub const CHECKPOINT_HEADER_BYTES: usize = 72;
 /// Largest padded slot that a reader accepts. This limits the bytes that are read because of a damaged length.
 pub const CHECKPOINT_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
-const VERSION_WITH_SETS: u16 = 3;
+const VERSION_WITH_SETS: u16 = 5;
+const OLD_VERSION_WITH_SETS: u16 = 3;
+const TIMES_FROM_VERSION: u16 = 4;
 const CHECKSUM_AT: usize = 64;
-/// A partition in version 1, and the beginning of one in version 2.
+/// A partition in version 1, and the beginning of one in later versions.
 const PARTITION_BYTES_V1: usize = 48;
-const PARTITION_BYTES: usize = PARTITION_BYTES_V1 + size_of::<U64>();
-const SEGMENT_BYTES: usize = 32;
+const PARTITION_BYTES: usize = PARTITION_BYTES_V1 + size_of::<U64>() + size_of::<I64>();
+/// A segment without its times.
+const SEGMENT_BYTES_V1: usize = 32;
+const SEGMENT_BYTES: usize = SEGMENT_BYTES_V1 + size_of::<[I64; 3]>();
 const ALIGN: usize = 8;
 
 const _: () = assert!(size_of::<HeaderBytes>() == CHECKPOINT_HEADER_BYTES);
 const _: () = assert!(size_of::<PartitionBytes>() == PARTITION_BYTES_V1);
-const _: () = assert!(size_of::<SegmentBytes>() == SEGMENT_BYTES);
+const _: () = assert!(size_of::<SegmentBytes>() == SEGMENT_BYTES_V1);
 const _: () = assert!(std::mem::offset_of!(HeaderBytes, checksum) == CHECKSUM_AT);
 const _: () = assert!(CHECKPOINT_BYTES_MAX < u32::MAX as usize && CHECKPOINT_HEADER_BYTES.is_multiple_of(ALIGN));
 
@@ -101,6 +108,7 @@ pub struct PartitionCheckpoint {
     pub end_offset: Offset,
     pub replay_from: u64,
     pub compacted_to: Offset,
+    pub delete_horizon_ms: Option<i64>,
     /// The partition's segments, by strictly ascending base offset.
     pub segments: Vec<SegmentCheckpoint>,
     /// Encoded producer snapshot. It contains its own end offset, which may be higher than `end_offset`.
@@ -120,6 +128,7 @@ pub struct SegmentCheckpoint {
     pub max_timestamp: i64,
     /// Offset after the last whole batch in these bytes.
     pub record_end_offset: Offset,
+    pub times: SegmentTimes,
 }
 
 impl Checkpoint {
@@ -207,7 +216,7 @@ impl Checkpoint {
         let computed = checksum_with_hole(slot, CHECKSUM_AT).ok_or_else(short)?;
         FormatError::equal("checksum of checkpoint", computed, raw.checksum.get())?;
         let version = raw.version.get();
-        if version != 1 && version != VERSION_WITH_SETS {
+        if !(1..=VERSION_WITH_SETS).contains(&version) {
             FormatError::equal("version of checkpoint", CHECKPOINT_VERSION, version)?;
         }
         FormatError::equal("reserved bytes of checkpoint", 0u8, raw.reserved.get())?;
@@ -228,7 +237,7 @@ impl Checkpoint {
             partitions.push(partition);
         }
         let mut sets = StoredSets::new();
-        if version == VERSION_WITH_SETS {
+        if matches!(version, VERSION_WITH_SETS | OLD_VERSION_WITH_SETS) {
             let rest = std::mem::take(&mut reader.rest);
             sets = sets::decode_all(rest)
                 .map_err(|error| FormatError::new("sound bytes of replica sets", rest.len() as u64, error.at as u64))?;
@@ -269,7 +278,9 @@ impl PartitionCheckpoint {
         };
         out.extend_from_slice(header.as_bytes());
         out.extend_from_slice(&self.compacted_to.0.to_le_bytes());
+        out.extend_from_slice(&self.delete_horizon_ms.unwrap_or(i64::MAX).to_le_bytes());
         for segment in &self.segments {
+            let SegmentTimes { oldest_ms, first_append_ms, last_append_ms } = segment.times;
             let segment = SegmentBytes {
                 base_offset: U64::new(segment.base_offset.0),
                 bytes: U32::new(u32::try_from(segment.bytes).expect("positions in a segment have 32 bits")),
@@ -278,6 +289,7 @@ impl PartitionCheckpoint {
                 record_end_offset: U64::new(segment.record_end_offset.0),
             };
             out.extend_from_slice(segment.as_bytes());
+            out.extend_from_slice([oldest_ms, first_append_ms, last_append_ms].map(I64::new).as_bytes());
         }
         out.extend_from_slice(&self.producers);
         out.resize(out.len().next_multiple_of(ALIGN), 0);
@@ -286,8 +298,10 @@ impl PartitionCheckpoint {
     fn decode(reader: &mut Reader<'_>, version: u16) -> Result<Self, FormatError> {
         let header: PartitionBytes = reader.take("partition of checkpoint")?;
         let compacted_to = if version == 1 { U64::ZERO } else { reader.take("partition of checkpoint")? };
+        let has_times = version >= TIMES_FROM_VERSION;
+        let delete_horizon = if has_times { reader.take("partition of checkpoint")? } else { I64::new(i64::MAX) };
         let segment_count = header.segment_count.get();
-        reader.can_hold("segments of checkpoint (at most)", segment_count, SEGMENT_BYTES)?;
+        reader.can_hold("segments of checkpoint (at most)", segment_count, SEGMENT_BYTES_V1)?;
         let mut segments: Vec<SegmentCheckpoint> = Vec::with_capacity(segment_count as usize);
         for _ in 0..segment_count {
             let segment: SegmentBytes = reader.take("segment of checkpoint")?;
@@ -303,6 +317,7 @@ impl PartitionCheckpoint {
                 bytes: u64::from(segment.bytes.get()),
                 max_timestamp: segment.max_timestamp.get(),
                 record_end_offset: Offset(segment.record_end_offset.get()),
+                times: if has_times { reader.take_times()? } else { SegmentTimes::NONE },
             });
         }
         let producer_bytes = header.producer_bytes.get() as usize;
@@ -316,6 +331,7 @@ impl PartitionCheckpoint {
             end_offset: Offset(header.end_offset.get()),
             replay_from: header.replay_from.get(),
             compacted_to: Offset(compacted_to.get()),
+            delete_horizon_ms: Some(delete_horizon.get()).filter(|ms| *ms < i64::MAX),
             segments,
             producers,
         })
@@ -353,6 +369,11 @@ impl<'a> Reader<'a> {
         let (value, rest) = T::read_from_prefix(self.rest).map_err(short)?;
         self.rest = rest;
         Ok(value)
+    }
+
+    fn take_times(&mut self) -> Result<SegmentTimes, FormatError> {
+        let [oldest_ms, first_append_ms, last_append_ms] = self.take::<[I64; 3]>("times of segment")?.map(I64::get);
+        Ok(SegmentTimes { oldest_ms, first_append_ms, last_append_ms })
     }
 
     fn take_bytes(&mut self, what: &'static str, count: usize) -> Result<&'a [u8], FormatError> {

@@ -16,6 +16,7 @@ pub mod metadata;
 pub mod node_state;
 pub mod producers;
 pub mod replicated_direct_write;
+pub mod segment_times;
 pub mod sets;
 
 /// Every structure that must be atomic or addressable on disk starts at a multiple of this many bytes.

@@ -39,7 +39,7 @@ impl Journal {
         state.sequence += 1;
         let index_max = state.search.index_max();
         let used = state.used.back_mut().expect("the commit loop took a file");
-        let remaining = (used.journal_file.bytes - used.position) as usize;
+        let remaining = used.bytes_left() as usize;
         let limit = image.len().min(remaining);
         let fields = CommitHeaderFields {
             journal_id: self.id,
@@ -81,6 +81,7 @@ impl Journal {
         let (padded, checksum) = writer.finish();
         let position = used.position;
         used.position += padded as u64;
+        used.journal_file.written_bytes = used.journal_file.written_bytes.max(used.position);
         state.previous_checksum = checksum;
         BuiltCommit { sequence: state.sequence, file: used.journal_file.clone(), position, bytes: padded }
     }

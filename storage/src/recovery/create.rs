@@ -14,6 +14,7 @@ use crate::core::Core;
 use crate::core::full_disk::space_watch;
 use crate::core::journal_files::create_file;
 use crate::error::{IoContext, StorageError, if_there};
+use crate::format::segment_times::SegmentTimes;
 use crate::journal::overlap;
 use crate::journal::{Journal, JournalFile};
 use crate::recovery::recover::journal_dir;
@@ -44,7 +45,7 @@ pub(crate) async fn create(
     let journal = Journal::new(directory, journal_id, incarnation);
     let core = Rc::new(Core::new(shard, data_dir.to_owned(), index.0, config, journal));
     for (recovered, config) in partitions {
-        let mut partition = restore(core.cache.ledger(), recovered, config);
+        let mut partition = restore(core.cache.ledger(), recovered, config, shard.wall_ms());
         core.write_back.note_grown(&mut partition);
         core.partitions.add(partition);
     }
@@ -126,24 +127,27 @@ async fn prepare_directories(shard: &Shard, data_dir: &Path, journal: &Path) -> 
 }
 
 /// Restores a recovered partition in memory, ready for appends.
-fn restore(ledger: Arc<ChunkLedger>, recovered: RecoveredPartition, config: PartitionConfig) -> Partition {
+fn restore(ledger: Arc<ChunkLedger>, recovered: RecoveredPartition, config: PartitionConfig, now_ms: i64) -> Partition {
     let mut partition = Partition::new(recovered.id, config, ledger);
     partition.ownership_epoch = recovered.ownership_epoch;
     partition.leader_epoch = recovered.leader_epoch;
     partition.log_start = recovered.log_start;
     partition.compacted_to = recovered.compacted_to;
+    partition.delete_horizon_ms = recovered.delete_horizon_ms;
     let mut segments = VecDeque::new();
     let mut position = POSITION_MIN;
     for segment in &recovered.segments {
         let start = position;
         position += segment.bytes;
+        // Checkpoints of older versions have no times.
+        let lacks_times = segment.times == SegmentTimes::NONE && segment.end_offset > segment.base;
         segments.push_back(Segment {
             base: segment.base,
             start,
             end: position,
             end_offset: segment.end_offset,
             max_timestamp: segment.max_timestamp,
-            seen_ms: None,
+            times: if lacks_times { SegmentTimes::of_batch(segment.max_timestamp, now_ms) } else { segment.times },
             generation: segment.generation,
         });
     }

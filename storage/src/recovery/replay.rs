@@ -26,7 +26,7 @@ use crate::recovery::agreement;
 use crate::recovery::scan::{CommitRef, LossPolicy};
 use crate::segment::SegmentFiles;
 use crate::state::partition::{BatchRef, align_down, align_up};
-use crate::state::recovered::{AssignedIds, LostRecords, RecoveredPartition, RecoveredSegment};
+use crate::state::recovered::{AssignedIds, LostRecords, RecoveredPartition};
 
 use blocks::{note_blocks, open_last, write_back_blocks};
 use partition::{FragmentOutcome, ReplayedPartition, assemble, orphan, restore};
@@ -139,7 +139,7 @@ impl<'a> Replay<'a> {
                     let problem = apply(&self.files, partition, &header, &payload, commit.sequence).await?;
                     // A carry repeats batches that the producers know already, unless they were in a gap.
                     if problem.is_none() && (is_after_gap || header.kind != EntryKind::Carry) {
-                        partition.roll_producers(&header, &payload, written_at_ms, self.limits);
+                        partition.note_appends(&header, &payload, written_at_ms, self.limits);
                     }
                     problem
                 }
@@ -273,7 +273,7 @@ async fn enter_segment(
     partition.state.tail.resize(padded as usize, 0);
     write_back_blocks(files, partition).await?;
     partition.batches.clear();
-    partition.state.segments.push(RecoveredSegment::empty(base));
+    partition.open_segment(base);
     Ok(Some(()))
 }
 

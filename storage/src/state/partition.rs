@@ -36,6 +36,7 @@ use ouzel_runtime::{ChunkLedger, Instant, prefetch};
 use crate::config::{BLOCK, PartitionConfig, StoreConfig};
 use crate::error::StorageError;
 use crate::format::check::SegmentId;
+use crate::format::segment_times::SegmentTimes;
 use crate::metrics::{PartitionSegments, PartitionTraffic};
 use crate::state::block_checksums::BlockChecksums;
 use crate::state::producers::ProducerState;
@@ -71,8 +72,7 @@ pub(crate) struct Segment {
     pub(crate) end_offset: Offset,
     /// Largest timestamp of the segment's batches, in milliseconds; `i64::MIN` while it is empty.
     pub(crate) max_timestamp: i64,
-    /// When retention first saw the segment, in milliseconds since 1970.
-    pub(crate) seen_ms: Option<i64>,
+    pub(crate) times: SegmentTimes,
     /// How often compaction has rewritten the segment.
     pub(crate) generation: u32,
 }
@@ -147,6 +147,10 @@ pub(crate) struct Partition {
     pub(crate) replay_from: u64,
     /// The log is compacted up to this offset: no two records below it have the same key.
     pub(crate) compacted_to: Offset,
+    /// Time from which all tombstones below `compacted_to` may be removed, in milliseconds since 1970.
+    pub(crate) delete_horizon_ms: Option<i64>,
+    /// Time at which retention last ended a segment since the start, in milliseconds since 1970.
+    pub(crate) rolled_ms: Option<i64>,
     /// Set while a compaction is running.
     pub(crate) compacting: bool,
     /// Set while a write-back of this partition is in progress.
@@ -195,6 +199,8 @@ impl Partition {
             synced: POSITION_MIN,
             replay_from: 0,
             compacted_to: Offset::ZERO,
+            delete_horizon_ms: None,
+            rolled_ms: None,
             compacting: false,
             is_writing_back: false,
             ranked: PartitionRanks::default(),
@@ -276,6 +282,7 @@ impl Partition {
         batch: &[u8],
         epoch: LeaderEpoch,
         segment_bytes: u64,
+        now_ms: i64,
     ) -> BatchPlacement {
         let base_offset = self.end_offset;
         self.roll_if_needed(batch.len() as u64, segment_bytes);
@@ -287,7 +294,7 @@ impl Partition {
         self.leader_epoch = epoch;
         self.traffic.bytes += batch.len() as u64;
         self.traffic.records += header.end_offset().0 - base_offset.0;
-        self.note_batch(BatchRef::of(&header, start));
+        self.note_batch(BatchRef::of(&header, start), now_ms);
         self.assert_positions();
         let segment = self.segments.back().expect("roll_if_needed opened a segment");
         let checksum = (batch.len() >= 2 * BLOCK).then(|| self.checksums.since(mark, batch.len()));
@@ -307,13 +314,14 @@ impl Partition {
         }
     }
 
-    fn note_batch(&mut self, batch: BatchRef) {
+    fn note_batch(&mut self, batch: BatchRef, now_ms: i64) {
         assert_eq!(batch.base_offset, self.end_offset);
         self.end_offset = batch.end_offset;
         let segment = self.segments.back_mut().expect("a batch lies in a segment");
         segment.end = batch.position + u64::from(batch.bytes);
         segment.end_offset = batch.end_offset;
         segment.max_timestamp = segment.max_timestamp.max(batch.max_timestamp);
+        segment.times = segment.times.join(SegmentTimes::of_batch(batch.max_timestamp, now_ms));
         self.tail.batches.push_back(batch);
     }
 
@@ -344,7 +352,7 @@ impl Partition {
             end: self.appended,
             end_offset: self.end_offset,
             max_timestamp: i64::MIN,
-            seen_ms: None,
+            times: SegmentTimes::NONE,
             generation: 0,
         });
     }
@@ -469,9 +477,8 @@ impl Partition {
         assert!(is_in_order, "synced {synced}, written {written}, durable {durable}, appended {appended}");
     }
 
-    /// Replaces the segments `old` by a rewritten one, or by nothing. All of them are below `synced`, and a later
-    /// segment begins below it too. Sets the position of `new`. Returns false, and changes nothing, if the log does not
-    /// have all of `old` any more.
+    /// Replaces the segments `old` by a rewritten one, or by nothing. All of them have ended, and are below `synced`.
+    /// Sets the position of `new`. Returns false, and changes nothing, if the log does not have all of `old` any more.
     pub(crate) fn replace_segments(&mut self, old: &[SegmentId], new: Option<Segment>) -> bool {
         let ids = self.segments.iter().map(|segment| segment.id(self.id));
         let Some(first) = ids.clone().position(|id| Some(&id) == old.first()) else { return false };
@@ -484,7 +491,9 @@ impl Partition {
             self.segments.insert(first, new);
         }
         let mut next_start = self.segments[later].start;
-        assert!(next_start < self.synced, "a later segment has synced bytes");
+        assert!(next_start <= self.synced, "the old segments are synced");
+        // The new segment may reach into the padding of the old one.
+        self.durable = self.durable.max(next_start);
         // Readers must not get removed records from memory.
         self.tail.forget(next_start);
         // Positions have no gaps, so the earlier segments move.

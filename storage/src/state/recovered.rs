@@ -8,6 +8,7 @@ use std::time::Duration;
 use ouzel_protocol::{BatchHeader, Incarnation, LeaderEpoch, Offset, PartitionId};
 
 use crate::config::PartitionConfig;
+use crate::format::segment_times::SegmentTimes;
 use crate::format::sets::StoredSets;
 use crate::state::producers::ProducerState;
 
@@ -157,12 +158,14 @@ pub struct RecoveredSegment {
     pub end_offset: Offset,
     /// Largest timestamp of the segment's batches, in milliseconds.
     pub max_timestamp: i64,
+    /// The times that the segment's age counts from.
+    pub times: SegmentTimes,
 }
 
 impl RecoveredSegment {
     /// Returns a segment that begins at `base` and has no bytes yet.
     pub(crate) fn empty(base: Offset) -> Self {
-        Self { base, generation: 0, bytes: 0, end_offset: base, max_timestamp: i64::MIN }
+        Self { base, generation: 0, bytes: 0, end_offset: base, max_timestamp: i64::MIN, times: SegmentTimes::NONE }
     }
 }
 
@@ -178,6 +181,7 @@ pub struct RecoveredPartition {
     pub log_start: Offset,
     pub end_offset: Offset,
     pub compacted_to: Offset,
+    pub delete_horizon_ms: Option<i64>,
     /// The partition's segments, oldest first.
     pub segments: Vec<RecoveredSegment>,
     /// Stored bytes behind the last segment's valid bytes.
@@ -198,6 +202,7 @@ impl RecoveredPartition {
             log_start: Offset::ZERO,
             end_offset: Offset::ZERO,
             compacted_to: Offset::ZERO,
+            delete_horizon_ms: None,
             segments: Vec::new(),
             tail: Vec::new(),
             tail_first_batch: 0,

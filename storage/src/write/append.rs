@@ -104,7 +104,8 @@ pub(crate) fn append_to_tail(
 ) -> QueuedEntry {
     let segment_bytes = partition.segment_bytes(&core.config);
     partition.tail.chunk_bytes_max = core.cache.chunk_bytes_max(core.partitions.sizes().cached);
-    let placement = core.change(partition, |partition| partition.append(header, batch, epoch, segment_bytes));
+    let now_ms = core.shard.wall_ms();
+    let placement = core.change(partition, |partition| partition.append(header, batch, epoch, segment_bytes, now_ms));
     let mut entry = QueuedEntry::new(EntryKind::Data, handle, partition, placement.parts);
     entry.header.base_offset = placement.base_offset;
     entry.header.position = placement.position;

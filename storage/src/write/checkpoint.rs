@@ -1,6 +1,7 @@
 //! Writes checkpoints of a shard: the state of every partition, and the position in the journal where replay starts.
 //! Lives on the owner shard. The bytes are defined in `format/checkpoint.rs`.
 
+use std::path::PathBuf;
 use std::rc::Rc;
 
 use ouzel_protocol::mutation::Mutation;
@@ -17,6 +18,23 @@ pub(crate) async fn write_checkpoint(core: &Rc<Core>, number: u64) -> Result<(),
     let _one_at_a_time = core.journal.checkpoint_turn().await;
     core.lifecycle.check_poison()?;
     core.settled(core.with_space(async || checkpoint_after(core, number).await).await)
+}
+
+/// Rewrites both slots, and cuts off the older, longer content behind them. Entries of replica sets may have put
+/// records there.
+pub(crate) async fn erase_old_checkpoints(core: &Rc<Core>) -> Result<(), StorageError> {
+    for _ in 0..2 {
+        write_checkpoint(core, core.journal.before_oldest()).await?;
+        let _one_at_a_time = core.journal.checkpoint_turn().await;
+        let path = slot_path(core, core.journal.next_checkpoint_generation() - 1);
+        let file = core.shard.fs().open(&path, OpenMode::ReadWrite).await.during("open checkpoint", &path)?;
+        file.truncate(core.journal.checkpoint_bytes()).await.during("trim checkpoint", &path)?;
+    }
+    Ok(())
+}
+
+fn slot_path(core: &Core, generation: u64) -> PathBuf {
+    core.journal.directory.join(format!("checkpoint.{}", generation % 2))
 }
 
 async fn checkpoint_after(core: &Rc<Core>, number: u64) -> Result<(), StorageError> {
@@ -46,7 +64,7 @@ async fn checkpoint_after(core: &Rc<Core>, number: u64) -> Result<(), StorageErr
         }
         checkpoint.encode().expect("a shard's checkpoint is within the format's limit")
     };
-    let path = core.journal.directory.join(format!("checkpoint.{}", generation % 2));
+    let path = slot_path(core, generation);
     let fs = core.shard.fs();
     let file = match fs.open(&path, OpenMode::ReadWrite).await {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
@@ -85,6 +103,7 @@ fn partition_checkpoint(core: &Core, partition: &Partition, number: u64) -> Part
         end_offset: synced_end_offset(partition),
         replay_from: partition.replay_from,
         compacted_to: partition.compacted_to,
+        delete_horizon_ms: partition.delete_horizon_ms,
         segments: partition
             .segments
             .iter()
@@ -93,6 +112,7 @@ fn partition_checkpoint(core: &Core, partition: &Partition, number: u64) -> Part
                 generation: segment.generation,
                 bytes: partition.synced.clamp(segment.start, align_up(segment.end)) - segment.start,
                 max_timestamp: segment.max_timestamp,
+                times: segment.times,
                 record_end_offset: if partition.synced >= segment.end {
                     segment.end_offset
                 } else {

@@ -204,8 +204,9 @@ fn next_step(core: &Core, unsynced: &UnsyncedEntries, quiet_since: Instant, seal
     if unsynced.sequence > 0 {
         return if core.lifecycle.is_stopping() { Step::Sync } else { Step::Wait(sync_in.map(|wait| now + wait)) };
     }
-    // A seal must not take the capacity of an entry with a permit.
-    if !sealed && core.has_journal_capacity(EntryTotals::default(), BLOCK as u64) {
+    // A seal must not take the capacity of an entry with a permit. After an ended file, it begins the next one.
+    let wants_seal = !sealed || core.journal.is_current_ended();
+    if wants_seal && core.has_journal_capacity(EntryTotals::default(), BLOCK as u64) {
         let seal_at = quiet_since + Duration::from_millis(core.config.seal_after_ms);
         return if core.lifecycle.is_stopping() || seal_at <= now { Step::Seal } else { Step::Wait(Some(seal_at)) };
     }

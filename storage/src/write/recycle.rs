@@ -49,7 +49,8 @@ pub(crate) async fn recycler(core: Rc<Core>) {
         // The previous recycling granted no permit although somebody waits for capacity, so this one releases all full
         // files.
         let is_urgent = core.lacks_journal_capacity() && granted == Some(core.permits.granted());
-        let target = if is_due { recycling_target(&core, is_urgent) } else { None };
+        let is_erasing = core.journal.has_full_to_erase();
+        let target = if is_due || is_erasing { recycling_target(&core, is_urgent || is_erasing) } else { None };
         let Some(number) = target else {
             granted = None;
             core.journal.recycle_work.notified().await;

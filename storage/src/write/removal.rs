@@ -13,6 +13,7 @@ use crate::format::check::SegmentId;
 use crate::segment::freeing::DeletedSegment;
 use crate::segment::{OpenSegment, SPARE_KIND, Spare, partition_dir, segment_path};
 use crate::state::partition::SharedPartition;
+use crate::write::checkpoint::write_checkpoint;
 use crate::write::settle::settle;
 
 /// Bytes that are freed in one step while somebody appends, ...
@@ -29,6 +30,25 @@ const SPARE_BYTES_MAX: u64 = 2100 << 20;
 const SPARE_FREE_FACTOR: u64 = 4;
 /// Time after a partition's last direct write for which it keeps spare files.
 const SPARE_TIME: Duration = Duration::from_secs(2);
+
+/// See [`crate::Store::remove_replaced`].
+pub(crate) async fn remove_replaced(core: &Rc<Core>) -> Result<(), StorageError> {
+    let replaced = core.replaced.take();
+    if replaced.is_empty() {
+        return Ok(());
+    }
+    if let Err(error) = write_checkpoint(core, core.journal.before_oldest()).await {
+        core.replaced.add(&replaced, 0);
+        return Err(error);
+    }
+    for id in replaced {
+        // A partition that was dropped has no files any more.
+        if let Ok(handle) = core.partitions.find(id.partition) {
+            remove_leaving(core, &handle, &[id]).await?;
+        }
+    }
+    Ok(())
+}
 
 /// Removes the files of segments that are neither in the log nor in the last checkpoint.
 pub(crate) async fn remove_leaving(

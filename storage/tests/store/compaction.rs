@@ -2,6 +2,8 @@
 //! random compactions, restarts, and compactions that stop half-way. A reader must always end with the latest value of
 //! every key.
 
+mod age;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -218,13 +220,11 @@ impl Node {
     async fn compact(&self, store: &Store) -> u64 {
         let lag_ms_min = if self.happens(0.2) { 50 } else { 0 };
         let tombstone_ms = self.draw(0..2) * 500;
-        let rules = Compaction {
-            dirty_ratio_min: 0.0,
-            lag_ms_min,
-            lag_ms_max: u64::MAX,
-            tombstone_ms,
-            tombstones_end: Offset(u64::MAX),
-        };
+        let rules = Compaction { lag_ms_min, tombstone_ms, ..Compaction::EAGER };
+        if self.happens(0.4) {
+            self.shard.sleep(Duration::from_millis(2)).await;
+            store.expire(PARTITION, Retention { segment_ms_max: 0, ..Retention::KEEP_ALL }).await.expect("ended");
+        }
         let is_due = store.compaction_due(PARTITION, rules).expect("open").is_some();
         let before = store.stored_bytes(PARTITION).expect("open");
         let stops = self.happens(0.3);
@@ -236,6 +236,9 @@ impl Node {
         assert!(is_due || outcome.records_removed == 0);
         if outcome.records_removed > 500 {
             assert!(store.stored_bytes(PARTITION).expect("open") < before);
+        }
+        if self.happens(0.3) {
+            assert!(store.erase_journal().await.expect("erased"));
         }
         outcome.records_removed
     }
@@ -255,7 +258,7 @@ async fn live(shard: Shard, data_dir: PathBuf, world: Rc<World>) {
         let removed = node.compact(&store).await;
         world.removed.set(world.removed.get() + removed);
         if node.happens(0.1) {
-            let keep = Retention { bytes_max: Some(60_000), age_ms_max: None, segment_ms_max: u64::MAX };
+            let keep = Retention { bytes_max: Some(60_000), ..Retention::KEEP_ALL };
             store.expire(PARTITION, keep).await.expect("expired");
         }
         node.check(&store).await;
@@ -407,13 +410,7 @@ async fn read_sound(shard: Shard, world: Rc<World>) -> (Vec<StoredRecord>, usize
     (found, refusals)
 }
 
-const ALL: Compaction = Compaction {
-    dirty_ratio_min: 0.0,
-    lag_ms_min: 0,
-    lag_ms_max: u64::MAX,
-    tombstone_ms: 1000,
-    tombstones_end: Offset(u64::MAX),
-};
+const ALL: Compaction = Compaction { tombstone_ms: 1000, ..Compaction::EAGER };
 
 /// A tombstone is removed after its retention, and the key that it deleted stays deleted.
 #[test]

@@ -307,7 +307,7 @@ impl Node {
                     // All records expire, including those of the active segment.
                     (None, Some(0))
                 };
-                let keep = Retention { bytes_max, age_ms_max, segment_ms_max: u64::MAX };
+                let keep = Retention { bytes_max, age_ms_max, ..Retention::KEEP_ALL };
                 let log_start = store.expire(id, keep).await.expect("expired");
                 let model = self.models.get_mut(&id).expect("live");
                 assert!(age_ms_max.is_none() || log_start == model.end(), "{id} starts at {log_start}");

@@ -369,7 +369,7 @@ impl Load {
         let retention = rng.random_bool(0.3).then(|| Retention {
             bytes_max: Some(rng.random_range(0..4 * self.node.world.plan.segment_bytes)),
             age_ms_max: rng.random_bool(0.3).then_some(0),
-            segment_ms_max: u64::MAX,
+            ..Retention::KEEP_ALL
         });
         let to = if retention.is_some() { end } else { Offset(rng.random_range(start.0..=end.0)) };
         self.node.world.ledger.borrow_mut().moving_log_start(id, to);

@@ -1,6 +1,9 @@
 //! Conversion of native batches for Kafka's clients: the same records in Kafka's dialect, at the same offsets. Batches
 //! that already have this dialect are sent as they are, and only their headers are read. Owns nothing. Lives on the
 //! connection's shard.
+//!
+//! Placeholder batches are left out, so clients see gaps as after a compaction. Some clients cannot pass two batches
+//! without records. Only if there are no records at all, the last placeholder batch moves the client on.
 
 use bytes::Bytes;
 use ouzel_protocol::batch::{BATCH_HEADER_BYTES, Magic, parse_header, patched_prefix};
@@ -64,11 +67,11 @@ impl Walk<'_, Bytes> {
     }
 }
 
-/// Returns whether any batch has the native dialect.
-pub(super) fn has_native(pieces: &[impl AsRef<[u8]>]) -> bool {
+/// Returns whether any batch has the native dialect, or is a placeholder.
+pub(super) fn is_needed(pieces: &[impl AsRef<[u8]>]) -> bool {
     let mut walk = Walk { pieces, at: 0 };
     while let Some(header) = walk.header() {
-        if header.magic != Magic::Kafka2 {
+        if header.magic != Magic::Kafka2 || header.is_placeholder() {
             return true;
         }
         walk.advance(header.total_bytes());
@@ -78,14 +81,17 @@ pub(super) fn has_native(pieces: &[impl AsRef<[u8]>]) -> bool {
 
 /// Converts records for a client of the Kafka protocol. Lets other tasks run after each conversion.
 pub(super) async fn for_kafka(shard: &Shard, pieces: Vec<Bytes>) -> Result<Vec<Bytes>, BatchError> {
-    if !has_native(&pieces) {
+    if !is_needed(&pieces) {
         return Ok(pieces);
     }
     let mut out = Vec::new();
+    let mut last_placeholder = None;
     let mut walk = Walk { pieces: &pieces, at: 0 };
     while let Some(header) = walk.header() {
         let Some(batch) = walk.peek(header.total_bytes()) else { break };
-        if header.magic == Magic::Kafka2 {
+        if header.is_placeholder() {
+            last_placeholder = Some(batch);
+        } else if header.magic == Magic::Kafka2 {
             out.push(batch);
         } else {
             out.push(converted(&header, &batch)?.into());
@@ -93,7 +99,7 @@ pub(super) async fn for_kafka(shard: &Shard, pieces: Vec<Bytes>) -> Result<Vec<B
         }
         walk.advance(header.total_bytes());
     }
-    Ok(out)
+    Ok(if out.is_empty() { last_placeholder.into_iter().collect() } else { out })
 }
 
 fn converted(header: &BatchHeader, batch: &[u8]) -> Result<Vec<u8>, BatchError> {

@@ -298,7 +298,7 @@ fn gather_for_kafka<'c>(
     {
         return None;
     }
-    gather(connection, &connection.scratch.fetch_results, reads, fetch_limits, |pieces| !convert::has_native(pieces))
+    gather(connection, &connection.scratch.fetch_results, reads, fetch_limits, |pieces| !convert::is_needed(pieces))
 }
 
 fn result_of(result: &FetchResultHeader, topics_by: TopicNaming) -> PartitionResult {

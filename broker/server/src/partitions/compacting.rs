@@ -12,6 +12,7 @@ use ouzel_runtime::Instant;
 use ouzel_storage::{Compaction, CompactionResult, StorageError};
 
 use crate::limits;
+use crate::partitions::retention::cleanup_pause;
 use crate::shard::state::ShardState;
 
 /// A partition that is worth compacting.
@@ -23,15 +24,61 @@ struct CompactionCandidate {
     dirty_ratio: f64,
 }
 
+/// The times of the erasures of the journal. Topics with `max.compaction.lag.ms` need one after a compaction.
+#[derive(Default)]
+struct Erasures {
+    /// The shortest lag of the topics that wait for an erasure.
+    wanted_within: Option<Duration>,
+    /// The end of the last erasure, and the time that it took.
+    last: Option<(Instant, Duration)>,
+}
+
+impl Erasures {
+    /// Notes that a compaction with these rules has removed records.
+    fn note_removal(&mut self, rules: Compaction) {
+        // Kafka's default stands for no bound.
+        if rules.lag_ms_max < i64::MAX as u64 {
+            let lag = Duration::from_millis(rules.lag_ms_max);
+            self.wanted_within = Some(self.wanted_within.map_or(lag, |other| other.min(lag)));
+        }
+    }
+
+    /// Erases the journal if a topic waits for that, but at most once within the topic's lag.
+    async fn run_if_due(&mut self, state: &ShardState) -> Result<(), StorageError> {
+        let Some(lag) = self.wanted_within else { return Ok(()) };
+        let begun = state.shard.now();
+        if self.last.is_some_and(|(ended, took)| begun - ended < lag.max(took * limits::ERASURE_PAUSE_FACTOR)) {
+            return Ok(());
+        }
+        let erased = state.store.erase_journal().await;
+        self.last = Some((state.shard.now(), state.shard.now() - begun));
+        if erased? {
+            self.wanted_within = None;
+        } else {
+            tracing::warn!(
+                shard = state.index.0,
+                "compacted records stay in the journal: it is busy, or the disk is full"
+            );
+        }
+        Ok(())
+    }
+}
+
 /// Compacts partitions until the broker stops. `snapshot_offset` returns the offset up to which a snapshot covers a
 /// partition of committed offsets; `None` if that is not known now. Later tombstones must stay.
 pub(crate) async fn compactor(state: Rc<ShardState>, snapshot_offset: impl Fn(PartitionIndex) -> Option<Offset>) {
-    let pause = Duration::from_millis(state.topic_defaults.retention_check_ms).min(limits::COMPACTION_PAUSE);
+    let mut visited_count = 0;
+    let mut erasures = Erasures::default();
     // Damaged partitions, with the times of their next attempts: each attempt reads the partition and logs an error.
     let mut damaged: BTreeMap<PartitionId, Instant> = BTreeMap::new();
-    while !state.stops_within(pause).await {
+    while !state.stops_within(cleanup_pause(&state, visited_count)).await {
+        if state.store.poisoned().is_some() {
+            continue;
+        }
         damaged.retain(|_, retry_at| state.shard.now() < *retry_at);
-        for due in look(&state, &snapshot_offset).await {
+        let candidates;
+        (candidates, visited_count) = look(&state, &snapshot_offset).await;
+        for due in candidates {
             if damaged.contains_key(&due.id) {
                 continue;
             }
@@ -41,24 +88,42 @@ pub(crate) async fn compactor(state: Rc<ShardState>, snapshot_offset: impl Fn(Pa
             }
             let begun = state.shard.now();
             let outcome = state.store.compact(due.id, due.rules).await;
-            if let Err(StorageError::DamagedRecords { .. } | StorageError::Corrupt { .. }) = &outcome {
-                damaged.insert(due.id, state.shard.now() + limits::COMPACTION_RETRY);
+            match &outcome {
+                Ok(CompactionResult { records_removed: 0, .. }) => {}
+                Err(StorageError::DamagedRecords { .. } | StorageError::Corrupt { .. }) => {
+                    damaged.insert(due.id, state.shard.now() + limits::COMPACTION_RETRY);
+                }
+                // A run that has failed may have replaced some segments.
+                _ => erasures.note_removal(due.rules),
             }
             tell(&state, &due, state.shard.now() - begun, outcome);
+        }
+        let removed = async {
+            state.store.remove_replaced().await?;
+            erasures.run_if_due(&state).await
+        };
+        match removed.await {
+            Ok(()) | Err(StorageError::Closing) => {}
+            Err(error) => tracing::error!(shard = state.index.0, %error, "compacted records stay in the files for now"),
         }
     }
 }
 
-/// Returns the partitions that are worth compacting, the one with the largest share of new bytes first.
+/// Returns the partitions that are worth compacting, the one with the largest share of new bytes first. Also
+/// returns the number of topics and partitions that it has visited.
 async fn look(
     state: &ShardState,
     snapshot_offset: &impl Fn(PartitionIndex) -> Option<Offset>,
-) -> Vec<CompactionCandidate> {
+) -> (Vec<CompactionCandidate>, usize) {
     let image = state.topics.image();
     let mut found = Vec::new();
     let mut checked_count = 0_usize;
+    let mut visited_count = 0;
     for topic in image.topics() {
+        visited_count += 1;
         let Some(rules) = rules_of(topic) else { continue };
+        visited_count += topic.partitions.len();
+        let retention_ms = topic.config.rules().retention_ms.filter(|_| topic.config.rules().is_deleting);
         for (index, partition) in (0..).zip(&topic.partitions).filter(|(_, partition)| state.topics.stores(partition)) {
             checked_count += 1;
             if checked_count.is_multiple_of(limits::RETENTION_SLICE_COUNT) {
@@ -79,6 +144,7 @@ async fn look(
                 lag_ms_max: rules.lag_ms_max,
                 tombstone_ms: rules.tombstone_ms,
                 tombstones_end,
+                span_ms_max: retention_ms.filter(|_| !topic.is_internal()).map_or(u64::MAX, |ms| ms / 10),
             };
             let id = partition.partition_id;
             // A partition that is not open any more has nothing to compact.
@@ -88,7 +154,7 @@ async fn look(
         }
     }
     found.sort_by(|one, other| other.dirty_ratio.total_cmp(&one.dirty_ratio));
-    found
+    (found, visited_count)
 }
 
 /// Returns the rules of a compacted topic. The broker's own topics are always compacted.

@@ -10,8 +10,10 @@ use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
 
+use bytes::Bytes;
 use futures_util::future::{join_all, select_all};
 use ouzel_broker_core::Partition;
+use ouzel_protocol::batch::{BATCH_HEADER_BYTES, parse_header};
 use ouzel_protocol::peer::{write_batch, write_log_start};
 use ouzel_protocol::{BatchHeader, Durability, ErrorCode, Offset, OffsetSpec, PartitionId, ProducerId, SetId};
 use ouzel_runtime::{Inbox, Instant, SharedSlice};
@@ -348,16 +350,26 @@ async fn read_one(
     };
     let store = &state.store;
     let code = |error: StorageError| error_map::of_storage(&error);
-    // The plan keeps alive the memory and the files that it names. Appends and drops during the read do not change it.
-    let plan = match store.plan_read(id, request.offset, bytes_max, at_least_one) {
-        Ok(plan) => plan,
-        Err(error) => return Ok(ReadOutcome { error: code(error), ..outcome }),
-    };
-    outcome.is_from_disk = plan.needs_disk();
-    let read = if outcome.is_from_disk {
-        store.fetch(id, request.offset, bytes_max, at_least_one).await
-    } else {
-        store.read(plan).await
+    let mut from = request.offset;
+    let mut skipped_count = 0;
+    let read = loop {
+        // The plan keeps alive the memory and the files that it names. Appends and drops meanwhile do not change it.
+        let plan = match store.plan_read(id, from, bytes_max, at_least_one) {
+            Ok(plan) => plan,
+            Err(error) => return Ok(ReadOutcome { error: code(error), ..outcome }),
+        };
+        outcome.is_from_disk |= plan.needs_disk();
+        let read = if plan.needs_disk() {
+            store.fetch(id, from, bytes_max, at_least_one).await
+        } else {
+            store.read(plan).await
+        };
+        // Some clients do not advance after a response that has batches but no records.
+        match read.as_deref().ok().and_then(end_of_placeholders) {
+            Some(end) if end < outcome.high_watermark && skipped_count < limits::SKIPPED_READ_COUNT_MAX => from = end,
+            _ => break read,
+        }
+        skipped_count += 1;
     };
     match read {
         Ok(records) => outcome.records = records,
@@ -376,6 +388,17 @@ async fn read_one(
         }
     }
     Ok(outcome)
+}
+
+/// Returns the offset after the last batch, if all batches are placeholders. A placeholder is a header alone.
+fn end_of_placeholders(pieces: &[Bytes]) -> Option<Offset> {
+    let mut bytes = pieces.iter().flatten().copied().peekable();
+    let mut end = None;
+    while bytes.peek().is_some() {
+        let header: [u8; BATCH_HEADER_BYTES] = std::array::from_fn(|_| bytes.next().unwrap_or(0));
+        end = Some(parse_header(&header).ok().filter(BatchHeader::is_placeholder)?.end_offset());
+    }
+    end
 }
 
 /// Looks up offsets: the earliest, the latest, that of the newest timestamp, or the first at or after a time.

@@ -20,25 +20,37 @@ type RetentionCandidate = (Partition, Retention);
 /// Deletes old segments periodically until the broker stops.
 pub(crate) async fn keeper(state: Rc<ShardState>) {
     let mut looked = state.shard.now();
-    while !state.stopping.is_set() {
-        let pause = Duration::from_millis(state.topic_defaults.retention_check_ms);
-        // A full disk is noticed after one of these short pauses.
-        let is_over = state.stops_within(pause.min(limits::RETENTION_PAUSE_FULL)).await;
-        let is_due = state.shard.now() >= looked + pause || state.store.stats().disk_full;
-        if is_due && !is_over {
-            look(&state).await;
+    let mut visited_count = 0;
+    // A full disk is noticed after one of these short pauses.
+    while !state.stops_within(cleanup_pause(&state, 0)).await {
+        let stats = state.store.stats();
+        if stats.poisoned.is_some() {
+            continue;
+        }
+        if stats.disk_full || state.shard.now() >= looked + cleanup_pause(&state, visited_count) {
+            let grace_ms = if stats.disk_full { 0 } else { state.topic_defaults.retention_check_ms };
+            visited_count = look(&state, grace_ms).await;
             looked = state.shard.now();
         }
     }
 }
 
-async fn look(state: &ShardState) {
+/// Returns the pause after a search that has visited this many topics and partitions.
+pub(super) fn cleanup_pause(state: &ShardState, visited_count: usize) -> Duration {
+    let pause = limits::CLEANUP_PAUSE_EACH.saturating_mul(visited_count.try_into().unwrap_or(u32::MAX));
+    pause.max(limits::CLEANUP_PAUSE_MIN).min(Duration::from_millis(state.topic_defaults.retention_check_ms))
+}
+
+/// Ends and deletes the old segments of all partitions. Returns the number of partitions that it has visited.
+async fn look(state: &ShardState, grace_ms: u64) -> usize {
     let image = state.topics.image();
     let mut expired = Vec::new();
     let mut checked_count = 0_usize;
+    let mut visited_count = 0;
     let mut changed = 0;
     // Committed offsets are not subject to retention: their groups expire them.
     for topic in image.topics().filter(|topic| !topic.is_internal()) {
+        visited_count += topic.partitions.len();
         let ours = |partition: &&_| state.topics.stores(partition);
         for partition in topic.partitions.iter().filter(ours) {
             checked_count += 1;
@@ -46,7 +58,7 @@ async fn look(state: &ShardState) {
                 state.shard.yield_now().await;
             }
             let id = partition.partition_id;
-            let keep = retention(topic.config.rules(), id);
+            let keep = retention(topic.config.rules(), id, grace_ms);
             // A partition that is not open any more has nothing to delete.
             if state.store.has_expired(id, keep).unwrap_or(false) {
                 expired.push((*partition, keep));
@@ -58,42 +70,44 @@ async fn look(state: &ShardState) {
     }
     changed += expire(state, expired).await;
     if changed > 0 {
-        tracing::info!(shard = state.index.0, partitions = changed, "old segments rolled or deleted");
+        tracing::info!(shard = state.index.0, partitions = changed, "old segments deleted");
     }
+    visited_count
 }
 
 /// Deletes the old segments of several partitions at once, so that they share journal commits. Returns how many
-/// succeeded.
+/// of them have a new log start.
 async fn expire(state: &ShardState, expired: Vec<RetentionCandidate>) -> usize {
     let outcomes = join_all(expired.iter().map(|(partition, keep)| expire_one(state, partition, *keep))).await;
     for ((Partition { partition_id: id, .. }, _), outcome) in expired.iter().zip(&outcomes) {
         match outcome {
-            Err(StorageError::UnknownPartition { .. } | StorageError::Closing) | Ok(()) => {}
+            Err(StorageError::UnknownPartition { .. } | StorageError::Closing) | Ok(_) => {}
             Err(error) => {
                 tracing::error!(shard = state.index.0, partition = id.0, %error, "old segments were not deleted");
             }
         }
     }
-    outcomes.iter().filter(|outcome| outcome.is_ok()).count()
+    outcomes.iter().filter(|outcome| matches!(outcome, Ok(true))).count()
 }
 
 /// Deletes the old segments of one partition. Of its replicas, only the leader moves the log start. A replica
-/// with a full disk applies no entries, so it follows the rules by itself.
-async fn expire_one(state: &ShardState, partition: &Partition, keep: Retention) -> Result<(), StorageError> {
+/// with a full disk applies no entries, so it follows the rules by itself. Returns whether the log start has moved.
+async fn expire_one(state: &ShardState, partition: &Partition, keep: Retention) -> Result<bool, StorageError> {
     let id = partition.partition_id;
+    let before = state.store.log_start(id)?;
     let Some(set) = partition.set.filter(|_| !state.store.refuses_appends()) else {
-        return state.store.expire(id, keep).await.map(drop);
+        return Ok(state.store.expire(id, keep).await? > before);
     };
     if let Some(to) = state.store.tidy(id, keep).await?
         && propose_log_start(state, set, id, to).await.is_ok()
     {
         state.store.tidy(id, keep).await?;
     }
-    Ok(())
+    Ok(state.store.log_start(id)? > before)
 }
 
 /// Returns the rules of one partition. `segment.jitter.ms` makes them differ within a topic.
-fn retention(rules: &TopicRules, id: PartitionId) -> Retention {
+fn retention(rules: &TopicRules, id: PartitionId, grace_ms: u64) -> Retention {
     // The id of the partition determines the jitter, so that it does not change.
     let spread = id.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16;
     let jitter_ms = spread % rules.segment_jitter_ms.min(rules.segment_ms).saturating_add(1);
@@ -102,7 +116,8 @@ fn retention(rules: &TopicRules, id: PartitionId) -> Retention {
     Retention {
         bytes_max: rules.retention_bytes.filter(|_| rules.is_deleting),
         age_ms_max: rules.retention_ms.filter(|_| rules.is_deleting),
-        segment_ms_max: (rules.segment_ms - jitter_ms).min(lag_ms_max),
+        segment_ms_max: rules.segment_ms.saturating_sub(jitter_ms).min(lag_ms_max),
+        grace_ms,
     }
 }
 
@@ -116,7 +131,7 @@ mod tests {
     fn jitter_spreads_the_times_at_which_partitions_end_their_segments() {
         let of = |jitter: &str, id| {
             let config = TopicConfig::from_entries([("segment.ms", "1h"), ("segment.jitter.ms", jitter)]);
-            retention(config.expect("legal").rules(), PartitionId(id)).segment_ms_max
+            retention(config.expect("legal").rules(), PartitionId(id), 0).segment_ms_max
         };
         assert!((0..100).all(|id| of("0", id) == 3_600_000));
         let times: std::collections::BTreeSet<u64> = (0..100).map(|id| of("10m", id)).collect();

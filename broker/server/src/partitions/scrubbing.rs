@@ -1,7 +1,10 @@
 //! Runs the scrub: reads the stored records of this shard slowly, again and again, so that damage is found and logged
 //! before a consumer needs the records. `storage/src/read.rs` checks them. Lives on every shard, for the partitions it
 //! owns.
+//!
+//! A round begins at a random place. So a node that restarts before its rounds end still checks all records over time.
 
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -11,17 +14,20 @@ use ouzel_storage::StorageError;
 use crate::limits;
 use crate::shard::state::ShardState;
 
+const NO_END: Offset = Offset(u64::MAX);
+
 /// Scrubs all partitions of this shard periodically until the broker stops.
 pub(crate) async fn scrubber(state: Rc<ShardState>) {
-    let mut pause = Duration::from_millis(state.topic_defaults.retention_check_ms);
+    let mut pause = Duration::from_millis(state.topic_defaults.retention_check_ms).min(limits::SCRUB_DELAY_MAX);
     while !state.stops_within(pause).await {
         let image = state.topics.image();
         let ours =
             image.topics().flat_map(|topic| &topic.partitions).filter(|partition| state.topics.stores(partition));
         let partitions: Vec<PartitionId> = ours.map(|partition| partition.partition_id).collect();
         drop(image);
-        for id in partitions {
-            if scrub(&state, id).await {
+        let offsets = |id| Some(state.store.log_start(id).ok()?..state.store.durable_end(id).ok()?);
+        for (id, offsets) in round(&partitions, offsets, || state.shard.random() as u64) {
+            if scrub(&state, id, offsets).await {
                 return;
             }
         }
@@ -29,10 +35,23 @@ pub(crate) async fn scrubber(state: Rc<ShardState>) {
     }
 }
 
-/// Scrubs one partition from the beginning. Returns true if the broker stops.
-async fn scrub(state: &ShardState, id: PartitionId) -> bool {
-    let mut from = Offset::ZERO;
-    loop {
+/// Returns the steps of one round: all offsets of all partitions, from a random one on and around to it.
+fn round(
+    partitions: &[PartitionId],
+    offsets_of: impl Fn(PartitionId) -> Option<Range<Offset>>,
+    random: impl Fn() -> u64,
+) -> Vec<(PartitionId, Range<Offset>)> {
+    let (before, rest) = partitions.split_at((random() % partitions.len().max(1) as u64) as usize);
+    let Some((&first, after)) = rest.split_first() else { return Vec::new() };
+    let Range { start, end } = offsets_of(first).unwrap_or_default();
+    let cut = Offset(start.0 + random() % end.0.saturating_sub(start.0).max(1));
+    let others = after.iter().chain(before).map(|id| (*id, Offset::ZERO..NO_END));
+    [(first, cut..NO_END)].into_iter().chain(others).chain([(first, Offset::ZERO..cut)]).collect()
+}
+
+/// Scrubs offsets of one partition. Returns true if the broker stops.
+async fn scrub(state: &ShardState, id: PartitionId, Range { start: mut from, end }: Range<Offset>) -> bool {
+    while from < end {
         match state.store.scrub(id, from, limits::SCRUB_BYTES).await {
             Ok(Some(next)) => from = next,
             // The end of the partition, or it was dropped meanwhile.
@@ -45,5 +64,26 @@ async fn scrub(state: &ShardState, id: PartitionId) -> bool {
         if state.stops_within(limits::SCRUB_STEP).await {
             return true;
         }
+    }
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_round_can_begin_at_any_record_and_has_each_once() {
+        let partitions = [1, 2, 3].map(PartitionId);
+        let mut beginnings = std::collections::BTreeSet::new();
+        for random in 0..12 {
+            let steps = round(&partitions, |_| Some(Offset(10)..Offset(14)), || random);
+            beginnings.insert((steps[0].0, steps[0].1.start));
+            for (id, offset) in partitions.iter().flat_map(|id| (10..14).map(move |offset| (id, Offset(offset)))) {
+                assert_eq!(steps.iter().filter(|(of, offsets)| of == id && offsets.contains(&offset)).count(), 1);
+            }
+        }
+        assert_eq!(beginnings.len(), 12);
+        assert!(round(&[], |_| None, || 7).is_empty());
     }
 }

@@ -41,8 +41,9 @@ fn the_oldest_segments_are_deleted_beyond_the_size_limit_of_the_topic() {
     let dir = directory();
     let broker = start(dir.path());
     let mut client = Client::connect(broker.addresses().native);
-    // The records of these tests have timestamps of 1970, so a retention by time would delete them.
-    let configs = [("segment.bytes", "1MiB"), ("retention.bytes", "2MiB"), ("retention.ms", "-1")];
+    // The records of these tests have timestamps of 1970, so limits of time would apply at once.
+    let configs =
+        [("segment.bytes", "1MiB"), ("retention.bytes", "2MiB"), ("retention.ms", "-1"), ("segment.ms", "36500d")];
     let topic = client.created("orders", 1, &configs);
     let value = "x".repeat(RECORD_BYTES);
     // Each segment has two records.
@@ -120,5 +121,25 @@ fn a_compacted_topic_keeps_the_latest_record_of_each_key_and_refuses_records_wit
     let mut client = Client::connect(broker.addresses().native);
     let left: Vec<u64> = client.read_all(topic, 0, 0).iter().map(|(offset, _)| *offset).collect();
     assert!(left.ends_with(&[28, 29]) && left.len() < 8, "{left:?}");
+    broker.stop().expect("a clean stop");
+}
+
+#[test]
+fn short_times_hold_with_the_default_interval_and_a_deleted_value_leaves_all_files() {
+    let dir = directory();
+    let broker = support::start(dir.path(), 1);
+    let mut client = Client::connect(broker.addresses().native);
+    let brief = client.created("brief", 1, &[("retention.ms", "300")]);
+    let people = client.created("people", 1, &[("cleanup.policy", "compact"), ("max.compaction.lag.ms", "300")]);
+    let old = client.created("old", 1, &[]);
+    client.produced(brief, 0, &["expires"]);
+    client.produced(old, 0, &["from 1970"]);
+    for value in [Some("the secret"), None] {
+        assert_eq!(client.produce(-1, &[(people, 0, &support::keyed(-1, "person", value))])[0].error, ErrorCode::None);
+    }
+    until(&mut client, "brief", |start, _, _| start == 1);
+    until(&mut client, "people", |_, _, _| support::files::containing(dir.path(), "the secret").is_empty());
+    assert!(!support::files::containing(dir.path(), "from 1970").is_empty(), "the search finds other records");
+    assert_eq!(client.read_all(old, 0, 0).len(), 1, "an old timestamp counts only after the interval");
     broker.stop().expect("a clean stop");
 }

@@ -2,6 +2,7 @@
 //! client over `std` sockets that sends real frames. Each test crate uses a part of it.
 #![allow(dead_code, unreachable_pub, reason = "a module of several test crates, each of which uses a part of it")]
 
+pub mod files;
 pub mod http;
 pub mod kafka;
 pub mod log;
@@ -326,6 +327,13 @@ pub fn batch(values: &[&str]) -> Vec<u8> {
         builder.push(timestamp, None, Some(value.as_bytes()), &[]);
     }
     builder.build().expect("a legal batch")
+}
+
+/// Returns a batch of one record with a key.
+pub fn keyed(timestamp: i64, key: &str, value: Option<&str>) -> Vec<u8> {
+    let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
+    builder.push(timestamp, Some(key.as_bytes()), value.map(str::as_bytes), &[]);
+    builder.build().expect("small")
 }
 
 pub fn fetch_one(topic_id: TopicId, partition: u32, offset: u64, max_wait_ms: u32, min_bytes: u32) -> FetchRequest {

@@ -8,7 +8,8 @@ use super::super::{BLOCK, FormatError};
 use super::*;
 
 const GOLDEN_V1: &[u8] = include_bytes!("../../../tests/golden/checkpoint-v1.bin");
-const GOLDEN: &[u8] = include_bytes!("../../../tests/golden/checkpoint-v2.bin");
+const GOLDEN_V2: &[u8] = include_bytes!("../../../tests/golden/checkpoint-v2.bin");
+const GOLDEN: &[u8] = include_bytes!("../../../tests/golden/checkpoint-v4.bin");
 
 fn segment(base: u64) -> SegmentCheckpoint {
     SegmentCheckpoint {
@@ -17,6 +18,7 @@ fn segment(base: u64) -> SegmentCheckpoint {
         bytes: 8192,
         max_timestamp: -5,
         record_end_offset: Offset(base + 10),
+        times: SegmentTimes { oldest_ms: 6, first_append_ms: 7, last_append_ms: 8 },
     }
 }
 
@@ -40,6 +42,7 @@ fn sample() -> Checkpoint {
                 end_offset: Offset(40),
                 replay_from: 99,
                 compacted_to: Offset(30),
+                delete_horizon_ms: Some(9),
                 segments: vec![segment(10), segment(30)],
                 producers: b"producers".to_vec(),
             },
@@ -51,11 +54,21 @@ fn sample() -> Checkpoint {
                 end_offset: Offset(0),
                 replay_from: 1,
                 compacted_to: Offset(0),
+                delete_horizon_ms: None,
                 segments: Vec::new(),
                 producers: Vec::new(),
             },
         ],
     }
+}
+
+fn sample_without_times() -> Checkpoint {
+    let mut checkpoint = sample();
+    for partition in &mut checkpoint.partitions {
+        partition.delete_horizon_ms = None;
+        partition.segments.iter_mut().for_each(|segment| segment.times = SegmentTimes::NONE);
+    }
+    checkpoint
 }
 
 /// Recomputes the checksum, so that the test reaches the rules that are checked after it.
@@ -94,12 +107,17 @@ fn partitions_are_written_in_order_of_their_ids() {
 }
 
 #[test]
-fn the_bytes_of_version_2_are_the_golden_ones() {
+fn the_bytes_of_version_4_are_the_golden_ones() {
     assert_eq!(sample().encode().unwrap(), GOLDEN);
 }
 
 #[test]
-fn version_3_has_replica_sets_behind_the_partitions() {
+fn version_2_is_read_without_times() {
+    assert_eq!(Checkpoint::decode(GOLDEN_V2).unwrap(), sample_without_times());
+}
+
+#[test]
+fn versions_3_and_5_have_replica_sets_behind_the_partitions() {
     let mut checkpoint = Checkpoint { partitions: Vec::new(), ..sample() };
     let members = Members { voters: vec![ReplicaId(9)], learners: Vec::new() };
     let state = ReplicaState { term: 3, vote: None, commit: 5, applied: 4, applied_term: 2, members };
@@ -111,15 +129,18 @@ fn version_3_has_replica_sets_behind_the_partitions() {
     );
     let golden = b"\x01\0\0\0\x07\0\0\0\x01\x03\0\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\
         \x01\0\0\0\x09\0\0\0\0\0\0\0\0\0\0\0\x01\0\0\0\x05\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\0\x02\0\0\0ab";
-    let bytes = checkpoint.encode().unwrap();
-    assert_eq!((bytes[4], &bytes[CHECKPOINT_HEADER_BYTES..][..golden.len()]), (3, &golden[..]));
+    let mut bytes = checkpoint.encode().unwrap();
+    assert_eq!((bytes[4], &bytes[CHECKPOINT_HEADER_BYTES..][..golden.len()]), (5, &golden[..]));
+    bytes[4] = 3;
+    reseal(&mut bytes);
+    assert_eq!(Checkpoint::decode(&bytes).unwrap(), checkpoint);
     checkpoint.partitions = sample().partitions;
     assert_eq!(Checkpoint::decode(&checkpoint.encode().unwrap()).unwrap(), checkpoint);
 }
 
 #[test]
 fn version_1_is_read_as_a_log_that_was_never_compacted() {
-    let mut expected = sample();
+    let mut expected = sample_without_times();
     for partition in &mut expected.partitions {
         partition.compacted_to = Offset(0);
         partition.segments.iter_mut().for_each(|segment| segment.generation = 0);
@@ -149,8 +170,8 @@ fn every_rule_behind_the_checksum_is_checked() {
     let second = first + PARTITION_BYTES + 2 * SEGMENT_BYTES + 16;
     // (byte, value): each breaks one rule of a checkpoint that is otherwise sealed correctly.
     let broken: &[(usize, u8, &str)] = &[
-        (4, 4, "unknown version"),
-        (4, 3, "missing replica sets"),
+        (4, 6, "unknown version"),
+        (4, 5, "missing replica sets"),
         (68, 1, "reserved bytes"),
         (56, 1, "a partition too few"),
         (56, 3, "a partition too many"),
@@ -178,11 +199,11 @@ fn every_rule_behind_the_checksum_is_checked() {
 #[test]
 fn an_error_has_the_expected_and_the_found_value() {
     let mut bytes = sample().encode().unwrap();
-    bytes[4] = 4;
+    bytes[4] = 6;
     reseal(&mut bytes);
-    let expected = FormatError { what: "version of checkpoint", expected: 2, got: 4 };
+    let expected = FormatError { what: "version of checkpoint", expected: 4, got: 6 };
     assert_eq!(Checkpoint::decode(&bytes).unwrap_err(), expected);
-    assert_eq!(expected.to_string(), "version of checkpoint: expected 0x2, got 0x4");
+    assert_eq!(expected.to_string(), "version of checkpoint: expected 0x4, got 0x6");
 }
 
 #[test]

@@ -14,6 +14,7 @@ use crate::format::commit::{EntryHeader, EntryKind, split_carried};
 use crate::format::direct_write::DirectWriteRef;
 use crate::format::producers::ProducerSnapshot;
 use crate::format::replicated_direct_write::ReplicatedDirectWriteRef;
+use crate::format::segment_times::SegmentTimes;
 use crate::state::partition::BatchRef;
 use crate::state::producers::ProducerState;
 use crate::state::recovered::{RecoveredPartition, RecoveredSegment};
@@ -28,8 +29,8 @@ pub(super) struct ReplayedPartition {
     /// Base offset of the log's first segment, even if replay has not opened it yet. Entries of earlier segments are
     /// obsolete.
     pub(super) first_base: Offset,
-    /// Base offsets of the segments that had no bytes in the checkpoint.
-    pub(super) unwritten: Vec<Offset>,
+    /// Base offsets and times of the segments that had no bytes in the checkpoint.
+    pub(super) unwritten: Vec<(Offset, SegmentTimes)>,
     /// Batches that start in the tail. Their positions count from the segment's first byte.
     pub(super) batches: VecDeque<BatchRef>,
     /// An entry whose last fragment has not been read yet.
@@ -95,8 +96,8 @@ impl ReplayedPartition {
         }
     }
 
-    /// Updates the producers with the batches of an entry.
-    pub(super) fn roll_producers(
+    /// Updates the producers and the times of the segment with the batches of an entry.
+    pub(super) fn note_appends(
         &mut self,
         header: &EntryHeader,
         payload: &[u8],
@@ -104,6 +105,9 @@ impl ReplayedPartition {
         limits: ProducerLimits,
     ) {
         let roll = |batch: BatchHeader| {
+            if let Some(segment) = self.state.segments.last_mut().filter(|last| last.base == header.segment_base) {
+                segment.times = segment.times.join(SegmentTimes::of_batch(batch.max_timestamp, written_at_ms));
+            }
             if batch.base_offset >= self.producers_end {
                 self.state.producers.replay(&batch, written_at_ms, limits);
                 self.producers_end = batch.end_offset();
@@ -146,15 +150,20 @@ impl ReplayedPartition {
     /// Continues in an unwritten segment if the log ends exactly where that segment begins. The segment before it may
     /// have its padding already, and nothing may be appended behind padding.
     fn reopen_unwritten(&mut self) {
-        let state = &mut self.state;
-        let last = state.segments.last().map(|segment| segment.base);
-        if state.tail.is_empty()
-            && last.is_some_and(|base| base < state.end_offset)
-            && self.unwritten.contains(&state.end_offset)
+        let end_offset = self.state.end_offset;
+        if self.state.tail.is_empty()
+            && self.state.segments.last().is_some_and(|last| last.base < end_offset)
+            && self.unwritten.iter().any(|(base, _)| *base == end_offset)
         {
-            let base = state.end_offset;
-            state.segments.push(RecoveredSegment::empty(base));
+            self.open_segment(end_offset);
         }
+    }
+
+    /// Adds an empty segment. It keeps its times if the checkpoint has them.
+    pub(super) fn open_segment(&mut self, base: Offset) {
+        let unwritten = self.unwritten.iter().find(|(other, _)| *other == base);
+        let times = unwritten.map_or(SegmentTimes::NONE, |(_, times)| *times);
+        self.state.segments.push(RecoveredSegment { times, ..RecoveredSegment::empty(base) });
     }
 
     pub(super) fn tail_end(&self) -> u64 {
@@ -184,13 +193,18 @@ pub(super) fn restore(checkpoint: &PartitionCheckpoint) -> Result<ReplayedPartit
             bytes: segment.bytes,
             end_offset: segment.record_end_offset,
             max_timestamp: segment.max_timestamp,
+            times: segment.times,
         })
         .collect();
-    // Segments without a synced byte exist only in the journal. Replay opens them again.
+    // Segments without a synced byte exist only in the journal. Replay opens them again. The successor of a
+    // compacted segment stays, so that replay skips the entries of the segments before it.
     let first_base = segments.first().map_or(Offset::ZERO, |segment| segment.base);
     let mut unwritten = Vec::new();
-    while segments.last().is_some_and(|segment| segment.bytes == 0) {
-        unwritten.extend(segments.pop().map(|segment| segment.base));
+    while let [earlier @ .., last] = segments.as_slice()
+        && last.bytes == 0
+        && earlier.last().is_none_or(|before| before.generation == 0)
+    {
+        unwritten.extend(segments.pop().map(|segment| (segment.base, segment.times)));
     }
     let (producers_end, producers) = match checkpoint.producers.as_slice() {
         [] => (Offset::ZERO, ProducerState::default()),
@@ -207,6 +221,7 @@ pub(super) fn restore(checkpoint: &PartitionCheckpoint) -> Result<ReplayedPartit
             log_start: checkpoint.log_start,
             end_offset: checkpoint.end_offset,
             compacted_to: checkpoint.compacted_to,
+            delete_horizon_ms: checkpoint.delete_horizon_ms,
             segments,
             producers,
             ..RecoveredPartition::empty(id)

@@ -38,6 +38,7 @@ fn checkpoint() -> Checkpoint {
         end_offset: Offset(0),
         replay_from: SEQUENCE,
         compacted_to: Offset(0),
+        delete_horizon_ms: None,
         segments: Vec::new(),
         producers: Vec::new(),
     };

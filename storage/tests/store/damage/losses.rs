@@ -32,8 +32,7 @@ const TRIMMED: PartitionId = PartitionId(2);
 const COMPACTED: PartitionId = PartitionId(3);
 /// Sizes of values: many in a block, across blocks, and across commits.
 const VALUE_BYTES: [usize; 6] = [30, 200, 900, 3_000, 9_000, 21_000];
-const COMPACTION: Compaction =
-    Compaction { dirty_ratio_min: 0.0, lag_ms_min: 0, lag_ms_max: 0, tombstone_ms: 0, tombstones_end: Offset::ZERO };
+const COMPACTION: Compaction = Compaction { lag_ms_max: 0, tombstones_end: Offset::ZERO, ..Compaction::EAGER };
 
 /// The stores of one start. Partitions are dealt to them in turn.
 struct Node {

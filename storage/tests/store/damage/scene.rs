@@ -169,7 +169,7 @@ pub(crate) fn scene(history: History, last_batches: &[(u64, usize)]) -> Scene {
                 // These batches begin a second segment. The removal of the first one syncs it and writes a checkpoint.
                 let second = appender.append_all(&[(2, 3_900), (2, 500)]).await[0].1;
                 store.advance_log_start(PartitionId(2), second).await.expect("moved");
-                let keep = Retention { bytes_max: None, age_ms_max: None, segment_ms_max: u64::MAX };
+                let keep = Retention::KEEP_ALL;
                 store.expire(PartitionId(2), keep).await.expect("removed");
                 store.advance_log_start(PartitionId(3), Offset(1)).await.expect("moved");
             }

@@ -10,6 +10,7 @@ use ouzel_storage::format::checkpoint::{Checkpoint, PartitionCheckpoint, Segment
 use ouzel_storage::format::commit::{CommitHeaderFields, CommitWriter, EntryHeader, EntryKind};
 use ouzel_storage::format::index::{IndexMap, IndexSlot};
 use ouzel_storage::format::metadata::{MetadataHeader, MetadataKind, encode_metadata_entry, metadata_padded_bytes};
+use ouzel_storage::format::segment_times::SegmentTimes;
 
 use crate::targets::{INCARNATION, SEGMENT};
 
@@ -104,6 +105,7 @@ fn partition(id: u64) -> PartitionCheckpoint {
         bytes,
         max_timestamp: 5,
         record_end_offset: Offset(base + 10),
+        times: SegmentTimes { oldest_ms: 4, first_append_ms: 6, last_append_ms: 7 },
     };
     PartitionCheckpoint {
         partition: PartitionId(id),
@@ -113,6 +115,7 @@ fn partition(id: u64) -> PartitionCheckpoint {
         end_offset: Offset(20),
         replay_from: 1,
         compacted_to: Offset(10),
+        delete_horizon_ms: Some(8),
         segments: vec![segment(0, 8192), segment(10, 4096)],
         producers: Vec::new(),
     }
