@@ -106,6 +106,13 @@ groups:
         annotations:
           summary: Shard {{ $labels.shard }} of {{ $labels.instance }} refuses connections
           description: The limit connections.max or connections.per.source.max is reached.
+      - alert: OuzelStateMemoryNearlyUsedUp
+        expr: ouzel_state_memory_bytes / ouzel_state_memory_limit_bytes > 0.7
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} uses over 70% of its memory for {{ $labels.kind }}'
+          description: New groups and members are refused at 75%. Delete unused ones, or raise memory.bytes.max.
       - alert: OuzelGroupFallsBehind
         expr: >-
           ouzel_consumergroup_lag_sum > 10000

@@ -449,7 +449,7 @@ impl Store {
         self.0.evicted_bytes()
     }
 
-    /// Sets the memory budget of chunks in bytes, within half of `cache_bytes_max` and all of it.
+    /// Sets the memory budget of chunks in bytes, between a quarter of `cache_bytes_max` and all of it.
     pub fn set_memory_budget(&self, bytes: usize) {
         self.0.cache.set_budget(bytes);
     }

@@ -26,7 +26,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use ouzel_broker::handle::{KeptTopics, NoResponse, ShardHandle, ShardSnapshot, TopicsSnapshot};
+use ouzel_broker::handle::{KeptTopics, NoResponse, ShardHandle, ShardSnapshot, StateUsage, TopicsSnapshot};
 use ouzel_broker_core::MetadataImage;
 
 use super::Admin;
@@ -64,6 +64,9 @@ pub(super) async fn respond(State(admin): State<Arc<Admin>>) -> Response {
     let known = noted(&admin.snapshot_cache.shards, &responses);
     shards::write(&mut text, &responses, admin.broker.shards());
     requests::write(&mut text, &known);
+    if let Some(shard) = known.first() {
+        state_memory(&mut text, &shard.state_memory);
+    }
     if let Some(view) = view {
         cluster::write(&mut text, &view);
         let kept = Arc::new(kept_topics(&view.image));
@@ -86,6 +89,15 @@ fn node(text: &mut Text, admin: &Admin, image: Option<&MetadataImage>) {
     }
     text.family(&table::TOPICS).sample(&[], image.topics().count());
     text.family(&table::CLUSTER_PARTITIONS).sample(&[], image.partition_count());
+}
+
+fn state_memory(text: &mut Text, kinds: &[StateUsage]) {
+    let mut used = text.family(&table::STATE_MEMORY);
+    kinds.iter().for_each(|usage| used.sample(&[usage.kind.name()], usage.used_bytes));
+    let mut limits = text.family(&table::STATE_MEMORY_LIMIT);
+    kinds.iter().for_each(|usage| limits.sample(&[usage.kind.name()], usage.bytes_max));
+    let mut refusals = text.family(&table::STATE_REFUSALS);
+    kinds.iter().for_each(|usage| refusals.sample(&[usage.kind.name()], usage.refusals));
 }
 
 /// Returns the oldest topics. Partition ids are never reused, so a new topic never takes the place of an older one.

@@ -4,6 +4,8 @@
 use ouzel_protocol::native::{DecodeError, Reader};
 use ouzel_protocol::{ClusterId, Incarnation, NodeId, TopicId};
 
+use crate::state_kind::StateKind;
+
 /// The reason why a command was refused or bytes could not be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants and their fields")]
@@ -41,6 +43,12 @@ pub enum MetadataError {
     /// The request would exceed a limit. `what` is a plural, such as `topics`.
     #[error("limit of {limit} {what} reached")]
     LimitReached { what: &'static str, limit: usize },
+    /// The request would take more memory than a node has left for topics and partitions.
+    #[error(
+        "the change needs {needed} bytes of memory, but a node has only {left} left for topics and partitions: {}",
+        StateKind::Topics.remedy()
+    )]
+    MemoryFull { needed: usize, left: usize },
     #[error("no node has started: partitions cannot be placed")]
     NoNode,
     /// A node reported an incarnation that is not above the recorded one.

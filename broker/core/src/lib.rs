@@ -10,6 +10,7 @@
 //! | `replica` | Replicates the log of a replica set, elects its leader and changes its members. |
 //! | `topic_config` | Defines all topic settings and the rules that follow from them. |
 //! | `endpoint` | Describes the addresses of a node. |
+//! | `state_kind` | Names the kinds of state whose memory is limited. |
 //! | `limits`, `error` | List the limits and errors of the metadata. |
 #![forbid(unsafe_code)]
 
@@ -18,11 +19,13 @@ mod error;
 pub mod limits;
 pub mod metadata;
 pub mod replica;
+mod state_kind;
 mod topic_config;
 
 pub use endpoint::{Endpoint, ListenerProtocol};
 pub use error::MetadataError;
 pub use metadata::{Command, MetadataImage, NodeState, Partition, Placement, Record, ShardMove, Topic};
 pub use metadata::{Member, Registration, ReplicaSet, decode_entry, encode_entry};
+pub use state_kind::{StateKind, heap_bytes};
 pub use topic_config::{CompactionRules, ConfigEntry, ConfigKind, ConfigOrigin, ConfigWarning};
 pub use topic_config::{TopicConfig, TopicRules, TopicSetting};

@@ -13,6 +13,7 @@ mod cluster_tests;
 mod command;
 mod counts;
 mod entry;
+mod footprint;
 pub mod internal;
 mod placement;
 mod propose;
@@ -62,6 +63,8 @@ pub struct MetadataImage {
     /// Number of partitions by leader and shard.
     shard_sizes: Counts<(NodeId, ShardIndex)>,
     partition_count: usize,
+    /// Memory of all topics without their partitions.
+    topic_bytes: usize,
     members: Arc<BTreeMap<NodeId, Member>>,
     /// The replica sets by their ids.
     sets: Arc<Vec<ReplicaSet>>,
@@ -313,6 +316,8 @@ impl MetadataImage {
             }
         }
         assert_eq!(ids.len(), self.partition_count, "partitions are counted");
+        let topic_bytes: usize = self.topics.values().map(|topic| topic.own_bytes()).sum();
+        assert_eq!(topic_bytes, self.topic_bytes, "the memory of topics is counted");
         assert_eq!(shard_sizes, self.shard_sizes, "partitions are counted by shard");
         assert!(self.first_leader_epoch <= limits::FIRST_LEADER_EPOCH_MAX, "new partitions leave room for starts");
     }

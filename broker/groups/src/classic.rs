@@ -12,28 +12,32 @@
 //!   +-- nobody left -+
 //! ```
 
+mod footprint;
 mod join;
 mod leave;
 mod member;
 mod rebalance;
 mod sync;
+mod topic_set;
 mod votes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ouzel_broker_core::limits::TOPIC_COUNT_MAX;
 use ouzel_protocol::kafka::consumer_protocol::{PROTOCOL_TYPE, subscribed_topics};
 
 use super::config::GroupConfig;
 use super::effects::{Effects, JoinedMember, Response, Waiter};
 use super::error::{GroupError, StoredGroupError};
-use super::ids::{Generation, GroupId, InstanceId, MemberId, TopicName};
+use super::ids::{Generation, GroupId, InstanceId, MemberId};
 use super::now::{MonotonicMs, Now, WallMs};
 use super::offsets::RetentionStart;
 use super::record::{ClassicGroupState, ClassicMemberState, GroupRecord};
 use super::request::{Caller, ClassicProtocol};
 pub(super) use join::{check_join, new_member_id, refusal, refuse_join};
 use member::Member;
+use topic_set::TopicSet;
 use votes::Votes;
 
 /// The phase of a classic group between one generation and the next. Its text is Kafka's name, which tools show and
@@ -126,7 +130,7 @@ pub struct ClassicGroup {
     unsynced_count: usize,
     metadata_bytes: usize,
     /// Topics that members subscribe to, if they can be known.
-    subscribed: Option<BTreeSet<TopicName>>,
+    subscribed: Option<TopicSet>,
     /// Time at which the group wakes. No deadline is earlier, and the first one may be much later.
     wake_at: MonotonicMs,
     /// State in the last record of the group; `None` if the log has no record of it.
@@ -462,24 +466,27 @@ impl ClassicGroup {
         effects.record(GroupRecord::ClassicGroup { group_id: self.group_id.clone(), state });
     }
 
-    /// Returns the topics that members subscribe to; `None` if their metadata does not tell.
-    fn read_subscriptions(&self) -> Option<BTreeSet<TopicName>> {
+    /// Returns the topics that members subscribe to; `None` if their metadata does not tell, or names more topics than
+    /// a cluster can have.
+    fn read_subscriptions(&self) -> Option<TopicSet> {
         if !self.uses_consumer_protocol() {
             return None;
         }
         if self.members.is_empty() {
-            return Some(BTreeSet::new());
+            return Some(TopicSet::default());
         }
         let protocol = self.protocol.as_deref()?;
+        let subscriptions: Vec<_> = self.members.values().map(|member| member.metadata(protocol)).collect();
         let mut topics = BTreeSet::new();
-        for member in self.members.values() {
-            for topic in &subscribed_topics(&member.metadata(protocol)).ok()? {
-                if !topics.contains(topic) {
-                    topics.insert(TopicName::from(topic));
+        for subscription in &subscriptions {
+            for topic in &subscribed_topics(subscription).ok()? {
+                topics.insert(topic);
+                if topics.len() > TOPIC_COUNT_MAX {
+                    return None;
                 }
             }
         }
-        Some(topics)
+        Some(TopicSet::new(&topics))
     }
 
     /// Panics if the state contradicts itself. This is always our own bug, never a caller's fault.

@@ -13,6 +13,7 @@ mod assignment_epochs;
 mod classic_members;
 mod config;
 mod describe;
+mod footprint;
 mod heartbeat;
 mod leave;
 mod loading;
@@ -50,15 +51,17 @@ use super::partition_set::{PartitionSet, TopicPartition};
 use super::pattern_pace::PatternPace;
 use super::record::GroupRecord;
 use super::request::CommitTopic;
+use super::room::Room;
 use super::topics::Topics;
 
-/// The time, settings and topics, which every event needs.
+/// The time, settings, topics and room, which every event needs.
 #[derive(Clone, Copy)]
 pub(crate) struct ConsumerContext<'a> {
     pub(crate) now: Now,
     pub(crate) config: &'a ConsumerGroupConfig,
     pub(crate) topics: &'a dyn Topics,
     pub(crate) pattern_pace: &'a Cell<PatternPace>,
+    pub(crate) room: &'a Room,
 }
 
 /// One group whose broker assigns, without its offsets.

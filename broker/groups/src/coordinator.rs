@@ -8,14 +8,14 @@
 
 mod committing;
 mod consumer;
+mod footprint;
 mod listing;
 mod loading;
 mod snapshot;
 mod sweep;
 
 use std::cell::Cell;
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use ouzel_protocol::PartitionIndex;
@@ -32,6 +32,7 @@ use super::offsets::{GroupOffsets, RetentionStart};
 use super::pattern_pace::PatternPace;
 use super::record::GroupRecord;
 use super::request::{Caller, JoinRequest, LeavingMember, SyncRequest};
+use super::room::{Claimant, Footprint, Room};
 use super::topics::Topics;
 pub use listing::{GroupDescription, GroupListing};
 use ouzel_broker_core::MetadataImage;
@@ -62,12 +63,14 @@ pub struct Group {
     offsets: GroupOffsets,
     /// Time at which the group is woken; [`MonotonicMs::NEVER`] while it has no deadline.
     scheduled: MonotonicMs,
+    /// This group's part of the coordinator's footprint.
+    counted: Footprint,
 }
 
 impl Group {
     fn new(group_id: &GroupId, now: Now) -> Self {
         let kind = GroupKind::Classic(Box::new(ClassicGroup::new(group_id.clone(), now)));
-        Self { kind, offsets: GroupOffsets::default(), scheduled: MonotonicMs::NEVER }
+        Self { kind, offsets: GroupOffsets::default(), scheduled: MonotonicMs::NEVER, counted: Footprint::default() }
     }
 
     /// Returns the kind of the group, with its members.
@@ -146,11 +149,15 @@ pub struct GroupCoordinator {
     topics: Arc<dyn Topics>,
     pattern_pace: Cell<PatternPace>,
     groups: BTreeMap<GroupId, Group>,
-    /// Times at which groups wake. An entry that differs from the group's `scheduled` is outdated and ignored.
-    alarms: BinaryHeap<Reverse<(MonotonicMs, GroupId)>>,
+    /// Times at which groups wake: the `scheduled` of each group that has a deadline.
+    alarms: BTreeSet<(MonotonicMs, GroupId)>,
     /// Names of topics, shared by all groups that have offsets for them.
     names: BTreeSet<TopicName>,
+    name_bytes: usize,
     offset_count: usize,
+    /// Memory of all groups, without `names`.
+    footprint: Footprint,
+    room: Room,
     sweeps: VecDeque<Sweep>,
     /// Time of the next search for expired offsets.
     expiry_at: MonotonicMs,
@@ -167,9 +174,12 @@ impl GroupCoordinator {
             topics: Arc::new(MetadataImage::new()),
             pattern_pace: Cell::default(),
             groups: BTreeMap::new(),
-            alarms: BinaryHeap::new(),
+            alarms: BTreeSet::new(),
             names: BTreeSet::new(),
+            name_bytes: 0,
             offset_count: 0,
+            footprint: Footprint::default(),
+            room: Room::default(),
             sweeps: VecDeque::new(),
             expiry_at: MonotonicMs::NEVER,
             has_turned_away: false,
@@ -220,7 +230,7 @@ impl GroupCoordinator {
         let mut known = match checked {
             Err(error) => Err(error),
             // Only a join without a member id creates a group. A member id belongs to a group that is gone.
-            Ok(()) if request.member_id.is_empty() => find_or_create(&mut self.groups, group_id, now),
+            Ok(()) if request.member_id.is_empty() => find_or_create(&mut self.groups, &self.room, group_id, now),
             Ok(()) => self.groups.get_mut(group_id).ok_or(GroupError::UnknownMember),
         };
         if let Ok(group) = &mut known {
@@ -232,16 +242,16 @@ impl GroupCoordinator {
         }
         let config = &self.config.consumer;
         let topics = &*self.topics;
-        let members = ConsumerContext { now, config, topics, pattern_pace: &self.pattern_pace };
+        let members = ConsumerContext { now, config, topics, pattern_pace: &self.pattern_pace, room: &self.room };
         match known {
             Err(error) => refuse_join(waiter, &request, error, &mut effects),
             Ok(group) => match &mut group.kind {
-                GroupKind::Classic(group) => group.join(ctx, waiter, request, &mut effects),
+                GroupKind::Classic(group) => group.join(ctx, &self.room, waiter, request, &mut effects),
                 GroupKind::Consumer(group) => group.join_classic(members, waiter, request, &mut effects),
             },
         }
         self.downgrade(now, group_id, &mut effects);
-        self.settle(group_id);
+        self.settle_members(group_id);
         effects
     }
 
@@ -251,13 +261,18 @@ impl GroupCoordinator {
         let ctx = Context { now, config: &self.config };
         match self.groups.get_mut(group_id).map(|group| &mut group.kind) {
             None => effects.respond(waiter, Response::Sync(Err(unknown_to(group_id)))),
-            Some(GroupKind::Classic(group)) => group.sync(ctx, waiter, request, &mut effects),
+            Some(GroupKind::Classic(group)) => group.sync(ctx, &self.room, waiter, request, &mut effects),
             Some(GroupKind::Consumer(group)) => {
                 let outcome = group.sync_classic(now, &*self.topics, &request);
                 effects.respond(waiter, Response::Sync(outcome));
             }
         }
-        self.settle(group_id);
+        // Only the sync that assigns changes the memory of members, and it writes a record.
+        if effects.records.is_empty() {
+            self.settle(group_id)
+        } else {
+            self.settle_members(group_id)
+        }
         effects
     }
 
@@ -288,7 +303,7 @@ impl GroupCoordinator {
             }
         }
         self.downgrade(now, group_id, &mut effects);
-        self.settle(group_id);
+        self.settle_members(group_id);
         effects
     }
 
@@ -304,15 +319,15 @@ impl GroupCoordinator {
         if std::mem::take(&mut self.has_turned_away) {
             self.begin_sessions(now);
         }
-        while let Some(Reverse((at, _))) = self.alarms.peek()
+        while let Some((at, _)) = self.alarms.first()
             && *at <= now.monotonic
         {
-            let Reverse((at, group_id)) = self.alarms.pop().expect("it was seen");
-            let Some(group) = self.groups.get_mut(&group_id).filter(|group| group.scheduled == at) else { continue };
+            let (_, group_id) = self.alarms.pop_first().expect("it was seen");
+            let group = self.groups.get_mut(&group_id).expect("an alarm ends with its group");
             group.scheduled = MonotonicMs::NEVER;
             group.tick(Context { now, config: &self.config }, &mut effects);
             self.downgrade(now, group_id.as_str(), &mut effects);
-            self.settle(group_id.as_str());
+            self.settle_members(group_id.as_str());
         }
         self.sweep(now, &mut effects);
         effects
@@ -320,7 +335,7 @@ impl GroupCoordinator {
 
     /// Returns the time at which [`GroupCoordinator::tick`] has something to do. An earlier call does no harm.
     pub fn next_deadline(&self) -> MonotonicMs {
-        let alarm = self.alarms.peek().map_or(MonotonicMs::NEVER, |Reverse((at, _))| *at);
+        let alarm = self.alarms.first().map_or(MonotonicMs::NEVER, |(at, _)| *at);
         if self.sweeps.is_empty() { alarm.min(self.expiry_at) } else { MonotonicMs(0) }
     }
 
@@ -341,25 +356,39 @@ impl GroupCoordinator {
         }
     }
 
-    /// Updates the wake time of a group after an event. Removes a group that has no members, no offsets and no record.
+    /// Updates the wake time and the memory of a group after an event that has left its members alone. Removes a group
+    /// that has no members, no offsets and no record.
     fn settle(&mut self, group_id: &str) {
+        self.recount(group_id);
         let Some((group_id, group)) = self.groups.get_key_value(group_id) else { return };
         if group.is_vacant() && !group.is_stored() && group.offsets.count() == 0 {
             let group_id = group_id.clone();
-            self.groups.remove(&group_id);
+            self.take_group(&group_id);
         } else if group.wake_at() < group.scheduled {
             let group_id = group_id.clone();
             let at = group.wake_at();
+            self.alarms.remove(&(group.scheduled, group_id.clone()));
             self.groups.get_mut(&group_id).expect("it was found").scheduled = at;
-            self.alarms.push(Reverse((at, group_id)));
+            self.alarms.insert((at, group_id));
         }
+    }
+
+    /// Removes a group with its alarm and its memory. Writes nothing.
+    fn take_group(&mut self, group_id: &GroupId) -> Group {
+        let group = self.groups.remove(group_id).expect("it was found");
+        self.alarms.remove(&(group.scheduled, group_id.clone()));
+        self.footprint = self.footprint - group.counted;
+        self.offset_count -= group.offsets.count();
+        group
     }
 
     /// Panics if the state contradicts itself. This is always our own bug, never a caller's fault.
     pub fn assert_invariants(&self) {
         let offset_count: usize = self.groups.values().map(|group| group.offsets.count()).sum();
         assert_eq!(self.offset_count, offset_count, "offsets are counted");
-        let alarms: BTreeSet<_> = self.alarms.iter().map(|Reverse((at, group_id))| (*at, group_id)).collect();
+        self.assert_counted();
+        let scheduled = self.groups.values().filter(|group| group.scheduled != MonotonicMs::NEVER);
+        assert_eq!(self.alarms.len(), scheduled.count(), "no alarm is left over");
         for (group_id, group) in &self.groups {
             match &group.kind {
                 GroupKind::Classic(group) => {
@@ -373,7 +402,7 @@ impl GroupCoordinator {
             }
             assert!(group.scheduled <= group.wake_at(), "group {group_id} is woken in time");
             if group.scheduled != MonotonicMs::NEVER {
-                assert!(alarms.contains(&(group.scheduled, group_id)), "group {group_id} has its alarm");
+                assert!(self.alarms.contains(&(group.scheduled, group_id.clone())), "group {group_id} has its alarm");
             }
             assert_eq!(group.offsets.iter().count(), group.offsets.count(), "offsets of {group_id} are counted");
         }
@@ -405,6 +434,7 @@ fn nobody_left(group_id: &str, leaving: &[LeavingMember<'_>]) -> Result<Vec<Left
 
 fn find_or_create<'a>(
     groups: &'a mut BTreeMap<GroupId, Group>,
+    room: &Room,
     group_id: &str,
     now: Now,
 ) -> Result<&'a mut Group, GroupError> {
@@ -414,6 +444,7 @@ fn find_or_create<'a>(
         }
         let group_id = GroupId::from(group_id);
         let group = Group::new(&group_id, now);
+        room.grow_group(Claimant::Newcomer, group.group_bytes(group_id.as_str()))?;
         groups.insert(group_id, group);
     }
     Ok(groups.get_mut(group_id).expect("it is there or was added"))

@@ -1,6 +1,8 @@
 //! The reasons why a group refuses a request. Each variant is the caller's fault or a state that passes. The server
 //! maps them to the codes of the wire protocols. Any core.
 
+use ouzel_broker_core::StateKind;
+
 use super::ids::{Generation, GroupId, MemberId};
 
 /// The reason why a group refuses a request.
@@ -71,6 +73,9 @@ pub enum GroupError {
     /// The request would exceed a limit of the coordinator. `what` is a plural, such as `groups`.
     #[error("limit of {limit} {what} reached")]
     LimitReached { what: &'static str, limit: usize },
+    /// The request would take more memory than the node has left for this kind of state.
+    #[error("the node has no memory left for {}: {}", kind.name(), kind.remedy())]
+    MemoryFull { kind: StateKind },
 }
 
 /// A stored record that no coordinator can have written: the disk has damaged it, or another program has written it.

@@ -25,6 +25,7 @@ mod partition_set;
 mod pattern_pace;
 mod record;
 mod request;
+mod room;
 mod subscription_pattern;
 mod topics;
 
@@ -54,5 +55,6 @@ pub use request::{
     Caller, ClassicProtocol, CommitPartition, CommitTopic, DeleteTopicOffsets, JoinRequest, LeavingMember,
     OffsetCommitRequest, SyncRequest,
 };
+pub use room::{Footprint, Room};
 pub use subscription_pattern::SubscriptionPattern;
 pub use topics::{TopicView, Topics};

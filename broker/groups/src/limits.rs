@@ -28,6 +28,12 @@ pub const OFFSET_METADATA_BYTES_MAX: usize = 4_096;
 pub const GROUP_COUNT_MAX: usize = 262_144;
 /// Largest number of committed offsets in one partition of `__consumer_offsets`: about 400 MiB of them.
 pub const OFFSET_COUNT_MAX: usize = 8_388_608;
+/// Quarters of a memory limit that new groups and new members may fill. The rest is for those that exist.
+pub const NEWCOMER_QUARTERS: usize = 3;
+/// Memory of a member apart from its texts and partitions: its entries in the group's maps, and a request that waits.
+pub const MEMBER_BYTES: usize = 1_024;
+/// Memory of the first node in each map of a group that has members.
+pub const MEMBER_MAPS_BYTES: usize = 3_072;
 /// Number of committed offsets that a search checks before other work continues.
 pub const SWEEP_OFFSETS_MAX: usize = 32_768;
 /// Number of committed offsets that one batch removes.

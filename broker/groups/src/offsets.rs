@@ -5,9 +5,7 @@
 //! topics, and the id of a topic is stored once. Values that few commits have are stored apart: a text, an expiry of
 //! their own, and the id of a topic that has been created again since.
 
-use std::collections::BTreeMap;
-use std::ops::Bound;
-
+use ouzel_broker_core::heap_bytes;
 use ouzel_protocol::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 
 use super::ids::TopicName;
@@ -17,8 +15,11 @@ use super::record::CommittedOffset;
 /// The committed offsets of one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupOffsets {
-    topics: BTreeMap<TopicName, TopicOffsets>,
+    /// Sorted by name. Most groups have one topic, and the smallest node of a tree would hold eleven.
+    topics: Vec<(TopicName, TopicOffsets)>,
     count: usize,
+    /// Memory of the texts and expiries that commits have.
+    rare_bytes: usize,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,6 +41,35 @@ struct Entry {
 }
 
 const _: () = assert!(size_of::<Entry>() == 32, "a committed offset stays small");
+
+/// Memory of one commit and of one topic, with the spare capacity that [`insert_tightly`] and [`trim`] leave.
+const ENTRY_BYTES: usize = size_of::<Entry>() * 3 / 2;
+const TOPIC_BYTES: usize = size_of::<(TopicName, TopicOffsets)>() * 3 / 2;
+/// Length up to which all texts count alike. A short text can then be replaced when the memory is used up.
+const METADATA_BYTES_MIN: usize = 64;
+
+/// Returns the memory of a commit's text and expiry.
+fn rare_bytes(metadata: &str, expires_at: Option<WallMs>) -> usize {
+    if metadata.is_empty() && expires_at.is_none() {
+        return 0;
+    }
+    size_of::<RareFields>() + heap_bytes(metadata.len().max(METADATA_BYTES_MIN))
+}
+
+/// Inserts an item. A full array grows by a quarter, instead of doubling.
+fn insert_tightly<T>(items: &mut Vec<T>, at: usize, item: T) {
+    if items.len() == items.capacity() {
+        items.reserve_exact(items.len() / 4 + 1);
+    }
+    items.insert(at, item);
+}
+
+/// Frees the spare capacity of an array that has lost a third of its items.
+fn trim<T>(items: &mut Vec<T>) {
+    if items.capacity() > items.len() * 3 / 2 {
+        items.shrink_to_fit();
+    }
+}
 
 /// The values that few commits have.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -91,6 +121,10 @@ pub enum RetentionStart {
 }
 
 impl Entry {
+    fn rare_bytes(&self) -> usize {
+        self.rare.as_ref().map_or(0, |rare| rare_bytes(&rare.metadata, rare.expires_at))
+    }
+
     fn has_expired(&self, now: WallMs, start: RetentionStart, retention_ms: u64) -> bool {
         let start = match start {
             RetentionStart::Never => return false,
@@ -139,23 +173,28 @@ impl TopicOffsets {
         }
     }
 
-    /// Removes the commits for which `is_gone` returns `true`, until `gone` has `max` entries.
+    /// Removes the commits for which `is_gone` returns `true`, until `gone` has `max` entries. Returns the memory of
+    /// their texts and expiries.
     fn remove_where(
         &mut self,
         topic: &TopicName,
         max: usize,
         is_gone: impl Fn(Option<TopicId>, &Entry) -> bool,
         gone: &mut Vec<(TopicName, PartitionIndex)>,
-    ) {
+    ) -> usize {
         let latest_id = self.topic_id;
+        let mut rare_bytes = 0;
         self.entries.retain(|entry| {
             let theirs = entry.rare.as_ref().and_then(|rare| rare.other_topic).unwrap_or(latest_id);
             let goes = gone.len() < max && is_gone(theirs, entry);
             if goes {
                 gone.push((topic.clone(), entry.partition));
+                rare_bytes += entry.rare_bytes();
             }
             !goes
         });
+        trim(&mut self.entries);
+        rare_bytes
     }
 }
 
@@ -175,14 +214,37 @@ impl GroupOffsets {
         self.count
     }
 
+    /// Returns the memory of the offsets, in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        self.topics.len() * TOPIC_BYTES + self.count * ENTRY_BYTES + self.rare_bytes
+    }
+
+    /// Returns the memory that [`GroupOffsets::set`] would add, in bytes.
+    pub(super) fn growth(&self, topic: &TopicName, partition: PartitionIndex, commit: &CommittedOffset) -> usize {
+        let rare_bytes = rare_bytes(&commit.metadata, commit.expires_at);
+        match self.find(topic.as_str()).map(|offsets| (offsets, offsets.search(partition))) {
+            None => TOPIC_BYTES + ENTRY_BYTES + rare_bytes,
+            Some((_, Err(_))) => ENTRY_BYTES + rare_bytes,
+            Some((offsets, Ok(at))) => rare_bytes.saturating_sub(offsets.entries[at].rare_bytes()),
+        }
+    }
+
     /// Returns whether the partition has a committed offset.
     pub(super) fn has(&self, topic: &TopicName, partition: PartitionIndex) -> bool {
-        self.topics.get(topic.as_str()).is_some_and(|offsets| offsets.search(partition).is_ok())
+        self.find(topic.as_str()).is_some_and(|offsets| offsets.search(partition).is_ok())
+    }
+
+    fn search(&self, topic: &str) -> Result<usize, usize> {
+        self.topics.binary_search_by(|(name, _)| name.as_str().cmp(topic))
+    }
+
+    fn find(&self, topic: &str) -> Option<&TopicOffsets> {
+        self.search(topic).ok().map(|at| &self.topics[at].1)
     }
 
     /// Returns the committed offset of a partition, if there is one.
     pub fn get(&self, topic: &str, partition: PartitionIndex) -> Option<CommittedOffset> {
-        let offsets = self.topics.get(topic)?;
+        let offsets = self.find(topic)?;
         let at = offsets.search(partition).ok()?;
         Some(offsets.commit(offsets.entries.get(at)?))
     }
@@ -202,12 +264,12 @@ impl GroupOffsets {
 
     /// Returns the topics with committed offsets, ordered by name.
     pub fn topics(&self) -> impl Iterator<Item = &TopicName> {
-        self.topics.keys()
+        self.topics.iter().map(|(name, _)| name)
     }
 
     /// Returns the committed offsets of one topic, ordered by partition.
     pub fn of_topic(&self, topic: &str) -> impl Iterator<Item = (PartitionIndex, CommittedOffset)> {
-        let offsets = self.topics.get(topic);
+        let offsets = self.find(topic);
         offsets
             .into_iter()
             .flat_map(|offsets| offsets.entries.iter().map(|entry| (entry.partition, offsets.commit(entry))))
@@ -225,8 +287,8 @@ impl GroupOffsets {
         &self,
         after: Option<(&str, PartitionIndex)>,
     ) -> impl Iterator<Item = (&TopicName, PartitionIndex, CommittedOffset)> {
-        let from = after.map_or(Bound::Unbounded, |(topic, _)| Bound::Included(topic));
-        self.topics.range::<str, _>((from, Bound::Unbounded)).flat_map(move |(topic, offsets)| {
+        let from = after.map_or(0, |(topic, _)| self.topics.partition_point(|(name, _)| name.as_str() < topic));
+        self.topics[from..].iter().flat_map(move |(topic, offsets)| {
             let last = after.filter(|(name, _)| *name == topic.as_str()).map(|(_, partition)| partition);
             let start = last.map_or(0, |last| offsets.entries.partition_point(|entry| entry.partition <= last));
             offsets.entries[start..].iter().map(move |entry| (topic, entry.partition, offsets.commit(entry)))
@@ -235,15 +297,16 @@ impl GroupOffsets {
 
     /// Returns the shared name of `topic`, if the topic has a committed offset.
     pub(super) fn known_name(&self, topic: &str) -> Option<&TopicName> {
-        self.topics.get_key_value(topic).map(|(name, _)| name)
+        self.search(topic).ok().map(|at| &self.topics[at].0)
     }
 
     /// Sets the committed offset of a partition. Returns `true` if the partition had none.
     pub(super) fn set(&mut self, topic: &TopicName, partition: PartitionIndex, commit: CommittedOffset) -> bool {
-        let offsets = match self.topics.get_mut(topic.as_str()) {
-            Some(offsets) => offsets,
-            None => self.topics.entry(topic.clone()).or_default(),
-        };
+        let topic_at = self.search(topic.as_str()).unwrap_or_else(|at| {
+            insert_tightly(&mut self.topics, at, (topic.clone(), TopicOffsets::default()));
+            at
+        });
+        let (_, offsets) = &mut self.topics[topic_at];
         offsets.set_topic(commit.topic_id);
         let rare = RareFields { metadata: commit.metadata, expires_at: commit.expires_at, other_topic: None };
         let entry = Entry {
@@ -253,13 +316,14 @@ impl GroupOffsets {
             committed_at: commit.committed_at,
             rare: rare.boxed(),
         };
+        self.rare_bytes += entry.rare_bytes();
         match offsets.search(partition) {
             Ok(at) => {
-                offsets.entries[at] = entry;
+                self.rare_bytes -= std::mem::replace(&mut offsets.entries[at], entry).rare_bytes();
                 false
             }
             Err(at) => {
-                offsets.entries.insert(at, entry);
+                insert_tightly(&mut offsets.entries, at, entry);
                 self.count += 1;
                 true
             }
@@ -268,12 +332,15 @@ impl GroupOffsets {
 
     /// Removes a committed offset. Returns `false` if there is none.
     pub(super) fn remove(&mut self, topic: &str, partition: PartitionIndex) -> bool {
-        let Some(offsets) = self.topics.get_mut(topic) else { return false };
+        let Ok(topic_at) = self.search(topic) else { return false };
+        let (_, offsets) = &mut self.topics[topic_at];
         let Ok(at) = offsets.search(partition) else { return false };
-        offsets.entries.remove(at);
+        self.rare_bytes -= offsets.entries.remove(at).rare_bytes();
+        trim(&mut offsets.entries);
         self.count -= 1;
         if offsets.entries.is_empty() {
-            self.topics.remove(topic);
+            self.topics.remove(topic_at);
+            trim(&mut self.topics);
         }
         true
     }
@@ -311,12 +378,13 @@ impl GroupOffsets {
         gone_max: usize,
     ) -> RemovalStep {
         let mut removed = RemovalStep { is_done: true, ..RemovalStep::default() };
-        if let Some(offsets) = self.topics.get_mut(topic.as_str()) {
+        if let Ok(at) = self.search(topic.as_str()) {
+            let (_, offsets) = &mut self.topics[at];
             let is_gone = |theirs: Option<TopicId>, _: &Entry| {
                 theirs.zip(topic_id).is_none_or(|(theirs, dropped)| theirs == dropped)
             };
             removed.looked = offsets.entries.len();
-            offsets.remove_where(topic, gone_max, is_gone, &mut removed.gone);
+            self.rare_bytes -= offsets.remove_where(topic, gone_max, is_gone, &mut removed.gone);
             removed.is_done = removed.gone.len() < gone_max;
             self.forget_empty(removed.gone.len());
         }
@@ -332,15 +400,15 @@ impl GroupOffsets {
         is_gone: impl Fn(Option<TopicId>, &Entry) -> bool,
     ) -> RemovalStep {
         let mut removed = RemovalStep { is_done: true, ..RemovalStep::default() };
-        let from = slice.after.map_or(Bound::Unbounded, |topic| Bound::Excluded(topic.as_str()));
-        for (topic, offsets) in self.topics.range_mut::<str, _>((from, Bound::Unbounded)) {
+        let from = slice.after.map_or(0, |topic| self.topics.partition_point(|(name, _)| name <= topic));
+        for (topic, offsets) in &mut self.topics[from..] {
             if removed.looked >= slice.looked_max {
                 removed.is_done = false;
                 break;
             }
             removed.looked += offsets.entries.len();
             if is_wanted(topic.as_str(), offsets) {
-                offsets.remove_where(topic, slice.gone_max, &is_gone, &mut removed.gone);
+                self.rare_bytes -= offsets.remove_where(topic, slice.gone_max, &is_gone, &mut removed.gone);
             }
             if removed.gone.len() >= slice.gone_max {
                 removed.is_done = false;
@@ -355,133 +423,11 @@ impl GroupOffsets {
     fn forget_empty(&mut self, gone_count: usize) {
         if gone_count > 0 {
             self.count -= gone_count;
-            self.topics.retain(|_, offsets| !offsets.entries.is_empty());
+            self.topics.retain(|(_, offsets)| !offsets.entries.is_empty());
+            trim(&mut self.topics);
         }
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn commit(offset: u64, topic_id: Option<u128>) -> CommittedOffset {
-        CommittedOffset {
-            offset: Offset(offset),
-            leader_epoch: None,
-            metadata: Box::default(),
-            committed_at: WallMs(0),
-            expires_at: None,
-            topic_id: topic_id.map(TopicId),
-        }
-    }
-
-    #[test]
-    fn a_commit_is_found_with_all_of_its_fields() {
-        let mut offsets = GroupOffsets::default();
-        let topic = TopicName::from("orders");
-        let full = CommittedOffset {
-            offset: Offset(7),
-            leader_epoch: Some(LeaderEpoch(3)),
-            metadata: "note".into(),
-            committed_at: WallMs(11),
-            expires_at: Some(WallMs(12)),
-            topic_id: Some(TopicId(5)),
-        };
-        offsets.set(&topic, PartitionIndex(9), full.clone());
-        offsets.set(&topic, PartitionIndex(2), commit(4, Some(5)));
-        assert_eq!(offsets.get("orders", PartitionIndex(9)), Some(full.clone()));
-        assert_eq!(offsets.get("orders", PartitionIndex(2)), Some(commit(4, Some(5))));
-        assert_eq!(offsets.get("orders", PartitionIndex(3)), None);
-        assert_eq!(offsets.get("bills", PartitionIndex(9)), None);
-        let partitions: Vec<_> = offsets.of_topic("orders").map(|(partition, _)| partition.0).collect();
-        assert_eq!((partitions, offsets.count()), (vec![2, 9], 2));
-        assert!(offsets.remove("orders", PartitionIndex(9)) && !offsets.remove("orders", PartitionIndex(9)));
-        assert!(offsets.remove("orders", PartitionIndex(2)));
-        assert_eq!(offsets, GroupOffsets::default(), "nothing is left behind");
-    }
-
-    #[test]
-    fn a_commit_for_an_earlier_topic_of_the_same_name_is_not_returned() {
-        let mut offsets = GroupOffsets::default();
-        let topic = TopicName::from("orders");
-        for partition in 0..3 {
-            offsets.set(&topic, PartitionIndex(partition), commit(10, Some(1)));
-        }
-        offsets.set(&topic, PartitionIndex(1), commit(20, Some(2)));
-        let fetch = |offsets: &GroupOffsets, present_id: Option<u128>, partition| {
-            offsets.fetch("orders", present_id.map(TopicId), PartitionIndex(partition)).map(|commit| commit.offset.0)
-        };
-        assert_eq!([0, 1, 2].map(|at| fetch(&offsets, Some(2), at)), [None, Some(20), None]);
-        assert_eq!([0, 1, 2].map(|at| fetch(&offsets, Some(1), at)), [Some(10), None, Some(10)]);
-        assert_eq!([0, 1, 2].map(|at| fetch(&offsets, None, at)), [Some(10), Some(20), Some(10)]);
-        // A commit without a topic id counts for the present topic with that name.
-        offsets.set(&topic, PartitionIndex(2), commit(30, None));
-        assert_eq!([0, 1, 2].map(|at| fetch(&offsets, Some(2), at)), [None, Some(20), Some(30)]);
-        let gone = offsets.remove_topic(&topic, Some(TopicId(1)), 10).gone;
-        assert_eq!(gone.iter().map(|(_, partition)| partition.0).collect::<Vec<_>>(), vec![0, 2]);
-        assert_eq!([0, 1, 2].map(|at| fetch(&offsets, Some(2), at)), [None, Some(20), None]);
-        assert_eq!(offsets.count(), 1);
-    }
-
-    #[test]
-    fn offsets_expire_by_the_rule_of_their_group() {
-        let mut offsets = GroupOffsets::default();
-        let set = |offsets: &mut GroupOffsets, topic: &str, committed_at, expires_at: Option<i64>| {
-            let times = (WallMs(committed_at), expires_at.map(WallMs));
-            let commit = CommittedOffset { committed_at: times.0, expires_at: times.1, ..commit(1, None) };
-            offsets.set(&TopicName::from(topic), PartitionIndex(0), commit);
-        };
-        set(&mut offsets, "a", 100, None);
-        set(&mut offsets, "b", 500, None);
-        set(&mut offsets, "c", 100, Some(5_000));
-        set(&mut offsets, "used", 100, None);
-        set(&mut offsets, "later", 4_500, None);
-        let gone = |start, now, max| {
-            let mut offsets = offsets.clone();
-            let slice = Slice { after: None, looked_max: usize::MAX, gone_max: max };
-            let gone = offsets.remove_expired(WallMs(now), start, 1_000, |topic| topic == "used", slice).gone;
-            assert_eq!(offsets.count(), 5 - gone.len());
-            gone.iter().map(|(topic, _)| topic.to_string()).collect::<Vec<_>>().concat()
-        };
-        assert_eq!(gone(RetentionStart::Never, i64::MAX, 9), "");
-        assert_eq!(gone(RetentionStart::Commit, 1_099, 9), "");
-        assert_eq!(gone(RetentionStart::Commit, 1_100, 9), "a");
-        assert_eq!(gone(RetentionStart::Commit, 1_500, 9), "ab");
-        assert_eq!(gone(RetentionStart::Commit, 1_500, 1), "a", "so many at a time");
-        assert_eq!(gone(RetentionStart::Commit, 5_000, 9), "abc");
-        assert_eq!(gone(RetentionStart::Commit, -5_000, 9), "", "a clock that went back");
-        assert_eq!(gone(RetentionStart::Emptied(WallMs(2_000)), 2_999, 9), "");
-        assert_eq!(
-            gone(RetentionStart::Emptied(WallMs(2_000)), 3_000, 9),
-            "ab",
-            "and what was committed after that has its own time"
-        );
-        assert_eq!(gone(RetentionStart::Emptied(WallMs(2_000)), 5_500, 9), "abclater");
-    }
-
-    #[test]
-    fn a_search_through_many_topics_continues_where_it_stopped() {
-        let mut offsets = GroupOffsets::default();
-        for topic in 0..10_u32 {
-            for partition in 0..10 {
-                let commit = commit(1, Some(u128::from(topic % 2)));
-                offsets.set(&TopicName::from(format!("t{topic}")), PartitionIndex(partition), commit);
-            }
-        }
-        let mut after = None;
-        let mut steps = Vec::new();
-        loop {
-            let slice = Slice { after: after.as_ref(), looked_max: 25, gone_max: 12 };
-            let removed = offsets.remove_unknown(|topic_id| topic_id == TopicId(1), slice);
-            steps.push((removed.looked, removed.gone.len()));
-            if removed.is_done {
-                break;
-            }
-            after = removed.until.or(after);
-        }
-        // A step checks at most three topics and removes at most 12 commits.
-        assert_eq!(steps, [(30, 12), (28, 12), (26, 12), (24, 12), (12, 2)]);
-        assert_eq!(offsets.count(), 50);
-        assert_eq!(offsets.topics().map(TopicName::as_str).collect::<Vec<_>>(), ["t1", "t3", "t5", "t7", "t9"]);
-    }
-}
+mod tests;

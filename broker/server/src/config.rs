@@ -21,6 +21,7 @@ use crate::host_size::HostSize;
 use crate::limits::{RECV_BUFFER_BYTES_MIN, SHARD_JOURNAL_BYTES_MIN, SHARD_MEMORY_BYTES_MIN};
 use crate::setup::{ClientLimits, ClusterConfig, ShardSetup, TopicDefaults};
 use crate::size_limits::SizeLimits;
+use crate::state_memory::StateMemory;
 use crate::work_budget::WorkBudget;
 
 const MIB: u64 = 1024 * 1024;
@@ -374,6 +375,7 @@ impl BrokerConfig {
             connections: Arc::default(),
             has_excess: Arc::default(),
             body_pool: BodyPool::new(budget.pool_bytes, self.shards),
+            state_memory: Arc::new(StateMemory::new(self.memory_bytes_max)),
         };
         (0..self.shards).map(|index| ShardSetup { index: ShardIndex(index), ..first.clone() }).collect()
     }

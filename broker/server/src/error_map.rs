@@ -149,7 +149,9 @@ pub(crate) fn of_metadata(error: &MetadataError) -> ErrorCode {
         MetadataError::UnknownConfig { .. }
         | MetadataError::InvalidConfig { .. }
         | MetadataError::FixedSetting { .. } => ErrorCode::InvalidConfig,
-        MetadataError::LimitReached { .. } | MetadataError::OnlyReplica { .. } => ErrorCode::PolicyViolation,
+        MetadataError::LimitReached { .. } | MetadataError::MemoryFull { .. } | MetadataError::OnlyReplica { .. } => {
+            ErrorCode::PolicyViolation
+        }
         MetadataError::NoNode => ErrorCode::LeaderNotAvailable,
         // The next attempt draws another id, or names the present member.
         MetadataError::TopicIdTaken { .. } | MetadataError::Replaced { .. } => ErrorCode::Overloaded,
@@ -284,6 +286,7 @@ mod tests {
             E::UnknownConfig { .. } => E::UnknownConfig { key: name(), known: name() }, false;
             E::InvalidConfig { .. } => E::InvalidConfig { key: "x", value: name(), expected: name() }, false;
             E::LimitReached { .. } => E::LimitReached { what: "topics", limit: 1 }, false;
+            E::MemoryFull { .. } => E::MemoryFull { needed: 2, left: 1 }, false;
             E::NoNode => E::NoNode, true;
             // The next attempt draws another id.
             E::TopicIdTaken { .. } => E::TopicIdTaken { topic_id }, true;

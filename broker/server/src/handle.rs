@@ -26,6 +26,7 @@ pub use crate::partition_requests::{PartitionRef, PartitionStatus};
 pub use crate::shard::leaders::Leaders;
 pub use crate::shard::metrics::{MetricsSnapshot, ProtocolMetrics, Stage};
 pub use crate::shard::status::ShardStatus;
+pub use crate::state_memory::StateUsage;
 pub use crate::wire_protocol::{RequestKind, WireProtocol};
 
 use crate::addresses::Addresses;

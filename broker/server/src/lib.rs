@@ -51,6 +51,7 @@ mod settings;
 mod setup;
 mod shard;
 mod size_limits;
+mod state_memory;
 mod wire_protocol;
 mod work_budget;
 

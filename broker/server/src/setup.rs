@@ -14,6 +14,7 @@ use crate::body_pool::BodyPool;
 use crate::budget::ConnectionBudget;
 use crate::limits;
 use crate::size_limits::SizeLimits;
+use crate::state_memory::StateMemory;
 use crate::work_budget::WorkBudget;
 
 /// The configuration of one shard. `BrokerConfig` explains the settings.
@@ -39,6 +40,7 @@ pub(crate) struct ShardSetup {
     pub(crate) body_pool: Arc<BodyPool>,
     /// Set while one request exceeds the work memory of its shard.
     pub(crate) has_excess: Arc<AtomicBool>,
+    pub(crate) state_memory: Arc<StateMemory>,
 }
 
 /// The settings that make a node part of a cluster. The default is a single node.

@@ -55,9 +55,9 @@ impl Cache {
         self.ledger.live_bytes()
     }
 
-    /// Sets the memory budget in bytes, within half of the largest cache and all of it.
+    /// Sets the memory budget in bytes, between a quarter of the largest cache and all of it.
     pub(crate) fn set_budget(&self, bytes: usize) {
-        self.ledger.set_budget(bytes.clamp(self.bytes_max / 2, self.bytes_max));
+        self.ledger.set_budget(bytes.clamp(self.bytes_max / 4, self.bytes_max));
     }
 
     /// Returns whether chunks and extents take more memory than they should in the long run. Extents beyond their share

@@ -138,6 +138,12 @@ impl ProducerState {
         {
             self.remove_oldest();
         }
+        // Other partitions take the room of forgotten producers, so this one must not keep their memory.
+        if self.by_age.capacity() > 4 * self.by_age.len() {
+            self.producers.shrink_to_fit();
+            self.by_age.shrink_to_fit();
+            self.undo.shrink_to_fit();
+        }
     }
 
     /// Judges a batch. If the verdict is [`Verdict::Append`], the batch is remembered, and the caller must append it

@@ -77,6 +77,9 @@ metrics! {
     THREAD_CPU = Counter "ouzel_thread_cpu_seconds_total" ["thread"]
         "CPU time of a thread. A shard is one thread, so a rate of 1 means that the shard is saturated. Threads with \
          the same name are summed; kernel workers count only in process_cpu_seconds_total.";
+    STATE_MEMORY = Gauge "ouzel_state_memory_bytes" ["kind"] "Memory of the state that stays: groups with their offsets, members, or topics with their partitions.";
+    STATE_MEMORY_LIMIT = Gauge "ouzel_state_memory_limit_bytes" ["kind"] "Limit of that memory. New groups and new members are refused at three quarters of it.";
+    STATE_REFUSALS = Counter "ouzel_state_refusals_total" ["kind"] "Requests and assignments that were refused because that memory is used up.";
 
     SHARD_UP = Gauge "ouzel_shard_up" ["shard"] "Whether the shard responded to this scrape in time: 1 or 0. If it \
          did not, its own series are missing, and sums over shards use its last response.";

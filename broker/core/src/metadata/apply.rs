@@ -180,6 +180,7 @@ impl MetadataImage {
             return Err(self.does_not_fit(format!("topic {} cannot be created", topic.name)));
         }
         self.add_partitions(&topic.partitions);
+        self.topic_bytes += topic.own_bytes();
         self.names.insert_mut(Arc::from(&*topic.name), topic.topic_id);
         self.topics.insert_mut(topic.topic_id, Arc::new(topic));
         Ok(())
@@ -190,6 +191,7 @@ impl MetadataImage {
         self.topics.remove_mut(&topic_id);
         self.names.remove_mut(&*topic.name);
         self.partition_count -= topic.partitions.len();
+        self.topic_bytes -= topic.own_bytes();
         for partition in &topic.partitions {
             let above = LeaderEpoch(partition.leader_epoch.0 + 1).min(limits::FIRST_LEADER_EPOCH_MAX);
             self.first_leader_epoch = self.first_leader_epoch.max(above);
@@ -213,7 +215,9 @@ impl MetadataImage {
         let config = config.clone().following(&self.topic_defaults);
         let Some(topic) = self.topics.get_mut(&topic_id) else { return Err(missing) };
         let topic = Arc::make_mut(topic);
+        self.topic_bytes -= topic.own_bytes();
         topic.config = config;
+        self.topic_bytes += topic.own_bytes();
         topic.partitions.extend(&added);
         self.add_partitions(&added);
         Ok(())

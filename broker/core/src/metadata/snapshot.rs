@@ -136,6 +136,7 @@ impl MetadataImage {
                 return Err(malformed(&reader, format!("topic name {} appears twice", topic.name)));
             }
             image.partition_count += topic.partitions.len();
+            image.topic_bytes += topic.own_bytes();
             image.count_in(&topic.partitions);
             image.names.insert_mut(Arc::from(&*topic.name), topic.topic_id);
             image.topics.insert_mut(topic.topic_id, Arc::new(topic));

@@ -11,6 +11,7 @@ use crate::limits::{
     PROTOCOL_COUNT_MAX,
 };
 use crate::request::{ClassicProtocol, JoinRequest};
+use crate::room::Room;
 
 /// Returns the response that refuses a join.
 pub(crate) fn refusal(member_id: Option<MemberId>, error: GroupError) -> Response {
@@ -74,6 +75,7 @@ impl ClassicGroup {
     pub(crate) fn join(
         &mut self,
         ctx: Context<'_>,
+        room: &Room,
         waiter: Waiter,
         mut request: JoinRequest<'_>,
         effects: &mut Effects,
@@ -88,6 +90,11 @@ impl ClassicGroup {
         }
         if let Err(error) = self.check_protocols(&request) {
             effects.respond(waiter, refusal(own_id(&request), error));
+        } else if let Err(error) = self.admit_join(room, &request) {
+            effects.respond(waiter, refusal(own_id(&request), error));
+            if self.pending.remove(request.member_id).is_some() {
+                self.complete_join_if_all_are_in(ctx, effects);
+            }
         } else if request.member_id.is_empty() {
             self.join_without_id(ctx, waiter, request, effects);
         } else {
@@ -122,19 +129,18 @@ impl ClassicGroup {
         if !goes {
             return Err(GroupError::InconsistentProtocol);
         }
-        let got = self.metadata_bytes - self.replaced_bytes(request) + protocol_bytes(offered);
+        let replaced_bytes = self.replaced(request).map_or(0, |(_, member)| member.metadata_bytes());
+        let got = self.metadata_bytes - replaced_bytes + protocol_bytes(offered);
         if got > GROUP_METADATA_BYTES_MAX {
             return Err(GroupError::TooLarge { what: "the group's metadata", got, max: GROUP_METADATA_BYTES_MAX });
         }
         Ok(())
     }
 
-    /// Returns the size of the metadata that this join replaces, in bytes. It belongs to the same member, or to the
-    /// static member whose place it takes.
-    fn replaced_bytes(&self, request: &JoinRequest<'_>) -> usize {
+    /// Returns the member that this join replaces: the same member, or the static member whose place it takes.
+    pub(super) fn replaced(&self, request: &JoinRequest<'_>) -> Option<(&MemberId, &Member)> {
         let by_instance = request.instance_id.and_then(|instance_id| self.instances.get(instance_id));
-        let member = by_instance.map_or_else(|| self.members.get(request.member_id), |id| self.members.get(id));
-        member.map_or(0, Member::metadata_bytes)
+        self.members.get_key_value(by_instance.map_or(request.member_id, MemberId::as_str))
     }
 
     fn join_without_id(&mut self, ctx: Context<'_>, waiter: Waiter, request: JoinRequest<'_>, effects: &mut Effects) {

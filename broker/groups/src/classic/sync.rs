@@ -9,12 +9,20 @@ use crate::error::GroupError;
 use crate::limits::GROUP_ASSIGNMENT_BYTES_MAX;
 use crate::now::{MonotonicMs, Now};
 use crate::request::{Caller, SyncRequest};
+use crate::room::Room;
 
 impl ClassicGroup {
     /// Handles a sync: responds at once, or when the leader has assigned. All waiting members get their responses when
     /// the assignment is in the log.
-    pub(crate) fn sync(&mut self, ctx: Context<'_>, waiter: Waiter, request: SyncRequest<'_>, effects: &mut Effects) {
-        if let Err(error) = self.check_sync(&request) {
+    pub(crate) fn sync(
+        &mut self,
+        ctx: Context<'_>,
+        room: &Room,
+        waiter: Waiter,
+        request: SyncRequest<'_>,
+        effects: &mut Effects,
+    ) {
+        if let Err(error) = self.check_sync(room, &request) {
             effects.respond(waiter, Response::Sync(Err(error)));
             return;
         }
@@ -40,7 +48,7 @@ impl ClassicGroup {
         }
     }
 
-    fn check_sync(&self, request: &SyncRequest<'_>) -> Result<(), GroupError> {
+    fn check_sync(&self, room: &Room, request: &SyncRequest<'_>) -> Result<(), GroupError> {
         self.check_member(request.caller.member_id, request.caller.instance_id)?;
         self.check_generation(request.caller.generation)?;
         let differs = |theirs: Option<&str>, ours: &Option<Arc<str>>| {
@@ -55,7 +63,8 @@ impl ClassicGroup {
             let max = GROUP_ASSIGNMENT_BYTES_MAX;
             return Err(GroupError::TooLarge { what, got, max });
         }
-        Ok(())
+        let assigns = matches!(self.phase, Phase::Completing { .. }) && self.is_leader(request.caller.member_id);
+        if assigns { self.admit_assignments(room, &request.assignments) } else { Ok(()) }
     }
 
     /// Notes that a member has asked for its assignment. After the last member, the deadline for syncs ends.

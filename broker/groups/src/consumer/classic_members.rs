@@ -9,6 +9,7 @@ use ouzel_protocol::PartitionIndex;
 use ouzel_protocol::kafka::consumer_protocol::PROTOCOL_TYPE;
 use ouzel_protocol::kafka::{ConsumerProtocolAssignment, ConsumerProtocolSubscription, ConsumerProtocolTopic};
 
+use super::footprint::{decoded_topic_bytes, topic_bytes};
 use super::heartbeat::{HeartbeatSender, reads_other};
 use super::member::{Member, sorted};
 use super::record::{ClassicSubscription, Subscription};
@@ -20,6 +21,7 @@ use crate::ids::{InstanceId, MemberId};
 use crate::now::{MonotonicMs, Now};
 use crate::partition_set::{PartitionSet, TopicPartition};
 use crate::request::{Caller, JoinRequest, LeavingMember, SyncRequest};
+use crate::room::Claimant;
 use crate::topics::Topics;
 
 impl ConsumerGroup {
@@ -93,7 +95,11 @@ impl ConsumerGroup {
         let protocol = Arc::clone(&first.name);
 
         let before = before_id.map(|member_id| Arc::clone(&self.members[member_id.as_str()].subscription));
+        // Short names take many times their length once they are decoded, so they must fit before that.
+        let known_bytes = before.as_ref().map_or(0, |before| topic_bytes(&before.topics));
+        ctx.room.grow_members(Claimant::Resident, decoded_topic_bytes(&first.metadata).saturating_sub(known_bytes))?;
         let after = Arc::new(classic_subscription(before.as_deref(), request, &subscription));
+        self.admit(ctx.room, &sender, &after)?;
         let is_changed = reads_other(before.as_deref(), &after);
         let after = (before.as_ref() != Some(&after)).then_some(after);
         let member_id = self.seat(sender, before, after, effects);

@@ -70,6 +70,7 @@ impl ConsumerGroup {
         }
         let before = known.map(|member| Arc::clone(&member.subscription));
         let after = updated(before.as_deref(), request, caller)?.map(Arc::new);
+        after.as_deref().map_or(Ok(()), |after| self.admit(ctx.room, &sender, after))?;
         self.check_pattern(ctx, before.as_deref(), after.as_deref())?;
 
         let is_changed = after.as_deref().is_some_and(|after| reads_other(before.as_deref(), after));
@@ -167,6 +168,7 @@ impl ConsumerGroup {
         if before.and_then(|before| before.pattern.as_ref()) == Some(pattern) || self.patterns.contains_key(pattern) {
             return Ok(());
         }
+        ctx.room.check_members()?;
         let mut pace = ctx.pattern_pace.get();
         if !pace.has_capacity(ctx.now.monotonic) {
             return Err(GroupError::PatternsBusy);

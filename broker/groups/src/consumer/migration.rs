@@ -7,6 +7,7 @@ use ouzel_protocol::kafka::consumer_protocol::PROTOCOL_TYPE;
 use ouzel_protocol::kafka::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
 
 use super::classic_members::{assignment_bytes, partitions};
+use super::footprint::{decoded_partition_bytes, decoded_topic_bytes};
 use super::loading::session_ms;
 use super::member::{Member, sorted};
 use super::record::{ClassicSubscription, ConsumerRecord, Subscription};
@@ -19,6 +20,7 @@ use crate::now::Now;
 use crate::partition_set::PartitionSet;
 use crate::record::{ClassicGroupState, ClassicMemberState};
 use crate::request::{ClassicProtocol, JoinRequest};
+use crate::room::Claimant;
 use crate::topics::Topics;
 
 impl ConsumerGroup {
@@ -41,6 +43,9 @@ impl ConsumerGroup {
         }
         let mut assignments = Vec::new();
         for (state, protocols) in classic.members_with_protocols() {
+            let metadata = protocols.first().map_or(&[][..], |first| &first.metadata);
+            let decoded_bytes = decoded_topic_bytes(metadata) + decoded_partition_bytes(metadata, &state.assignment);
+            ctx.room.grow_members(Claimant::Resident, decoded_bytes)?;
             let (member, owned) = upgraded(&state, protocols, classic.generation(), ctx.topics)?;
             for partition in member.current.owned() {
                 if group.holders.insert(partition, state.member_id.clone()).is_some() {

@@ -73,13 +73,17 @@ impl ConsumerGroup {
         }
     }
 
-    /// Makes the assignment if the group has changed since the last one.
+    /// Makes the assignment if the group has changed since the last one. An assignment with more partitions waits
+    /// while the memory for members is used up.
     pub(super) fn assign(&mut self, ctx: ConsumerContext<'_>, effects: &mut Effects) {
         if self.epoch == self.assignment_epoch {
             return;
         }
         let members = self.assignment_order();
         let (known, input) = self.input(&members, ctx.topics);
+        if input.partition_count() > self.target_count() && ctx.room.check_members().is_err() {
+            return;
+        }
         let owners = self.assignor().assign(&input);
         let mut targets = vec![Vec::new(); members.len()];
         let mut owner = owners.into_iter();
@@ -161,14 +165,16 @@ impl ConsumerGroup {
     }
 
     /// Matches patterns against the present topics: all new ones, which were admitted before, and if `all` is set, as
-    /// many of the others as there is time for. Returns the number of matched patterns.
+    /// many of the others as there is time and memory for. Returns the number of matched patterns.
     fn resolve_patterns(&mut self, ctx: ConsumerContext<'_>, all: bool, effects: &mut Effects) -> usize {
         let mut count = 0;
         for pattern in self.wanted_patterns() {
             let is_wanted = match self.patterns.get(&pattern) {
                 None => true,
                 Some(resolved) if resolved.version == ctx.topics.version() => false,
-                Some(_) => all && ctx.pattern_pace.get().has_capacity(ctx.now.monotonic),
+                Some(_) => {
+                    all && ctx.pattern_pace.get().has_capacity(ctx.now.monotonic) && ctx.room.check_members().is_ok()
+                }
             };
             if is_wanted {
                 self.resolve_pattern(pattern, ctx, effects);

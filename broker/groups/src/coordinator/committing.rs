@@ -10,7 +10,8 @@ use crate::ids::{GroupId, TopicName};
 use crate::limits::{OFFSET_COUNT_MAX, OFFSET_METADATA_BYTES_MAX};
 use crate::now::{Now, WallMs};
 use crate::record::{CommittedOffset, GroupRecord};
-use crate::request::{CommitPartition, DeleteTopicOffsets, OffsetCommitRequest};
+use crate::request::{DeleteTopicOffsets, OffsetCommitRequest};
+use crate::room::Claimant;
 
 impl GroupCoordinator {
     /// Commits offsets. In a group with members, only members may commit, in their generation. In a group without
@@ -23,15 +24,17 @@ impl GroupCoordinator {
         request: OffsetCommitRequest<'_>,
     ) -> Effects {
         let mut effects = Effects::new();
+        let claimant = if self.groups.contains_key(group_id) { Claimant::Resident } else { Claimant::Newcomer };
         if let Err(error) = self.check_commit(now, group_id, &request) {
             effects.respond(waiter, Response::OffsetCommit(Err(error)));
+            self.settle(group_id);
             return effects;
         }
         let key = self.groups.get_key_value(group_id).expect("a commit that may be finds its group").0.clone();
         let expires_at = request.retention_ms.map(|ms| WallMs(now.wall.0.saturating_add_unsigned(ms)));
         let mut results = Vec::with_capacity(request.topics.len());
         for topic in &request.topics {
-            let name = self.shared_name(topic.topic);
+            let name = self.names.get(topic.topic).cloned().unwrap_or_else(|| topic.topic.into());
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for requested in &topic.partitions {
                 let commit = requested.offset.map(|offset| CommittedOffset {
@@ -43,7 +46,7 @@ impl GroupCoordinator {
                     topic_id: topic.topic_id,
                 });
                 let outcome = match commit {
-                    Some(commit) => self.commit_one(&key, &name, requested, commit, &mut effects),
+                    Some(commit) => self.commit_one(&key, claimant, &name, requested.partition, commit, &mut effects),
                     None => {
                         self.uncommit_one(&key, &name, requested.partition, &mut effects);
                         Ok(())
@@ -64,7 +67,7 @@ impl GroupCoordinator {
         if caller.generation.0 >= 0 && !self.groups.contains_key(group_id) {
             return Err(GroupError::UnknownGroup);
         }
-        match &mut find_or_create(&mut self.groups, group_id, now)?.kind {
+        match &mut find_or_create(&mut self.groups, &self.room, group_id, now)?.kind {
             GroupKind::Classic(group) => group.check_commit(caller, now),
             GroupKind::Consumer(group) => group.check_commit(caller.member_id, caller.generation, &request.topics),
         }
@@ -73,29 +76,27 @@ impl GroupCoordinator {
     fn commit_one(
         &mut self,
         group_id: &GroupId,
+        claimant: Claimant,
         topic: &TopicName,
-        requested: &CommitPartition<'_>,
+        partition: PartitionIndex,
         commit: CommittedOffset,
         effects: &mut Effects,
     ) -> Result<(), GroupError> {
-        let got = requested.metadata.len();
+        let got = commit.metadata.len();
         let max = OFFSET_METADATA_BYTES_MAX;
         if got > max {
             return Err(GroupError::OffsetMetadataTooLarge { got, max });
         }
-        let partition = requested.partition;
-        let offsets = &mut self.groups.get_mut(group_id).expect("it was found").offsets;
+        let offsets = &self.groups[group_id].offsets;
         // A commit that replaces an earlier one always has room: a consumer that reads on must be able to commit.
         if self.offset_count >= OFFSET_COUNT_MAX && !offsets.has(topic, partition) {
             return Err(GroupError::LimitReached { what: "committed offsets", limit: OFFSET_COUNT_MAX });
         }
-        self.offset_count += usize::from(offsets.set(topic, partition, commit.clone()));
-        effects.record(GroupRecord::OffsetCommit {
-            group_id: group_id.clone(),
-            topic: topic.clone(),
-            partition,
-            commit,
-        });
+        self.room.grow_group(claimant, offsets.growth(topic, partition, &commit))?;
+        let topic = self.share_name(topic);
+        let offsets = &mut self.groups.get_mut(group_id).expect("it was found").offsets;
+        self.offset_count += usize::from(offsets.set(&topic, partition, commit.clone()));
+        effects.record(GroupRecord::OffsetCommit { group_id: group_id.clone(), topic, partition, commit });
         Ok(())
     }
 
@@ -171,8 +172,7 @@ impl GroupCoordinator {
 
     /// Removes a group, and writes tombstones for it and its offsets.
     pub(super) fn remove_group(&mut self, group_id: &GroupId, effects: &mut Effects) {
-        let group = self.groups.remove(group_id).expect("it was found");
-        self.offset_count -= group.offsets.count();
+        let group = self.take_group(group_id);
         for (topic, partition, _) in group.offsets.iter() {
             let group_id = group_id.clone();
             let topic = topic.clone();
@@ -181,16 +181,6 @@ impl GroupCoordinator {
         if group.is_stored() {
             group.write_tombstones(group_id, effects);
         }
-    }
-
-    /// Returns the name of a topic that all groups share.
-    pub(super) fn shared_name(&mut self, topic: &str) -> TopicName {
-        if let Some(name) = self.names.get(topic) {
-            return name.clone();
-        }
-        let name = TopicName::from(topic);
-        self.names.insert(name.clone());
-        name
     }
 }
 
@@ -201,7 +191,7 @@ mod tests {
     use super::*;
     use crate::config::GroupConfig;
     use crate::ids::Generation;
-    use crate::request::{Caller, CommitTopic};
+    use crate::request::{Caller, CommitPartition, CommitTopic};
 
     #[test]
     fn at_the_limit_of_offsets_existing_offsets_can_still_be_committed() {

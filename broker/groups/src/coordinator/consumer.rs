@@ -29,6 +29,7 @@ impl GroupCoordinator {
         caller: HeartbeatCaller<'_>,
         effects: &mut Effects,
     ) {
+        let record_count = effects.records.len();
         let outcome = self.hear_consumer(now, request, caller, effects);
         // Only a leave can remove the last member that is not a classic one.
         if request.member_epoch < 0
@@ -37,7 +38,12 @@ impl GroupCoordinator {
             group.downgrade(Context { now, config: &self.config }, &*self.topics, effects);
         }
         effects.respond(waiter, Response::ConsumerHeartbeat(outcome));
-        self.settle(request.group_id);
+        // A heartbeat that changes the memory of members writes a record.
+        if effects.records.len() == record_count {
+            self.settle(request.group_id)
+        } else {
+            self.settle_members(request.group_id)
+        }
     }
 
     fn hear_consumer(
@@ -50,9 +56,9 @@ impl GroupCoordinator {
         check_group_id(request.group_id, 1)?;
         let config = &self.config.consumer;
         let topics = &*self.topics;
-        let ctx = ConsumerContext { now, config, topics, pattern_pace: &self.pattern_pace };
+        let ctx = ConsumerContext { now, config, topics, pattern_pace: &self.pattern_pace, room: &self.room };
         let group = match request.member_epoch {
-            0 => find_or_create(&mut self.groups, request.group_id, now)?,
+            0 => find_or_create(&mut self.groups, &self.room, request.group_id, now)?,
             _ => self.groups.get_mut(request.group_id).ok_or(GroupError::UnknownGroup)?,
         };
         match &mut group.kind {

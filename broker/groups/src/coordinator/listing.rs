@@ -44,7 +44,7 @@ impl Group {
             GroupKind::Classic(group) => (group.protocol_type().cloned(), group.phase().into(), "Classic"),
             GroupKind::Consumer(group) => (Some(Arc::from(PROTOCOL_TYPE)), group.phase().into(), "Consumer"),
         };
-        let protocol_type = protocol_type.unwrap_or_else(|| Arc::from(""));
+        let protocol_type = protocol_type.unwrap_or_default();
         GroupListing { group_id: group_id.clone(), protocol_type, state, kind }
     }
 

@@ -16,7 +16,7 @@ impl GroupCoordinator {
     pub fn apply(&mut self, record: GroupRecord) -> Result<(), StoredGroupError> {
         match record {
             GroupRecord::OffsetCommit { group_id, topic, partition, commit } => {
-                let topic = self.shared_name(topic.as_str());
+                let topic = self.share_name(&topic);
                 let is_new = self.loaded(&group_id).offsets.set(&topic, partition, commit);
                 self.offset_count += usize::from(is_new);
             }
@@ -57,7 +57,7 @@ impl GroupCoordinator {
             if let Some(group) = self.groups.get_mut(&group_id) {
                 group.start(Context { now, config: &self.config }, &mut effects);
             }
-            self.settle(group_id.as_str());
+            self.settle_members(group_id.as_str());
         }
         // Loaded offsets do not wait for the interval, because a coordinator may not live that long.
         let wait_ms = if self.offset_count > 0 { 0 } else { self.config.offsets_retention_check_interval_ms };

@@ -45,8 +45,9 @@ impl GroupCoordinator {
     /// Removes the offsets of a deleted topic, during the next ticks. Until then, a fetch with the id of a new topic of
     /// the same name does not return them.
     pub fn drop_topic(&mut self, topic: &str, topic_id: Option<TopicId>) {
+        // Without a shared name, no group has offsets for the topic.
+        let Some(topic) = self.names.get(topic).cloned() else { return };
         if self.sweeps.len() < SWEEP_COUNT_MAX {
-            let topic = self.shared_name(topic);
             self.sweeps.push_back(Sweep::new(SweepTarget::Topic { topic, topic_id }));
         }
         // With more deleted topics than that, their offsets stay until they expire.
@@ -95,7 +96,7 @@ impl GroupCoordinator {
     fn finish_sweep(&mut self, sweep: &Sweep, now: Now) {
         if matches!(sweep.what, SweepTarget::Expired) {
             self.expiry_at = now.monotonic.after(self.config.offsets_retention_check_interval_ms);
-            self.names.retain(TopicName::is_shared);
+            self.forget_names();
         }
     }
 
@@ -133,6 +134,8 @@ impl GroupCoordinator {
         }
         if is_over {
             self.remove_group(group_id, effects);
+        } else if gone_count > 0 {
+            self.recount(group_id.as_str());
         }
         SweepStep { gone_count, looked, until, is_done }
     }

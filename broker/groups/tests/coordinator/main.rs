@@ -10,6 +10,7 @@ mod consumer_group_costs;
 mod consumer_groups;
 mod group_coordinator;
 mod group_hostile_log;
+mod group_memory;
 mod group_migration;
 mod group_schedules;
 mod group_snapshots;

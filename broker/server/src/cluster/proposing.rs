@@ -137,7 +137,7 @@ async fn decide(member: &Member, commands: Vec<Command>) -> PeerResponse {
     let base = state.topics.version();
     let mut draft = Draft::of(&state.topics.image());
     let term_max = state.topics.leaders().statuses.values().map(|status| status.term).max().unwrap_or(0);
-    let decided: Vec<_> = commands.into_iter().map(|command| draft.decide(command, term_max)).collect();
+    let decided = draft.decide_all(state, commands, term_max);
     let version = draft.image.version();
     if !draft.records.is_empty() {
         let write = |body: &mut Vec<u8>| {

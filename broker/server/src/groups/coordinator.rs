@@ -30,6 +30,7 @@ use crate::partition_requests::{AppendRequest, NO_STAMP, PartitionRef};
 use crate::partitions::owner;
 use crate::shard::metadata_changes::catch_up;
 use crate::shard::state::ShardState;
+use crate::state_memory::Charge;
 
 pub(crate) struct Coordinator {
     at: PartitionRef,
@@ -49,6 +50,8 @@ enum Phase {
 
 struct LoadedCoordinator {
     groups: GroupCoordinator,
+    /// The memory of `groups` in the sums of the node.
+    charge: Charge,
     waiting: BTreeMap<Waiter, oneshot::Sender<Response>>,
     next_waiter: u64,
     queue: VecDeque<PendingEffects>,
@@ -150,6 +153,7 @@ impl CoordinatorRef {
                 groups.set_topics(self.state().topics.image());
                 let serving = LoadedCoordinator {
                     groups,
+                    charge: Charge::new(&self.state().state_memory),
                     waiting: BTreeMap::new(),
                     next_waiter: 0,
                     queue: VecDeque::new(),
@@ -198,8 +202,8 @@ impl CoordinatorRef {
         });
     }
 
-    /// Runs `work` on the state. Then starts to write the effects that `work` queued, and tells the clock the next
-    /// deadline.
+    /// Runs `work` on the state, within the memory that the node has left. Then starts to write the effects that `work`
+    /// queued, and tells the clock the next deadline.
     fn with<R>(&self, work: impl FnOnce(&mut LoadedCoordinator) -> R) -> Result<R, CoordinatorError> {
         let (result, starts_writing, due_at) = {
             let mut phase = self.coordinator.phase.borrow_mut();
@@ -208,7 +212,13 @@ impl CoordinatorRef {
                 Phase::Loading => return Err(CoordinatorError::Loading),
                 Phase::Gone => return Err(CoordinatorError::Failed),
             };
+            let memory = &self.state().state_memory;
+            serving.groups.set_room(memory.room());
             let result = work(serving);
+            serving.charge.set(serving.groups.footprint());
+            if let Some(kind) = serving.groups.room().refused() {
+                memory.refused(kind, self.state().shard.now());
+            }
             let starts_writing = !serving.is_writing && !serving.queue.is_empty();
             serving.is_writing |= starts_writing;
             (result, starts_writing, serving.groups.next_deadline())

@@ -56,7 +56,7 @@ pub(crate) fn of_group(error: &GroupError) -> KafkaError {
         GroupError::OffsetMetadataTooLarge { .. } => KafkaError::OFFSET_METADATA_TOO_LARGE,
         GroupError::NonEmptyGroup => KafkaError::NON_EMPTY_GROUP,
         GroupError::SubscribedToTopic => KafkaError::GROUP_SUBSCRIBED_TO_TOPIC,
-        GroupError::LimitReached { .. } => KafkaError::GROUP_MAX_SIZE_REACHED,
+        GroupError::LimitReached { .. } | GroupError::MemoryFull { .. } => KafkaError::GROUP_MAX_SIZE_REACHED,
     }
 }
 
@@ -66,7 +66,7 @@ pub(crate) fn of_group(error: &GroupError) -> KafkaError {
 pub(crate) fn of_commit(error: &GroupError) -> KafkaError {
     match error {
         GroupError::UnknownGroup => KafkaError::ILLEGAL_GENERATION,
-        GroupError::LimitReached { .. } => KafkaError::POLICY_VIOLATION,
+        GroupError::LimitReached { .. } | GroupError::MemoryFull { .. } => KafkaError::POLICY_VIOLATION,
         error => of_group(error),
     }
 }
@@ -81,6 +81,7 @@ pub(crate) fn of_consumer_group(error: &GroupError) -> KafkaError {
 
 #[cfg(test)]
 mod tests {
+    use ouzel_broker_core::StateKind;
     use ouzel_groups::{Generation, MemberId};
 
     use super::*;
@@ -122,6 +123,7 @@ mod tests {
             E::UnreleasedInstance { .. } => E::UnreleasedInstance { member_id: MemberId::from("x") }, false;
             E::UnsupportedAssignor => E::UnsupportedAssignor, false;
             E::LimitReached { .. } => E::LimitReached { what: "x", limit: 1 }, false;
+            E::MemoryFull { .. } => E::MemoryFull { kind: StateKind::Groups }, false;
         };
         for (error, waiting_helps) in refusals {
             for code in [of_group(&error), of_commit(&error), of_consumer_group(&error)] {

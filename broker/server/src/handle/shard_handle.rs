@@ -104,7 +104,7 @@ impl ShardHandle {
 
     /// Requests one group from the shard that coordinates it. The result is `None` if no group has this name.
     pub fn group(&self, group_id: String) -> PendingResponse<Result<Option<Box<GroupDetail>>, CoordinatorError>> {
-        self.send(Call::in_turn(|here| snapshots::group(here, group_id)))
+        self.send(Call::in_task(|here| snapshots::group(here, group_id)))
     }
 
     /// Requests up to `count_max` connections of the shard.

@@ -19,7 +19,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ouzel_broker_core::MetadataImage;
+use ouzel_broker_core::{MetadataImage, StateKind};
 use ouzel_groups::{GroupCoordinator, GroupKind, GroupListing, TopicName};
 use ouzel_protocol::{GroupDescription, MetadataVersion, Offset, PartitionIndex, TopicId};
 use ouzel_runtime::{Shard, timeout_at};
@@ -37,6 +37,7 @@ use crate::shard::calls::Callee;
 use crate::shard::metrics::MetricsSnapshot;
 use crate::shard::state::ShardState;
 use crate::shard::status::{self, ShardStatus};
+use crate::state_memory::StateUsage;
 
 /// Bytes of the client's request that a probe imitates.
 const PROBE_BYTES: usize = 100;
@@ -76,6 +77,8 @@ pub struct ShardSnapshot {
     pub requests: MetricsSnapshot,
     pub requests_in_flight: u64,
     pub connection_bytes: u64,
+    /// The memory of the whole node's state, by kind.
+    pub state_memory: [StateUsage; StateKind::ALL.len()],
 }
 
 /// The topics that have metrics of their own, with their names.
@@ -243,6 +246,7 @@ pub(crate) async fn shard(here: Rc<ShardParts>) -> Box<ShardSnapshot> {
         requests: state.metrics.snapshot(),
         requests_in_flight: state.request_in_flight_count() as u64,
         connection_bytes: state.connection_bytes() as u64,
+        state_memory: StateKind::ALL.map(|kind| state.state_memory.usage(kind)),
     })
 }
 
@@ -376,22 +380,24 @@ fn committed(groups: &GroupCoordinator, group_id: &str, count_max: usize) -> Vec
         .collect()
 }
 
-/// Returns `None` if no group has this name.
+/// Returns `None` if no group has this name. Loads the group's coordinator if no request has done that yet.
 pub(crate) async fn group(
     here: Rc<ShardParts>,
     group_id: String,
 ) -> Result<Option<Box<GroupDetail>>, CoordinatorError> {
-    let groups = &here.groups;
-    let group_id = group_id.as_str();
-    let Some(topic) = groups::offsets_topic(&groups.state) else { return Ok(None) };
-    let at = groups::partition_of(&topic, group_id);
-    let coordinator = groups::coordinators(groups).into_iter().find(|coordinator| coordinator.partition() == at);
-    coordinator.ok_or(CoordinatorError::NotHere)?.look(|groups| {
-        let describe = Box::new(groups::described(groups, group_id)?);
-        let committed_count = groups.group(group_id)?.offsets().count();
-        let committed = committed(groups, group_id, limits::ADMIN_ROW_COUNT_MAX);
-        Some(Box::new(GroupDetail { describe, committed, committed_count }))
-    })
+    if groups::offsets_topic(&here.state).is_none() {
+        return Ok(None);
+    }
+    let id = group_id.clone();
+    let look = async move |coordinator: groups::CoordinatorRef| coordinator.look(|groups| detail(groups, &id));
+    groups::at_coordinator(&here.groups, &group_id, look).await.flatten()
+}
+
+fn detail(groups: &GroupCoordinator, group_id: &str) -> Option<Box<GroupDetail>> {
+    let describe = Box::new(groups::described(groups, group_id)?);
+    let committed_count = groups.group(group_id)?.offsets().count();
+    let committed = committed(groups, group_id, limits::ADMIN_ROW_COUNT_MAX);
+    Some(Box::new(GroupDetail { describe, committed, committed_count }))
 }
 
 pub(crate) async fn some_connections(here: Rc<ShardParts>, count_max: usize) -> ConnectionsSnapshot {

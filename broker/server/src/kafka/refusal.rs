@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ouzel_broker_core::{Command, MetadataError, MetadataImage, Topic};
+use ouzel_broker_core::{Command, MetadataError, MetadataImage, StateKind, Topic};
 use ouzel_protocol::check_topic_name;
 use ouzel_protocol::kafka::KafkaError;
 
@@ -75,7 +75,8 @@ pub(super) async fn change_all<T>(
     }
     let made: Vec<Result<(), Refusal>> = if validate_only {
         let image = state.topics.image();
-        let check = |command| validate(&image, command).map_err(|error| Refusal::of_metadata(&error));
+        let bytes_max = state.state_memory.usage(StateKind::Topics).bytes_max;
+        let check = |command| validate(&image, command, bytes_max).map_err(|error| Refusal::of_metadata(&error));
         commands.into_iter().map(check).collect()
     } else {
         let refusal = |(code, message)| Refusal::new(error_map::kafka(code), message);
@@ -91,12 +92,12 @@ pub(super) async fn change_all<T>(
 }
 
 /// Checks whether a command is possible. A new topic may need new replica sets first.
-fn validate(image: &MetadataImage, command: Command) -> Result<(), MetadataError> {
+fn validate(image: &MetadataImage, command: Command, topic_bytes_max: usize) -> Result<(), MetadataError> {
     let mut image = image.clone();
     if let Some(record) = image.prerequisite(&command) {
         image.apply(&record)?;
     }
-    image.propose(command).map(drop)
+    image.check_memory(&image.propose(command)?, topic_bytes_max)
 }
 
 /// Returns the items that a request names more than once. A client could not tell their results in the response apart.

@@ -277,6 +277,7 @@ impl Lifecycle {
         (self.watch)(Rc::downgrade(&state));
         let groups = Groups::new(&state, self.group_config, group_links);
         let connections = Rc::new(Connections::new(&state, Arc::clone(&self.setup.connections)));
+        state.count_topics();
         state.store.begin();
         let Inboxes { queues: ShardInboxes { produce, requests, parked, publish, controller }, groups: calls, admin } =
             inboxes;
@@ -304,7 +305,7 @@ impl Lifecycle {
             cluster::start(member, peer, self.controller.take().zip(Some(controller)));
             self.spawn_vital(&state, "leaders of groups", groups::follow_leaders(Rc::clone(&groups)));
         } else if let Some(metadata) = self.controller.take() {
-            self.spawn_vital(&state, "controller", metadata.run(controller, Rc::clone(&state.links)));
+            self.spawn_vital(&state, "controller", metadata.run(controller, Rc::clone(&state)));
         }
         groups::load_all(&groups);
         self.listeners = listeners;
@@ -390,6 +391,7 @@ async fn serve_publish_queue(groups: Rc<Groups>, mut inbox: Inbox<MetadataUpdate
         let gone = changed.iter().filter(|topic_id| image.topic(**topic_id).is_none());
         let gone: Vec<_> = gone.filter_map(|topic_id| before.topic(*topic_id)).collect();
         let shortfalls = state.topics.act_on(image, &changed, &state.store).await;
+        state.count_topics();
         groups::metadata_changed(&groups, &gone);
         gone.iter().for_each(|topic| state.metrics.forget_topic(topic.topic_id));
         drop(response.send(shortfalls));

@@ -15,7 +15,8 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use ouzel_broker_core::{
-    Command, MetadataError, MetadataImage, Record, TopicConfig, decode_entry, encode_entry, limits as core_limits,
+    Command, MetadataError, MetadataImage, Record, StateKind, TopicConfig, decode_entry, encode_entry,
+    limits as core_limits,
 };
 use ouzel_protocol::TopicId;
 use ouzel_protocol::mutation::Mutation;
@@ -28,6 +29,7 @@ use crate::limits;
 use crate::shard::config_warnings;
 use crate::shard::controller_messages::{AppliedChange, ControllerMessage, ProposeError, Shortfall};
 use crate::shard::queues::ShardLink;
+use crate::shard::state::ShardState;
 
 // A turn takes messages until it has enough commands. The last message may contain as many again.
 const _: () = assert!(2 * limits::CHANGE_COUNT_MAX <= core_limits::ENTRY_RECORD_COUNT_MAX);
@@ -48,10 +50,27 @@ impl Draft {
         Self { image: image.clone(), records: Vec::new() }
     }
 
-    /// Decides a command. No replica set has a term above `term_max`.
-    pub(crate) fn decide(&mut self, command: Command, term_max: u64) -> Result<Record, MetadataError> {
+    /// Decides commands one after the other, within this node's memory for topics. No replica set has a term above
+    /// `term_max`.
+    pub(crate) fn decide_all(
+        &mut self,
+        state: &ShardState,
+        commands: Vec<Command>,
+        term_max: u64,
+    ) -> Vec<Result<Record, MetadataError>> {
+        let topic_bytes_max = state.state_memory.usage(StateKind::Topics).bytes_max;
+        let decided: Vec<_> =
+            commands.into_iter().map(|command| self.decide(command, term_max, topic_bytes_max)).collect();
+        for _ in decided.iter().filter(|decided| matches!(decided, Err(MetadataError::MemoryFull { .. }))) {
+            state.state_memory.refused(StateKind::Topics, state.shard.now());
+        }
+        decided
+    }
+
+    fn decide(&mut self, command: Command, term_max: u64, topic_bytes_max: usize) -> Result<Record, MetadataError> {
         let prerequisite = self.image.prerequisite(&command);
         let mut record = self.image.propose(command)?;
+        self.image.check_memory(&record, topic_bytes_max)?;
         // The epochs of a deleted topic of this name included the terms of its sets (rule G10).
         if let Record::TopicCreated { leader_epoch, .. } | Record::TopicAltered { leader_epoch, .. } = &mut record
             && leader_epoch.0 > 0
@@ -117,7 +136,7 @@ impl Controller {
     /// Proposes a command, makes it durable and applies it. Does not publish the new image.
     pub(crate) async fn commit(&mut self, command: Command) -> Result<(), ProposeError> {
         let mut draft = Draft::of(&self.image);
-        draft.decide(command, 0)?;
+        draft.decide(command, 0, usize::MAX)?;
         if draft.records.is_empty() {
             return Ok(());
         }
@@ -158,7 +177,7 @@ impl Controller {
     }
 
     /// Handles messages until every sender is gone.
-    pub(crate) async fn run(mut self, mut inbox: Inbox<ControllerMessage>, links: Rc<[ShardLink]>) {
+    pub(crate) async fn run(mut self, mut inbox: Inbox<ControllerMessage>, state: Rc<ShardState>) {
         while let Some(first) = inbox.recv().await {
             let mut commands = Vec::new();
             let mut waiting = Vec::new();
@@ -175,7 +194,7 @@ impl Controller {
                 }
                 next = if commands.len() < limits::CHANGE_COUNT_MAX { inbox.try_recv() } else { None };
             }
-            let mut outcomes = self.change(commands, &links).await.into_iter();
+            let mut outcomes = self.change(commands, &state).await.into_iter();
             for (count, response) in waiting {
                 // The caller may have stopped waiting.
                 drop(response.send(outcomes.by_ref().take(count).collect()));
@@ -212,15 +231,10 @@ impl Controller {
     }
 
     /// Makes several changes together. Each is accepted or refused by itself.
-    async fn change(
-        &mut self,
-        commands: Vec<Command>,
-        links: &[ShardLink],
-    ) -> Vec<Result<AppliedChange, ProposeError>> {
+    async fn change(&mut self, commands: Vec<Command>, state: &ShardState) -> Vec<Result<AppliedChange, ProposeError>> {
         let mut draft = Draft::of(&self.image);
-        let decided: Vec<Result<Record, MetadataError>> =
-            commands.into_iter().map(|command| draft.decide(command, 0)).collect();
-        let stored = self.carry_out(draft, links).await;
+        let decided = draft.decide_all(state, commands, 0);
+        let stored = self.carry_out(draft, &state.links).await;
         if let Err(error) = &stored {
             tracing::error!(%error, changes = decided.len(), "a metadata change was not committed");
         }

@@ -32,6 +32,7 @@ use crate::shard::spare_bodies::SpareBodies;
 use crate::shard::topic_table::TopicTable;
 use crate::shard::work_memory::WorkMemory;
 use crate::size_limits::SizeLimits;
+use crate::state_memory::StateMemory;
 
 /// The state that the tasks of a serving shard share.
 pub(crate) struct ShardState {
@@ -65,6 +66,10 @@ pub(crate) struct ShardState {
     pub(crate) memory: ConnectionMemory,
     /// The memory that requests take while they are handled.
     pub(crate) work: WorkMemory,
+    /// The memory of groups, members and topics, for the whole node.
+    pub(crate) state_memory: Arc<StateMemory>,
+    /// Largest memory of the log's chunks.
+    cache_bytes_max: usize,
     pub(crate) spare_bodies: SpareBodies,
     /// Limits the fetches of this shard's connections that hold memory while they read from disk, here or on other
     /// shards.
@@ -108,6 +113,8 @@ impl ShardState {
             topic_defaults: setup.topic_defaults,
             memory: ConnectionMemory::new(budget, Arc::clone(&setup.body_pool)),
             work: WorkMemory::new(shard, setup.work_budget, &setup.has_excess),
+            state_memory: Arc::clone(&setup.state_memory),
+            cache_bytes_max: setup.store.cache_bytes_max,
             spare_bodies: SpareBodies::default(),
             disk_readers: Semaphore::new(limits::DISK_READER_COUNT_MAX),
             inspectors: InspectorPool::new(shard),
@@ -165,9 +172,18 @@ impl ShardState {
         RequestInFlight::new(self, is_counted)
     }
 
-    /// Gives the log's chunks the memory that connections do not use. Call it when that has changed.
+    /// Gives the log's chunks the memory that neither connections nor the node's state use. Each shard gives up an
+    /// equal part for the state. Call it when the memory of connections has changed.
     pub(crate) fn memory_changed(&self) {
-        self.store.set_memory_budget(self.memory.left_for_chunks().saturating_sub(self.work.used_bytes()));
+        let left = self.memory.left_for_chunks().saturating_sub(self.work.used_bytes()).min(self.cache_bytes_max);
+        self.store.set_memory_budget(left.saturating_sub(self.state_memory.used_bytes() / self.links.len()));
+    }
+
+    /// Counts the memory of the topics that this shard knows. Shard 0 does that for the node.
+    pub(crate) fn count_topics(&self) {
+        if self.index == ShardIndex(0) {
+            self.state_memory.set_topic_bytes(self.topics.image().memory_bytes(self.node));
+        }
     }
 
     /// Returns the bytes that requests, fetch sessions and responses hold now.

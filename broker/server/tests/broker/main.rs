@@ -30,4 +30,5 @@ mod produce_fetch;
 mod restart;
 mod retention;
 mod sizes;
+mod state_memory;
 mod topics;

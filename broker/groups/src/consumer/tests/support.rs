@@ -148,7 +148,8 @@ impl Scene {
     ) -> Result<HeartbeatOutcome, GroupError> {
         let config = &self.config;
         let topics = &self.topics;
-        let ctx = ConsumerContext { now: at(self.now), config, topics, pattern_pace: &self.pattern_pace };
+        let room = &Room::default();
+        let ctx = ConsumerContext { now: at(self.now), config, topics, pattern_pace: &self.pattern_pace, room };
         self.group.heartbeat(ctx, request, caller(self.drawn), effects)
     }
 
