@@ -46,6 +46,8 @@ pub(crate) use records::numbers;
 pub(crate) struct Groups {
     pub(crate) state: Rc<ShardState>,
     pub(crate) config: GroupConfig,
+    /// Size at which a batch of records accepts no further one.
+    batch_bytes_max: usize,
     /// Links to the groups of each shard, by index.
     links: Vec<CallLink<Self>>,
     coordinators: RefCell<BTreeMap<PartitionIndex, Rc<Coordinator>>>,
@@ -60,12 +62,19 @@ pub(crate) struct Groups {
 }
 
 impl Groups {
-    /// Creates the groups of a shard. `links` are the mailboxes of each shard's groups, by index.
-    pub(crate) fn new(state: &Rc<ShardState>, config: GroupConfig, links: Vec<Mailbox<Call<Self>>>) -> Rc<Self> {
+    /// Creates the groups of a shard. `links` are the mailboxes of each shard's groups, by index. The shard's log
+    /// accepts batches of up to `log_batch_bytes_max`.
+    pub(crate) fn new(
+        state: &Rc<ShardState>,
+        config: GroupConfig,
+        log_batch_bytes_max: usize,
+        links: Vec<Mailbox<Call<Self>>>,
+    ) -> Rc<Self> {
         let link = |mailbox| CallLink::new(mailbox, limits::GROUP_CREDIT_COUNT);
         Rc::new(Self {
             state: Rc::clone(state),
             config,
+            batch_bytes_max: limits::GROUP_BATCH_BYTES_MAX.min(log_batch_bytes_max / 2),
             links: links.into_iter().map(link).collect(),
             coordinators: RefCell::default(),
             wakes_at: Cell::new(MonotonicMs::NEVER),

@@ -366,24 +366,27 @@ impl CoordinatorRef {
 
     /// Makes the records of a batch durable.
     async fn append(&self, batch: &[PendingEffects]) -> Result<(), ErrorCode> {
-        if batch.iter().all(|pending| pending.effects.records.is_empty()) {
-            return Ok(());
+        let all = batch.iter().flat_map(|pending| &pending.effects.records);
+        for bytes in records::batches(all, clock::now(self.state()).wall, self.groups.batch_bytes_max) {
+            self.append_one(bytes.map_err(|_| ErrorCode::MessageTooLarge)?).await?;
         }
+        Ok(())
+    }
+
+    async fn append_one(&self, bytes: Vec<u8>) -> Result<(), ErrorCode> {
         let state = self.state();
         if !self.coordinator.is_current(state) {
             return Err(ErrorCode::NotLeader);
         }
-        let all = batch.iter().flat_map(|pending| &pending.effects.records);
-        let batches = records::batches(all, clock::now(state).wall).map_err(|_| ErrorCode::MessageTooLarge)?;
-        let batch_bytes: usize = batches.iter().map(Vec::len).sum();
-        let to_append = |bytes: Vec<u8>| AppendRequest {
+        let batch_bytes = bytes.len();
+        let request = AppendRequest {
             at: self.coordinator.at,
             header: check_batch(&bytes).expect("what was built is a batch"),
             batch: Bytes::from(bytes),
             copies_min: 1,
             log_append_ms: NO_STAMP,
         };
-        let mut batches = owner::append(state, batches.into_iter().map(to_append).collect()).await;
+        let mut batches = owner::append(state, std::iter::once(request).collect()).await;
         owner::produced(state, &mut batches).await;
         match batches.iter().map(|batch| batch.outcome.error).find(|error| !error.is_none()) {
             Some(error) => return Err(error),

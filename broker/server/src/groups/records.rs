@@ -31,34 +31,37 @@ pub(super) enum RecordError {
     Field(#[from] EncodeError),
 }
 
-/// Encodes records as batches, in the same order. One batch is enough unless the records are too many or too large.
+/// Encodes records as batches, in the same order, one at a time. A batch accepts no further record once it has
+/// `bytes_max`. Each record repeats the group's id, so all batches together can be far larger than the group.
 pub(super) fn batches<'a>(
     records: impl Iterator<Item = &'a GroupRecord>,
     now: WallMs,
-) -> Result<Vec<Vec<u8>>, RecordError> {
+    bytes_max: usize,
+) -> impl Iterator<Item = Result<Vec<u8>, RecordError>> {
+    let mut records = records.peekable();
+    std::iter::from_fn(move || records.peek().is_some().then(|| next_batch(&mut records, now, bytes_max)))
+}
+
+fn next_batch<'a>(
+    records: impl Iterator<Item = &'a GroupRecord>,
+    now: WallMs,
+    bytes_max: usize,
+) -> Result<Vec<u8>, RecordError> {
     let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
     let mut key = Vec::new();
     let mut value = Vec::new();
-    let mut batches = Vec::new();
-    for record in records {
-        if builder.len() >= limits::GROUP_BATCH_RECORD_COUNT_MAX
-            || builder.bytes_estimate() >= limits::GROUP_BATCH_BYTES_MAX
-        {
-            let mut batch = Vec::new();
-            builder.build_into(&mut batch)?;
-            batches.push(batch);
-        }
+    for record in records.take(limits::GROUP_BATCH_RECORD_COUNT_MAX) {
         key.clear();
         value.clear();
         let stored = stored(record);
         stored.encode_key(&mut key)?;
         let has_value = stored.encode_value(&mut value)?;
         builder.push(now.0, Some(&key), has_value.then_some(&value), &[]);
+        if builder.bytes_estimate() >= bytes_max {
+            break;
+        }
     }
-    if !builder.is_empty() {
-        batches.push(builder.build()?);
-    }
-    Ok(batches)
+    Ok(builder.build()?)
 }
 
 /// Returns the group record for a stored record, or `None` if the stored record has no meaning here.

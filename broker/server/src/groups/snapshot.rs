@@ -154,8 +154,8 @@ async fn write_groups(at: &CoordinatorRef, writer: &mut SnapshotWriter) -> Resul
         };
         let slice = at.direct(slice).map_err(|_| SnapshotError::Gone)?;
         let wall = clock::now(state).wall;
-        for batch in records::batches(slice.iter(), wall).map_err(SnapshotError::Record)? {
-            writer.write(&batch).await?;
+        for batch in records::batches(slice.iter(), wall, at.groups.batch_bytes_max) {
+            writer.write(&batch.map_err(SnapshotError::Record)?).await?;
         }
         state.shard.yield_now().await;
     }

@@ -275,7 +275,7 @@ impl Lifecycle {
         let ServeSetup { node, groups: group_links, mut listeners } = serving;
         let state = ShardState::new(&self.shard, &self.setup, store, node);
         (self.watch)(Rc::downgrade(&state));
-        let groups = Groups::new(&state, self.group_config, group_links);
+        let groups = Groups::new(&state, self.group_config, self.setup.store.batch_bytes_max(), group_links);
         let connections = Rc::new(Connections::new(&state, Arc::clone(&self.setup.connections)));
         state.count_topics();
         state.store.begin();

@@ -54,11 +54,14 @@ impl Node {
 
     /// Commits the longest text to every partition. Returns the error of the last one.
     fn commit(&mut self, group_id: &str) -> KafkaError {
-        let note = "x".repeat(4_096);
-        let committed_metadata = Some(note.as_str());
+        self.commit_to(group_id, PARTITIONS, &"x".repeat(4_096))
+    }
+
+    fn commit_to(&mut self, group_id: &str, partition_count: i32, note: &str) -> KafkaError {
+        let committed_metadata = Some(note);
         let partition =
             |partition_index| OffsetCommitPartition { partition_index, committed_metadata, ..Default::default() };
-        let partitions = (0..PARTITIONS).map(partition).collect();
+        let partitions = (0..partition_count).map(partition).collect();
         let topics = [OffsetCommitTopic { name: "orders", partitions, ..Default::default() }].into();
         let request = OffsetCommitRequest { group_id, generation_id_or_member_epoch: -1, topics, ..Default::default() };
         let response = self.client.ask(8, &request);
@@ -119,6 +122,21 @@ fn groups_beyond_the_limit_are_refused_and_a_smaller_node_serves_the_stored_ones
     let names: Vec<String> = (1..refused).map(|number| format!("g{number}")).collect();
     node.client.ask(1, &DeleteGroupsRequest { groups_names: names.iter().map(String::as_str).collect() });
     assert_eq!(node.commit("later"), KafkaError::NONE);
+    node.broker.stop().expect("a clean stop");
+}
+
+#[test]
+fn a_group_whose_tombstones_exceed_the_largest_batch_can_be_deleted() {
+    let dir = directory();
+    let mut node = Node::start(dir.path(), 1, 64);
+    assert_eq!(node.create("orders", 5_000, false).0, KafkaError::NONE);
+    assert_eq!(node.group_count(), 0);
+    let group_id = "g".repeat(1_024);
+    assert_eq!(node.commit_to(&group_id, 5_000, ""), KafkaError::NONE);
+    node.client.ask(1, &DeleteGroupsRequest { groups_names: [group_id.as_str()].into() });
+    node.broker.stop().expect("a clean stop");
+    let mut node = Node::start(dir.path(), 1, 64);
+    assert_eq!(node.group_count(), 0);
     node.broker.stop().expect("a clean stop");
 }
 
