@@ -57,6 +57,8 @@ pub(crate) const PRODUCE_PARTITION_BYTES: usize = 1024;
 pub(crate) const STATUS_PARTITION_BYTES: usize = 512;
 /// Work memory for one byte of a name or another string: copies, an error message, and the response while it grows.
 pub(crate) const TEXT_COPY_COUNT: usize = 4;
+/// Work memory for one byte of a response. While its buffer doubles, the old and the new buffer exist together.
+pub(crate) const RESPONSE_COPY_COUNT: usize = 3;
 /// Requests of one native connection that are in flight without a permit for their tasks.
 pub(crate) const TASK_FREE_COUNT: usize = 8;
 /// Memory of the task of a native request, in bytes.

@@ -8,6 +8,7 @@ use ouzel_protocol::ShardIndex;
 
 use super::{CoordinatorError, at_shard, offsets_topic, serving_here};
 use crate::groups::Groups;
+use crate::limits::RESPONSE_COPY_COUNT;
 use crate::shard::work_memory::{Fitted, fitted};
 
 /// Work memory of one listed group without its names, in bytes.
@@ -60,7 +61,7 @@ pub(crate) async fn list(
     fitted((listed, failed), bytes, room)
 }
 
-/// Returns the work memory of one group. The list shares the group's names, and a growing response has them twice.
+/// Returns the work memory of one group. The list shares the group's names, which only the response copies.
 fn work_bytes(group: &GroupListing) -> usize {
-    LISTING_BYTES + 2 * (group.group_id.as_str().len() + group.protocol_type.len())
+    LISTING_BYTES + RESPONSE_COPY_COUNT * (group.group_id.as_str().len() + group.protocol_type.len())
 }

@@ -11,7 +11,7 @@ use crate::shard::work_memory::{Growth, OverBudget, WorkGrant};
 
 const ERROR: KafkaError = KafkaError::POLICY_VIOLATION;
 /// Most bytes of a refused row, or of a response without rows, apart from its strings.
-const ROW_BYTES_MAX: usize = 48;
+const ROW_BYTES_MAX: usize = 44;
 /// First version of OffsetFetch that can ask for several groups.
 const SEVERAL_GROUPS_FROM: i16 = 8;
 /// First version of FindCoordinator that can ask for several keys.
@@ -31,10 +31,8 @@ pub(super) async fn refuse(
         + inner_rows as usize * ROW_BYTES_MAX
         + text_bytes as usize;
     ticket.resources.work = WorkGrant::default();
-    // A native frame is a copy of the response.
-    let copy_count = if ticket.is_in_frame() { 2 } else { 1 };
-    ticket.resources.work =
-        connection.state.work.grant(copy_count * bytes, Growth::Fixed).await.map_err(|_| closed())?;
+    // The response is copied when its buffer is cut to its length.
+    ticket.resources.work = connection.state.work.grant(2 * bytes, Growth::Fixed).await.map_err(|_| closed())?;
     let writer = Refused { request, message: &message, bytes }.response()?.ok_or_else(closed)?;
     connection.log_over_budget(&request.api, error);
     ticket.respond_rows(connection, writer)

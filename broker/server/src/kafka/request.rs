@@ -113,11 +113,6 @@ impl Ticket {
         Self { header, resources }
     }
 
-    /// Returns whether the response is sent in a native frame.
-    pub(super) fn is_in_frame(&self) -> bool {
-        matches!(self.header.slot, ResponseSlot::InFrame(_))
-    }
-
     /// Claims work memory for a part of the response that does not follow from the rows of the request. Call it before
     /// that part is made.
     pub(super) async fn claim(&mut self, connection: &KafkaConnection, bytes: usize) -> Result<(), OverBudget> {
@@ -147,7 +142,9 @@ impl Ticket {
 
     /// Sends a response whose rows are all written.
     pub(super) fn respond_rows(self, connection: &KafkaConnection, writer: RowWriter) -> HandlerResult {
-        let response = writer.finish().map_err(|error| unspeakable(self.header.api, &error))?;
+        let mut response = writer.finish().map_err(|error| unspeakable(self.header.api, &error))?;
+        // From now on, only the length of the response is counted.
+        response.shrink_to_fit();
         self.respond_bytes(connection, response);
         Ok(())
     }

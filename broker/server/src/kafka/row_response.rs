@@ -7,6 +7,7 @@ use crate::connection_error::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::over_budget::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket, unspeakable};
+use crate::limits::RESPONSE_COPY_COUNT;
 use crate::shard::work_memory::OverBudget;
 
 /// A response whose rows are being made.
@@ -37,8 +38,7 @@ impl<'c> RowResponse<'c> {
         let before = writer.bytes();
         writer.push(&row).map_err(|error| unspeakable(self.request.api, &error))?;
         drop(row);
-        // A buffer that grows exists twice for a moment.
-        let bytes = 2 * (writer.bytes() - before);
+        let bytes = RESPONSE_COPY_COUNT * (writer.bytes() - before);
         if let Err(error) = self.ticket.claim(self.connection, bytes).await {
             self.writer = Err(error);
         }

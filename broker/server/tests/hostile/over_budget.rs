@@ -29,7 +29,7 @@ fn start(shards: u16) -> (RunningBroker, TempDir) {
 
 /// Returns the body of a request that needs too much memory, or `None` if this version has no rows.
 fn too_heavy(api: ApiKey, version: i16, letters: &'static str) -> Option<Vec<u8>> {
-    let with_long_names = [16, 32, 64, 96].map(|count| ([count, 1, 1], letters.len()));
+    let with_long_names = [16, 22, 32, 44, 64, 96].map(|count| ([count, 1, 1], letters.len()));
     let plans = with_long_names.into_iter().chain([([1, 30_000, 0], 1), ([4000, 0, 0], 1)]);
     plans.flat_map(|plan| (0..3).map(move |seed| (plan, seed))).find_map(|((counts, text_bytes), seed)| {
         let mut sampler = Sampler::flooding(seed, Flood { counts, letters, text_bytes, integer: 1 });

@@ -15,6 +15,7 @@ use crate::groups::{at_coordinator, list as list_groups, offsets_topic};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::over_budget::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::limits::RESPONSE_COPY_COUNT;
 use crate::shard::work_memory::{OverBudget, fitted};
 
 /// First version in which a missing group is an error (KIP-1043). Earlier versions describe the group as dead.
@@ -82,15 +83,16 @@ pub(super) async fn describe_each<'a, R: Send + 'static>(
     Ok(found)
 }
 
-/// Returns the work memory of a description. It shares the group's bytes, and a growing response has them twice.
+/// Returns the work memory of a description. It shares the group's bytes, which only the response copies.
 fn work_bytes(_: &MetadataImage, group: &GroupDescription) -> usize {
     let members = group.members.iter().map(|member| {
         let instance_id = member.instance_id.as_ref().map_or("", InstanceId::as_str);
         let names = [member.member_id.as_str(), instance_id, &member.client_id, &member.client_host];
         MEMBER_BYTES
-            + 2 * (names.map(str::len).iter().sum::<usize>() + member.subscription.len() + member.assignment.len())
+            + RESPONSE_COPY_COUNT
+                * (names.map(str::len).iter().sum::<usize>() + member.subscription.len() + member.assignment.len())
     });
-    2 * (group.protocol_type.len() + group.protocol.len()) + members.sum::<usize>()
+    RESPONSE_COPY_COUNT * (group.protocol_type.len() + group.protocol.len()) + members.sum::<usize>()
 }
 
 fn described<'a>(group: &'a GroupDescription, blank: DescribedGroup<'a>) -> DescribedGroup<'a> {

@@ -22,6 +22,7 @@ use crate::groups::{CoordinatorRef, heartbeat_interval_ms, numbers};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::over_budget::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::limits::RESPONSE_COPY_COUNT;
 
 /// First version in which members generate their own ids (KIP-1082).
 const MAKES_ITS_ID_FROM: i16 = 1;
@@ -120,11 +121,11 @@ pub(super) async fn describe(
     ticket.respond(connection, &response)
 }
 
-/// Returns the work memory of a description. It shares the group's names, and a growing response has them twice.
+/// Returns the work memory of a description. It shares the group's names, which only the response copies.
 fn work_bytes(image: &MetadataImage, group: &ConsumerGroupDescription) -> usize {
     let of_set = |set: &PartitionSet| {
         let names = set.topics().filter_map(|(topic_id, _)| image.topic(topic_id)).map(|topic| topic.name.len());
-        names.map(|bytes| 2 * (size_of::<NamedMemberTopic<'_>>() + bytes)).sum::<usize>()
+        names.map(|bytes| RESPONSE_COPY_COUNT * (size_of::<NamedMemberTopic<'_>>() + bytes)).sum::<usize>()
             + 4 * size_of::<i32>() * set.len()
     };
     let members = group.members.iter().map(|member| {
@@ -133,7 +134,7 @@ fn work_bytes(image: &MetadataImage, group: &ConsumerGroupDescription) -> usize 
             [asks.instance_id.as_ref().map(InstanceId::as_str), asks.rack_id.as_deref(), asks.pattern.as_deref()];
         let names = [member.member_id.as_str(), &asks.client_id, &asks.client_host].into_iter();
         let names = names.chain(optional.into_iter().flatten()).chain(asks.topics.iter().map(TopicName::as_str));
-        let of_names: usize = names.map(|name| 2 * (size_of::<&str>() + name.len())).sum();
+        let of_names: usize = names.map(|name| RESPONSE_COPY_COUNT * (size_of::<&str>() + name.len())).sum();
         MEMBER_BYTES + of_names + of_set(&member.current.assigned) + of_set(&member.target)
     });
     members.sum()

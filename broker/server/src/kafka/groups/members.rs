@@ -18,6 +18,7 @@ use crate::groups::CoordinatorRef;
 use crate::groups::errors::{self};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket};
+use crate::limits::RESPONSE_COPY_COUNT;
 
 /// First version in which a member gets its id before it joins (KIP-394).
 const ID_FIRST_FROM: i16 = 4;
@@ -62,7 +63,10 @@ async fn join_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Result<Gro
                 let instance_bytes = member.instance_id.as_ref().map_or(0, |id| id.as_str().len());
                 size_of::<JoinedMember<'_>>() + member.member_id.as_str().len() + instance_bytes + member.metadata.len()
             });
-            Ok(GroupResponse::Deferred(2 * members.sum::<usize>(), Box::new(move |frame| joined(frame, &outcome))))
+            Ok(GroupResponse::Deferred(
+                RESPONSE_COPY_COUNT * members.sum::<usize>(),
+                Box::new(move |frame| joined(frame, &outcome)),
+            ))
         }
         Ok(Response::Join(Err(JoinRefusal { member_id, error }))) => {
             let member_id = member_id.as_ref().map_or("", MemberId::as_str);
@@ -122,9 +126,10 @@ async fn sync_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Result<Gro
         assignments: request.assignments.iter().map(|member| (member.member_id, member.assignment.into())).collect(),
     };
     match coordinator.ask(|groups, now, waiter| groups.sync(now, waiter, request.group_id, wish)).await {
-        Ok(Response::Sync(Ok(outcome))) => {
-            Ok(GroupResponse::Deferred(2 * outcome.assignment.len(), Box::new(move |frame| synced(frame, &outcome))))
-        }
+        Ok(Response::Sync(Ok(outcome))) => Ok(GroupResponse::Deferred(
+            RESPONSE_COPY_COUNT * outcome.assignment.len(),
+            Box::new(move |frame| synced(frame, &outcome)),
+        )),
         Ok(Response::Sync(Err(error))) => sync_refused(&frame, errors::of_group(&error)).map(GroupResponse::Encoded),
         Ok(other) => unreachable!("a sync got the response {other:?}"),
         Err(error) => sync_refused(&frame, errors::of_unavailable(error)).map(GroupResponse::Encoded),
