@@ -32,6 +32,7 @@ STEPS = [
     on_dev("mutations-storage", 450, "ci/power-cut --mutations"),
     on_release("console", 65, "ci/console"),
     on_release("disk-faults", 40, "ci/power-cut --real-only --rounds 2 --faults"),
+    on_release("shortage", 150, "ci/shortage"),
     on_release("compaction", 40, "ci/crash --workload compaction --rounds 5"),
     on_release("cluster", 70, "ci/cluster --rounds 5 --faults kill,stop,term,power-cut,blackout"),
     on_release("clients-kill", 30, "ci/clients --kill"),

@@ -29,6 +29,7 @@ STEPS = [
     on_dev("cluster", 30, "ci/cluster --rounds 3 --only confluent-kafka --only native"),
     on_dev("log-life", 30, "ci/log-life"),
     on_dev("stall", 5, "ci/stall --short"),
+    on_dev("shortage", 20, "ci/shortage --short"),
     on_dev("crash", 35, "ci/crash --rounds 6"),
     on_dev("bit-rot", 30, "ci/bit-rot --short"),
     on_dev("power-cut", 30, "ci/power-cut --rounds 20"),

@@ -17,6 +17,7 @@ use crate::helper;
 use crate::ring::RingDriver;
 use crate::ring::ops::Op;
 use crate::ring::owner::DiskFile;
+use crate::shortage::quota_as_full_disk;
 use crate::sync::{Semaphore, oneshot};
 use crate::sys;
 use crate::tail::SharedSlice;
@@ -252,7 +253,7 @@ impl FileInner {
             self.check_failed()?;
             let result;
             (result, parts) = driver.start(Op::write_parts(self, parts, offset)).await;
-            match result {
+            match result.map_err(quota_as_full_disk) {
                 Ok(count) => written = count / ALIGN * ALIGN,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
@@ -307,7 +308,10 @@ impl FileInner {
     /// Runs one operation on the driver of this file.
     async fn submit(self: &Rc<Self>, op: FileOp) -> FileCompletion {
         match (&self.handle, &self.core.driver) {
-            (Handle::Ring { driver, file: Some(file) }, _) => self.submit_to_ring(driver, file, op).await,
+            (Handle::Ring { driver, file: Some(file) }, _) => {
+                let done = self.submit_to_ring(driver, file, op).await;
+                FileCompletion { result: done.result.map_err(quota_as_full_disk), ..done }
+            }
             (Handle::Sim(file), Driver::Sim(sim)) => {
                 let (sender, receiver) = oneshot::channel();
                 sim.file(*file, op, sender);

@@ -1,5 +1,8 @@
 //! Operations on paths. They block, so they run on the helper thread, or in the simulator. This module does not know
 //! the layout of the data directory. The handle stays on its core.
+//!
+//! An operation that lacks descriptors or kernel memory waits and tries again, so callers never see these errors. A
+//! failed sync is never repeated. An exceeded quota has the kind `StorageFull`. New files and directories are private.
 
 use std::fmt;
 use std::io;
@@ -14,10 +17,13 @@ use crate::driver::{DirEntry, Driver, FsOp, FsResponse, OpenMode};
 use crate::executor::Core;
 use crate::file::File;
 use crate::helper;
+use crate::private;
+use crate::ring::RingDriver;
+use crate::shortage;
 use crate::sync::oneshot;
 use crate::sys;
 
-/// A shard's handle of the file system. Dropping a future does not stop its operation.
+/// A shard's handle of the file system. Dropping a future does not stop an attempt that has begun.
 #[derive(Clone)]
 pub struct Fs {
     core: Rc<Core>,
@@ -100,6 +106,17 @@ impl Fs {
         self.bytes(FsOp::FreeBytes(path.to_owned())).await
     }
 
+    /// Returns the number of files that can still be created in the file system of `path`. Returns `None` if the file
+    /// system has no such limit, and in the simulator.
+    ///
+    /// # Errors
+    /// Those of the file system.
+    pub async fn free_inodes(&self, path: &Path) -> io::Result<Option<u64>> {
+        let Driver::Ring(ring) = &self.core.driver else { return Ok(None) };
+        let path = path.to_owned();
+        self.on_helper(ring, move || sys::free_inodes(&path)).await
+    }
+
     /// Returns the size in bytes of the file system of `path`.
     ///
     /// # Errors
@@ -116,7 +133,7 @@ impl Fs {
     pub async fn birth(&self, path: &Path) -> io::Result<(u64, u64)> {
         let Driver::Ring(ring) = &self.core.driver else { return Ok((1, 1)) };
         let path = path.to_owned();
-        let metadata = helper::call(ring, move || std::fs::metadata(path)).await?;
+        let metadata = self.on_helper(ring, move || std::fs::metadata(path)).await?;
         let birth = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
         Ok((metadata.ino(), birth.map_or(0, |birth| birth.as_nanos() as u64)))
     }
@@ -128,7 +145,7 @@ impl Fs {
     pub async fn file_system(&self, directory: &Path) -> io::Result<FileSystem> {
         let path = directory.to_owned();
         let directory = match &self.core.driver {
-            Driver::Ring(ring) => Some(Arc::new(helper::call(ring, move || std::fs::File::open(path)).await?)),
+            Driver::Ring(ring) => Some(Arc::new(self.on_helper(ring, move || std::fs::File::open(path)).await?)),
             Driver::Sim(_) => None,
         };
         Ok(FileSystem { fs: self.clone(), directory })
@@ -144,11 +161,25 @@ impl Fs {
     /// Runs an operation on the helper thread, or in the simulator.
     async fn call(&self, op: FsOp) -> io::Result<FsResponse> {
         match &self.core.driver {
-            Driver::Ring(ring) => helper::call(ring, move || op.perform()).await,
+            Driver::Ring(ring) => self.on_helper(ring, move || op.perform()).await,
             Driver::Sim(sim) => {
                 let (sender, receiver) = oneshot::channel();
                 sim.fs(op, sender);
                 receiver.await.unwrap_or_else(|_| unreachable!("the simulator forgot an operation"))
+            }
+        }
+    }
+
+    /// Runs `action` on the helper thread, again and again while descriptors or kernel memory are short.
+    async fn on_helper<T: Send + 'static>(
+        &self,
+        ring: &Rc<RingDriver>,
+        action: impl FnOnce() -> io::Result<T> + Clone + Send + 'static,
+    ) -> io::Result<T> {
+        loop {
+            match helper::call(ring, action.clone()).await {
+                Err(error) if shortage::is_passing(&error) => shortage::pause(&self.core, "files", &error).await,
+                settled => return settled.map_err(shortage::quota_as_full_disk),
             }
         }
     }
@@ -160,11 +191,11 @@ impl FsOp {
         let unit = |()| FsResponse::Unit;
         match self {
             Self::Open { path, mode } => open_direct(&path, mode).map(FsResponse::Opened),
-            Self::CreateDirAll(path) => std::fs::create_dir_all(path).map(unit),
+            Self::CreateDirAll(path) => private::create_dir_all(&path).map(unit),
             Self::RemoveFile(path) => std::fs::remove_file(path).map(unit),
             Self::RemoveDirAll(path) => std::fs::remove_dir_all(path).map(unit),
             Self::Rename { from, to } => std::fs::rename(from, to).map(unit),
-            Self::SyncDir(path) => std::fs::File::open(path)?.sync_all().map(unit),
+            Self::SyncDir(path) => sync_dir(&path).map(unit),
             Self::SyncAll => unreachable!("a `FileSystem` syncs through its open directory"),
             Self::ReadDir(path) => list(&path).map(FsResponse::Entries),
             Self::FreeBytes(path) => sys::free_bytes(&path).map(FsResponse::Bytes),
@@ -214,9 +245,15 @@ impl fmt::Debug for Fs {
 
 /// Opens a file with O_DIRECT. std adds O_CLOEXEC.
 pub(crate) fn open_direct(path: &Path, mode: OpenMode) -> io::Result<std::fs::File> {
-    let mut options = std::fs::OpenOptions::new();
+    let mut options = private::file_options();
     options.read(true).write(mode != OpenMode::Read).create_new(mode == OpenMode::Create);
-    options.mode(0o644).custom_flags(libc::O_DIRECT).open(path)
+    options.custom_flags(libc::O_DIRECT).open(path)
+}
+
+/// Syncs a directory. An error of the sync itself loses its code, so that it is never taken for a shortage: a second
+/// sync could succeed although the first one has lost the entries.
+fn sync_dir(path: &Path) -> io::Result<()> {
+    std::fs::File::open(path)?.sync_all().map_err(|error| io::Error::new(error.kind(), error))
 }
 
 fn list(path: &Path) -> io::Result<Vec<DirEntry>> {

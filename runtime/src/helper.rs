@@ -48,21 +48,32 @@ pub(crate) async fn call<T: Send + 'static>(
 }
 
 /// Runs `action` like [`call`], but on a new thread: for calls so long that other files could not be opened meanwhile.
+/// If the process has reached its limit of threads, the helper thread runs it.
 pub(crate) async fn call_apart<T: Send + 'static>(
     ring: &Rc<RingDriver>,
-    action: impl FnOnce() -> io::Result<T> + Send + 'static,
+    action: impl FnOnce() -> io::Result<T> + Clone + Send + 'static,
 ) -> io::Result<T> {
     let _busy = ring.count_disk();
-    call_on_new_thread(action).await
+    match spawn(action.clone()) {
+        Ok(result) => result.await,
+        Err(_) => call(ring, action).await,
+    }
 }
 
-/// Runs `action` like [`call_apart`], but does not count as a disk operation.
+/// Runs `action` on a new thread. Does not count as a disk operation.
 pub(crate) async fn call_on_new_thread<T: Send + 'static>(
     action: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
+    spawn(action)?.await
+}
+
+/// Starts a thread for `action`. Returns the wait for its result.
+fn spawn<T: Send + 'static>(
+    action: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<impl Future<Output = io::Result<T>>> {
     let (sender, receiver) = remote_oneshot::channel();
     std::thread::Builder::new().name("ouzel-apart".into()).spawn(move || drop(sender.send(action())))?;
-    receiver.await.unwrap_or_else(|_| Err(io::Error::other("the thread of a call died")))
+    Ok(async { receiver.await.unwrap_or_else(|_| Err(io::Error::other("the thread of a call died"))) })
 }
 
 /// Drops `value` on the helper thread, because closing the last handle of a deleted file may block. If the helper

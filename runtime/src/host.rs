@@ -12,5 +12,5 @@ pub use clock::{ClockState, clock_state};
 pub use direct_io::{DirectIoError, direct_io};
 pub use flush::{FlushPlan, FlushStage, FlushTimes, measure_flushes};
 pub use kernel::{KERNEL_MIN, kernel_is_too_old, kernel_release};
-pub use probe::{ProbeError, ProbeReport, probe};
+pub use probe::{ProbeError, ProbeReport, open_files_max, probe};
 pub use ring::{ON_EPOLL, RingError, choose_executor};

@@ -14,6 +14,7 @@
 //! | `socket`, `listener`, `bound_listener`, `pool_buf`, `outgoing` | Accept connections, receive and send. |
 //! | `file`, `buf` | Read and write files with direct I/O and aligned memory. |
 //! | `fs`, `helper` | Open, rename and delete files on a thread that may block. |
+//! | `private`, `shortage` | Keep new files from other users. Wait for descriptors and kernel memory. |
 //! | `mailbox`, `sync`, `park` | Connect tasks, on one core or on several, and other threads. |
 //! | `tail` | Shares memory that grows while others read it. |
 //! | `host` | Examines the host: io_uring, direct I/O, fsync times. |
@@ -40,9 +41,11 @@ mod outgoing;
 mod park;
 mod pool_buf;
 mod prefetch;
+pub mod private;
 mod ring;
 mod run_config;
 mod shard;
+mod shortage;
 mod signal;
 #[cfg(any(test, feature = "sim"))]
 pub mod sim;

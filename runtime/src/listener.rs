@@ -1,7 +1,7 @@
-//! A listening TCP socket: multishot accept, and a queue of accepted connections. Stays on its core.
+//! A listening TCP socket. It accepts one connection at a time, and only when a task asks for one. The others stay in
+//! the kernel's backlog, where they take no descriptor. Stays on its core.
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
 use std::fmt;
 use std::future::poll_fn;
 use std::io;
@@ -9,7 +9,6 @@ use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
 
 use crate::bound_listener::{BoundListener, BoundSocket};
 use crate::driver::Driver;
@@ -18,14 +17,10 @@ use crate::ring::RingDriver;
 use crate::ring::ops::Op;
 use crate::ring::owner::Acceptor;
 use crate::ring::slab::OpKey;
+use crate::shortage;
 use crate::sim_net::{SimNetwork, SimPort};
 use crate::socket::Socket;
 use crate::sys;
-
-/// Accepted connections in the queue. If there are more, they stay in the kernel's backlog.
-const WAITING_MAX: usize = 128;
-/// The pause after the process or the host ran out of descriptors or memory.
-const SHORTAGE_WAIT: Duration = Duration::from_millis(50);
 
 /// A listening socket. Clones share it. It is closed when the last clone is dropped, or by [`close`](Self::close).
 #[derive(Clone)]
@@ -54,12 +49,10 @@ pub(crate) struct ListenerState {
 
 #[derive(Default)]
 struct AcceptState {
-    waiting: VecDeque<OwnedFd>,
+    /// The connection or the OS error of the last accept, until a task takes it.
+    result: Option<Result<OwnedFd, i32>>,
     armed: Option<OpKey>,
-    cancelling: bool,
     closed: bool,
-    /// The OS error that ended the last accept.
-    error: Option<i32>,
     wakers: Vec<Waker>,
 }
 
@@ -113,10 +106,8 @@ impl Listener {
                 Err(error) => error,
             };
             match error.raw_os_error() {
-                Some(libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::ENOMEM) => {
-                    tracing::warn!(address = %self.handle.address, %error, "cannot accept connections for the moment");
-                    let core = &self.handle.core;
-                    core.sleep_until(core.now() + SHORTAGE_WAIT).await;
+                _ if shortage::is_passing(&error) => {
+                    shortage::pause(&self.handle.core, "new connections", &error).await
                 }
                 // Errors of the new connection, which accept reports as its own (accept(2)).
                 Some(
@@ -139,7 +130,7 @@ impl Listener {
         }
     }
 
-    /// Stops listening. New connections are refused, connections in the queue are closed, and all accepts fail.
+    /// Stops listening. New connections are refused, those that wait are closed, and all accepts fail.
     pub fn close(&self) {
         self.handle.close();
     }
@@ -179,15 +170,11 @@ impl ListenerState {
         if accept.closed {
             return Poll::Ready(Err(closed()));
         }
-        if let Some(fd) = accept.waiting.pop_front() {
-            return Poll::Ready(Ok(fd));
-        }
-        if let Some(error) = accept.error.take() {
-            return Poll::Ready(Err(io::Error::from_raw_os_error(error)));
+        if let Some(result) = accept.result.take() {
+            return Poll::Ready(result.map_err(io::Error::from_raw_os_error));
         }
         if accept.armed.is_none() {
-            accept.armed = Some(self.driver.start_detached(Op::accept_multi(self.clone()))?);
-            accept.cancelling = false;
+            accept.armed = Some(self.driver.start_detached(Op::accept(self.clone()))?);
         }
         if !accept.wakers.iter().any(|waker| waker.will_wake(cx.waker())) {
             accept.wakers.push(cx.waker().clone());
@@ -196,7 +183,7 @@ impl ListenerState {
     }
 
     fn close(&self) {
-        let (waiting, wakers) = {
+        let (result, wakers) = {
             let mut accept = self.accept.borrow_mut();
             if std::mem::replace(&mut accept.closed, true) {
                 return;
@@ -204,35 +191,22 @@ impl ListenerState {
             if let Some(key) = accept.armed {
                 self.driver.cancel(key);
             }
-            (std::mem::take(&mut accept.waiting), std::mem::take(&mut accept.wakers))
+            (accept.result.take(), std::mem::take(&mut accept.wakers))
         };
         // The socket stops listening now, not only after the last completion releases its descriptor.
         sys::shutdown(&self.fd, libc::SHUT_RDWR);
-        drop(waiting);
+        drop(result);
         wakers.into_iter().for_each(Waker::wake);
     }
 }
 
 impl Acceptor for ListenerState {
-    fn accepted(&self, result: Result<OwnedFd, i32>, last: bool) {
+    fn accepted(&self, result: Result<OwnedFd, i32>) {
         let mut accept = self.accept.borrow_mut();
-        if last {
-            accept.armed = None;
-        }
-        let mut unwanted = None;
-        match result {
-            Ok(fd) if accept.closed => unwanted = Some(fd),
-            Ok(fd) => accept.waiting.push_back(fd),
-            Err(error) if !accept.closed => accept.error = Some(error),
-            Err(_) => {}
-        }
-        if let (true, Some(key), false) = (accept.waiting.len() >= WAITING_MAX, accept.armed, accept.cancelling) {
-            accept.cancelling = true;
-            self.driver.cancel(key);
-        }
+        accept.armed = None;
+        accept.result = (!accept.closed).then_some(result);
         let wakers = std::mem::take(&mut accept.wakers);
         drop(accept);
-        drop(unwanted);
         wakers.into_iter().for_each(Waker::wake);
     }
 }

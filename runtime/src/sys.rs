@@ -215,6 +215,13 @@ pub(crate) fn free_bytes(path: &Path) -> io::Result<u64> {
     Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
 }
 
+/// Returns the number of files that an unprivileged user can still create in the file system of `path`, or `None` if
+/// the file system does not count them.
+pub(crate) fn free_inodes(path: &Path) -> io::Result<Option<u64>> {
+    let stat = file_system(path)?;
+    Ok((stat.f_files > 0).then_some(stat.f_favail))
+}
+
 /// Returns the size in bytes of the file system of `path`.
 pub(crate) fn total_bytes(path: &Path) -> io::Result<u64> {
     let stat = file_system(path)?;

@@ -51,7 +51,7 @@ const COMPACTION_BYTES_MAX: usize = 128 * 1024 * 1024;
 pub const SEGMENTS_OPEN_DEFAULT: usize = 4096;
 
 /// Descriptors that an open segment takes: data, side file, index.
-pub const SEGMENT_DESCRIPTORS: usize = 3;
+const SEGMENT_DESCRIPTORS: usize = 3;
 
 /// Stored bytes for each slot of an index.
 pub const INDEX_INTERVAL_BYTES: u64 = 32 * 1024;
@@ -93,7 +93,7 @@ pub struct StoreConfig {
     pub background_bytes_per_second_max: Option<NonZeroU64>,
     /// Largest segment of any partition; at most [`SEGMENT_BYTES_LIMIT`].
     pub segment_bytes_max: u64,
-    /// Segments kept open at once, with [`SEGMENT_DESCRIPTORS`] each; at least 2.
+    /// Segments kept open at once, with up to three descriptors each; at least 2.
     pub segments_open_max: usize,
     /// Largest number of segments that are synced one by one. More are synced by one call for their file system.
     pub syncs_apart_max: usize,
@@ -181,6 +181,23 @@ impl StoreConfig {
     /// Returns the number of journal files that this shard may have, unless a large entry needs more.
     pub fn journal_files_max(&self) -> usize {
         (self.journal_bytes_max / self.journal_file_bytes) as usize
+    }
+
+    /// Returns the number of descriptors that a store needs besides those of segments: the files of the journal, a
+    /// checkpoint, the reserve and the data directory.
+    pub fn descriptors_fixed(&self) -> usize {
+        self.journal_files_max() + 3
+    }
+
+    /// Returns how many segments may stay open if all segments have this many descriptors. An eighth of them is left
+    /// for segments that are being opened or freed.
+    pub fn segments_open_with(&self, descriptors: usize) -> usize {
+        (descriptors / 8 * 7 / SEGMENT_DESCRIPTORS).clamp(2, self.segments_open_max)
+    }
+
+    /// Returns the number of descriptors that segments can use, at most.
+    pub fn segment_descriptors_max(&self) -> usize {
+        (self.segments_open_max * SEGMENT_DESCRIPTORS).div_ceil(7) * 8
     }
 
     /// Returns the size of the largest batch that stays within the sizes above. A larger one waits until it is alone in

@@ -110,6 +110,23 @@ impl MetadataLog {
         open::open(fs, dir).await
     }
 
+    /// Makes sure that entries of this many bytes need no more disk space. If cancelled, the log is poisoned.
+    ///
+    /// # Errors
+    /// `DiskFull` if there is less room, and nothing has changed. Otherwise `Poisoned`.
+    pub async fn make_room(&mut self, bytes: u64) -> Result<(), StorageError> {
+        self.check_usable()?;
+        // The seal needs a block after the last entry.
+        let end = self.tail + bytes + BLOCK as u64;
+        if end <= self.file_bytes {
+            return Ok(());
+        }
+        self.in_flight = true;
+        let grown = self.grow(end).await;
+        self.in_flight = false;
+        grown
+    }
+
     /// Appends one entry and returns its index. The entry is durable when this returns. If cancelled, the log is
     /// poisoned.
     ///
@@ -209,16 +226,17 @@ impl MetadataLog {
     async fn create(fs: &Fs, dir: &Path, generation: u64, index: u64, snapshot: &[u8]) -> Result<Self, StorageError> {
         let path = dir.join(log_name(generation));
         let unfinished = dir.join(unfinished_name(generation));
-        let file = fs.open(&unfinished, OpenMode::Create).await.during("create", &unfinished)?;
+        let failed = |stage, error: io::Error| match error.kind() {
+            io::ErrorKind::StorageFull => StorageError::DiskFull { path: unfinished.clone() },
+            _ => StorageError::io(stage, &unfinished, error),
+        };
+        let file = fs.open(&unfinished, OpenMode::Create).await.map_err(|error| failed("create", error))?;
         let snapshot_bytes = metadata_padded_bytes(snapshot.len());
         let file_bytes = (snapshot_bytes + BLOCK + STEP / 2).next_multiple_of(STEP);
         if let Err(error) = file.allocate(0, file_bytes as u64).await {
             // The removal is not synced, because the next opening would remove the file too.
             fs.remove_file(&unfinished).await.during("remove", &unfinished)?;
-            return Err(match error.kind() {
-                io::ErrorKind::StorageFull => StorageError::DiskFull { path: unfinished },
-                _ => StorageError::io("allocate", &unfinished, error),
-            });
+            return Err(failed("allocate", error));
         }
         let header = MetadataHeader {
             kind: MetadataKind::Snapshot,
@@ -279,9 +297,12 @@ impl MetadataLog {
         let bytes = grown - self.file_bytes;
         match self.on_both(async |file: &File| file.allocate(self.file_bytes, bytes).await).await {
             Ok(()) => {}
-            Err(error) if error.kind() == io::ErrorKind::StorageFull && end <= self.file_bytes => return Ok(()),
             Err(error) if error.kind() == io::ErrorKind::StorageFull => {
-                return Err(StorageError::DiskFull { path: self.path.clone() });
+                // Some file systems keep the space that they found. The next start would take it for a torn tail.
+                let shrunk = self.on_both(async |file: &File| file.truncate(self.file_bytes).await).await;
+                shrunk.during("truncate", &self.path).map_err(|error| self.poison(error))?;
+                let has_room = end <= self.file_bytes;
+                return if has_room { Ok(()) } else { Err(StorageError::DiskFull { path: self.path.clone() }) };
             }
             Err(error) => return Err(self.poison(StorageError::io("allocate", &self.path, error))),
         }

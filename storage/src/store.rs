@@ -19,6 +19,7 @@ use crate::cleanup::retention::{self, Retention};
 use crate::cleanup::strays::remove_strays;
 use crate::config::{CARRY_BYTES_MAX, PartitionConfig, StoreConfig};
 use crate::core::Core;
+use crate::core::full_disk::space_watch;
 use crate::error::StorageError;
 use crate::format::producers::ProducerSnapshot;
 use crate::lifecycle::Stage;
@@ -35,7 +36,7 @@ use crate::write::ack::AppendResult;
 use crate::write::append::{PartitionHandle, append};
 use crate::write::checkpoint::write_checkpoint;
 use crate::write::removal::{remove_replaced, remove_spares};
-use crate::write::sync::sync_segments;
+use crate::write::sync::{limit_segment_descriptors, sync_segments};
 use crate::write::write_back::write_back_partition;
 
 /// One shard's storage.
@@ -67,6 +68,14 @@ impl Store {
         self.0.lifecycle.enter(Stage::Open);
         self.0.prepare_file_if_needed();
         self.0.shard.spawn(remove_strays(self.0.clone()));
+        // Before, the reserve could take the space that another shard releases for its start.
+        self.0.shard.spawn(space_watch(self.0.clone()));
+    }
+
+    /// Sets the number of descriptors for segments, and closes the segments beyond it. Call it periodically, because
+    /// segments that were in use or not synced may be left over.
+    pub fn limit_segment_descriptors(&self, descriptors: usize) {
+        limit_segment_descriptors(&self.0, descriptors);
     }
 
     /// Opens a partition that has no record yet. Its files are created by its first write-back.

@@ -3,8 +3,8 @@
 FROM scratch
 LABEL org.opencontainers.image.title=ouzel org.opencontainers.image.licenses=Apache-2.0
 COPY root/ /
-# A new volume gets the owner of this directory. 65532 is the user `nonroot` of distroless images.
-COPY --chown=65532:65532 data/ /var/lib/ouzel/
+# A new volume gets the owner and the mode of data/ouzel. 65532 is the user `nonroot` of distroless images.
+COPY --chown=65532:65532 data/ /var/lib/
 USER 65532:65532
 ENV PATH=/usr/bin OUZEL_CONFIG=/etc/ouzel/ouzel.toml
 VOLUME /var/lib/ouzel

@@ -5,8 +5,6 @@ pub(crate) use ouzel_broker::handle::{
     ACCEPT_RETRY_MS, ADMIN_QUEUE_COUNT_MAX, ADMIN_READ_BYTES_MAX, ADMIN_RESPONSE_MS_MAX, ADMIN_ROW_COUNT_MAX,
 };
 
-/// Connections of the admin server at once. For a further one, the oldest that has no request in progress is closed.
-pub(crate) const ADMIN_CONNECTION_COUNT_MAX: usize = 128;
 /// Requests that the admin server handles at once. Further ones wait.
 pub(crate) const ADMIN_REQUEST_COUNT_MAX: usize = 8;
 /// Time after which the admin server gives up a request.

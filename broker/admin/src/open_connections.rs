@@ -8,28 +8,35 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::task::JoinHandle;
 
-use crate::limits::ADMIN_CONNECTION_COUNT_MAX;
-
-/// All open connections, the oldest first.
-#[derive(Default)]
-pub(super) struct OpenConnections(VecDeque<(JoinHandle<()>, ActiveRequests)>);
+/// All open connections.
+pub(super) struct OpenConnections {
+    /// The oldest is the first.
+    open: VecDeque<(JoinHandle<()>, ActiveRequests)>,
+    count_max: usize,
+}
 
 impl OpenConnections {
+    pub(super) fn new(count_max: usize) -> Self {
+        Self { open: VecDeque::new(), count_max }
+    }
+
     /// Runs `connection`. If too many are open, closes the oldest idle one. If none is idle, closes the new one
     /// instead.
     pub(super) fn admit<F: Future<Output = ()> + Send + 'static>(
         &mut self,
         connection: impl FnOnce(ActiveRequests) -> F,
     ) {
-        self.0.retain(|(task, _)| !task.is_finished());
-        if self.0.len() >= ADMIN_CONNECTION_COUNT_MAX {
-            let Some(idle) = self.0.iter().position(|(_, active_requests)| !active_requests.is_busy()) else { return };
-            if let Some((task, _)) = self.0.remove(idle) {
+        self.open.retain(|(task, _)| !task.is_finished());
+        if self.open.len() >= self.count_max {
+            let Some(idle) = self.open.iter().position(|(_, active_requests)| !active_requests.is_busy()) else {
+                return;
+            };
+            if let Some((task, _)) = self.open.remove(idle) {
                 task.abort();
             }
         }
         let active_requests = ActiveRequests::default();
-        self.0.push_back((tokio::spawn(connection(active_requests.clone())), active_requests));
+        self.open.push_back((tokio::spawn(connection(active_requests.clone())), active_requests));
     }
 }
 
@@ -62,12 +69,14 @@ impl Drop for RequestGuard {
 mod tests {
     use super::*;
 
+    const COUNT_MAX: usize = 16;
+
     #[tokio::test]
     async fn a_new_connection_replaces_the_oldest_idle_one() {
-        let mut open = OpenConnections::default();
+        let mut connections = OpenConnections::new(COUNT_MAX);
         let mut first = None;
-        for _ in 0..ADMIN_CONNECTION_COUNT_MAX {
-            open.admit(|active_requests| {
+        for _ in 0..COUNT_MAX {
+            connections.admit(|active_requests| {
                 let busy = first.is_none().then(|| active_requests.begin());
                 first.get_or_insert(active_requests);
                 async move {
@@ -76,14 +85,15 @@ mod tests {
                 }
             });
         }
-        open.admit(|_| std::future::pending());
-        assert_eq!(open.0.len(), ADMIN_CONNECTION_COUNT_MAX);
+        connections.admit(|_| std::future::pending());
+        assert_eq!(connections.open.len(), COUNT_MAX);
         assert!(
-            open.0.front().is_some_and(|(_, active_requests)| active_requests.is_busy()),
+            connections.open.front().is_some_and(|(_, active_requests)| active_requests.is_busy()),
             "the oldest asks something"
         );
-        let guards: Vec<RequestGuard> = open.0.iter().map(|(_, active_requests)| active_requests.begin()).collect();
-        open.admit(|_| -> std::future::Pending<()> { panic!("there is no place for it") });
+        let guards: Vec<RequestGuard> =
+            connections.open.iter().map(|(_, active_requests)| active_requests.begin()).collect();
+        connections.admit(|_| -> std::future::Pending<()> { panic!("there is no place for it") });
         drop(guards);
     }
 }

@@ -21,7 +21,7 @@ use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use ouzel_broker::LogLimit;
+use ouzel_broker::{ADMIN_CONNECTION_COUNT_MIN, LogLimit};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{sleep, timeout};
@@ -38,7 +38,7 @@ const PROBE_COUNT_MAX: usize = 4;
 
 // A connection whose request has its turn is never closed to make room. There are fewer turns than connections, so
 // another one can be closed.
-const _: () = assert!(limits::ADMIN_REQUEST_COUNT_MAX + PROBE_COUNT_MAX < limits::ADMIN_CONNECTION_COUNT_MAX);
+const _: () = assert!(limits::ADMIN_REQUEST_COUNT_MAX + PROBE_COUNT_MAX < ADMIN_CONNECTION_COUNT_MIN);
 // Each request has one question at a time at a shard. The other half of the queue is for questions that were given up.
 const _: () = assert!(2 * (limits::ADMIN_REQUEST_COUNT_MAX + PROBE_COUNT_MAX) <= limits::ADMIN_QUEUE_COUNT_MAX);
 
@@ -47,11 +47,13 @@ pub(super) async fn serve(listener: TcpListener, admin: Arc<Admin>, mut ended: o
     if let Ok(listens) = listener.local_addr() {
         guard::warn_of_others(listens);
     }
+    let mut open = OpenConnections::new(admin.broker.admin_connections_max());
     let server = Server::new(routes::router(admin));
-    let mut open = OpenConnections::default();
     let started = std::time::Instant::now();
     let not_accepted = LogLimit::default();
     loop {
+        // A connection that was replaced frees its descriptor only when its task runs.
+        tokio::task::yield_now().await;
         let accepted = tokio::select! {
             _ = &mut ended => return,
             accepted = listener.accept() => accepted,

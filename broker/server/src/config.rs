@@ -12,11 +12,12 @@ use ouzel_groups::GroupConfig;
 use ouzel_protocol::units::counted;
 use ouzel_protocol::{NodeId, ShardIndex};
 use ouzel_runtime::ExecutorKind;
-use ouzel_storage::{SEGMENT_DESCRIPTORS, StoreConfig};
+use ouzel_storage::StoreConfig;
 
 use crate::advertise::{AdvertisedAddress, ListenerConfig, ListenerPlan};
 use crate::body_pool::BodyPool;
 use crate::budget::ConnectionBudget;
+use crate::descriptors::DescriptorNeeds;
 use crate::host_size::HostSize;
 use crate::limits::{RECV_BUFFER_BYTES_MIN, SHARD_JOURNAL_BYTES_MIN, SHARD_MEMORY_BYTES_MIN};
 use crate::setup::{ClientLimits, ClusterConfig, ShardSetup, TopicDefaults};
@@ -28,8 +29,6 @@ const MIB: u64 = 1024 * 1024;
 /// Larger receive buffers take the queued requests of a busy connection with fewer system calls.
 const RECV_BUFFER_BYTES_MAX: u32 = 256 * 1024;
 const RECV_BUFFERS_MIN: usize = 8;
-/// Segments that a shard may always keep open, even if there are few file descriptors.
-const SEGMENTS_OPEN_MIN: usize = 16;
 const RECV_BUFFERS_MAX: usize = 128;
 
 /// A setting that cannot work, by itself or together with the others.
@@ -319,11 +318,28 @@ impl BrokerConfig {
         }
     }
 
-    /// Returns how many segments a shard may keep open. Half of the file descriptors are for segments, half for
-    /// connections and everything else.
-    pub(crate) fn segments_open_max(&self, open_files_max: u64) -> usize {
-        let files = usize::try_from(open_files_max / 2).unwrap_or(usize::MAX) / usize::from(self.shards);
-        (files / SEGMENT_DESCRIPTORS).max(SEGMENTS_OPEN_MIN)
+    /// Returns the file descriptors that a node with these settings needs.
+    pub fn descriptor_needs(&self) -> DescriptorNeeds {
+        let of_executor = match self.executor {
+            ExecutorKind::Own | ExecutorKind::IoUring => 2,
+            ExecutorKind::Epoll => 3,
+            ExecutorKind::Glommio => 10,
+        };
+        // A native listener has a second port on each shard, and one for Kafka may have a second address family.
+        let sockets = |listener: &ListenerPlan| match listener.protocol {
+            ListenerProtocol::Native | ListenerProtocol::Kafka => 2,
+            ListenerProtocol::Peer => 1,
+            ListenerProtocol::Admin => 0,
+        };
+        let listening: usize = self.planned_listeners().iter().map(sockets).sum();
+        let store = self.store_config();
+        DescriptorNeeds {
+            shards: self.shards.into(),
+            // One more is for a connection that is being refused.
+            of_shard: of_executor + listening + store.descriptors_fixed() + 1,
+            segments_max: store.segment_descriptors_max(),
+            has_peers: self.cluster.peer.is_some(),
+        }
     }
 
     /// Returns the number of receive buffers of a shard. They take a thirty-second of its memory, within the limits
@@ -376,6 +392,7 @@ impl BrokerConfig {
             has_excess: Arc::default(),
             body_pool: BodyPool::new(budget.pool_bytes, self.shards),
             state_memory: Arc::new(StateMemory::new(self.memory_bytes_max)),
+            descriptors: None,
         };
         (0..self.shards).map(|index| ShardSetup { index: ShardIndex(index), ..first.clone() }).collect()
     }

@@ -2,12 +2,26 @@
 //! kernel releases the lock when the process ends in any way, or the [`DataDir`] is dropped. Used on the thread that
 //! starts the broker.
 
-use std::fs::{File, OpenOptions, TryLockError};
+use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 
-use ouzel_runtime::Fs;
+use ouzel_runtime::{Fs, private};
 
 use crate::error::StartError;
+
+/// The names of all that ouzel creates directly in a data directory.
+pub(crate) const ENTRIES: [&str; 10] = [
+    "clean-stop",
+    "clean-stop.new",
+    "groups",
+    "journals",
+    "lock",
+    "metadata",
+    "node-state",
+    "partitions",
+    "reserve",
+    "spare-inodes",
+];
 
 /// A data directory that this process has locked.
 #[derive(Debug)]
@@ -20,9 +34,13 @@ impl DataDir {
     /// Creates the directory if it is missing and locks it.
     pub(crate) fn lock(path: &Path) -> Result<Self, StartError> {
         let unusable = |source| StartError::DataDir { path: path.to_owned(), source };
-        std::fs::create_dir_all(path).map_err(unusable)?;
-        let file =
-            OpenOptions::new().create(true).truncate(false).write(true).open(path.join("lock")).map_err(unusable)?;
+        private::create_dir_all(path).map_err(unusable)?;
+        let file = private::file_options()
+            .create(true)
+            .truncate(false)
+            .write(true)
+            .open(path.join("lock"))
+            .map_err(unusable)?;
         match file.try_lock() {
             Ok(()) => Ok(Self { path: path.to_owned(), lock: file }),
             Err(TryLockError::WouldBlock) => Err(StartError::Locked { path: path.to_owned() }),
@@ -60,6 +78,10 @@ pub(crate) fn metadata_dir(data_dir: &Path) -> PathBuf {
 
 pub(crate) fn partitions_dir(data_dir: &Path) -> PathBuf {
     data_dir.join("partitions")
+}
+
+pub(crate) fn spare_inodes_dir(data_dir: &Path) -> PathBuf {
+    data_dir.join("spare-inodes")
 }
 
 /// Returns the directory of all journals. It has one directory for each start and shard:

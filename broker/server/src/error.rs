@@ -11,6 +11,7 @@ use ouzel_runtime::ProbeError;
 use ouzel_storage::StorageError;
 
 use crate::config::ImpossibleSetting;
+use crate::descriptors::TooFewDescriptors;
 
 /// Reason why the broker did not start. It serves no client, and no durable data has changed.
 #[derive(Debug, thiserror::Error)]
@@ -24,6 +25,8 @@ pub enum StartError {
     Locked { path: PathBuf },
     #[error("this host cannot run the broker: {0}")]
     Probe(#[from] ProbeError),
+    #[error("this host cannot run the broker: {0}")]
+    Descriptors(#[from] TooFewDescriptors),
     /// The address of a listener is in use. `what` is the name of the listener.
     #[error("{what} address {address} is in use: stop the process that listens there, or choose another port")]
     PortInUse { what: String, address: SocketAddr },

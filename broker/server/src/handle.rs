@@ -38,6 +38,7 @@ pub struct BrokerHandle(Arc<SharedState>);
 #[derive(Debug)]
 struct SharedState {
     addresses: Addresses,
+    admin_connections_max: usize,
     shards: OnceLock<Vec<ShardHandle>>,
     is_stopping: AtomicBool,
 }
@@ -60,6 +61,11 @@ impl BrokerHandle {
         &self.0.addresses
     }
 
+    /// Returns how many connections the admin server may have: its part of the limit of open files.
+    pub fn admin_connections_max(&self) -> usize {
+        self.0.admin_connections_max
+    }
+
     /// Returns the present phase.
     pub fn phase(&self) -> Phase {
         if self.0.is_stopping.load(Ordering::Relaxed) {
@@ -76,8 +82,9 @@ impl BrokerHandle {
         self.0.shards.get().map_or(&[], Vec::as_slice)
     }
 
-    pub(crate) fn new(addresses: Addresses) -> Self {
-        Self(Arc::new(SharedState { addresses, shards: OnceLock::new(), is_stopping: AtomicBool::new(false) }))
+    pub(crate) fn new(addresses: Addresses, admin_connections_max: usize) -> Self {
+        let is_stopping = AtomicBool::new(false);
+        Self(Arc::new(SharedState { addresses, admin_connections_max, shards: OnceLock::new(), is_stopping }))
     }
 
     /// Publishes the shards. Call it once, when the listeners of all shards are open.
@@ -98,13 +105,8 @@ mod tests {
     #[test]
     fn a_broker_starts_then_serves_then_stops() {
         let native = ([127, 0, 0, 1], 0).into();
-        let broker = BrokerHandle::new(Addresses {
-            native,
-            shards: Vec::new(),
-            kafka: None,
-            admin: None,
-            listeners: Vec::new(),
-        });
+        let addresses = Addresses { native, shards: Vec::new(), kafka: None, admin: None, listeners: Vec::new() };
+        let broker = BrokerHandle::new(addresses, 1);
         assert_eq!(broker.phase(), Phase::Starting);
         broker.mark_serving(Vec::new());
         assert_eq!(broker.phase(), Phase::Serving);

@@ -10,10 +10,12 @@ mod accept;
 pub(crate) mod clean_mark;
 mod identity;
 pub(crate) mod lifecycle;
+mod open_files;
 pub(crate) mod pulse;
 pub(crate) mod recovery;
 #[cfg(feature = "sim")]
 pub(crate) mod simulated;
+mod spare_inodes;
 mod steps;
 pub(crate) mod supervise;
 
@@ -30,13 +32,16 @@ use ouzel_storage::RecoveryProgress;
 use crate::addresses::Addresses;
 use crate::config::BrokerConfig;
 use crate::data_dir::DataDir;
+use crate::descriptors::DescriptorBudget;
 use crate::error::{StartError, StopError};
 use crate::handle::BrokerHandle;
 use crate::listeners::{self, BoundSockets};
 use crate::node::lifecycle::{Control, ShardSenders};
 use crate::node::pulse::Pulse;
 use crate::node::recovery::RecoverySummary;
+use crate::node::spare_inodes::ReleasedInodes;
 use crate::node::supervise::StartOutcome;
+use crate::privacy;
 
 /// Starts brokers.
 #[derive(Debug)]
@@ -104,6 +109,8 @@ impl Broker {
     ) -> Result<RunningBroker, StartError> {
         config.check()?;
         let data_dir = DataDir::lock(&config.data_dir)?;
+        privacy::enforce(data_dir.path());
+        let inodes = ReleasedInodes::release(data_dir.path());
         let report = probe(data_dir.path(), config.executor)?;
         config.executor = report.executor;
         for warning in &report.warnings {
@@ -113,20 +120,21 @@ impl Broker {
         if let Some(remedy) = limits.remedy() {
             tracing::warn!("{limits}; larger ones get MESSAGE_TOO_LARGE: {remedy}");
         }
+        let descriptors = descriptor_budget(&config, report.open_files_max)?;
         let BoundSockets { addresses, shards: listeners, admin } = listeners::bind(&config)?;
-        let handle = BrokerHandle::new(addresses.clone());
+        let handle = BrokerHandle::new(addresses.clone(), descriptors.admin_connections);
         let admin = admin
             .map(|listener| start_admin(listener, &config, handle.clone()))
             .transpose()
             .map_err(StartError::Admin)?
             .map(|server| Box::new(server) as Box<dyn Any + Send>);
         let (exit, exits) = mpsc::channel();
-        let (shards, threads): (Vec<_>, Vec<_>) =
-            spawn_shards(&config, report.open_files_max, &exit)?.into_iter().unzip();
+        let (shards, threads): (Vec<_>, Vec<_>) = spawn_shards(&config, descriptors, &exit)?.into_iter().unzip();
         drop(exit);
         let addresses = Arc::new(addresses);
         match block_on_thread(steps::bring_up(&shards, listeners, &addresses, progress)) {
             Ok((summary, incarnation)) => {
+                inodes.take_for(config.shards);
                 handle.mark_serving(shards.iter().map(|up| up.handle.clone()).collect());
                 let executor = config.executor;
                 Ok(RunningBroker {
@@ -151,16 +159,27 @@ impl Broker {
     }
 }
 
+/// Divides the limit of open files. Warns if it admits fewer connections than the settings do.
+fn descriptor_budget(config: &BrokerConfig, open_files_max: u64) -> Result<DescriptorBudget, StartError> {
+    let budget = config.descriptor_needs().budget(open_files_max)?;
+    let connections = budget.client_connections;
+    if connections < config.clients.count_max {
+        tracing::warn!(open_files_max, connections, "the limit of open files admits fewer than connections.max");
+    }
+    Ok(budget)
+}
+
 /// Starts one thread for each shard. Returns once every ring runs.
 fn spawn_shards(
     config: &BrokerConfig,
-    open_files_max: u64,
+    descriptors: DescriptorBudget,
     exits: &mpsc::Sender<u16>,
 ) -> Result<Vec<(ShardSenders, ShardThread)>, StartError> {
     let mut shards = Vec::with_capacity(usize::from(config.shards));
     for mut setup in config.shard_setups() {
         let index = setup.index.0;
-        setup.store.segments_open_max = setup.store.segments_open_max.min(config.segments_open_max(open_files_max));
+        setup.descriptors = Some(config.descriptor_needs());
+        setup.store.segments_open_max = setup.store.segments_open_with(descriptors.segments);
         let groups = config.groups;
         let run = RunConfig {
             shard: index,

@@ -237,8 +237,8 @@ const OF_BROKERS: &[Setting] = &[
         .explain("Disk bytes per second for segment writes, compaction, scrubbing and reads of old records, in all")
         .why("auto is no limit: this work yields to producers anyway. Set it if the disk has a throughput quota"),
     Setting::of_node("connections.max", number("connections", 1, CONNECTION_COUNT_MAX), "50000")
-        .explain("Maximum number of open connections; more are refused. Each needs a file descriptor")
-        .why("more than most clusters need, but still a limit: a client in a loop cannot use up all file descriptors"),
+        .explain("Maximum number of open connections; more are refused. The limit of open files can lower it")
+        .why("more than most clusters need, but still a limit: a client in a loop cannot use up all memory"),
     Setting::of_node("connections.per.source.max", number("connections", 1, CONNECTION_COUNT_MAX), "auto")
         .explain("Maximum number of connections from one address to each shard")
         .why("auto is no limit: behind a proxy or a NAT all clients have one address"),

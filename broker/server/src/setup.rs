@@ -12,6 +12,7 @@ use ouzel_storage::StoreConfig;
 
 use crate::body_pool::BodyPool;
 use crate::budget::ConnectionBudget;
+use crate::descriptors::DescriptorNeeds;
 use crate::limits;
 use crate::size_limits::SizeLimits;
 use crate::state_memory::StateMemory;
@@ -41,6 +42,8 @@ pub(crate) struct ShardSetup {
     /// Set while one request exceeds the work memory of its shard.
     pub(crate) has_excess: Arc<AtomicBool>,
     pub(crate) state_memory: Arc<StateMemory>,
+    /// `None` for a simulated node.
+    pub(crate) descriptors: Option<DescriptorNeeds>,
 }
 
 /// The settings that make a node part of a cluster. The default is a single node.

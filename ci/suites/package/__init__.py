@@ -241,7 +241,7 @@ def use_package(unit, service):
         return (re.search(r"/systemd/system/ouzel\.service$", listed, re.MULTILINE) is not None and "/man1/ouzel-topic-create.1" in listed
                 and " /etc/ouzel/ouzel.toml " in query("Conffiles"))
     unit.holds("its files are there, and its settings are a conffile", files)
-    unit.holds("the data directory is the service's alone", lambda: unit.says("stat", "-c", "%U %G %a", "/var/lib/ouzel") == "ouzel ouzel 750\n")
+    unit.holds("the data directory is the service's alone", lambda: unit.says("stat", "-c", "%U %G %a", "/var/lib/ouzel") == "ouzel ouzel 700\n")
     unit.holds("the service starts at boot", os.path.islink, LEFTOVERS[-1])
     unit.does("doctor lets the service start", *service.words("ouzel", "doctor", "--config", "/etc/ouzel/ouzel.toml"), **service.options())
     unit.holds("the unit's command line starts a broker as the unit's user", service.start)

@@ -27,17 +27,23 @@ pub enum DirectIoError {
 }
 
 impl DirectIoError {
+    /// Returns whether the check has found no space, no inode or no quota left. Direct I/O may work all the same.
+    #[must_use]
+    pub fn is_disk_full(&self) -> bool {
+        matches!(self, Self::Create { source, .. } | Self::Write { source, .. }
+            if matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded))
+    }
+
     /// Returns the remedy, as an instruction without a full stop.
     #[must_use]
     pub fn remedy(&self) -> &'static str {
         match self {
+            _ if self.is_disk_full() => "free space or inodes there, or raise the quota",
             Self::NotThere { .. } => "put the data directory on ext4 or XFS",
             Self::Create { source, .. } if source.raw_os_error() == Some(libc::EROFS) => {
                 "mount the file system for writing (`mount -o remount,rw`, and no `ro` in /etc/fstab), or choose another --data-dir"
             }
-            Self::Create { source, .. } if source.raw_os_error() == Some(libc::ENOSPC) => "free space or inodes there",
             Self::Create { .. } => "make the directory writable for this user, or choose another --data-dir",
-            Self::Write { source, .. } if source.raw_os_error() == Some(libc::ENOSPC) => "free space there",
             Self::Write { .. } => "put the data directory on ext4 or XFS, and look at `dmesg`",
             Self::Blocks { .. } => "put the data directory on a device with blocks of 4096 bytes or fewer",
         }

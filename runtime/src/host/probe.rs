@@ -60,7 +60,9 @@ pub fn probe(data_dir: &Path, executor: ExecutorKind) -> Result<ProbeReport, Pro
     }
     let open_files_max = raise_open_files(&mut warnings);
     let direct_io_align = direct_io(data_dir).unwrap_or_else(|lack| {
-        lacks.push(format!("{lack}; {}.", lack.remedy()));
+        // A broker starts on a full disk, so that records can be read and deleted.
+        let findings = if lack.is_disk_full() { &mut warnings } else { &mut lacks };
+        findings.push(format!("{lack}; {}.", lack.remedy()));
         ALIGN
     });
     if lacks.is_empty() {
@@ -68,6 +70,12 @@ pub fn probe(data_dir: &Path, executor: ExecutorKind) -> Result<ProbeReport, Pro
     } else {
         Err(ProbeError { lacks })
     }
+}
+
+/// Returns the number of files that the process may have open now. `prlimit` can change it at any time.
+#[must_use]
+pub fn open_files_max() -> Option<u64> {
+    sys::resource_limit(libc::RLIMIT_NOFILE).ok().map(|(soft, _)| soft)
 }
 
 fn memlock_warning() -> Option<String> {

@@ -88,7 +88,7 @@ impl RingDriver {
                 drop(inner);
                 // SAFETY: the kernel has just created this descriptor for us, so nothing else owns it.
                 let socket = if result < 0 { Err(-result) } else { Ok(unsafe { OwnedFd::from_raw_fd(result) }) };
-                listener.accepted(socket, last);
+                listener.accepted(socket);
                 drop(done);
             }
             Owner::Shard(_) => {

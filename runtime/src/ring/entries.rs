@@ -5,8 +5,7 @@ use std::os::fd::RawFd;
 
 use io_uring::{cqueue, opcode, squeue};
 
-/// `IORING_ACCEPT_MULTISHOT`, `IORING_RECV_MULTISHOT` and `IORING_ASYNC_CANCEL_ANY`, which the io-uring crate hides.
-const ACCEPT_MULTISHOT: u16 = 1;
+/// `IORING_RECV_MULTISHOT` and `IORING_ASYNC_CANCEL_ANY`, which the io-uring crate hides.
 const RECV_MULTISHOT: u16 = 2;
 const CANCEL_ANY: i32 = 4;
 
@@ -36,10 +35,7 @@ impl Submission {
     }
 
     pub(super) fn is_multishot(&self) -> bool {
-        matches!(
-            (self.opcode, self.mode),
-            (opcode::Accept::CODE, ACCEPT_MULTISHOT) | (opcode::Recv::CODE, RECV_MULTISHOT)
-        )
+        (self.opcode, self.mode) == (opcode::Recv::CODE, RECV_MULTISHOT)
     }
 
     /// Returns whether a receive takes its memory from the pool.

@@ -25,8 +25,6 @@ use super::recv_pool::RecvPool;
 use disk::Disk;
 use poller::Poller;
 
-/// Connections that one listener accepts in one turn.
-const ACCEPTS_PER_TURN: usize = 32;
 /// The events that operations wait for.
 const DIRECTIONS: [i32; 2] = [libc::EPOLLIN, libc::EPOLLOUT];
 
@@ -155,21 +153,15 @@ impl Epoll {
 
     /// Performs the share of one turn of an operation, without blocking. Returns whether the operation has ended.
     fn advance(&mut self, op: &Submission) -> bool {
-        let is_accept = op.opcode == Accept::CODE;
-        for _ in 0..if is_accept { ACCEPTS_PER_TURN } else { 1 } {
-            // SAFETY: `op` came through `push` and has not had its last completion.
-            let (result, buffer) = if op.selects_buffer() { self.receive(op) } else { (unsafe { attempt(op) }, None) };
-            if matches!(-result, libc::EAGAIN | libc::EINPROGRESS | libc::EALREADY) {
-                break;
-            }
-            // A result of 0 is the end of the stream for a receive, but a descriptor for an accept.
-            let is_last = !op.is_multishot() || result < 0 || (result == 0 && !is_accept);
-            self.completed.push(Completion { user_data: op.user_data, result, buffer, is_last });
-            if is_last {
-                return true;
-            }
+        // SAFETY: `op` came through `push` and has not had its last completion.
+        let (result, buffer) = if op.selects_buffer() { self.receive(op) } else { (unsafe { attempt(op) }, None) };
+        if matches!(-result, libc::EAGAIN | libc::EINPROGRESS | libc::EALREADY) {
+            return false;
         }
-        false
+        // A result of 0 is the end of the stream.
+        let is_last = !op.is_multishot() || result <= 0;
+        self.completed.push(Completion { user_data: op.user_data, result, buffer, is_last });
+        is_last
     }
 
     /// Receives into the next buffer of the pool. Returns the result, and the buffer's id if bytes have arrived.

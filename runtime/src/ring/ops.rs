@@ -240,9 +240,10 @@ impl Op<NoFuture> {
         unsafe { Self::new(entry, Memory::Spare(buf), Owner::Connection(socket)) }
     }
 
-    /// Accepts connections until it is cancelled or fails.
-    pub(crate) fn accept_multi(listener: Rc<dyn Acceptor>) -> Self {
-        let entry = opcode::AcceptMulti::new(fd(&listener)).flags(libc::SOCK_CLOEXEC).build();
+    /// Accepts one connection.
+    pub(crate) fn accept(listener: Rc<dyn Acceptor>) -> Self {
+        let no_address = opcode::Accept::new(fd(&listener), std::ptr::null_mut(), std::ptr::null_mut());
+        let entry = no_address.flags(libc::SOCK_CLOEXEC).build();
         // SAFETY: the entry points to no memory.
         unsafe { Self::new(entry, Memory::None, Owner::Acceptor(listener)) }
     }

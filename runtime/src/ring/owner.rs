@@ -43,6 +43,6 @@ pub(crate) trait Connection: AsFd {
 
 /// A listening socket.
 pub(crate) trait Acceptor: AsFd {
-    /// Takes a new connection, or the OS error of the accept. After the `last` one, the accept has ended.
-    fn accepted(&self, result: Result<OwnedFd, i32>, last: bool);
+    /// Takes a new connection, or the OS error of the accept.
+    fn accepted(&self, result: Result<OwnedFd, i32>);
 }

@@ -84,7 +84,9 @@ fn plan(partition: &Partition, keep: Retention, now_ms: i64) -> Plan {
     {
         let is_due = keep.is_old(active, active.times.oldest_ms, keep.segment_ms_max, now_ms)
             && partition.rolled_ms.is_none_or(|rolled_ms| is_past(rolled_ms, keep.segment_ms_max, now_ms));
-        plan.ends_segment = is_due || keep.has_expired(active, now_ms);
+        // A request may have deleted all records. Their space is freed only with their segment.
+        let is_deleted = partition.log_start >= partition.end_offset;
+        plan.ends_segment = is_due || is_deleted || keep.has_expired(active, now_ms);
     }
     let mut bytes_left = partition.stored_bytes();
     let ended_count = segments.len() - usize::from(!plan.ends_segment && !segments.is_empty());

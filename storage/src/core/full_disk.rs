@@ -14,6 +14,8 @@ use crate::space::ReserveDemand;
 
 /// Interval between checks whether a full disk has space again.
 const LOOK: Duration = Duration::from_millis(500);
+/// Free inodes that end the state of a full disk: those of a new partition, a journal file and a checkpoint.
+const FREE_INODES_MIN: u64 = 6;
 
 impl Core {
     /// Does work that may need space. If the disk is full, appends are refused from then on, and the reserve is
@@ -116,8 +118,12 @@ impl Core {
         Ok(())
     }
 
-    /// Returns whether there is free space beside the reserve.
+    /// Returns whether there are free inodes, and free space beside the reserve.
     async fn has_space(&self) -> bool {
+        let inodes = self.shard.fs().free_inodes(&self.data_dir).await;
+        if inodes.is_ok_and(|free| free.is_some_and(|free| free < FREE_INODES_MIN)) {
+            return false;
+        }
         match self.shard.fs().free_bytes(&self.data_dir).await {
             Ok(free) => free >= self.config.free_bytes_min(),
             Err(error) => {
@@ -131,6 +137,9 @@ impl Core {
 
 /// Keeps the reserve as large as it must be, and ends the state of a full disk. Runs until the store stops.
 pub(crate) async fn space_watch(core: Rc<Core>) {
+    if let Err(error) = core.settled(core.space.reserve.take_back().await) {
+        tracing::debug!(shard = core.shard_index, %error, "the reserve has not taken its space back");
+    }
     while core.lifecycle.is_running() {
         if core.space.is_full() {
             core.shard.sleep(LOOK).await;

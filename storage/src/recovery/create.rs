@@ -11,7 +11,6 @@ use ouzel_runtime::{ChunkLedger, Shard};
 
 use crate::config::{PartitionConfig, StoreConfig};
 use crate::core::Core;
-use crate::core::full_disk::space_watch;
 use crate::core::journal_files::create_file;
 use crate::error::{IoContext, StorageError, if_there};
 use crate::format::segment_times::SegmentTimes;
@@ -51,7 +50,7 @@ pub(crate) async fn create(
     }
     core.sets.restore(sets);
     core.space.reserve.adopt().await?;
-    core.with_space(async || prepare_directories(shard, data_dir, &core.journal.directory).await).await?;
+    with_all_reserves(&core, async || prepare_directories(shard, data_dir, &core.journal.directory).await).await?;
     let first = first_file(&core).await?;
     let commits_in_flight = match core.config.commits_in_flight {
         Some(commits) => commits.min(overlap::COMMITS_IN_FLIGHT_MAX),
@@ -67,15 +66,19 @@ pub(crate) async fn create(
     shard.spawn(freer(core.clone()));
     core.segments.file_system().await?;
     carry_tails(&core).await?;
-    write_checkpoint(&core, core.journal.before_oldest()).await?;
+    with_all_reserves(&core, async || write_checkpoint(&core, core.journal.before_oldest()).await).await?;
     sync_dir(shard, &data_dir.join("journals")).await?;
     match core.fill_reserve().await {
         // The disk counts as full: reads and deletes continue, appends are refused.
         Err(error) if error.is_disk_full() => {}
         other => other?,
     }
-    shard.spawn(space_watch(core.clone()));
     Ok(core)
+}
+
+/// Does work that may need space. On a full disk, it uses the shard's own reserve first, and then those of the others.
+async fn with_all_reserves<T>(core: &Core, work: impl AsyncFn() -> Result<T, StorageError>) -> Result<T, StorageError> {
+    core.segments.with_reserves_of_before(async || core.with_space(&work).await).await
 }
 
 /// Writes every recovered tail into the new journal.
@@ -103,7 +106,7 @@ async fn first_file(core: &Core) -> Result<JournalFile, StorageError> {
         EntryTotals { count: core.partitions.count() as u64, payload_bytes: core.partitions.sizes().dirty_bytes };
     let bytes = core.config.file_bytes_for(core.config.journal_cost(tails))
         + spare_journal_bytes(&core.config, core.partitions.sizes().cached as u64);
-    let made = core.with_space(async || create_file(core, 0, bytes).await).await;
+    let made = with_all_reserves(core, async || create_file(core, 0, bytes).await).await;
     if made.as_ref().is_err_and(StorageError::is_disk_full) {
         // This journal does not count yet. The next start may need its space.
         let _ = core.shard.fs().remove_dir_all(directory).await;

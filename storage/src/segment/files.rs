@@ -22,11 +22,14 @@ use crate::format::check::{CheckMap, SegmentId};
 use crate::format::index::IndexMap;
 use crate::space::reserve::with_reserves_of_before;
 
+/// Segments that may be opened at once, however few may stay open.
+const OPENING_COUNT_MIN: usize = 4;
+
 /// The open segments of a shard. The least recently used ones are closed first.
 pub(crate) struct SegmentFiles {
     shard: Shard,
     data_dir: PathBuf,
-    open_max: usize,
+    open_max: Cell<usize>,
     open: RefCell<BTreeMap<SegmentKey, (u64, Rc<OpenSegment>)>>,
     /// Segments that are being opened, and whether each was forgotten meanwhile. The opening may then have found the
     /// files of a segment that was removed.
@@ -71,7 +74,7 @@ impl SegmentFiles {
         Self {
             shard: shard.clone(),
             data_dir: data_dir.to_owned(),
-            open_max,
+            open_max: Cell::new(open_max),
             open: RefCell::new(BTreeMap::new()),
             opening: RefCell::new(BTreeMap::new()),
             opened: Notify::new(),
@@ -99,7 +102,9 @@ impl SegmentFiles {
             if let Some(segment) = self.touch(id) {
                 return Ok(segment);
             }
-            if self.opening.borrow().contains_key(&key) {
+            // An opening holds one descriptor while it waits for the next. Very many openings could take all of them.
+            let opening_max = (self.open_max() / 16).max(OPENING_COUNT_MIN);
+            if self.opening.borrow().contains_key(&key) || self.opening.borrow().len() >= opening_max {
                 self.opened.notified().await;
                 continue;
             }
@@ -129,6 +134,18 @@ impl SegmentFiles {
         with_reserves_of_before(&self.shard, &self.data_dir, work).await
     }
 
+    /// Returns the number of segments that may stay open.
+    pub(crate) fn open_max(&self) -> usize {
+        self.open_max.get()
+    }
+
+    /// Changes the number of segments that may stay open, and closes unused ones. Returns whether too many are left.
+    pub(crate) fn set_open_max(&self, open_max: usize) -> bool {
+        self.open_max.set(open_max);
+        self.shrink();
+        self.open.borrow().len() > open_max
+    }
+
     fn tick(&self) -> u64 {
         self.clock.set(self.clock.get() + 1);
         self.clock.get()
@@ -146,14 +163,15 @@ impl SegmentFiles {
     /// necessary, because the search is expensive.
     pub(crate) fn shrink(&self) {
         let mut open = self.open.borrow_mut();
-        if open.len() <= self.open_max {
+        let open_max = self.open_max();
+        if open.len() <= open_max {
             return;
         }
         let is_idle = |segment: &Rc<OpenSegment>| Rc::strong_count(segment) == 1 && !segment.dirty.get();
         let idle = open.iter().filter(|(_, (_, segment))| is_idle(segment));
         let mut idle: Vec<(u64, SegmentKey)> = idle.map(|(key, (used, _))| (*used, *key)).collect();
         idle.sort_unstable();
-        let surplus = open.len() - (self.open_max - self.open_max / 8);
+        let surplus = open.len() - (open_max - open_max / 8);
         for (_, key) in idle.into_iter().take(surplus) {
             open.remove(&key);
         }
@@ -163,21 +181,28 @@ impl SegmentFiles {
     /// if there is room. [`shrink`](Self::shrink) then closes them.
     pub(crate) fn crowding_out(&self) -> Vec<Rc<OpenSegment>> {
         let open = self.open.borrow();
-        if open.len() < self.open_max {
+        let open_max = self.open_max();
+        if open.len() < open_max {
             return Vec::new();
         }
         let dirty = open.values().filter(|(_, segment)| segment.dirty.get());
         let mut dirty: Vec<_> = dirty.map(|(used, segment)| (*used, segment.clone())).collect();
-        if dirty.len() < self.open_max - self.open_max / 8 {
+        if dirty.len() < open_max - open_max / 8 {
             return Vec::new();
         }
         dirty.sort_unstable_by_key(|(used, _)| *used);
-        dirty.into_iter().take(self.open_max / 8 + 1).map(|(_, segment)| segment).collect()
+        let surplus = open.len() - (open_max - open_max / 8);
+        dirty.into_iter().take(surplus + 1).map(|(_, segment)| segment).collect()
     }
 
     /// Waits for the turn to sync segments, or to change them so that no sync may run. Nobody else has it meanwhile.
     pub(crate) async fn sync_turn(&self) -> Permit {
         self.syncing.acquire(1).await
+    }
+
+    /// Returns whether a task has the turn to sync.
+    pub(crate) fn is_syncing(&self) -> bool {
+        self.syncing.available() == 0
     }
 
     /// Returns whether segments are to be synced one by one now, however many there are.

@@ -21,6 +21,8 @@ pub(crate) struct DeletedSegment {
     pub(crate) bytes: u64,
     /// Set if the segment was open. Fetches may still read it.
     pub(crate) open: Option<Rc<OpenSegment>>,
+    /// From [`FreeQueue::count_descriptor`].
+    pub(crate) _counted: Rc<()>,
 }
 
 impl DeletedSegment {
@@ -35,11 +37,23 @@ pub(crate) struct FreeQueue {
     /// Bytes that are not free yet.
     bytes: Cell<u64>,
     deleted: RefCell<VecDeque<DeletedSegment>>,
+    /// Has one more reference for each open file of a deleted segment, in the queue or on its way there.
+    descriptors: Rc<()>,
     /// Signals that a segment was added.
     pub(crate) work: Notify,
 }
 
 impl FreeQueue {
+    /// Counts the open file of a deleted segment until the returned value is dropped.
+    pub(crate) fn count_descriptor(&self) -> Rc<()> {
+        Rc::clone(&self.descriptors)
+    }
+
+    /// Returns the number of open files of deleted segments.
+    pub(crate) fn descriptor_count(&self) -> usize {
+        Rc::strong_count(&self.descriptors) - 1
+    }
+
     /// Adds a segment whose name was removed.
     pub(crate) fn add(&self, deleted: DeletedSegment) {
         self.bytes.set(self.bytes.get() + deleted.bytes);

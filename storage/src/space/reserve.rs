@@ -7,9 +7,10 @@
 use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
 
-use ouzel_runtime::sync::Semaphore;
+use ouzel_runtime::sync::{Permit, Semaphore};
 use ouzel_runtime::{File, OpenMode, Shard};
 
+use crate::config::BLOCK;
 use crate::error::{IoContext, StorageError};
 
 /// Bytes that a start frees in one step: the largest segment write.
@@ -20,8 +21,8 @@ fn reserve_dir(data_dir: &Path) -> PathBuf {
     data_dir.join("reserve")
 }
 
-/// Does work of a start that may need space. No shard has a reserve of its own yet. So if the disk is full, the
-/// reserves of the previous start are released, step by step.
+/// Does work of a start that may need space. If the disk is full, the reserves of all shards of the previous start are
+/// released, step by step.
 pub(crate) async fn with_reserves_of_before<T>(
     shard: &Shard,
     data_dir: &Path,
@@ -29,7 +30,7 @@ pub(crate) async fn with_reserves_of_before<T>(
 ) -> Result<T, StorageError> {
     loop {
         match work().await {
-            Err(error) if error.is_disk_full() => {
+            Err(error) if error.is_disk_full() || matches!(error, StorageError::DiskFull { .. }) => {
                 if !give_way_at_start(shard, data_dir).await? {
                     return Err(error);
                 }
@@ -39,15 +40,13 @@ pub(crate) async fn with_reserves_of_before<T>(
     }
 }
 
+/// Releases one step of the largest reserve, because each shard needs a part of its own for its first journal file.
 async fn give_way_at_start(shard: &Shard, data_dir: &Path) -> Result<bool, StorageError> {
-    for (path, bytes) in list(shard, data_dir).await? {
-        if bytes > 0 {
-            let file = shard.fs().open(&path, OpenMode::ReadWrite).await.during("shrink reserve", &path)?;
-            file.truncate(bytes.saturating_sub(START_STEP_BYTES)).await.during("shrink reserve", &path)?;
-            return Ok(true);
-        }
-    }
-    Ok(false)
+    let largest = list(shard, data_dir).await?.into_iter().max_by_key(|(_, bytes)| *bytes);
+    let Some((path, bytes)) = largest.filter(|(_, bytes)| *bytes > 0) else { return Ok(false) };
+    let file = shard.fs().open(&path, OpenMode::ReadWrite).await.during("shrink reserve", &path)?;
+    file.truncate(bytes.saturating_sub(START_STEP_BYTES)).await.during("shrink reserve", &path)?;
+    Ok(true)
 }
 
 /// Removes the reserves of shards that this start does not have. Nothing depends on the removal.
@@ -82,6 +81,8 @@ pub(crate) struct Reserve {
     step_bytes: u64,
     file: RefCell<Option<File>>,
     size_bytes: Cell<u64>,
+    /// The size when it was adopted.
+    adopted_bytes: Cell<u64>,
     /// One permit: one caller at a time changes the size.
     changing: Semaphore,
 }
@@ -94,6 +95,7 @@ impl Reserve {
             step_bytes,
             file: RefCell::new(None),
             size_bytes: Cell::new(0),
+            adopted_bytes: Cell::new(0),
             changing: Semaphore::new(1),
         }
     }
@@ -105,8 +107,33 @@ impl Reserve {
             other => other.during("open reserve", &self.path)?,
         };
         self.size_bytes.set(file.len().await.during("size reserve", &self.path)?);
+        self.adopted_bytes.set(self.size_bytes.get());
         *self.file.borrow_mut() = Some(file);
         Ok(())
+    }
+
+    /// Takes back the space that the start has released, as far as it is free. Call it when the old journals are
+    /// removed. Otherwise each start on a full disk would leave a smaller reserve to the next one.
+    pub(crate) async fn take_back(&self) -> Result<(), StorageError> {
+        drop(self.measure().await?);
+        let mut step_bytes = self.adopted_bytes.get().saturating_sub(self.size_bytes());
+        while step_bytes >= BLOCK as u64 && self.size_bytes() < self.adopted_bytes.get() {
+            match self.grow_to((self.size_bytes() + step_bytes).min(self.adopted_bytes.get())).await {
+                Err(error) if error.is_disk_full() => step_bytes /= 2,
+                other => other?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the size of the file, which the start of another shard may have reduced. Returns the turn to change it.
+    async fn measure(&self) -> Result<Permit, StorageError> {
+        let one_at_a_time = self.changing.acquire(1).await;
+        let file = self.file.borrow().clone();
+        if let Some(file) = file {
+            self.size_bytes.set(self.size_bytes().min(file.len().await.during("size reserve", &self.path)?));
+        }
+        Ok(one_at_a_time)
     }
 
     /// Returns the size of the reserve in bytes.
@@ -135,7 +162,7 @@ impl Reserve {
 
     /// Releases one step of the reserve, so that the caller can use the space. Returns false if the reserve is empty.
     pub(crate) async fn give_way(&self) -> Result<bool, StorageError> {
-        let _one_at_a_time = self.changing.acquire(1).await;
+        let _one_at_a_time = self.measure().await?;
         let size_bytes = self.size_bytes.get();
         let file = self.file.borrow().clone();
         let Some(file) = file.filter(|_| size_bytes > 0) else { return Ok(false) };

@@ -24,6 +24,8 @@ const QUIET_STEP_BYTES: u64 = 32 << 20;
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
 /// Largest segment that is removed with the directory of its partition. The blocks of larger ones are freed in steps.
 const FREED_WHOLE_BYTES_MAX: u64 = 4 << 20;
+/// Deleted segments that may be open at once, however few other segments may be.
+const DELETED_OPEN_MIN: usize = 4;
 /// Limit of a shard's spare files, in bytes: two segments of the default size, with their preallocated ends.
 const SPARE_BYTES_MAX: u64 = 2100 << 20;
 /// The disk must have this many times as much free space as the spare files take.
@@ -110,7 +112,7 @@ pub(crate) async fn remove_spares(core: &Core) {
         if let Ok(file) = fs.open(&path, OpenMode::ReadWrite).await
             && fs.remove_file(&path).await.is_ok()
         {
-            core.freeing.add(DeletedSegment { file, bytes, open: None });
+            core.freeing.add(DeletedSegment { file, bytes, open: None, _counted: core.freeing.count_descriptor() });
         }
     }
 }
@@ -138,9 +140,14 @@ pub(crate) async fn remove_partition_files(core: &Rc<Core>, handle: &SharedParti
     Ok(())
 }
 
-/// Takes a segment out of the table of open segments, and keeps its file open. Returns `None` if there is no file.
+/// Takes a segment out of the table of open segments, and keeps its file open. Returns `None` if there is no file, or
+/// if too many deleted segments are open. The file is then freed in one step when its name is removed.
 async fn take_segment(core: &Core, id: SegmentId) -> Option<DeletedSegment> {
     let open = core.segments.forget_one(id);
+    if core.freeing.descriptor_count() >= (core.segments.open_max() / 8).max(DELETED_OPEN_MIN) {
+        return None;
+    }
+    let counted = core.freeing.count_descriptor();
     let file = match &open {
         Some(segment) => segment.data.clone(),
         None => {
@@ -149,7 +156,7 @@ async fn take_segment(core: &Core, id: SegmentId) -> Option<DeletedSegment> {
         }
     };
     let bytes = file.len().await.ok()?;
-    Some(DeletedSegment { file, bytes, open })
+    Some(DeletedSegment { file, bytes, open, _counted: counted })
 }
 
 /// Runs until the store stops. The remaining segments are then freed by closing their files.

@@ -145,6 +145,16 @@ pub(crate) async fn free_slot_for_segment(core: &Rc<Core>) -> Result<(), Storage
     Ok(())
 }
 
+/// See [`crate::Store::limit_segment_descriptors`].
+pub(crate) fn limit_segment_descriptors(core: &Rc<Core>, descriptors: usize) {
+    let has_surplus = core.segments.set_open_max(core.config.segments_open_with(descriptors));
+    if has_surplus && core.lifecycle.is_running() && !core.segments.is_syncing() {
+        let task_core = core.clone();
+        // A failure has poisoned the log or marked the disk as full.
+        core.shard.spawn(async move { drop(free_slot_for_segment(&task_core).await) });
+    }
+}
+
 /// Runs `work` over the items, at most `limit` at a time. Returns the first error after all of them have ended.
 pub(crate) async fn for_each_limited<T, F>(
     core: &Rc<Core>,

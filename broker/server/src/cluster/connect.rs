@@ -3,15 +3,15 @@
 //! Both sides dial, because only one of them may know the other's address. The node with the lower id lets the other
 //! one try first. A newer connection replaces an older one.
 
+use std::collections::VecDeque;
 use std::io;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use ouzel_protocol::native::DecodeError;
 use ouzel_protocol::peer::{Call, Hello, Message, Refusal, Request};
 use ouzel_protocol::{ErrorCode, SetId, ShardIndex};
-use ouzel_runtime::sync::{Permit, Semaphore};
-use ouzel_runtime::{Listener, timeout_at};
+use ouzel_runtime::{Listener, Socket, timeout_at};
 
 use super::member::{Member, Peer, REPLACED};
 use super::{gossip, join, proposing, records};
@@ -20,8 +20,6 @@ use crate::peers::wire::{HELLO_BYTES_MAX, Wire};
 
 /// Longest time from a connect to the end of both hellos.
 const HELLO_WAIT: Duration = Duration::from_secs(1);
-/// Accepted connections that are no links yet.
-const GREETING_COUNT_MAX: usize = 256;
 /// The first pause between two attempts. The port of a killed process closes a moment after its connections.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
@@ -30,25 +28,31 @@ const COURTESY: Duration = Duration::from_millis(250);
 /// Time for which Kafka's clients are still told of a node without a link. librdkafka asks for leaders every second.
 const DEPARTURE: Duration = Duration::from_millis(1_500);
 
+/// Accepts peers. If too many connections are no links yet, closes the oldest one, so that strangers keep no peer out.
 pub(super) async fn accept(member: Rc<Member>, listener: Listener) {
     let shard = &member.state.shard;
-    let greeting = Semaphore::new(GREETING_COUNT_MAX);
+    let mut greetings = VecDeque::<Weak<Socket>>::new();
     loop {
-        let permit = greeting.acquire(1).await;
         let Ok((socket, address)) = listener.accept().await else {
             shard.sleep(PAUSE_MAX).await;
             continue;
         };
+        greetings.retain(|greeting| greeting.strong_count() > 0);
+        let surplus = (greetings.len() + 1).saturating_sub(member.state.descriptors.get().greetings);
+        greetings.drain(..surplus).filter_map(|oldest| oldest.upgrade()).for_each(|oldest| oldest.shutdown());
+        let greeting = Rc::new(socket.clone());
+        greetings.push_back(Rc::downgrade(&greeting));
         let member = Rc::clone(&member);
         shard.spawn(async move {
-            if let Err(error) = greet(&member, Wire::new(socket), permit).await {
+            if let Err(error) = greet(&member, Wire::new(socket), greeting).await {
                 tracing::debug!(%address, %error, "a connection to the port of peers has ended early");
             }
         });
     }
 }
 
-async fn greet(member: &Rc<Member>, mut wire: Wire, permit: Permit) -> io::Result<()> {
+/// Exchanges hellos and serves the connection. It counts as no link until `greeting` is dropped.
+async fn greet(member: &Rc<Member>, mut wire: Wire, greeting: Rc<Socket>) -> io::Result<()> {
     let shard = &member.state.shard;
     let deadline = member.state.shard.now() + HELLO_WAIT;
     let receive = async |wire: &mut Wire| {
@@ -63,7 +67,7 @@ async fn greet(member: &Rc<Member>, mut wire: Wire, permit: Permit) -> io::Resul
     // The dialer may have given up while its connection waited. Its next message shows that it has not.
     match (theirs.replica, receive(&mut wire).await?) {
         (Some(replica), Message::Ping) => {
-            drop((permit, greeted));
+            drop((greeting, greeted));
             serve(member, (replica.node(), theirs.shard), wire).await;
             Ok(())
         }

@@ -87,7 +87,7 @@ fn assert_sane(config: &BrokerConfig) {
         ("producers", store.producers_max, 2048),
         ("producers of a partition", store.producers.partition_producers_max, 1536),
         ("commit", store.commit_bytes_max, 512 * KIB),
-        ("open segments", config.segments_open_max(1024), 16),
+        ("open segments", store.segments_open_with(config.descriptor_needs().divide(1024, 0).segments), 2),
     ] {
         assert!(value >= floor, "{name}: {value} with {} shards", config.shards);
     }

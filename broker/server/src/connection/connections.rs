@@ -44,11 +44,12 @@ impl Connections {
     /// Counts a connection until the guard is dropped. Returns `None` if there are too many.
     pub(crate) fn open(self: &Rc<Self>, source: IpAddr, protocol: WireProtocol) -> Option<ConnectionGuard> {
         let state = &self.state;
-        if let Err(TooManyConnections { of_node, of_source }) = self.count.enter(source) {
+        let descriptors = state.descriptors.get().client_connections;
+        if let Err(TooManyConnections { of_node, of_source }) = self.count.enter(source, descriptors) {
             state.metrics.connection_refused();
             if state.lines.refused.admits(state.shard.now()) {
                 let shard = state.index.0;
-                tracing::warn!(shard, %source, of_node, of_source, "a connection was refused: there are too many");
+                tracing::warn!(shard, %source, of_node, of_source, descriptors, "a connection was refused: there are too many");
             }
             return None;
         }

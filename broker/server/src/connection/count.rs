@@ -32,12 +32,13 @@ impl ConnectionCount {
     }
 
     /// Counts a connection. When it ends, call [`leave`](Self::leave). Too many connections are refused, and not
-    /// counted.
-    pub(crate) fn enter(&self, source: IpAddr) -> Result<(), TooManyConnections> {
+    /// counted. `descriptors` is the node's number of descriptors for connections.
+    pub(crate) fn enter(&self, source: IpAddr, descriptors: usize) -> Result<(), TooManyConnections> {
         let mut sources = self.of_sources.borrow_mut();
         let of_source = sources.get(&source).copied().unwrap_or(0);
         let of_node = self.of_node.fetch_add(1, Ordering::Relaxed);
-        let is_refused = of_node >= self.limits.count_max || of_source >= self.limits.count_per_source_max;
+        let is_refused =
+            of_node >= self.limits.count_max.min(descriptors) || of_source >= self.limits.count_per_source_max;
         if is_refused {
             self.of_node.fetch_sub(1, Ordering::Relaxed);
             return Err(TooManyConnections { of_node, of_source });
@@ -68,13 +69,15 @@ mod tests {
         let elsewhere = ConnectionCount::new(of_node, limits);
         let one = IpAddr::from([10, 0, 0, 1]);
         let two = IpAddr::from([10, 0, 0, 2]);
-        assert!(count.enter(one).is_ok() && count.enter(one).is_ok());
-        assert_eq!(count.enter(one), Err(TooManyConnections { of_node: 2, of_source: 2 }), "one address has two");
-        assert!(elsewhere.enter(two).is_ok(), "another shard counts addresses for itself");
-        assert_eq!(count.enter(two), Err(TooManyConnections { of_node: 3, of_source: 0 }), "the node has three");
+        assert!(count.enter(one, 9).is_ok() && count.enter(one, 9).is_ok());
+        assert_eq!(count.enter(one, 9), Err(TooManyConnections { of_node: 2, of_source: 2 }), "one address has two");
+        assert!(elsewhere.enter(two, 9).is_ok(), "another shard counts addresses for itself");
+        assert_eq!(count.enter(two, 9), Err(TooManyConnections { of_node: 3, of_source: 0 }), "the node has three");
         elsewhere.leave(two);
-        assert!(count.enter(two).is_ok());
+        assert!(count.enter(two, 9).is_ok());
         count.leave(one);
-        assert!(count.enter(one).is_ok(), "a connection that ended makes room");
+        assert!(count.enter(one, 9).is_ok(), "a connection that ended makes room");
+        count.leave(one);
+        assert!(count.enter(two, 2).is_err(), "the node has only two descriptors");
     }
 }

@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use ouzel_protocol::Incarnation;
-use ouzel_runtime::{ALIGN, OpenMode, Shard};
+use ouzel_runtime::{ALIGN, OpenMode, Shard, private};
 use ouzel_storage::format::clean;
 
 const NAME: &str = "clean-stop";
@@ -16,7 +16,7 @@ const NAME_NEW: &str = "clean-stop.new";
 /// this fails, the next start reports a crash, which has no other effect.
 pub(crate) fn write(data_dir: &Path, incarnation: Incarnation) -> io::Result<()> {
     let new = data_dir.join(NAME_NEW);
-    let mut file = File::create(&new)?;
+    let mut file = private::file_options().create(true).truncate(true).write(true).open(&new)?;
     file.write_all(&clean::encode(incarnation))?;
     file.sync_all()?;
     fs::rename(&new, data_dir.join(NAME))?;

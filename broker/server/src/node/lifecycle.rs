@@ -27,6 +27,7 @@ use crate::handle::snapshots::ShardParts;
 use crate::limits;
 use crate::node::accept;
 use crate::node::identity::{self, Identity};
+use crate::node::open_files;
 use crate::node::pulse;
 use crate::node::recovery::{self, NodeRecovery};
 use crate::partitions::{compacting, owner, retention, scrubbing};
@@ -226,7 +227,7 @@ impl Lifecycle {
     ) -> Result<NodeRecovery, StartError> {
         let mut controller = {
             let node_defaults = self.setup.topic_config.clone();
-            Controller::open(&self.shard, &data_dir::metadata_dir(&self.setup.data_dir), node_defaults).await?
+            Controller::open(&self.shard, &self.setup.data_dir, node_defaults).await?
         };
         let node_state = NodeStateFile::open(&self.shard, &self.setup.data_dir).await?;
         if node_state.state().is_none() {
@@ -279,6 +280,9 @@ impl Lifecycle {
         let connections = Rc::new(Connections::new(&state, Arc::clone(&self.setup.connections)));
         state.count_topics();
         state.store.begin();
+        if let Some(needs) = self.setup.descriptors {
+            self.spawn_vital(&state, "limit of open files", open_files::follow_limit(Rc::clone(&state), needs));
+        }
         let Inboxes { queues: ShardInboxes { produce, requests, parked, publish, controller }, groups: calls, admin } =
             inboxes;
         let snapshot_offset = {

@@ -93,6 +93,8 @@ pub(crate) struct NodeRecovery {
     pub(crate) incarnation: Incarnation,
     /// The partitions of each shard, by index, as they will be placed once the start is committed.
     pub(crate) shards: Vec<RecoveredShard>,
+    /// Set if the new journals may need the reserves.
+    pub(crate) is_space_short: bool,
 }
 
 /// Recovers every partition of this node.
@@ -149,7 +151,9 @@ pub(crate) async fn recover(
     let command = start_command(setup, incarnation);
     let mut started = image.clone();
     started.apply(&started.propose(command)?)?;
-    Ok(NodeRecovery { summary, incarnation, shards: by_shard(setup, &started, recovered) })
+    let free_bytes = shard.fs().free_bytes(&setup.data_dir).await.unwrap_or(0);
+    let is_space_short = free_bytes < u64::from(setup.shards) * setup.store.journal_bytes_max;
+    Ok(NodeRecovery { summary, incarnation, shards: by_shard(setup, &started, recovered), is_space_short })
 }
 
 /// Logs every lost range. A partition without other replicas skips the lost offsets, so that no new record gets one

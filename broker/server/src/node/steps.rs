@@ -22,14 +22,18 @@ pub(crate) async fn bring_up(
 ) -> Result<(RecoverySummary, Incarnation), StartError> {
     let first = shards.first().expect("a broker has a shard");
     let peer = ShardListener::take_peer(&mut listeners[0]);
-    let NodeRecovery { summary, incarnation, shards: of_shards } =
+    let NodeRecovery { summary, incarnation, shards: of_shards, is_space_short } =
         step(first, |response| Control::Recover { addresses: Arc::clone(addresses), peer, progress, response }).await?;
     summary.log(incarnation);
-    // The stores open at the same time. Each carries the tails of its partitions into its new journal.
+    // Each store carries the tails of its partitions into its new journal. They open at the same time, unless one
+    // could take the space that another has released.
     let open =
         |(shard, partitions)| step(shard, move |response| Control::OpenStore { incarnation, partitions, response });
-    for opening in shards.iter().zip(of_shards).map(open).collect::<Vec<_>>() {
-        opening.await?;
+    let mut openings = shards.iter().zip(of_shards).map(open).peekable();
+    while openings.peek().is_some() {
+        for opening in openings.by_ref().take(if is_space_short { 1 } else { shards.len() }).collect::<Vec<_>>() {
+            opening.await?;
+        }
     }
     let image = step(first, |response| Control::CommitStart { incarnation, response }).await?;
     let shard_addresses: Vec<_> = shards.iter().map(|up| up.handle.queues.clone()).collect();

@@ -92,6 +92,13 @@ pub(crate) async fn supervise(
             let _ = events.send(Event::ShardEnded(index));
         }
     });
+    // The thread starts now, because the process may have reached its limit of threads by the time of the stop.
+    let (begin_stop, stop_begun) = mpsc::channel();
+    relay("stop", events, move |events| {
+        if stop_begun.recv().is_ok() {
+            let _ = events.send(Event::Stopped(broker.stop()));
+        }
+    });
     let failed = match next(&shard, &mut signals, &mut inbox, None).await {
         Event::ShardEnded(index) => {
             tracing::error!(shard = index, "a shard has ended: stopping the broker");
@@ -103,9 +110,7 @@ pub(crate) async fn supervise(
         }
     };
     stopping();
-    relay("stop", events, move |events| {
-        let _ = events.send(Event::Stopped(broker.stop()));
-    });
+    begin_stop.send(()).expect("the thread of the stop waits");
     let deadline = shard.now() + Duration::from_millis(STOP_WAIT_MS_MAX);
     loop {
         match next(&shard, &mut signals, &mut inbox, Some(deadline)).await {

@@ -22,14 +22,18 @@ use ouzel_protocol::TopicId;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::units::counted;
 use ouzel_runtime::{Inbox, Shard};
-use ouzel_storage::StorageError;
-use ouzel_storage::metadata_log::{LoadedLog, METADATA_PAYLOAD_BYTES_MAX, MetadataLog};
+use ouzel_storage::metadata_log::{LoadedLog, METADATA_PAYLOAD_BYTES_MAX, METADATA_STEP_BYTES, MetadataLog};
+use ouzel_storage::{StorageError, open_metadata_log};
 
+use crate::data_dir::metadata_dir;
 use crate::limits;
 use crate::shard::config_warnings;
 use crate::shard::controller_messages::{AppliedChange, ControllerMessage, ProposeError, Shortfall};
 use crate::shard::queues::ShardLink;
 use crate::shard::state::ShardState;
+
+/// Room in the log that only changes that can free space may use on a full disk: enough for 64 of them.
+const ROOM_FOR_FREEING_BYTES: u64 = METADATA_STEP_BYTES / 4;
 
 // A turn takes messages until it has enough commands. The last message may contain as many again.
 const _: () = assert!(2 * limits::CHANGE_COUNT_MAX <= core_limits::ENTRY_RECORD_COUNT_MAX);
@@ -108,10 +112,9 @@ pub(crate) struct Controller {
 }
 
 impl Controller {
-    /// Opens the log in `directory` and replays it.
-    pub(crate) async fn open(shard: &Shard, directory: &Path, node_defaults: TopicConfig) -> Result<Self, OpenError> {
-        let opened = MetadataLog::open(&shard.fs(), directory).await;
-        let (log, loaded) = opened?;
+    /// Opens the log of a data directory and replays it.
+    pub(crate) async fn open(shard: &Shard, data_dir: &Path, node_defaults: TopicConfig) -> Result<Self, OpenError> {
+        let (log, loaded) = open_metadata_log(shard, data_dir, &metadata_dir(data_dir)).await?;
         for cut in loaded.cut.iter().chain(&loaded.discarded) {
             tracing::warn!(path = %cut.path.display(), position = cut.position, index = cut.index, detail = %cut.detail,
                 "torn tail of the metadata log discarded: this change was never acknowledged");
@@ -233,12 +236,21 @@ impl Controller {
     /// Makes several changes together. Each is accepted or refused by itself.
     async fn change(&mut self, commands: Vec<Command>, state: &ShardState) -> Vec<Result<AppliedChange, ProposeError>> {
         let mut draft = Draft::of(&self.image);
-        let decided = draft.decide_all(state, commands, 0);
+        let room = self.log.make_room(ROOM_FOR_FREEING_BYTES).await;
+        let mut decided = Vec::new();
+        for command in commands {
+            match (&command, &room) {
+                (Command::CreateTopic { .. } | Command::AllocateProducerIds { .. }, Err(error)) => {
+                    decided.push(Err(ProposeError::Log(error.clone())));
+                }
+                _ => decided.extend(draft.decide_all(state, vec![command], 0).into_iter().map(|record| Ok(record?))),
+            }
+        }
         let stored = self.carry_out(draft, &state.links).await;
         if let Err(error) = &stored {
             tracing::error!(%error, changes = decided.len(), "a metadata change was not committed");
         }
-        let outcome = |decided: Result<Record, MetadataError>| {
+        let outcome = |decided: Result<Record, ProposeError>| {
             let record = decided?;
             let shortfall = shortfall_of(&record, stored.as_ref().map_err(Clone::clone)?);
             Ok(AppliedChange { record, shortfall })

@@ -17,6 +17,7 @@ use ouzel_storage::Store;
 
 use crate::addresses::Addresses;
 use crate::budget::ConnectionBudget;
+use crate::descriptors::DescriptorBudget;
 use crate::limits;
 use crate::log_limit::ConnectionLines;
 use crate::partition_requests::PartitionRef;
@@ -60,6 +61,8 @@ pub(crate) struct ShardState {
     pub(crate) producer_ids: ProducerIds,
     /// Limits after which connections are refused or closed.
     pub(crate) limits: ClientLimits,
+    /// The present division of the limit of open files.
+    pub(crate) descriptors: Cell<DescriptorBudget>,
     /// Defaults that this node was started with.
     pub(crate) topic_defaults: TopicDefaults,
     /// The memory of all connections.
@@ -110,6 +113,7 @@ impl ShardState {
             size_limits: setup.size_limits,
             producer_ids: ProducerIds::new(),
             limits: setup.limits,
+            descriptors: Cell::new(DescriptorBudget::UNLIMITED),
             topic_defaults: setup.topic_defaults,
             memory: ConnectionMemory::new(budget, Arc::clone(&setup.body_pool)),
             work: WorkMemory::new(shard, setup.work_budget, &setup.has_excess),

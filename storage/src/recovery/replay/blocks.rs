@@ -41,6 +41,10 @@ pub(super) async fn open_last(
     let segment = partition.state.segments.last().expect("a tail belongs to a segment");
     let id = SegmentId { partition: partition.state.id, base: segment.base, generation: segment.generation };
     let extent = || Ok((segment.bytes, segment.max_timestamp));
+    // Only a synced segment can be closed to make room.
+    for crowding in files.crowding_out() {
+        files.with_reserves_of_before(async || crowding.sync().await).await?;
+    }
     files.with_reserves_of_before(async || files.get(id, extent).await).await
 }
 

@@ -1,7 +1,8 @@
 //! One node of `ouzel cluster try`: its ports, its files and its process. Must run on the CLI's main thread, because
 //! the kernel kills a node when the thread that started it ends.
 
-use std::fs::{self, File};
+use std::fs;
+use std::io::Write;
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
@@ -9,6 +10,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use ouzel_runtime::private;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 
@@ -64,7 +66,9 @@ impl ChildNode {
             })?,
             None => PORTS.step_by(PORTS_PER_NODE.into()).find_map(claim_free).context("cannot find free ports")?,
         };
-        fs::write(&note, format!("{first_port}\n")).with_context(|| format!("cannot write {}", note.display()))?;
+        let file = private::file_options().create(true).truncate(true).write(true).open(&note);
+        file.and_then(|mut file| writeln!(file, "{first_port}"))
+            .with_context(|| format!("cannot write {}", note.display()))?;
         Ok(Self { id, path, first_port, _claim: claim, process: None, ended: None })
     }
 
@@ -121,7 +125,7 @@ impl ChildNode {
                 command.env_remove(name);
             }
         }
-        let log = File::options().create(true).append(true).open(self.path.with_extension("log"))?;
+        let log = private::file_options().create(true).append(true).open(self.path.with_extension("log"))?;
         // In a process group of its own, the node does not get the terminal's Ctrl-C as a second signal.
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).process_group(0).kill_on_drop(true).spawn()
     }

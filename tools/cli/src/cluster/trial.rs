@@ -10,6 +10,7 @@ use ouzel_bench::admin_port::{CLUSTER_PATH, Http};
 use ouzel_bench::embedded::default_parent;
 use ouzel_client::{ErrorCode, NewTopic};
 use ouzel_protocol::units::counted;
+use ouzel_runtime::private;
 use serde::Serialize;
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
@@ -36,7 +37,7 @@ const START_WAIT: Duration = Duration::from_secs(60);
 pub(crate) fn run(args: &TryArgs, json: bool) -> Result<()> {
     let temporary;
     let directory = if let Some(given) = &args.data_dir {
-        std::fs::create_dir_all(given).with_context(|| format!("cannot create {}", given.display()))?;
+        private::create_dir_all(given).with_context(|| format!("cannot create {}", given.display()))?;
         given.as_path()
     } else {
         let created = tempfile::Builder::new().prefix("ouzel-try-").tempdir_in(default_parent());

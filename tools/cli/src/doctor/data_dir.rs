@@ -1,9 +1,10 @@
-//! Checks the data directory: whether it can be created and written, and whether direct I/O works there. If it does not
-//! exist yet, its nearest existing ancestor is checked. Creates nothing but an unnamed file.
+//! Checks the data directory: whether it can be created and written, whether direct I/O works there, and whether it is
+//! private. If it does not exist yet, its nearest existing ancestor is checked. Creates nothing but an unnamed file.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use ouzel_broker::privacy;
 use ouzel_runtime::host::{DirectIoError, direct_io};
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 
@@ -83,10 +84,24 @@ impl DataDir {
             Some(rustix::io::Errno::ACCESS) => Some(Finding::blocking(
                 check,
                 format!("{measured} cannot be written by this user"),
-                format!("sudo install -d -m 0750 -o \"$(id -un)\" -g \"$(id -gn)\" {}", shell_word(&shown.to_string())),
+                format!("sudo install -d -m 0700 -o \"$(id -un)\" -g \"$(id -gn)\" {}", shell_word(&shown.to_string())),
             )),
             _ if self.exists() => Some(Finding::good(check, format!("{shown} is there"))),
             _ => Some(Finding::good(check, format!("{shown} will be created; measured in {measured}"))),
+        }
+    }
+
+    /// Reports whether other users have access to the files in the data directory.
+    pub(super) fn look_at_privacy(&self) -> Finding {
+        let check = "privacy";
+        let word = shell_word(&self.data_dir.display().to_string());
+        if let Some(shared) = privacy::shared_entries(&self.data_dir).first() {
+            let seen = format!("other users have access to {}; the next start makes it private", shared.display());
+            Finding::wanting(check, seen, format!("chmod -R go= {word}"))
+        } else if privacy::is_writable_by_all(&self.data_dir) {
+            Finding::wanting(check, "every user can write to the data directory", format!("chmod o-w {word}"))
+        } else {
+            Finding::good(check, "only the broker's user has access to its files")
         }
     }
 
@@ -94,6 +109,8 @@ impl DataDir {
     pub(super) fn look_at_direct_io(&self) -> Finding {
         match direct_io(&self.measured) {
             Ok(align) => Finding::good("direct I/O", format!("works, in blocks of {align} bytes; ouzel uses 4096")),
+            // Only a first start needs free space, and `space.rs` checks that.
+            Err(lack) if lack.is_disk_full() => Finding::wanting("direct I/O", lack.to_string(), lack.remedy()),
             Err(lack) => {
                 let check = match lack {
                     DirectIoError::Blocks { .. } => "alignment",

@@ -9,18 +9,15 @@ use super::finding::Finding;
 const MIB: u64 = 1024 * 1024;
 /// Some hosts charge rings to the lockable memory, and may refuse a ring below this limit. It is systemd's default.
 const MEMLOCK_BYTES_MIN: u64 = 8 * MIB;
-/// File descriptors that a broker needs besides connections and segments.
-const FILES_FIXED: u64 = 1_024;
-/// Smallest limit that is enough. With fewer open files, there is room only for the first segments and a few
-/// connections.
-const FILES_MIN: u64 = 4_096;
+/// The limit of open files in the package's unit.
+const FILES_USUAL: usize = 1 << 20;
 
 pub(super) fn look(config: &BrokerConfig) -> [Finding; 2] {
     let user = user_name();
     let memory = getrlimit(Resource::Memlock).current;
     // A broker raises its soft limit to the hard one.
     let files = getrlimit(Resource::Nofile).maximum;
-    [judge_memory(memory, &user), judge_files(files, config.clients.count_max as u64, &user)]
+    [judge_memory(memory, &user), judge_files(files, config, &user)]
 }
 
 /// Returns the user name for limits.conf: this user's, or the package's user if this one has no name.
@@ -54,21 +51,22 @@ fn judge_memory(limit: Option<u64>, user: &str) -> Finding {
     }
 }
 
-fn judge_files(limit: Option<u64>, connections: u64, user: &str) -> Finding {
+fn judge_files(limit: Option<u64>, config: &BrokerConfig, user: &str) -> Finding {
     let check = "open files";
     let Some(limit) = limit else { return Finding::good(check, of_login("unlimited")) };
-    // Half of the descriptors are for segments.
-    let needed = (FILES_FIXED + connections).saturating_mul(2).max(FILES_MIN);
     let seen = of_login(&limit.to_string());
-    if limit >= needed {
-        return Finding::good(check, seen);
+    let wanted = config.clients.count_max;
+    // Up to half of the descriptors are for segments.
+    let nofile = (4 * wanted).next_power_of_two().max(FILES_USUAL);
+    let remedy = raise(user, "nofile", &nofile.to_string(), &format!("LimitNOFILE={nofile}"));
+    match config.descriptor_needs().budget(limit).map(|budget| budget.client_connections) {
+        Ok(admitted) if admitted >= wanted => Finding::good(check, seen),
+        Ok(admitted) => {
+            let seen = format!("{seen}: {admitted} connections are admitted, and connections.max is {wanted}");
+            Finding::wanting(check, seen, remedy)
+        }
+        Err(error) => Finding::blocking(check, error.to_string(), remedy),
     }
-    let nofile = needed.next_power_of_two().max(1 << 20);
-    Finding::wanting(
-        check,
-        format!("{seen}: half of them are for segments, and connections.max is {connections}"),
-        raise(user, "nofile", &nofile.to_string(), &format!("LimitNOFILE={nofile}")),
-    )
 }
 
 /// Formats a limit, and says that it is the limit of this login.
@@ -105,9 +103,10 @@ mod tests {
         let low = judge_memory(Some(64 * 1024), "ouzel").remedy.expect("a remedy");
         assert!(low.contains("LimitMEMLOCK=infinity") && low.contains("ouzel - memlock unlimited"), "{low}");
 
-        assert_eq!(judge_files(None, 50_000, "ouzel").state, State::Good);
-        assert_eq!(judge_files(Some(1 << 20), 50_000, "ouzel").state, State::Good);
-        let low = judge_files(Some(1024), 50_000, "ouzel").remedy.expect("a remedy");
+        let files = |limit| judge_files(limit, &BrokerConfig { shards: 2, ..BrokerConfig::new("d") }, "ouzel");
+        let states = [None, Some(1 << 20), Some(1024), Some(100)].map(|limit| files(limit).state);
+        assert_eq!(states, [State::Good, State::Good, State::Wanting, State::Blocking]);
+        let low = files(Some(1024)).remedy.expect("a remedy");
         assert!(low.contains("LimitNOFILE=1048576") && low.contains("ouzel - nofile 1048576"), "{low}");
     }
 }

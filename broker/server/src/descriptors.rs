@@ -1,0 +1,142 @@
+//! The division of the limit of open files among a node's parts, so that connections never take the descriptors of
+//! storage or of the links to peers (docs/decisions/0025-shortages-pass-and-files-are-private.md). Values only:
+//! `node/open_files.rs` applies them.
+
+/// Descriptors of the process as a whole: the standard streams, the lock, signals, the metadata log, and the admin
+/// server with its requests to other nodes.
+const OF_PROCESS: usize = 32;
+/// Descriptors of a shard that a start insists on, at most. A journal with more files grows to them only if the disk
+/// has the space, and another check says so.
+const OF_SHARD_AT_START_MAX: usize = 256;
+/// Descriptors for the segments of a shard, at least.
+const SEGMENTS_MIN: usize = 8;
+/// Connections to a shard's peer port that are no links yet.
+const GREETINGS_MIN: usize = 4;
+const GREETINGS_MAX: usize = 256;
+/// Connections of the admin server, at least.
+pub const ADMIN_CONNECTION_COUNT_MIN: usize = 16;
+const ADMIN_CONNECTION_COUNT_MAX: usize = 128;
+/// Connections of clients, at least.
+const CLIENTS_MIN: usize = 64;
+/// Other nodes that a node of a cluster always keeps descriptors for.
+const PEER_COUNT_MIN: usize = 2;
+
+/// The descriptors that a node needs under any load.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DescriptorNeeds {
+    pub(crate) shards: usize,
+    /// Descriptors of each shard: its executor, its listeners, and its files other than segments.
+    pub(crate) of_shard: usize,
+    /// Descriptors that the segments of a shard can use, at most.
+    pub(crate) segments_max: usize,
+    /// Set if the node listens for peers.
+    pub(crate) has_peers: bool,
+}
+
+/// The descriptors that each part of a node may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DescriptorBudget {
+    /// Descriptors for the segments of each shard.
+    pub(crate) segments: usize,
+    /// Connections to the peer port of each shard that are no links yet.
+    pub(crate) greetings: usize,
+    /// Connections of the admin server.
+    pub(crate) admin_connections: usize,
+    /// Connections of clients, on all ports and shards together.
+    pub client_connections: usize,
+}
+
+/// Error: the limit of open files is too low for the shards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the limit of open files is {limit}, but at least {needed} are needed with --shards {shards}: raise it \
+     (`ulimit -n`; systemd: `LimitNOFILE=1048576`), or start fewer shards"
+)]
+pub struct TooFewDescriptors {
+    limit: u64,
+    needed: usize,
+    shards: usize,
+}
+
+impl DescriptorNeeds {
+    /// Divides the limit of open files for a start.
+    pub fn budget(self, limit: u64) -> Result<DescriptorBudget, TooFewDescriptors> {
+        let least = self.divide(0, 0);
+        let counted = Self { of_shard: self.of_shard.min(OF_SHARD_AT_START_MAX), ..self };
+        let needed = counted.fixed(0) + least.total(self.shards);
+        if limit < needed as u64 {
+            return Err(TooFewDescriptors { limit, needed, shards: self.shards });
+        }
+        Ok(self.divide(limit, 0))
+    }
+
+    /// Divides the limit of open files, for a node with this many links to peers. Segments get half of the
+    /// descriptors that are not fixed, the admin port and the peer ports a sixteenth each, and clients the rest. No
+    /// part gets less than its minimum.
+    pub(crate) fn divide(self, limit: u64, link_count: usize) -> DescriptorBudget {
+        let rest = usize::try_from(limit).unwrap_or(usize::MAX).saturating_sub(self.fixed(link_count));
+        let greetings = (rest / 16 / self.shards).clamp(GREETINGS_MIN, GREETINGS_MAX);
+        let others = DescriptorBudget {
+            segments: (rest / 2 / self.shards).min(self.segments_max).max(SEGMENTS_MIN),
+            greetings: if self.has_peers { greetings } else { 0 },
+            admin_connections: (rest / 16).clamp(ADMIN_CONNECTION_COUNT_MIN, ADMIN_CONNECTION_COUNT_MAX),
+            client_connections: 0,
+        };
+        let client_connections = rest.saturating_sub(others.total(self.shards)).max(CLIENTS_MIN);
+        DescriptorBudget { client_connections, ..others }
+    }
+
+    /// Returns the descriptors that are not divided. A link has two while a new connection replaces the old one.
+    fn fixed(self, link_count: usize) -> usize {
+        let link_count = if self.has_peers { link_count.max(PEER_COUNT_MIN * self.shards) } else { 0 };
+        OF_PROCESS + self.shards * self.of_shard + 2 * link_count
+    }
+}
+
+impl DescriptorBudget {
+    /// The budget until a shard has read the limit. A simulated node keeps it, because it needs no descriptors.
+    pub(crate) const UNLIMITED: Self = Self {
+        segments: usize::MAX,
+        greetings: GREETINGS_MAX,
+        admin_connections: ADMIN_CONNECTION_COUNT_MAX,
+        client_connections: usize::MAX,
+    };
+
+    fn total(self, shards: usize) -> usize {
+        shards * (self.segments + self.greetings) + self.admin_connections + self.client_connections
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn needs(shards: usize, has_peers: bool) -> DescriptorNeeds {
+        DescriptorNeeds { shards, of_shard: 18, segments_max: 14_048, has_peers }
+    }
+
+    #[test]
+    fn the_parts_never_exceed_a_limit_that_a_start_accepts() {
+        for needs in (1..=64).flat_map(|shards| [needs(shards, false), needs(shards, true)]) {
+            for limit in (0..5_000).chain([20_000, 1 << 20, u64::MAX]) {
+                let Ok(budget) = needs.budget(limit) else { continue };
+                let total = needs.fixed(0) + budget.total(needs.shards);
+                assert!(total as u64 <= limit, "{needs:?} take {total} of {limit}: {budget:?}");
+            }
+            assert!(needs.budget(4_096).is_ok(), "{needs:?}");
+        }
+    }
+
+    #[test]
+    fn a_limit_that_is_too_low_is_refused_with_the_number_that_is_needed() {
+        let error = needs(64, false).budget(1_024).expect_err("too few");
+        assert!(error.to_string().contains("is 1024, but at least 1776 are needed with --shards 64"), "{error}");
+        assert!(needs(64, false).budget(1_776).is_ok());
+    }
+
+    #[test]
+    fn more_links_leave_less_to_clients() {
+        let clients = |link_count| needs(8, true).divide(4_096, link_count).client_connections;
+        assert!(clients(200) < clients(16));
+    }
+}

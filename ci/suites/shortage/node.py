@@ -1,0 +1,83 @@
+"""A broker with few resources, and the requests of the scenarios."""
+import contextlib
+import struct
+import time
+
+from suites import brokers, wire
+from suites.results import until
+
+DELETE_RECORDS = 21
+
+
+def batch_of(size):
+    """Returns a batch with one record of this size, which retention keeps."""
+    return wire.batch(bytes(size), timestamp=int(time.time() * 1000))
+
+
+SMALL = batch_of(1)
+
+
+class Node(brokers.Ouzel):
+    """A broker with small journals and a limit of open files. It is killed at the end of a `with` block."""
+
+    def __init__(self, binary, directory, shards, files_max=4096, journal_mib=8, **rest):
+        settings = {"journal.bytes.max": f"{journal_mib * shards}MiB", "memory.bytes.max": f"{64 * shards}MiB"}
+        super().__init__(binary, directory, shards, settings, **rest)
+        self.files_max = files_max
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.kill()
+
+    def command(self):
+        return ["prlimit", f"--nofile={self.files_max}", *super().command()]
+
+    def logged(self, text):
+        with open(self.log, errors="replace") as log:
+            return text in log.read()
+
+    def create(self, topic, partitions, *configs):
+        self.run("topic", "create", topic, "--partitions", partitions, *[f"--config={config}" for config in configs])
+
+    def errors(self, topic, partitions, batch=SMALL):
+        """Appends a batch to each partition, over a new connection. Returns the set of error codes."""
+        with contextlib.suppress(ConnectionError), wire.Client(self.bootstrap) as client:
+            return errors(client, topic, partitions, batch)
+        return {"closed"}
+
+    def takes_records(self, topic, partitions):
+        """Returns whether all partitions take a record within the time limit."""
+        return until({0}, lambda: self.errors(topic, partitions)) == {0}
+
+    def counts(self, topic, partitions):
+        """Reads whole partitions. Returns the number of records in each, or the error of a fetch."""
+        with wire.Client(self.bootstrap) as client:
+            return [count(client, topic, partition) for partition in range(partitions)]
+
+    def delete_records(self, topic, partitions):
+        """Deletes all records of the partitions. Returns the set of error codes."""
+        rows = wire.array([struct.pack(">iq", partition, -1) for partition in range(partitions)])
+        with wire.Client(self.bootstrap) as client:
+            reader = client.call(DELETE_RECORDS, 1, wire.array([wire.text(topic) + rows]) + struct.pack(">i", wire.WITHIN_MS))
+        reader.take("ii"), reader.text()
+        return {reader.take("iqh")[2] for _ in reader.elements()}
+
+
+def errors(client, topic, partitions, batch):
+    """Appends a batch to each partition. Returns the set of error codes."""
+    found = set()
+    for partition in range(partitions):
+        client.socket.sendall(wire.produce_request(topic, batch, partition))
+        found.add(client.produced()[0])
+    return found
+
+
+def count(client, topic, partition):
+    offset = 0
+    while True:
+        error, high, records = client.fetch(topic, partition, offset)
+        if error or offset >= high:
+            return f"error {error}" if error else offset
+        offset = max(end for _, end, _ in wire.batches(records))
