@@ -1,6 +1,6 @@
 """Checks the structure of the workspace: the dependencies between our crates, the imports between the folders and files
-of a crate (ci/suites/circles.py), that `unsafe` is forbidden in every crate except runtime, and that every path in
-docs/architecture.md exists. Needs cargo.
+of a crate (ci/suites/circles.py), that `unsafe` is forbidden in every crate except runtime, the features that the client
+turns on in its users' programs, and that every path in docs/architecture.md exists. Needs cargo.
 """
 import json
 import re
@@ -30,6 +30,28 @@ ALLOWED = {
 }
 # Further edges for tests and examples. The broker is tested through the real client and admin server.
 ALLOWED_IN_TESTS = {("ouzel-broker", "ouzel-client", "dev"), ("ouzel-broker", "ouzel-admin", "dev")}
+# The crates that users depend on.
+PUBLIC_CRATES = ("ouzel-client", "ouzel-protocol")
+# The features that those crates may turn on. Cargo unifies features over a user's whole program, so a feature belongs
+# here only if it changes neither a format nor a result for the other users of its crate (rule F2).
+HARMLESS_FEATURES = {
+    "bytes": "default",
+    "crc-fast": "std",
+    "crc32c": "default",
+    "flate2": "runtime_detection zlib-rs",
+    "futures-util": "alloc",
+    "lz4_flex": "default",
+    "parking_lot": "default",
+    "rand": "std thread_rng",
+    "rkyv": "bytecheck std",
+    "snap": "default",
+    "strum": "default derive",
+    "thiserror": "default",
+    "tokio": "default io-util macros net process rt rt-multi-thread signal sync time",
+    "tracing": "std",
+    "twox-hash": "xxhash32",
+    "zerocopy": "default derive",
+}
 UNSAFE_CRATE = "ouzel-runtime"
 # A word in back quotes that looks like a path of this repository. It may be a glob.
 PATH = re.compile(r"(\.ci|bench|broker|ci|client|docs|protocol|runtime|storage|tools)/|[A-Za-z.-]+\.(md|toml|lock)$")
@@ -67,12 +89,24 @@ def crate_faults(root):
         if name in ALLOWED and used not in ALLOWED[name].split():
             yield f"{name} must not depend on {used} ({kind} dependency)"
     for package in packages:
+        if package["name"] in PUBLIC_CRATES:
+            yield from feature_faults(package)
         if package["name"] not in ALLOWED:
             yield f"crate {package['name']} is not in the table of allowed edges"
         for file in () if package["name"] == UNSAFE_CRATE else ("src/lib.rs", "src/main.rs"):
             source = Path(package["manifest_path"]).parent / file
             if source.exists() and not re.search(r"(?m)^#!\[forbid\(unsafe_code\)\]", source.read_text()):
                 yield f"{source.relative_to(root)} lacks #![forbid(unsafe_code)]"
+
+
+def feature_faults(package):
+    """Yields the features that a public crate turns on in other crates, unless they are known to be harmless."""
+    for used in package["dependencies"]:
+        if used["kind"] == "dev" or used.get("path"):
+            continue
+        features = {*used["features"], *["default"] * used["uses_default_features"]}
+        for feature in sorted(features.difference(HARMLESS_FEATURES.get(used["name"], "").split())):
+            yield f"{package['name']} turns on {used['name']}/{feature} for its users: see HARMLESS_FEATURES"
 
 
 def metadata(root, *flags):
@@ -112,6 +146,8 @@ CASES = [
     ("a test of broker/server using client", None, edge("broker/server", "dev-dependencies", "ouzel-client")),
     ("a crate without forbid(unsafe_code)", "storage/src/lib.rs lacks",
      "sed -i '/forbid(unsafe_code)/d' storage/src/lib.rs"),
+    ("a feature that changes the archives of users", "ouzel-protocol turns on rkyv/unaligned",
+     """sed -i '/^rkyv/s/"std"/"std", "unaligned"/' Cargo.toml"""),
     ("a path that is gone", "names storage/src/no_such_file.rs",
      "echo 'See `storage/src/no_such_file.rs`.' >> docs/architecture.md"),
     ("a lower folder that uses a higher one", "shard/state must not import from partitions/owner",

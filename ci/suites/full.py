@@ -30,6 +30,7 @@ STEPS = [
     simulator("mutations-replicas", 60, "replicas --mutations --seeds 10000"),
     simulator("mutations-cluster", 100, "cluster --mutations"),
     on_dev("mutations-storage", 450, "ci/power-cut --mutations"),
+    Step("dependent", 120, "ci/dependent"),
     on_release("console", 65, "ci/console"),
     on_release("disk-faults", 40, "ci/power-cut --real-only --rounds 2 --faults"),
     on_release("shortage", 150, "ci/shortage"),

@@ -3,6 +3,8 @@
 //! Owns the records pushed so far, already in the layout of the batch. Never keeps a caller's slice, never reads a
 //! clock. A builder that is used again keeps its memory from batch to batch. Any core.
 
+use zerocopy::little_endian::{I64, U32};
+
 use super::native::{self, Columns};
 use super::{DecodeLimits, Dialect, Header, Record, kafka2};
 use crate::batch::{BATCH_HEADER_BYTES, BatchError, BatchHeader, Magic, attributes, batch_crc};
@@ -277,12 +279,12 @@ impl NativeBody {
         columns.value_ends.push(end(&columns.blob));
         match i32::try_from(delta) {
             Ok(delta) if columns.timestamps_wide.is_empty() => {
-                columns.timestamps.push(delta);
+                columns.timestamps.push(delta.into());
             }
             _ => {
-                let widened = columns.timestamps.drain(..).map(i64::from);
+                let widened = columns.timestamps.drain(..).map(I64::from);
                 columns.timestamps_wide.extend(widened);
-                columns.timestamps_wide.push(delta);
+                columns.timestamps_wide.push(delta.into());
             }
         }
         self.push_headers(index, headers);
@@ -294,7 +296,7 @@ impl NativeBody {
             return;
         }
         // The records before the first one with headers have no headers.
-        columns.header_ends.resize(index, 0);
+        columns.header_ends.resize(index, U32::ZERO);
         for header in headers {
             if header.value.is_none() {
                 set_bit(&mut columns.header_nulls, columns.header_key_ends.len());
@@ -305,7 +307,7 @@ impl NativeBody {
             columns.header_value_ends.push(end(&self.header_bytes));
         }
         let total = columns.header_key_ends.len() as u32;
-        columns.header_ends.push(total);
+        columns.header_ends.push(total.into());
     }
 
     /// Returns the current size of the columns and the blob in bytes.
@@ -341,7 +343,7 @@ impl NativeBody {
             *end += headers_start;
         }
         columns.blob.extend_from_slice(&self.header_bytes);
-        columns.blob_bytes = end(&columns.blob);
+        columns.blob_bytes = end(&columns.blob).get();
         let records = columns.key_ends.len();
         for bits in [&mut columns.key_nulls, &mut columns.value_nulls] {
             if !bits.is_empty() {
@@ -362,8 +364,8 @@ impl NativeBody {
 }
 
 /// Returns the end of the bytes that were appended last. The limit on a batch's size keeps it within 32 bits.
-fn end(bytes: &[u8]) -> u32 {
-    bytes.len() as u32
+fn end(bytes: &[u8]) -> U32 {
+    U32::new(bytes.len() as u32)
 }
 
 fn set_bit(bits: &mut Vec<u8>, index: usize) {

@@ -57,8 +57,9 @@ impl Inspection {
     /// # Errors
     /// The batch is not a sound native batch; the caller is at fault.
     pub fn find_oldest_timestamp(&mut self, header: &BatchHeader, batch: &[u8]) -> Result<(), BatchError> {
-        let timestamps = native::check_archive(header, batch, &DecodeLimits::default())?.timestamps(header);
-        self.oldest_timestamp = timestamps.filter(|timestamp| *timestamp != NO_TIMESTAMP).min().unwrap_or(i64::MAX);
+        let columns = native::check_archive(header, batch, &DecodeLimits::default())?;
+        let timestamps = columns.timestamps(header).filter(|timestamp| *timestamp != NO_TIMESTAMP);
+        self.oldest_timestamp = timestamps.min().unwrap_or(i64::MAX);
         Ok(())
     }
 }
@@ -122,13 +123,13 @@ impl Inspector {
             return Ok(());
         }
         let newest_timestamp = header.max_timestamp;
-        let has_null_key = native::has_null_key(batch)?;
+        let columns = native::ArchivedColumns::of(batch)?;
+        let has_null_key = columns.has_null_key();
         self.task = match codec {
             Codec::None => Task::Done(Inspection { newest_timestamp, has_null_key, ..Inspection::default() }),
             _ => {
-                let (blob, bytes) = native::blob(batch)?;
-                self.decompressor.begin(codec, limits.cap(blob.len()));
-                Task::NativeBlob { bytes, newest_timestamp, has_null_key }
+                self.decompressor.begin(codec, limits.cap(columns.blob().len()));
+                Task::NativeBlob { bytes: columns.blob_bytes(), newest_timestamp, has_null_key }
             }
         };
         Ok(())
@@ -170,7 +171,7 @@ impl Inspector {
                 Ok((is_last || inspected.found.is_some()).then_some(inspected))
             }
             &mut Task::NativeBlob { bytes, newest_timestamp, has_null_key } => {
-                let (blob, _) = native::blob(batch)?;
+                let blob = native::ArchivedColumns::of(batch)?.blob();
                 let is_last = self.decompressor.next(blob)?.is_none();
                 let got = self.decompressor.given();
                 if got > bytes || (is_last && got < bytes) {

@@ -144,12 +144,12 @@ pub struct DecodedBatch<'a> {
 #[derive(Clone, Debug)]
 enum Body<'a> {
     Kafka2(Cow<'a, [u8]>),
-    Native(&'a native::ArchivedColumns, Cow<'a, [u8]>),
+    Native(native::ArchivedColumns<'a>, Cow<'a, [u8]>),
 }
 
 impl<'a> DecodedBatch<'a> {
     /// Checks a whole batch ([`check_batch`]) and prepares it for reading: decompresses it within `limits`, and
-    /// bytechecks a native archive. No bytes may follow the batch in `bytes`.
+    /// checks a native archive. No bytes may follow the batch in `bytes`.
     ///
     /// Gaps between offsets are accepted, since compacted topics have them.
     ///

@@ -1,24 +1,23 @@
 //! The records of magic 79: an rkyv archive of columns and one blob, read in place.
 //!
-//! Owns the archive's layout, its writing and its reading; `check` owns the checks. Never decompresses the blob:
-//! `records` does, and passes it in. Reading allocates nothing. Any core.
+//! Owns the archive's layout, its writing and its reading; `root` owns the pointers to the columns, and `check` the
+//! other checks. Never decompresses the blob: `records` does, and passes it in. Reading allocates nothing. Any core.
 
 mod check;
+mod root;
 
-use std::mem::{offset_of, size_of};
-
-use rend::unaligned::{i32_ule, i64_ule, u32_ule};
-use rkyv::bytecheck::CheckBytes;
 use rkyv::rancor::Failure;
 use rkyv::ser::allocator::SubAllocator;
-use rkyv::vec::ArchivedVec;
-use rkyv::{Archive, Portable, Serialize};
+use rkyv::{Archive, Serialize};
+use zerocopy::little_endian::{I32, I64, U32};
 
 use super::{Header, Inspection, Record, RecordQuery, Source};
 use crate::batch::{BATCH_HEADER_BYTES, BatchError, BatchHeader};
 use crate::ids::Offset;
 
 pub(crate) use check::check_archive;
+pub(crate) use root::ROOT_BYTES;
+use root::{FixedLayout, Root};
 
 /// The version of the layout below, in attribute bits 8 to 11 of the header.
 pub(crate) const LAYOUT_VERSION: u8 = 1;
@@ -73,77 +72,59 @@ mod present {
 ///
 /// The columns come first because the writer knows their positions only after writing them. The root comes last because
 /// rkyv expects it there.
-#[derive(Portable, CheckBytes, Debug)]
-#[bytecheck(crate = rkyv::bytecheck)]
-#[repr(C)]
-pub(crate) struct ArchivedColumns {
-    present: u32_ule,
-    blob_bytes: u32_ule,
-    key_ends: ArchivedVec<u32_ule>,
-    value_ends: ArchivedVec<u32_ule>,
-    timestamps: ArchivedVec<i32_ule>,
-    timestamps_wide: ArchivedVec<i64_ule>,
-    offsets: ArchivedVec<u32_ule>,
-    key_nulls: ArchivedVec<u8>,
-    value_nulls: ArchivedVec<u8>,
-    header_ends: ArchivedVec<u32_ule>,
-    header_key_ends: ArchivedVec<u32_ule>,
-    header_value_ends: ArchivedVec<u32_ule>,
-    header_nulls: ArchivedVec<u8>,
-    blob: ArchivedVec<u8>,
+#[derive(Clone, Debug)]
+pub(crate) struct ArchivedColumns<'a> {
+    present: u32,
+    blob_bytes: u32,
+    key_ends: &'a [U32],
+    value_ends: &'a [U32],
+    timestamps: &'a [I32],
+    timestamps_wide: &'a [I64],
+    offsets: &'a [U32],
+    key_nulls: &'a [u8],
+    value_nulls: &'a [u8],
+    header_ends: &'a [U32],
+    header_key_ends: &'a [U32],
+    header_value_ends: &'a [U32],
+    header_nulls: &'a [u8],
+    blob: &'a [u8],
 }
 
-/// The columns while a batch is built. rkyv writes them as [`ArchivedColumns`], field by field.
+/// The columns while a batch is built. rkyv writes them in the order of the fields, and then their [`Root`].
 #[derive(Archive, Serialize, Default, Debug)]
-#[rkyv(as = ArchivedColumns)]
+#[rkyv(as = Root)]
 pub(super) struct Columns {
+    #[rkyv(with = FixedLayout)]
     pub(super) present: u32,
+    #[rkyv(with = FixedLayout)]
     pub(super) blob_bytes: u32,
-    pub(super) key_ends: Vec<u32>,
-    pub(super) value_ends: Vec<u32>,
-    pub(super) timestamps: Vec<i32>,
-    pub(super) timestamps_wide: Vec<i64>,
-    pub(super) offsets: Vec<u32>,
+    #[rkyv(with = FixedLayout)]
+    pub(super) key_ends: Vec<U32>,
+    #[rkyv(with = FixedLayout)]
+    pub(super) value_ends: Vec<U32>,
+    #[rkyv(with = FixedLayout)]
+    pub(super) timestamps: Vec<I32>,
+    #[rkyv(with = FixedLayout)]
+    pub(super) timestamps_wide: Vec<I64>,
+    #[rkyv(with = FixedLayout)]
+    pub(super) offsets: Vec<U32>,
+    #[rkyv(with = FixedLayout)]
     pub(super) key_nulls: Vec<u8>,
+    #[rkyv(with = FixedLayout)]
     pub(super) value_nulls: Vec<u8>,
-    pub(super) header_ends: Vec<u32>,
-    pub(super) header_key_ends: Vec<u32>,
-    pub(super) header_value_ends: Vec<u32>,
+    #[rkyv(with = FixedLayout)]
+    pub(super) header_ends: Vec<U32>,
+    #[rkyv(with = FixedLayout)]
+    pub(super) header_key_ends: Vec<U32>,
+    #[rkyv(with = FixedLayout)]
+    pub(super) header_value_ends: Vec<U32>,
+    #[rkyv(with = FixedLayout)]
     pub(super) header_nulls: Vec<u8>,
+    #[rkyv(with = FixedLayout)]
     pub(super) blob: Vec<u8>,
 }
 
-/// Size of the archive's root in bytes.
-pub(crate) const ROOT_BYTES: usize = 104;
-
-// rkyv's byte order, alignment and pointer width are features, and Cargo unifies features over the whole workspace of a
-// build. Another choice there must fail the build, and not change the bytes.
-const _: () = {
-    assert!(size_of::<ArchivedColumns>() == ROOT_BYTES);
-    assert!(align_of::<ArchivedColumns>() == 1);
-    assert!(size_of::<ArchivedVec<u8>>() == 8 && align_of::<ArchivedVec<i64_ule>>() == 1);
-    assert!(size_of::<u32_ule>() == 4 && align_of::<u32_ule>() == 1);
-    assert!(size_of::<i32_ule>() == 4 && align_of::<i32_ule>() == 1);
-    assert!(size_of::<i64_ule>() == 8 && align_of::<i64_ule>() == 1);
-    assert!(offset_of!(ArchivedColumns, present) == 0);
-    assert!(offset_of!(ArchivedColumns, blob_bytes) == 4);
-    assert!(offset_of!(ArchivedColumns, key_ends) == 8);
-    assert!(offset_of!(ArchivedColumns, value_ends) == 16);
-    assert!(offset_of!(ArchivedColumns, timestamps) == 24);
-    assert!(offset_of!(ArchivedColumns, timestamps_wide) == 32);
-    assert!(offset_of!(ArchivedColumns, offsets) == 40);
-    assert!(offset_of!(ArchivedColumns, key_nulls) == 48);
-    assert!(offset_of!(ArchivedColumns, value_nulls) == 56);
-    assert!(offset_of!(ArchivedColumns, header_ends) == 64);
-    assert!(offset_of!(ArchivedColumns, header_key_ends) == 72);
-    assert!(offset_of!(ArchivedColumns, header_value_ends) == 80);
-    assert!(offset_of!(ArchivedColumns, header_nulls) == 88);
-    assert!(offset_of!(ArchivedColumns, blob) == 96);
-    assert!(ARCHIVE_START == BATCH_HEADER_BYTES.next_multiple_of(64));
-};
-// The two integers inside an `ArchivedVec` are private. These lines compile only if they have exactly these types.
-const _: fn(rkyv::primitive::ArchivedIsize) -> i32_ule = std::convert::identity;
-const _: fn(rkyv::primitive::ArchivedUsize) -> u32_ule = std::convert::identity;
+const _: () = assert!(ARCHIVE_START == BATCH_HEADER_BYTES.next_multiple_of(64));
 
 impl Columns {
     /// Empties every column, but keeps its memory.
@@ -188,12 +169,53 @@ impl Columns {
     }
 }
 
-impl ArchivedColumns {
+impl<'a> ArchivedColumns<'a> {
+    /// Finds the columns of a whole batch. Their contents are sound only if [`check_archive`] has accepted the batch.
+    pub(crate) fn of(batch: &'a [u8]) -> Result<Self, BatchError> {
+        let columns = batch.get(ARCHIVE_START..).and_then(Self::locate);
+        columns.ok_or_else(|| archive("its columns do not follow each other from its start to its root"))
+    }
+
+    fn locate(archive: &'a [u8]) -> Option<Self> {
+        let (root, mut rest) = Root::split_off(archive)?;
+        let columns = Self {
+            present: root.present.to_native(),
+            blob_bytes: root.blob_bytes.to_native(),
+            key_ends: root.key_ends.take(&mut rest)?,
+            value_ends: root.value_ends.take(&mut rest)?,
+            timestamps: root.timestamps.take(&mut rest)?,
+            timestamps_wide: root.timestamps_wide.take(&mut rest)?,
+            offsets: root.offsets.take(&mut rest)?,
+            key_nulls: root.key_nulls.take(&mut rest)?,
+            value_nulls: root.value_nulls.take(&mut rest)?,
+            header_ends: root.header_ends.take(&mut rest)?,
+            header_key_ends: root.header_key_ends.take(&mut rest)?,
+            header_value_ends: root.header_value_ends.take(&mut rest)?,
+            header_nulls: root.header_nulls.take(&mut rest)?,
+            blob: root.blob.take(&mut rest)?,
+        };
+        rest.is_empty().then_some(columns)
+    }
+
+    /// Returns the blob as it is stored, compressed or not.
+    pub(crate) fn blob(&self) -> &'a [u8] {
+        self.blob
+    }
+
+    /// Returns the length of the blob without compression.
+    pub(crate) fn blob_bytes(&self) -> usize {
+        self.blob_bytes as usize
+    }
+
+    /// Returns whether a record has no key.
+    pub(crate) fn has_null_key(&self) -> bool {
+        self.key_nulls.iter().any(|bits| *bits != 0)
+    }
+
     /// Finds a record by its time and offset. Reads neither keys nor values.
     pub(crate) fn find(&self, header: &BatchHeader, query: RecordQuery) -> Inspection {
         let timestamp = header.is_log_append_time().then_some(header.max_timestamp);
-        let has_null_key = self.key_nulls.iter().any(|bits| *bits != 0);
-        let mut inspected = Inspection { has_null_key, ..Inspection::default() };
+        let mut inspected = Inspection { has_null_key: self.has_null_key(), ..Inspection::default() };
         for index in 0..self.key_ends.len() {
             let offset = header.base_offset.0.saturating_add(self.offset_delta(index));
             let timestamp =
@@ -217,42 +239,15 @@ impl ArchivedColumns {
     #[inline]
     fn timestamp_delta(&self, index: usize) -> i64 {
         match self.timestamps.get(index) {
-            Some(delta) => i64::from(delta.to_native()),
-            None => self.timestamps_wide.get(index).map_or(0, |delta| delta.to_native()),
+            Some(delta) => i64::from(delta.get()),
+            None => self.timestamps_wide.get(index).map_or(0, |delta| delta.get()),
         }
     }
 
     #[inline]
     fn offset_delta(&self, index: usize) -> u64 {
-        self.offsets.get(index).map_or(index as u64, |delta| u64::from(delta.to_native()))
+        self.offsets.get(index).map_or(index as u64, |delta| u64::from(delta.get()))
     }
-}
-
-/// Returns the blob of a native batch as it is stored, and its length without compression. The archive must have been
-/// checked.
-pub(crate) fn blob(batch: &[u8]) -> Result<(&[u8], usize), BatchError> {
-    let bytes = root_field(batch, 4).map(|bytes| bytes as usize);
-    column(batch, 96).zip(bytes).ok_or_else(|| archive("its blob is out of bounds"))
-}
-
-/// Returns whether a record of a native batch has no key. The archive must have been checked.
-pub(crate) fn has_null_key(batch: &[u8]) -> Result<bool, BatchError> {
-    let key_nulls = column(batch, 48).ok_or_else(|| archive("its null keys are out of bounds"))?;
-    Ok(key_nulls.iter().any(|bits| *bits != 0))
-}
-
-/// Returns a column of bytes. `at` is a position in the root: the start of the column, relative to `at`, and then its
-/// length.
-fn column(batch: &[u8], at: usize) -> Option<&[u8]> {
-    let start = root_field(batch, at)?.cast_signed();
-    let length = root_field(batch, at + 4)? as usize;
-    let start = (batch.len().saturating_sub(ROOT_BYTES) + at).checked_add_signed(start as isize)?;
-    batch.get(start..start.checked_add(length)?)
-}
-
-fn root_field(batch: &[u8], at: usize) -> Option<u32> {
-    let root_at = batch.len().saturating_sub(ROOT_BYTES);
-    batch.get(root_at + at..)?.first_chunk().map(|bytes| u32::from_le_bytes(*bytes))
 }
 
 fn archive(what: &'static str) -> BatchError {
@@ -261,13 +256,13 @@ fn archive(what: &'static str) -> BatchError {
 
 /// Returns the end at `index`. Returns 0 beyond the column, which does not happen in a checked archive.
 #[inline]
-fn end_of(ends: &[u32_ule], index: usize) -> usize {
-    ends.get(index).map_or(0, |end| end.to_native() as usize)
+fn end_of(ends: &[U32], index: usize) -> usize {
+    ends.get(index).map_or(0, |end| end.get() as usize)
 }
 
 /// Returns the start of pair `index`, which is the end of the previous pair's second part.
 #[inline]
-fn start_of(second: &[u32_ule], index: usize, first_start: usize) -> usize {
+fn start_of(second: &[U32], index: usize, first_start: usize) -> usize {
     index.checked_sub(1).map_or(first_start, |before| end_of(second, before))
 }
 
@@ -279,13 +274,13 @@ fn is_null(bits: &[u8], index: usize) -> bool {
 /// An iterator over the records of a checked archive.
 #[derive(Clone)]
 pub(crate) struct Records<'a> {
-    columns: &'a ArchivedColumns,
+    columns: &'a ArchivedColumns<'a>,
     blob: &'a [u8],
-    key_ends: &'a [u32_ule],
-    value_ends: &'a [u32_ule],
+    key_ends: &'a [U32],
+    value_ends: &'a [U32],
     key_nulls: &'a [u8],
     value_nulls: &'a [u8],
-    header_ends: &'a [u32_ule],
+    header_ends: &'a [U32],
     base_offset: u64,
     base_timestamp: i64,
     timestamp: Option<i64>,
@@ -304,15 +299,15 @@ impl std::fmt::Debug for Records<'_> {
 }
 
 impl<'a> Records<'a> {
-    pub(crate) fn new(header: &BatchHeader, columns: &'a ArchivedColumns, blob: &'a [u8]) -> Self {
+    pub(crate) fn new(header: &BatchHeader, columns: &'a ArchivedColumns<'a>, blob: &'a [u8]) -> Self {
         Self {
             columns,
             blob,
-            key_ends: &columns.key_ends,
-            value_ends: &columns.value_ends,
-            key_nulls: &columns.key_nulls,
-            value_nulls: &columns.value_nulls,
-            header_ends: &columns.header_ends,
+            key_ends: columns.key_ends,
+            value_ends: columns.value_ends,
+            key_nulls: columns.key_nulls,
+            value_nulls: columns.value_nulls,
+            header_ends: columns.header_ends,
             base_offset: header.base_offset.0,
             base_timestamp: header.base_timestamp,
             timestamp: header.is_log_append_time().then_some(header.max_timestamp),
@@ -329,7 +324,7 @@ impl<'a> Iterator for Records<'a> {
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         let index = self.index;
-        let key_end = self.key_ends.get(index)?.to_native() as usize;
+        let key_end = self.key_ends.get(index)?.get() as usize;
         let value_end = end_of(self.value_ends, index);
         let (Some(key), Some(value)) = (self.blob.get(self.start..key_end), self.blob.get(key_end..value_end)) else {
             // The checks rule this out. If it happens, the iteration ends, not the process.
@@ -338,7 +333,7 @@ impl<'a> Iterator for Records<'a> {
         };
         let delta = self.columns.timestamp_delta(index);
         let offset_delta = self.columns.offset_delta(index);
-        let headers_end = self.header_ends.get(index).map_or(0, |end| end.to_native());
+        let headers_end = self.header_ends.get(index).map_or(0, |end| end.get());
         let headers = Headers { columns: self.columns, blob: self.blob, next: self.headers_start, end: headers_end };
         self.index = index + 1;
         self.start = value_end;
@@ -356,7 +351,7 @@ impl<'a> Iterator for Records<'a> {
 /// The headers of one record.
 #[derive(Clone)]
 pub(crate) struct Headers<'a> {
-    columns: &'a ArchivedColumns,
+    columns: &'a ArchivedColumns<'a>,
     blob: &'a [u8],
     next: u32,
     end: u32,
@@ -369,13 +364,13 @@ impl<'a> Headers<'a> {
         }
         let index = self.next as usize;
         let columns = self.columns;
-        let values_end = columns.value_ends.last().map_or(0, |end| end.to_native() as usize);
-        let start = start_of(&columns.header_value_ends, index, values_end);
-        let key_end = end_of(&columns.header_key_ends, index);
+        let values_end = columns.value_ends.last().map_or(0, |end| end.get() as usize);
+        let start = start_of(columns.header_value_ends, index, values_end);
+        let key_end = end_of(columns.header_key_ends, index);
         let key = self.blob.get(start..key_end)?;
-        let value = self.blob.get(key_end..end_of(&columns.header_value_ends, index))?;
+        let value = self.blob.get(key_end..end_of(columns.header_value_ends, index))?;
         self.next += 1;
-        let value = (!is_null(&columns.header_nulls, index)).then_some(value);
+        let value = (!is_null(columns.header_nulls, index)).then_some(value);
         Some(Header { key, value })
     }
 

@@ -3,16 +3,15 @@
 //! Owns the rules of the layout, each with its own error. Every pass covers whole columns without a branch for each
 //! record, so that the check costs about as much as reading the columns. Allocates nothing. Any core.
 
-use rend::unaligned::u32_ule;
-use rkyv::rancor::Failure;
+use zerocopy::little_endian::U32;
 
-use super::{ARCHIVE_START, ArchivedColumns, LAYOUT_VERSION, ROOT_BYTES, archive, end_of, present, start_of};
+use super::{ARCHIVE_START, ArchivedColumns, LAYOUT_VERSION, archive, end_of, present, start_of};
 use crate::batch::{BATCH_HEADER_BYTES, BatchError, BatchHeader, Magic};
 use crate::codec::{Codec, CodecError};
 use crate::records::DecodeLimits;
 
-/// Reads a native batch's archive in place: checks it with rkyv's bytecheck, then checks every rule of
-/// [`ArchivedColumns`]. Rules that need the decompressed blob are left to [`ArchivedColumns::check_blob`].
+/// Reads a native batch's archive in place: checks every rule of [`ArchivedColumns`]. Rules that need the
+/// decompressed blob are left to [`ArchivedColumns::check_blob`].
 ///
 /// `header` is the decoded header of `bytes`, and `bytes` is the whole batch.
 ///
@@ -22,7 +21,7 @@ pub(crate) fn check_archive<'a>(
     header: &BatchHeader,
     bytes: &'a [u8],
     limits: &DecodeLimits,
-) -> Result<&'a ArchivedColumns, BatchError> {
+) -> Result<ArchivedColumns<'a>, BatchError> {
     if header.layout_version() != LAYOUT_VERSION {
         let got = header.layout_version();
         return Err(BatchError::UnknownLayout { expected: LAYOUT_VERSION, got });
@@ -33,10 +32,8 @@ pub(crate) fn check_archive<'a>(
     if bytes.get(BATCH_HEADER_BYTES..ARCHIVE_START) != Some(&[0; 3]) {
         return Err(archive("the padding after the header is not three zero bytes"));
     }
-    let body = bytes.get(ARCHIVE_START..).unwrap_or_default();
-    let columns = rkyv::api::low::access::<ArchivedColumns, Failure>(body)
-        .map_err(|_| archive("a column is out of bounds or overlaps another"))?;
-    columns.check_lengths(header, body.len())?;
+    let columns = ArchivedColumns::of(bytes)?;
+    columns.check_lengths(header)?;
     columns.check_ends()?;
     columns.check_offsets(header)?;
     columns.check_timestamps(header)?;
@@ -51,12 +48,7 @@ pub(crate) fn check_archive<'a>(
     }
 }
 
-impl ArchivedColumns {
-    /// Returns the blob as it is stored, compressed or not.
-    pub(crate) fn blob(&self) -> &[u8] {
-        &self.blob
-    }
-
+impl ArchivedColumns<'_> {
     /// Checks that the decompressed blob has the length that the columns give.
     pub(crate) fn check_blob(&self, got: usize) -> Result<(), BatchError> {
         let expected = self.blob_bytes();
@@ -66,23 +58,18 @@ impl ArchivedColumns {
         }
     }
 
-    fn blob_bytes(&self) -> usize {
-        self.blob_bytes.to_native() as usize
-    }
-
     fn has(&self, bit: u32) -> bool {
-        self.present.to_native() & bit != 0
+        self.present & bit != 0
     }
 
-    /// Checks that every column has the length that follows from its `present` bit and the record count, and that the
-    /// archive has no other bytes.
-    fn check_lengths(&self, header: &BatchHeader, archive_bytes: usize) -> Result<(), BatchError> {
+    /// Checks that every column has the length that follows from its `present` bit and the record count.
+    fn check_lengths(&self, header: &BatchHeader) -> Result<(), BatchError> {
         let n = header.record_count as usize;
         let h = self.header_key_ends.len();
         let wide = self.has(present::WIDE_TIMESTAMPS);
         let headers = self.has(present::HEADERS);
         let when = |present: bool, length: usize| if present { length } else { 0 };
-        let sound = self.present.to_native() & !present::ALL == 0
+        let sound = self.present & !present::ALL == 0
             && self.key_ends.len() == n
             && self.value_ends.len() == n
             && self.timestamps.len() == when(!wide, n)
@@ -94,44 +81,32 @@ impl ArchivedColumns {
             && (headers || h == 0)
             && self.header_value_ends.len() == h
             && self.header_nulls.len() == when(self.has(present::HEADER_NULLS), h.div_ceil(8));
-        if !sound {
-            return Err(archive("a column's length does not match the record count"));
-        }
-        let words = self.key_ends.len()
-            + self.value_ends.len()
-            + self.timestamps.len()
-            + 2 * self.timestamps_wide.len()
-            + self.offsets.len()
-            + self.header_ends.len()
-            + 2 * h;
-        let bytes =
-            self.key_nulls.len() + self.value_nulls.len() + self.header_nulls.len() + self.blob.len() + ROOT_BYTES;
-        match 4 * words + bytes == archive_bytes {
+        match sound {
             true => Ok(()),
-            false => Err(archive("some bytes belong to no column")),
+            false => Err(archive("a column's length does not match the record count")),
         }
     }
 
     /// Checks that all ends rise, that the last end is the end of the blob, that null keys and values are empty, and
     /// that the header counts rise to the number of headers.
     fn check_ends(&self) -> Result<(), BatchError> {
-        let values_end = check_chain(&self.key_ends, &self.value_ends, 0)?;
-        let end = check_chain(&self.header_key_ends, &self.header_value_ends, values_end)?;
-        if end != self.blob_bytes.to_native() {
+        let values_end = check_chain(self.key_ends, self.value_ends, 0)?;
+        let end = check_chain(self.header_key_ends, self.header_value_ends, values_end)?;
+        if end != self.blob_bytes {
             return Err(archive("its last end is not the end of the blob"));
         }
-        check_nulls(&self.key_nulls, self.key_ends.len(), |record| {
-            start_of(&self.value_ends, record, 0) == end_of(&self.key_ends, record)
+        check_nulls(self.key_nulls, self.key_ends.len(), |record| {
+            start_of(self.value_ends, record, 0) == end_of(self.key_ends, record)
         })?;
-        check_nulls(&self.value_nulls, self.value_ends.len(), |record| {
-            end_of(&self.key_ends, record) == end_of(&self.value_ends, record)
+        check_nulls(self.value_nulls, self.value_ends.len(), |record| {
+            end_of(self.key_ends, record) == end_of(self.value_ends, record)
         })?;
-        check_nulls(&self.header_nulls, self.header_key_ends.len(), |header| {
-            end_of(&self.header_key_ends, header) == end_of(&self.header_value_ends, header)
+        check_nulls(self.header_nulls, self.header_key_ends.len(), |header| {
+            end_of(self.header_key_ends, header) == end_of(self.header_value_ends, header)
         })?;
         let mut before = 0;
         let rising = self.header_ends.iter().fold(true, |rising, end| {
-            let end = end.to_native();
+            let end = end.get();
             let still = rising & (before <= end);
             before = end;
             still
@@ -151,7 +126,7 @@ impl ArchivedColumns {
         }
         let mut lowest = 0;
         let rising = self.offsets.iter().fold(true, |rising, delta| {
-            let delta = u64::from(delta.to_native());
+            let delta = u64::from(delta.get());
             let still = rising & (lowest <= delta);
             lowest = delta + 1;
             still
@@ -170,9 +145,9 @@ impl ArchivedColumns {
         }
         let base = header.base_timestamp;
         let newest = match self.has(present::WIDE_TIMESTAMPS) {
-            true => self.timestamps_wide.iter().map(|d| base.wrapping_add(d.to_native())).max(),
+            true => self.timestamps_wide.iter().map(|d| base.wrapping_add(d.get())).max(),
             // The sum wraps only if base timestamp and delta together exceed 64 bits.
-            false => self.timestamps.iter().map(|d| base.wrapping_add(i64::from(d.to_native()))).max(),
+            false => self.timestamps.iter().map(|d| base.wrapping_add(i64::from(d.get()))).max(),
         };
         match newest == Some(header.max_timestamp) {
             true => Ok(()),
@@ -183,12 +158,12 @@ impl ArchivedColumns {
 
 /// Checks that the `first` and `second` ends, taken in turn from `start` on, never fall. Returns the last end. There is
 /// no branch for each record, so that the loop costs little more than reading the columns.
-fn check_chain(first: &[u32_ule], second: &[u32_ule], start: u32) -> Result<u32, BatchError> {
+fn check_chain(first: &[U32], second: &[U32], start: u32) -> Result<u32, BatchError> {
     let mut before = start;
     let mut rising = true;
     for (a, b) in first.iter().zip(second) {
-        let a = a.to_native();
-        let b = b.to_native();
+        let a = a.get();
+        let b = b.get();
         rising &= (before <= a) & (a <= b);
         before = b;
     }
