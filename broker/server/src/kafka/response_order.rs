@@ -22,6 +22,7 @@ pub(crate) enum ResponseSlot {
 }
 
 /// The state of a slot.
+#[expect(clippy::large_enum_variant, reason = "a box would cost an allocation for each early response")]
 enum SlotState {
     /// It is not ready yet.
     Awaited,
