@@ -70,16 +70,17 @@ impl DescriptorNeeds {
         Ok(self.divide(limit, 0))
     }
 
-    /// Divides the limit of open files, for a node with this many links to peers. Segments get half of the
-    /// descriptors that are not fixed, the admin port and the peer ports a sixteenth each, and clients the rest. No
-    /// part gets less than its minimum.
+    /// Divides the limit of open files, for a node with this many links to peers. Each part gets its minimum. Of the
+    /// surplus, segments get half, the admin port and the peer ports a sixteenth each, and clients the rest.
     pub(crate) fn divide(self, limit: u64, link_count: usize) -> DescriptorBudget {
         let rest = usize::try_from(limit).unwrap_or(usize::MAX).saturating_sub(self.fixed(link_count));
-        let greetings = (rest / 16 / self.shards).clamp(GREETINGS_MIN, GREETINGS_MAX);
+        let minima = self.shards * (SEGMENTS_MIN + GREETINGS_MIN) + ADMIN_CONNECTION_COUNT_MIN + CLIENTS_MIN;
+        let surplus = rest.saturating_sub(minima);
+        let greetings = (GREETINGS_MIN + surplus / 16 / self.shards).min(GREETINGS_MAX);
         let others = DescriptorBudget {
-            segments: (rest / 2 / self.shards).min(self.segments_max).max(SEGMENTS_MIN),
+            segments: (SEGMENTS_MIN + surplus / 2 / self.shards).min(self.segments_max),
             greetings: if self.has_peers { greetings } else { 0 },
-            admin_connections: (rest / 16).clamp(ADMIN_CONNECTION_COUNT_MIN, ADMIN_CONNECTION_COUNT_MAX),
+            admin_connections: (ADMIN_CONNECTION_COUNT_MIN + surplus / 16).min(ADMIN_CONNECTION_COUNT_MAX),
             client_connections: 0,
         };
         let client_connections = rest.saturating_sub(others.total(self.shards)).max(CLIENTS_MIN);
