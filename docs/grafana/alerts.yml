@@ -105,7 +105,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Shard {{ $labels.shard }} of {{ $labels.instance }} refuses connections
-          description: The limit connections.max or connections.per.source.max is reached.
+          description: Clients have reached connections.max, connections.per.source.max or their share of ulimit -n.
       - alert: OuzelStateMemoryNearlyUsedUp
         expr: ouzel_state_memory_bytes / ouzel_state_memory_limit_bytes > 0.7
         for: 5m

@@ -222,7 +222,7 @@ const OF_BROKERS: &[Setting] = &[
         .explain("Core of each shard, in the order of shards; any leaves it to the kernel")
         .why("the kernel schedules well on a shared host; pin the shards on a dedicated host"),
     Setting::of_node("memory.bytes.max", Kind::Bytes { least_a_shard: BrokerConfig::MEMORY_BYTES_MIN }, "auto")
-        .explain("Memory for records, requests, responses and the tail cache, of all shards together")
+        .explain("Memory of all shards together, for records, requests, responses, groups and topics")
         .why(
             "auto is 256MiB for each shard and at least 512MiB, within half of the memory of the host or its cgroup; \
              it is taken only as needed, and recent records are served from it",

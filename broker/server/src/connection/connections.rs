@@ -49,7 +49,11 @@ impl Connections {
             state.metrics.connection_refused();
             if state.lines.refused.admits(state.shard.now()) {
                 let shard = state.index.0;
-                tracing::warn!(shard, %source, of_node, of_source, descriptors, "a connection was refused: there are too many");
+                tracing::warn!(
+                    shard, %source, of_node, of_source, descriptors,
+                    "a connection was refused: there are too many. If of_node has reached descriptors, raise the \
+                     limit of open files; otherwise connections.max or connections.per.source.max"
+                );
             }
             return None;
         }
