@@ -1,6 +1,7 @@
 //! Groups as tools see them. Owns the fields of lists and descriptions, and their filters. Lives on the shard that owns
 //! the partition.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ouzel_protocol::kafka::consumer_protocol::PROTOCOL_TYPE;
@@ -67,7 +68,12 @@ impl GroupCoordinator {
     /// through.
     pub fn list(&self, states: &[&str], kinds: &[&str]) -> Vec<GroupListing> {
         let listings = self.groups.iter().map(|(group_id, group)| group.listing(group_id));
-        listings.filter(|group| names(states, group.state) && names(kinds, group.kind)).collect()
+        // A client chooses the length of the filters, so they are searched once for each state and kind.
+        let mut verdicts = BTreeMap::new();
+        let passes = |&GroupListing { state, kind, .. }: &GroupListing| {
+            *verdicts.entry((state, kind)).or_insert_with(|| names(states, state) && names(kinds, kind))
+        };
+        listings.filter(passes).collect()
     }
 
     /// Returns the description of a classic group; `None` if there is none. Kafka describes such a group as dead.
