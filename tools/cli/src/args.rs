@@ -173,8 +173,9 @@ Examples:
 pub(crate) struct ServeArgs {
     #[command(flatten)]
     pub(crate) settings: SettingArgs,
-    /// Start without acknowledged records that are damaged in the journal; the log names each lost range. Also lets an
-    /// empty data directory replace a node that has the only replica of a partition
+    /// Start without acknowledged records that are damaged in the journal; the log names each lost range. In a cluster,
+    /// start with an empty data directory instead. Also lets an empty data directory replace a node that has the only
+    /// replica of a partition
     #[arg(long)]
     pub(crate) accept_loss: bool,
     /// Keep the replicas of a data directory that was moved while its node was stopped; never for a backup
