@@ -58,8 +58,11 @@ pub enum ClientError {
     /// The record, with its overhead, is too large for any batch. This is a mistake of the caller.
     #[error("record of {bytes} bytes exceeds the limit of {bytes_max}")]
     RecordTooLarge { bytes: usize, bytes_max: usize },
-    /// The broker refused a batch because of its size.
-    #[error("topic {topic} partition {partition}: a batch of {bytes} bytes exceeds the topic's max.message.bytes")]
+    /// The broker refused a batch because of its size. The limit is the topic's `max.message.bytes`, or that of a node
+    /// with little memory or a small journal.
+    #[error(
+        "topic {topic} partition {partition}: a batch of {bytes} bytes is larger than the topic or the node allows"
+    )]
     BatchTooLarge { topic: String, partition: PartitionIndex, bytes: usize },
     /// The records cannot be encoded as a batch.
     #[error("cannot build a batch for topic {topic} partition {partition}: {source}")]

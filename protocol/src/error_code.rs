@@ -67,7 +67,7 @@ codes! {
     LeaderNotAvailable = 5, true, "the partition has no leader now";
     NotLeader = 6, true, "this broker or shard does not lead the partition";
     RequestTimedOut = 7, true, "the request timed out";
-    MessageTooLarge = 10, false, "the batch is larger than the topic allows";
+    MessageTooLarge = 10, false, "the batch is larger than the topic or the node allows";
     OffsetMetadataTooLarge = 12, false, "the metadata of a committed offset is too long";
     CoordinatorLoadInProgress = 14, true, "the group's coordinator is still loading its log";
     CoordinatorNotAvailable = 15, true, "the group's coordinator is not available";

@@ -52,7 +52,7 @@ numbers! {
     NOT_LEADER_OR_FOLLOWER = 6, true, "this broker does not hold the partition";
     REQUEST_TIMED_OUT = 7, true, "the request timed out";
     REPLICA_NOT_AVAILABLE = 9, true, "the replica is not available";
-    MESSAGE_TOO_LARGE = 10, false, "the batch is larger than the topic allows";
+    MESSAGE_TOO_LARGE = 10, false, "the batch is larger than the topic or the node allows";
     OFFSET_METADATA_TOO_LARGE = 12, false, "the metadata of a committed offset is too long";
     COORDINATOR_LOAD_IN_PROGRESS = 14, true, "the coordinator is still reading its state";
     COORDINATOR_NOT_AVAILABLE = 15, true, "there is no coordinator now";

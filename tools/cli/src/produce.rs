@@ -202,8 +202,13 @@ async fn stopped_at(args: &ProduceArgs, (number, reason): Refusal, limit: usize,
     let _ = timeout(SETTLE_MAX, producer.flush()).await;
     let status = producer.status();
     let reason = match &reason {
-        ClientError::BatchTooLarge { topic, bytes, .. } => format!(
-            "{reason} of {limit}; use --compression, or raise the limit with `ouzel topic alter {topic} --config \
+        ClientError::BatchTooLarge { bytes, .. } if *bytes <= limit => format!(
+            "{reason}; use --compression, or raise memory.bytes.max and journal.bytes.max: `ouzel config` on the node \
+             names its limit"
+        ),
+        ClientError::BatchTooLarge { topic, partition, bytes } => format!(
+            "topic {topic} partition {partition}: a batch of {bytes} bytes exceeds the topic's max.message.bytes of \
+             {limit}; use --compression, or raise the limit with `ouzel topic alter {topic} --config \
              max.message.bytes={}`",
             exact_bytes(bytes.next_power_of_two() as u64)
         ),

@@ -45,6 +45,16 @@ fn a_refused_line_stops_the_command_with_its_number_and_the_reason() {
 }
 
 #[test]
+fn a_line_that_the_node_refuses_is_not_blamed_on_the_topic() {
+    let directory = directory();
+    let broker = Broker::start(directory.path(), &["--shards", "4"]);
+    broker.stdout(&["topic", "create", "large", "--partitions", "1", "--config", "max.message.bytes=60MiB"]);
+    let output = broker.produce(&["large"], &"x".repeat(3 << 20));
+    assert_refused(&output, &["line 1 was refused", "journal.bytes.max"]);
+    broker.stop();
+}
+
+#[test]
 fn an_unreachable_broker_is_waited_for_and_reported_once() {
     let directory = directory();
     let broker = Broker::start_at(&free_neighbours(), directory.path(), &["--shards", "1"]);
