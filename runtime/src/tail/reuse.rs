@@ -12,6 +12,8 @@ use crate::buf::{ALIGN, Block};
 /// busy partitions).
 const CLASSES: usize = 7;
 const BYTES_LARGEST: usize = ALIGN << (CLASSES - 1);
+/// Bytes of other sizes that a thread takes before a size counts as out of use.
+const STALE_AFTER_BYTES: u64 = 16 * 1024 * 1024;
 /// The budget of a thread for which none was set.
 const BUDGET_DEFAULT: usize = 128 * 1024 * 1024;
 
@@ -20,12 +22,17 @@ struct BlockCache {
     ledger: Arc<ChunkLedger>,
     /// Kept blocks, each with the ledger that counts it.
     classes: [Vec<(Block, Arc<ChunkLedger>)>; CLASSES],
+    /// Bytes that were taken in all, and that number at the last take of each class.
+    taken_bytes: u64,
+    last_taken: [u64; CLASSES],
 }
 
 thread_local! {
     static REUSED: RefCell<BlockCache> = RefCell::new(BlockCache {
         ledger: Arc::new(ChunkLedger::new(BUDGET_DEFAULT)),
         classes: Default::default(),
+        taken_bytes: 0,
+        last_taken: [0; CLASSES],
     });
 }
 
@@ -61,10 +68,13 @@ fn class_of(bytes: usize) -> Option<usize> {
 
 impl BlockCache {
     fn take(&mut self, bytes: usize, ledger: &ChunkLedger) -> Block {
-        let kept = class_of(bytes).and_then(|class| self.classes[class].pop());
-        if let Some((block, keeper)) = kept {
-            keeper.kept_no_more(bytes);
-            return block;
+        if let Some(class) = class_of(bytes) {
+            self.taken_bytes += bytes as u64;
+            self.last_taken[class] = self.taken_bytes;
+            if let Some((block, keeper)) = self.classes[class].pop() {
+                keeper.kept_no_more(bytes);
+                return block;
+            }
         }
         self.trim(ledger.excess(bytes));
         Block::new(bytes, false)
@@ -74,24 +84,33 @@ impl BlockCache {
     /// the fewest.
     fn trim(&mut self, bytes: usize) {
         let mut freed = 0;
-        for class in self.classes.iter_mut().rev() {
+        for class in (0..CLASSES).rev() {
             while freed < bytes
-                && let Some((block, keeper)) = class.pop()
+                && let Some((block, keeper)) = self.classes[class].pop()
             {
                 freed += block.len();
                 keeper.kept_no_more(block.len());
+                self.free(block, class);
             }
         }
     }
 
     fn keep(&mut self, block: Block, home: &Arc<ChunkLedger>) {
         let bytes = block.len();
-        if let Some(class) = class_of(bytes)
-            && home.is_at_home()
-            && home.excess(bytes) == 0
-        {
+        let Some(class) = class_of(bytes).filter(|_| home.is_at_home()) else { return };
+        if home.excess(bytes) == 0 {
             home.kept(bytes);
             self.classes[class].push((block, Arc::clone(home)));
+        } else {
+            self.free(block, class);
+        }
+    }
+
+    /// Frees a block. Chunks get smaller as more partitions have records, and the allocator reuses a block only for its
+    /// own size. So a block of a size that is out of use goes back to the kernel.
+    fn free(&self, block: Block, class: usize) {
+        if self.taken_bytes - self.last_taken[class] > STALE_AFTER_BYTES {
+            block.discard();
         }
     }
 }
@@ -115,6 +134,36 @@ mod tests {
             assert_eq!((ledger.live_bytes(), ledger.kept_bytes()), (0, 64 * KIB), "but no more than that is kept");
             let _small = TailChunk::with_capacity(4 * KIB);
             assert_eq!((ledger.live_bytes(), ledger.kept_bytes()), (4 * KIB, 32 * KIB), "other sizes make room");
+        })
+        .join()
+        .expect("the thread ends well");
+    }
+
+    #[test]
+    #[cfg(all(target_arch = "x86_64", not(miri)))]
+    fn a_size_that_is_out_of_use_leaves_the_resident_memory() {
+        use std::os::unix::fs::FileExt;
+
+        std::thread::spawn(|| {
+            ledger().set_budget(0);
+            let filled = || {
+                let mut chunk = TailChunk::with_capacity(64 * KIB);
+                chunk.append(&[1; 64 * KIB]);
+                chunk
+            };
+            // The neighbours keep the allocator from returning the pages by itself.
+            let [_before, stale, _after] = [filled(), filled(), filled()];
+            let page = stale.slice(0..1).as_ptr().addr() / ALIGN + 1;
+            (0..=STALE_AFTER_BYTES / 8192).for_each(|_| drop(TailChunk::with_capacity(8 * KIB)));
+            let is_resident = || {
+                let mut entry = [0; 8];
+                let pages = std::fs::File::open("/proc/self/pagemap").expect("the map of pages");
+                pages.read_exact_at(&mut entry, 8 * page as u64).expect("an entry");
+                u64::from_ne_bytes(entry) >> 63 == 1
+            };
+            assert!(is_resident());
+            drop(stale);
+            assert!(!is_resident());
         })
         .join()
         .expect("the thread ends well");
