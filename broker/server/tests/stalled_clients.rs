@@ -58,6 +58,11 @@ fn other_clients_are_served_beside_stalled_requests_although_none_of_those_is_cl
         for body_bytes in [1, 3_000, 100 * 1024] {
             let mut scene = Scene::start(ClientLimits { shortage_ms: NEVER_MS, hello_ms: NEVER_MS, ..patient() });
             let stalled = stalled(&scene, port, body_bytes);
+            let open = |scene: &Scene| Node::of(&scene.broker).shard_total(counters::CONNECTIONS);
+            let began = Instant::now();
+            while open(&scene) < STALLED_COUNT as u64 + OWN_COUNT {
+                assert!(began.elapsed() < Duration::from_secs(60), "the broker accepts all of them");
+            }
             for _ in 0..3 {
                 scene.serves();
             }
@@ -67,8 +72,7 @@ fn other_clients_are_served_beside_stalled_requests_although_none_of_those_is_cl
             scene.records += 1;
             let response = scene.honest.ask(0, &ApiVersionsRequest::default());
             assert_eq!(response.decode::<ApiVersionsResponse<'_>>().error_code, KafkaError::NONE);
-            let open = Node::of(&scene.broker).shard_total(counters::CONNECTIONS);
-            assert_eq!(open, STALLED_COUNT as u64 + OWN_COUNT, "all of them are still there");
+            assert_eq!(open(&scene), STALLED_COUNT as u64 + OWN_COUNT, "all of them are still there");
             drop(stalled);
             scene.ends();
         }

@@ -37,6 +37,7 @@ use crate::shard::calls::Callee;
 use crate::shard::metrics::MetricsSnapshot;
 use crate::shard::state::ShardState;
 use crate::shard::status::{self, ShardStatus};
+use crate::shard::work_memory::Growth;
 use crate::state_memory::StateUsage;
 
 /// Bytes of the client's request that a probe imitates.
@@ -217,9 +218,9 @@ impl<'a> Steps<'a> {
     }
 }
 
-/// Responds after the same waits as a small request of a client: for the memory of the request, for one of the few
-/// slots among requests for descriptions, for capacity among unsent responses, and for the shard's queue. Gives up soon
-/// after the admin server does.
+/// Responds after the same waits as a small request of a client: for the memory of the request, for a small grant of
+/// work memory, for one of the few slots among requests for descriptions, for capacity among unsent responses, and for
+/// the shard's queue. Gives up soon after the admin server does.
 pub(crate) async fn probe(here: Rc<ShardParts>) -> Option<ShardStatus> {
     let state = &*here.state;
     let deadline = state.shard.now() + Duration::from_millis(2 * limits::ADMIN_RESPONSE_MS_MAX);
@@ -228,6 +229,7 @@ pub(crate) async fn probe(here: Rc<ShardParts>) -> Option<ShardStatus> {
             Some(permit) => permit,
             None => state.memory.body(PROBE_BYTES, PROBE_BYTES).await,
         };
+        drop(state.work.grant(limits::WORK_FREE_BYTES + PROBE_BYTES, Growth::Growing).await);
         let _one_of_few = state.describing.acquire(1).await;
         state.memory.responses_allowed().await;
         state.link(state.index).requests.call(state.topics.version(), async |here| status::describe(&here)).await

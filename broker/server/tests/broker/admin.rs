@@ -8,7 +8,7 @@ use std::path::Path;
 use ouzel_broker::{BrokerConfig, ClientLimits, RunningBroker, StartError};
 use ouzel_protocol::kafka::{
     FindCoordinatorRequest, FindCoordinatorResponse, JoinGroupRequest, JoinGroupResponse, JoinProtocol, KafkaError,
-    MetadataRequest, SyncAssignment, SyncGroupRequest, SyncGroupResponse,
+    SyncAssignment, SyncGroupRequest, SyncGroupResponse,
 };
 
 use crate::support::http::{self, Metrics};
@@ -99,16 +99,16 @@ fn the_health_check_fails_while_clients_wait_for_memory() {
     let broker = support::try_start(BrokerConfig { clients, shards: 1, ..with_admin(directory.path()) });
     let broker = broker.expect("the broker starts");
     let admin = broker.addresses().admin.expect("it has an admin server");
-    Client::connect(broker.addresses().native).created("wide", 4_000, &[]);
     assert_eq!(http::get(admin, "/health").status, 200);
+    let request = FindCoordinatorRequest { coordinator_keys: ["g"; 1_000].into_iter().collect(), ..Default::default() };
     let mut greedy: Vec<KafkaClient> = (0..8).map(|_| KafkaClient::connect(&broker)).collect();
     for client in &mut greedy {
         for _ in 0..60 {
-            client.send(9, &MetadataRequest { topics: None, ..MetadataRequest::default() });
+            client.send(4, &request);
         }
     }
-    // The unread responses use up the memory for responses, so that other clients have to wait for it. Three failed
-    // checks in a row rule out that the shard was only busy.
+    // The unread responses use up the memory of small requests, so that other clients have to wait for it. Three
+    // failed checks in a row rule out that the shard was only busy.
     while (0..3).any(|_| http::get(admin, "/health").status == 200) {}
     let health = http::get(admin, "/health");
     assert_eq!((health.status, health.json()["shards"][0]["state"].clone()), (503, "silent".into()));
