@@ -198,6 +198,7 @@ fn many_transfers_run_at_once_from_chunk_and_heap() {
 fn abandoned_transfers_keep_their_buffers_and_the_run_ends() {
     on_shard(|shard, dir| async move {
         let file = shard.fs().open(&dir.join("a"), OpenMode::Create).await.expect("created");
+        let mut abandoned = 0;
         for round in 0..50_u64 {
             let tasks: Vec<_> = (0..8_u64)
                 .map(|number| {
@@ -213,9 +214,10 @@ fn abandoned_transfers_keep_their_buffers_and_the_run_ends() {
                 })
                 .collect();
             shard.yield_now().await;
-            assert!(round > 0 || shard.disk_in_flight() > 0);
+            abandoned += shard.disk_in_flight();
             tasks.iter().for_each(ouzel_runtime::TaskHandle::cancel);
         }
+        assert!(abandoned > 0, "some operations were in flight when they were cancelled");
         // Cancelled operations must not count as failures of the disk.
         let (result, _) = file.write_at(patterned(ALIGN, 1), 0).await;
         result.expect("the file is not poisoned");

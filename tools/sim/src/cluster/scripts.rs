@@ -133,9 +133,9 @@ fn a_leader_that_wakes_from_a_freeze_does_not_judge_the_sequence_of_a_batch() {
     });
 }
 
-/// Decision 9: a new shard has no reserve yet.
+/// Decision 25: a new shard has no reserve yet, and uses that of another shard.
 #[test]
-fn a_start_with_more_shards_fails_on_a_full_disk_and_loses_nothing() {
+fn a_start_with_more_shards_on_a_full_disk_succeeds_and_loses_nothing() {
     play(|cluster| {
         let ledger = create_topic(cluster, Kind::Plain);
         let leader = await_leader(cluster, &ledger, None);
@@ -148,7 +148,7 @@ fn a_start_with_more_shards_fails_on_a_full_disk_and_loses_nothing() {
         cluster.shards[leader] = 2;
         cluster.start(leader);
         cluster.world.run_for(Duration::from_secs(2));
-        assert!(cluster.nodes.of(leader).has_failed());
+        assert!(cluster.nodes.of(leader).has_started());
         cluster.world.disk(machine).heal();
     });
 }
