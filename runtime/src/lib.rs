@@ -3,7 +3,7 @@
 //! Owns every `unsafe` block of the workspace. Knows nothing of brokers, partitions or wire formats. No type of
 //! io_uring is in the public API, so that the simulator can take the place of the kernel. A [`Shard`] is `!Send`.
 //! Everything that it hands out stays on the thread that called [`run`], except [`Mailbox`], [`Inbox`], [`SharedSlice`]
-//! and the remote oneshot.
+//! and the remote oneshot and lock.
 //!
 //! | Module | Job |
 //! |---|---|
@@ -17,12 +17,14 @@
 //! | `private`, `shortage` | Keep new files from other users. Wait for descriptors and kernel memory. |
 //! | `mailbox`, `sync`, `park` | Connect tasks, on one core or on several, and other threads. |
 //! | `tail` | Shares memory that grows while others read it. |
+//! | `allocator` | Returns very large blocks of memory to the kernel when they are freed. |
 //! | `host` | Examines the host: io_uring, direct I/O, fsync times. |
 //! | `sim`, `sim_net` | Simulate disks that lose power, a clock and a network. `sim_net` is the seam to sockets. |
 //! | `counting`, `histogram` | Count allocations and copies, and record times. |
 //! | `prefetch`, `signal`, `sys` | Prefetch memory, wait for signals, wrap system calls. |
 #![cfg_attr(not(feature = "sim"), allow(dead_code, reason = "only the simulator uses its side of the drivers"))]
 
+mod allocator;
 mod bound_listener;
 mod buf;
 pub mod counting;
@@ -57,6 +59,7 @@ mod tail;
 mod time;
 mod wake;
 
+pub use allocator::{MappingAllocator, map_large_c_blocks};
 pub use bound_listener::BoundListener;
 pub use buf::{ALIGN, AlignedBuf};
 pub use driver::{DirEntry, OpenMode};

@@ -10,6 +10,7 @@ use ouzel_protocol::Durability;
 use crate::format::SEGMENT_BYTES_LIMIT;
 use crate::format::checkpoint::CHECKPOINT_BYTES_MAX;
 use crate::format::producers::PRODUCER_BYTES_MAX;
+use crate::outsized::Outsized;
 
 /// Block size of every file, in bytes: the alignment of O_DIRECT offsets, lengths and buffers.
 pub const BLOCK: usize = ouzel_runtime::ALIGN;
@@ -89,6 +90,8 @@ pub struct StoreConfig {
     pub cache_bytes_max: usize,
     /// Memory for the keys of the partition that is being compacted.
     pub compaction_bytes_max: usize,
+    /// The limit on outsized batches. The shards of a node must have clones of one value.
+    pub outsized: Outsized,
     /// Budget of the disk operations that can wait (`background.rs`); `None` for no limit.
     pub background_bytes_per_second_max: Option<NonZeroU64>,
     /// Largest segment of any partition; at most [`SEGMENT_BYTES_LIMIT`].
@@ -145,6 +148,7 @@ impl StoreConfig {
             dirty_bytes_max: memory_bytes_max / 2,
             cache_bytes_max: memory_bytes_max / 8 * 5,
             compaction_bytes_max: (memory_bytes_max / 4).min(COMPACTION_BYTES_MAX),
+            outsized: Outsized::new(memory_bytes_max),
             background_bytes_per_second_max: None,
             segment_bytes_max: SEGMENT_BYTES_LIMIT,
             segments_open_max: SEGMENTS_OPEN_DEFAULT,

@@ -90,8 +90,7 @@ pub(crate) const INSPECTING_CLOCK_BYTES: usize = 16 * 1024;
 /// Batches that take longer than a slice and are inspected at the same time. A shard also keeps this many codecs'
 /// memory for the next batches.
 pub(crate) const INSPECTING_COUNT_MAX: usize = 4;
-/// Decompressed bytes after which a batch waits until no other batch of this size is being inspected. The windows of
-/// some codecs grow with the batch.
+/// Decompressed bytes after which a batch waits until no other batch of this size is being inspected on its shard.
 pub(crate) const INSPECTING_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Memory of request bodies that a shard keeps for the next ones, in bytes.
 pub(crate) const SPARE_BODY_BYTES_MAX: usize = 2 * 1024 * 1024;

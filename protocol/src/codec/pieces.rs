@@ -59,6 +59,11 @@ impl Decompressor {
         }
     }
 
+    /// Forgets the bytes of the last run.
+    pub(crate) fn forget(&mut self) {
+        self.given = 0;
+    }
+
     /// Returns the next piece of `bytes`; `None` after the last one. `bytes` must be the same in every call since
     /// [`begin`](Self::begin).
     ///
@@ -102,6 +107,15 @@ impl Decompressor {
     /// Returns the number of decompressed bytes up to the end of the last piece.
     pub(crate) fn given(&self) -> usize {
         self.given
+    }
+
+    /// Returns the decompressed bytes that the codec holds. A window or a block takes memory only as it is filled.
+    pub(crate) fn held_bytes(&self) -> usize {
+        match self.codec {
+            Codec::None | Codec::Gzip => 0,
+            Codec::Snappy | Codec::Lz4 => self.given.min(self.piece.len()),
+            Codec::Zstd => self.given.min(self.zstd.allocated_bytes()),
+        }
     }
 
     /// Decompresses a whole run of bytes into one buffer.

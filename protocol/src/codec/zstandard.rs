@@ -19,6 +19,10 @@ use super::{Codec, CodecError};
 
 const LEVEL_DEFAULT: i32 = 3;
 
+/// Largest output that is tried as a guess. The next attempt gets the whole cap, whose pages cost nothing until they
+/// are written, while a failed guess has filled all of its own.
+const GUESS_BYTES_MAX: usize = 4 * 1024 * 1024;
+
 thread_local! {
     static COMPRESSOR: RefCell<Option<(i32, Compressor<'static>)>> = const { RefCell::new(None) };
     static DECOMPRESSOR: RefCell<Option<Decompressor<'static>>> = const { RefCell::new(None) };
@@ -67,12 +71,16 @@ pub(super) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Code
             let mut out = Vec::with_capacity(capacity);
             let allocated = out.capacity();
             match decompressor.decompress_to_buffer(bytes, &mut out) {
-                Ok(_) if out.len() <= bytes_max => return Ok(out),
+                Ok(_) if out.len() <= bytes_max => {
+                    out.shrink_to(GUESS_BYTES_MAX);
+                    return Ok(out);
+                }
                 Ok(_) => return Err(Codec::Zstd.too_large(bytes_max)),
                 Err(error) if !is_out_of_capacity(&error) => {
                     return Err(Codec::Zstd.malformed(error));
                 }
                 Err(_) if allocated >= bytes_max => return Err(Codec::Zstd.too_large(bytes_max)),
+                Err(_) if allocated > GUESS_BYTES_MAX / 4 => capacity = bytes_max,
                 Err(_) => capacity = allocated.saturating_mul(4).min(bytes_max),
             }
         }
@@ -114,9 +122,14 @@ impl Stream {
 
     /// Frees the context if it holds more than `bytes_max`.
     pub(super) fn shrink(&mut self, bytes_max: usize) {
-        if self.context.as_ref().is_some_and(|context| context.sizeof() > bytes_max) {
+        if self.allocated_bytes() > bytes_max {
             self.context = None;
         }
+    }
+
+    /// Returns the bytes that the context has allocated, with its window.
+    pub(super) fn allocated_bytes(&self) -> usize {
+        self.context.as_ref().map_or(0, DCtx::sizeof)
     }
 
     /// Decompresses the front of `bytes` into `piece`.

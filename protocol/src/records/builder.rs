@@ -74,6 +74,14 @@ impl BatchBuilder {
         }
     }
 
+    /// Allocates memory for records of `bytes` in one step.
+    pub(super) fn reserve(&mut self, bytes: usize) {
+        match &mut self.body {
+            Body::Kafka2(records) => records.reserve(bytes),
+            Body::Native(body) => body.columns.blob.reserve(bytes),
+        }
+    }
+
     /// Appends a record. `timestamp` is in ms.
     ///
     /// If the record would exceed a limit of the batch ([`BATCH_BYTES_MAX`], [`BATCH_RECORDS_MAX`]), it is dropped, and

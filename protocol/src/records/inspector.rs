@@ -111,6 +111,8 @@ impl Inspector {
     pub fn begin(&mut self, header: &BatchHeader, batch: &[u8], query: Option<RecordQuery>) -> Result<(), BatchError> {
         let limits = DecodeLimits::default();
         let codec = header.codec()?;
+        // A batch that needs no decompression must not report the bytes of the previous one.
+        self.decompressor.forget();
         if header.magic == Magic::Kafka2 {
             let compressed_bytes = batch.len().saturating_sub(BATCH_HEADER_BYTES);
             self.decompressor.begin(codec, limits.cap(compressed_bytes));
@@ -186,6 +188,12 @@ impl Inspector {
     #[must_use]
     pub fn inspected_bytes(&self) -> usize {
         self.decompressor.given()
+    }
+
+    /// Returns how many of the [inspected bytes](Self::inspected_bytes) the codec holds in memory.
+    #[must_use]
+    pub fn held_bytes(&self) -> usize {
+        self.decompressor.held_bytes()
     }
 
     /// Frees the memory that only an unusual batch needs. Call it at the end of a batch.

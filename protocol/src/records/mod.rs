@@ -188,6 +188,13 @@ impl<'a> DecodedBatch<'a> {
         &self.header
     }
 
+    /// Returns the size of the records without compression, in bytes. The columns of a native batch are not counted.
+    #[must_use]
+    pub fn unpacked_bytes(&self) -> usize {
+        let (Body::Kafka2(bytes) | Body::Native(_, bytes)) = &self.body;
+        bytes.len()
+    }
+
     /// Iterates over the records in order, without an allocation. The iteration ends with the first error.
     #[must_use]
     pub fn records(&self) -> Records<'_> {

@@ -22,9 +22,11 @@ pub fn recompressed(
     };
     let decoded = DecodedBatch::decode_checked(*header, batch, &DecodeLimits::default())?;
     let mut builder = BatchBuilder::new(dialect, codec, level);
+    builder.reserve(decoded.unpacked_bytes());
     for record in decoded.records() {
         builder.push_record(&record?);
     }
+    drop(decoded);
     builder.set_producer(header.producer_id, header.producer_epoch, header.base_sequence);
     builder.build()
 }

@@ -42,6 +42,11 @@ impl BatchRewriter {
         Ok(Self { header, codec, records: Vec::new(), count: 0, max_timestamp: i64::MIN })
     }
 
+    /// Allocates memory for records of `bytes` in one step.
+    pub fn reserve(&mut self, bytes: usize) {
+        self.records.reserve(bytes);
+    }
+
     /// Keeps a record. Push the records in the order of their offsets.
     pub fn push(&mut self, record: &Record<'_>) {
         let offset_delta = record.offset.0.saturating_sub(self.header.base_offset.0) as u32;

@@ -250,8 +250,7 @@ impl<'a> Cleaner<'a> {
                 if batch.header.end_offset() <= from || batch.header.is_control() {
                     continue;
                 }
-                let decoded = reader.decode(&batch)?;
-                for record in decoded.records() {
+                for record in reader.decode(&batch).await?.records() {
                     let record = record.map_err(|error| reader.damaged(&batch, &error))?;
                     let is_noted = match record.key {
                         Some(key) if record.offset >= from => self.latest.insert(key, record.offset),
@@ -261,6 +260,8 @@ impl<'a> Cleaner<'a> {
                         return Ok(record.offset);
                     }
                 }
+                // Other shards may wait for the lock of this batch.
+                drop(batch);
                 self.pace().await?;
             }
         }
@@ -328,7 +329,7 @@ impl<'a> Cleaner<'a> {
         for segment in group {
             let mut reader = self.read(segment).await?;
             while let Some(batch) = reader.next().await? {
-                let outcome = self.judge(&batch, &reader)?;
+                let outcome = self.judge(&batch, &reader).await?;
                 match outcome {
                     BatchOutcome::Stays => output.push(&batch.header, &batch.bytes).await?,
                     BatchOutcome::Goes => {}
@@ -337,6 +338,7 @@ impl<'a> Cleaner<'a> {
                         output.push(&header, &bytes).await?;
                     }
                 }
+                drop(batch);
                 self.pace().await?;
             }
         }
@@ -347,7 +349,7 @@ impl<'a> Cleaner<'a> {
     }
 
     /// Decides which records of a batch stay.
-    fn judge(&mut self, batch: &StoredBatch, reader: &BatchReader) -> Result<BatchOutcome, StorageError> {
+    async fn judge(&mut self, batch: &StoredBatch, reader: &BatchReader) -> Result<BatchOutcome, StorageError> {
         let header = &batch.header;
         if header.is_control() || header.base_offset >= self.end {
             return Ok(BatchOutcome::Stays);
@@ -355,11 +357,11 @@ impl<'a> Cleaner<'a> {
         if header.is_placeholder() {
             return Ok(if header.end_offset() == self.log_end { BatchOutcome::Stays } else { BatchOutcome::Goes });
         }
-        let decoded = reader.decode(batch)?;
-        self.judge_records(header, &decoded).map_err(|error| reader.damaged(batch, &error))
+        let decoded = reader.decode(batch).await?;
+        self.judge_records(header, decoded).map_err(|error| reader.damaged(batch, &error))
     }
 
-    fn judge_records(&mut self, header: &BatchHeader, decoded: &DecodedBatch<'_>) -> Result<BatchOutcome, BatchError> {
+    fn judge_records(&mut self, header: &BatchHeader, decoded: DecodedBatch<'_>) -> Result<BatchOutcome, BatchError> {
         let has_horizon = header.attributes & attributes::DELETE_HORIZON != 0;
         let is_over = has_horizon && header.base_timestamp <= self.now_ms;
         let mut stays = Vec::with_capacity(header.record_count as usize);
@@ -382,9 +384,11 @@ impl<'a> Cleaner<'a> {
             return Ok(BatchOutcome::Stays);
         }
         let mut rewriter = BatchRewriter::new(header, horizon)?;
+        rewriter.reserve(decoded.unpacked_bytes());
         for (record, _) in decoded.records().zip(stays).filter(|(_, stays)| *stays) {
             rewriter.push(&record?);
         }
+        drop(decoded);
         Ok(rewriter.build()?.map_or(BatchOutcome::Goes, BatchOutcome::Changes))
     }
 

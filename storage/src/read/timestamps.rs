@@ -157,11 +157,22 @@ async fn newest_of_part(
 /// Searches a stored batch for a record. If the batch cannot be decoded, returns its own offset, so that at worst a
 /// reader begins one batch too early. Yields to other tasks between two pieces.
 pub(crate) async fn inspect(core: &Rc<Core>, header: &BatchHeader, batch: &[u8], query: RecordQuery) -> Inspection {
+    let outsized = &core.config.outsized;
+    let mut guard = None;
     let mut inspector = Inspector::default();
-    let mut step = inspector.begin(header, batch, Some(query)).and_then(|()| inspector.step(batch));
+    let begin =
+        |inspector: &mut Inspector| inspector.begin(header, batch, Some(query)).and_then(|()| inspector.step(batch));
+    let mut step = begin(&mut inspector);
     loop {
         match step {
             Ok(Some(inspected)) => return inspected,
+            Ok(None) if guard.is_none() && inspector.held_bytes() > outsized.free_bytes_max => {
+                // The search waits without its memory, and then begins again.
+                inspector = Inspector::default();
+                guard = Some(outsized.requests.lock().await);
+                step = begin(&mut inspector);
+                continue;
+            }
             Ok(None) => core.shard.yield_now().await,
             Err(_) => {
                 let newest_timestamp = header.max_timestamp;

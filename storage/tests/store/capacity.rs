@@ -43,6 +43,7 @@ impl Sizes {
             commits_in_flight: Some(1),
             direct_write_bytes_min: usize::MAX,
             compaction_bytes_max: 0,
+            outsized: StoreConfig::default().outsized,
             background_bytes_per_second_max: None,
             segments_open_max: 64,
             syncs_apart_max: 64,

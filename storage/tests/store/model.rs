@@ -33,6 +33,7 @@ fn small_config() -> StoreConfig {
         commits_in_flight: Some(3),
         direct_write_bytes_min: 8 * 1024,
         compaction_bytes_max: 0,
+        outsized: StoreConfig::default().outsized,
         background_bytes_per_second_max: None,
         segments_open_max: 4,
         syncs_apart_max: 2,

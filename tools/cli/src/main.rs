@@ -51,15 +51,18 @@ mod watchdog;
 
 use std::process::ExitCode;
 
+use ouzel_runtime::MappingAllocator;
+
 use crate::args::{Cli, Command};
 use crate::cluster_args::ClusterCommand;
 
 /// Threads often free batches that another thread has allocated. mimalloc has a heap for each thread, so they do not
-/// share a lock.
+/// share a lock. It would keep very large blocks resident after they are freed, so it does not get them.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: MappingAllocator<mimalloc::MiMalloc> = MappingAllocator(mimalloc::MiMalloc);
 
 fn main() -> ExitCode {
+    ouzel_runtime::map_large_c_blocks();
     let words: Vec<_> = std::env::args_os().collect();
     if words.get(1).is_some_and(|word| word == completions::NAMES_COMMAND) {
         return completions::print_names(&words[1..]);

@@ -72,6 +72,7 @@ impl RoundPlan {
             commits_in_flight: Some([1, 1, 2, 4][seed as usize % 4]),
             direct_write_bytes_min: [0, 16 * KIB, usize::MAX][seed as usize % 3],
             compaction_bytes_max: 0,
+            outsized: StoreConfig::default().outsized,
             background_bytes_per_second_max: None,
             segments_open_max: rng.random_range(2..=16),
             syncs_apart_max: [0, 2, usize::MAX][rng.random_range(0..3usize)],

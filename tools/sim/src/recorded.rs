@@ -183,6 +183,7 @@ fn plan() -> RoundPlan {
         commits_in_flight: Some(2),
         direct_write_bytes_min: 0,
         compaction_bytes_max: 0,
+        outsized: StoreConfig::default().outsized,
         background_bytes_per_second_max: None,
         segments_open_max: 2,
         syncs_apart_max: 1,

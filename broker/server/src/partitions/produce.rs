@@ -18,7 +18,7 @@ use ouzel_broker_core::{Partition, Topic};
 use ouzel_protocol::batch::{Magic, parse_header, with_append_time, with_max_timestamp};
 use ouzel_protocol::kafka::range_in;
 use ouzel_protocol::records::{Inspection, InvalidRecord, RecordFault, RecordRules, recompressed};
-use ouzel_protocol::{BatchError, BatchHeader, ErrorCode, ProducerId};
+use ouzel_protocol::{BatchError, BatchHeader, Codec, ErrorCode, ProducerId};
 use ouzel_runtime::remote_oneshot;
 use ouzel_storage::PartitionHandle;
 
@@ -29,7 +29,7 @@ use crate::partitions::owners::{by_shard, routes};
 use crate::partitions::produce_queues::{
     DispatchedProduce, PartitionAppend, PendingProduce, ProduceConnection, RemoteAppend, respond_when_produced,
 };
-use crate::shard::inspector_pool::Turn;
+use crate::shard::inspector_pool::{InspectedBatch, Turn};
 use crate::shard::memory::BodyGrant;
 use crate::shard::queues::ProducePart;
 use crate::shard::state::ShardState;
@@ -245,24 +245,25 @@ struct RequestChecks {
 }
 
 impl RequestChecks {
-    /// Inspects the records of a batch. If the batch is refused for some of them, notes these (KIP-467).
+    /// Inspects the records of a batch. If the batch is refused for some of them, notes these (KIP-467). Also
+    /// returns the size of the records without compression.
     async fn inspect(
         &mut self,
         state: &ShardState,
         topic: &Topic,
         header: &BatchHeader,
         batch: &[u8],
-    ) -> Result<Inspection, ErrorCode> {
+    ) -> Result<(Inspection, usize), ErrorCode> {
         let rules = record_rules(topic, state.shard.wall_ms());
         // The response may be ten times as long as the records, and has no grant for them.
         let room = if state.shortage().responses { 1 } else { INVALID_RECORD_COUNT_MAX };
         let room = room.saturating_sub(self.invalid_count);
         match state.inspectors.inspect((header, batch), rules, room, &mut self.turn).await {
-            Ok((mut inspected, invalid)) => {
+            Ok(InspectedBatch { findings: mut inspected, invalid, unpacked_bytes }) => {
                 if needs_oldest_timestamp(topic, header) {
                     inspected.find_oldest_timestamp(header, batch).map_err(|error| refused(&error))?;
                 }
-                let Some(fault) = inspected.fault(&rules) else { return Ok(inspected) };
+                let Some(fault) = inspected.fault(&rules) else { return Ok((inspected, unpacked_bytes)) };
                 self.invalid = invalid;
                 // As in Kafka, an invalid timestamp decides the error even if another record has no key.
                 let mut faults = self.invalid.iter().map(|record| record.fault);
@@ -297,11 +298,19 @@ async fn check_whole(
     parse: &impl Fn(&[u8]) -> Result<BatchHeader, ErrorCode>,
 ) -> Result<AppendRequest, ErrorCode> {
     let mut header = check(state, topic, &batch, parse)?;
-    let inspected = checks.inspect(state, topic, &header, &batch).await?;
+    let (inspected, unpacked_bytes) = checks.inspect(state, topic, &header, &batch).await?;
+    let rules = topic.config.rules();
+    let recompression = rules.compression().filter(|(codec, _)| header.codec() != Ok(*codec));
+    // Both hold all records of a batch at once.
+    if (recompression.is_some() || rules.compaction.is_some()) && unpacked_bytes > state.inspectors.held_bytes_max() {
+        return Err(ErrorCode::MessageTooLarge);
+    }
     // Only now are the records known to be valid, and their decompressed size to be within the limits.
-    if let Some((codec, level)) = topic.config.rules().compression()
-        && header.codec() != Ok(codec)
-    {
+    if let Some((codec, level)) = recompression {
+        if codec == Codec::None && unpacked_bytes > batch_bytes_max(state, topic) {
+            return Err(ErrorCode::MessageTooLarge);
+        }
+        let _admitted = state.inspectors.admit(unpacked_bytes).await;
         let made = recompressed(&header, &batch, codec, level).map_err(|error| refused(&error))?;
         header = check(state, topic, &made, parse)?;
         // The new batch may be much larger than the old one, whose memory is granted already. Clients retry only if
@@ -333,12 +342,17 @@ fn check(
     if topic.is_internal() {
         return Err(ErrorCode::InvalidTopic);
     }
-    if batch.len() > state.size_limits.batch_bytes_max.min(topic.config.rules().message_bytes_max as usize) {
+    if batch.len() > batch_bytes_max(state, topic) {
         return Err(ErrorCode::MessageTooLarge);
     }
     let header = parse(batch)?;
     // Transactions need a coordinator, which this broker does not have.
     if header.is_transactional() { Err(ErrorCode::InvalidRecord) } else { Ok(header) }
+}
+
+/// Returns the size of the largest batch that both the node and the topic accept.
+fn batch_bytes_max(state: &ShardState, topic: &Topic) -> usize {
+    state.size_limits.batch_bytes_max.min(topic.config.rules().message_bytes_max as usize)
 }
 
 /// Returns a topic's rules for keys and timestamps. `now_ms` is the wall clock in milliseconds since 1970.

@@ -9,6 +9,7 @@ use std::cell::RefCell;
 use std::ops::Deref;
 use std::rc::Rc;
 
+use ouzel_protocol::limits::DECOMPRESSED_BYTES_MAX;
 use ouzel_protocol::records::InvalidRecord;
 use ouzel_protocol::{Durability, ErrorCode};
 use ouzel_runtime::Instant;
@@ -91,8 +92,11 @@ impl PartitionAppend {
                 format!("the batch has {bytes} bytes, and on this broker {sizes}; send smaller batches")
             }
             ErrorCode::MessageTooLarge => format!(
-                "the batch has {bytes} bytes, and is too large for topic {name} after unpacking or recompression; send \
-                 smaller batches"
+                "the batch has {bytes} bytes, and is too large for topic {name} after unpacking or recompression: this \
+                 broker holds up to {} bytes of a batch unpacked, which follows from memory.bytes.max, and stores up \
+                 to {}; send smaller batches",
+                state.inspectors.held_bytes_max().min(DECOMPRESSED_BYTES_MAX),
+                limit.min(sizes.batch_bytes_max)
             ),
             ErrorCode::InvalidTopic => format!("topic {name} is internal, and only the broker writes to it"),
             _ => error.to_string(),

@@ -1,16 +1,17 @@
 //! Inspects the records of produced batches before they are appended, because consumers get them as they are stored.
 //!
 //! Owns the order of the inspections. A batch that takes one slice is inspected at once. Longer ones are inspected side
-//! by side, a few at a time, and other tasks run after every slice. Outsized ones are inspected one at a time, because
-//! their codecs may need as much memory as the records have bytes. The connection waits meanwhile, so its produce
-//! requests stay in order. Lives on the connection's shard.
+//! by side, a few at a time, and other tasks run after every slice. Very long ones are inspected one at a time. A codec
+//! may need as much memory as the records have bytes: such an [outsized](Outsized) batch also needs the lock of the
+//! node. The connection waits meanwhile, so its produce requests stay in order. Lives on the connection's shard.
 
 use std::cell::RefCell;
 
 use ouzel_protocol::records::{Inspection, Inspector, InvalidRecord, RecordRules};
-use ouzel_protocol::{BatchError, BatchHeader, Codec};
-use ouzel_runtime::sync::{Permit, Semaphore};
+use ouzel_protocol::{BatchError, BatchHeader, Codec, CodecError};
+use ouzel_runtime::sync::{Permit, RemoteGuard, Semaphore};
 use ouzel_runtime::{Instant, Shard};
+use ouzel_storage::Outsized;
 
 use crate::limits;
 
@@ -21,41 +22,65 @@ pub(crate) struct InspectorPool {
     spare: RefCell<Vec<Inspector>>,
     /// Limits the batches that take longer than a slice.
     long: Semaphore,
-    /// Limits the outsized batches to one.
-    outsized: Semaphore,
+    /// Limits the very long batches and the outsized ones to one.
+    very_long: Semaphore,
+    outsized: Outsized,
+    /// The most decompressed bytes of one batch that the node holds at once.
+    held_bytes_max: usize,
 }
 
 impl InspectorPool {
-    pub(crate) fn new(shard: &Shard) -> Self {
+    pub(crate) fn new(shard: &Shard, outsized: &Outsized, held_bytes_max: usize) -> Self {
         Self {
             shard: shard.clone(),
             spare: RefCell::default(),
             long: Semaphore::new(limits::INSPECTING_COUNT_MAX),
-            outsized: Semaphore::new(1),
+            very_long: Semaphore::new(1),
+            outsized: outsized.clone(),
+            held_bytes_max,
         }
     }
 
-    /// Returns the findings about the records of a batch, after the last record, and the first `invalid_count_max`
-    /// records that break `rules`. `turn` is the turn of the request.
+    /// Inspects a batch to its last record, and lists the first `invalid_count_max` records that break `rules`. `turn`
+    /// is the turn of the request.
     pub(crate) async fn inspect(
         &self,
         (header, batch): (&BatchHeader, &[u8]),
         rules: RecordRules,
         invalid_count_max: usize,
         turn: &mut Turn,
-    ) -> Result<(Inspection, Vec<InvalidRecord>), BatchError> {
+    ) -> Result<InspectedBatch, BatchError> {
         if turn.is_over {
             turn.end(&self.shard).await;
         }
         let mut task = Task::new(self, rules, invalid_count_max);
-        let inspected = task.run(header, batch, turn).await?;
-        Ok((inspected, task.inspector.take_invalid()))
+        let findings = task.run(header, batch, turn).await?;
+        let unpacked_bytes = task.inspector.inspected_bytes().max(batch.len());
+        Ok(InspectedBatch { findings, invalid: task.inspector.take_invalid(), unpacked_bytes })
+    }
+
+    /// Returns the most decompressed bytes of one batch that the node holds at once.
+    pub(crate) fn held_bytes_max(&self) -> usize {
+        self.held_bytes_max
+    }
+
+    /// Waits until this shard may unpack a whole batch to `bytes`. The caller must not wait while it has the result.
+    pub(crate) async fn admit(&self, bytes: usize) -> Option<RemoteGuard> {
+        if bytes > self.outsized.free_bytes_max { Some(self.outsized.requests.lock().await) } else { None }
     }
 
     /// Begins to inspect the batches of one request within one slice.
     pub(crate) fn inline(&self) -> InlineInspector<'_> {
         InlineInspector { inspectors: self, task: None, turn: Turn::default() }
     }
+}
+
+/// The result of [`InspectorPool::inspect`].
+pub(crate) struct InspectedBatch {
+    pub(crate) findings: Inspection,
+    pub(crate) invalid: Vec<InvalidRecord>,
+    /// Size of the records without compression, about.
+    pub(crate) unpacked_bytes: usize,
 }
 
 /// Inspects the batches of one request that are read in the receive buffer.
@@ -117,12 +142,14 @@ struct Task<'s> {
     inspector: Inspector,
     rules: RecordRules,
     invalid_count_max: usize,
+    /// The lock of the node, if the batch is outsized. It is released after the memory is freed.
+    guard: Option<RemoteGuard>,
 }
 
 impl<'s> Task<'s> {
     fn new(inspectors: &'s InspectorPool, rules: RecordRules, invalid_count_max: usize) -> Self {
         let inspector = inspectors.spare.borrow_mut().pop().unwrap_or_default();
-        Self { inspectors, inspector, rules, invalid_count_max }
+        Self { inspectors, inspector, rules, invalid_count_max, guard: None }
     }
 
     /// Inspects a batch to its last record, in as many turns as that takes.
@@ -133,15 +160,21 @@ impl<'s> Task<'s> {
             return Ok(inspected);
         }
         let long = self.enter(&pool.long, header, batch).await?;
-        while self.inspector.inspected_bytes() < limits::INSPECTING_BYTES_MAX {
+        while self.inspector.inspected_bytes() < limits::INSPECTING_BYTES_MAX && !self.is_outsized() {
             turn.end(&pool.shard).await;
             if let Some(inspected) = self.slice(batch, turn)? {
                 return Ok(inspected);
             }
         }
         drop(long);
-        let _outsized = self.enter(&pool.outsized, header, batch).await?;
+        let _very_long = self.enter(&pool.very_long, header, batch).await?;
         loop {
+            if self.guard.is_none() && self.is_outsized() {
+                self.lock_node(header, batch).await?;
+            }
+            if self.inspector.held_bytes() > pool.held_bytes_max {
+                return Err(CodecError::TooLarge { codec: header.codec()?, bytes_max: pool.held_bytes_max }.into());
+            }
             turn.end(&pool.shard).await;
             if let Some(inspected) = self.slice(batch, turn)? {
                 return Ok(inspected);
@@ -182,11 +215,29 @@ impl<'s> Task<'s> {
         Ok(permit)
     }
 
+    /// Takes the lock of the node, as [`enter`](Self::enter) takes a permit.
+    async fn lock_node(&mut self, header: &BatchHeader, batch: &[u8]) -> Result<(), BatchError> {
+        let lock = &self.inspectors.outsized.requests;
+        self.guard = lock.try_lock();
+        if self.guard.is_none() {
+            self.give_back();
+            self.guard = Some(lock.lock().await);
+            self.begin(header, batch)?;
+        }
+        Ok(())
+    }
+
+    fn is_outsized(&self) -> bool {
+        self.inspector.held_bytes() > self.inspectors.outsized.free_bytes_max
+    }
+
+    /// Keeps the memory for the next batch, or frees it if this batch is outsized.
     fn give_back(&mut self) {
+        let is_outsized = self.is_outsized();
         let mut inspector = std::mem::take(&mut self.inspector);
         inspector.shrink();
         let mut spare = self.inspectors.spare.borrow_mut();
-        if spare.len() < limits::INSPECTING_COUNT_MAX {
+        if !is_outsized && spare.len() < limits::INSPECTING_COUNT_MAX {
             spare.push(inspector);
         }
     }

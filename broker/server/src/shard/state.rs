@@ -121,7 +121,7 @@ impl ShardState {
             cache_bytes_max: setup.store.cache_bytes_max,
             spare_bodies: SpareBodies::default(),
             disk_readers: Semaphore::new(limits::DISK_READER_COUNT_MAX),
-            inspectors: InspectorPool::new(shard),
+            inspectors: InspectorPool::new(shard, &setup.store.outsized, setup.work_budget.request_bytes_max),
             describing: Semaphore::new(limits::DESCRIBING_COUNT_MAX),
             changing: Semaphore::new(limits::CHANGING_COUNT_MAX),
             stopping: Event::new(),

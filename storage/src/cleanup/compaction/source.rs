@@ -1,12 +1,14 @@
 //! Reads the batches of one segment in order, for compaction. Reads up to 1 MiB at a time, checked against the side
-//! file. Owner shard.
+//! file. Only one shard of a node at a time has an outsized batch in memory. Owner shard.
 
+use std::cell::OnceCell;
 use std::rc::Rc;
 
 use bytes::Bytes;
 use ouzel_protocol::batch::{BATCH_HEADER_BYTES, parse_header};
 use ouzel_protocol::records::{DecodeLimits, DecodedBatch};
 use ouzel_protocol::{BatchError, BatchHeader};
+use ouzel_runtime::sync::RemoteGuard;
 
 use crate::core::Core;
 use crate::error::StorageError;
@@ -22,6 +24,8 @@ pub(super) struct StoredBatch {
     pub(super) bytes: Bytes,
     /// Position of the batch's first byte in the segment.
     position: u64,
+    /// Set once the batch is known to be outsized. It is the last field, so the bytes are freed before it.
+    guard: OnceCell<RemoteGuard>,
 }
 
 /// Reads a segment whose records are all in its file.
@@ -44,6 +48,7 @@ impl BatchReader {
     /// Returns the next batch; `None` at the end.
     pub(super) async fn next(&mut self) -> Result<Option<StoredBatch>, StorageError> {
         let mut wanted = BATCH_HEADER_BYTES;
+        let guard = OnceCell::new();
         while self.position + wanted as u64 <= self.end {
             let at = (self.position - self.window_at) as usize;
             let rest = self.window.get(at..).unwrap_or(&[]);
@@ -59,12 +64,19 @@ impl BatchReader {
             };
             let total = header.total_bytes();
             if rest.len() < total {
+                if total > self.core.config.outsized.free_bytes_max {
+                    self.lock(&guard).await?;
+                }
                 wanted = total;
                 continue;
             }
-            let batch = StoredBatch { header, bytes: self.window.slice(at..at + total), position: self.position };
+            let bytes = self.window.slice(at..at + total);
+            let position = self.position;
             self.position += total as u64;
-            return Ok(Some(batch));
+            if guard.get().is_some() {
+                (self.window, self.window_at) = (Bytes::new(), self.position);
+            }
+            return Ok(Some(StoredBatch { header, bytes, position, guard }));
         }
         if wanted > BATCH_HEADER_BYTES {
             return Err(self.open.corrupt(self.position, "a batch is longer than its segment"));
@@ -81,10 +93,24 @@ impl BatchReader {
         Ok(())
     }
 
-    /// Decodes the records of a batch.
-    pub(super) fn decode<'b>(&self, batch: &'b StoredBatch) -> Result<DecodedBatch<'b>, StorageError> {
-        let decoded = DecodedBatch::decode_checked(batch.header, &batch.bytes, &DecodeLimits::default());
-        decoded.map_err(|error| self.damaged(batch, &error))
+    /// Decodes the records of a batch. If they are outsized, waits for the node's lock, which the batch then holds.
+    pub(super) async fn decode<'b>(&self, batch: &'b StoredBatch) -> Result<DecodedBatch<'b>, StorageError> {
+        let decode = |limits| DecodedBatch::decode_checked(batch.header, &batch.bytes, &limits);
+        let bytes_max = self.core.config.outsized.free_bytes_max;
+        if let Ok(decoded) = decode(DecodeLimits { bytes_max, ..DecodeLimits::default() }) {
+            return Ok(decoded);
+        }
+        self.lock(&batch.guard).await?;
+        decode(DecodeLimits::default()).map_err(|error| self.damaged(batch, &error))
+    }
+
+    /// Puts the node's lock for outsized batches into `guard`, unless it is there. Fails if the store stops meanwhile.
+    async fn lock(&self, guard: &OnceCell<RemoteGuard>) -> Result<(), StorageError> {
+        if guard.get().is_none() {
+            let taken = self.core.config.outsized.compaction.lock().await;
+            guard.get_or_init(|| taken);
+        }
+        if self.core.lifecycle.is_stopping() { Err(StorageError::Closing) } else { Ok(()) }
     }
 
     /// Returns the error for a batch whose records cannot be read.

@@ -32,6 +32,7 @@ pub(crate) fn config() -> StoreConfig {
         commits_in_flight: Some(1),
         direct_write_bytes_min: usize::MAX,
         compaction_bytes_max: 0,
+        outsized: StoreConfig::default().outsized,
         background_bytes_per_second_max: None,
         segments_open_max: 8,
         syncs_apart_max: 32,

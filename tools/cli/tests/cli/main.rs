@@ -17,5 +17,6 @@ mod round_trip;
 mod stop;
 mod tables;
 mod top;
+mod unpacking;
 mod warnings;
 mod words;
