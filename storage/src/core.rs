@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use ouzel_runtime::Shard;
-use ouzel_runtime::sync::oneshot;
+use ouzel_runtime::sync::{Semaphore, oneshot};
 
 use crate::background::BackgroundQueue;
 use crate::config::{StoreConfig, WRITE_BACK_BYTES_TARGET};
@@ -27,6 +27,7 @@ use crate::space::Space;
 use crate::space::admission::Permits;
 use crate::space::reserve::Reserve;
 use crate::state::cache::Cache;
+use crate::state::excess::Excess;
 use crate::state::partition::{Partition, align_up};
 use crate::state::partitions::{Partitions, Sizes};
 use crate::state::read_cache::ReadCache;
@@ -37,6 +38,9 @@ const DIRTY_SHARE_RELAXED: f64 = 0.5;
 
 /// How long background work waits before it retries after a full disk or a failed read.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(500);
+
+/// Searches by time that read segments at once. Each takes a few megabytes, unless it meets a large batch.
+const SEARCH_COUNT_MAX: usize = 2;
 
 pub(crate) struct Core {
     pub(crate) shard: Shard,
@@ -51,7 +55,10 @@ pub(crate) struct Core {
     pub(crate) write_back: WriteBackQueue,
     pub(crate) segments: SegmentFiles,
     pub(crate) cache: Cache,
+    pub(crate) excess: Excess,
     pub(crate) reads: ReadCache,
+    /// Limits the searches by time.
+    pub(crate) searches: Semaphore,
     pub(crate) space: Space,
     pub(crate) background: BackgroundQueue,
     pub(crate) freeing: FreeQueue,
@@ -78,7 +85,9 @@ impl Core {
             write_back: WriteBackQueue::default(),
             segments: SegmentFiles::new(shard, &data_dir, config.segments_open_max),
             cache: Cache::new(config.cache_bytes_max),
+            excess: Excess::default(),
             reads: ReadCache::default(),
+            searches: Semaphore::new(SEARCH_COUNT_MAX),
             space: Space::new(Reserve::new(shard, &data_dir, shard_index, config.reserve_step_bytes())),
             background: BackgroundQueue::new(shard, config.background_bytes_per_second_max),
             freeing: FreeQueue::default(),

@@ -63,6 +63,7 @@ pub use recovery::recover::{recover, recover_watched, retire_old};
 pub use recovery::scan::LossPolicy;
 pub use replicated::StagedBatch;
 pub use space::admission::Reservation;
+pub use state::excess::ExcessLines;
 pub use state::producers;
 pub use state::recovered::{
     AssignedIds, CommittedStart, CutReport, LostRecords, RecoveredPartition, RecoveredSegment, RecoveredShard,

@@ -5,13 +5,15 @@
 
 pub(crate) mod epochs;
 pub(crate) mod fetch;
+pub(crate) mod large;
+pub(crate) mod scrub;
 pub(crate) mod timestamps;
 pub(crate) mod view;
 
 use std::rc::Rc;
 
 use bytes::Bytes;
-use ouzel_protocol::batch::{BATCH_HEADER_BYTES, batches, parse_header};
+use ouzel_protocol::batch::{BATCH_HEADER_BYTES, parse_header};
 use ouzel_protocol::{Offset, PartitionId};
 use ouzel_runtime::SharedSlice;
 
@@ -126,42 +128,6 @@ pub(crate) async fn execute(core: &Rc<Core>, plan: ReadPlan) -> Result<Vec<Bytes
     read
 }
 
-/// See [`crate::Store::scrub`].
-pub(crate) async fn scrub(
-    core: &Rc<Core>,
-    id: PartitionId,
-    from: Offset,
-    bytes_max: usize,
-) -> Result<Option<Offset>, StorageError> {
-    let turn = core.background.turn().await;
-    let bytes_max = turn.bytes(bytes_max);
-    let plan = {
-        let handle = core.partitions.find(id)?;
-        let partition = handle.borrow();
-        plan(&partition, from.clamp(partition.log_start, partition.high_watermark()), bytes_max, true)?
-    };
-    if !plan.needs_disk() {
-        return Ok(None);
-    }
-    match execute_planned(core, plan).await {
-        Ok(parts) => {
-            let bytes = parts.iter().map(|part| part.len() as u64).sum::<u64>();
-            core.metrics.count(|stats| stats.scrubbed_bytes += bytes);
-            let last = parts.last().and_then(|part| batches(part).filter_map(Result::ok).last());
-            Ok(last.map(|(header, _)| header.end_offset()))
-        }
-        Err(error) => {
-            core.metrics.log_damage(core.shard_index, &error);
-            match error {
-                StorageError::DamagedRecords { end, .. } => Ok(Some(end)),
-                // Retention has deleted the records meanwhile.
-                StorageError::OffsetOutOfRange { log_start, .. } if log_start > from => Ok(Some(log_start)),
-                error => Err(error),
-            }
-        }
-    }
-}
-
 async fn execute_planned(core: &Rc<Core>, mut plan: ReadPlan) -> Result<Vec<Bytes>, StorageError> {
     for _ in 0..REPLANS_MAX {
         let error = match &plan.0 {
@@ -196,7 +162,7 @@ fn is_overtaken(core: &Rc<Core>, plan: &DiskPlan) -> Result<bool, StorageError> 
 async fn read_disk(core: &Rc<Core>, plan: &DiskPlan) -> Result<Vec<Bytes>, StorageError> {
     let request = &plan.request;
     if request.valid == 0 {
-        return read_straddle(request, Vec::new());
+        return read_straddle(request, &[]);
     }
     let open = core.open_segment(plan.segment).await?;
     match read_ranges(core, &open, request).await {
@@ -277,13 +243,13 @@ async fn read_ranges(core: &Core, open: &OpenSegment, plan: &ReadRequest) -> Res
             request = missing;
         } else if start + bytes as u64 >= plan.valid {
             // The batch extends beyond the synced bytes: its beginning is here, its end in memory.
-            let head = window.get((position - start) as usize..).unwrap_or(&[]).to_vec();
+            let head = window.get((position - start) as usize..).unwrap_or(&[]);
             return read_straddle(plan, head);
         } else {
             request = request.max(missing);
         }
     }
-    read_straddle(plan, Vec::new())
+    read_straddle(plan, &[])
 }
 
 /// Returns how many bytes to read from the indexed batch at `position` on: all of a large first batch, and little of a
@@ -304,10 +270,9 @@ fn taken_bytes(window: &Bytes, take: Option<(usize, usize)>) -> Vec<Bytes> {
 
 /// Returns the batch that extends beyond the synced bytes. This is the only copy of the read path, at most one batch
 /// for each read.
-fn read_straddle(plan: &ReadRequest, mut head: Vec<u8>) -> Result<Vec<Bytes>, StorageError> {
-    for slice in &plan.straddle {
-        head.extend_from_slice(slice);
-    }
+fn read_straddle(plan: &ReadRequest, head: &[u8]) -> Result<Vec<Bytes>, StorageError> {
+    let parts: Vec<&[u8]> = std::iter::once(head).chain(plan.straddle.iter().map(|slice| &slice[..])).collect();
+    let mut head = parts.concat();
     let Ok(header) = parse_header(&head) else { return Ok(Vec::new()) };
     if header.end_offset() <= plan.from
         || head.len() < header.total_bytes()

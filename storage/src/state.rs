@@ -3,6 +3,7 @@
 pub(crate) mod block_checksums;
 pub(crate) mod cache;
 pub(crate) mod entry;
+pub(crate) mod excess;
 pub(crate) mod partition;
 pub(crate) mod partitions;
 pub mod producers;

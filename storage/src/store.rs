@@ -30,6 +30,7 @@ use crate::read::timestamps;
 use crate::read::{self, ReadPlan};
 use crate::recovery::create::create;
 use crate::space::admission::{Rank, Reservation};
+use crate::state::excess::ExcessLines;
 use crate::state::partition::Partition;
 use crate::state::recovered::RecoveredShard;
 use crate::write::ack::AppendResult;
@@ -291,6 +292,12 @@ impl Store {
         read::plan(&self.0.partitions.find(id)?.borrow(), from, bytes_max, at_least_one)
     }
 
+    /// Returns about how much memory a read from offset `from` allocates for its first batch. Returns 0 if the batch is
+    /// in memory, or if the read would fail. Cancel-safe.
+    pub async fn first_batch_bytes(&self, id: PartitionId, from: Offset) -> usize {
+        read::large::first_batch_bytes(&self.0, id, from).await
+    }
+
     /// Executes a plan. Returns whole batches in order. The first one may start before the requested offset.
     /// Cancel-safe.
     ///
@@ -328,7 +335,7 @@ impl Store {
     /// # Errors
     /// [`StorageError::UnknownPartition`], [`StorageError::Io`].
     pub async fn scrub(&self, id: PartitionId, from: Offset, bytes_max: usize) -> Result<Option<Offset>, StorageError> {
-        read::scrub(&self.0, id, from, bytes_max).await
+        read::scrub::scrub(&self.0, id, from, bytes_max).await
     }
 
     /// Waits until the durable end is beyond `offset`, the partition is dropped, or the store stops. Cancel-safe.
@@ -461,6 +468,11 @@ impl Store {
     /// Sets the memory budget of chunks in bytes, between a quarter of `cache_bytes_max` and all of it.
     pub fn set_memory_budget(&self, bytes: usize) {
         self.0.cache.set_budget(bytes);
+    }
+
+    /// Makes this store take turns for large batches with the other stores that have these lines.
+    pub fn share_excess(&self, lines: &ExcessLines) {
+        self.0.excess.lines.replace(lines.clone());
     }
 
     /// Returns the error that poisoned the log, if any.

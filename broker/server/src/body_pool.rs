@@ -1,8 +1,10 @@
 //! The memory that a node lends for request bodies that exceed the share of their shard. So the largest request follows
 //! from the memory of the node, and not from its number of shards. Owns a count of bytes and the line of waiting
-//! shards. All shards use it, but only for such bodies.
+//! shards. All shards use it, but only for such bodies. A second pool lends memory for large batches that are read
+//! from disk.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ouzel_runtime::remote_oneshot::{self, Sender};
@@ -13,11 +15,12 @@ pub(crate) struct BodyPool {
     total_bytes: usize,
     shards: usize,
     state: Mutex<PoolState>,
+    /// Changes only while `state` is locked. Ordinary requests read it without the lock.
+    lent_bytes: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
 struct PoolState {
-    lent_bytes: usize,
     next_ticket: u64,
     waiters: VecDeque<Waiter>,
 }
@@ -40,16 +43,16 @@ pub(crate) struct Loan {
 
 impl BodyPool {
     pub(crate) fn new(total_bytes: usize, shards: u16) -> Arc<Self> {
-        Arc::new(Self { total_bytes, shards: shards.into(), state: Mutex::default() })
+        Arc::new(Self { total_bytes, shards: shards.into(), state: Mutex::default(), lent_bytes: AtomicUsize::new(0) })
     }
 
     /// Lends `bytes` if they are free and no shard waits.
     pub(crate) fn try_borrow(self: &Arc<Self>, bytes: usize) -> Option<Loan> {
-        let mut state = self.state();
-        if !state.waiters.is_empty() || state.lent_bytes + bytes > self.total_bytes {
+        let state = self.state();
+        if !state.waiters.is_empty() || !self.has_free(bytes) {
             return None;
         }
-        state.lent_bytes += bytes;
+        self.lent_bytes.fetch_add(bytes, Ordering::Relaxed);
         Some(Loan { pool: Arc::clone(self), bytes, ticket: None })
     }
 
@@ -76,14 +79,17 @@ impl BodyPool {
 
     /// Returns the lent bytes that count against the memory of each shard.
     pub(crate) fn lent_bytes_per_shard(&self) -> usize {
-        self.state().lent_bytes / self.shards
+        self.lent_bytes.load(Ordering::Relaxed) / self.shards
+    }
+
+    fn has_free(&self, bytes: usize) -> bool {
+        self.lent_bytes.load(Ordering::Relaxed) + bytes <= self.total_bytes
     }
 
     /// Grants the loans at the front of the line that fit.
     fn serve(&self, state: &mut PoolState) {
-        while let Some(waiter) = state.waiters.pop_front_if(|first| state.lent_bytes + first.bytes <= self.total_bytes)
-        {
-            state.lent_bytes += waiter.bytes;
+        while let Some(waiter) = state.waiters.pop_front_if(|first| self.has_free(first.bytes)) {
+            self.lent_bytes.fetch_add(waiter.bytes, Ordering::Relaxed);
             // If the wait was cancelled just now, the drop of its loan returns the bytes.
             let _ = waiter.granted.send(());
         }
@@ -106,7 +112,7 @@ impl Drop for Loan {
         let mut state = self.pool.state();
         match state.waiters.iter().position(|waiter| Some(waiter.ticket) == self.ticket) {
             Some(place) => drop(state.waiters.remove(place)),
-            None => state.lent_bytes -= self.bytes,
+            None => _ = self.pool.lent_bytes.fetch_sub(self.bytes, Ordering::Relaxed),
         }
         self.pool.serve(&mut state);
     }

@@ -36,6 +36,9 @@ pub(crate) struct ConnectionBudget {
     pub(crate) held_bytes: usize,
     /// Memory that the node lends to all shards together, for bodies beyond their largest grant (`body_pool.rs`).
     pub(crate) pool_bytes: usize,
+    /// Memory that the node lends for large batches that are read from disk (`shard/large_reads.rs`). A batch that is
+    /// even larger takes all of it.
+    pub(crate) read_pool_bytes: usize,
     /// Largest frame that is accepted. It must fit into the largest grant and the pool, or it would wait for ever.
     pub(crate) frame_bytes_max: usize,
 }
@@ -66,6 +69,7 @@ impl ConnectionBudget {
             session_bytes: 2 * part,
             held_bytes: 4 * part,
             pool_bytes: 0,
+            read_pool_bytes: 8 * part,
             frame_bytes_max: largest.grant_bytes_max.min(FRAME_BYTES_MAX),
         }
     }
@@ -77,7 +81,8 @@ impl ConnectionBudget {
         // with the shards.
         let wanted_bytes = (2 * BATCH_BYTES_MAX).max(own_bytes / 4 * usize::from(shards));
         let pool_bytes = wanted_bytes.min(own_bytes * usize::from(shards - 1));
-        Self { pool_bytes, frame_bytes_max: (own_bytes + pool_bytes).min(FRAME_BYTES_MAX), ..self }
+        let read_pool_bytes = self.read_pool_bytes * usize::from(shards);
+        Self { pool_bytes, read_pool_bytes, frame_bytes_max: (own_bytes + pool_bytes).min(FRAME_BYTES_MAX), ..self }
     }
 
     /// Returns the size of the largest body that needs no loan from the pool.

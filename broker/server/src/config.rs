@@ -12,7 +12,7 @@ use ouzel_groups::GroupConfig;
 use ouzel_protocol::units::counted;
 use ouzel_protocol::{NodeId, ShardIndex};
 use ouzel_runtime::ExecutorKind;
-use ouzel_storage::StoreConfig;
+use ouzel_storage::{ExcessLines, StoreConfig};
 
 use crate::advertise::{AdvertisedAddress, ListenerConfig, ListenerPlan};
 use crate::body_pool::BodyPool;
@@ -391,6 +391,8 @@ impl BrokerConfig {
             connections: Arc::default(),
             has_excess: Arc::default(),
             body_pool: BodyPool::new(budget.pool_bytes, self.shards),
+            read_pool: BodyPool::new(budget.read_pool_bytes, self.shards),
+            excess_lines: ExcessLines::default(),
             state_memory: Arc::new(StateMemory::new(self.memory_bytes_max)),
             descriptors: None,
         };

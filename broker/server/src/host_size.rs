@@ -24,14 +24,31 @@ impl HostSize {
     /// A host that limits no default.
     pub const UNLIMITED: Self = Self { memory_bytes: u64::MAX, disk_bytes: u64::MAX };
 
+    /// Returns the most memory that a broker should use, in bytes. The rest is for the process itself and the kernel.
+    #[must_use]
+    pub fn memory_bytes_usable(self) -> u64 {
+        self.memory_bytes / 4 * 3
+    }
+
+    /// Returns the default number of shards: one for each core, as far as the memory reaches. `memory_bytes` is the
+    /// memory that the operator has set.
+    #[must_use]
+    pub fn shards_auto(self, cores: u16, memory_bytes: Option<u64>) -> u16 {
+        let memory_bytes = memory_bytes.unwrap_or_else(|| self.memory_bytes_allowed());
+        u16::try_from(memory_bytes / SHARD_MEMORY_BYTES_MIN).unwrap_or(u16::MAX).min(cores).max(1)
+    }
+
     /// Returns the default memory of this many shards together, in bytes. It is at most half of the host's memory, or
     /// three quarters on a host with less than 1 GiB.
     #[must_use]
     pub fn memory_bytes_auto(self, shards: u16) -> u64 {
         let shards = u64::from(shards);
         let wanted = NODE_BYTES_DEFAULT.max(shards * SHARD_MEMORY_BYTES_DEFAULT);
-        let allowed = (self.memory_bytes / 2).max(NODE_BYTES_DEFAULT).min(self.memory_bytes / 4 * 3);
-        wanted.min(allowed / MIB * MIB).max(shards * SHARD_MEMORY_BYTES_MIN)
+        wanted.min(self.memory_bytes_allowed()).max(shards * SHARD_MEMORY_BYTES_MIN)
+    }
+
+    fn memory_bytes_allowed(self) -> u64 {
+        (self.memory_bytes / 2).max(NODE_BYTES_DEFAULT).min(self.memory_bytes_usable()) / MIB * MIB
     }
 
     /// Returns the default size of the journals of this many shards together, in bytes. On a small disk it is halved
@@ -56,6 +73,15 @@ impl HostSize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_host_with_little_memory_gets_fewer_shards_than_cores() {
+        for (host_mib, set_mib, expected) in [(65_536, None, 64), (512, None, 24), (8, None, 1), (65_536, Some(128), 8)]
+        {
+            let host = HostSize { memory_bytes: host_mib * MIB, ..HostSize::UNLIMITED };
+            assert_eq!(host.shards_auto(64, set_mib.map(|mib| mib * MIB)), expected, "{host:?}");
+        }
+    }
 
     #[test]
     fn defaults_grow_with_the_shards_within_the_host() {

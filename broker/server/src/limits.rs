@@ -78,6 +78,10 @@ pub(crate) const DISK_READER_COUNT_MAX: usize = 8;
 /// Time after which a fetch reads no more partitions of a shard. The client must get its response before it gives up,
 /// also if the disk is slow or the background budget is small.
 pub(crate) const READ_TIME_MAX: Duration = Duration::from_secs(1);
+/// A first batch of up to this size is read from disk without a loan from the node, however small the shards are.
+pub(crate) const LARGE_READ_BYTES_MIN: usize = 2 * 1024 * 1024;
+/// Longest wait for such a loan. A fetch then returns no records of the partition, and the client asks again.
+pub(crate) const LARGE_READ_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Partitions of one fetch whose disk reads begin at once.
 pub(crate) const PREFETCH_COUNT_MAX: usize = 16;
 /// Time for which the records of a batch are inspected before other tasks run (rule Q2).

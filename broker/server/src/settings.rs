@@ -217,7 +217,10 @@ const OF_BROKERS: &[Setting] = &[
         .why("only the operator knows which hosts fail together"),
     Setting::of_node("shards", number("shards", 1, SHARD_COUNT_MAX as u64), "auto")
         .explain("Number of shards, one thread and one core each; may change between starts")
-        .why("auto is the number of cores that this process may use: fewer leave cores idle, more must share cores"),
+        .why(
+            "auto is the number of cores that this process may use, but at most one for each 16MiB of memory: fewer \
+             leave cores idle, more must share cores",
+        ),
     Setting::of_node("cpus", Kind::Cores, "any")
         .explain("Core of each shard, in the order of shards; any leaves it to the kernel")
         .why("the kernel schedules well on a shared host; pin the shards on a dedicated host"),

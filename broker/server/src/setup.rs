@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ouzel_broker_core::TopicConfig;
 use ouzel_protocol::{NodeId, ShardIndex};
-use ouzel_storage::StoreConfig;
+use ouzel_storage::{ExcessLines, StoreConfig};
 
 use crate::body_pool::BodyPool;
 use crate::budget::ConnectionBudget;
@@ -39,6 +39,10 @@ pub(crate) struct ShardSetup {
     pub(crate) connections: Arc<AtomicUsize>,
     /// The same pool for all shards of the node.
     pub(crate) body_pool: Arc<BodyPool>,
+    /// The pool for large batches that are read from disk.
+    pub(crate) read_pool: Arc<BodyPool>,
+    /// The lines in which the stores of all shards take turns for large batches.
+    pub(crate) excess_lines: ExcessLines,
     /// Set while one request exceeds the work memory of its shard.
     pub(crate) has_excess: Arc<AtomicBool>,
     pub(crate) state_memory: Arc<StateMemory>,

@@ -113,7 +113,7 @@ impl Core {
     }
 
     /// Returns whether a permit for `bytes` more fits beside the dirty bytes and the `reserved` bytes of other permits.
-    /// `entries` are the journal entries that the bytes will take.
+    /// `entries` are the journal entries that the bytes will take. If it fits, the caller must take the permit.
     fn has_capacity(&self, reserved: usize, bytes: usize, entries: EntryTotals) -> bool {
         let sizes = self.partitions.sizes();
         // The last partial block of each partition cannot be written back. It must not block producers for ever.
@@ -122,6 +122,28 @@ impl Core {
             && self.is_covered(sizes.dirty_bytes + (reserved + bytes) as u64)
             && self.cache.has_capacity(reserved, bytes)
             && self.has_journal_capacity(entries, self.carry_reserve_bytes())
+            && (bytes <= self.config.cache_bytes_max || self.try_exceed())
+    }
+
+    /// Returns whether this shard may now take a batch that exceeds its cache. If not, the shard waits for its turn.
+    fn try_exceed(&self) -> bool {
+        // Only the reclaimer leaves the line, and it ends with the store.
+        if !self.lifecycle.is_running() {
+            return true;
+        }
+        if !self.excess.is_in_line() {
+            self.cache.work.notify_all();
+        }
+        self.excess.try_use_turn()
+    }
+
+    /// Passes the turn for a batch that exceeds the cache on to the next shard, if this one needs it no longer.
+    pub(crate) fn check_excess(&self) {
+        let bytes_max = self.config.cache_bytes_max;
+        // Chunks that only responses hold do not count, because other shards must not wait for a slow client.
+        let full_bytes = self.partitions.sizes().cached_bytes.saturating_sub(self.cache.open_bytes());
+        let is_exceeded = full_bytes > bytes_max || self.permits.batches.promised().payload_bytes > bytes_max as u64;
+        self.excess.check(is_exceeded, self.permits.batches.front_wants(|_, bytes| bytes > bytes_max));
     }
 
     /// Returns whether chunks take too much memory, or more than the first waiting producer leaves them.

@@ -8,6 +8,7 @@ use ouzel_protocol::{LeaderEpoch, Offset, PartitionId};
 
 use crate::core::Core;
 use crate::error::StorageError;
+use crate::read::large::scan_turn_at;
 use crate::read::{execute, plan};
 
 /// See [`crate::Store::epoch_at`].
@@ -39,6 +40,7 @@ pub(crate) async fn header_at(
 ) -> Result<Option<BatchHeader>, StorageError> {
     let plan_batch = || plan(&core.partitions.find(id)?.borrow(), offset, 1, true);
     let first = plan_batch()?;
+    let _place = if first.needs_disk() { scan_turn_at(core, id, offset).await } else { None };
     let pieces = if first.needs_disk() {
         let _turn = core.background.turn().await;
         execute(core, plan_batch()?).await?

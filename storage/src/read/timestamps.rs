@@ -13,6 +13,7 @@ use ouzel_runtime::timeout_at;
 
 use crate::core::Core;
 use crate::error::StorageError;
+use crate::read::large::scan_turn;
 use crate::read::view::SegmentView;
 use crate::read::wait_durable;
 use crate::state::partition::{Segment, SharedPartition};
@@ -26,6 +27,7 @@ pub(crate) async fn offset_for_timestamp(
     id: PartitionId,
     timestamp: i64,
 ) -> Result<Option<(Offset, i64)>, StorageError> {
+    let _search = core.searches.acquire(1).await;
     let handle = core.partitions.find(id)?;
     let (segments, log_start, end) = {
         let partition = handle.borrow();
@@ -72,6 +74,7 @@ async fn first_in_segment(
         })
         .await?;
         let Some((position, header)) = found else { return Ok(None) };
+        let _place = scan_turn(core, header.total_bytes()).await;
         let bytes = view.bytes(position, position + header.total_bytes() as u64).await?;
         let query = RecordQuery { timestamp, offset: log_start };
         if let Some(hit) = inspect(core, &header, &bytes, query).await.found {
@@ -108,6 +111,7 @@ pub(crate) async fn newest_record(
 /// Returns the highest timestamp of the records that are durable and not deleted. None of them has the timestamp
 /// `missing`. A segment that claims it may have lost that record in a recovery, so its batches are read.
 async fn newest_visible(core: &Rc<Core>, handle: &SharedPartition, missing: i64) -> Result<Option<i64>, StorageError> {
+    let _search = core.searches.acquire(1).await;
     let (segments, visible) = {
         let partition = handle.borrow();
         (partition.segments.iter().cloned().collect::<Vec<_>>(), (partition.log_start, partition.high_watermark()))
@@ -146,6 +150,7 @@ async fn newest_of_part(
     })
     .await?;
     if let Some((position, header)) = cut {
+        let _place = scan_turn(core, header.total_bytes()).await;
         let batch = view.bytes(position, position + header.total_bytes() as u64).await?;
         // No record has this timestamp, so all of them are searched.
         let query = RecordQuery { timestamp: i64::MAX, offset: log_start };

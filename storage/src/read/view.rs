@@ -9,17 +9,18 @@ use ouzel_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, parse_header};
 use crate::core::Core;
 use crate::error::StorageError;
 use crate::segment::OpenSegment;
-use crate::state::partition::{Segment, SharedPartition, align_up};
+use crate::state::partition::{Segment, SharedPartition, Slices, align_up};
 
 const WINDOW_BYTES: u64 = 1024 * 1024;
 
 pub(crate) struct SegmentView {
-    handle: SharedPartition,
     segment: Segment,
     /// The open file, if it has any bytes.
     open: Option<Rc<OpenSegment>>,
-    /// Bytes in the file. Memory has the rest.
+    /// Bytes in the file.
     valid: u64,
+    /// The bytes after `valid`. The cache may evict them while a scan waits.
+    unwritten: Slices,
 }
 
 impl SegmentView {
@@ -29,13 +30,15 @@ impl SegmentView {
         handle: &SharedPartition,
         segment: &Segment,
     ) -> Result<Self, StorageError> {
-        let (id, valid) = {
+        let (id, valid, unwritten) = {
             let partition = handle.borrow();
             let valid = partition.written.clamp(segment.start, align_up(segment.end)) - segment.start;
-            (segment.id(partition.id), valid)
+            let from = segment.start + valid;
+            let unwritten = if from < segment.end { partition.tail.slices(from, segment.end) } else { Slices::new() };
+            (segment.id(partition.id), valid, unwritten)
         };
         let open = if valid > 0 { Some(core.open_segment(id).await?) } else { None };
-        Ok(Self { handle: handle.clone(), segment: segment.clone(), open, valid })
+        Ok(Self { segment: segment.clone(), open, valid, unwritten })
     }
 
     /// Returns the position from which a scan towards `offset` can start: a batch at or below it.
@@ -61,18 +64,22 @@ impl SegmentView {
     /// Returns a copy of the stored bytes `from..to` (positions in the segment).
     pub(crate) async fn bytes(&self, from: u64, to: u64) -> Result<Vec<u8>, StorageError> {
         let mut bytes = Vec::with_capacity((to - from) as usize);
-        if let Some(open) = &self.open
-            && from < self.valid.min(to)
+        let mut at = from;
+        // One read of a large batch would double its memory.
+        while let Some(open) = &self.open
+            && at < self.valid.min(to)
         {
-            let end = to.min(self.valid);
-            let (buf, start, _) = open.read(from, end).await?;
-            bytes.extend_from_slice(&buf[(from - start) as usize..(end - start) as usize]);
+            let end = to.min(self.valid).min(at + WINDOW_BYTES);
+            let (buf, start, _) = open.read(at, end).await?;
+            bytes.extend_from_slice(&buf[(at - start) as usize..(end - start) as usize]);
+            at = end;
         }
-        if to > self.valid {
-            let start = self.segment.start;
-            for slice in self.handle.borrow().tail.slices(start + from.max(self.valid), start + to) {
-                bytes.extend_from_slice(&slice);
-            }
+        let mut start = self.valid;
+        for slice in &self.unwritten {
+            let end = start + slice.len() as u64;
+            let within = |position: u64| (position.clamp(start, end) - start) as usize;
+            bytes.extend_from_slice(&slice[within(from)..within(to)]);
+            start = end;
         }
         Ok(bytes)
     }

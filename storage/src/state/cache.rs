@@ -55,6 +55,11 @@ impl Cache {
         self.ledger.live_bytes()
     }
 
+    /// Returns the memory of the chunks that still take appends, in bytes.
+    pub(crate) fn open_bytes(&self) -> usize {
+        self.ledger.open_bytes()
+    }
+
     /// Sets the memory budget in bytes, between a quarter of the largest cache and all of it.
     pub(crate) fn set_budget(&self, bytes: usize) {
         self.ledger.set_budget(bytes.clamp(self.bytes_max / 4, self.bytes_max));

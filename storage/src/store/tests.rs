@@ -291,3 +291,55 @@ fn a_start_is_refused_if_the_file_of_a_direct_write_is_missing() {
         assert!(found.expect_err("refused").to_string().contains("lacks records"));
     });
 }
+
+/// Runs a store whose cache is smaller than a batch of [`LARGE_BYTES`]. The store shares the lines with the test.
+fn with_small_cache(work: impl AsyncFnOnce(&Store, &ExcessLines)) {
+    with_store(&SimDisk::new(1), 1, StoreConfig::for_shard(64 * MIB as u64, 4 * MIB), async |store| {
+        let lines = ExcessLines::default();
+        store.share_excess(&lines);
+        let rules = PartitionConfig { batch_bytes_max: u32::MAX, ..PartitionConfig::default() };
+        store.0.partitions.find(ID).expect("open").borrow_mut().config = rules;
+        work(store, &lines).await;
+    });
+}
+
+const LARGE_BYTES: usize = 3 * MIB;
+
+/// Returns whether `work` ends within a few seconds.
+async fn ends<T>(store: &Store, work: impl Future<Output = T>) -> bool {
+    let shard = &store.0.shard;
+    ouzel_runtime::timeout_at(shard, shard.now() + Duration::from_secs(5), work).await.is_ok()
+}
+
+#[test]
+fn a_batch_that_exceeds_the_cache_waits_for_its_turn_and_leaves_memory_without_another_append() {
+    with_small_cache(async |store, lines| {
+        let other_shard = lines.appends.join();
+        assert!(ends(store, append(store, 1000)).await);
+        let mut large = pin!(append(store, LARGE_BYTES));
+        assert!(!ends(store, large.as_mut()).await);
+        drop(other_shard);
+        let ack = large.await;
+        let next_shard = lines.appends.join();
+        assert!(!next_shard.is_first());
+        ack.await.expect("durable");
+        store.0.shard.sleep(Duration::from_secs(5)).await;
+        assert!(store.0.cache.live_bytes() <= store.0.config.cache_bytes_max && next_shard.is_first());
+    });
+}
+
+#[test]
+fn scans_of_a_large_batch_wait_for_their_turn() {
+    with_small_cache(async |store, lines| {
+        append(store, LARGE_BYTES).await.await.expect("durable");
+        store.0.shard.sleep(Duration::from_secs(5)).await;
+        assert!(store.first_batch_bytes(ID, Offset(0)).await >= LARGE_BYTES);
+        let mut other_shard = Some(lines.scans.join());
+        for is_free in [false, true] {
+            assert_eq!(ends(store, store.offset_for_timestamp(ID, 0)).await, is_free);
+            assert_eq!(ends(store, store.header_at(ID, Offset(0))).await, is_free);
+            assert_eq!(ends(store, store.scrub(ID, Offset(0), MIB)).await, is_free);
+            other_shard.take();
+        }
+    });
+}

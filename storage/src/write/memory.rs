@@ -22,23 +22,31 @@ pub(crate) async fn reclaimer(core: Rc<Core>) {
     while core.lifecycle.is_running() {
         // Clean chunks are evicted first. Segments are written only if that is not enough.
         core.evict();
+        core.check_excess();
         core.admit();
         if !core.wants_memory() {
-            core.cache.work.notified().await;
+            pause(&core).await;
             continue;
         }
         match reclaim(&core).await {
             Ok(()) => {}
-            Err(StorageError::Closing) => return,
+            Err(StorageError::Closing) => break,
             Err(error) => core.background_failed(error).await,
         }
         // Some memory cannot be freed now: open chunks, and bytes that responses hold. The next append checks again.
         if core.permits.batches.has_waiting() {
             core.shard.sleep(RETRY).await;
         } else if core.wants_memory() {
-            core.cache.work.notified().await;
+            pause(&core).await;
         }
     }
+    core.excess.leave();
+}
+
+/// Waits for more work. A batch that exceeds the cache signals neither its turn nor that it has become durable, and no
+/// append may follow it. So the wait is short while there is such a batch.
+async fn pause(core: &Core) {
+    if core.excess.is_in_line() { core.shard.sleep(RETRY).await } else { core.cache.work.notified().await }
 }
 
 /// Writes back the partitions with the most writable bytes until half of the memory is in segments. Then syncs and

@@ -111,6 +111,7 @@ fn examine(config: &BrokerConfig, plan: FlushPlan, progress: &Progress) -> Exami
     }
     findings.extend(space::look(&dir, config));
     findings.push(sizes::look(config));
+    findings.extend(sizes::look_at_memory(config));
     findings.push(dir.look_at_privacy());
     findings.extend(kernel::look(config.executor));
     findings.extend(limits::look(config));

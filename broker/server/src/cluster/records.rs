@@ -27,6 +27,7 @@ use crate::cluster::member::Member;
 use crate::error_map;
 use crate::peers::link::{Link, PeerResponse};
 use crate::replication::machine::{ApplyError, Machine};
+use crate::shard::large_reads::ReadLoan;
 use crate::shard::state::ShardState;
 
 /// Smallest limit for a response with copied records. A larger batch is sent whole.
@@ -191,6 +192,9 @@ pub(super) async fn handle(member: &Member, request: &[u8]) -> Result<PeerRespon
         if response.len() >= bytes_max {
             break;
         }
+        // A replica must not depend on slow clients, so it reads without a loan if the wait takes too long.
+        let from = extent.from.max(state.store.log_start(extent.partition).unwrap_or_default());
+        let _loan = ReadLoan::take(state, extent.partition, from).await;
         if let Err(error) = read(&state.store, extent, bytes_max - response.len(), &mut response).await {
             return Ok(Err((error_map::of_storage(&error), error.to_string())));
         }

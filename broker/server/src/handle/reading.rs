@@ -16,6 +16,7 @@ use crate::error_map;
 use crate::limits::ADMIN_READ_BYTES_MAX;
 use crate::partition_requests::PartitionRef;
 use crate::partitions::owner;
+use crate::shard::large_reads::ReadLoan;
 use crate::shard::state::ShardState;
 
 /// The position where a read begins.
@@ -65,6 +66,7 @@ pub(crate) async fn read(
     };
     let largest = bytes_max.max(topic.config.rules().message_bytes_max as usize).min(state.budget.record_bytes);
     let mut permit = state.memory.try_reserve_records(largest).ok_or(ErrorCode::Overloaded)?;
+    let loan = ReadLoan::take(state, partition.partition_id, from).await.ok_or(ErrorCode::Overloaded)?;
     let records = if from == high_watermark { Ok(Vec::new()) } else { stored(state, partition, from).await };
     let records = records.map_err(|error| error_map::of_storage(&error))?;
     let unused = permit.count().saturating_sub(records.iter().map(Bytes::len).sum());
@@ -72,7 +74,7 @@ pub(crate) async fn read(
     state.shard.spawn(async move {
         // No message is ever sent: the channel only closes.
         let _ = released.await;
-        drop(permit);
+        drop((permit, loan));
     });
     Ok(ReadPart { from, log_start, high_watermark, records })
 }

@@ -167,11 +167,12 @@ async fn read<Read: AsRef<ReadRequest>>(
     };
     let mut outcomes: Vec<ReadOutcome> = routes.iter().map(refused).collect();
     let mut used = 0;
+    let large_read_deadline = state.shard.now() + limits::LARGE_READ_WAIT_MAX;
     for (shard, indices) in by_shard(routes) {
         let requests: Vec<ReadRequest> =
             indices.iter().filter_map(|index| requests.get(*index).map(|request| *request.as_ref())).collect();
         let left = bytes_max.saturating_sub(used);
-        let at_least_one = at_least_one && used == 0;
+        let at_least_one = at_least_one && used == 0 && state.shard.now() < large_read_deadline;
         for (index, outcome) in indices.iter().zip(read_from(state, shard, requests, left, at_least_one).await) {
             used += outcome.bytes();
             if let Some(slot) = outcomes.get_mut(*index) {

@@ -26,6 +26,7 @@ use crate::partition_requests::{
     ReadOutcome, ReadRequest,
 };
 use crate::replication::local::PendingProposal;
+use crate::shard::large_reads::ReadLoan;
 use crate::shard::queues::ProduceMessage;
 use crate::shard::state::ShardState;
 use crate::shard::status;
@@ -256,12 +257,13 @@ pub(crate) async fn read(
     state: &ShardState,
     requests: &[ReadRequest],
     mut bytes_max: usize,
-    at_least_one: bool,
+    mut at_least_one: bool,
 ) -> Vec<ReadOutcome> {
     let mut outcomes = Vec::with_capacity(requests.len());
     let mut used = 0;
     let mut deadline = None;
     let mut prefetched = 0;
+    let large_read_deadline = state.shard.now() + limits::LARGE_READ_WAIT_MAX;
     for request in requests {
         let left = bytes_max.saturating_sub(used).min(request.bytes_max);
         let outcome = match read_one(state, request, left, at_least_one && used == 0).await {
@@ -269,6 +271,8 @@ pub(crate) async fn read(
             Err(error) => ReadOutcome::refused(error),
         };
         used += outcome.bytes();
+        // After a long wait for the memory of one large batch, the fetch does not wait for that of the next one.
+        at_least_one &= !outcome.is_from_disk || state.shard.now() < large_read_deadline;
         if outcome.is_from_disk
             && state.shard.now() > *deadline.get_or_insert(state.shard.now() + limits::READ_TIME_MAX)
         {
@@ -359,8 +363,12 @@ async fn read_one(
             Err(error) => return Ok(ReadOutcome { error: code(error), ..outcome }),
         };
         outcome.is_from_disk |= plan.needs_disk();
-        let read = if plan.needs_disk() {
-            store.fetch(id, from, bytes_max, at_least_one).await
+        let read = if plan.needs_disk() && at_least_one {
+            drop(plan);
+            let Some(loan) = ReadLoan::take(state, id, from).await else { return Ok(outcome) };
+            store.fetch(id, from, bytes_max, true).await.map(|records| loan.attach(records))
+        } else if plan.needs_disk() {
+            store.fetch(id, from, bytes_max, false).await
         } else {
             store.read(plan).await
         };

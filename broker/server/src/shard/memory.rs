@@ -64,6 +64,7 @@ pub(crate) struct ConnectionMemory {
     /// One semaphore for each of [`ConnectionBudget::bodies`].
     bodies: [Semaphore; 4],
     pool: Arc<BodyPool>,
+    read_pool: Arc<BodyPool>,
     records: Semaphore,
     small_records: Semaphore,
     new_reader_records: Semaphore,
@@ -76,11 +77,12 @@ pub(crate) struct ConnectionMemory {
 }
 
 impl ConnectionMemory {
-    pub(crate) fn new(budget: ConnectionBudget, pool: Arc<BodyPool>) -> Self {
+    pub(crate) fn new(budget: ConnectionBudget, pool: Arc<BodyPool>, read_pool: Arc<BodyPool>) -> Self {
         Self {
             budget,
             bodies: budget.bodies.map(|body| Semaphore::new(body.total_bytes)),
             pool,
+            read_pool,
             records: Semaphore::new(budget.record_bytes),
             small_records: Semaphore::new(budget.small_record_bytes),
             new_reader_records: Semaphore::new(budget.new_reader_record_bytes),
@@ -166,6 +168,11 @@ impl ConnectionMemory {
         }
     }
 
+    /// Borrows the memory for a large batch from the node, and waits for it in line. Cancel-safe.
+    pub(crate) async fn borrow_for_read(&self, bytes: usize) -> Loan {
+        self.read_pool.borrow(bytes.min(self.budget.read_pool_bytes)).await
+    }
+
     /// Returns the bytes that are free for fetch sessions.
     pub(crate) fn session_bytes_free(&self) -> usize {
         self.sessions.available()
@@ -203,10 +210,16 @@ impl ConnectionMemory {
         // A body with a loan holds the whole last part.
         let [.., largest] = &self.bodies;
         let is_loan_awaited = largest.available() == 0 && self.pool.is_awaited();
+        // A response with a loan holds at least as much as the part for new readers.
+        let held_record_bytes = self.budget.record_bytes - self.records.available();
+        let may_hold_read =
+            held_record_bytes >= self.budget.new_reader_record_bytes || self.new_reader_records.available() == 0;
+        let is_read_awaited = may_hold_read && self.read_pool.is_awaited();
         Shortage {
             requests: is_loan_awaited || self.bodies.iter().any(|part| part.waiting() > 0),
             responses: self.records.waiting() + self.new_reader_records.waiting() > 0
                 || self.response_bytes.get() > self.budget.response_bytes
+                || is_read_awaited
                 || held_bytes > self.budget.held_bytes,
         }
     }
@@ -224,7 +237,7 @@ impl ConnectionMemory {
         let of_records = used(self.budget.record_bytes, &self.records)
             + used(self.budget.small_record_bytes, &self.small_records)
             + used(self.budget.new_reader_record_bytes, &self.new_reader_records);
-        let of_responses = of_records + self.response_bytes.get();
+        let of_responses = of_records + self.response_bytes.get() + self.read_pool.lent_bytes_per_shard();
         let of_requests = of_bodies.sum::<usize>() + self.pool.lent_bytes_per_shard();
         of_requests + of_responses + used(self.budget.session_bytes, &self.sessions)
     }
@@ -262,7 +275,7 @@ mod tests {
     /// Returns the memory of a shard with 256 MiB, as with the defaults on two cores.
     fn memory() -> ConnectionMemory {
         let budget = ConnectionBudget::new(256 * MIB).among(2);
-        ConnectionMemory::new(budget, BodyPool::new(budget.pool_bytes, 2))
+        ConnectionMemory::new(budget, BodyPool::new(budget.pool_bytes, 2), BodyPool::new(budget.read_pool_bytes, 2))
     }
 
     #[test]
@@ -322,8 +335,8 @@ mod tests {
     #[test]
     fn a_shard_that_holds_a_loan_has_a_shortage_while_another_one_waits() {
         let one = memory();
-        let other = ConnectionMemory::new(one.budget, Arc::clone(&one.pool));
-        let idle = ConnectionMemory::new(one.budget, Arc::clone(&one.pool));
+        let other = ConnectionMemory::new(one.budget, Arc::clone(&one.pool), Arc::clone(&one.read_pool));
+        let idle = ConnectionMemory::new(one.budget, Arc::clone(&one.pool), Arc::clone(&one.read_pool));
         let body = one.try_reserve_body(2 * MIB, 100 * MIB).expect("free");
         let batch = one.try_reserve_batch(20 * MIB).expect("the pool has more");
         assert_eq!((body.count(), idle.used_bytes()), (100 * MIB, 26 * MIB));
@@ -333,6 +346,20 @@ mod tests {
         drop((body, batch));
         assert_eq!(waiting.now_or_never().map(|grant| grant.count()), Some(100 * MIB));
         assert_eq!(one.used_bytes() + other.used_bytes(), 0);
+    }
+
+    #[test]
+    fn a_large_read_waits_for_that_of_another_shard_which_then_has_a_shortage() {
+        let one = memory();
+        let other = ConnectionMemory::new(one.budget, Arc::clone(&one.pool), Arc::clone(&one.read_pool));
+        let _records = one.try_reserve_records(one.budget.record_bytes).expect("free");
+        let loan = one.borrow_for_read(100 * MIB).now_or_never().expect("the largest batch takes the whole pool");
+        assert_eq!(other.used_bytes(), 32 * MIB);
+        let mut waiting = Box::pin(other.borrow_for_read(5 * MIB));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        assert!(one.shortage(0).responses && !other.shortage(0).responses);
+        drop(loan);
+        assert!(waiting.now_or_never().is_some());
     }
 
     #[test]

@@ -99,6 +99,7 @@ impl ShardState {
     pub(crate) fn new(shard: &Shard, setup: &ShardSetup, store: Store, started: StartedNode) -> Rc<Self> {
         let ShardSetup { index, node, budget, .. } = *setup;
         let StartedNode { image, incarnation, shard_addresses, addresses } = started;
+        store.share_excess(&setup.excess_lines);
         Rc::new(Self {
             shard: shard.clone(),
             index,
@@ -115,7 +116,7 @@ impl ShardState {
             limits: setup.limits,
             descriptors: Cell::new(DescriptorBudget::UNLIMITED),
             topic_defaults: setup.topic_defaults,
-            memory: ConnectionMemory::new(budget, Arc::clone(&setup.body_pool)),
+            memory: ConnectionMemory::new(budget, Arc::clone(&setup.body_pool), Arc::clone(&setup.read_pool)),
             work: WorkMemory::new(shard, setup.work_budget, &setup.has_excess),
             state_memory: Arc::clone(&setup.state_memory),
             cache_bytes_max: setup.store.cache_bytes_max,

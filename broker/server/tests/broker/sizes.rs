@@ -117,3 +117,31 @@ fn a_batch_above_the_limit_of_the_node_is_refused_also_after_recompression() {
     }
     broker.stop().expect("a clean stop");
 }
+
+#[test]
+fn shards_that_take_turns_for_large_batches_serve_all_producers_and_consumers() {
+    let dir = directory();
+    let broker = start(dir.path(), 4, true);
+    Client::connect(broker.addresses().native).created("large", 4, &[ANY_BATCH]);
+    let large = batch_of(Codec::None, 16 * MIB);
+    std::thread::scope(|scope| {
+        for partition in 0..4 {
+            let mut client = KafkaClient::connect(&broker);
+            let large = &large;
+            scope.spawn(move || assert_eq!(client.produce("large", partition, large).base_offset, 0));
+        }
+    });
+    broker.stop().expect("a clean stop");
+    let broker = start(dir.path(), 4, true);
+    std::thread::scope(|scope| {
+        for partition in 0..4 {
+            let mut client = KafkaClient::connect(&broker);
+            let large = &large;
+            scope.spawn(move || {
+                let mut fetched = (0..10).map(|_| client.fetch("large", partition, 0).1);
+                assert!(fetched.find(|records| !records.is_empty()).is_some_and(|found| found[64..] == large[64..]));
+            });
+        }
+    });
+    broker.stop().expect("a clean stop");
+}

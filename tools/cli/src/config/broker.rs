@@ -23,8 +23,12 @@ impl EffectiveSettings {
         config.admin = Some(self.resolve("admin", &self.value("admin").text)?);
         config.schema_registry = Some(self.value("schema.registry.url").text.clone()).filter(|url| url != "none");
         self.set_cluster(&mut config)?;
-        self.set_number("shards", &mut config.shards);
         config.cpus = self.cores("cpus");
+        // Each core in `cpus` needs its shard.
+        if config.cpus.is_empty() {
+            config.shards = host::measure_memory().shards_auto(config.shards, self.number("memory.bytes.max"));
+        }
+        self.set_number("shards", &mut config.shards);
         self.set_sizes(&mut config);
         config.background_bytes_per_second_max = self.number("background.bytes.per.second.max");
         self.set_number("spin.us", &mut config.spin_us);

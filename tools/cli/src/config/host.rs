@@ -17,10 +17,13 @@ const LIMIT_FILES: [&str; 3] = ["memory.max", "memory.high", "memory.limit_in_by
 
 /// Returns the size of this host for a broker with this data directory, which need not exist yet.
 pub(super) fn measure(data_dir: &Path, shards: u16) -> HostSize {
-    HostSize {
-        memory_bytes: memory_bytes(|path| read_to_string(path).ok()).unwrap_or(u64::MAX),
-        disk_bytes: disk_bytes(data_dir, HostSize::disk_bytes_enough(shards)).unwrap_or(u64::MAX),
-    }
+    let disk_bytes = disk_bytes(data_dir, HostSize::disk_bytes_enough(shards)).unwrap_or(u64::MAX);
+    HostSize { disk_bytes, ..measure_memory() }
+}
+
+/// Returns the memory of this host, with a disk that limits nothing.
+pub(super) fn measure_memory() -> HostSize {
+    HostSize { memory_bytes: memory_bytes(|path| read_to_string(path).ok()).unwrap_or(u64::MAX), ..HostSize::UNLIMITED }
 }
 
 /// Returns the least of the machine's memory and the limits of this process's control groups and their ancestors.

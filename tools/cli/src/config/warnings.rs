@@ -1,19 +1,40 @@
-//! Warnings about settings and variables that are legal, but are not obeyed as written. Pure.
+//! Warnings about settings and variables that are legal, but are not obeyed as written.
 
 use std::ffi::OsString;
 
-use ouzel_broker::BrokerConfig;
+use ouzel_broker::{BrokerConfig, HostSize};
 
 use super::setting::{ENVIRONMENT_PREFIX, variable};
-use super::{ENVIRONMENT_OTHERS, SETTINGS, nearest};
+use super::{ENVIRONMENT_OTHERS, SETTINGS, host, nearest};
+use crate::units::human_bytes;
 
 /// Returns the warning for a setting of a broker; `None` if the broker obeys its value.
 pub(super) fn of_setting(key: &str, config: &BrokerConfig) -> Option<String> {
     if key == "rack" && config.cluster.rack.is_some() && config.cluster.peer.is_none() {
         return Some("rack has no effect: without `peer` or `join`, this node is in no cluster".to_owned());
     }
+    if key == "memory.bytes.max" {
+        return of_memory(config, host::measure_memory());
+    }
     let of_topics = config.topic_config.warnings_as_defaults();
     of_topics.into_iter().find(|warning| warning.key == key).map(|warning| warning.message)
+}
+
+/// Returns a warning if the host cannot spare the memory that the broker may take.
+fn of_memory(config: &BrokerConfig, host: HostSize) -> Option<String> {
+    let usable_bytes = host.memory_bytes_usable();
+    if config.memory_bytes_max <= usable_bytes {
+        return None;
+    }
+    let shards = host.shards_auto(config.shards, Some(usable_bytes));
+    let fewer_shards = if shards < config.shards { format!(" and shards to {shards}") } else { String::new() };
+    Some(format!(
+        "memory.bytes.max is {}, but the host or its cgroup has only {}, so the kernel may kill the broker; provide \
+         more memory, or lower memory.bytes.max to {}MiB{fewer_shards}",
+        human_bytes(config.memory_bytes_max),
+        human_bytes(host.memory_bytes),
+        usable_bytes >> 20,
+    ))
 }
 
 /// Returns a warning for each `OUZEL_*` variable that no command reads.
@@ -26,4 +47,20 @@ pub(crate) fn unknown_variables(environment: impl IntoIterator<Item = (OsString,
         (!known.contains(&name)).then(|| format!("environment variable {name} has no effect{near}"))
     };
     names.filter(|name| name.starts_with(ENVIRONMENT_PREFIX)).filter_map(unknown).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shards_that_need_more_memory_than_the_host_has_get_a_warning() {
+        let host = HostSize { memory_bytes: 512 << 20, ..HostSize::UNLIMITED };
+        let warning = |shards| {
+            let memory_bytes_max = host.memory_bytes_auto(shards);
+            of_memory(&BrokerConfig { shards, memory_bytes_max, ..BrokerConfig::new("d") }, host)
+        };
+        assert_eq!(warning(24), None);
+        assert!(warning(64).is_some_and(|text| text.ends_with("to 384MiB and shards to 24")));
+    }
 }

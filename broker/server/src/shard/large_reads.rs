@@ -1,0 +1,48 @@
+//! Memory for a first batch that is read from disk and exceeds the memory for records. The node lends it to all shards
+//! from one pool, until the batch is sent. Lives on the partition's owner.
+//!
+//! A loan lasts until a client has taken its response, and that response may be behind one that waits for a loan. So
+//! the wait for a loan is limited.
+
+use bytes::Bytes;
+use ouzel_protocol::{Offset, PartitionId};
+use ouzel_runtime::timeout_at;
+
+use crate::body_pool::Loan;
+use crate::limits::{LARGE_READ_BYTES_MIN, LARGE_READ_WAIT_MAX};
+use crate::shard::state::ShardState;
+
+/// The memory for the first batch of a read. A batch that is small or in memory needs no loan.
+pub(crate) struct ReadLoan(Option<Loan>);
+
+/// Bytes that keep their loan.
+struct LentBytes {
+    bytes: Bytes,
+    _loan: Loan,
+}
+
+impl ReadLoan {
+    /// Waits for the memory of a read from offset `from`. Returns `None` if the wait takes too long. Cancel-safe.
+    pub(crate) async fn take(state: &ShardState, id: PartitionId, from: Offset) -> Option<Self> {
+        let bytes = state.store.first_batch_bytes(id, from).await;
+        if bytes <= state.budget.new_reader_record_bytes.max(LARGE_READ_BYTES_MIN) {
+            return Some(Self(None));
+        }
+        let loan = state.memory.borrow_for_read(bytes);
+        timeout_at(&state.shard, state.shard.now() + LARGE_READ_WAIT_MAX, loan).await.ok().map(|loan| Self(Some(loan)))
+    }
+
+    /// Returns records that keep the loan until their first piece is dropped.
+    pub(crate) fn attach(self, mut records: Vec<Bytes>) -> Vec<Bytes> {
+        if let (Some(loan), Some(first)) = (self.0, records.first_mut()) {
+            *first = Bytes::from_owner(LentBytes { bytes: std::mem::take(first), _loan: loan });
+        }
+        records
+    }
+}
+
+impl AsRef<[u8]> for LentBytes {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
