@@ -9,6 +9,7 @@ use ouzel_runtime::{File, OpenMode};
 use crate::background::pause_after;
 use crate::core::{Core, RETRY_AFTER};
 use crate::error::{IoContext, StorageError, if_there};
+use crate::format::size_mark::SizeMark;
 use crate::journal::JournalFile;
 use crate::space::spare_journal_bytes;
 use crate::zeros::{ZEROS_BYTES_MAX, write_zeros};
@@ -86,13 +87,14 @@ impl Core {
 }
 
 /// Creates a journal file. It is filled with zeros and synced, because later commits then overwrite written blocks,
-/// which are 2.8x cheaper to sync than unwritten extents. The name of the file is durable, too. If the disk is full, no
-/// file is left behind.
+/// which are 2.8x cheaper to sync than unwritten extents. The name of the file and the mark of its size are durable,
+/// too. If the disk is full, no file is left behind.
 pub(crate) async fn create_file(core: &Core, slot: usize, bytes: u64) -> Result<JournalFile, StorageError> {
     let shard = &core.shard;
     let directory = &core.journal.directory;
-    let path = directory.join(format!("{slot:08x}.journal"));
-    let file = match filled_file(core, &path, bytes).await {
+    let mark = SizeMark { slot, bytes };
+    let path = directory.join(mark.journal_name());
+    let file = match marked_file(core, &path, mark).await {
         Err(error) if error.is_disk_full() => {
             if_there(shard.fs().remove_file(&path).await).during("remove journal file", &path)?;
             return Err(error);
@@ -103,10 +105,15 @@ pub(crate) async fn create_file(core: &Core, slot: usize, bytes: u64) -> Result<
     Ok(JournalFile::blank(path.into(), file, bytes))
 }
 
-async fn filled_file(core: &Core, path: &Path, bytes: u64) -> Result<File, StorageError> {
-    let file = core.shard.fs().open(path, OpenMode::Create).await.during("create journal file", path)?;
-    file.allocate(0, bytes).await.during("allocate journal file", path)?;
-    fill_with_zeros(core, &file, path, bytes).await?;
+async fn marked_file(core: &Core, path: &Path, mark: SizeMark) -> Result<File, StorageError> {
+    let fs = core.shard.fs();
+    let directory = &core.journal.directory;
+    let file = fs.open(path, OpenMode::Create).await.during("create journal file", path)?;
+    file.allocate(0, mark.bytes).await.during("allocate journal file", path)?;
+    fill_with_zeros(core, &file, path, mark.bytes).await?;
+    // A mark without its file would be damage.
+    fs.sync_dir(directory).await.during("sync journal directory", directory)?;
+    fs.open(&directory.join(mark.name()), OpenMode::Create).await.during("mark journal file", path)?;
     Ok(file)
 }
 

@@ -18,6 +18,7 @@ pub mod producers;
 pub mod replicated_direct_write;
 pub mod segment_times;
 pub mod sets;
+pub mod size_mark;
 
 /// Every structure that must be atomic or addressable on disk starts at a multiple of this many bytes.
 pub const BLOCK: usize = 4096;

@@ -22,6 +22,7 @@
 //! | 5 | valid | whole, but its chain is broken | `D < N` | torn tail: cut, reported | left over from an earlier cut (J1) |
 //! | 6 | valid | other bytes, and no journal file was ever reused | `D < N` | torn tail: cut, reported | its first sector is lost; if files were reused, its rest looks like older bytes (row 3) |
 //! | 7 | valid | a whole commit of another version | any | refuse | a newer version of ouzel wrote it, so it must not be cut |
+//! | 8 | valid | may have been in the missing part of a file | `D < N` | as 2b or 2c, before rows 3 to 6 | the evidence is gone with that part (`format/size_mark.rs`) |
 //!
 //! A damaged commit is recognised as `N` by two of magic, journal id and incarnation, and by its sequence or the
 //! checksum of the commit before it. A single flipped bit always leaves enough of these. The other fields are reported,

@@ -1,6 +1,8 @@
 //! The scan of one journal: finds its commits, decides which of them replay accepts, and whether the rest is a torn
 //! tail or damage (rule J4). Runs only during recovery. Applies nothing; `replay.rs` does.
 
+mod files;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -8,7 +10,7 @@ use std::rc::Rc;
 use futures_util::{Stream, StreamExt, stream};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{Incarnation, Offset, PartitionId};
-use ouzel_runtime::{AlignedBuf, File, OpenMode, Shard};
+use ouzel_runtime::{AlignedBuf, OpenMode, Shard};
 
 use crate::config::BLOCK;
 use crate::error::{IoContext, StorageError};
@@ -19,8 +21,9 @@ use crate::format::commit::{
 };
 use crate::format::is_blank;
 use crate::segment::read_all;
-use crate::state::partition::align_down;
 use crate::state::recovered::{CutReport, RecoveryProgress};
+
+use files::{ScanFile, ShortFile, open_files};
 
 const SCAN_BYTES: usize = 1024 * 1024;
 /// Reads in flight. With only one, the disk is idle while its bytes are checked.
@@ -73,12 +76,6 @@ struct CommitRemains {
     damaged: Vec<(usize, u64, Salvage)>,
     /// The first block that is neither blank nor part of any commit of this journal.
     foreign: Option<(usize, u64)>,
-}
-
-struct ScanFile {
-    path: PathBuf,
-    file: File,
-    bytes: u64,
 }
 
 /// The result of scanning one journal.
@@ -148,8 +145,7 @@ pub(crate) async fn scan_journal(
     progress: &RecoveryProgress,
 ) -> Result<JournalScan, StorageError> {
     let (checkpoint, problems) = read_checkpoint(shard, directory, incarnation).await?;
-    let mut files = open_files(shard, directory).await?;
-    files.sort_by(|a, b| a.path.cmp(&b.path));
+    let (files, short_files) = open_files(shard, directory).await?;
     let mut found = BTreeMap::new();
     let mut remains = CommitRemains::default();
     let scans = files.iter().enumerate().map(|(index, file)| scan_file(index, file, &checkpoint, progress));
@@ -167,25 +163,26 @@ pub(crate) async fn scan_journal(
     let mut salvaged_ends = Vec::new();
     loop {
         chain.follow(&found);
-        if vouched(&checkpoint, &found) < chain.next {
-            break;
-        }
-        // The next commit was acknowledged, but is missing or damaged.
-        if let Some((commit, report)) = mend_next(&chain, &files, &found, &remains).await? {
+        let vouched = vouched(&checkpoint, &found);
+        let gap = if vouched < chain.next {
+            let Some(short) = chain.cut_off_by(&short_files, &files, &remains) else { break };
+            short.report(chain.next)
+        } else if let Some((commit, report)) = mend_next(&chain, &files, &found, &remains).await? {
             remains.forget(&chain);
             found.insert(chain.next, commit);
             mended.push(report);
-        } else if losses == LossPolicy::Accept {
-            given_up.push(chain.report(&files, &found, &remains));
-            salvaged_ends.extend(remains.ends_in_gap(&chain, &found));
-            remains.forget(&chain);
-            if !chain.skip(&found) {
-                break;
-            }
+            continue;
         } else {
-            // If a checkpoint slot is damaged, its commits may be recycled already. Then the slot is to blame, so the
-            // error names it.
-            return Err(chain.refusal(&files, &found, &remains, &problems, vouched(&checkpoint, &found)));
+            chain.report(&files, &found, &remains)
+        };
+        if losses == LossPolicy::Refuse {
+            return Err(refusal(gap, &problems, vouched));
+        }
+        given_up.push(gap);
+        salvaged_ends.extend(remains.ends_in_gap(&chain, &found));
+        remains.forget(&chain);
+        if !chain.skip(&found) {
+            break;
         }
     }
     Ok(JournalScan { mended, given_up, salvaged_ends, ..decide(checkpoint, files, &found, &remains, chain) })
@@ -238,24 +235,39 @@ impl Chain {
         CutReport { path, position, sequence: self.next, detail }
     }
 
-    fn refusal(
+    /// Returns a file whose missing part may have had the next commit. That commit directly follows the last one, or
+    /// is the first one of another file.
+    fn cut_off_by<'a>(
         &self,
+        short_files: &'a [ShortFile],
         files: &[ScanFile],
-        found: &BTreeMap<u64, CommitRef>,
         remains: &CommitRemains,
-        problems: &[String],
-        vouched: u64,
-    ) -> StorageError {
-        let CutReport { path, position, sequence, detail } = self.report(files, found, remains);
-        let mut detail = format!(
+    ) -> Option<&'a ShortFile> {
+        short_files.iter().find(|short| {
+            let is_in_file = |index: usize| files[index].path == short.path;
+            let ends_file =
+                |last: &CommitRef| is_in_file(last.file) && last.position + last.bytes as u64 >= short.bytes;
+            short.bytes == 0
+                || self.accepted.last().is_some_and(ends_file)
+                || remains.of(self).is_some_and(|(file, ..)| is_in_file(*file))
+        })
+    }
+}
+
+/// Returns the error for a gap. If a checkpoint slot is damaged, its commits may be recycled already. Then the slot is
+/// to blame, so the error names the `problems` of the slots.
+fn refusal(gap: CutReport, problems: &[String], vouched: u64) -> StorageError {
+    let CutReport { path, position, sequence, mut detail } = gap;
+    if sequence <= vouched {
+        detail = format!(
             "commit {sequence} is damaged or missing, but the journal proves that all commits up to {vouched} were \
              durable: {detail}"
         );
-        for problem in problems {
-            detail = format!("{detail}; {problem}");
-        }
-        StorageError::Corrupt { what: "journal commit", path, position, detail }
     }
+    for problem in problems {
+        detail = format!("{detail}; {problem}");
+    }
+    StorageError::Corrupt { what: "journal commit", path, position, detail }
 }
 
 /// Returns the highest commit that was durable, according to any commit or the checkpoint.
@@ -326,20 +338,6 @@ async fn read_checkpoint(
             Err(StorageError::corrupt("checkpoint", directory, 0, detail))
         }
     }
-}
-
-async fn open_files(shard: &Shard, directory: &Path) -> Result<Vec<ScanFile>, StorageError> {
-    let mut files = Vec::new();
-    let entries = shard.fs().read_dir(directory).await.during("list journal", directory)?;
-    for entry in entries.into_iter().filter(|entry| entry.name.ends_with(".journal")) {
-        let path = directory.join(&entry.name);
-        let file = shard.fs().open(&path, OpenMode::ReadWrite).await.during("open journal", &path)?;
-        // The bytes of a killed process may be only in the drive's cache (rule J3).
-        file.fdatasync().await.during("fdatasync journal", &path)?;
-        let bytes = align_down(file.len().await.during("size journal", &path)?);
-        files.push(ScanFile { path, file, bytes });
-    }
-    Ok(files)
 }
 
 /// Finds the commits of one file. Reads it through a sliding window, which grows if a commit does not fit.

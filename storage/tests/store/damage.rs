@@ -12,11 +12,12 @@
 //! | an index | nothing: it is built again |
 //! | blank space and bytes after the valid part of a file | nothing; a report in a journal that has not wrapped |
 //!
-//! `losses.rs` destroys whole commits. The metadata log and the marker of a clean stop have tests of their own
-//! beside their code.
+//! `losses.rs` destroys whole commits, and `short_files.rs` the ends of files. The metadata log and the marker of a
+//! clean stop have tests of their own beside their code.
 
 mod losses;
 mod scene;
+mod short_files;
 
 use std::collections::BTreeMap;
 use std::path::Path;

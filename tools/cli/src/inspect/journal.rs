@@ -14,6 +14,7 @@ use ouzel_storage::format::checkpoint::Checkpoint;
 use ouzel_storage::format::commit::{
     Commit, CommitError, CommitHeader, EntryHeader, EntryKind, Salvage, parse_commit, salvage,
 };
+use ouzel_storage::format::size_mark::SizeMark;
 use serde_json::{Value, json};
 
 use super::Inspection;
@@ -71,6 +72,7 @@ pub(super) fn read(directory: &Path) -> Result<Journal> {
         journal.file_bytes += std::fs::metadata(&path).map_or(0, |about| about.len());
         walk(&path, journal.checkpoint.as_ref(), &mut all, &mut broken)?;
     }
+    check_sizes(directory, &mut journal.findings)?;
     // Without a checkpoint, the journal of the most recent commit is the one in force.
     let id = journal.checkpoint.as_ref().map(|checkpoint| checkpoint.journal_id).or_else(|| {
         all.iter().max_by_key(|commit| commit.header.fields.written_at_ms).map(|commit| commit.header.fields.journal_id)
@@ -81,6 +83,18 @@ pub(super) fn read(directory: &Path) -> Result<Journal> {
     }
     check_chain(&mut journal, &broken);
     Ok(journal)
+}
+
+/// Finds the files that are shorter than their marks say.
+fn check_sizes(directory: &Path, findings: &mut Findings) -> Result<()> {
+    for mark in list(directory)?.iter().filter_map(|name| SizeMark::parse(name)) {
+        let path = directory.join(mark.journal_name());
+        let bytes = std::fs::metadata(&path).map_or(0, |about| about.len());
+        if bytes < mark.bytes {
+            findings.damage(&path, bytes, format!("the file is missing or was cut short: it had {} bytes", mark.bytes));
+        }
+    }
+    Ok(())
 }
 
 /// Remains of a damaged commit.
