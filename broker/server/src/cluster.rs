@@ -2,6 +2,7 @@
 //! them their ticks, and hands their leaderships over at a stop.
 
 mod connect;
+mod copy;
 mod gossip;
 pub(crate) mod join;
 pub(crate) mod member;

@@ -14,7 +14,7 @@ use ouzel_protocol::{ErrorCode, SetId, ShardIndex};
 use ouzel_runtime::{Listener, Socket, timeout_at};
 
 use super::member::{Member, Peer, REPLACED};
-use super::{gossip, join, proposing, records};
+use super::{copy, gossip, join, proposing};
 use crate::peers::link::{Session, response};
 use crate::peers::wire::{HELLO_BYTES_MAX, Wire};
 
@@ -226,7 +226,7 @@ fn handle(member: &Rc<Member>, peer: Peer, session: &Rc<Session>, message: Messa
                 let malformed = |error: DecodeError| Err((ErrorCode::InvalidRequest, error.to_string()));
                 let responded = match call {
                     Call::Propose => proposing::handle(&member, body.bytes()).await.unwrap_or_else(malformed),
-                    Call::Copy => records::handle(&member, body.bytes()).await.unwrap_or_else(malformed),
+                    Call::Copy => copy::source::handle(&member, body.bytes()).await.unwrap_or_else(malformed),
                     Call::Join => Err((ErrorCode::InvalidRequest, "a member cannot join".to_owned())),
                 };
                 session.send(response(id, responded));

@@ -1,0 +1,8 @@
+//! The copy of committed records from another node, outside of any Raft log. `pull.rs` asks, and `source.rs` responds.
+//!
+//! On a busy shard, a request for records takes as long as a commit of the producers. A response must therefore be
+//! larger than such a commit, or the follower never gains. But a large response holds up the link and the disk. So the
+//! leader sends only as much as its load demands, and the follower asks only for as much as arrives in a set time.
+
+pub(super) mod pull;
+pub(super) mod source;
