@@ -1,5 +1,5 @@
-//! `ouzel-sim cluster`: three real nodes and their clients in a simulated world, from a seed. This file owns the
-//! command line and the output. A broken promise is a panic, so each seed has a thread of its own.
+//! `ouzel-sim cluster`: one to six real nodes and their clients in a simulated world, from a seed. This file owns
+//! the command line and the output. A broken promise is a panic, so each seed has a thread of its own.
 //!
 //! A seed loses its schedule when the code changes. So a bug that a seed has found gets a test in `scripts.rs`.
 

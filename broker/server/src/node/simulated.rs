@@ -145,7 +145,7 @@ impl SimulatedShard {
         let leaders = self.0.topics.leaders();
         let of_sets = self.image().sets().find_map(|(id, set)| {
             let status = leaders.statuses.get(&id);
-            let is_whole = leaders.leader(id).is_some() && status?.in_sync.len() == set.nodes.len();
+            let is_whole = leaders.leader(id).is_some() && status?.in_sync.len() == self.image().plan(set).voters.len();
             let replica = self.0.replica(id);
             let is_damaged = replica.as_ref().is_some_and(|replica| replica.role() == Role::Damaged);
             (!is_whole || is_damaged).then(|| format!("set {} (damaged: {is_damaged}) has {status:?}", id.0))

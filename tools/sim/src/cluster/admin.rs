@@ -52,7 +52,12 @@ pub(super) async fn create(clients: &Clients, nodes: &Processes, kind: Kind, par
         _ => &[],
     };
     let topic_id = TopicId(clients.shard.random().max(1));
-    let replicas = if kind == Kind::Single || (kind == Kind::Recreated && clients.draw(3) == 0) { 1 } else { 3 };
+    let replicas = match (kind, clients.node_count) {
+        (Kind::Single, _) | (_, ..3) => 1,
+        (Kind::Recreated, _) if clients.draw(3) == 0 => 1,
+        (_, 5..) if clients.draw(2) == 0 => 5,
+        _ => 3,
+    };
     let command = Command::CreateTopic {
         name: format!("{kind:?}"),
         topic_id,
@@ -70,7 +75,10 @@ pub(super) async fn create(clients: &Clients, nodes: &Processes, kind: Kind, par
 /// Repeats a command on any shard until it succeeds, or until the error `done` shows that an earlier attempt has.
 pub(super) async fn change(clients: &Clients, nodes: &Processes, command: Command, done: ErrorCode) {
     loop {
-        let proposed = nodes.shards().get(clients.draw(6) as usize).map(|shard| shard.propose(command.clone()));
+        let proposed = nodes
+            .shards()
+            .get(clients.draw(2 * clients.node_count as u64) as usize)
+            .map(|shard| shard.propose(command.clone()));
         if let Some(proposed) = proposed
             && let Ok(outcome) = proposed.await
         {

@@ -11,7 +11,7 @@ use ouzel_storage::StoreConfig;
 
 use super::clients::Load;
 use super::ledger::Kind;
-use super::nodes::{Cluster, NODE_COUNT};
+use super::nodes::Cluster;
 use super::{admin, events};
 
 /// 10 MB a second.
@@ -27,7 +27,7 @@ const COPIED: &str = "a replica has copied the state of its leader";
 /// Plays a seed, and returns the hash of its trace.
 pub(super) fn play(seed: u64) -> u64 {
     let store = StoreConfig::for_shard(BrokerConfig::JOURNAL_BYTES_MIN, BrokerConfig::MEMORY_BYTES_MIN as usize);
-    let mut cluster = Cluster::found(seed, [1; NODE_COUNT], store);
+    let mut cluster = Cluster::found(seed, [1; 3], store);
     cluster.expect(Cluster::flaw);
     cluster.world.set_byte_ns(BYTE_NS);
     let nodes = Rc::clone(&cluster.nodes);
@@ -41,7 +41,7 @@ pub(super) fn play(seed: u64) -> u64 {
     });
     let acknowledged = || events::counted("batch acknowledged");
     cluster.expect(|_| (acknowledged() < 50).then(|| "the load does not begin".to_owned()));
-    let follower = (cluster.clients.sent.get().1 + 1) % NODE_COUNT;
+    let follower = (cluster.clients.sent.get().1 + 1) % cluster.node_count();
     cluster.world.kill(cluster.machines[follower]);
     cluster.world.run_for(OUTAGE);
     cluster.start(follower);

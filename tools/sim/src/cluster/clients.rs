@@ -30,6 +30,7 @@ pub(super) enum Load {
 /// The state that all clients share.
 pub(super) struct Clients {
     pub(super) shard: Shard,
+    pub(super) node_count: usize,
     pub(super) ledgers: RefCell<Vec<SharedLedger>>,
     /// Set when each producer should send one last batch.
     pub(super) is_ending: Cell<bool>,
@@ -47,12 +48,12 @@ struct PendingBatch {
 }
 
 impl Clients {
-    pub(super) fn new(shard: Shard) -> Rc<Self> {
+    pub(super) fn new(shard: Shard, node_count: usize) -> Rc<Self> {
         let ledgers = Default::default();
         let is_ending = Default::default();
         let busy = Default::default();
         let sent = Default::default();
-        Rc::new(Self { shard, ledgers, is_ending, busy, sent })
+        Rc::new(Self { shard, node_count, ledgers, is_ending, busy, sent })
     }
 
     /// Starts a task that must end once the cluster is whole and `is_ending` is set.
@@ -75,7 +76,7 @@ impl Clients {
     }
 
     pub(super) async fn produce(&self, ledger: &SharedLedger, producer: u32, load: Load) {
-        let mut connection = Connection::new(&self.shard);
+        let mut connection = Connection::new(&self.shard, self.node_count);
         let mut due = self.shard.now();
         // A partition without replicas takes any sequence from a new producer, so its first batch travels alone.
         let mut burst = if ledger.borrow().replicas > 1 && matches!(load, Load::Random { .. }) { 3 } else { 1 };
@@ -102,7 +103,7 @@ impl Clients {
 
     /// Sends one batch to a node and waits for the response. Retries until it is acknowledged. Returns the first error.
     pub(super) async fn produce_patiently(&self, ledger: &SharedLedger, producer: u32, node: usize) -> ErrorCode {
-        let mut connection = Connection::new(&self.shard);
+        let mut connection = Connection::new(&self.shard, self.node_count);
         (connection.node, connection.patience) = (node, Duration::from_secs(60));
         let batch =
             self.next_batch(&mut ledger.borrow_mut(), producer, Load::Steady { bytes: 100, every: Duration::ZERO });
@@ -128,7 +129,7 @@ impl Clients {
 
     /// Follows a partition, and sometimes goes back.
     pub(super) async fn consume(&self, ledger: &SharedLedger) {
-        let mut connection = Connection::new(&self.shard);
+        let mut connection = Connection::new(&self.shard, self.node_count);
         let mut offset = 0;
         while !self.is_ending.get() {
             let Ledger { topic_id, partition, floor, .. } = *ledger.borrow();

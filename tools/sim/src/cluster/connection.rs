@@ -8,24 +8,24 @@ use ouzel_protocol::CorrelationId;
 use ouzel_protocol::native::{Api, FRAME_HEADER_BYTES, FrameHeader, HelloRequest, PROTOCOL_VERSION, request_frame};
 use ouzel_runtime::{Shard, Socket, timeout_at};
 
-use super::nodes::{NODE_COUNT, native_address};
+use super::nodes::native_address;
 
 pub(super) struct Connection {
     shard: Shard,
     pub(super) node: usize,
-    sockets: [Option<Socket>; NODE_COUNT],
+    sockets: Vec<Option<Socket>>,
     pub(super) patience: Duration,
     /// Nodes that were tried since the last success.
     pub(super) misses: usize,
 }
 
 impl Connection {
-    pub(super) fn new(shard: &Shard) -> Self {
+    pub(super) fn new(shard: &Shard, node_count: usize) -> Self {
         let patience = Duration::from_millis([400, 800, 2_500][shard.random() as usize % 3]);
         Self {
             shard: shard.clone(),
-            node: shard.random() as usize % NODE_COUNT,
-            sockets: Default::default(),
+            node: shard.random() as usize % node_count,
+            sockets: vec![None; node_count],
             patience,
             misses: 0,
         }
@@ -33,8 +33,8 @@ impl Connection {
 
     /// Turns to the next node. Pauses after all have been tried.
     pub(super) async fn move_on(&mut self) {
-        (self.node, self.misses) = ((self.node + 1) % NODE_COUNT, self.misses + 1);
-        if self.misses.is_multiple_of(NODE_COUNT) {
+        (self.node, self.misses) = ((self.node + 1) % self.sockets.len(), self.misses + 1);
+        if self.misses.is_multiple_of(self.sockets.len()) {
             self.shard.sleep(Duration::from_millis(self.shard.random() as u64 % 300)).await;
         }
     }

@@ -12,7 +12,7 @@ use ouzel_storage::StoreConfig;
 
 use super::admin;
 use super::ledger::{Kind, Ledger};
-use super::nodes::{Cluster, NODE_COUNT};
+use super::nodes::Cluster;
 
 /// A little longer than a batch may wait for its copies.
 const STALL: Duration = Duration::from_secs(16);
@@ -49,8 +49,9 @@ fn a_batch_times_out(cluster: &mut Cluster, is_stalled: fn(usize, usize) -> bool
     let Ledger { topic_id, partition, .. } = *ledger.borrow();
     let set = cluster.nodes.shards()[0].image().partition(topic_id, partition).and_then(|partition| partition.set);
     let set = set.expect("the partition has replicas");
-    let leader = (0..NODE_COUNT).find(|node| cluster.led(*node).contains(&set)).expect("the cluster is whole");
-    for node in (0..NODE_COUNT).filter(|node| is_stalled(*node, leader)) {
+    let leader =
+        (0..cluster.node_count()).find(|node| cluster.led(*node).contains(&set)).expect("the cluster is whole");
+    for node in (0..cluster.node_count()).filter(|node| is_stalled(*node, leader)) {
         cluster.world.stall_disk(cluster.machines[node], STALL);
     }
     cluster.clients.spawn(async move |clients| {
@@ -62,8 +63,8 @@ fn a_batch_times_out(cluster: &mut Cluster, is_stalled: fn(usize, usize) -> bool
 /// Takes the node with the most leaderships away. All shards of the other nodes must name each successor in time.
 fn nodes_hear_who_leads(cluster: &mut Cluster, fault: fn(&mut World, MachineId), limit: Duration) {
     cluster.settle();
-    let away = (0..NODE_COUNT).max_by_key(|node| cluster.led(*node).len()).expect("there are nodes");
-    let others = [1, 2].map(|step| (away + step) % NODE_COUNT);
+    let away = (0..cluster.node_count()).max_by_key(|node| cluster.led(*node).len()).expect("there are nodes");
+    let others = [1, 2].map(|step| (away + step) % cluster.node_count());
     let mut unheard = cluster.led(away);
     let mut elected = BTreeMap::new();
     let begun = cluster.world.now();

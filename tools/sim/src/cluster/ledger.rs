@@ -20,7 +20,7 @@ pub(super) enum Kind {
     Compacted,
     /// It has one replica.
     Single,
-    /// It is deleted and created again, with one replica or three.
+    /// It is deleted and created again, with one replica or more.
     Recreated,
 }
 

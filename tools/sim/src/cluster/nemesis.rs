@@ -5,7 +5,7 @@ use std::time::Duration;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 
-use super::nodes::{Cluster, NODE_COUNT};
+use super::nodes::Cluster;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::VariantArray)]
 pub(super) enum Fault {
@@ -27,24 +27,29 @@ pub(super) enum Fault {
 
 /// Begins a fault, if possible while a batch is on its way.
 pub(super) fn strike(cluster: &mut Cluster, rng: &mut SmallRng, fault: Fault) {
+    let count = cluster.node_count();
     if fault == Fault::EmptyDisk {
+        // Only a majority of the other nodes can replace a member.
+        if count < 3 {
+            return;
+        }
         heal(cluster, rng);
         cluster.expect(Cluster::flaw);
     }
     let sent = cluster.clients.sent.get();
     cluster.world.run_until(Duration::from_millis(100), || cluster.clients.sent.get() != sent);
     cluster.world.run_for(Duration::from_micros(rng.random_range(0..4_000)));
-    let node = if rng.random() { cluster.clients.sent.get().1 } else { rng.random_range(0..NODE_COUNT) };
-    let other = (node + rng.random_range(1..NODE_COUNT)) % NODE_COUNT;
+    let node = if rng.random() { cluster.clients.sent.get().1 } else { rng.random_range(0..count) };
+    let other = (node + rng.random_range(1..count.max(2))) % count;
     tracing::info!(node, other, "fault: {fault:?}");
-    let machines = cluster.machines;
+    let machines = cluster.machines.clone();
     let machine = cluster.machines[node];
     let peer = cluster.machines[other];
     match fault {
         Fault::Kill | Fault::PowerCut => crash(cluster, rng, node, fault, 30),
         Fault::PowerCutOfAll => {
             crash(cluster, rng, node, fault, 30);
-            (0..NODE_COUNT).for_each(|node| cluster.count(node));
+            (0..count).for_each(|node| cluster.count(node));
             machines.into_iter().for_each(|machine| cluster.world.cut_power(machine));
         }
         Fault::PowerCutInStart => {
@@ -78,7 +83,7 @@ pub(super) fn strike(cluster: &mut Cluster, rng: &mut SmallRng, fault: Fault) {
 pub(super) fn heal(cluster: &mut Cluster, rng: &mut SmallRng) {
     tracing::info!("faults healed");
     cluster.world.heal_links();
-    for (node, machine) in cluster.machines.into_iter().enumerate() {
+    for (node, machine) in cluster.machines.clone().into_iter().enumerate() {
         cluster.world.thaw(machine);
         cluster.world.disk(machine).heal();
         restart(cluster, rng, node);

@@ -16,6 +16,8 @@ use super::clients::{Clients, SharedLedger};
 use super::events;
 use super::ledger::Ledger;
 
+/// The nodes of most scripts.
+#[cfg(test)]
 pub(super) const NODE_COUNT: usize = 3;
 const PEER_PORT: u16 = 9292;
 /// Time in which a cluster without faults must do anything that is expected of it.
@@ -27,9 +29,28 @@ pub(super) fn native_address(node: usize) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, 1 + node as u8], 9192))
 }
 
+/// The sizes of each shard of one node.
+#[derive(Clone)]
+pub(super) struct ShardSize {
+    pub(super) memory_bytes: u64,
+    pub(super) journal_bytes: u64,
+    pub(super) store: StoreConfig,
+}
+
+impl ShardSize {
+    /// Returns the sizes that these settings give a real shard.
+    pub(super) fn new(memory_bytes: u64, journal_bytes: u64) -> Self {
+        Self { memory_bytes, journal_bytes, store: StoreConfig::for_shard(journal_bytes, memory_bytes as usize) }
+    }
+
+    /// Returns the smallest sizes that a broker accepts.
+    pub(super) fn smallest() -> Self {
+        Self::new(BrokerConfig::MEMORY_BYTES_MIN, BrokerConfig::JOURNAL_BYTES_MIN)
+    }
+}
+
 /// The last start of each node.
-#[derive(Default)]
-pub(super) struct Processes(RefCell<[Rc<SimulatedNode>; NODE_COUNT]>);
+pub(super) struct Processes(RefCell<Vec<Rc<SimulatedNode>>>);
 
 impl Processes {
     pub(super) fn of(&self, node: usize) -> Rc<SimulatedNode> {
@@ -45,46 +66,57 @@ impl Processes {
 pub(super) struct Cluster {
     /// Not dropped after a panic, because a destructor might panic again.
     pub(super) world: ManuallyDrop<World>,
-    pub(super) machines: [MachineId; NODE_COUNT],
+    pub(super) machines: Vec<MachineId>,
     pub(super) nodes: Rc<Processes>,
     pub(super) clients: Rc<Clients>,
     /// The shards of each node at its next start.
-    pub(super) shards: [u16; NODE_COUNT],
+    pub(super) shards: Vec<u16>,
+    /// The sizes of each node at its next start.
+    pub(super) sizes: Vec<ShardSize>,
     /// Whether the next start has `--accept-loss`.
     pub(super) accepts_loss: bool,
     /// The shards of each node that surely have a reserve for the full disk.
-    pub(super) reserves: [u16; NODE_COUNT],
-    store: StoreConfig,
+    pub(super) reserves: Vec<u16>,
     is_founded: bool,
 }
 
 impl Cluster {
-    /// Starts all nodes, and waits until they have joined.
-    pub(super) fn found(seed: u64, shards: [u16; NODE_COUNT], store: StoreConfig) -> Self {
+    /// Starts nodes that differ only in their number of shards, and waits until they have joined.
+    pub(super) fn found<const N: usize>(seed: u64, shards: [u16; N], store: StoreConfig) -> Self {
+        Self::found_unequal(seed, shards.into(), vec![ShardSize { store, ..ShardSize::smallest() }; N])
+    }
+
+    /// Starts nodes with these shards and sizes, and waits until they have joined.
+    pub(super) fn found_unequal(seed: u64, shards: Vec<u16>, sizes: Vec<ShardSize>) -> Self {
+        let count = shards.len();
         let mut world = ManuallyDrop::new(World::new(seed));
-        let machines = std::array::from_fn(|node| world.add_machine(native_address(node).ip()));
+        let machines = (0..count).map(|node| world.add_machine(native_address(node).ip())).collect();
         let machine = world.add_machine([10, 0, 1, 1]);
         let mut clients = None;
         world.start(machine, 0, |shard| {
-            clients = Some(Clients::new(shard));
+            clients = Some(Clients::new(shard, count));
             std::future::pending::<()>()
         });
         let clients = clients.expect("a core starts at once");
         let mut cluster = Self {
             world,
             machines,
-            nodes: Rc::default(),
+            nodes: Rc::new(Processes(RefCell::new((0..count).map(|_| Rc::default()).collect()))),
             clients,
             shards,
+            sizes,
             accepts_loss: false,
-            reserves: [0; NODE_COUNT],
-            store,
+            reserves: vec![0; count],
             is_founded: false,
         };
-        (0..NODE_COUNT).for_each(|node| cluster.start(node));
+        (0..count).for_each(|node| cluster.start(node));
         cluster.is_founded = true;
         cluster.expect(Self::unstarted);
         cluster
+    }
+
+    pub(super) fn node_count(&self) -> usize {
+        self.machines.len()
     }
 
     /// Starts a node unless it runs.
@@ -93,22 +125,23 @@ impl Cluster {
             return;
         }
         let shards = self.shards[node];
+        let size = &self.sizes[node];
         let native = native_address(node);
         let mut config = BrokerConfig {
             node: NodeId(node as u32),
             native,
             shards,
-            memory_bytes_max: u64::from(shards) * BrokerConfig::MEMORY_BYTES_MIN,
-            journal_bytes_max: u64::from(shards) * BrokerConfig::JOURNAL_BYTES_MIN,
+            memory_bytes_max: u64::from(shards) * size.memory_bytes,
+            journal_bytes_max: u64::from(shards) * size.journal_bytes,
             accept_loss: std::mem::take(&mut self.accepts_loss),
             ..DEFAULTS.clone()
         };
-        let seeds = if self.is_founded { 0..NODE_COUNT } else { 0..node.min(1) };
+        let seeds = if self.is_founded { 0..self.node_count() } else { 0..node.min(1) };
         config.cluster.join = seeds.map(|seed| (native_address(seed).ip().to_string(), PEER_PORT)).collect();
         config.cluster.peer = Some(SocketAddr::new(native.ip(), PEER_PORT));
         config.topic_defaults.retention_check_ms = 200;
         tracing::info!(node, shards, "start");
-        let process = SimulatedNode::start(&mut self.world, self.machines[node], &config, &self.store);
+        let process = SimulatedNode::start(&mut self.world, self.machines[node], &config, &size.store);
         // Only a shard without a reserve may fail to start on a full disk (docs/decisions/0009).
         self.reserves[node] = if config.accept_loss { 0 } else { self.reserves[node].min(shards) };
         if self.reserves[node] < shards {
@@ -133,7 +166,7 @@ impl Cluster {
                 self.nodes.shards().iter().for_each(SimulatedShard::log);
                 panic!("after {PATIENCE:?} without faults: {flaw}");
             }
-            for node in 0..NODE_COUNT {
+            for node in 0..self.node_count() {
                 if self.nodes.of(node).has_failed() {
                     self.start(node);
                 }
@@ -143,7 +176,7 @@ impl Cluster {
     }
 
     fn unstarted(&self) -> Option<String> {
-        (0..NODE_COUNT)
+        (0..self.node_count())
             .find(|node| !self.nodes.of(*node).has_started())
             .map(|node| format!("node {node} has not started"))
     }
@@ -187,7 +220,7 @@ impl Cluster {
             }
             ledger.borrow().check_total();
         }
-        (0..NODE_COUNT).for_each(|node| self.count(node));
+        (0..self.node_count()).for_each(|node| self.count(node));
         events::count("simulated milliseconds", World::last_turn().0.as_millis() as u64);
         drop(self.clients);
         ManuallyDrop::into_inner(self.world).end()

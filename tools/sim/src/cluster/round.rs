@@ -1,5 +1,5 @@
-//! One seed with random faults. The seed also chooses sizes, topics and load. Journals, memory and segments are so
-//! small that a few hundred batches reach every limit.
+//! One seed with random faults. The seed also chooses nodes, sizes, topics and load. Journals, memory and segments are
+//! so small that a few hundred batches reach every limit.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -14,16 +14,17 @@ use super::admin;
 use super::clients::Load;
 use super::ledger::Kind;
 use super::nemesis::{self, Fault};
-use super::nodes::{Cluster, NODE_COUNT};
+use super::nodes::{Cluster, ShardSize};
 
 const KIB: usize = 1024;
+/// Most seeds have three nodes, because larger clusters take longer.
+const NODE_COUNTS: [usize; 16] = [1, 2, 3, 3, 3, 3, 3, 3, 3, 3, 3, 4, 4, 5, 5, 6];
 const KINDS: [Kind; 6] = [Kind::Plain, Kind::Trimmed, Kind::Retained, Kind::Compacted, Kind::Single, Kind::Recreated];
 
 /// Plays a seed, and returns the hash of its trace.
 pub(super) fn play(seed: u64) -> u64 {
     let rng = &mut SmallRng::seed_from_u64(seed);
-    let shards = std::array::from_fn(|_| 1 + u16::from(rng.random_ratio(1, 5)));
-    let mut cluster = Cluster::found(rng.random(), shards, draw_store(seed, rng));
+    let mut cluster = draw_cluster(seed, rng);
     let topics = rng.random_range(1..=3);
     // Few seeds have a heavy load, because it takes most of the time.
     let pause_ms = if rng.random_ratio(1, 10) { 15..80 } else { 150..500 };
@@ -41,14 +42,26 @@ pub(super) fn play(seed: u64) -> u64 {
         nemesis::strike(&mut cluster, rng, fault);
         let ms_max = if rng.random_ratio(1, 3) { 50 } else { 1_200 };
         cluster.world.run_for(Duration::from_millis(rng.random_range(0..ms_max)));
-        match rng.random_range(0..3 * NODE_COUNT) {
-            node @ 0..NODE_COUNT => nemesis::restart(&mut cluster, rng, node),
+        match rng.random_range(0..3 * cluster.node_count()) {
+            node if node < cluster.node_count() => nemesis::restart(&mut cluster, rng, node),
             _ => nemesis::heal(&mut cluster, rng),
         }
         cluster.world.run_for(Duration::from_millis(rng.random_range(0..400)));
     }
     nemesis::heal(&mut cluster, rng);
     cluster.finish()
+}
+
+/// Starts a cluster. In half of the seeds, each node has its own sizes, and some have more shards.
+fn draw_cluster(seed: u64, rng: &mut SmallRng) -> Cluster {
+    let count = *NODE_COUNTS.choose(rng).expect("there are counts");
+    let is_unequal = rng.random();
+    let shards_max = if is_unequal { 4 } else { 2 };
+    let shards =
+        (0..count).map(|_| if rng.random_ratio(1, 5) { rng.random_range(2..=shards_max) } else { 1 }).collect();
+    let mut draw_size = || ShardSize { store: draw_store(seed, rng), ..ShardSize::smallest() };
+    let sizes = if is_unequal { (0..count).map(|_| draw_size()).collect() } else { vec![draw_size(); count] };
+    Cluster::found_unequal(rng.random(), shards, sizes)
 }
 
 fn has_direct_writes(seed: u64) -> bool {

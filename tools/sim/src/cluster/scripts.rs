@@ -187,7 +187,7 @@ fn repeated_isolations_and_a_reset_lose_nothing() {
 }
 
 /// Lets faults strike topics under load, one after the other. Seeds choose the nodes, the moments and the sizes.
-fn survive(shards: [u16; NODE_COUNT], topics: &[Kind], faults: &[Fault]) {
+fn survive<const N: usize>(shards: [u16; N], topics: &[Kind], faults: &[Fault]) {
     let _log = tracing::subscriber::set_default(events::subscriber(false));
     for seed in 1..=3 {
         let rng = &mut SmallRng::seed_from_u64(seed);
@@ -233,8 +233,9 @@ fn partition(cluster: &Cluster, ledger: &SharedLedger) -> Partition {
 /// Waits until a node other than `deposed` leads a partition, and returns that node.
 fn await_leader(cluster: &mut Cluster, ledger: &SharedLedger, deposed: Option<usize>) -> usize {
     let set = partition(cluster, ledger).set.expect("the partition has replicas");
-    let leader =
-        |cluster: &Cluster| (0..NODE_COUNT).find(|node| Some(*node) != deposed && cluster.led(*node).contains(&set));
+    let leader = |cluster: &Cluster| {
+        (0..cluster.node_count()).find(|node| Some(*node) != deposed && cluster.led(*node).contains(&set))
+    };
     cluster.expect(|cluster| leader(cluster).is_none().then(|| "the partition has no leader".to_owned()));
     leader(cluster).expect("the wait has ended")
 }
@@ -246,7 +247,7 @@ fn await_clients(cluster: &mut Cluster) {
 /// Cuts the links between a node and its peers. Clients still reach the node.
 fn isolate(cluster: &mut Cluster, node: usize) {
     let machine = cluster.machines[node];
-    for peer in cluster.machines.into_iter().filter(|peer| *peer != machine) {
+    for peer in cluster.machines.clone().into_iter().filter(|peer| *peer != machine) {
         cluster.world.cut_link(machine, peer);
         cluster.world.cut_link(peer, machine);
     }
