@@ -70,6 +70,8 @@ pub enum Mutation {
     AckAfterLostTerm,
     /// Election time-outs are drawn at random (rule G16).
     RandomElectionTimeout,
+    /// A tombstone is removed although a replica has not compacted it (rule G21).
+    TombstoneLeavesEarly,
 }
 
 thread_local! {

@@ -1,10 +1,12 @@
 //! The protocol between the nodes of a cluster. Owns its bytes, and never decides on their content. No listener for
 //! clients accepts it. Fields have the encodings of the native protocol. Any core.
 
+mod compacted;
 mod frame;
 mod message;
 mod operations;
 
+pub use compacted::{CompactedPartition, CompactedRequest, CompactedResponse};
 pub use frame::{PEER_HEADER_BYTES, PEER_VERSION, PeerHeader, decode_frame, encode_frame};
 pub use message::{
     Call, CopyRequest, Extent, Gossip, Hello, LogEntry, Manifest, Members, Message, Payload, RaftKind, RaftMessage,

@@ -49,7 +49,7 @@ mod write;
 mod zeros;
 
 pub use background::BackgroundTurn;
-pub use cleanup::compaction::{Compaction, CompactionResult};
+pub use cleanup::compaction::{Compaction, CompactionProgress, CompactionResult};
 pub use cleanup::retention::Retention;
 pub use config::{PartitionConfig, ProducerLimits, StoreConfig};
 pub use error::StorageError;

@@ -14,6 +14,7 @@ use ouzel_protocol::peer::Write;
 use ouzel_protocol::producer::restamp;
 use ouzel_protocol::{BatchHeader, Durability, LeaderEpoch, Offset, PartitionId, ProducerStamp, SetId, parse_header};
 
+use crate::cleanup::compaction::{self, CompactionProgress};
 use crate::cleanup::delete::raise_log_start;
 use crate::cleanup::retention::{self, Retention};
 use crate::core::Core;
@@ -248,6 +249,20 @@ impl Store {
     /// The errors of [`Store::advance_log_start`].
     pub async fn raise_log_start(&self, id: PartitionId, to: Offset) -> Result<(), StorageError> {
         raise_log_start(&self.0, id, to).await.map(drop)
+    }
+
+    /// Returns the progress of a partition's compaction. A partition that is not open has made none.
+    pub fn compaction_progress(&self, id: PartitionId) -> CompactionProgress {
+        let progress = self.0.partitions.find(id).map(|of| compaction::progress(&of.borrow(), self.0.shard.wall_ms()));
+        progress.unwrap_or_default()
+    }
+
+    /// Makes a compaction due until it has reached offset `to`, because another replica waits for that (rule G21).
+    pub fn hasten_compaction(&self, id: PartitionId, to: Offset) {
+        if let Ok(handle) = self.0.partitions.find(id) {
+            let mut partition = handle.borrow_mut();
+            partition.compaction_awaited = partition.compaction_awaited.max(to.min(partition.end_offset));
+        }
     }
 
     /// Does the same as [`Store::expire`], but leaves the log start to the partition's leader. Returns the log start

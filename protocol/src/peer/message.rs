@@ -77,6 +77,8 @@ choices! {
         2: Join;
         /// Has a [`CopyRequest`]. The response has [`operations`](super::operations()).
         3: Copy;
+        /// Has a [`CompactedRequest`](super::CompactedRequest).
+        6: Compacted;
     }
 }
 

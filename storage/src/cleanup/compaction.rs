@@ -14,7 +14,8 @@
 //!
 //! A tombstone stays until every older record of its key is removed and its retention time has passed. The run that
 //! removes the older records writes the end of that time into the batch, as Kafka does (KIP-534). So a run must never
-//! skip a segment: if one cannot be rewritten, the run ends there.
+//! skip a segment: if one cannot be rewritten, the run ends there. A batch that was copied from another replica has the
+//! time of that replica's run. So a tombstone also stays until an earlier run of this replica has passed it (rule G21).
 
 mod keys;
 mod output;
@@ -25,6 +26,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use ouzel_protocol::batch::attributes;
+use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::records::{BatchRewriter, DecodedBatch, Record};
 use ouzel_protocol::{BatchError, BatchHeader, Offset, PartitionId};
 use ouzel_runtime::Instant;
@@ -90,6 +92,26 @@ pub struct CompactionResult {
     pub records_removed: u64,
     /// Keys of the records written since the last run.
     pub keys: u64,
+}
+
+/// The progress of a partition's compaction, as far as its other replicas are concerned.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CompactionProgress {
+    /// The offset up to which the partition is compacted, also after a power cut.
+    pub compacted_to: Offset,
+    /// Set if a run has kept tombstones.
+    pub has_tombstones: bool,
+    /// Set if the retention of all these tombstones has passed.
+    pub is_expired: bool,
+}
+
+/// See [`crate::Store::compaction_progress`].
+pub(crate) fn progress(partition: &Partition, now_ms: i64) -> CompactionProgress {
+    CompactionProgress {
+        compacted_to: partition.compacted_to.min(partition.compacted_to_durable),
+        has_tombstones: partition.delete_horizon_ms.is_some(),
+        is_expired: partition.delete_horizon_ms.is_some_and(|horizon_ms| horizon_ms <= now_ms),
+    }
 }
 
 /// See [`crate::Store::compaction_due`].
@@ -165,6 +187,8 @@ struct Cleaner<'a> {
     log_end: Offset,
     /// The latest delete horizon of the tombstones that stay.
     delete_horizon_ms: Option<i64>,
+    /// The offset of the first tombstone that stays and has a delete horizon.
+    first_tombstone: Option<Offset>,
     slice_ends: Instant,
     /// Bytes written since the last run.
     dirty_bytes: u64,
@@ -182,10 +206,13 @@ impl<'a> Cleaner<'a> {
     fn new(
         core: &'a Rc<Core>,
         handle: &'a SharedPartition,
-        rules: Compaction,
+        mut rules: Compaction,
         (now_ms, dirty_bytes): (i64, u64),
     ) -> Self {
         handle.borrow_mut().compacting = true;
+        if !Mutation::TombstoneLeavesEarly.is_active() {
+            rules.tombstones_end = rules.tombstones_end.min(handle.borrow().compacted_to);
+        }
         let id = handle.borrow().id;
         let log_end = handle.borrow().durable_end;
         let latest = LatestOffsets::new(core.config.compaction_bytes_max);
@@ -201,6 +228,7 @@ impl<'a> Cleaner<'a> {
             end: Offset::ZERO,
             log_end,
             delete_horizon_ms: None,
+            first_tombstone: None,
             slice_ends,
             dirty_bytes,
             result,
@@ -318,6 +346,7 @@ impl<'a> Cleaner<'a> {
         if is_last {
             partition.compacted_to = partition.compacted_to.max(self.end);
             partition.delete_horizon_ms = self.delete_horizon_ms;
+            partition.first_tombstone = self.first_tombstone.unwrap_or_default();
         }
         Ok(written)
     }
@@ -365,14 +394,15 @@ impl<'a> Cleaner<'a> {
         let has_horizon = header.attributes & attributes::DELETE_HORIZON != 0;
         let is_over = has_horizon && header.base_timestamp <= self.now_ms;
         let mut stays = Vec::with_capacity(header.record_count as usize);
-        let mut has_tombstone = false;
+        let mut first_tombstone = None;
         for (number, record) in (1..).zip(decoded.records()) {
             let record = record?;
             let is_over = is_over && record.value.is_none() && record.offset < self.rules.tombstones_end;
             let is_kept = self.is_latest(&record) && !is_over;
-            has_tombstone |= is_kept && record.value.is_none();
+            first_tombstone = first_tombstone.or((is_kept && record.value.is_none()).then_some(record.offset));
             stays.push(is_kept || (number == header.record_count && header.end_offset() == self.log_end));
         }
+        let has_tombstone = first_tombstone.is_some();
         let count = stays.iter().filter(|stays| **stays).count();
         self.result.records_removed += (stays.len() - count) as u64;
         // This run removes the older records of these keys, if it has noted all keys of the batch.
@@ -380,6 +410,7 @@ impl<'a> Cleaner<'a> {
         let horizon = needs_horizon.then(|| self.now_ms.saturating_add_unsigned(self.rules.tombstone_ms));
         let old_horizon = (has_tombstone && has_horizon).then_some(header.base_timestamp);
         self.delete_horizon_ms = self.delete_horizon_ms.max(horizon).max(old_horizon);
+        self.first_tombstone = self.first_tombstone.or(first_tombstone.filter(|_| has_horizon || needs_horizon));
         if count == stays.len() && !needs_horizon {
             return Ok(BatchOutcome::Stays);
         }

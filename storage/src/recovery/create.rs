@@ -136,6 +136,7 @@ fn restore(ledger: Arc<ChunkLedger>, recovered: RecoveredPartition, config: Part
     partition.leader_epoch = recovered.leader_epoch;
     partition.log_start = recovered.log_start;
     partition.compacted_to = recovered.compacted_to;
+    partition.compacted_to_durable = recovered.compacted_to;
     partition.delete_horizon_ms = recovered.delete_horizon_ms;
     let mut segments = VecDeque::new();
     let mut position = POSITION_MIN;

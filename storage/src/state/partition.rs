@@ -147,6 +147,12 @@ pub(crate) struct Partition {
     pub(crate) replay_from: u64,
     /// The log is compacted up to this offset: no two records below it have the same key.
     pub(crate) compacted_to: Offset,
+    /// The value of `compacted_to` in the last checkpoint.
+    pub(crate) compacted_to_durable: Offset,
+    /// The offset up to which another replica waits for the compaction of this one (rule G21).
+    pub(crate) compaction_awaited: Offset,
+    /// The offset of the first tombstone that the last compaction has kept; 0 after a start.
+    pub(crate) first_tombstone: Offset,
     /// Time from which all tombstones below `compacted_to` may be removed, in milliseconds since 1970.
     pub(crate) delete_horizon_ms: Option<i64>,
     /// Time at which retention last ended a segment since the start, in milliseconds since 1970.
@@ -199,6 +205,9 @@ impl Partition {
             synced: POSITION_MIN,
             replay_from: 0,
             compacted_to: Offset::ZERO,
+            compacted_to_durable: Offset::ZERO,
+            compaction_awaited: Offset::ZERO,
+            first_tombstone: Offset::ZERO,
             delete_horizon_ms: None,
             rolled_ms: None,
             compacting: false,

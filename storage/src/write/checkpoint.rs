@@ -39,7 +39,7 @@ fn slot_path(core: &Core, generation: u64) -> PathBuf {
 
 async fn checkpoint_after(core: &Rc<Core>, number: u64) -> Result<(), StorageError> {
     let generation = core.journal.next_checkpoint_generation();
-    let bytes = {
+    let (bytes, compacted) = {
         let (replay_sequence, replay_previous_checksum) = core.journal.replay_start_after(number);
         let checkpoint = Checkpoint {
             generation,
@@ -62,7 +62,9 @@ async fn checkpoint_after(core: &Rc<Core>, number: u64) -> Result<(), StorageErr
         if checkpoint.sets.values().any(|set| !set.entries.is_empty()) {
             tracing::debug!(shard = core.shard_index, number, "a checkpoint holds entries that are not applied");
         }
-        checkpoint.encode().expect("a shard's checkpoint is within the format's limit")
+        let compacted = checkpoint.partitions.iter().map(|partition| (partition.partition, partition.compacted_to));
+        let compacted: Vec<_> = compacted.filter(|(_, to)| *to > Offset::ZERO).collect();
+        (checkpoint.encode().expect("a shard's checkpoint is within the format's limit"), compacted)
     };
     let path = slot_path(core, generation);
     let fs = core.shard.fs();
@@ -86,6 +88,12 @@ async fn checkpoint_after(core: &Rc<Core>, number: u64) -> Result<(), StorageErr
         file.fdatasync().await.during("fdatasync checkpoint", &path)?;
     }
     core.journal.note_checkpoint(generation, image_bytes);
+    for (id, to) in compacted {
+        // The partition may have been dropped meanwhile.
+        if let Ok(handle) = core.partitions.find(id) {
+            handle.borrow_mut().compacted_to_durable = to;
+        }
+    }
     core.ask_for_space();
     core.metrics.count(|stats| stats.checkpoints += 1);
     Ok(())

@@ -3,6 +3,7 @@
 //! every key.
 
 mod age;
+mod copied;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

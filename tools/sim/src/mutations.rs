@@ -59,6 +59,7 @@ impl Simulator {
             | Mutation::BatchAppliedTwice
             | Mutation::EpochWithoutTerms
             | Mutation::DeletionByStaleMetadata
+            | Mutation::TombstoneLeavesEarly
             | Mutation::AckAfterLostTerm => Self::Cluster,
         }
     }

@@ -14,7 +14,7 @@ use ouzel_protocol::{ErrorCode, SetId, ShardIndex};
 use ouzel_runtime::{Listener, Socket, timeout_at};
 
 use super::member::{Member, Peer, REPLACED};
-use super::{copy, gossip, join, proposing};
+use super::{copy, gossip, join, proposing, tombstones};
 use crate::peers::link::{Session, response};
 use crate::peers::wire::{HELLO_BYTES_MAX, Wire};
 
@@ -227,6 +227,7 @@ fn handle(member: &Rc<Member>, peer: Peer, session: &Rc<Session>, message: Messa
                 let responded = match call {
                     Call::Propose => proposing::handle(&member, body.bytes()).await.unwrap_or_else(malformed),
                     Call::Copy => copy::source::handle(&member, body.bytes()).await.unwrap_or_else(malformed),
+                    Call::Compacted => tombstones::handle(&member.state, body.bytes()).unwrap_or_else(malformed),
                     Call::Join => Err((ErrorCode::InvalidRequest, "a member cannot join".to_owned())),
                 };
                 session.send(response(id, responded));

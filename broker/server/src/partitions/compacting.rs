@@ -7,10 +7,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use ouzel_broker_core::{CompactionRules, Topic};
-use ouzel_protocol::{Offset, PartitionId, PartitionIndex};
+use ouzel_protocol::{Offset, PartitionId, PartitionIndex, SetId};
 use ouzel_runtime::Instant;
 use ouzel_storage::{Compaction, CompactionResult, StorageError};
 
+use crate::cluster::tombstones::TombstoneWaits;
 use crate::limits;
 use crate::partitions::retention::cleanup_pause;
 use crate::shard::state::ShardState;
@@ -18,6 +19,7 @@ use crate::shard::state::ShardState;
 /// A partition that is worth compacting.
 struct CompactionCandidate {
     id: PartitionId,
+    set: Option<SetId>,
     /// Name of the topic, and the partition index.
     name: (String, u32),
     rules: Compaction,
@@ -69,6 +71,7 @@ impl Erasures {
 pub(crate) async fn compactor(state: Rc<ShardState>, snapshot_offset: impl Fn(PartitionIndex) -> Option<Offset>) {
     let mut visited_count = 0;
     let mut erasures = Erasures::default();
+    let mut waits = TombstoneWaits::default();
     // Damaged partitions, with the times of their next attempts: each attempt reads the partition and logs an error.
     let mut damaged: BTreeMap<PartitionId, Instant> = BTreeMap::new();
     while !state.stops_within(cleanup_pause(&state, visited_count)).await {
@@ -78,7 +81,7 @@ pub(crate) async fn compactor(state: Rc<ShardState>, snapshot_offset: impl Fn(Pa
         damaged.retain(|_, retry_at| state.shard.now() < *retry_at);
         let candidates;
         (candidates, visited_count) = look(&state, &snapshot_offset).await;
-        for due in candidates {
+        for due in agree_with_replicas(&state, &mut waits, candidates).await {
             if damaged.contains_key(&due.id) {
                 continue;
             }
@@ -130,10 +133,6 @@ async fn look(
                 state.shard.yield_now().await;
             }
             let tombstones_end = match topic.is_internal() {
-                // A replica that is behind may still have the values that the tombstones delete.
-                _ if state.topics.leaders().in_sync(&image, partition).count() < image.replicas(partition).len() => {
-                    Some(Offset::ZERO)
-                }
                 true => snapshot_offset(PartitionIndex(index)).or(partition.set.map(|_| Offset::ZERO)),
                 false => Some(Offset(u64::MAX)),
             };
@@ -149,12 +148,28 @@ async fn look(
             let id = partition.partition_id;
             // A partition that is not open any more has nothing to compact.
             if let Ok(Some(dirty_ratio)) = state.store.compaction_due(id, rules) {
-                found.push(CompactionCandidate { id, name: (topic.name.clone(), index), rules, dirty_ratio });
+                let name = (topic.name.clone(), index);
+                found.push(CompactionCandidate { id, set: partition.set, name, rules, dirty_ratio });
             }
         }
     }
     found.sort_by(|one, other| other.dirty_ratio.total_cmp(&one.dirty_ratio));
     (found, visited_count)
+}
+
+/// Keeps the tombstones that other replicas still need (rule G21). Returns the candidates that have other work left.
+async fn agree_with_replicas(
+    state: &ShardState,
+    waits: &mut TombstoneWaits,
+    mut candidates: Vec<CompactionCandidate>,
+) -> Vec<CompactionCandidate> {
+    let ends = waits.ends(state, candidates.iter().filter_map(|due| Some((due.set?, due.id)))).await;
+    candidates.retain_mut(|due| {
+        let Some(end) = ends.get(&due.id) else { return true };
+        due.rules.tombstones_end = due.rules.tombstones_end.min(*end);
+        matches!(state.store.compaction_due(due.id, due.rules), Ok(Some(_)))
+    });
+    candidates
 }
 
 /// Returns the rules of a compacted topic. The broker's own topics are always compacted.

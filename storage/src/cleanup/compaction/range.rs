@@ -1,7 +1,5 @@
 //! The part of a log that may be compacted, and whether that is due. Does no I/O. Lives on the owner shard.
 
-use ouzel_protocol::Offset;
-
 use super::Compaction;
 use crate::cleanup::retention::is_past;
 use crate::state::partition::{Partition, Phase, Segment};
@@ -14,9 +12,9 @@ pub(super) struct CleanableRange {
     clean_bytes: u64,
     /// Bytes written since the last run.
     pub(super) dirty_bytes: u64,
-    /// Set if one of these bytes is older than the rules allow.
+    /// Set if one of these bytes is older than the rules allow, or if another replica waits for their compaction.
     is_late: bool,
-    /// Set if the retention of the last run's tombstones has passed, and nothing else keeps them.
+    /// Set if the retention of the last run's tombstones has passed, and a run would remove one.
     has_expired_tombstones: bool,
 }
 
@@ -40,11 +38,12 @@ impl CleanableRange {
             } else {
                 range.dirty_bytes += segment.end - segment.start;
                 range.is_late |= is_past(segment.times.oldest_ms, rules.lag_ms_max, now_ms);
+                range.is_late |= partition.compacted_to < partition.compaction_awaited;
             }
             range.count += 1;
         }
         range.has_expired_tombstones = range.count > 0
-            && rules.tombstones_end == Offset(u64::MAX)
+            && partition.first_tombstone < rules.tombstones_end.min(partition.compacted_to)
             && partition.delete_horizon_ms.is_some_and(|horizon_ms| horizon_ms <= now_ms);
         range
     }
@@ -86,6 +85,8 @@ pub(super) fn grouped(segments: &[Segment], segment_bytes: u64, span_ms_max: u64
 
 #[cfg(test)]
 mod tests {
+    use ouzel_protocol::Offset;
+
     use super::*;
     use crate::cleanup::retention::tests::partition;
 

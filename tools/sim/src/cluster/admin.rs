@@ -46,9 +46,12 @@ pub(super) async fn run_topic(clients: &Rc<Clients>, nodes: &Processes, kind: Ki
 pub(super) async fn create(clients: &Clients, nodes: &Processes, kind: Kind, partitions: u32) -> Vec<SharedLedger> {
     let configs: &[_] = match kind {
         Kind::Retained => &[("retention.bytes", "12000"), ("retention.ms", "900"), ("segment.ms", "400")],
-        Kind::Compacted => {
-            &[("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0.1"), ("segment.ms", "300")]
-        }
+        Kind::Compacted => &[
+            ("cleanup.policy", "compact"),
+            ("min.cleanable.dirty.ratio", "0.1"),
+            ("segment.ms", "300"),
+            ("delete.retention.ms", "100"),
+        ],
         _ => &[],
     };
     let topic_id = TopicId(clients.shard.random().max(1));

@@ -3,12 +3,15 @@
 
 use std::collections::BTreeMap;
 
+use ouzel_protocol::records::Record;
 use ouzel_protocol::{BatchBuilder, Codec, DecodeLimits, DecodedBatch, Dialect, PartitionIndex, TopicId, batches};
 
 /// A record replaces the one of its producer that is this much older, in a compacted topic.
 const KEY_COUNT: u32 = 4;
 /// One of this many records has a key of its own.
 const UNIQUE_EVERY: u32 = 11;
+/// Two of three such keys get a tombstone this many records later, in a compacted topic.
+const DELETED_AFTER: u32 = 7;
 
 /// The kinds of topics. There is at most one topic of each kind at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,6 +29,9 @@ pub(super) enum Kind {
 
 /// The producer of a record, and the record's sequence.
 pub(super) type RecordId = (u32, u32);
+
+/// The last record of each key that has a value. The producer is a part of the key.
+pub(super) type LiveKeys = BTreeMap<(u32, u32), RecordId>;
 
 /// The facts that a request must find if they were known when it was sent.
 #[derive(Clone, Copy, Debug, Default)]
@@ -91,7 +97,11 @@ impl Ledger {
         for sequence in first..*next {
             let pair = |second: u32| [producer.to_le_bytes(), second.to_le_bytes()].concat();
             let value = pair(sequence).repeat(1 + bytes / 8 / records as usize);
-            builder.push(now_ms, Some(&pair(key(sequence))), Some(&value), &[]);
+            if self.kind == Kind::Compacted && is_deletion(sequence) {
+                builder.push(now_ms, Some(&pair(key(sequence))), None, &[("id", Some(&value))]);
+            } else {
+                builder.push(now_ms, Some(&pair(key(sequence))), Some(&value), &[]);
+            }
         }
         (first, builder.build().expect("the batch is small"))
     }
@@ -138,8 +148,7 @@ impl Ledger {
             for record in batch.records().map(|record| record.expect("a record is undamaged")) {
                 let offset = record.offset.0;
                 let epoch = header.leader_epoch.0;
-                let words = record.value.expect("a record has a value").as_chunks().0;
-                self.note(offset, (u32::from_le_bytes(words[0]), u32::from_le_bytes(words[1])));
+                self.note(offset, id_of(&record));
                 assert_eq!(
                     *self.epochs.entry(offset).or_insert(epoch),
                     epoch,
@@ -167,8 +176,15 @@ impl Ledger {
         );
         for (offset, (producer, sequence)) in self.records.range(from..end) {
             let is_replaced = (sequence + 1..self.sent[producer]).any(|later| key(later) == key(*sequence));
-            assert!(is_replaced, "{kind:?}: the record at offset {offset} has vanished");
+            assert!(is_replaced || is_deletion(*sequence), "{kind:?}: the record at offset {offset} has vanished");
         }
+    }
+
+    /// Checks that the records of one replica, in their order, leave the right keys alive (rule G21). Call it when all
+    /// producers have their responses.
+    pub(super) fn check_live_keys(&self, read: &[RecordId]) {
+        let sent = self.sent.iter().flat_map(|(producer, next)| (0..*next).map(|sequence| (*producer, sequence)));
+        assert_eq!(live_keys(read.iter().copied()), live_keys(sent), "a replica has other live keys than were written");
     }
 
     /// Checks that every record has taken one offset. Call it when all producers have their responses.
@@ -178,6 +194,36 @@ impl Ledger {
     }
 }
 
+/// Returns the ids of the records in some batches.
+pub(super) fn ids_of(bytes: &[u8]) -> Vec<RecordId> {
+    let ids = |bytes| {
+        let batch = DecodedBatch::decode(bytes, &DecodeLimits::default()).expect("a batch is undamaged");
+        batch.records().map(|record| id_of(&record.expect("a record is undamaged"))).collect::<Vec<_>>()
+    };
+    batches(bytes).flat_map(|batch| ids(batch.expect("a node returns batches").1)).collect()
+}
+
+/// Returns the id of a record. A tombstone has it in a header.
+fn id_of(record: &Record<'_>) -> RecordId {
+    let words =
+        record.value.or_else(|| record.headers.clone().next()?.value).expect("a record has an id").as_chunks().0;
+    (u32::from_le_bytes(words[0]), u32::from_le_bytes(words[1]))
+}
+
+fn live_keys(records: impl Iterator<Item = RecordId>) -> LiveKeys {
+    let mut latest: LiveKeys = records.map(|id| ((id.0, key(id.1)), id)).collect();
+    latest.retain(|_, (_, sequence)| !is_deletion(*sequence));
+    latest
+}
+
+/// Returns whether a record is a tombstone in a compacted topic.
+pub(super) fn is_deletion(sequence: u32) -> bool {
+    sequence % UNIQUE_EVERY == DELETED_AFTER && sequence / UNIQUE_EVERY % 3 < 2
+}
+
 fn key(sequence: u32) -> u32 {
+    if is_deletion(sequence) {
+        return key(sequence - DELETED_AFTER);
+    }
     if sequence.is_multiple_of(UNIQUE_EVERY) { KEY_COUNT + sequence } else { sequence % KEY_COUNT }
 }

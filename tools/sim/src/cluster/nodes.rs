@@ -14,7 +14,7 @@ use ouzel_storage::{Store, StoreConfig};
 
 use super::clients::{Clients, SharedLedger};
 use super::events;
-use super::ledger::Ledger;
+use super::ledger::{Kind, Ledger, RecordId, ids_of};
 
 /// The nodes of most scripts.
 #[cfg(test)]
@@ -214,9 +214,9 @@ impl Cluster {
             assert_eq!(replicas.len(), usize::from(ledger.borrow().replicas));
             let known: Vec<_> = replicas.iter().map(|(shard, id)| remembered(&shard.store(), *id)).collect();
             assert!(known.iter().all(|one| *one == known[0]), "replicas would recognise different retries: {known:?}");
-            for (shard, id) in replicas {
-                let mut read = shard.spawn(read_all(shard.store(), id, Rc::clone(ledger)));
-                assert!(self.world.run_until(PATIENCE, || read.try_recv().is_some()), "a read does not end");
+            drop(replicas);
+            for records in self.read_replicas(ledger).iter().filter(|_| ledger.borrow().kind == Kind::Compacted) {
+                ledger.borrow().check_live_keys(records);
             }
             ledger.borrow().check_total();
         }
@@ -224,6 +224,21 @@ impl Cluster {
         events::count("simulated milliseconds", World::last_turn().0.as_millis() as u64);
         drop(self.clients);
         ManuallyDrop::into_inner(self.world).end()
+    }
+
+    /// Returns the records of each replica of a partition, and notes them in its ledger.
+    pub(super) fn read_replicas(&mut self, ledger: &SharedLedger) -> Vec<Vec<RecordId>> {
+        let replicas = self.replicas(&ledger.borrow());
+        let read = |(shard, id): (SimulatedShard, PartitionId)| {
+            let mut read = shard.spawn(read_all(shard.store(), id, Rc::clone(ledger)));
+            let mut records = None;
+            self.world.run_until(PATIENCE, || {
+                records = records.take().or_else(|| read.try_recv());
+                records.is_some()
+            });
+            records.expect("a read ends")
+        };
+        replicas.into_iter().map(read).collect()
     }
 
     fn lag(&self, ledger: &Ledger) -> Option<String> {
@@ -256,19 +271,21 @@ fn remembered(store: &Store, id: PartitionId) -> Vec<u64> {
     known.iter().flat_map(|(_, producer)| producer.batches()).map(|batch| batch.base_offset.0).collect()
 }
 
-async fn read_all(store: Store, id: PartitionId, ledger: SharedLedger) {
+async fn read_all(store: Store, id: PartitionId, ledger: SharedLedger) -> Vec<RecordId> {
     let mut offset = 0;
+    let mut records = Vec::new();
     loop {
         let (log_start, end) = range(&store, id);
         ledger.borrow_mut().note_range(Default::default(), log_start, end);
         let from = log_start.max(offset);
         if from == end {
-            return;
+            return records;
         }
         let plan = store.plan_read(id, Offset(from), 1 << 20, true).expect("the offset is in range");
         match store.read(plan).await {
             Ok(bytes) => {
                 offset = ledger.borrow_mut().note_read(from, &bytes.concat());
+                records.extend(ids_of(&bytes.concat()));
                 assert!(offset > from, "a replica returns nothing at offset {from} of {end}");
             }
             Err(error) => assert!(range(&store, id).0 > from, "a replica cannot be read: {error}"),

@@ -1,6 +1,8 @@
 //! Scripted faults on three real nodes: the rules G that the broker keeps outside of a replica, and the bugs that
 //! random seeds have found. A script of a rule also runs with the mutation that breaks the rule, and must fail then.
 
+mod tombstones;
+
 use std::rc::Rc;
 use std::time::Duration;
 
