@@ -11,7 +11,10 @@ use ouzel_protocol::kafka::{
     DescribeConfigsResource, DescribeConfigsResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
     IncrementalConfig, IncrementalResource, KafkaError, config_operation, resource_type,
 };
-use ouzel_protocol::native::{Api, DescribeTopicRequest, DescribeTopicResponse, MetadataRequest, MetadataResponse};
+use ouzel_protocol::native::{
+    Api, DescribeTopicRequest, DescribeTopicResponse, Health, HealthRequest, MetadataRequest, MetadataResponse,
+    TopicHealth,
+};
 use ouzel_protocol::{ErrorCode, NodeId, Offset, OffsetSpec, PartitionIndex, TopicId, check_topic_name};
 
 use crate::cluster::Cluster;
@@ -281,6 +284,31 @@ impl Admin {
         }
         let request = MetadataRequest { topics };
         self.cluster.retried(|| self.ask_for_metadata(&request)).await
+    }
+
+    /// Returns the verdict on the cluster, with its reasons and the state of each node and topic. One node asks all
+    /// others, which takes up to two seconds if one of them is frozen.
+    ///
+    /// # Errors
+    /// If no broker responded within the operation timeout.
+    pub async fn health(&self) -> Result<Health, ClientError> {
+        self.cluster.retried(|| self.ask_for_health(HealthRequest { is_thorough: true })).await
+    }
+
+    /// Returns all topics by name, with their replicas and their health. Unlike [`Self::health`], it causes at most one
+    /// probe of each disk and port in a minute.
+    ///
+    /// # Errors
+    /// If no broker responded within the operation timeout.
+    pub async fn topic_health(&self) -> Result<Vec<TopicHealth>, ClientError> {
+        Ok(self.cluster.retried(|| self.ask_for_health(HealthRequest { is_thorough: false })).await?.topics)
+    }
+
+    async fn ask_for_health(&self, request: HealthRequest) -> Result<Health, ClientError> {
+        let connection = self.cluster.any_connection().await?;
+        let call = connection.call_with(Api::Health, self.cluster.config.request_timeout, |out| request.encode(out));
+        let body = self.cluster.unless_down(&connection, call).await?;
+        connection.decoded(Health::decode(&body))
     }
 
     /// Returns the id of the cluster. All nodes return the same id, and restarts do not change it.

@@ -16,7 +16,28 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: The broker {{ $labels.instance }} does not serve clients
-          description: It has been recovering, or stopping, for ten minutes. Recovery reads the journals; the log shows progress.
+          description: It has been recovering, catching up or stopping for ten minutes. Its path /ready says which.
+      - alert: OuzelNotWell
+        expr: ouzel_cluster_well == 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The broker {{ $labels.instance }} sees a problem in its cluster
+          description: The command `ouzel cluster status` names it; see docs/cluster-health.md.
+      - alert: OuzelPartitionsWithOneCopy
+        expr: ouzel_cluster_single_copy_partitions > 0 and ouzel_cluster_nodes >= 3
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The broker {{ $labels.instance }} sees {{ $value }} partitions with one copy
+          description: They are lost with one disk. The command `ouzel cluster status` names their topics.
+      - alert: OuzelDiskNearlyFull
+        expr: ouzel_disk_free_bytes / ouzel_disk_size_bytes < 0.1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The disk of {{ $labels.instance }} has {{ $value | humanizePercentage }} of free space
+          description: Lower the retention, or add space. Equal disks of a cluster fill together.
       - alert: OuzelNodeDown
         expr: ouzel_cluster_nodes_down > 0
         for: 5m

@@ -5,6 +5,7 @@ mod compacted;
 mod frame;
 mod message;
 mod operations;
+mod report;
 
 pub use compacted::{CompactedPartition, CompactedRequest, CompactedResponse};
 pub use frame::{PEER_HEADER_BYTES, PEER_VERSION, PeerHeader, decode_frame, encode_frame};
@@ -13,3 +14,4 @@ pub use message::{
     Refusal, ReplicaState, Request, Response, SetStatus, Snapshot, Write,
 };
 pub use operations::{Operation, operations, write_batch, write_log_start};
+pub use report::{Fault, NodeReport, Reason, ReportRequest};

@@ -5,7 +5,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
 use ouzel_protocol::{Offset, PartitionId};
-use ouzel_runtime::{Histogram, HistogramCounts};
+use ouzel_runtime::{Histogram, HistogramCounts, Instant};
 
 use crate::error::StorageError;
 
@@ -83,6 +83,8 @@ pub struct StoreStats {
     pub journal_bytes: u64,
     /// fdatasyncs of the journal.
     pub fdatasyncs: u64,
+    /// The end of the last one.
+    pub synced_at: Option<Instant>,
     /// fdatasyncs of segments and their side files.
     pub segment_fdatasyncs: u64,
     /// Journal files taken into use.

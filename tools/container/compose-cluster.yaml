@@ -13,6 +13,7 @@ x-node: &node
   security_opt: ["seccomp=./seccomp.json", "no-new-privileges"]
   cap_drop: [ALL]
   read_only: true
+  # Needs no majority, so that services that depend on a node can start while another node is down.
   healthcheck:
     test: [CMD, ouzel, topic, list]
     interval: 5s

@@ -28,10 +28,10 @@ metadata:
 spec:
   serviceName: ouzel-nodes
   replicas: 3
-  # The first node founds the cluster only when it has reached the others.
+  # A node is ready only with a majority, so no pod may wait for the one before it.
   podManagementPolicy: Parallel
-  # A ready node may still be catching up. An update gives it this long before the next node stops.
-  minReadySeconds: 30
+  # A ready node has caught up. An update gives it this long to get its leaderships back before the next node stops.
+  minReadySeconds: 10
   selector:
     matchLabels: { app.kubernetes.io/name: ouzel }
   template:
@@ -83,8 +83,9 @@ spec:
           resources:
             requests: { cpu: 500m, memory: 1Gi }
             limits: { memory: 1Gi }
+          # A node that waits for a majority, or copies for hours, must not be restarted.
           startupProbe:
-            httpGet: { path: /ready, port: admin }
+            httpGet: { path: "/ready?local", port: admin }
             periodSeconds: 2
             failureThreshold: 300
           readinessProbe:
@@ -113,6 +114,8 @@ metadata:
   name: ouzel
 spec:
   maxUnavailable: 1
+  # Without a majority, no pod may be ready. Hosts can be drained then too.
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: { app.kubernetes.io/name: ouzel }
 ---

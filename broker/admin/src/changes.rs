@@ -2,11 +2,15 @@
 //! shard 0. Records and groups go through a client (`remote.rs`), so the checks for all clients apply.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use axum::extract::State;
-use axum::http::StatusCode;
+use axum::extract::{FromRequestParts, State};
+use axum::http::request::Parts;
+use axum::http::{StatusCode, header};
+use ouzel_broker::handle::Requester;
 use ouzel_broker_core::Command;
 use ouzel_client::{Client, ClientError, ProducerConfig, Record, ResetTo};
 use ouzel_protocol::{Offset, PartitionIndex, ShardIndex, TopicId};
@@ -88,7 +92,23 @@ struct MovedOffset {
     to: u64,
 }
 
-pub(super) async fn create(State(admin): State<Arc<Admin>>, body: Bytes) -> HandlerResult {
+/// The client of a request, for the log of changes.
+pub(super) struct HttpClient {
+    address: SocketAddr,
+    user_agent: String,
+}
+
+impl<S: Sync> FromRequestParts<S> for HttpClient {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        let address = *parts.extensions.get().expect("the server adds the address to each request");
+        let user_agent = parts.headers.get(header::USER_AGENT).and_then(|value| value.to_str().ok());
+        Ok(Self { address, user_agent: user_agent.unwrap_or_default().to_owned() })
+    }
+}
+
+pub(super) async fn create(State(admin): State<Arc<Admin>>, client: HttpClient, body: Bytes) -> HandlerResult {
     let NewTopic { topic, partitions, configs } = parse(&body, "create a topic")?;
     let topic_id = TopicId(rand::random::<u128>().max(1));
     let command = Command::CreateTopic {
@@ -98,7 +118,7 @@ pub(super) async fn create(State(admin): State<Arc<Admin>>, body: Bytes) -> Hand
         replication_factor: 0,
         configs: configs.into_iter().collect(),
     };
-    let shortfall = propose(&admin, command, &topic, "created").await?;
+    let shortfall = propose(&admin, client, command, &topic, "created").await?;
     let created = json!({
         "topic": topic,
         "topic_id": topic_id.to_string(),
@@ -109,20 +129,25 @@ pub(super) async fn create(State(admin): State<Arc<Admin>>, body: Bytes) -> Hand
     Ok(with_status(StatusCode::CREATED, &created))
 }
 
-pub(super) async fn delete(State(admin): State<Arc<Admin>>, PathParams(topic): PathParams<String>) -> HandlerResult {
+pub(super) async fn delete(
+    State(admin): State<Arc<Admin>>,
+    client: HttpClient,
+    PathParams(topic): PathParams<String>,
+) -> HandlerResult {
     let command = Command::DeleteTopic { name: topic.clone() };
-    let shortfall = propose(&admin, command, &topic, "deleted").await?;
+    let shortfall = propose(&admin, client, command, &topic, "deleted").await?;
     Ok(json_of(&json!({ "topic": topic, "deleted": true, "shortfall": shortfall })))
 }
 
 pub(super) async fn alter(
     State(admin): State<Arc<Admin>>,
+    client: HttpClient,
     PathParams(topic): PathParams<String>,
     body: Bytes,
 ) -> HandlerResult {
     let TopicChange { partitions, configs } = parse(&body, "change a topic")?;
     let command = Command::AlterTopic { name: topic.clone(), partitions, configs: configs.into_iter().collect() };
-    let shortfall = propose(&admin, command, &topic, "changed").await?;
+    let shortfall = propose(&admin, client, command, &topic, "changed").await?;
     let warnings = warnings(&admin, &topic).await;
     Ok(json_of(&json!({ "topic": topic, "changed": true, "shortfall": shortfall, "warnings": warnings })))
 }
@@ -141,11 +166,12 @@ pub(super) async fn produce(
 
 pub(super) async fn reset_group(
     State(admin): State<Arc<Admin>>,
+    client: HttpClient,
     PathParams(group): PathParams<String>,
     body: Bytes,
 ) -> HandlerResult {
     let reset: Reset = parse(&body, "reset offsets")?;
-    let remote = RemoteClient::new(&admin, limits::ADMIN_TASK_MS_MAX);
+    let remote = RemoteClient::new(&admin, limits::ADMIN_TASK_MS_MAX).on_behalf_of(client.address);
     let moved = remote.ask(|client| reset_offsets(client, &group, &reset)).await;
     let mut moved = moved.map_err(|failure| failed(&format!("group {group}"), "reset", failure))?;
     let left_out = moved.len().saturating_sub(limits::ADMIN_ROW_COUNT_MAX);
@@ -155,9 +181,10 @@ pub(super) async fn reset_group(
 
 pub(super) async fn delete_group(
     State(admin): State<Arc<Admin>>,
+    client: HttpClient,
     PathParams(group): PathParams<String>,
 ) -> HandlerResult {
-    let remote = RemoteClient::new(&admin, limits::ADMIN_TASK_MS_MAX);
+    let remote = RemoteClient::new(&admin, limits::ADMIN_TASK_MS_MAX).on_behalf_of(client.address);
     let deleted = remote.ask(|client| async { client.admin().delete_group(&group).await }).await;
     deleted.map_err(|failure| failed(&format!("group {group}"), "deleted", failure))?;
     Ok(json_of(&json!({ "group": group, "deleted": true })))
@@ -210,8 +237,15 @@ fn parse<T: DeserializeOwned>(body: &[u8], purpose: &str) -> Result<T, Refusal> 
 
 /// Proposes a command. Returns the part of the change that failed after the commit, as text for a person, usually
 /// empty. If the response does not arrive in time, the change may still be made.
-async fn propose(admin: &Admin, command: Command, topic: &str, done: &str) -> Result<String, Refusal> {
-    let response = admin.calls().one_slow(ShardIndex(0), |shard| shard.propose(command)).await;
+async fn propose(
+    admin: &Admin,
+    client: HttpClient,
+    command: Command,
+    topic: &str,
+    done: &str,
+) -> Result<String, Refusal> {
+    let requester = Requester::new(client.address, "http", &client.user_agent);
+    let response = admin.calls().one_slow(ShardIndex(0), |shard| shard.propose(requester, command)).await;
     let refusal = |code, message| failed(&format!("topic {topic}"), done, Failure { code, message });
     response.map_err(|why| refusal(None, why.to_string()))?.map_err(|(error, why)| refusal(Some(error), why))
 }

@@ -6,14 +6,17 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::Response;
+use futures_util::future::join;
 use ouzel_broker::BoundListener;
 use ouzel_broker::handle::{NoResponse, ShardHandle, ShardSnapshot, View};
 use ouzel_broker_core::ListenerProtocol;
 use ouzel_protocol::NodeId;
+use ouzel_protocol::native::{Finding, Health, TopicHealth};
 use serde_json::{Map, Value, json};
 
 use super::Admin;
 use super::responses::{HandlerResult, json_of};
+use crate::limits::ADMIN_ROW_COUNT_MAX;
 use crate::process;
 
 type SnapshotResult = Result<Box<ShardSnapshot>, NoResponse>;
@@ -21,20 +24,59 @@ type SnapshotResult = Result<Box<ShardSnapshot>, NoResponse>;
 pub(super) async fn cluster(State(admin): State<Arc<Admin>>) -> HandlerResult {
     let mut calls = admin.calls();
     let view = calls.view().await?;
-    let responses = calls.all(ShardHandle::snapshot).await;
+    let (health, responses) = join(admin.calls().health(&view, true), calls.all(ShardHandle::snapshot)).await;
+    let health = health?;
+    // The survey may have taken a while.
+    let view = admin.calls().view().await?;
     let uptime_ms = responses.iter().flatten().map(|shard| shard.uptime_ms).max().unwrap_or(0);
     let shards: Vec<Value> = (0u16..).zip(&responses).map(|(shard, response)| in_short(shard, response)).collect();
     let others = view.image.members().keys().filter(|node| **node != admin.node).map(|node| member(&view, *node));
-    let nodes: Vec<Value> = [own(&admin, &view, uptime_ms, &shards)].into_iter().chain(others).collect();
+    let nodes = [own(&admin, &view, uptime_ms, &shards)].into_iter().chain(others);
+    let nodes: Vec<Value> = nodes.map(|node| with_health(node, &health)).collect();
     Ok(json_of(&json!({
+        "health": verdict(&health),
         "cluster_id": view.image.cluster_id().map(|cluster_id| cluster_id.to_string()),
         "topics": view.image.topics().count(),
         "partitions": view.image.partition_count(),
-        "under_replicated_partitions": view.under_replicated_count(),
-        "leaderless_partitions": view.leaderless_count(),
+        "under_replicated_partitions": health.total(|topic| topic.under_replicated),
+        "leaderless_partitions": health.total(|topic| topic.leaderless),
         "nodes": nodes,
         "replica_sets": view.sets().collect::<Vec<_>>(),
     })))
+}
+
+/// Returns the verdict with its reasons, and the names of the topics in each state.
+fn verdict(health: &Health) -> Value {
+    let findings = |findings: &[Finding]| -> Value {
+        findings.iter().map(|Finding { what, advice }| json!({ "what": what, "advice": advice })).collect()
+    };
+    let topics = |count: fn(&TopicHealth) -> u32| -> Value {
+        let affected = health.topics.iter().filter(|topic| count(topic) > 0);
+        affected.take(ADMIN_ROW_COUNT_MAX).map(|topic| topic.name.as_str()).collect()
+    };
+    json!({
+        "is_well": health.is_well(),
+        "verdict": health.verdict,
+        "problems": findings(&health.problems),
+        "warnings": findings(&health.warnings),
+        "topics": {
+            "leaderless": topics(|topic| topic.leaderless),
+            "under_replicated": topics(|topic| topic.under_replicated),
+            "damaged": topics(|topic| topic.damaged),
+            "differing": topics(|topic| topic.differing),
+            "one_copy": topics(TopicHealth::with_one_copy),
+        },
+    })
+}
+
+/// Adds the state and the disk of a node. They are null if the node has joined after the survey.
+fn with_health(mut node: Value, health: &Health) -> Value {
+    let found = health.nodes.iter().find(|found| node["id"] == found.node.0);
+    let disk = found.and_then(|found| found.disk);
+    node["state"] = json!(found.map(|found| &found.state));
+    node["disk_free_bytes"] = json!(disk.map(|disk| disk.free_bytes));
+    node["disk_total_bytes"] = json!(disk.map(|disk| disk.total_bytes));
+    node
 }
 
 /// Returns the facts that every node knows of a member.

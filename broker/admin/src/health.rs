@@ -1,13 +1,16 @@
 //! `/health` and `/ready`. Healthy: every shard responds within a second to a probe that uses the same queue and the
 //! same memory as a client's request. A supervisor may restart a broker that is not healthy. Ready: the broker has
-//! recovered, its listeners are open, and every shard runs. A load balancer may then send clients here. A shard can
-//! still read if its disk is full or its log is poisoned: the broker stays healthy and ready, and `/health` names the
-//! state of the shard.
+//! recovered, its listeners are open, every shard runs, and it has caught up with its cluster once. A load balancer may
+//! then send clients here, and a rolling restart may go on. A shard can still read if its disk is full or its log is
+//! poisoned: the broker stays healthy and ready, and `/health` names the state of the shard.
+//!
+//! A node catches up only with a majority. So a supervisor that starts one node after another asks `/ready?local`.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use axum::extract::State;
-use axum::http::StatusCode;
+use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use ouzel_broker::handle::{BrokerHandle, NoResponse, Phase, ShardHandle};
 use serde_json::{Value, json};
@@ -31,24 +34,39 @@ pub(super) async fn health(State(admin): State<Arc<Admin>>) -> Response {
     with_status(status, &json!({ "healthy": is_healthy, "phase": admin.broker.phase(), "shards": shards }))
 }
 
+/// Returns 200 if the broker is ready, else 503 with the reason.
+pub(super) async fn ready(State(admin): State<Arc<Admin>>, uri: Uri) -> Response {
+    let is_local = uri.query().is_some_and(|query| query.split('&').any(|part| part == "local"));
+    let why = if is_local { not_serving(&admin.broker) } else { unready(&admin).await };
+    match why {
+        None => with_status(StatusCode::OK, &json!({ "ready": true })),
+        Some(why) => {
+            let refusal = json!({ "ready": false, "what": "the broker is not ready", "why": why });
+            with_status(StatusCode::SERVICE_UNAVAILABLE, &refusal)
+        }
+    }
+}
+
+/// Returns the reason why the broker is not ready; `None` if it is. A node that has caught up stays ready when other
+/// nodes fail: otherwise the loss of a majority would take all nodes from their clients at once.
+pub(super) async fn unready(admin: &Admin) -> Option<String> {
+    let not_serving = not_serving(&admin.broker);
+    if not_serving.is_some() || admin.has_caught_up.load(Ordering::Relaxed) {
+        return not_serving;
+    }
+    let backlogs = admin.calls().all(ShardHandle::backlog).await;
+    let backlog = backlogs.into_iter().find_map(|backlog| backlog.unwrap_or_else(|why| Some(why.to_string())));
+    admin.has_caught_up.fetch_or(backlog.is_none(), Ordering::Relaxed);
+    backlog.map(|backlog| format!("the node has not caught up with its cluster: {backlog}"))
+}
+
 /// Returns the reason why the broker does not serve clients; `None` if it does.
-pub(super) fn unready(broker: &BrokerHandle) -> Option<String> {
+fn not_serving(broker: &BrokerHandle) -> Option<String> {
     let gone = broker.shards().iter().position(|shard| !shard.is_running());
     match (broker.phase(), gone) {
         (Phase::Starting, _) => Some("the broker is recovering and has not opened its listeners yet".to_owned()),
         (Phase::Stopping, _) => Some("the broker is stopping".to_owned()),
         (Phase::Serving, Some(shard)) => Some(format!("shard {shard} is not running")),
         (Phase::Serving, None) => None,
-    }
-}
-
-/// Returns 200 if the broker serves clients, else 503 with the reason.
-pub(super) async fn ready(State(admin): State<Arc<Admin>>) -> Response {
-    match unready(&admin.broker) {
-        None => with_status(StatusCode::OK, &json!({ "ready": true })),
-        Some(why) => {
-            let refusal = json!({ "ready": false, "what": "the broker is not ready", "why": why });
-            with_status(StatusCode::SERVICE_UNAVAILABLE, &refusal)
-        }
     }
 }

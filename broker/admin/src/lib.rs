@@ -33,6 +33,7 @@ mod topics;
 use std::io;
 use std::net::TcpListener;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::thread::JoinHandle;
 use std::time::SystemTime;
 
@@ -50,6 +51,8 @@ struct Admin {
     broker: BrokerHandle,
     node: NodeId,
     started: SystemTime,
+    /// Set once the node was seen to have caught up with its cluster.
+    has_caught_up: AtomicBool,
     snapshot_cache: metrics::SnapshotCache,
     settings: Vec<ShownSetting>,
     history: history::History,
@@ -91,6 +94,7 @@ impl AdminServer {
             broker,
             node: config.node,
             started: SystemTime::now(),
+            has_caught_up: AtomicBool::new(config.cluster.peer.is_none()),
             snapshot_cache: metrics::SnapshotCache::default(),
             settings: config.settings.clone(),
             history: history::History::default(),

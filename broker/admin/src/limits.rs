@@ -45,9 +45,6 @@ pub(crate) const ADMIN_BATCH_OPENED_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Decompressed bytes after which no further batch is opened for a response.
 pub(crate) const ADMIN_OPENED_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-// Each request of the admin server has one request at a shard at a time. The other half of the queue is for requests
-// that were given up.
-const _: () = assert!(2 * ADMIN_REQUEST_COUNT_MAX <= ADMIN_QUEUE_COUNT_MAX);
 // A whole record fits into a response: no byte becomes more than two characters, and the JSON around a header has less
 // than 128.
 const _: () = assert!(2 * ADMIN_RECORD_BYTES_MAX + 128 * ADMIN_RECORD_HEADER_COUNT_MAX < ADMIN_RESPONSE_BYTES_MAX);

@@ -13,6 +13,7 @@ mod cluster;
 #[cfg(test)]
 mod documents;
 mod groups;
+mod health;
 mod host;
 mod requests;
 mod shards;
@@ -26,11 +27,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use ouzel_broker::handle::{KeptTopics, NoResponse, ShardHandle, ShardSnapshot, StateUsage, TopicsSnapshot};
+use futures_util::future::join;
+use ouzel_broker::handle::{KeptTopics, NoResponse, ShardHandle, ShardSnapshot, StateUsage, TopicsSnapshot, View};
 use ouzel_broker_core::MetadataImage;
 
 use super::Admin;
 use super::health::unready;
+use super::shards::ShardCalls;
 use crate::limits;
 use text::Text;
 
@@ -54,10 +57,19 @@ fn noted<T>(known: &Mutex<BTreeMap<usize, Arc<T>>>, responses: &[Result<Arc<T>, 
 
 /// Returns all metrics.
 pub(super) async fn respond(State(admin): State<Arc<Admin>>) -> Response {
-    let mut text = Text::default();
     let mut calls = admin.calls();
     let view = calls.view().await.ok();
-    node(&mut text, &admin, view.as_ref().map(|view| &*view.image));
+    let health = async { admin.calls().health(view.as_ref()?, false).await.ok() };
+    let (mut text, health) = join(of_node(&admin, calls, view.as_ref()), health).await;
+    health::write(&mut text, admin.node, health.as_ref());
+    text.family(&table::READY).sample(&[], u8::from(unready(&admin).await.is_none()));
+    ([(header::CONTENT_TYPE, text::CONTENT_TYPE)], text.finish()).into_response()
+}
+
+/// Returns the metrics that need no other node.
+async fn of_node(admin: &Admin, mut calls: ShardCalls<'_>, view: Option<&View>) -> Text {
+    let mut text = Text::default();
+    node(&mut text, admin, view.map(|view| &*view.image));
     host::write(&mut text, admin.started);
     let responses = calls.all(ShardHandle::snapshot).await;
     let responses: Vec<_> = responses.into_iter().map(|response| response.map(Arc::from)).collect();
@@ -68,21 +80,20 @@ pub(super) async fn respond(State(admin): State<Arc<Admin>>) -> Response {
         state_memory(&mut text, &shard.state_memory);
     }
     if let Some(view) = view {
-        cluster::write(&mut text, &view);
+        cluster::write(&mut text, view);
         let kept = Arc::new(kept_topics(&view.image));
         let responses = calls.all(|shard| shard.topics(Arc::clone(&kept))).await;
         let responses: Vec<_> = responses.into_iter().map(|response| response.map(Arc::new)).collect();
         topics::write(&mut text, &kept, &noted(&admin.snapshot_cache.topics, &responses));
-        let lags = groups::ask(&mut calls, &view).await;
+        let lags = groups::ask(&mut calls, view).await;
         groups::write(&mut text, &lags);
         left_out(&mut text, &view.image, &lags);
     }
-    ([(header::CONTENT_TYPE, text::CONTENT_TYPE)], text.finish()).into_response()
+    text
 }
 
 fn node(text: &mut Text, admin: &Admin, image: Option<&MetadataImage>) {
     text.family(&table::BUILD_INFO).sample(&[env!("CARGO_PKG_VERSION")], 1);
-    text.family(&table::READY).sample(&[], u8::from(unready(&admin.broker).is_none()));
     let Some(image) = image else { return };
     if let Some(cluster_id) = image.cluster_id() {
         text.family(&table::NODE_INFO).sample(&[&cluster_id.to_string(), &admin.node.to_string()], 1);

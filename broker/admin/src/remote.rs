@@ -1,7 +1,7 @@
 //! The requests that the admin server sends as a client of the cluster. Owns their time limit. Each HTTP request has a
 //! client of its own, which connects on first use, so an idle admin server has no connections.
 
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use ouzel_client::{Client, ClientConfig, ClientError};
@@ -22,6 +22,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The client of one HTTP request.
 pub(super) struct RemoteClient<'a> {
     admin: &'a Admin,
+    config: ClientConfig,
     client: OnceCell<Client>,
     ends: Instant,
 }
@@ -38,7 +39,14 @@ pub(super) struct Failure {
 impl<'a> RemoteClient<'a> {
     /// Starts the time limit for all requests of this client.
     pub(super) fn new(admin: &'a Admin, within_ms: u64) -> Self {
-        Self { admin, client: OnceCell::new(), ends: Instant::now() + Duration::from_millis(within_ms) }
+        let ends = Instant::now() + Duration::from_millis(within_ms);
+        Self { admin, config: client_config(), client: OnceCell::new(), ends }
+    }
+
+    /// Adds the address of the HTTP client to the name of this client, so that the log of changes has it.
+    pub(super) fn on_behalf_of(mut self, address: SocketAddr) -> Self {
+        self.config.name = format!("{} for {address}", self.config.name);
+        self
     }
 
     /// Sends a request. A failure becomes a refusal that says that `subject` cannot be shown.
@@ -62,7 +70,7 @@ impl<'a> RemoteClient<'a> {
             address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
         }
         let late = |_| Failure { code: None, message: "a leader or coordinator did not respond in time".to_owned() };
-        let client = self.client.get_or_try_init(|| Client::connect(address.to_string(), client_config()));
+        let client = self.client.get_or_try_init(|| Client::connect(address.to_string(), self.config.clone()));
         let client = timeout_at(self.ends, client).await.map_err(late)??;
         timeout_at(self.ends, request(client)).await.map_err(late)?.map_err(Into::into)
     }

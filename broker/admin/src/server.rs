@@ -39,8 +39,9 @@ const PROBE_COUNT_MAX: usize = 4;
 // A connection whose request has its turn is never closed to make room. There are fewer turns than connections, so
 // another one can be closed.
 const _: () = assert!(limits::ADMIN_REQUEST_COUNT_MAX + PROBE_COUNT_MAX < ADMIN_CONNECTION_COUNT_MIN);
-// Each request has one question at a time at a shard. The other half of the queue is for questions that were given up.
-const _: () = assert!(2 * (limits::ADMIN_REQUEST_COUNT_MAX + PROBE_COUNT_MAX) <= limits::ADMIN_QUEUE_COUNT_MAX);
+// A request has one question at a time at a shard, and perhaps a survey. The rest of the queue is for questions that
+// were given up.
+const _: () = assert!(3 * limits::ADMIN_REQUEST_COUNT_MAX + 2 * PROBE_COUNT_MAX <= limits::ADMIN_QUEUE_COUNT_MAX);
 
 /// Handles requests until `ended` gets a message or its sender is dropped.
 pub(super) async fn serve(listener: TcpListener, admin: Arc<Admin>, mut ended: oneshot::Receiver<()>) {
@@ -98,8 +99,10 @@ impl Server {
     /// Handles the requests of one connection. Once `aged` completes, accepts no new request and ends after the current
     /// one.
     async fn connection(self, stream: TcpStream, active_requests: ActiveRequests, aged: impl Future<Output = ()>) {
+        let Ok(address) = stream.peer_addr() else { return };
         let (socket, handing) = Socket::new(stream, self.part);
-        let service = service_fn(move |request: Request<Incoming>| {
+        let service = service_fn(move |mut request: Request<Incoming>| {
+            request.extensions_mut().insert(address);
             let server = self.clone();
             let active_requests = active_requests.clone();
             let handing = handing.clone();

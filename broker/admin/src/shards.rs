@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::select_ok;
 use ouzel_broker::handle::{NoResponse, PendingResponse, ShardHandle, View};
 use ouzel_protocol::ShardIndex;
+use ouzel_protocol::native::Health;
 use tokio::time::{Instant, timeout_at};
 
 use crate::limits;
@@ -30,6 +31,11 @@ impl ShardCalls<'_> {
     /// every shard serves from it, so no image lacks a change that a client knows of.
     pub(crate) async fn view(&mut self) -> Result<View, NoResponse> {
         self.first(ShardHandle::view).await
+    }
+
+    /// Returns the health of the cluster. The shard of `view` has just responded, so that one makes the survey.
+    pub(crate) async fn health(&self, view: &View, is_thorough: bool) -> Result<Health, NoResponse> {
+        Ok(self.one_slow(view.shard, |shard| shard.survey(is_thorough)).await?.judge())
     }
 }
 

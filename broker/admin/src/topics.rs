@@ -6,6 +6,7 @@ use axum::extract::State;
 use ouzel_broker::handle::{PartitionRef, PartitionStatus, ShardHandle, View};
 use ouzel_broker_core::{ConfigOrigin, Partition, Topic};
 use ouzel_protocol::ShardIndex;
+use ouzel_protocol::native::TopicHealth;
 use serde_json::{Map, Value, json};
 
 use super::Admin;
@@ -15,19 +16,20 @@ use super::shards::ShardCalls;
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> HandlerResult {
-    let image = admin.calls().view().await?.image;
-    let topics: Vec<Value> = image
-        .topics()
-        .take(ADMIN_ROW_COUNT_MAX)
-        .map(|topic| {
-            json!({
-                "topic": topic.name,
-                "topic_id": topic.topic_id.to_string(),
-                "partitions": topic.partitions.len(),
-            })
+    let mut calls = admin.calls();
+    let view = calls.view().await?;
+    let health = calls.health(&view, false).await?;
+    let row = |topic: &TopicHealth| {
+        json!({
+            "topic": topic.name,
+            "topic_id": topic.topic_id.to_string(),
+            "partitions": topic.partitions,
+            "replicas": topic.replicas,
+            "health": topic.state(),
         })
-        .collect();
-    let left_out = image.topics().count() - topics.len();
+    };
+    let topics: Vec<Value> = health.topics.iter().take(ADMIN_ROW_COUNT_MAX).map(row).collect();
+    let left_out = health.topics.len() - topics.len();
     Ok(json_of(&json!({ "topics": topics, "left_out": left_out })))
 }
 

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `metadata` | Checks commands, turns them into records and applies the records: topics, partitions, nodes. |
 //! | `replica` | Replicates the log of a replica set, elects its leader and changes its members. |
+//! | `health` | Judges a cluster by the reports of its nodes. |
 //! | `topic_config` | Defines all topic settings and the rules that follow from them. |
 //! | `endpoint` | Describes the addresses of a node. |
 //! | `state_kind` | Names the kinds of state whose memory is limited. |
@@ -16,6 +17,7 @@
 
 mod endpoint;
 mod error;
+pub mod health;
 pub mod limits;
 pub mod metadata;
 pub mod replica;

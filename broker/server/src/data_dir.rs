@@ -10,9 +10,10 @@ use ouzel_runtime::{Fs, private};
 use crate::error::StartError;
 
 /// The names of all that ouzel creates directly in a data directory.
-pub(crate) const ENTRIES: [&str; 10] = [
+pub(crate) const ENTRIES: [&str; 11] = [
     "clean-stop",
     "clean-stop.new",
+    "disk-probe",
     "groups",
     "journals",
     "lock",
@@ -70,6 +71,11 @@ pub(crate) async fn sync_name(fs: &Fs, data_dir: &Path) {
             tracing::debug!(path = %parent.display(), %error, "a directory above the data directory was not synced");
         }
     }
+}
+
+/// Returns the file that exists for a moment while the disk is probed.
+pub(crate) fn probe_file(data_dir: &Path) -> PathBuf {
+    data_dir.join("disk-probe")
 }
 
 pub(crate) fn metadata_dir(data_dir: &Path) -> PathBuf {

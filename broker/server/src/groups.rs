@@ -131,7 +131,7 @@ pub(crate) async fn ensure_offsets_topic(state: &ShardState) -> Result<(), Error
     if is_any_group_kept(state).await {
         return Ok(());
     }
-    create_with_defaults(state, OFFSETS_TOPIC).await.map(drop)
+    create_with_defaults(state, OFFSETS_TOPIC, None).await.map(drop)
 }
 
 /// Returns whether `__consumer_offsets` exists. Asks for the newest metadata if this shard does not know the topic.

@@ -15,6 +15,7 @@
 //! | `partitions` | Appends and reads, here or at the owner of a partition. Runs storage's background work. |
 //! | `connection` | Reads frames and sends responses; closes clients that are too slow. |
 //! | `cluster` | Joins a cluster, starts replicas and links, applies their entries, and spreads who leads. |
+//! | `health` | Finds the faults of this node, and gathers the reports of all nodes for a verdict. |
 //! | `shard` | Holds the state of one shard, and carries calls between shards. Runs the controller on shard 0. |
 //! | `replication` | Connects a replica to the journal and to the links. |
 //! | `peers` | Carries messages to the shards of other nodes. |
@@ -27,6 +28,7 @@ mod addresses;
 mod advertise;
 mod body_pool;
 mod budget;
+mod change_log;
 mod cluster;
 mod config;
 mod connection;
@@ -37,6 +39,7 @@ mod error;
 mod error_map;
 mod groups;
 pub mod handle;
+mod health;
 mod host_size;
 mod kafka;
 mod limits;

@@ -140,6 +140,8 @@ pub(crate) const LOG_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) const DESCRIBING_COUNT_MAX: usize = 16;
 /// Requests for administrative changes that a shard handles at once.
 pub(crate) const CHANGING_COUNT_MAX: usize = 16;
+/// Requests for the health of the cluster that a shard handles at once.
+pub(crate) const SURVEYING_COUNT_MAX: usize = 4;
 /// Partitions whose log start one request moves at once.
 pub(crate) const DELETING_COUNT_MAX: usize = 256;
 /// Longest time that a fetch waits for records. Clients cannot ask for more.

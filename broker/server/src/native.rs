@@ -9,6 +9,7 @@ pub(crate) mod connection;
 mod control;
 mod describe_topic;
 mod fetch;
+mod health;
 mod hello;
 mod metadata;
 mod produce;
@@ -52,6 +53,7 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
     match request.header.api {
         Api::Fetch => return fetch::handle(connection, request).await,
         Api::Control => return control::handle(connection, request).await,
+        Api::Health => return health::handle(connection, request).await,
         Api::Metadata => await_elections(&connection.state).await,
         _ => {}
     }
@@ -63,7 +65,7 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
     match request.header.api {
         Api::Metadata => metadata::handle(connection, request).await,
         Api::DescribeTopic => describe_topic::handle(connection, request).await,
-        Api::Control | Api::Fetch | Api::Hello | Api::Produce => {
+        Api::Control | Api::Fetch | Api::Health | Api::Hello | Api::Produce => {
             unreachable!("handled above, or where frames are read")
         }
     }

@@ -10,6 +10,7 @@ pub(crate) mod leaders;
 pub(crate) mod memory;
 pub(crate) mod metadata_changes;
 pub(crate) mod metrics;
+pub(crate) mod probes;
 pub(crate) mod producer_ids;
 pub(crate) mod queues;
 pub(crate) mod spare_bodies;

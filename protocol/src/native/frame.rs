@@ -43,6 +43,8 @@ pub enum Api {
     DescribeTopic = 9,
     /// Carries one of Kafka's requests, about topics, groups or offsets.
     Control = 21,
+    /// Returns the health of the cluster, of its nodes and of its topics.
+    Health = 22,
 }
 
 impl Api {

@@ -19,6 +19,7 @@ mod error_response;
 mod fetch;
 pub(crate) mod field;
 mod frame;
+mod health;
 mod hello;
 pub mod limits;
 mod metadata;
@@ -40,6 +41,7 @@ pub use frame::{
     Api, FLAG_RESPONSE, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, FrameError, FrameHeader, PROTOCOL_VERSION,
     append_response, encode_frame, error_frame, request_frame, response_frame,
 };
+pub use health::{DiskSpace, Finding, Health, HealthRequest, NodeHealth, TopicHealth};
 pub use hello::{HELLO_MAGIC, HelloRequest, HelloResponse};
 pub use metadata::{MetadataRequest, MetadataResponse, NodeInfo, PartitionInfo, TopicInfo};
 pub use produce::{

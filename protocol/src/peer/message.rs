@@ -37,6 +37,8 @@ macro_rules! choices {
     )*};
 }
 
+pub(super) use choices;
+
 choices! {
     /// The content of a frame.
     Message {
@@ -79,6 +81,8 @@ choices! {
         3: Copy;
         /// Has a [`CompactedRequest`](super::CompactedRequest).
         6: Compacted;
+        /// Has a [`ReportRequest`](super::ReportRequest). The response is a [`NodeReport`](super::NodeReport).
+        11: Report;
     }
 }
 

@@ -325,7 +325,7 @@ fn note_synced(core: &Rc<Core>, unsynced: &mut UnsyncedEntries, issued: Instant)
     if let Some(written) = unsynced.timed_from.take() {
         unsynced.way.note(ended - written);
     }
-    core.metrics.count(|stats| stats.fdatasyncs += 1);
+    core.metrics.count(|stats| (stats.fdatasyncs, stats.synced_at) = (stats.fdatasyncs + 1, Some(ended)));
     let sequence = std::mem::take(&mut unsynced.sequence);
     (unsynced.sync_by, unsynced.file) = (None, None);
     let mut durable_index = None;

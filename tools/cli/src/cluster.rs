@@ -1,32 +1,61 @@
-//! `ouzel cluster status`: shows nodes and replica sets, and the shards of one node with their counters since its
-//! start. This module only formats; the broker counts. Runs on the CLI's main thread.
+//! `ouzel cluster status`: shows the verdict on a cluster, its nodes and replica sets, and the shards of one node with
+//! their counters since its start. This module only formats; the broker judges and counts. Runs on the main thread.
 
 mod child;
 pub(crate) mod replication;
 pub(crate) mod trial;
 
-use anyhow::{Context, Result};
-use ouzel_bench::admin_port::{CLUSTER_PATH, ClusterStatus, Http, NodeStatus, ShardStatus};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use ouzel_bench::admin_port::{CLUSTER_PATH, ClusterStatus, Http, HttpError, NodeStatus, ShardStatus};
 use ouzel_protocol::counters;
 use serde_json::Value;
 
+use crate::cluster_args::StatusArgs;
 use crate::connect::block_on;
 use crate::output::{print_json, print_line, table};
+use crate::refusal::Reported;
 use crate::units::human_bytes;
 use replication::Replication;
 
-/// Runs `ouzel cluster status`. `admin` is the address of the admin port.
-pub(crate) fn status(admin: &str, json: bool) -> Result<()> {
-    block_on(async {
-        let body = Http::new(admin).get(CLUSTER_PATH).await?;
-        if json {
-            return print_json(&serde_json::from_slice::<Value>(&body)?);
+const DIFFERENT: &str = "the broker has a different version";
+/// Pause between two requests of `--wait`.
+const ASK_EVERY: Duration = Duration::from_millis(200);
+
+/// Runs `ouzel cluster status`. Fails unless all is well.
+pub(crate) fn status(args: &StatusArgs, json: bool) -> Result<()> {
+    let mut port = Http::new(&args.port.address()?);
+    let deadline = Instant::now() + Duration::from_secs(args.wait.into());
+    let (body, replication) = block_on(async {
+        loop {
+            let status = ask(&mut port).await;
+            if status.as_ref().is_ok_and(|(_, seen)| seen.health.is_well) || Instant::now() >= deadline {
+                return status;
+            }
+            tokio::time::sleep(ASK_EVERY).await;
         }
-        let different = "the broker has a different version";
-        print_line(&as_text(&serde_json::from_slice(&body).context(different)?))?;
-        let replication = Replication::parse(&body).context(different)?;
-        if replication.replica_sets.is_empty() { Ok(()) } else { print_line(&format!("\n{}", replication.text())) }
-    })
+    })?;
+    let printed = if json {
+        print_json(&serde_json::from_slice::<Value>(&body)?)
+    } else {
+        let own = as_text(&serde_json::from_slice(&body).context(DIFFERENT)?);
+        print_line(&format!("{}\n\n{own}", replication.text()))
+    };
+    // The exit code counts even if a reader has taken only the first line.
+    ensure!(replication.health.is_well, Reported);
+    printed
+}
+
+async fn ask(port: &mut Http) -> Result<(Bytes, Replication)> {
+    let body = match port.get(CLUSTER_PATH).await {
+        // A node that starts or stops explains itself better there.
+        Err(error @ HttpError::Refused { .. }) => Err(port.get("/ready").await.err().unwrap_or(error)),
+        response => response,
+    }?;
+    let replication = Replication::parse(&body).context(DIFFERENT)?;
+    Ok((body, replication))
 }
 
 fn as_text(cluster: &ClusterStatus) -> String {

@@ -9,9 +9,10 @@ use crate::profile::Port;
 /// `ouzel cluster ...`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Show nodes, replica sets and leaders, and the activity of each shard of one node
-    #[command(after_help = "Examples:\n  ouzel cluster status\n  ouzel cluster status --admin 10.0.0.7:9191 --json")]
-    Status(AdminArgs),
+    /// Say whether all is well, and show problems, nodes and replica sets; exits with 0 only if all is well
+    #[command(after_help = "Examples:\n  ouzel cluster status\n  ouzel cluster status --wait 60\n  \
+                            ouzel cluster status --admin 10.0.0.7:9191 --json")]
+    Status(StatusArgs),
     /// Run a small cluster on this host until Ctrl-C, to try replication and fail-over
     #[command(after_help = "Examples:\n  ouzel cluster try\n  ouzel cluster try --nodes 5 --data-dir ./five-nodes")]
     Try(TryArgs),
@@ -32,6 +33,16 @@ impl AdminArgs {
     pub(crate) fn address(&self) -> anyhow::Result<String> {
         Ok(Port::ADMIN.choose(self.admin.as_deref(), self.profile.as_deref())?.0)
     }
+}
+
+/// `ouzel cluster status`.
+#[derive(Debug, Args)]
+pub(crate) struct StatusArgs {
+    #[command(flatten)]
+    pub(crate) port: AdminArgs,
+    /// Wait up to this long until all is well, also for a node that does not listen yet
+    #[arg(long, default_value_t = 0, value_name = "SECONDS")]
+    pub(crate) wait: u32,
 }
 
 /// `ouzel cluster try`.

@@ -96,7 +96,7 @@ fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Consume(args) => consume::run(&args, cli.global.json),
         Command::Profile(command) => profile::run(command, cli.global.json),
         Command::Group(asking) => group::run(asking.command, &asking.broker, cli.global.json),
-        Command::Cluster(ClusterCommand::Status(port)) => cluster::status(&port.address()?, cli.global.json),
+        Command::Cluster(ClusterCommand::Status(args)) => cluster::status(&args, cli.global.json),
         Command::Top(args) => top::run(&args, cli.global.json),
         Command::Bench(command) => bench::run(command, cli.global.json),
         Command::Inspect(args) => inspect::run(&args, cli.global.json),

@@ -25,8 +25,20 @@ pub(crate) fn report(error: &anyhow::Error, json: bool) -> ExitCode {
     if is_broken_pipe(error) {
         return ExitCode::SUCCESS;
     }
-    print_error(&said_once(error), json);
+    if !error.is::<Reported>() {
+        print_error(&said_once(error), json);
+    }
     ExitCode::from(EXIT_FAILURE)
+}
+
+/// A failure that the output of the command describes already. Only the exit code is left to set.
+#[derive(Debug)]
+pub(crate) struct Reported;
+
+impl std::fmt::Display for Reported {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("the output describes a failure")
+    }
 }
 
 /// Joins the error and its causes. Leaves out a cause if an error above quotes it already.

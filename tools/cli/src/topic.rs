@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result, bail, ensure};
 use ouzel_broker_core::metadata::internal::is_internal;
 use ouzel_client::{Admin, ClientError, ErrorCode, NewTopic, Replicas, TopicChange};
-use ouzel_protocol::native::{DescribeTopicResponse, DescribedPartition};
+use ouzel_protocol::native::{DescribeTopicResponse, DescribedPartition, TopicHealth};
 use ouzel_protocol::{PartitionIndex, TopicId, check_topic_name};
 use serde_json::{Map, Value, json};
 
@@ -79,20 +79,24 @@ fn check_delete(topic: &str, force: bool) -> Result<()> {
 }
 
 async fn list(admin: &Admin, json: bool) -> Result<()> {
-    let mut topics = admin.list_topics().await?;
-    topics.sort();
+    let topics = admin.topic_health().await?;
     if json {
-        let topics: Vec<Value> = topics
-            .iter()
-            .map(|(name, topic_id, partitions)| {
-                json!({ "topic": name, "topic_id": topic_id.to_string(), "partitions": partitions })
+        let row = |topic: &TopicHealth| {
+            json!({
+                "topic": topic.name,
+                "topic_id": topic.topic_id.to_string(),
+                "partitions": topic.partitions,
+                "replicas": topic.replicas,
+                "health": topic.state(),
             })
-            .collect();
-        return print_json(&json!({ "topics": topics }));
+        };
+        return print_json(&json!({ "topics": topics.iter().map(row).collect::<Value>() }));
     }
-    let rows =
-        topics.into_iter().map(|(name, topic_id, partitions)| vec![name, partitions.to_string(), topic_id.to_string()]);
-    print_line(&table(&["topic", "partitions", "id"], &[1], rows))
+    let rows = topics.iter().map(|topic| {
+        let TopicHealth { name, partitions, replicas, topic_id, .. } = topic;
+        vec![name.clone(), partitions.to_string(), replicas.to_string(), topic.state().to_owned(), topic_id.to_string()]
+    });
+    print_line(&table(&["topic", "partitions", "replicas", "health", "id"], &[1, 2], rows))
 }
 
 async fn create(admin: &Admin, name: &str, args: &TopicCreateArgs, json: bool) -> Result<()> {

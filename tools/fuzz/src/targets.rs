@@ -16,7 +16,7 @@ use std::sync::LazyLock;
 
 use ouzel_broker_core::Command;
 use ouzel_protocol::kafka::ApiKey;
-use ouzel_protocol::peer::{CopyRequest, Manifest};
+use ouzel_protocol::peer::{CopyRequest, Manifest, NodeReport};
 use ouzel_protocol::{Codec, Magic};
 pub(crate) use store::{INCARNATION, SEGMENT};
 
@@ -68,12 +68,15 @@ const OTHERS: &[Target] = &[
     target("fetch-response", messages::fetch_response, PARSE),
     target("describe-topic-request", messages::describe_topic_request, PARSE),
     target("describe-topic-response", messages::describe_topic_response, PARSE),
+    target("health-request", messages::health_request, PARSE),
+    target("health-response", messages::health_response, PARSE),
     target("error-response", messages::error_response, PARSE),
     target("peer-frame", |bytes| both(peers::frame, bytes, &reseal::peer_frame(bytes)), PARSE),
     target("peer-operations", peers::operations, PARSE),
     target("peer-commands", peers::body::<Vec<Command>>, PARSE),
     target("peer-manifest", peers::body::<Manifest>, PARSE),
     target("peer-copy-request", peers::body::<CopyRequest>, PARSE),
+    target("peer-report", peers::body::<NodeReport>, PARSE),
     target("kafka-records", kafka::records, PARSE),
     target("request-memory", request_memory::run, SERVE),
     target("group-assignment", groups::assignment, PARSE),

@@ -31,7 +31,7 @@ async function json(path, options = {}) {
   return value;
 }
 
-function sentence(text = "no reason was given") {
+export function sentence(text = "no reason was given") {
   return `${text.charAt(0).toUpperCase()}${text.slice(1)}${/[.!?]$/.test(text) ? "" : "."}`;
 }
 

@@ -1,8 +1,8 @@
-// The nodes of the cluster and its replica sets, as this node sees them.
+// The verdict on the cluster, its nodes, and its replica sets as this node sees them.
 
-import { get } from "./api.js";
+import { get, sentence } from "./api.js";
 import { badge, command, el, empty, fill, notice, pending, table } from "./dom.js";
-import { count } from "./format.js";
+import { bytes, count } from "./format.js";
 import { EVERY_MS } from "./metrics.js";
 
 export function cluster() {
@@ -11,13 +11,15 @@ export function cluster() {
   return { title: "Cluster", node, refresh, every_ms: EVERY_MS };
 }
 
-/** Returns a notice for each node that is down, and for partitions in trouble. */
-export function troubles({ nodes, under_replicated_partitions: under, leaderless_partitions: leaderless }) {
-  return [
-    nodes.filter(({ live }) => !live).map(({ id }) => notice("bad", `Node ${id} is down.`)),
-    leaderless > 0 && notice("bad", `Leaderless partitions: ${count(leaderless)}.`, "They cannot be written or read."),
-    under > 0 && notice("bad", `Under-replicated partitions: ${count(under)}.`, "A replica is down or behind."),
-  ];
+/** Returns the verdict, and a notice for each of its problems and warnings. */
+export function verdict({ health: { is_well, verdict: line, problems, warnings } }) {
+  const notices = (kind, findings) => findings.map(({ what, advice }) => notice(kind, sentence(what), sentence(advice)));
+  return [notice(is_well ? "good" : "bad", sentence(line)), notices("bad", problems), notices("busy", warnings)];
+}
+
+/** Returns the state of a node or of a topic as a badge. */
+export function healthBadge(state) {
+  return badge(state, { up: "good", "in sync": "good", behind: "busy", "one copy": "" }[state] ?? "bad");
 }
 
 /** Columns for the replicas of a set or of a partition. */
@@ -31,11 +33,13 @@ function described(shown) {
   const { nodes, replica_sets: sets } = shown;
   const consoleOf = ({ id, admin }) => (id === nodes[0].id ? "this one" : admin);
   return [
-    troubles(shown),
+    verdict(shown),
     el("h2", {}, "Nodes"),
     table("Nodes", [
       { name: "Node", kind: "number", of: ({ id }) => String(id) },
-      { name: "State", of: ({ live }) => (live ? badge("up", "good") : badge("down", "bad")) },
+      { name: "State", of: ({ state }) => (state ? healthBadge(state) : "–") },
+      { name: "Free disk", kind: "number", of: ({ disk_free_bytes: free, disk_total_bytes: total }) =>
+        (free === null ? "–" : `${bytes(free)} of ${bytes(total)}`) },
       { name: "Rack", of: ({ rack }) => rack ?? "–" },
       { name: "Kafka", of: ({ kafka }) => kafka ?? "off" },
       { name: "Native", of: ({ native }) => native },

@@ -1,7 +1,7 @@
 // The node at a glance: throughput, requests, produce latency and connections.
 
 import { get, metrics } from "./api.js";
-import { troubles } from "./cluster.js";
+import { verdict } from "./cluster.js";
 import { el, facts, field, fill, link, notice, pending, select } from "./dom.js";
 import { byteRate, bytes, count, duration, latency, rate } from "./format.js";
 import { EVERY_MS, parse, sum } from "./metrics.js";
@@ -34,7 +34,7 @@ export function overview() {
       "byte of a produce request until its acknowledgement was sent; without requests there is none."));
   const refresh = async () => {
     const [cluster, history, text] = await Promise.all([get("cluster"), get("history"), metrics()]);
-    fill(summary, troubles(cluster), summaryOf(cluster, parse(text)));
+    fill(summary, !cluster.health.is_well && verdict(cluster), summaryOf(cluster, parse(text)));
     ({ samples } = history);
     draw();
   };

@@ -1,6 +1,7 @@
 // All topics, and a form to create one.
 
 import { change, get } from "./api.js";
+import { healthBadge } from "./cluster.js";
 import { badge, command, el, empty, field, fill, link, pending, select, table } from "./dom.js";
 import { byteRate, bytes, count } from "./format.js";
 import { form, pairs, panel } from "./forms.js";
@@ -56,6 +57,8 @@ function listOf({ topics: all, left_out }, rates, wanted) {
     table("Topics", [
       { name: "Topic", of: ({ topic }) => [link(topicHash(topic), topic), isInternal(topic) && [" ", badge("internal")]] },
       { name: "Partitions", kind: "number", of: ({ partitions }) => count(partitions) },
+      { name: "Replicas", kind: "number", of: ({ replicas }) => count(replicas) },
+      { name: "Health", of: ({ health }) => healthBadge(health) },
       { name: "Stored", kind: "number", of: ({ topic }) => of(rates.stored, topic, bytes) },
       { name: "In", kind: "number", of: ({ topic }) => of(rates.written, topic, byteRate) },
       { name: "Out", kind: "number", of: ({ topic }) => of(rates.read, topic, byteRate) },

@@ -10,8 +10,6 @@ pub(super) fn write(text: &mut Text, view: &View) {
     let members = view.image.members();
     text.family(&table::NODES).sample(&[], members.len().max(1));
     text.family(&table::NODES_DOWN).sample(&[], members.keys().filter(|node| !view.leaders.is_live(**node)).count());
-    text.family(&table::UNDER_REPLICATED).sample(&[], view.under_replicated_count());
-    text.family(&table::LEADERLESS).sample(&[], view.leaderless_count());
     text.family(&table::SETS_LEADERLESS).sample(&[], view.sets().filter(|set| set.leader.is_none()).count());
     let led: Vec<SetSummary> = view.sets().filter(|set| set.leader == Some(view.node.0)).collect();
     let mut each = |metric: &'static Metric, value: fn(&SetSummary) -> u64| {

@@ -50,16 +50,20 @@ macro_rules! metrics {
 metrics! {
     BUILD_INFO = Gauge "ouzel_build_info" ["version"] "Always 1; labeled with the running version.";
     NODE_INFO = Gauge "ouzel_node_info" ["cluster_id", "node"] "Always 1; labeled with the node and its cluster.";
-    READY = Gauge "ouzel_ready" [] "Whether the broker has recovered and serves clients: 1 or 0, as /ready reports.";
+    READY = Gauge "ouzel_ready" [] "Whether the node serves clients and has caught up: 1 or 0, as /ready reports.";
     TOPICS = Gauge "ouzel_cluster_topics" [] "Topics of the cluster.";
     CLUSTER_PARTITIONS = Gauge "ouzel_cluster_partitions" [] "Partitions of all topics of the cluster.";
 
+    WELL = Gauge "ouzel_cluster_well" [] "The verdict of `ouzel cluster status`: 1 if all is well, else 0.";
     NODES = Gauge "ouzel_cluster_nodes" [] "Nodes of the cluster, running or not.";
     NODES_DOWN = Gauge "ouzel_cluster_nodes_down" [] "Nodes to which this node has no link.";
     UNDER_REPLICATED = Gauge "ouzel_cluster_under_replicated_partitions" []
-        "Replicated partitions with a replica that is down or behind, as this node sees the cluster.";
+        "Replicated partitions with a replica that is down, behind or unable to write, as this node sees the cluster.";
     LEADERLESS = Gauge "ouzel_cluster_leaderless_partitions" []
         "Partitions that can be neither written nor read, as this node sees the cluster.";
+    CLUSTER_DAMAGED = Gauge "ouzel_cluster_damaged_partitions" []
+        "Partitions with a copy on any node whose damage is not repaired yet.";
+    ONE_COPY = Gauge "ouzel_cluster_single_copy_partitions" [] "Partitions of topics with replication factor 1.";
     SETS_LEADERLESS = Gauge "ouzel_cluster_leaderless_replica_sets" []
         "Replica sets without a leader, including that of the metadata, as this node sees the cluster.";
     SET_PARTITIONS = Gauge "ouzel_replica_set_partitions" ["set"]
@@ -68,6 +72,9 @@ metrics! {
     SET_BEHIND = Gauge "ouzel_replica_set_replicas_out_of_sync" ["set"] "Replicas of the set that are down or behind.";
     SET_LAG = Gauge "ouzel_replica_set_lag_entries" ["set"]
         "Committed entries that the slowest replica of the set lacks. An entry has one batch or many.";
+
+    DISK_FREE = Gauge "ouzel_disk_free_bytes" [] "Space that can still be written in the data directory's file system.";
+    DISK_TOTAL = Gauge "ouzel_disk_size_bytes" [] "Size of the data directory's file system.";
 
     PROCESS_CPU = Counter "process_cpu_seconds_total" [] "CPU time of the process, user and system.";
     PROCESS_RESIDENT = Gauge "process_resident_memory_bytes" [] "Resident memory of the process.";

@@ -15,6 +15,7 @@ use ouzel_runtime::{Listener, Socket, timeout_at};
 
 use super::member::{Member, Peer, REPLACED};
 use super::{copy, gossip, join, proposing, tombstones};
+use crate::health;
 use crate::peers::link::{Session, response};
 use crate::peers::wire::{HELLO_BYTES_MAX, Wire};
 
@@ -228,6 +229,7 @@ fn handle(member: &Rc<Member>, peer: Peer, session: &Rc<Session>, message: Messa
                     Call::Propose => proposing::handle(&member, body.bytes()).await.unwrap_or_else(malformed),
                     Call::Copy => copy::source::handle(&member, body.bytes()).await.unwrap_or_else(malformed),
                     Call::Compacted => tombstones::handle(&member.state, body.bytes()).unwrap_or_else(malformed),
+                    Call::Report => health::node::handle(&member.state, body.bytes()).await.unwrap_or_else(malformed),
                     Call::Join => Err((ErrorCode::InvalidRequest, "a member cannot join".to_owned())),
                 };
                 session.send(response(id, responded));

@@ -8,6 +8,7 @@ use ouzel_protocol::ErrorCode;
 use ouzel_runtime::remote_oneshot::Receiver;
 use ouzel_runtime::{Mailbox, SendError};
 
+use crate::change_log::Requester;
 use crate::groups::Groups;
 use crate::groups::errors::CoordinatorError;
 use crate::handle::reading::{self, ReadPart, ReadStart};
@@ -15,6 +16,8 @@ use crate::handle::snapshots::{
     self, ConnectionsSnapshot, GroupDetail, GroupsSnapshot, KeptTopics, ShardParts, ShardSnapshot, TopicsSnapshot,
 };
 use crate::handle::view::View;
+use crate::health::shard::backlog;
+use crate::health::survey::{Reports, survey};
 use crate::limits;
 use crate::partition_requests::{PartitionRef, PartitionStatus};
 use crate::shard::calls::{Call, PreparedCall};
@@ -77,6 +80,17 @@ impl ShardHandle {
         self.send(Call::<ShardParts>::in_turn(async |here| View::of(&here.state)))
     }
 
+    /// Requests the reports of all nodes. Takes up to two seconds. If `is_thorough`, every node probes its disk and the
+    /// ports of its peers now.
+    pub fn survey(&self, is_thorough: bool) -> PendingResponse<Reports> {
+        self.send(Call::<ShardParts>::in_task(async move |here| survey(&here.state, is_thorough).await))
+    }
+
+    /// Requests the reason why the shard has not caught up with its cluster. The result is `None` if it has.
+    pub fn backlog(&self) -> PendingResponse<Option<String>> {
+        self.send(Call::<ShardParts>::in_turn(async |here| backlog(&here.state)))
+    }
+
     /// Requests all counters of the shard, except those by topic.
     pub fn snapshot(&self) -> PendingResponse<Box<ShardSnapshot>> {
         self.send(Call::in_turn(snapshots::shard))
@@ -125,8 +139,14 @@ impl ShardHandle {
 
     /// Proposes a change of the metadata. The result names the part of the change that failed after the commit, and is
     /// usually empty. A change that the caller gives up may still be made.
-    pub fn propose(&self, command: Command) -> PendingResponse<Result<String, (ErrorCode, String)>> {
-        self.send(Call::<ShardParts>::in_task(async |here| metadata_changes::propose(&here.state, command).await))
+    pub fn propose(
+        &self,
+        requester: Requester,
+        command: Command,
+    ) -> PendingResponse<Result<String, (ErrorCode, String)>> {
+        self.send(Call::<ShardParts>::in_task(async move |here| {
+            metadata_changes::change(&here.state, &requester, command).await
+        }))
     }
 
     fn send<R: Send>(&self, (call, response): PreparedCall<ShardParts, R>) -> PendingResponse<R> {

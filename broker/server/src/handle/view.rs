@@ -19,6 +19,8 @@ pub struct View {
     pub leaders: Arc<Leaders>,
     /// This node.
     pub node: NodeId,
+    /// The shard that has this knowledge.
+    pub shard: ShardIndex,
     shards: u16,
 }
 
@@ -39,7 +41,13 @@ pub struct SetSummary {
 impl View {
     pub(crate) fn of(state: &ShardState) -> Self {
         let shards = state.links.len() as u16;
-        Self { image: state.topics.image(), leaders: state.topics.leaders(), node: state.node, shards }
+        Self {
+            image: state.topics.image(),
+            leaders: state.topics.leaders(),
+            node: state.node,
+            shard: state.index,
+            shards,
+        }
     }
 
     /// Returns a partition with its present leader, the leader's shard, and the leader epoch.
@@ -78,15 +86,5 @@ impl View {
                 partitions: self.image.set_size(id),
             }
         })
-    }
-
-    /// Counts the replicated partitions with a replica that is down or behind.
-    pub fn under_replicated_count(&self) -> usize {
-        self.sets().filter(|set| set.in_sync.len() < set.replicas.len()).map(|set| set.partitions).sum()
-    }
-
-    /// Counts the partitions without a leader, including those whose only copy is on a node that is down.
-    pub fn leaderless_count(&self) -> usize {
-        self.image.partitions().filter(|(_, _, partition)| self.resolve(partition).leader.is_none()).count()
     }
 }

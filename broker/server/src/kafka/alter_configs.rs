@@ -35,7 +35,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         let named = (resource.resource_type, resource.resource_name);
         to_alter(state, named, &repeated, |subject| whole(subject, &resource)).map(|command| ((), command))
     });
-    let outcomes = change_all(state, commands.collect(), body.validate_only).await;
+    let outcomes = change_all(state, request.requester(connection), commands.collect(), body.validate_only).await;
     let named = body.resources.iter().map(|resource| (resource.resource_type, resource.resource_name));
     let outcomes: Vec<_> = named.zip(outcomes).collect();
     ticket.respond(
@@ -53,7 +53,7 @@ pub(super) async fn incremental(connection: &KafkaConnection, request: &KafkaReq
         let named = (resource.resource_type, resource.resource_name);
         to_alter(state, named, &repeated, |subject| one_by_one(subject, &resource.configs)).map(|command| ((), command))
     });
-    let outcomes = change_all(state, commands.collect(), body.validate_only).await;
+    let outcomes = change_all(state, request.requester(connection), commands.collect(), body.validate_only).await;
     let named = body.resources.iter().map(|resource| (resource.resource_type, resource.resource_name));
     let outcomes: Vec<_> = named.zip(outcomes).collect();
     let response = IncrementalAlterConfigsResponse {

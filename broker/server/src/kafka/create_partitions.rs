@@ -25,7 +25,8 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         }
         Ok(((), to_add(state, &topic)?))
     };
-    let outcomes = change_all(state, body.topics.iter().map(to_change).collect(), body.validate_only).await;
+    let changes = body.topics.iter().map(to_change).collect();
+    let outcomes = change_all(state, request.requester(connection), changes, body.validate_only).await;
     let results = body.topics.iter().zip(&outcomes).map(|(topic, outcome)| CreatePartitionsResult {
         name: topic.name,
         error_code: error_code(outcome),

@@ -32,7 +32,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     refresh(state).await;
     let repeated = repeated(body.topics.iter().map(|topic| topic.name));
     let changes = body.topics.iter().map(|topic| to_create(state, &topic, &repeated, body.validate_only)).collect();
-    let outcomes = change_all(state, changes, body.validate_only).await;
+    let outcomes = change_all(state, request.requester(connection), changes, body.validate_only).await;
     if !body.validate_only {
         warn_of_surprises(state, &body, &outcomes);
     }

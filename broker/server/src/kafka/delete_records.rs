@@ -1,11 +1,12 @@
 //! DeleteRecords: raises the log start of partitions, at their owners. The response is sent when the new log start is
 //! durable.
 
-use ouzel_protocol::Offset;
 use ouzel_protocol::kafka::{
     DeleteRecordsPartitionResponse, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopicResponse, KafkaError,
 };
+use ouzel_protocol::{ErrorCode, Offset};
 
+use crate::change_log::Requester;
 use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::names;
@@ -32,8 +33,9 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
             (names::partition_ref(topic_id, partition.partition_index), to)
         }));
     }
-    let outcomes = of_owners(state, &requests, Err, owner::delete_records);
-    let mut outcomes = outcomes.await.into_iter();
+    let outcomes = of_owners(state, &requests, Err, owner::delete_records).await;
+    log(&request.requester(connection), &body, &outcomes);
+    let mut outcomes = outcomes.into_iter();
     let topics = body.topics.iter().map(|topic| DeleteRecordsTopicResponse {
         name: topic.name,
         partitions: topic
@@ -49,4 +51,24 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     });
     let response = DeleteRecordsResponse { topics: topics.collect(), ..DeleteRecordsResponse::default() };
     ticket.respond(connection, &response)
+}
+
+/// Logs one line for each topic, because a request may have very many partitions.
+fn log(requester: &Requester, request: &DeleteRecordsRequest<'_>, outcomes: &[Result<Offset, ErrorCode>]) {
+    let mut outcomes = outcomes.iter();
+    for topic in &request.topics {
+        let of_topic: Vec<_> = topic.partitions.iter().zip(&mut outcomes).collect();
+        for error in [None, Some(ErrorCode::RequestTimedOut)] {
+            let alike = of_topic.iter().filter(|(_, outcome)| outcome.err() == error);
+            let starts: String = alike
+                .map(|(partition, outcome)| match outcome {
+                    Ok(start) => format!(", partition {} before offset {start}", partition.partition_index),
+                    Err(_) => format!(", partition {}", partition.partition_index),
+                })
+                .collect();
+            if !starts.is_empty() {
+                requester.log_outcome(format_args!("delete records of topic {}{starts}", topic.name), error);
+            }
+        }
+    }
 }

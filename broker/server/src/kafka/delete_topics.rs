@@ -38,7 +38,8 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
         Ok((name, topic_id)) => Ok(((), to_delete(topic, name, *topic_id))),
         Err(refusal) => Err(refusal.clone()),
     };
-    let outcomes = change_all(state, topics.iter().zip(&named).map(to_change).collect(), false).await;
+    let changes = topics.iter().zip(&named).map(to_change).collect();
+    let outcomes = change_all(state, request.requester(connection), changes, false).await;
     let results: Vec<DeleteResult<'_>> = topics.iter().zip(&named).zip(outcomes).map(deleted).collect();
     let responses = results.iter().map(|DeleteResult { name, topic_id, outcome }| DeletedTopic {
         name: *name,

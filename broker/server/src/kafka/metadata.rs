@@ -50,7 +50,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
             let mut found = Vec::new();
             for topic in topics {
                 if seen.insert(topic.name.ok_or(topic.topic_id)) {
-                    found.push(find(state, &topic, body.allow_auto_topic_creation).await);
+                    found.push(find(connection, request, &topic, body.allow_auto_topic_creation).await);
                 }
             }
             found
@@ -125,7 +125,13 @@ fn broker(advertised: &AdvertisedNode) -> MetadataBroker<'_> {
     }
 }
 
-async fn find(state: &ShardState, topic_request: &MetadataRequestTopic<'_>, may_create: bool) -> TopicLookup {
+async fn find(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    topic_request: &MetadataRequestTopic<'_>,
+    may_create: bool,
+) -> TopicLookup {
+    let state = &connection.state;
     let refused = |error| TopicLookup::Refused {
         error,
         name: topic_request.name.map(str::to_owned),
@@ -157,7 +163,7 @@ async fn find(state: &ShardState, topic_request: &MetadataRequestTopic<'_>, may_
     if !has_controller(state) {
         return refused(KafkaError::LEADER_NOT_AVAILABLE);
     }
-    match create_with_defaults(state, name).await {
+    match create_with_defaults(state, name, Some(&request.requester(connection))).await {
         Ok(topic) => TopicLookup::Known(topic),
         Err(error) => refused(error_map::kafka(error)),
     }

@@ -8,9 +8,10 @@ use ouzel_broker_core::{Command, MetadataError, MetadataImage, StateKind, Topic}
 use ouzel_protocol::check_topic_name;
 use ouzel_protocol::kafka::KafkaError;
 
+use crate::change_log::Requester;
 use crate::error_map;
 use crate::kafka::names;
-use crate::shard::metadata_changes::propose_all;
+use crate::shard::metadata_changes;
 use crate::shard::state::ShardState;
 
 /// Longest message, in bytes. A message repeats text from the request, which may be long.
@@ -62,6 +63,7 @@ pub(super) fn error_message<T>(outcome: &Result<T, Refusal>) -> Option<&str> {
 /// carried out in full, the failure was logged where it happened.
 pub(super) async fn change_all<T>(
     state: &ShardState,
+    requester: Requester,
     changes: Vec<Result<(T, Command), Refusal>>,
     validate_only: bool,
 ) -> Vec<Result<T, Refusal>> {
@@ -80,7 +82,8 @@ pub(super) async fn change_all<T>(
         commands.into_iter().map(check).collect()
     } else {
         let refusal = |(code, message)| Refusal::new(error_map::kafka(code), message);
-        propose_all(state, commands).await.into_iter().map(|made| made.map(drop).map_err(refusal)).collect()
+        let outcomes = metadata_changes::change_all(state, &requester, commands).await;
+        outcomes.into_iter().map(|made| made.map(drop).map_err(refusal)).collect()
     };
     let mut made = made.into_iter();
     let outcome = |value: Result<T, Refusal>| {

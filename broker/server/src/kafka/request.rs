@@ -13,6 +13,7 @@ use ouzel_protocol::{CorrelationId, ErrorCode};
 use ouzel_runtime::{Instant, Outgoing};
 
 use super::response_order::ResponseSlot;
+use crate::change_log::Requester;
 use crate::connection::request::RequestResources;
 use crate::connection_error::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
@@ -93,6 +94,12 @@ impl KafkaRequest {
     /// Decodes the message, see `Header::message`.
     pub(crate) fn message<'a, M: Message<'a>>(&'a self) -> Result<M, ConnectionError> {
         self.header.message(&self.frame)
+    }
+
+    /// Returns the client that has sent this request, for the log of changes.
+    pub(crate) fn requester(&self, connection: &KafkaConnection) -> Requester {
+        let client_id = RequestHeader::decode(&self.frame).ok().and_then(|(header, _)| header.client_id);
+        Requester::new(connection.peer, connection.protocol.into(), client_id.unwrap_or_default())
     }
 }
 

@@ -7,6 +7,7 @@ use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_broker_core::{Command, Record, Topic};
 use ouzel_protocol::{ErrorCode, MetadataVersion, ProducerId, TopicId};
 
+use crate::change_log::{self, Requester};
 use crate::error_map;
 use crate::limits;
 use crate::shard::controller_messages::{AppliedChange, ControllerMessage, ProposeError};
@@ -22,9 +23,29 @@ pub(crate) async fn propose(state: &ShardState, command: Command) -> Result<Stri
     outcome.map(|changed| changed.shortfall)
 }
 
+/// Proposes a command of a client, as [`propose`] does, and logs the change.
+pub(crate) async fn change(
+    state: &ShardState,
+    requester: &Requester,
+    command: Command,
+) -> Result<String, (ErrorCode, String)> {
+    let outcome = change_all(state, requester, vec![command]).await.pop().expect("each command has an outcome");
+    outcome.map(|changed| changed.shortfall)
+}
+
+/// Proposes commands of a client, as [`propose_all`] does, and logs the changes.
+pub(crate) async fn change_all(state: &ShardState, requester: &Requester, commands: Vec<Command>) -> Vec<Outcome> {
+    let changes: Vec<_> = commands.iter().map(|command| change_log::in_words(command, &state.topics.image())).collect();
+    let outcomes = propose_all(state, commands).await;
+    for (change, outcome) in changes.into_iter().zip(&outcomes) {
+        requester.log_outcome(change, outcome.as_ref().err().map(|(code, _)| *code));
+    }
+    outcomes
+}
+
 /// Proposes commands that do not depend on each other. Returns the outcomes in the same order. Up to
 /// `limits::CHANGE_COUNT_MAX` commands share one commit and one publication.
-pub(crate) async fn propose_all(state: &ShardState, commands: Vec<Command>) -> Vec<Outcome> {
+async fn propose_all(state: &ShardState, commands: Vec<Command>) -> Vec<Outcome> {
     let refused = |code: ErrorCode| Err((code, code.to_string()));
     let mut outcomes = Vec::with_capacity(commands.len());
     let mut commands = commands.into_iter().peekable();
@@ -58,8 +79,13 @@ fn code_and_message(refusal: &ProposeError) -> (ErrorCode, String) {
     (code, refusal.to_string())
 }
 
-/// Creates a topic with the defaults. If the topic exists already, returns it.
-pub(crate) async fn create_with_defaults(state: &ShardState, name: &str) -> Result<Arc<Topic>, ErrorCode> {
+/// Creates a topic with the defaults. If the topic exists already, returns it. The broker's own topics have no
+/// `requester`.
+pub(crate) async fn create_with_defaults(
+    state: &ShardState,
+    name: &str,
+    requester: Option<&Requester>,
+) -> Result<Arc<Topic>, ErrorCode> {
     let topic_id = TopicId(state.shard.random().max(1));
     let command = if name == OFFSETS_TOPIC {
         // The topic would keep one replica for ever. Kafka waits for its brokers too.
@@ -77,7 +103,11 @@ pub(crate) async fn create_with_defaults(state: &ShardState, name: &str) -> Resu
             configs: Vec::new(),
         }
     };
-    match propose(state, command).await {
+    let outcome = match requester {
+        Some(requester) => change(state, requester, command).await,
+        None => propose(state, command).await,
+    };
+    match outcome {
         Ok(_) | Err((ErrorCode::TopicAlreadyExists, _)) => {}
         // Clients do not expect these codes where they have not asked for a topic.
         Err((ErrorCode::NotController | ErrorCode::RequestTimedOut, _)) => return Err(ErrorCode::LeaderNotAvailable),

@@ -27,6 +27,7 @@ use crate::shard::calls::Callee;
 use crate::shard::inspector_pool::InspectorPool;
 use crate::shard::memory::{ConnectionMemory, Shortage};
 use crate::shard::metrics::Metrics;
+use crate::shard::probes::Probes;
 use crate::shard::producer_ids::ProducerIds;
 use crate::shard::queues::{ShardAddress, ShardLink};
 use crate::shard::spare_bodies::SpareBodies;
@@ -82,12 +83,15 @@ pub(crate) struct ShardState {
     pub(crate) describing: Semaphore,
     /// Limits the requests for administrative changes. They may wait for other nodes, so they have their own permits.
     pub(crate) changing: Semaphore,
+    /// Limits the requests for the health of the cluster, which may wait for other nodes too.
+    pub(crate) surveying: Semaphore,
     /// Set when the broker stops. No further records are appended then, and long polls end.
     pub(crate) stopping: Event,
     /// Time at which this state was created.
     pub(crate) serving_since: Instant,
     /// Counters since `serving_since`.
     pub(crate) metrics: Metrics,
+    pub(crate) probes: Rc<Probes>,
     requests_in_flight: Cell<usize>,
     idle: Notify,
     /// Limits the log lines about single connections.
@@ -125,9 +129,11 @@ impl ShardState {
             inspectors: InspectorPool::new(shard, &setup.store.outsized, setup.work_budget.request_bytes_max),
             describing: Semaphore::new(limits::DESCRIBING_COUNT_MAX),
             changing: Semaphore::new(limits::CHANGING_COUNT_MAX),
+            surveying: Semaphore::new(limits::SURVEYING_COUNT_MAX),
             stopping: Event::new(),
             serving_since: shard.now(),
             metrics: Metrics::default(),
+            probes: Probes::new(shard),
             requests_in_flight: Cell::new(0),
             idle: Notify::new(),
             lines: ConnectionLines::default(),

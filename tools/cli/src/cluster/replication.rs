@@ -1,27 +1,42 @@
-//! The nodes and replica sets of a cluster as one admin port reports them, and their tables. Pure.
+//! The health, nodes and replica sets of a cluster as one admin port reports them, and their tables. Pure.
 
 use serde::Deserialize;
 
 use crate::output::{listed, table};
+use crate::printable::printable;
+use crate::units::human_bytes;
 
 /// The id of the replica set that has the metadata.
 const METADATA: u32 = 0;
 
 /// The cluster as one node sees it. A single node has no replica sets.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Deserialize)]
 pub(crate) struct Replication {
+    pub(super) health: Health,
     pub(super) nodes: Vec<Node>,
-    pub(super) replica_sets: Vec<ReplicaSet>,
-    under_replicated_partitions: u64,
-    leaderless_partitions: u64,
+    replica_sets: Vec<ReplicaSet>,
 }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Deserialize)]
+pub(super) struct Health {
+    pub(super) is_well: bool,
+    pub(super) verdict: String,
+    problems: Vec<Finding>,
+    warnings: Vec<Finding>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Finding {
+    what: String,
+    advice: String,
+}
+
+#[derive(Debug, Deserialize)]
 pub(super) struct Node {
     id: u32,
-    live: bool,
+    state: Option<String>,
+    disk_free_bytes: Option<u64>,
+    disk_total_bytes: Option<u64>,
     rack: Option<String>,
     kafka: Option<String>,
     admin: Option<String>,
@@ -45,13 +60,31 @@ impl Replication {
         Ok(parsed)
     }
 
-    /// Returns the tables of nodes and replica sets, and the summary.
+    /// Returns the verdict, its reasons, and the tables of nodes and replica sets.
     pub(super) fn text(&self) -> String {
-        let or_dash = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
-        let nodes = self.nodes.iter().map(|Node { id, rack, kafka, admin, .. }| {
-            vec![id.to_string(), self.state_of(*id).to_owned(), or_dash(rack), or_dash(kafka), or_dash(admin)]
+        let Health { verdict, problems, warnings, .. } = &self.health;
+        let problems = problems.iter().map(|problem| ("problem", problem));
+        let findings = problems.chain(warnings.iter().map(|warning| ("warning", warning)));
+        let lines: String = findings
+            .map(|(kind, Finding { what, advice })| format!("\n{kind}: {}\n  {}", printable(what), printable(advice)))
+            .collect();
+        let sets = if self.replica_sets.is_empty() { String::new() } else { format!("\n\n{}", self.sets_table()) };
+        format!("{}{lines}\n\n{}{sets}", printable(verdict), self.nodes_table())
+    }
+
+    fn nodes_table(&self) -> String {
+        let rows = self.nodes.iter().map(|node| {
+            let disk = node.disk_free_bytes.zip(node.disk_total_bytes);
+            let disk = disk.map(|(free, total)| format!("{} of {}", human_bytes(free), human_bytes(total)));
+            let cells = [&node.state, &disk, &node.rack, &node.kafka, &node.admin];
+            let cells = cells.map(|cell| cell.clone().unwrap_or_else(|| "-".to_owned()));
+            [node.id.to_string()].into_iter().chain(cells).collect()
         });
-        let sets = self.replica_sets.iter().map(|set| {
+        table(&["node", "state", "free disk", "rack", "kafka", "admin"], &[0, 2], rows)
+    }
+
+    fn sets_table(&self) -> String {
+        let rows = self.replica_sets.iter().map(|set| {
             vec![
                 if set.id == METADATA { "metadata".to_owned() } else { set.id.to_string() },
                 listed(set.leader.as_slice()),
@@ -62,47 +95,20 @@ impl Replication {
                 set.partitions.to_string(),
             ]
         });
-        let nodes = table(&["node", "state", "rack", "kafka", "admin"], &[0], nodes);
-        let header = ["replica set", "leader", "term", "replicas", "in sync", "lag", "partitions"];
-        format!("{nodes}\n\n{}\n\n{}", table(&header, &[0, 1, 2, 5, 6], sets), self.summary())
+        table(&["replica set", "leader", "term", "replicas", "in sync", "lag", "partitions"], &[0, 1, 2, 5, 6], rows)
     }
 
-    /// Returns the summary if these are the nodes of a cluster, and it is not whole.
+    /// Returns the verdict unless all is well.
     pub(crate) fn warning(&self) -> Option<String> {
-        (!self.replica_sets.is_empty() && !self.is_whole()).then(|| self.summary())
-    }
-
-    /// Returns the health of the cluster in one line.
-    pub(super) fn summary(&self) -> String {
-        let up = self.nodes.iter().filter(|node| node.live).count();
-        let all = self.nodes.len();
-        if self.is_whole() {
-            return format!("{up} of {all} nodes are up, and all replicas are in sync");
-        }
-        let under = self.under_replicated_partitions;
-        let leaderless = self.leaderless_partitions;
-        let metadata = if self.metadata_leader().is_none() { "; the metadata has no leader" } else { "" };
-        format!("{up} of {all} nodes are up; partitions: {under} under-replicated, {leaderless} leaderless{metadata}")
-    }
-
-    /// Returns whether every node runs and keeps up, and everything has a leader.
-    pub(super) fn is_whole(&self) -> bool {
-        self.leaderless_partitions == 0
-            && self.replica_sets.iter().all(|set| set.leader.is_some())
-            && self.nodes.iter().all(|node| self.state_of(node.id) == "up")
+        (!self.health.is_well).then(|| self.health.verdict.clone())
     }
 
     pub(super) fn metadata_leader(&self) -> Option<u32> {
         self.replica_sets.iter().find(|set| set.id == METADATA)?.leader
     }
 
-    /// Returns `up`, `behind` or `down`.
-    pub(super) fn state_of(&self, id: u32) -> &'static str {
-        let lacks = |set: &ReplicaSet| set.leader.is_some() && set.replicas.contains(&id) && !set.in_sync.contains(&id);
-        match self.nodes.iter().any(|node| node.id == id && node.live) {
-            false => "down",
-            true if self.replica_sets.iter().any(lacks) => "behind",
-            true => "up",
-        }
+    /// Returns the state of a node in one word.
+    pub(super) fn state_of(&self, id: u32) -> Option<&str> {
+        self.nodes.iter().find(|node| node.id == id)?.state.as_deref()
     }
 }

@@ -29,8 +29,8 @@ const TOPIC_COUNT_MAX: usize = 5;
 /// Most partitions of one topic that are named in a row. More are only counted.
 const NAMED_COUNT_MAX: usize = 8;
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// Time after which another node is asked, because this one may be frozen.
-const RESPONSE_WAIT: Duration = Duration::from_millis(500);
+/// Time after which another node is asked, because this one may be frozen. A node itself waits less for a frozen one.
+const RESPONSE_WAIT: Duration = Duration::from_secs(2);
 const START_WAIT: Duration = Duration::from_secs(60);
 
 /// Runs a cluster until a signal ends it, or until a node fails by itself.
@@ -89,7 +89,7 @@ struct Report {
 struct NodeRow {
     id: u32,
     pid: Option<u32>,
-    state: &'static str,
+    state: String,
     admin: String,
     /// The partitions that the node leads, by topic.
     leads: BTreeMap<String, Vec<u32>>,
@@ -131,13 +131,13 @@ impl Trial<'_> {
             loop {
                 self.keep_running()?;
                 let seen = replication(&mut self.ports[index]).await;
-                if seen.as_ref().is_some_and(|seen| seen.nodes.len() >= self.nodes.len() && seen.is_whole()) {
+                if seen.as_ref().is_some_and(|seen| seen.nodes.len() >= self.nodes.len() && seen.health.is_well) {
                     break;
                 }
                 ensure!(
                     begun.elapsed() < START_WAIT,
                     "the cluster did not form within a minute (node {index}: {}); with --data-dir the logs are kept",
-                    seen.map_or_else(|| "no response".to_owned(), |seen| seen.summary())
+                    seen.map_or_else(|| "no response".to_owned(), |seen| seen.health.verdict)
                 );
                 sleep(LOOK_EVERY / 4).await;
             }
@@ -169,7 +169,7 @@ impl Trial<'_> {
         let rows = self.nodes.iter().map(|node| NodeRow {
             id: node.id,
             pid: node.pid(),
-            state: "down",
+            state: "down".to_owned(),
             admin: node.address(Port::Admin),
             leads: [].into(),
         });
@@ -219,8 +219,9 @@ Ctrl-C stops the nodes and {data} their data."
 impl Report {
     async fn fill(&mut self, port: &mut Http) -> Option<()> {
         let seen = replication(port).await?;
-        (self.whole, self.summary, self.metadata_leader) = (seen.is_whole(), seen.summary(), seen.metadata_leader());
-        self.nodes.iter_mut().for_each(|node| node.state = seen.state_of(node.id));
+        self.metadata_leader = seen.metadata_leader();
+        self.nodes.iter_mut().for_each(|node| seen.state_of(node.id).unwrap_or("down").clone_into(&mut node.state));
+        (self.whole, self.summary) = (seen.health.is_well, seen.health.verdict);
         let mut object = async |path: &str| serde_json::from_slice::<Value>(&get(port, path).await?).ok();
         let topics = object("/api/v1/topics").await?;
         let names = topics["topics"].as_array()?.iter().filter_map(|topic| topic["topic"].as_str());
@@ -243,7 +244,7 @@ impl Report {
             });
             let metadata = (self.metadata_leader == Some(node.id)).then(|| "metadata".to_owned());
             let leads = topics.chain(metadata).collect::<Vec<_>>().join("; ");
-            vec![node.id.to_string(), listed(node.pid.as_slice()), node.state.to_owned(), leads]
+            vec![node.id.to_string(), listed(node.pid.as_slice()), node.state.clone(), leads]
         });
         format!("{}\n{}", self.summary, table(&["node", "pid", "state", "leads"], &[0, 1], rows))
     }

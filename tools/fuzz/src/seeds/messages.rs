@@ -69,6 +69,7 @@ fn requests(target: &str) -> Option<Vec<Vec<u8>>> {
                 },
             ]
         }
+        "health-request" => encoded![HealthRequest { is_thorough: true }],
         "describe-topic-request" => encoded![DescribeTopicRequest { name: "orders".into() }],
         _ => return None,
     })
@@ -147,6 +148,7 @@ fn responses_of_topics(target: &str) -> Option<Vec<Vec<u8>>> {
                 },
             ]
         }
+        "health-response" => encoded![health()],
         "describe-topic-response" => {
             let partition = |leader| DescribedPartition {
                 index: PARTITION,
@@ -173,4 +175,24 @@ fn responses_of_topics(target: &str) -> Option<Vec<Vec<u8>>> {
         }
         _ => return None,
     })
+}
+
+fn health() -> Health {
+    let disk = Some(DiskSpace { free_bytes: 2, total_bytes: 3 });
+    Health {
+        verdict: "v".into(),
+        problems: vec![Finding { what: "w".into(), advice: "a".into() }],
+        warnings: Vec::new(),
+        nodes: vec![NodeHealth { node: NodeId(1), state: "up".into(), disk }],
+        topics: vec![TopicHealth {
+            name: "t".into(),
+            topic_id: TopicId(4),
+            replicas: 5,
+            partitions: 6,
+            leaderless: 7,
+            damaged: 8,
+            differing: 9,
+            under_replicated: 10,
+        }],
+    }
 }

@@ -16,6 +16,7 @@ pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
         "peer-commands" => super::metadata::cluster_commands().write(&mut body),
         "peer-manifest" => Manifest { version: MetadataVersion(4), partitions }.write(&mut body),
         "peer-copy-request" => CopyRequest { bytes_max: 4096, partitions }.write(&mut body),
+        "peer-report" => report().write(&mut body),
         _ => return None,
     }
     Some(vec![body])
@@ -28,6 +29,11 @@ pub(super) fn state() -> ReplicaState {
 
 pub(super) fn entry() -> LogEntry {
     LogEntry { term: 3, is_membership: false, body: Payload::new(two_operations()) }
+}
+
+fn report() -> NodeReport {
+    let faults = vec![Fault::DiskFails(Reason::from(&"e")), Fault::Unreachable((NodeId(1), ShardIndex(2)))];
+    NodeReport { version: MetadataVersion(4), disk: None, led: Vec::new(), faults }
 }
 
 fn two_operations() -> Vec<u8> {

@@ -40,6 +40,8 @@ bodies! {
     fetch_request: exact(FetchRequest);
     describe_topic_request: exact(DescribeTopicRequest);
     describe_topic_response: settles(DescribeTopicResponse);
+    health_request: exact(HealthRequest);
+    health_response: settles(Health);
     error_response: settles(ErrorResponse);
 }
 

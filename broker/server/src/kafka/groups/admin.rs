@@ -146,7 +146,10 @@ pub(super) async fn delete(connection: &KafkaConnection, request: &KafkaRequest,
             coordinator.ask(|groups, _, waiter| groups.delete_group(waiter, &id)).await
         });
         let error_code = match responded.await.flatten() {
-            Ok(Response::DeleteGroup(Ok(()))) => KafkaError::NONE,
+            Ok(Response::DeleteGroup(Ok(()))) => {
+                request.requester(connection).log(format_args!("delete group {group_id}"));
+                KafkaError::NONE
+            }
             Ok(Response::DeleteGroup(Err(error))) => errors::of_group(&error),
             Ok(other) => unreachable!("a deletion got the response {other:?}"),
             Err(CoordinatorError::NotHere) if offsets_topic(&connection.state).is_none() => {

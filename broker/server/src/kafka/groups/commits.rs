@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use futures_util::FutureExt;
 use ouzel_broker_core::{MetadataImage, Topic};
 use ouzel_groups::{
     Caller, CommitPartition, CommitTopic, CommittedOffset, DeleteTopicOffsets, Generation, GroupCoordinator,
@@ -15,8 +16,10 @@ use ouzel_protocol::kafka::{
     OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopic, OffsetFetchTopicResponse,
 };
 use ouzel_protocol::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use ouzel_runtime::remote_oneshot;
 
 use super::{EncodeResult, Frame, at_group, read_group};
+use crate::change_log::Requester;
 use crate::groups::errors;
 use crate::groups::{CoordinatorRef, offsets_topic};
 use crate::kafka::connection::KafkaConnection;
@@ -55,10 +58,43 @@ fn unknown_topic(topics_by: TopicNaming) -> KafkaError {
 pub(super) async fn commit(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let body: OffsetCommitRequest<'_> = request.message()?;
     let refused = |frame: &Frame, error| commit_response(frame, |_, _| Some(error), &[]);
-    at_group(connection, request, ticket, body.group_id, true, commit_here, refused).await
+    if !body.member_id.is_empty() || *connection.reset_group.borrow() == body.group_id {
+        let work = |coordinator, frame| commit_here(coordinator, frame, |_| {});
+        return at_group(connection, request, ticket, body.group_id, true, work, refused).await;
+    }
+    // A commit from outside of a group is a reset. Consumers that assign partitions to themselves send the same request
+    // again and again, so only the first one of a connection is logged.
+    let requester = request.requester(connection);
+    let (logged, is_logged) = remote_oneshot::channel();
+    let group_id = body.group_id.to_owned();
+    let log = move |outcomes: &[TopicOutcomes]| {
+        if let Some(topics) = changed_topics(outcomes) {
+            requester.log(format_args!("set offsets of group {group_id} in {topics}"));
+            // The connection may have ended.
+            let _ = logged.send(());
+        }
+    };
+    let work = |coordinator, frame| commit_here(coordinator, frame, log);
+    at_group(connection, request, ticket, body.group_id, true, work, refused).await?;
+    if is_logged.now_or_never().is_some_and(|sent| sent.is_ok()) {
+        connection.reset_group.replace(body.group_id.to_owned());
+    }
+    Ok(())
 }
 
-async fn commit_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeResult {
+/// Names the topics in which a request has changed an offset. Returns `None` if there are none.
+fn changed_topics(outcomes: &[TopicOutcomes]) -> Option<String> {
+    let changed = outcomes.iter().filter(|topic| topic.partitions.iter().any(|partition| partition.outcome.is_ok()));
+    let names: Vec<_> = changed.map(|topic| format!("topic {}", topic.topic)).collect();
+    (!names.is_empty()).then(|| names.join(", "))
+}
+
+/// Commits at the coordinator. Calls `committed` if the group has accepted the request.
+async fn commit_here(
+    coordinator: CoordinatorRef,
+    frame: Arc<Frame>,
+    committed: impl FnOnce(&[TopicOutcomes]),
+) -> EncodeResult {
     let request: OffsetCommitRequest<'_> = frame.message()?;
     let image = coordinator.state().topics.image();
     let topics_by = TopicNaming::of(frame.version, IDS_FROM);
@@ -87,6 +123,7 @@ async fn commit_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeRe
         coordinator.ask(|groups, now, waiter| groups.commit_offsets(now, waiter, request.group_id, wish)).await;
     let error = match response {
         Ok(Response::OffsetCommit(Ok(outcomes))) => {
+            committed(&outcomes);
             return commit_response(&frame, error_of, &outcomes);
         }
         // Earlier versions do not have this error. As in Kafka, their clients cannot be members of a group whose broker
@@ -369,10 +406,12 @@ pub(super) async fn delete(connection: &KafkaConnection, request: &KafkaRequest,
         let error_code = KafkaError::GROUP_ID_NOT_FOUND;
         return ticket.respond(connection, &OffsetDeleteResponse { error_code, ..OffsetDeleteResponse::default() });
     }
-    at_group(connection, request, ticket, body.group_id, false, delete_here, delete_refused).await
+    let requester = request.requester(connection);
+    let work = |coordinator, frame| delete_here(coordinator, frame, requester);
+    at_group(connection, request, ticket, body.group_id, false, work, delete_refused).await
 }
 
-async fn delete_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeResult {
+async fn delete_here(coordinator: CoordinatorRef, frame: Arc<Frame>, requester: Requester) -> EncodeResult {
     let request: OffsetDeleteRequest<'_> = frame.message()?;
     // A negative index is invalid. It becomes the largest index, which has no offset.
     let number = |index: i32| PartitionIndex(u32::try_from(index).unwrap_or(u32::MAX));
@@ -391,6 +430,9 @@ async fn delete_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeRe
         Ok(other) => unreachable!("a deletion got the response {other:?}"),
         Err(error) => return delete_refused(&frame, errors::of_unavailable(error)),
     };
+    if let Some(topics) = changed_topics(&outcomes) {
+        requester.log(format_args!("delete offsets of group {} in {topics}", request.group_id));
+    }
     let image = coordinator.state().topics.image();
     let topics = request.topics.iter().zip(&outcomes).map(|(topic, outcomes)| {
         let is_known =

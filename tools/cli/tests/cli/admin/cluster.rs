@@ -56,9 +56,26 @@ fn every_node_shows_its_copies_and_the_loss_of_another_node() {
         assert_eq!(get_at(admin, "/api/v1/topics/single").matches("\"state\":\"remote\"").count(), 2);
     }
 
+    let well = stdout_of(&run(&["cluster", "status", "--wait", "30", "--admin", admins[1]]));
+    assert!(well.starts_with("3 of 3 nodes are up, and all replicas are in sync\n"), "{well}");
+    assert!(well.contains("warning: topics with one copy: single\n") && well.contains("free disk"), "{well}");
+    until(|| has_metrics(admins[0], &["ouzel_cluster_well 1", "ouzel_cluster_single_copy_partitions 3"]));
+    let listed = || parsed(&ask(&["topic", "list", "--json"]))["topics"].clone();
+    let states =
+        |topics: Value| [0, 1].map(|row| format!("{} {}", topics[row]["replicas"], text(&topics[row]["health"])));
+    until(|| states(listed()) == ["3 in sync", "1 one copy"]);
+
     send(first["nodes"][0]["pid"].clone(), Signal::KILL);
-    let summary = "2 of 3 nodes are up; partitions: 6 under-replicated, 1 leaderless";
-    until(|| stdout_of(&run(&["cluster", "status", "--admin", admins[1]])).trim_end().ends_with(summary));
+    let summary = "not well: 2 of 3 nodes are up; partitions: 6 under-replicated, 1 leaderless";
+    until(|| {
+        let status = run(&["cluster", "status", "--admin", admins[1]]);
+        let shown = String::from_utf8_lossy(&status.stdout);
+        let is_named = shown.contains("node 0 is down") && shown.contains("leaderless partitions: single (1 of 3)");
+        status.status.code() == Some(1) && shown.starts_with(summary) && is_named
+    });
+    until(|| states(listed()) == ["3 under-replicated", "1 leaderless"]);
+    assert_eq!(parsed(&get_at(admins[2], "/api/v1/topics"))["topics"][0]["health"], "under-replicated");
+    assert!(has_metrics(admins[2], &["ouzel_cluster_well 0"]));
     let top = || stdout_of(&run(&["top", "--interval-ms", "100", "--admin", admins[1]]));
     until(|| top().contains(&format!("warning: {summary}")));
     until(|| has_metrics(admins[2], &["ouzel_cluster_nodes_down 1", "ouzel_cluster_under_replicated_partitions 6"]));

@@ -1,0 +1,180 @@
+//! The findings about nodes: their presence, their disks, and the ports between them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ouzel_protocol::native::{DiskSpace, NodeHealth};
+use ouzel_protocol::peer::{Fault, NodeReport};
+use ouzel_protocol::units::counted;
+use ouzel_protocol::{NodeId, ShardIndex};
+
+use super::sets::Sets;
+use super::{Findings, Survey, named};
+
+/// The share of a disk below which its free space gets a warning.
+const FREE_PERCENT_MIN: u128 = 10;
+
+const SEE_LOG: &str = "see its log if that lasts";
+
+/// Returns the health of each node.
+pub(super) fn judge(survey: Survey<'_>, sets: &Sets, findings: &mut Findings) -> Vec<NodeHealth> {
+    let mut nodes = Vec::new();
+    for node in survey.nodes() {
+        let report = survey.reports.get(&node);
+        let state = match report {
+            Some(report) => present(survey, sets, (node, report), findings),
+            None => absent(survey, node, findings),
+        };
+        nodes.push(NodeHealth { node, state: state.to_owned(), disk: report.and_then(|report| report.disk) });
+    }
+    survey.reports.keys().for_each(|node| ports(survey, *node, findings));
+    let due = survey.reports.values().flat_map(|report| &report.faults).filter_map(|fault| match fault {
+        Fault::NodesDue(count) => Some(*count),
+        _ => None,
+    });
+    if let Some(due) = due.max() {
+        let what = format!("the cluster is still forming: {} of {due} nodes have joined", nodes.len());
+        findings.problem(what, "start the other nodes of --join");
+    }
+    nodes
+}
+
+/// Explains why a node has not reported. Returns its state.
+fn absent(survey: Survey<'_>, node: NodeId, findings: &mut Findings) -> &'static str {
+    if survey.is_silent(node) {
+        findings.problem(format!("node {node} does not respond"), "its process or its host is frozen or overloaded");
+        "silent"
+    } else if is_reached(survey, node) {
+        let what = format!("node {node} runs, but node {} has no link to it", survey.node);
+        findings.problem(what, "check the network between the two");
+        "unreachable"
+    } else {
+        let port = address(survey, (node, ShardIndex(0)));
+        let advice =
+            format!("start it; if it runs, its peer port {port} is closed, or node {} is cut off", survey.node);
+        findings.problem(format!("node {node} is down"), &advice);
+        "down"
+    }
+}
+
+/// Returns whether a node has reported, or has a link to a node that has.
+fn is_reached(survey: Survey<'_>, node: NodeId) -> bool {
+    let unlinked = Fault::Unreachable((node, ShardIndex(0)));
+    let has_link = |(other, report): (&NodeId, &NodeReport)| {
+        // A node that lacks metadata may not know this one at all.
+        *other != survey.node && !report.faults.contains(&unlinked) && !report.faults.contains(&Fault::MetadataBehind)
+    };
+    survey.reports.contains_key(&node) || survey.reports.iter().any(has_link)
+}
+
+/// Describes the faults of a node that has reported. Returns its state.
+fn present(
+    survey: Survey<'_>,
+    sets: &Sets,
+    (node, report): (NodeId, &NodeReport),
+    findings: &mut Findings,
+) -> &'static str {
+    // Many shards and replicas report the same fault.
+    let faults: BTreeMap<_, _> = report.faults.iter().filter_map(|fault| problem(node, fault)).collect();
+    let is_faulty = !faults.is_empty();
+    faults.into_iter().for_each(|(what, advice)| findings.problem(what, advice));
+    let lag = lag(survey, sets, node);
+    let is_behind = lag.is_some();
+    if let Some(lag) = lag {
+        findings.problem(format!("node {node} {lag}"), "it catches up by itself; see its log if that lasts");
+    }
+    warn(node, report, findings);
+    match (is_faulty, is_behind) {
+        (true, _) => "faulty",
+        (false, true) => "behind",
+        (false, false) => "up",
+    }
+}
+
+/// Returns the finding and the advice for a fault that concerns the whole node.
+fn problem(node: NodeId, fault: &Fault) -> Option<(String, &'static str)> {
+    Some(match fault {
+        Fault::Stopping => (format!("node {node} is stopping"), "wait until it runs again"),
+        Fault::ShardSilent(shard) => (format!("shard {shard} of node {node} does not respond"), SEE_LOG),
+        Fault::DiskFull => {
+            (format!("the disk of node {node} is full"), "delete records or topics, lower the retention, or add space")
+        }
+        Fault::DiskHangs => {
+            (format!("the disk of node {node} hangs"), "a write has not ended within a second; see the kernel's log")
+        }
+        Fault::DiskFails(reason) => (
+            format!("the disk of node {node} fails: {}", reason.text),
+            "repair or replace the disk, and restart the node",
+        ),
+        Fault::ReplicaFailed(_) => {
+            (format!("node {node} has a replica that is out of service"), "its log names the remedy")
+        }
+        // `lag`, `ports`, `warn`, `judge` and the module `topics` describe these.
+        Fault::Starting
+        | Fault::MetadataBehind
+        | Fault::ReplicaBehind(_)
+        | Fault::Unreachable(_)
+        | Fault::SettingDiffers(_)
+        | Fault::NodesDue(_)
+        | Fault::Damaged(_)
+        | Fault::Differs(_) => return None,
+    })
+}
+
+/// Says in which way a node that has reported is behind.
+fn lag(survey: Survey<'_>, sets: &Sets, node: NodeId) -> Option<String> {
+    let faults = survey.faults(node);
+    // The node that has asked might otherwise miss whole nodes, topics and replica sets.
+    let is_outdated =
+        node == survey.node && survey.reports.values().any(|other| other.version > survey.image.version());
+    match sets.behind_count(node) {
+        _ if faults.contains(&Fault::Starting) => Some("has not completed its start".to_owned()),
+        _ if faults.contains(&Fault::MetadataBehind) || is_outdated => Some("lacks the newest metadata".to_owned()),
+        0 => None,
+        count => Some(format!("is behind in {}", counted(count, "replica set"))),
+    }
+}
+
+fn warn(node: NodeId, report: &NodeReport, findings: &mut Findings) {
+    if let Some(DiskSpace { free_bytes, total_bytes }) = report.disk
+        && let Some(percent) = (100 * u128::from(free_bytes)).checked_div(total_bytes.into())
+        && percent < FREE_PERCENT_MIN
+    {
+        let what = format!("the disk of node {node} has less than {FREE_PERCENT_MIN} % of free space");
+        findings.warning(what, "lower the retention, or add space");
+    }
+    for fault in &report.faults {
+        if let Fault::SettingDiffers(reason) = fault {
+            findings.warning(format!("a setting of node {node} differs from that of the cluster"), &reason.text);
+        }
+    }
+}
+
+/// Names the peer ports that a node cannot reach, except those of nodes that are down.
+fn ports(survey: Survey<'_>, node: NodeId, findings: &mut Findings) {
+    let mut closed = BTreeMap::<NodeId, BTreeSet<ShardIndex>>::new();
+    for fault in survey.faults(node) {
+        if let Fault::Unreachable((other, shard)) = fault {
+            closed.entry(*other).or_default().insert(*shard);
+        }
+    }
+    for (other, shards) in closed {
+        let is_down = survey.image.members().contains_key(&other) && !is_reached(survey, other);
+        let ports = named(shards.into_iter().map(|shard| address(survey, (other, shard))));
+        if let Some(ports) = ports.filter(|_| !is_down) {
+            let advice =
+                "a peer port seems closed; each shard has one, and a firewall must admit all nodes to all of them";
+            findings.problem(format!("node {node} cannot reach node {other} at {ports}"), advice);
+        }
+    }
+}
+
+/// Returns the peer address of a shard.
+fn address(survey: Survey<'_>, (node, shard): (NodeId, ShardIndex)) -> String {
+    let member = survey.image.members().get(&node);
+    let (host, ports) = member.map(|member| member.registration.peer_address()).unwrap_or_default();
+    match ports.get(usize::from(shard.0)) {
+        Some(port) if host.contains(':') => format!("[{host}]:{port}"),
+        Some(port) => format!("{host}:{port}"),
+        None => format!("the port of shard {shard}"),
+    }
+}

@@ -1,0 +1,103 @@
+//! The findings about topics.
+
+use std::collections::BTreeSet;
+
+use ouzel_protocol::native::TopicHealth;
+use ouzel_protocol::peer::Fault;
+use ouzel_protocol::{NodeId, PartitionId};
+
+use super::sets::Sets;
+use super::{Findings, Survey, named};
+use crate::{Partition, Topic};
+
+/// A state of partitions that is a problem.
+pub(super) struct State {
+    pub(super) word: &'static str,
+    pub(super) count: fn(&TopicHealth) -> u32,
+    advice: &'static str,
+}
+
+pub(super) const STATES: [State; 4] = [
+    State {
+        word: "under-replicated",
+        count: |topic| topic.under_replicated,
+        advice: "a replica is down, behind or unable to write; stop no further node",
+    },
+    State { word: "leaderless", count: |topic| topic.leaderless, advice: "they can be neither written nor read" },
+    State {
+        word: "damaged",
+        count: |topic| topic.damaged,
+        advice: "a node repairs its copy if another node has a sound one; its log names the offsets",
+    },
+    State { word: "differing", count: |topic| topic.differing, advice: "`ouzel cluster verify` shows the difference" },
+];
+
+/// Returns the health of each topic, in the order of the names.
+pub(super) fn judge(survey: Survey<'_>, sets: &Sets, findings: &mut Findings) -> Vec<TopicHealth> {
+    let facts = Facts::of(survey, sets);
+    let mut topics: Vec<_> = survey.image.topics().map(|topic| facts.topic(topic)).collect();
+    topics.sort_unstable_by(|a, b| a.name.cmp(&b.name));
+    for State { word, count, advice } in STATES {
+        let affected = topics.iter().filter(|topic| count(topic) > 0);
+        let described = affected.map(|topic| format!("{} ({} of {})", topic.name, count(topic), topic.partitions));
+        if let Some(names) = named(described) {
+            findings.problem(format!("{word} partitions: {names}"), advice);
+        }
+    }
+    // One copy may be a choice, and a single node has no other.
+    let single = topics.iter().filter(|topic| topic.with_one_copy() > 0 && survey.image.members().len() > 1);
+    if let Some(names) = named(single.map(|topic| &topic.name)) {
+        let advice = "their partitions stop with their node, and are lost with its disk";
+        findings.warning(format!("topics with one copy: {names}"), advice);
+    }
+    topics
+}
+
+/// The facts that decide on the state of a partition.
+struct Facts<'a> {
+    sets: &'a Sets,
+    /// The nodes that serve their partitions without replicas.
+    serving: BTreeSet<NodeId>,
+    damaged: BTreeSet<PartitionId>,
+    differing: BTreeSet<PartitionId>,
+}
+
+impl<'a> Facts<'a> {
+    fn of(survey: Survey<'_>, sets: &'a Sets) -> Self {
+        let serves = |node: &NodeId| {
+            survey.reports.get(node).map_or(survey.is_silent(*node), |report| !report.faults.contains(&Fault::Starting))
+        };
+        let serving = survey.nodes().into_iter().filter(serves).collect();
+        let mut facts = Self { sets, serving, damaged: BTreeSet::new(), differing: BTreeSet::new() };
+        for fault in survey.reports.values().flat_map(|report| &report.faults) {
+            match fault {
+                Fault::Damaged(partition) => _ = facts.damaged.insert(*partition),
+                Fault::Differs(partition) => _ = facts.differing.insert(*partition),
+                _ => {}
+            }
+        }
+        facts
+    }
+
+    fn topic(&self, topic: &Topic) -> TopicHealth {
+        let count =
+            |holds: &dyn Fn(&Partition) -> bool| topic.partitions.iter().filter(|one| holds(one)).count() as u32;
+        TopicHealth {
+            name: topic.name.clone(),
+            topic_id: topic.topic_id,
+            replicas: topic.replication_factor,
+            partitions: topic.partitions.len() as u32,
+            leaderless: count(&|partition| !self.has_leader(partition)),
+            damaged: count(&|partition| self.damaged.contains(&partition.partition_id)),
+            differing: count(&|partition| self.differing.contains(&partition.partition_id)),
+            under_replicated: count(&|partition| partition.set.is_some_and(|set| !self.sets.get(set).is_replicated)),
+        }
+    }
+
+    fn has_leader(&self, partition: &Partition) -> bool {
+        match partition.set {
+            Some(set) => self.sets.get(set).has_leader,
+            None => partition.leader.is_some_and(|node| self.serving.contains(&node)),
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! The log of administrative changes: one line for each, with the client that has asked for it. The node that handles
+//! the request writes the line, because only that node knows the client.
+
+use std::fmt::{Display, Write};
+use std::net::SocketAddr;
+
+use ouzel_broker_core::{Command, MetadataImage};
+use ouzel_protocol::ErrorCode;
+use ouzel_protocol::units::counted;
+
+use crate::limits::CLIENT_NAME_BYTES_MAX;
+
+/// The client of a request. Nobody has checked its name.
+#[derive(Clone, Debug)]
+pub struct Requester {
+    address: SocketAddr,
+    protocol: &'static str,
+    name: String,
+}
+
+impl Requester {
+    /// Describes a client. `name` is its `client.id`, or its user agent.
+    pub fn new(address: SocketAddr, protocol: &'static str, name: &str) -> Self {
+        Self { address, protocol, name: name[..name.floor_char_boundary(CLIENT_NAME_BYTES_MAX)].to_owned() }
+    }
+
+    /// Logs a change that was made.
+    pub(crate) fn log(&self, change: impl Display) {
+        self.write("administrative change", &change);
+    }
+
+    /// Logs a change unless it was refused. After a timeout, a change may still be made.
+    pub(crate) fn log_outcome(&self, change: impl Display, error: Option<ErrorCode>) {
+        match error {
+            None => self.log(change),
+            Some(ErrorCode::RequestTimedOut) => self.write("administrative change with an unknown outcome", &change),
+            Some(_) => {}
+        }
+    }
+
+    fn write(&self, kind: &str, change: &dyn Display) {
+        let Self { address, protocol, name } = self;
+        // Clients choose the names of groups, and the values of settings.
+        tracing::info!(%address, %protocol, client = ?name, "{kind}: {}", change.to_string().escape_debug());
+    }
+}
+
+/// Describes a command that is proposed to `image`, with the name of its topic and with its settings.
+pub(crate) fn in_words(command: &Command, image: &MetadataImage) -> String {
+    match command {
+        Command::CreateTopic { name, partitions, replication_factor, configs, .. } => {
+            let mut words = format!("create topic {name}");
+            if *partitions > 0 {
+                let _ = write!(words, ", {}", counted(partitions, "partition"));
+            }
+            if *replication_factor > 0 {
+                let _ = write!(words, ", replication factor {replication_factor}");
+            }
+            words + &settings(configs.iter().map(|(key, value)| (key, Some(value))))
+        }
+        Command::DeleteTopic { name } => format!("delete topic {name}"),
+        Command::DeleteTopicById { topic_id } => match image.topic(*topic_id) {
+            Some(topic) => format!("delete topic {}", topic.name),
+            None => format!("delete topic {topic_id}"),
+        },
+        Command::AlterTopic { name, partitions, configs } => {
+            let partitions = partitions.map(|count| format!(", {}", counted(count, "partition"))).unwrap_or_default();
+            let settings = settings(configs.iter().map(|(key, value)| (key, value.as_ref())));
+            format!("alter topic {name}{partitions}{settings}")
+        }
+        Command::AlterCluster { configs } => {
+            format!("alter the cluster{}", settings(configs.iter().map(|(key, value)| (key, value.as_ref()))))
+        }
+        // No client sends the other commands.
+        other => format!("{other:?}"),
+    }
+}
+
+fn settings<'a>(settings: impl Iterator<Item = (&'a String, Option<&'a String>)>) -> String {
+    let in_words = |(key, value)| match value {
+        Some(value) => format!(", {key}={value}"),
+        None => format!(", {key} reset"),
+    };
+    settings.map(in_words).collect()
+}

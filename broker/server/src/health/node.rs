@@ -1,0 +1,58 @@
+//! The report of this node: its disk, and the reports of all its shards. Runs on shard 0.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{join, join_all};
+use ouzel_protocol::native::DecodeError;
+use ouzel_protocol::native::limits::PARTITIONS_MAX;
+use ouzel_protocol::peer::{Fault, NodeReport, ReportRequest};
+use ouzel_protocol::{MetadataVersion, ShardIndex};
+use ouzel_runtime::timeout_at;
+
+use super::shard;
+use crate::peers::link::PeerResponse;
+use crate::shard::probes::PROBE_WAIT;
+use crate::shard::state::ShardState;
+
+/// Time in which a shard must report.
+pub(super) const SHARD_WAIT: Duration = PROBE_WAIT.saturating_add(Duration::from_millis(250));
+
+/// Handles the request of another node.
+pub(crate) async fn handle(state: &ShardState, body: &[u8]) -> Result<PeerResponse, DecodeError> {
+    let mut encoded = Vec::new();
+    report(state, ReportRequest::decode(body)?).await.encode(&mut encoded);
+    Ok(Ok(Bytes::from(encoded)))
+}
+
+/// Returns the report of this node, within [`SHARD_WAIT`].
+pub(super) async fn report(state: &ShardState, request: ReportRequest) -> NodeReport {
+    // The number may come from the network.
+    let request = ReportRequest { probe_age_ms_max: request.probe_age_ms_max.min(u32::MAX.into()), ..request };
+    let deadline = state.shard.now() + SHARD_WAIT;
+    let of_shards = join_all(state.links.iter().map(|link| {
+        let call = link.requests.call(MetadataVersion(0), move |there| shard::report(there, request));
+        timeout_at(&state.shard, deadline, call)
+    }));
+    // A journal at work proves more than a probe, and a full disk needs all its space.
+    let is_idle = !shard::has_synced(state) && !state.store.refuses_appends();
+    let age_max = is_idle.then_some(Duration::from_millis(request.probe_age_ms_max));
+    let (of_shards, (disk, disk_fault)) = join(of_shards, state.probes.disk(state.store.data_dir(), age_max)).await;
+
+    let mut report = NodeReport { version: state.topics.version(), disk, ..NodeReport::default() };
+    let mut has_synced = false;
+    for (index, of_shard) in (0..).map(ShardIndex).zip(of_shards) {
+        if let Ok(Ok(of_shard)) = of_shard {
+            report.led.extend(of_shard.led);
+            report.faults.extend(of_shard.faults);
+            has_synced |= of_shard.has_synced;
+        } else {
+            report.faults.push(Fault::ShardSilent(index));
+        }
+    }
+    // A busy disk may delay the probe.
+    report.faults.extend(disk_fault.filter(|fault| !(has_synced && *fault == Fault::DiskHangs)));
+    report.faults.sort_by_key(|fault| matches!(fault, Fault::Damaged(_) | Fault::Differs(_)));
+    report.faults.truncate(PARTITIONS_MAX);
+    report
+}

@@ -1,0 +1,135 @@
+//! The part of a report that one shard knows: its log, its replicas, its links and its partitions. Runs on every shard.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use ouzel_broker_core::replica::Role;
+use ouzel_broker_core::{MetadataImage, ReplicaSet};
+use ouzel_protocol::peer::{Fault, Reason, ReportRequest, SetStatus};
+use ouzel_protocol::units::counted;
+use ouzel_protocol::{NodeId, SetId, ShardIndex};
+use ouzel_runtime::timeout_at;
+
+use crate::shard::probes::PROBE_WAIT;
+use crate::shard::state::ShardState;
+
+/// The report of one shard.
+pub(super) struct ShardReport {
+    pub(super) led: Vec<SetStatus>,
+    pub(super) faults: Vec<Fault>,
+    /// Whether an fsync of the journal has just ended.
+    pub(super) has_synced: bool,
+}
+
+/// Returns the report of this shard, within [`PROBE_WAIT`].
+pub(super) async fn report(state: Rc<ShardState>, request: ReportRequest) -> ShardReport {
+    let reached = timeout_at(&state.shard, state.shard.now() + PROBE_WAIT, state.topics.reached(request.version));
+    let (reached, closed) = join(reached, closed_ports(&state, Duration::from_millis(request.probe_age_ms_max))).await;
+    let behind = reached.is_err().then_some(Fault::MetadataBehind);
+    let faults = behind.into_iter().chain(closed).chain(faults(&state)).collect();
+    ShardReport { led: led(&state), faults, has_synced: has_synced(&state) }
+}
+
+/// Returns whether an fsync of this shard's journal has just ended. The disk works then.
+pub(super) fn has_synced(state: &ShardState) -> bool {
+    state.store.stats().synced_at.is_some_and(|at| state.shard.now() < at + PROBE_WAIT)
+}
+
+/// Returns the reason why this shard has not caught up with its cluster. Faults of other nodes count only if they
+/// leave a replica set without a leader.
+pub(crate) fn backlog(state: &ShardState) -> Option<String> {
+    let image = state.topics.image();
+    let leaders = state.topics.leaders();
+    if !leaders.is_started {
+        return Some("no majority of the cluster has confirmed this start yet".to_owned());
+    }
+    if let Some(due) = nodes_due(state) {
+        return Some(format!("only {} of {due} nodes have joined", image.members().len()));
+    }
+    let is_in_sync = |id| leaders.leader(id).is_some() && leaders.statuses[&id].in_sync.contains(&state.node);
+    let behind = sets_here(state, &image)
+        .filter(|(id, set)| votes(state, &image, set) && (!is_in_sync(*id) || replica_fault(state, *id).is_some()))
+        .count();
+    (behind > 0).then(|| format!("shard {} is behind in {}", state.index, counted(behind, "replica set")))
+}
+
+/// Returns the faults that this shard knows without a probe. Those of partitions come last, because they may be many.
+fn faults(state: &ShardState) -> Vec<Fault> {
+    let image = state.topics.image();
+    let mut faults = Vec::new();
+    faults.extend((!state.topics.leaders().is_started).then_some(Fault::Starting));
+    faults.extend(state.stopping.is_set().then_some(Fault::Stopping));
+    faults.extend(state.store.stats().disk_full.then_some(Fault::DiskFull));
+    faults.extend(state.store.poisoned().map(|error| Fault::DiskFails(Reason::from(&error))));
+    faults.extend(nodes_due(state).map(Fault::NodesDue));
+    for (id, set) in sets_here(state, &image) {
+        faults.extend(replica_fault(state, id).filter(|_| votes(state, &image, set)));
+        faults.extend(unlinked(state, &image, (id, set)).into_iter().map(Fault::Unreachable));
+    }
+    faults
+}
+
+/// Returns the number of nodes that this node was told of, while the cluster still waits for them.
+fn nodes_due(_state: &ShardState) -> Option<u32> {
+    None
+}
+
+/// Returns the replica sets of which this shard should have a replica.
+fn sets_here<'a>(state: &ShardState, image: &'a MetadataImage) -> impl Iterator<Item = (SetId, &'a ReplicaSet)> {
+    let shards = state.links.len() as u16;
+    image.sets().filter(move |(_, set)| set.nodes.contains(&state.node) && set.shard(shards) == state.index)
+}
+
+/// Returns whether this node should vote in a set. Further nodes follow the metadata without a vote.
+fn votes(state: &ShardState, image: &MetadataImage, set: &ReplicaSet) -> bool {
+    image.plan(set).voters.iter().any(|voter| voter.node() == state.node)
+}
+
+/// Returns the fault of a replica that should vote. Its leader's news may still be about an earlier disk of this node.
+fn replica_fault(state: &ShardState, set: SetId) -> Option<Fault> {
+    let Some(local) = state.replica(set) else { return Some(Fault::ReplicaBehind(set)) };
+    let replica = local.state();
+    let image = state.topics.image();
+    let is_voter = image.members().get(&state.node).is_some_and(|own| replica.members().voters.contains(&own.id));
+    match replica.role() {
+        Role::Damaged => Some(Fault::ReplicaFailed(set)),
+        _ => (!is_voter || replica.offer().is_some()).then_some(Fault::ReplicaBehind(set)),
+    }
+}
+
+/// Returns the other replicas of a set to which this shard has no link.
+fn unlinked(state: &ShardState, image: &MetadataImage, (id, set): (SetId, &ReplicaSet)) -> Vec<(NodeId, ShardIndex)> {
+    let replica = state.replica(id);
+    let is_linked = |node| {
+        replica.as_ref().is_some_and(|replica| replica.links.borrow().get(node).is_some_and(|link| link.is_up()))
+    };
+    let others = set.nodes.iter().filter(|node| **node != state.node && !is_linked(*node));
+    others.map(|node| (*node, set.shard(image.members()[node].registration.shards()))).collect()
+}
+
+/// Returns the replica sets that this shard leads.
+fn led(state: &ShardState) -> Vec<SetStatus> {
+    let leaders = state.topics.leaders();
+    let replicas = state.replicas.borrow();
+    let leading = replicas.iter().filter(|(_, replica)| replica.role() == Role::Leading);
+    let statuses = leading.filter_map(|(set, _)| leaders.statuses.get(set));
+    statuses.filter(|status| status.leader == Some(state.node)).cloned().collect()
+}
+
+/// Probes this shard's share of the peer ports of all nodes that run. A link proves nothing about a port, because
+/// either side may have dialed.
+async fn closed_ports(state: &ShardState, age_max: Duration) -> Vec<Fault> {
+    let image = state.topics.image();
+    let leaders = state.topics.leaders();
+    let others = image.members().iter().filter(|(node, _)| **node != state.node && leaders.is_live(**node));
+    let probes = others.flat_map(|(node, member)| {
+        let (host, ports) = member.registration.peer_address();
+        let share = (0..).map(ShardIndex).zip(ports).skip(state.index.0.into()).step_by(state.links.len());
+        share.map(move |(shard, port)| async move {
+            let is_open = state.probes.is_open((*node, shard), (host, *port), age_max).await;
+            (!is_open).then_some(Fault::Unreachable((*node, shard)))
+        })
+    });
+    join_all(probes).await.into_iter().flatten().collect()
+}

@@ -1,0 +1,84 @@
+//! Gathers the reports of all nodes, and passes them to the verdict.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use ouzel_broker_core::MetadataImage;
+use ouzel_broker_core::health::{Survey, judge};
+use ouzel_protocol::native::Health;
+use ouzel_protocol::peer::{Call, NodeReport, ReportRequest};
+use ouzel_protocol::{MetadataVersion, NodeId, SetId};
+use ouzel_runtime::timeout_at;
+
+use super::node::{self, SHARD_WAIT};
+use crate::peers::link::Link;
+use crate::shard::leaders::Leaders;
+use crate::shard::state::ShardState;
+
+/// Time in which another node must report.
+const NODE_WAIT: Duration = SHARD_WAIT.saturating_add(Duration::from_millis(250));
+/// Time in which this node must get the metadata that another node has reported.
+const METADATA_WAIT: Duration = Duration::from_millis(200);
+/// Time after which shard 0 counts as silent.
+const SURVEY_WAIT: Duration = NODE_WAIT.saturating_add(METADATA_WAIT).saturating_add(Duration::from_millis(200));
+
+/// The age up to which a successful probe counts in a thorough survey, and in any other one.
+const PROBE_AGE_MS_MAX: (u64, u64) = (500, 60_000);
+
+/// The reports of a cluster, and the knowledge of the asked node behind them.
+#[derive(Debug)]
+pub struct Reports {
+    node: NodeId,
+    image: Arc<MetadataImage>,
+    leaders: Arc<Leaders>,
+    /// The nodes that had a link at the start or at the end of the survey. That of a frozen node ends meanwhile.
+    linked: BTreeSet<NodeId>,
+    reports: BTreeMap<NodeId, NodeReport>,
+}
+
+impl Reports {
+    /// Returns the health of the cluster. The work grows with the partitions, so any thread can do it.
+    pub fn judge(&self) -> Health {
+        let Self { node, image, leaders, linked, reports } = self;
+        judge(Survey { node: *node, image, linked, heard: &leaders.statuses, reports })
+    }
+}
+
+/// Asks all nodes for their reports. Runs on any shard, and ends within [`SURVEY_WAIT`].
+pub(crate) async fn survey(state: &ShardState, is_thorough: bool) -> Reports {
+    let (thorough_ms, usual_ms) = PROBE_AGE_MS_MAX;
+    let probe_age_ms_max = if is_thorough { thorough_ms } else { usual_ms };
+    let request = ReportRequest { version: state.topics.version(), probe_age_ms_max };
+    let gathered = state.metadata_link().requests.call(MetadataVersion(0), move |first| gather(first, request));
+    let gathered = timeout_at(&state.shard, state.shard.now() + SURVEY_WAIT, gathered).await;
+    gathered.ok().and_then(Result::ok).unwrap_or_else(|| with_knowledge(state, BTreeSet::new(), BTreeMap::new()))
+}
+
+/// Gathers the reports on shard 0, which has a link to every node.
+async fn gather(state: Rc<ShardState>, request: ReportRequest) -> Reports {
+    let linked = state.topics.leaders().linked.clone();
+    let links = state.replica(SetId::METADATA).map(|replica| replica.links.borrow().clone()).unwrap_or_default();
+    let others = join_all(links.iter().map(async |(node, link)| Some((*node, ask(&state, link, request).await?))));
+    let (own, others) = join(node::report(&state, request), others).await;
+    let reports: BTreeMap<_, _> = others.into_iter().flatten().chain([(state.node, own)]).collect();
+    let newest = reports.values().map(|report| report.version).max().unwrap_or_default();
+    // The verdict notices if the metadata does not arrive.
+    let _ = timeout_at(&state.shard, state.shard.now() + METADATA_WAIT, state.topics.reached(newest)).await;
+    with_knowledge(&state, linked, reports)
+}
+
+async fn ask(state: &ShardState, link: &Link, request: ReportRequest) -> Option<NodeReport> {
+    let mut body = Vec::new();
+    request.encode(&mut body);
+    let response = timeout_at(&state.shard, state.shard.now() + NODE_WAIT, link.call(Call::Report, body)).await;
+    NodeReport::decode(&response.ok()?.ok()?).ok()
+}
+
+fn with_knowledge(state: &ShardState, mut linked: BTreeSet<NodeId>, reports: BTreeMap<NodeId, NodeReport>) -> Reports {
+    let leaders = state.topics.leaders();
+    linked.extend(&leaders.linked);
+    Reports { node: state.node, image: state.topics.image(), leaders, linked, reports }
+}

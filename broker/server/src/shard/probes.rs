@@ -1,0 +1,132 @@
+//! Probes of the disk and of the peer ports of other nodes. An idle node would notice neither a disk that hangs nor a
+//! port that no link uses yet. A probe runs only for a report, so an idle cluster stays quiet. Lives on every shard.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::time::Duration;
+
+use ouzel_protocol::native::DiskSpace;
+use ouzel_protocol::peer::{Fault, Reason};
+use ouzel_protocol::{NodeId, ShardIndex};
+use ouzel_runtime::sync::{Notify, Semaphore};
+use ouzel_runtime::{ALIGN, AlignedBuf, Fs, Instant, OpenMode, Shard, timeout_at};
+
+use crate::data_dir;
+use crate::peers::wire::Wire;
+
+/// Time in which a probe must succeed.
+pub(crate) const PROBE_WAIT: Duration = Duration::from_secs(1);
+/// Free space below which a disk counts as full.
+const FREE_BYTES_MIN: u64 = 256 * 1024;
+/// Connections that the probes of one shard have at once.
+const CONNECT_COUNT_MAX: usize = 32;
+
+/// The results of a shard's probes.
+pub(crate) struct Probes {
+    shard: Shard,
+    /// The start of the probe of the disk that runs now.
+    disk_probed_since: Cell<Option<Instant>>,
+    disk_probed: Notify,
+    /// The start of the last write that has succeeded.
+    written_at: Cell<Instant>,
+    space: Cell<Option<DiskSpace>>,
+    disk_fault: RefCell<Option<Fault>>,
+    /// The time at which each port has last accepted a connection.
+    open_at: RefCell<BTreeMap<(NodeId, ShardIndex), Instant>>,
+    connects: Semaphore,
+}
+
+impl Probes {
+    /// Creates the results of a node that has just started, and so has just written to its disk.
+    pub(crate) fn new(shard: &Shard) -> Rc<Self> {
+        Rc::new(Self {
+            shard: shard.clone(),
+            disk_probed_since: Cell::new(None),
+            disk_probed: Notify::new(),
+            written_at: Cell::new(shard.now()),
+            space: Cell::new(None),
+            disk_fault: RefCell::default(),
+            open_at: RefCell::default(),
+            connects: Semaphore::new(CONNECT_COUNT_MAX),
+        })
+    }
+
+    /// Returns the space of the disk and its fault. Writes a block if the last write is older than `age_max`, and never
+    /// without an age. Only one probe runs at a time, because a disk that hangs keeps it. Cancel-safe.
+    pub(crate) async fn disk(
+        self: &Rc<Self>,
+        data_dir: &Path,
+        age_max: Option<Duration>,
+    ) -> (Option<DiskSpace>, Option<Fault>) {
+        let now = self.shard.now();
+        let since = self.disk_probed_since.get().unwrap_or_else(|| {
+            let has_fault = self.disk_fault.borrow().is_some();
+            let writes = age_max.is_some_and(|age_max| has_fault || now >= self.written_at.get() + age_max);
+            self.disk_probed_since.set(Some(now));
+            self.shard.spawn(Rc::clone(self).probe_disk(data_dir.to_owned(), writes));
+            now
+        });
+        let has_ended = timeout_at(&self.shard, since + PROBE_WAIT, self.disk_probed.notified()).await.is_ok();
+        (self.space.get(), if has_ended { self.disk_fault.borrow().clone() } else { Some(Fault::DiskHangs) })
+    }
+
+    async fn probe_disk(self: Rc<Self>, data_dir: PathBuf, writes: bool) {
+        let fault = self.try_disk(&data_dir, writes).await.err().map(|error| match error.kind() {
+            io::ErrorKind::StorageFull => Fault::DiskFull,
+            _ => Fault::DiskFails(Reason::from(&error)),
+        });
+        self.disk_fault.replace(fault);
+        self.disk_probed_since.set(None);
+        self.disk_probed.notify_all();
+    }
+
+    async fn try_disk(&self, data_dir: &Path, writes: bool) -> io::Result<()> {
+        let fs = self.shard.fs();
+        let begun = self.shard.now();
+        let free_bytes = fs.free_bytes(data_dir).await?;
+        self.space.set(Some(DiskSpace { free_bytes, total_bytes: fs.total_bytes(data_dir).await? }));
+        if free_bytes < FREE_BYTES_MIN {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        if writes {
+            write_block(&fs, &data_dir::probe_file(data_dir)).await?;
+            self.written_at.set(begun);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the port of a peer accepts a connection now, or has done so within `age_max`. Cancel-safe.
+    pub(crate) async fn is_open(
+        &self,
+        peer: (NodeId, ShardIndex),
+        (host, port): (&str, u16),
+        age_max: Duration,
+    ) -> bool {
+        let now = self.shard.now();
+        if self.open_at.borrow().get(&peer).is_some_and(|at| now < *at + age_max) {
+            return true;
+        }
+        let connect = async {
+            let _one_of_few = self.connects.acquire(1).await;
+            Wire::connect(&self.shard, host, port).await.is_ok()
+        };
+        let is_open = timeout_at(&self.shard, now + PROBE_WAIT, connect).await.unwrap_or(false);
+        let mut open_at = self.open_at.borrow_mut();
+        _ = if is_open { open_at.insert(peer, now) } else { open_at.remove(&peer) };
+        is_open
+    }
+}
+
+/// Writes one block durably into a file whose name is gone by then.
+async fn write_block(fs: &Fs, path: &Path) -> io::Result<()> {
+    let file = match fs.open(path, OpenMode::Create).await {
+        // A crash has left the file behind.
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => fs.open(path, OpenMode::ReadWrite).await?,
+        opened => opened?,
+    };
+    fs.remove_file(path).await?;
+    file.write_synced_at(AlignedBuf::zeroed(ALIGN), 0).await.0
+}
