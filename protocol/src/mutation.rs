@@ -72,6 +72,8 @@ pub enum Mutation {
     RandomElectionTimeout,
     /// A tombstone is removed although a replica has not compacted it (rule G21).
     TombstoneLeavesEarly,
+    /// A replica takes any message from any sender (rule G26).
+    MessagesNotScreened,
 }
 
 thread_local! {

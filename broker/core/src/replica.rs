@@ -20,6 +20,7 @@ mod elections;
 mod leadership;
 mod log;
 mod membership;
+mod screening;
 mod writes;
 
 use ouzel_protocol::mutation::Mutation;
@@ -263,13 +264,15 @@ impl Replica {
     /// Handles a message of another replica.
     pub fn step(&mut self, now_ms: u64, message: RaftMessage) {
         self.now_ms = now_ms;
-        if self.is_damaged || message.to != self.config.id || !self.accepts(&message) {
+        if self.is_damaged || message.to != self.config.id || !self.screen(&message) || !self.accepts(&message) {
             return;
         }
         let RaftMessage { kind, term, from, stamp_ms, is_copying, .. } = message;
         let may_campaign = self.may_campaign();
         match kind {
-            RaftKind::Heartbeat if message.commit > self.last() && !Mutation::LostWritesIgnored.is_active() => {
+            RaftKind::Heartbeat
+                if term >= self.term() && message.commit > self.last() && !Mutation::LostWritesIgnored.is_active() =>
+            {
                 return self.damage();
             }
             RaftKind::Snapshot => {
@@ -303,15 +306,14 @@ impl Replica {
         let is_full = is_busy && self.node.store().pending_bytes + self.window_unflushed() > bytes_max;
         // A leader that has given a handover up relies on its lease again. A restarted replica cannot tell.
         let is_in_time = |term| self.stamp.0 > 0 && self.stamp <= (term, message.stamp_ms);
-        convert::is_sound(message)
-            && match message.kind {
-                RaftKind::Append => !is_full,
-                RaftKind::AppendResponse => message.index <= self.last() || message.term != self.term(),
-                RaftKind::Snapshot => message.term >= self.term(),
-                RaftKind::TimeoutNow => self.may_campaign() && self.elections.is_fit && is_in_time(message.term),
-                RaftKind::Vote => self.elections.may_vote() || (message.is_handover && is_in_time(message.term - 1)),
-                _ => true,
-            }
+        match message.kind {
+            RaftKind::Append => !is_full,
+            RaftKind::AppendResponse => message.index <= self.last() || message.term != self.term(),
+            RaftKind::Snapshot => message.term >= self.term(),
+            RaftKind::TimeoutNow => self.may_campaign() && self.elections.is_fit && is_in_time(message.term),
+            RaftKind::Vote => self.elections.may_vote() || (message.is_handover && is_in_time(message.term - 1)),
+            _ => true,
+        }
     }
 
     /// Returns the bytes by which the window exceeds its limit, because its entries are not flushed.

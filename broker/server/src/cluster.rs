@@ -9,6 +9,7 @@ pub(crate) mod member;
 mod metadata_set;
 mod proposing;
 mod records;
+mod strangers;
 pub(crate) mod tombstones;
 
 use std::collections::BTreeSet;

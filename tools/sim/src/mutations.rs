@@ -53,6 +53,7 @@ impl Simulator {
             | Mutation::TrimBeforeFlush
             | Mutation::NoPendingLimit
             | Mutation::ProposeWithoutServing
+            | Mutation::MessagesNotScreened
             | Mutation::RandomElectionTimeout => Self::Replicas,
             Mutation::StagedBatchesKept
             | Mutation::NoPeerChecksum

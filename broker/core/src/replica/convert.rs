@@ -18,15 +18,6 @@ const KINDS: [(RaftKind, MessageType); 10] = [
     (RaftKind::TimeoutNow, MessageType::MsgTimeoutNow),
 ];
 
-/// Returns whether a replica can have sent this message. The crate takes term 0 for a local message.
-pub(super) fn is_sound(message: &RaftMessage) -> bool {
-    let has_voters = message.snapshot.as_ref().is_some_and(|snapshot| !snapshot.members.voters.is_empty());
-    message.term > 0
-        && message.term.max(message.index) < u64::MAX / 2
-        && (message.kind != RaftKind::Append || message.log_term > 0)
-        && (message.kind == RaftKind::Snapshot) == has_voters
-}
-
 pub(super) fn to_raft(message: RaftMessage) -> Message {
     let RaftMessage { term, log_term, index, commit, commit_term, reject, reject_hint, .. } = message;
     let snapshot = message.snapshot.map(|snapshot| to_snapshot(snapshot.index, snapshot.term, &snapshot.members));

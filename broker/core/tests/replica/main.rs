@@ -2,5 +2,6 @@
 //! the broker keeps outside of a replica have their scripts in `tools/sim/src/cluster/scripts.rs`.
 
 mod fail_over;
+mod forgeries;
 mod rules;
 mod set;

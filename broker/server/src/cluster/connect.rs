@@ -14,7 +14,7 @@ use ouzel_protocol::{ErrorCode, SetId, ShardIndex};
 use ouzel_runtime::{Listener, Socket, timeout_at};
 
 use super::member::{Member, Peer, REPLACED};
-use super::{copy, gossip, join, proposing, tombstones};
+use super::{copy, gossip, join, proposing, strangers, tombstones};
 use crate::health;
 use crate::peers::link::{Session, response};
 use crate::peers::wire::{HELLO_BYTES_MAX, Wire};
@@ -67,7 +67,7 @@ async fn greet(member: &Rc<Member>, mut wire: Wire, greeting: Rc<Socket>) -> io:
     wire.send(hello(member)).await?;
     // The dialer may have given up while its connection waited. Its next message shows that it has not.
     match (theirs.replica, receive(&mut wire).await?) {
-        (Some(replica), Message::Ping) => {
+        (Some(replica), Message::Ping) if strangers::may_link(&member.state, replica).await => {
             drop((greeting, greeted));
             serve(member, (replica.node(), theirs.shard), wire).await;
             Ok(())

@@ -1,7 +1,8 @@
 //! The faults of a schedule, and the changes of its members. Each fault ends by itself.
 
 use ouzel_broker_core::replica::{Replica, ReplicaConfig};
-use ouzel_protocol::SetId;
+use ouzel_protocol::peer::{RaftKind, RaftMessage};
+use ouzel_protocol::{NodeId, ReplicaId, SetId};
 
 use super::node::{Disk, Node};
 use super::world::{Event, NODES_MAX, World};
@@ -28,10 +29,12 @@ pub(super) enum Fault {
     Isolate,
     /// A node comes back with an empty data directory.
     Empty,
+    /// A program that is no member sends a message with a high commit.
+    Stranger,
 }
 
 impl Fault {
-    pub(super) const ALL: [Self; 11] = [
+    pub(super) const ALL: [Self; 12] = [
         Self::Kill,
         Self::PowerCut,
         Self::Blackout,
@@ -43,6 +46,7 @@ impl Fault {
         Self::Cut,
         Self::Isolate,
         Self::Empty,
+        Self::Stranger,
     ];
 }
 
@@ -78,7 +82,8 @@ pub(super) fn inject(world: &mut World, fault: Fault) {
             emptied.disk = Disk::default();
             world.history.count("emptied directories");
         }
-        Fault::Blackout | Fault::Empty => {}
+        Fault::Stranger if world.membership.set != SetId::METADATA => intrude(world, peer, node),
+        Fault::Blackout | Fault::Empty | Fault::Stranger => {}
     }
 }
 
@@ -106,6 +111,16 @@ fn can_lose_a_disk(world: &mut World) -> bool {
     let members = replica.members().clone();
     let lag = replica.last() - replica.committed() + replica.lag_entries();
     members.voters.len() >= 3 && lag == 0 && world.membership.is_reached(&members)
+}
+
+/// Gives a replica the next message of a peer, as a heartbeat of a stranger.
+fn intrude(world: &mut World, peer: usize, node: usize) {
+    let Some((_, genuine)) = world.links[peer][node].queue.front().cloned() else { return };
+    let from = ReplicaId::first(NodeId(NODES_MAX as u32));
+    let forged = RaftMessage { kind: RaftKind::Heartbeat, from, commit: u64::MAX, entries: Vec::new(), ..genuine };
+    let now = world.now;
+    let now_ms = world.process(node).clock_ms(now);
+    world.change(node, |replica| replica.step(now_ms, forged));
 }
 
 fn restart(world: &mut World, node: usize, is_refusing: bool) {
