@@ -10,8 +10,8 @@ mod report;
 pub use compacted::{CompactedPartition, CompactedRequest, CompactedResponse};
 pub use frame::{PEER_HEADER_BYTES, PEER_VERSION, PeerHeader, decode_frame, encode_frame};
 pub use message::{
-    Call, CopyRequest, Extent, Gossip, Hello, LogEntry, Manifest, Members, Message, Payload, RaftKind, RaftMessage,
-    Refusal, ReplicaState, Request, Response, SetStatus, Snapshot, Write,
+    Call, CopyRequest, Extent, Gossip, Hello, LogEntry, LogStartsRequest, Manifest, Members, Message, Payload,
+    RaftKind, RaftMessage, Refusal, ReplicaState, Request, Response, SetStatus, Snapshot, Write,
 };
 pub use operations::{Operation, operations, write_batch, write_log_start};
 pub use report::{Fault, NodeReport, Reason, ReportRequest};

@@ -68,6 +68,18 @@ impl Store {
         Ack { core: core.clone(), index, durability: Durability::Disk }
     }
 
+    /// Adds `bytes` to the reserve for the full disk. They are for a *drain*: the last batches that leaders have
+    /// accepted are stored and applied although the disk is full.
+    pub fn reserve_for_drains(&self, bytes: u64) {
+        self.0.space.drain_bytes.set(bytes);
+        self.0.space.work.notify_all();
+    }
+
+    /// Returns whether a full disk can store and apply entries of `bytes` bytes now.
+    pub fn can_drain(&self, bytes: usize) -> bool {
+        self.0.can_drain(bytes)
+    }
+
     /// Returns whether a batch of this size should be alone in its entry, so that replicas can write it only once.
     pub fn may_write_directly(&self, bytes: usize) -> bool {
         self.0.config.may_write_directly(bytes)
@@ -121,7 +133,8 @@ impl Store {
     }
 
     /// Applies a committed batch, unless the partition has it already (rule G9). `origin` is its location in an entry
-    /// that was written here. Waits for memory, ahead of producers. Cancel-safe.
+    /// that was written here. Only such a batch is applied on a full disk. Waits for memory, ahead of producers.
+    /// Cancel-safe.
     ///
     /// # Errors
     /// [`StorageError::OffsetOutOfRange`] if the batch does not follow the last one. The errors of [`Store::reserve`].
@@ -133,14 +146,17 @@ impl Store {
         origin: Option<BatchOrigin>,
     ) -> Result<(), StorageError> {
         let core = &self.0;
+        if header.end_offset() <= self.end_offset(id)? {
+            return Ok(());
+        }
         // No handle is held during the wait. If the partition is dropped, a handle would keep the awaited memory.
-        let mut reservation = core.reserve_first(batch.len()).await?;
+        let mut reservation = core.reserve_first(batch.len(), origin.is_some()).await?;
         while is_direct_write_in_the_way(core, id, header, origin) {
             drop(reservation);
             // The next batches will meet the later direct writes, so one checkpoint takes them all.
             let later = core.journal.next_index();
             settle(core, |direct| direct.location.partition == id && direct.journal_index < later).await?;
-            reservation = core.reserve_first(batch.len()).await?;
+            reservation = core.reserve_first(batch.len(), origin.is_some()).await?;
         }
         let handle = core.partitions.find(id)?;
         let mut partition = handle.borrow_mut();

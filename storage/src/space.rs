@@ -22,6 +22,8 @@ const PARTITIONS_MIN: u64 = 8;
 pub(crate) struct Space {
     is_full: Cell<bool>,
     has_spare_file: Cell<bool>,
+    /// The part of the reserve for batches that leaders of replica sets have accepted before the disk became full.
+    pub(crate) drain_bytes: Cell<u64>,
     pub(crate) reserve: Reserve,
     /// Signals that the disk became full or has space again, or that a producer waits for a larger reserve.
     pub(crate) work: Notify,
@@ -29,7 +31,13 @@ pub(crate) struct Space {
 
 impl Space {
     pub(crate) fn new(reserve: Reserve) -> Self {
-        Self { is_full: Cell::new(false), has_spare_file: Cell::new(false), reserve, work: Notify::new() }
+        Self {
+            is_full: Cell::new(false),
+            has_spare_file: Cell::new(false),
+            drain_bytes: Cell::new(0),
+            reserve,
+            work: Notify::new(),
+        }
     }
 
     pub(crate) fn is_full(&self) -> bool {

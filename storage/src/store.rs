@@ -29,7 +29,7 @@ use crate::read::fetch;
 use crate::read::timestamps;
 use crate::read::{self, ReadPlan};
 use crate::recovery::create::create;
-use crate::space::admission::{Rank, Reservation};
+use crate::space::admission::Reservation;
 use crate::state::excess::ExcessLines;
 use crate::state::partition::Partition;
 use crate::state::recovered::RecoveredShard;
@@ -110,7 +110,7 @@ impl Store {
     /// [`StorageError::DiskFull`] (retriable), [`StorageError::BatchTooLarge`], the poison, or
     /// [`StorageError::Closing`].
     pub async fn reserve(&self, bytes: usize) -> Result<Reservation, StorageError> {
-        self.0.reserve(Rank::Other, bytes).await
+        self.0.reserve(bytes).await
     }
 
     /// Does the same as [`reserve`](Self::reserve), for several batches of `bytes` in all, but never waits. Returns

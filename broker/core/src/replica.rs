@@ -17,6 +17,7 @@
 
 mod convert;
 mod elections;
+mod full_disks;
 mod leadership;
 mod log;
 mod membership;
@@ -30,6 +31,7 @@ use raft::eraftpb::{self, EntryType, MessageType};
 use raft::{RawNode, StateRole};
 
 use elections::{ELECTION_TICKS, Elections};
+use full_disks::FullDisks;
 use leadership::Leadership;
 use log::Log;
 use writes::Writes;
@@ -82,6 +84,7 @@ pub struct Replica {
     now_ms: u64,
     writes: Writes,
     elections: Elections,
+    full_disks: FullDisks,
     leadership: Option<Leadership>,
     /// The members that the metadata wants. The first voter is the preferred leader.
     plan: Members,
@@ -141,6 +144,7 @@ impl Replica {
             now_ms: 0,
             writes: Writes::new(last),
             elections,
+            full_disks: FullDisks::default(),
             leadership: None,
             plan,
             settled: applied,
@@ -269,6 +273,7 @@ impl Replica {
         }
         let RaftMessage { kind, term, from, stamp_ms, is_copying, .. } = message;
         let may_campaign = self.may_campaign();
+        self.full_disks.hear(&message);
         match kind {
             RaftKind::Heartbeat
                 if term >= self.term() && message.commit > self.last() && !Mutation::LostWritesIgnored.is_active() =>
@@ -569,6 +574,7 @@ impl Replica {
     fn stamped(&mut self, message: eraftpb::Message) -> RaftMessage {
         let mut message = convert::from_raft(self.config.set, &message);
         message.everywhere = self.everywhere;
+        message.is_full = self.is_full();
         message.is_copying =
             self.offer.is_some() || self.writes.is_installing() || !self.elections.is_fit || self.elections.is_retired;
         if let Some(leadership) = &mut self.leadership {

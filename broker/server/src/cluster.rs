@@ -5,6 +5,7 @@ mod connect;
 mod copy;
 mod gossip;
 pub(crate) mod join;
+mod log_starts;
 pub(crate) mod member;
 mod metadata_set;
 mod proposing;
@@ -33,12 +34,16 @@ use member::Member;
 /// Longest wait for successors at a stop.
 const HANDOVER_WAIT: Duration = Duration::from_secs(1);
 
+/// Sets of a shard whose uncommitted entries the reserve for the full disk covers.
+const DRAINING_SETS: u64 = 3;
+
 /// Starts the tasks of a shard. Only shard 0 has the controller.
 pub(crate) fn start(
     member: &Rc<Member>,
     listener: Listener,
     controller: Option<(Controller, Inbox<ControllerMessage>)>,
 ) {
+    member.state.store.reserve_for_drains(member.pending_bytes_max as u64 * DRAINING_SETS);
     let metadata = controller.map(|(controller, inbox)| {
         member.spawn(proposing::serve(Rc::clone(member), inbox));
         member.spawn(join::announce_start(Rc::clone(member)));
@@ -47,6 +52,7 @@ pub(crate) fn start(
     member.spawn(follow_metadata(Rc::clone(member), metadata));
     member.spawn(connect::accept(Rc::clone(member), listener));
     member.spawn(gossip::spread(Rc::clone(member)));
+    member.spawn(log_starts::follow(Rc::clone(member)));
     member.spawn(tick(Rc::clone(member)));
 }
 

@@ -83,6 +83,8 @@ choices! {
         6: Compacted;
         /// Has a [`ReportRequest`](super::ReportRequest). The response is a [`NodeReport`](super::NodeReport).
         11: Report;
+        /// Has a [`LogStartsRequest`]. The response has [`operations`](super::operations()) with the higher log starts.
+        12: LogStarts;
     }
 }
 
@@ -123,6 +125,8 @@ structures! {
         is_handover: bool;
         /// Set while the sender wants neither a snapshot nor the leadership: it has a snapshot, is not fit, or stops.
         is_copying: bool;
+        /// Set by a follower whose disk is full, and by a leader that takes no records because disks are full.
+        is_full: bool;
         /// The leader's clock in milliseconds. A follower sends the last value back, which extends the leader's lease.
         /// The messages of a handover have the time of its end.
         stamp_ms: u64;
@@ -187,6 +191,11 @@ structures! {
     CopyRequest = "copy request" {
         bytes_max: usize;
         partitions: Vec<Extent>;
+    }
+
+    /// The log starts of a replica that takes no entries.
+    LogStartsRequest = "request for log starts" {
+        known: Vec<(PartitionId, Offset)>;
     }
 
     /// News of one node for all others.

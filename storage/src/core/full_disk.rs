@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::config::BLOCK;
 use crate::core::Core;
 use crate::error::StorageError;
-use crate::space::ReserveDemand;
+use crate::space::{ReserveDemand, spare_journal_bytes};
 
 /// Interval between checks whether a full disk has space again.
 const LOOK: Duration = Duration::from_millis(500);
@@ -58,7 +58,7 @@ impl Core {
         let partitions = self.partitions.sizes().cached as u64;
         let checkpoint_bytes = self.journal.checkpoint_bytes() + 2 * BLOCK as u64;
         ReserveDemand {
-            dirty_bytes,
+            dirty_bytes: dirty_bytes + self.space.drain_bytes.get(),
             partitions,
             checkpoint_bytes,
             replicated_write_bytes: self.sets.direct_writes.reserved_bytes(),
@@ -79,9 +79,17 @@ impl Core {
         is_covered
     }
 
-    /// Returns whether the reserve covers this many dirty bytes.
+    /// Returns whether the reserve covers this many dirty bytes. On a full disk, they may use the part for drains.
     pub(crate) fn is_covered(&self, dirty_bytes: u64) -> bool {
-        self.space.reserve.size_bytes() >= self.demand(dirty_bytes).bytes(&self.config)
+        let demand = self.demand(dirty_bytes);
+        let mut bytes = self.space.reserve.size_bytes();
+        if self.space.is_full() {
+            bytes += self.space.drain_bytes.get();
+        }
+        if self.space.has_spare_file() {
+            bytes += spare_journal_bytes(&self.config, demand.partitions);
+        }
+        bytes >= demand.bytes(&self.config)
     }
 
     /// Returns the work that the reserve must cover so that appends are accepted, including the first one that waits.

@@ -19,7 +19,33 @@ impl Core {
     }
 
     /// See [`crate::Store::reserve`].
-    pub(crate) async fn reserve(self: &Rc<Self>, rank: Rank, bytes: usize) -> Result<Reservation, StorageError> {
+    pub(crate) async fn reserve(self: &Rc<Self>, bytes: usize) -> Result<Reservation, StorageError> {
+        self.queue_for_permit(Rank::Other, bytes, || self.check_appends()).await
+    }
+
+    /// Does the same as [`Self::reserve`], but passes all waiting producers. A batch that `is_stored` in the journal
+    /// already gets a permit on a full disk too.
+    pub(crate) async fn reserve_first(
+        self: &Rc<Self>,
+        bytes: usize,
+        is_stored: bool,
+    ) -> Result<Reservation, StorageError> {
+        let check = || if is_stored { self.lifecycle.check_open() } else { self.check_appends() };
+        check()?;
+        let has_capacity = |reserved, bytes| self.has_capacity(reserved, bytes, EntryTotals::one(bytes));
+        match self.permits.batches.take(bytes, has_capacity) {
+            Some(reservation) => Ok(reservation),
+            None => self.queue_for_permit(Rank::Replica, bytes, check).await,
+        }
+    }
+
+    /// Waits for the permit of a batch, until `check` fails.
+    async fn queue_for_permit(
+        self: &Rc<Self>,
+        rank: Rank,
+        bytes: usize,
+        check: impl Fn() -> Result<(), StorageError>,
+    ) -> Result<Reservation, StorageError> {
         if bytes > BATCH_BYTES_MAX {
             return Err(StorageError::BatchTooLarge { bytes, limit: BATCH_BYTES_MAX });
         }
@@ -31,20 +57,14 @@ impl Core {
             }
             has_capacity
         };
-        self.permits.batches.reserve(rank, bytes, has_capacity, || self.check_appends().err()).await
+        self.permits.batches.reserve(rank, bytes, has_capacity, || check().err()).await
     }
 
-    /// Does the same as [`Self::reserve`], but passes all waiting producers.
-    pub(crate) async fn reserve_first(self: &Rc<Self>, bytes: usize) -> Result<Reservation, StorageError> {
-        self.check_appends()?;
-        match self
-            .permits
-            .batches
-            .take(bytes, |reserved, bytes| self.has_capacity(reserved, bytes, EntryTotals::one(bytes)))
-        {
-            Some(reservation) => Ok(reservation),
-            None => self.reserve(Rank::Replica, bytes).await,
-        }
+    /// See [`crate::Store::can_drain`].
+    pub(crate) fn can_drain(&self, bytes: usize) -> bool {
+        // An entry that waits for the journal holds up deletions. The spare file has capacity for a small one.
+        let fits = bytes <= self.config.commit_bytes_max || self.has_journal_capacity(EntryTotals::one(bytes), 0);
+        fits && self.is_covered(self.partitions.sizes().dirty_bytes + bytes as u64)
     }
 
     /// See [`crate::Store::try_reserve`].
@@ -118,10 +138,12 @@ impl Core {
         let sizes = self.partitions.sizes();
         // The last partial block of each partition cannot be written back. It must not block producers for ever.
         let dirty = (sizes.dirty_bytes as usize).saturating_sub(sizes.cached * BLOCK) + reserved;
+        // A full disk has few journal files, and takes only references to entries that they have already.
+        let spare = if self.space.is_full() { 0 } else { self.carry_reserve_bytes() };
         (dirty == 0 || dirty + bytes <= self.config.dirty_bytes_max)
             && self.is_covered(sizes.dirty_bytes + (reserved + bytes) as u64)
             && self.cache.has_capacity(reserved, bytes)
-            && self.has_journal_capacity(entries, self.carry_reserve_bytes())
+            && self.has_journal_capacity(entries, spare)
             && (bytes <= self.config.cache_bytes_max || self.try_exceed())
     }
 

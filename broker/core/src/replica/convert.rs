@@ -53,6 +53,7 @@ pub(super) fn from_raft(set: SetId, message: &Message) -> RaftMessage {
         to: ReplicaId(message.to),
         is_handover: message.context == CAMPAIGN_TRANSFER,
         is_copying: false,
+        is_full: false,
         stamp_ms: 0,
         everywhere: 0,
         entries: message.entries.iter().map(from_entry).collect(),

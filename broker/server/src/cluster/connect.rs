@@ -14,7 +14,7 @@ use ouzel_protocol::{ErrorCode, SetId, ShardIndex};
 use ouzel_runtime::{Listener, Socket, timeout_at};
 
 use super::member::{Member, Peer, REPLACED};
-use super::{copy, gossip, join, proposing, strangers, tombstones};
+use super::{copy, gossip, join, log_starts, proposing, strangers, tombstones};
 use crate::health;
 use crate::peers::link::{Session, response};
 use crate::peers::wire::{HELLO_BYTES_MAX, Wire};
@@ -230,6 +230,7 @@ fn handle(member: &Rc<Member>, peer: Peer, session: &Rc<Session>, message: Messa
                     Call::Copy => copy::source::handle(&member, body.bytes()).await.unwrap_or_else(malformed),
                     Call::Compacted => tombstones::handle(&member.state, body.bytes()).unwrap_or_else(malformed),
                     Call::Report => health::node::handle(&member.state, body.bytes()).await.unwrap_or_else(malformed),
+                    Call::LogStarts => log_starts::handle(&member.state.store, body.bytes()).unwrap_or_else(malformed),
                     Call::Join => Err((ErrorCode::InvalidRequest, "a member cannot join".to_owned())),
                 };
                 session.send(response(id, responded));

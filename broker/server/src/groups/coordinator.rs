@@ -241,7 +241,7 @@ impl CoordinatorRef {
         if self.state().stopping.is_set() {
             return Err(CoordinatorError::Failed);
         }
-        if self.state().store.refuses_appends() {
+        if self.refuses_appends() {
             self.turn_away();
             return Err(CoordinatorError::Failed);
         }
@@ -256,6 +256,14 @@ impl CoordinatorRef {
             receiver
         })?;
         response.await.map_err(|_| CoordinatorError::Failed)
+    }
+
+    /// Returns whether the log accepts no appends, because this disk or too many disks of its replica set are full.
+    fn refuses_appends(&self) -> bool {
+        let state = self.state();
+        let set = state.topics.owned(self.partition()).ok().and_then(|partition| partition.set);
+        let replica = set.and_then(|set| state.replica(set));
+        state.store.refuses_appends() || replica.is_some_and(|replica| replica.state().is_full())
     }
 
     /// Notes that the log accepts no appends, so that requests are refused and deadlines are postponed. At the next
@@ -312,7 +320,7 @@ impl CoordinatorRef {
 
     /// Handles the deadlines that have passed. Returns the next deadline.
     pub(super) fn tick(&self, now: Now) -> MonotonicMs {
-        if self.state().store.refuses_appends() {
+        if self.refuses_appends() {
             // Handling a deadline writes records, so all deadlines are postponed. Members may have been silent only
             // because their requests were refused.
             self.turn_away();

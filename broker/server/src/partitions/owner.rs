@@ -176,6 +176,7 @@ fn propose(
     batch: &[u8],
 ) -> Result<(Offset, i64, Offset, PendingAck), ErrorCode> {
     let replica = state.replica(set).ok_or(ErrorCode::NotLeader)?;
+    replica.check_space()?;
     if to.copies_min > 1 && replica.state().in_sync().count() < to.copies_min {
         return Err(replica.refuse());
     }

@@ -91,7 +91,7 @@ async fn expire(state: &ShardState, expired: Vec<RetentionCandidate>) -> usize {
 }
 
 /// Deletes the old segments of one partition. Of its replicas, only the leader moves the log start. A replica
-/// with a full disk applies no entries, so it follows the rules by itself. Returns whether the log start has moved.
+/// with a full disk may get no entries, so it follows the rules by itself. Returns whether the log start has moved.
 async fn expire_one(state: &ShardState, partition: &Partition, keep: Retention) -> Result<bool, StorageError> {
     let id = partition.partition_id;
     let before = state.store.log_start(id)?;

@@ -7,7 +7,7 @@ use std::rc::{Rc, Weak};
 
 use ouzel_broker_core::replica::{ENTRY_BYTES_TARGET, Replica, ReplicaConfig, Role};
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::peer::{Message, Payload, RaftMessage, SetStatus};
+use ouzel_protocol::peer::{LogEntry, Message, Operation, Payload, RaftMessage, SetStatus, operations};
 use ouzel_protocol::{ErrorCode, NodeId, ReplicaId, SetId};
 use ouzel_runtime::Shard;
 use ouzel_runtime::sync::Notify;
@@ -98,11 +98,7 @@ impl LocalReplica {
     }
 
     pub(crate) fn step(&self, message: RaftMessage) {
-        // Records that a full disk cannot apply would fill its checkpoints. Deletions of topics must still arrive.
-        let has_records = message.entries.iter().any(|entry| !entry.is_membership && !entry.body.bytes().is_empty());
-        if self.role() == Role::Damaged
-            || (has_records && message.set != SetId::METADATA && self.store.refuses_appends())
-        {
+        if self.role() == Role::Damaged || (self.store.refuses_appends() && !self.takes_on_full_disk(&message)) {
             return;
         }
         self.event(|replica| replica.step(self.now_ms(), message));
@@ -111,12 +107,31 @@ impl LocalReplica {
         }
     }
 
+    /// Returns whether a replica with a full disk handles a message. It takes records only from a leader that takes no
+    /// new ones, and only if it can apply them. Otherwise they would fill its checkpoints.
+    fn takes_on_full_disk(&self, message: &RaftMessage) -> bool {
+        let has_batch = |entry: &&LogEntry| {
+            let mut parsed = operations(entry.body.bytes()).map_while(Result::ok);
+            !entry.is_membership && parsed.any(|(_, operation)| matches!(operation, Operation::Batch { .. }))
+        };
+        if message.set == SetId::METADATA {
+            return true;
+        }
+        let bytes: usize = message.entries.iter().filter(has_batch).map(|entry| entry.body.bytes().len()).sum();
+        let (pending_bytes, _) = self.state().memory_bytes();
+        bytes == 0 || (message.is_full && self.store.can_drain(pending_bytes + bytes))
+    }
+
     pub(crate) fn tick(&self) {
         if let Some(error) = self.store.poisoned() {
             return self.fail(&error);
         }
         self.proposals.borrow_mut().tick();
-        self.event(|replica| replica.tick(self.now_ms(), !self.store.refuses_appends()));
+        let is_full = self.store.refuses_appends();
+        self.event(|replica| {
+            replica.set_disk_full(is_full);
+            replica.tick(self.now_ms(), !is_full);
+        });
         if self.role() == Role::Leading {
             self.announce();
         }
@@ -233,6 +248,15 @@ impl LocalReplica {
         ErrorCode::NotEnoughReplicas
     }
 
+    /// Refuses a batch if too many disks of the set are full.
+    pub(crate) fn check_space(&self) -> Result<(), ErrorCode> {
+        if self.state().is_full() {
+            self.refused_ms.set(self.now_ms());
+            return Err(ErrorCode::DiskFull);
+        }
+        Ok(())
+    }
+
     /// Returns whether a batch may be overtaking one that was just refused.
     pub(crate) fn has_just_refused(&self) -> bool {
         self.now_ms() < self.refused_ms.get() + PIPELINE_MS
@@ -247,6 +271,7 @@ impl LocalReplica {
     /// batches for other sets wait behind the caller. Cancel-safe.
     pub(crate) async fn wait_for_capacity(&self) -> Result<(), ErrorCode> {
         while self.role() == Role::Leading && !self.has_capacity() {
+            self.check_space()?;
             if self.state().in_sync().count() <= self.state().members().voters.len() / 2
                 || self.proposals.borrow().is_stuck()
             {

@@ -62,6 +62,7 @@ fn messages() -> Vec<Message> {
             reject_hint: 0,
             is_handover: false,
             is_copying: false,
+            is_full: false,
             stamp_ms: 77,
             everywhere: 3,
             entries,

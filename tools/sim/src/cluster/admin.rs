@@ -92,7 +92,8 @@ pub(super) async fn change(clients: &Clients, nodes: &Processes, command: Comman
     }
 }
 
-async fn delete_records(clients: &Clients, nodes: &Processes, ledger: &SharedLedger) {
+/// Deletes about all acknowledged records.
+pub(super) async fn delete_records(clients: &Clients, nodes: &Processes, ledger: &SharedLedger) {
     let Ledger { topic_id, partition, floor, log_start_max, .. } = *ledger.borrow();
     let to = floor.end.saturating_sub(clients.draw(3) * clients.draw(8));
     ledger.borrow_mut().log_start_max = log_start_max.max(to);

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use ouzel_broker::BrokerConfig;
 use ouzel_broker_core::{Command, Partition};
-use ouzel_protocol::ErrorCode;
 use ouzel_protocol::mutation::Mutation;
-use ouzel_storage::StoreConfig;
+use ouzel_protocol::{ErrorCode, Offset};
+use ouzel_storage::{Store, StoreConfig};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
@@ -132,6 +132,58 @@ fn a_leader_that_wakes_from_a_freeze_does_not_judge_the_sequence_of_a_batch() {
         cluster.world.thaw(cluster.machines[leader]);
         await_clients(cluster);
         cluster.world.heal_links();
+    });
+}
+
+/// Decision 39. The disks fill one after the other under load, so that the leader has entries without a majority.
+#[test]
+fn full_disks_stop_neither_reads_nor_the_deletion_of_records() {
+    for (full, is_restarted) in [(3, false), (3, true), (2, false), (1, false)] {
+        println!("{full} full disks, restarted: {is_restarted}");
+        play(|cluster| {
+            let ledger = create_topic(cluster, Kind::Plain);
+            let leader = await_leader(cluster, &ledger, None);
+            let written = Rc::clone(&ledger);
+            let load = Load::Steady { bytes: 20_000, every: Duration::from_millis(5) };
+            cluster.clients.spawn(async move |clients| clients.produce(&written, 0, load).await);
+            for node in (1..=full).map(|step| (leader + step) % 3) {
+                cluster.world.run_for(Duration::from_millis(100));
+                cluster.world.disk(cluster.machines[node]).fill_at_nth(1);
+                let is_full = |cluster: &Cluster| cluster.nodes.of(node).shards()[0].store().refuses_appends();
+                // The last node gets no more records, so it may never notice.
+                if node != leader {
+                    cluster.expect(|cluster| (!is_full(cluster)).then(|| "a disk has space".to_owned()));
+                }
+            }
+            cluster.world.run_for(Duration::from_secs(3));
+            if is_restarted {
+                (0..3).for_each(|node| cluster.world.kill(cluster.machines[node]));
+                (0..3).for_each(|node| cluster.start(node));
+            }
+            delete_all_records(cluster, &ledger);
+            (0..3).for_each(|node| cluster.world.disk(cluster.machines[node]).heal());
+        });
+    }
+}
+
+/// Deletes the acknowledged records of a partition, which needs a leader that serves reads. Waits until each replica
+/// has deleted them, as far as it has them.
+fn delete_all_records(cluster: &mut Cluster, ledger: &SharedLedger) {
+    let end = ledger.borrow().floor.end;
+    let nodes = Rc::clone(&cluster.nodes);
+    let trimmed = Rc::clone(ledger);
+    cluster.clients.spawn(async move |clients| {
+        while trimmed.borrow().floor.log_start < end {
+            admin::delete_records(&clients, &nodes, &trimmed).await;
+            clients.pause(500).await;
+        }
+    });
+    cluster.expect(|_| (ledger.borrow().floor.log_start < end).then(|| "no records are deleted".to_owned()));
+    let id = partition(cluster, ledger).partition_id;
+    let keeps = |store: Store| store.log_start(id).unwrap() < store.end_offset(id).unwrap().min(Offset(end));
+    cluster.expect(|cluster| {
+        let mut shards = cluster.nodes.shards().into_iter();
+        shards.any(|shard| keeps(shard.store())).then(|| "a replica keeps deleted records".to_owned())
     });
 }
 

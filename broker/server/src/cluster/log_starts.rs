@@ -1,0 +1,83 @@
+//! Lets a shard with a full disk learn of deleted records (decision 39). Its replicas may take no entries then, and the
+//! entry with a new log start is behind entries with records. So the shard asks the other replicas.
+//!
+//! Any replica can respond, because a log start is raised only once it is committed, and never falls.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use ouzel_protocol::native::DecodeError;
+use ouzel_protocol::peer::{Call, LogStartsRequest, Operation, operations, write_log_start};
+use ouzel_protocol::{Offset, PartitionId, SetId};
+use ouzel_storage::Store;
+
+use super::copy::pull::raise_log_starts;
+use super::member::Member;
+use crate::peers::link::{Link, PeerResponse};
+use crate::replication::machine::ApplyError;
+use crate::shard::state::ShardState;
+
+/// Time between two rounds of requests.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Takes over the log starts of the other replicas while the disk is full. Runs until the stop.
+pub(super) async fn follow(member: Rc<Member>) {
+    let state = &member.state;
+    loop {
+        state.shard.sleep(PAUSE).await;
+        if !state.store.refuses_appends() {
+            continue;
+        }
+        for (set, known) in log_starts_by_set(state) {
+            let Some(replica) = state.replica(set) else { continue };
+            let links: Vec<_> = replica.links.borrow().values().cloned().collect();
+            for link in links {
+                if let Err(error) = ask(&state.store, &link, known.clone()).await {
+                    tracing::debug!(set = set.0, %error, "a replica has not told its log starts");
+                }
+            }
+        }
+    }
+}
+
+/// Returns the log starts of the replicated partitions that have records on this shard.
+fn log_starts_by_set(state: &ShardState) -> BTreeMap<SetId, Vec<(PartitionId, Offset)>> {
+    let mut by_set = BTreeMap::<_, Vec<_>>::new();
+    for (_, _, partition) in state.topics.image().partitions() {
+        let id = partition.partition_id;
+        if let Some(set) = partition.set
+            && let Ok(log_start) = state.store.log_start(id)
+            && state.store.end_offset(id).is_ok_and(|end| log_start < end)
+        {
+            by_set.entry(set).or_default().push((id, log_start));
+        }
+    }
+    by_set
+}
+
+async fn ask(store: &Store, link: &Link, known: Vec<(PartitionId, Offset)>) -> Result<(), ApplyError> {
+    let mut request = Vec::new();
+    LogStartsRequest { known }.encode(&mut request);
+    let response = link.call(Call::LogStarts, request).await.map_err(|(_, text)| ApplyError::Leader(text))?;
+    let mut raised = Vec::new();
+    for operation in operations(&response) {
+        if let (id, Operation::LogStart(offset)) = operation?
+            && let Ok(end) = store.end_offset(id)
+        {
+            raised.push((id, offset.min(end)));
+        }
+    }
+    raise_log_starts(store, &raised).await
+}
+
+/// Handles a request for log starts.
+pub(super) fn handle(store: &Store, request: &[u8]) -> Result<PeerResponse, DecodeError> {
+    let mut response = Vec::new();
+    for (id, theirs) in LogStartsRequest::decode(request)?.known {
+        if let Some(own) = store.log_start(id).ok().filter(|own| *own > theirs) {
+            write_log_start(id, own, &mut response);
+        }
+    }
+    Ok(Ok(response.into()))
+}
