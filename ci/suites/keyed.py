@@ -24,10 +24,10 @@ KEYS = 1 << 20
 class Client(wire.Client):
     """A connection. Admin requests are sent one at a time, as in Kafka's own admin client."""
 
-    def create_topics(self, names, partitions=1, config=()):
-        """Creates topics with one replica. `config` has pairs of name and value."""
+    def create_topics(self, names, partitions=1, config=(), replicas=1):
+        """Creates topics. `config` has pairs of name and value."""
         settings = array([text(key) + text(value) for key, value in config])
-        rows = [text(name) + struct.pack(">ihi", partitions, 1, 0) + settings for name in names]
+        rows = [text(name) + struct.pack(">ihi", partitions, replicas, 0) + settings for name in names]
         self.change(CREATE_TOPICS, 4, array(rows) + struct.pack(">ib", wire.WITHIN_MS, 0), "name error message")
 
     def alter_topics(self, names, key, value):

@@ -4,7 +4,7 @@ with unchanged error codes.
 import socket
 import struct
 
-PRODUCE, FETCH, METADATA, OFFSET_COMMIT, OFFSET_FETCH, FIND_COORDINATOR, API_VERSIONS = 0, 1, 3, 8, 9, 10, 18
+PRODUCE, FETCH, LIST_OFFSETS, METADATA, OFFSET_COMMIT, OFFSET_FETCH, FIND_COORDINATOR, API_VERSIONS = 0, 1, 2, 3, 8, 9, 10, 18
 OFFSET_OUT_OF_RANGE, CORRUPT_MESSAGE = 1, 2
 # LEADER_NOT_AVAILABLE and NOT_LEADER_OR_FOLLOWER.
 NO_LEADER_HERE = (5, 6)
@@ -218,6 +218,18 @@ class Client:
         reader.bytes(16 * reader.take("i"))
         reader.take("i")
         return error, high, reader.bytes(reader.take("i"))
+
+    def high_watermarks(self, places):
+        """Returns (topic, partition) -> high watermark, for those of the places that get no error."""
+        rows = [text(topic) + array([struct.pack(">iq", index, -1) for name, index in places if name == topic]) for topic in dict(places)]
+        reader, found = self.call(LIST_OFFSETS, 1, struct.pack(">i", -1) + array(rows)), {}
+        for _ in reader.elements():
+            topic = reader.text()
+            for _ in reader.elements():
+                index, error, _, offset = reader.take("ihqq")
+                if not error:
+                    found[topic, index] = offset
+        return found
 
     def find_coordinator(self, group):
         """Returns the error."""

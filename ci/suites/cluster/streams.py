@@ -14,14 +14,16 @@ WITHIN_S = 30
 class Stream:
     """A host program with its ledger. Its topic has the name of the client."""
 
-    def __init__(self, host, partitions, directory):
-        self.host, self.name, self.partitions = host, host.name, partitions
+    def __init__(self, host, partitions, directory, turn_ms=TURN_MS):
+        self.host, self.name, self.partitions, self.turn_ms = host, host.name, partitions, turn_ms
         self.ledger, self.path, self.position = Ledger(partitions), os.path.join(directory, f"{host.name}.ledger"), 0
 
-    def start(self, timeout_ms):
-        """Starts the load. If `timeout_ms` is None, the client keeps its default timeouts."""
+    def start(self, timeout_ms, **settings):
+        """Starts the load. If `timeout_ms` is None, the client keeps its default timeouts. librdkafka and Java take more
+        settings in the dictionaries `producer` and `consumer`.
+        """
         self.host.start()
-        self.call("stream", topic=self.name, partitions=self.partitions, turn_ms=TURN_MS, ledger=self.path, timeout_ms=timeout_ms)
+        self.call("stream", topic=self.name, partitions=self.partitions, turn_ms=self.turn_ms, ledger=self.path, timeout_ms=timeout_ms, **settings)
 
     def call(self, verb, **arguments):
         response = self.host.call(verb, WITHIN_S, **arguments)

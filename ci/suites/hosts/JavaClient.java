@@ -312,8 +312,14 @@ public class JavaClient {
     }
 
     static KafkaConsumer<byte[], byte[]> consumer() {
-        return new KafkaConsumer<>(settings(Map.of("auto.offset.reset", "none", "enable.auto.commit", false, "max.poll.records", 5000,
-                "allow.auto.create.topics", false)), new ByteArrayDeserializer(), new ByteArrayDeserializer());
+        return consumer(Map.of());
+    }
+
+    static KafkaConsumer<byte[], byte[]> consumer(Map<String, Object> more) {
+        Properties all = settings(Map.of("auto.offset.reset", "none", "enable.auto.commit", false, "max.poll.records", 5000,
+                "allow.auto.create.topics", false));
+        all.putAll(more);
+        return new KafkaConsumer<>(all, new ByteArrayDeserializer(), new ByteArrayDeserializer());
     }
 
     static Object read(String topic, int partitions, String dump) throws Exception {
@@ -443,10 +449,17 @@ public class JavaClient {
         Stream(JsonNode c) throws Exception {
             for (int p = 0; p < c.path("partitions").asInt(); p++) places.add(new TopicPartition(c.path("topic").asText(), p));
             ledger = new PrintStream(new FileOutputStream(c.path("ledger").asText(), true));
-            Map<String, Object> more = c.hasNonNull("timeout_ms") ? Map.of("request.timeout.ms", c.path("timeout_ms").asInt()) : Map.of();
+            Map<String, Object> more = given(c.path("producer"));
+            if (c.hasNonNull("timeout_ms")) more.put("request.timeout.ms", c.path("timeout_ms").asInt());
             producer = new KafkaProducer<>(settings(more), new ByteArraySerializer(), new ByteArraySerializer());
             clock.scheduleWithFixedDelay(this::produce, 0, c.path("turn_ms").asLong(), TimeUnit.MILLISECONDS);
-            new Thread(this::consume).start();
+            new Thread(() -> consume(given(c.path("consumer")))).start();
+        }
+
+        static Map<String, Object> given(JsonNode settings) {
+            Map<String, Object> found = new HashMap<>();
+            settings.fieldNames().forEachRemaining(name -> found.put(name, settings.path(name).asText()));
+            return found;
         }
 
         void produce() {
@@ -458,8 +471,8 @@ public class JavaClient {
                 });
         }
 
-        void consume() {
-            try (var consumer = consumer()) {
+        void consume(Map<String, Object> more) {
+            try (var consumer = consumer(more)) {
                 consumer.assign(places);
                 for (TopicPartition place : places) consumer.seek(place, 0);
                 while (true)

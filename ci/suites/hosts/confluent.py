@@ -239,14 +239,14 @@ class Verbs(Members):
 class Stream:
     """The producer and the consumer of ci/cluster. cluster/ledger.py describes their ledger."""
 
-    def __init__(self, topic, partitions, turn_ms, ledger, timeout_ms):
+    def __init__(self, topic, partitions, turn_ms, ledger, timeout_ms, producer=(), consumer=()):
         self.topic, self.partitions, self.turn_s, self.ledger = topic, range(partitions), turn_ms / 1000, open(ledger, "ab", buffering=0)
         self.turns, self.ending = 0, threading.Event()
         # A successful connection does not reset this back-off. It would grow to 10 s over the rounds.
         common = {"bootstrap.servers": BOOTSTRAP, "reconnect.backoff.max.ms": 500}
         early = {"socket.timeout.ms": timeout_ms} if timeout_ms else {}
-        self.producer = Producer({**common, **early, "enable.idempotence": True})
-        self.consumer = Consumer({**common, "group.id": "never-joined", "enable.auto.commit": False, "auto.offset.reset": "error"})
+        self.producer = Producer({**common, **early, "enable.idempotence": True, **dict(producer)})
+        self.consumer = Consumer({**common, "group.id": "never-joined", "enable.auto.commit": False, "auto.offset.reset": "error", **dict(consumer)})
         self.producing = threading.Thread(target=self.produce, daemon=True)
         self.producing.start()
         threading.Thread(target=self.consume, daemon=True).start()

@@ -50,18 +50,23 @@ class Disk:
 
     def fill(self):
         """Takes every free block."""
-        with open(os.path.join(self.other, "filler"), "ab") as filler:
-            for step in (1 << 24, 1 << 12):
-                # Freed blocks can be taken only after a sync.
-                subprocess.run(["sync", "-f", self.point], check=True)
-                with until_full():
-                    while True:
-                        os.posix_fallocate(filler.fileno(), os.fstat(filler.fileno()).st_size, step)
+        fill(os.path.join(self.other, "filler"))
 
     def take_inodes(self):
         with until_full():
             while True:
                 os.close(tempfile.mkstemp(dir=self.other)[0])
+
+
+def fill(path):
+    """Lets a file take every free block of its file system."""
+    with open(path, "ab") as filler:
+        for step in (1 << 24, 1 << 12):
+            # Freed blocks can be taken only after a sync.
+            subprocess.run(["sync", "-f", path], check=True)
+            with until_full():
+                while True:
+                    os.posix_fallocate(filler.fileno(), os.fstat(filler.fileno()).st_size, step)
 
 
 @contextlib.contextmanager
