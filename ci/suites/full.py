@@ -1,7 +1,7 @@
 """Runs the checks that ci/test leaves out: ci/lint, the packages, the console, all mutations, and the suites against the
 release binary, also on glommio. Run it after ci/test, whose build it reuses, and before a large change is merged.
 
-Takes about 25 minutes on 2 cores once both builds exist. Installs its tools as ci/test does. The last line is
+Takes about 30 minutes on 2 cores once both builds exist. Installs its tools as ci/test does. The last line is
 `N passed, N failed, N skipped`. The exit code is 0 only if every step ran and passed. See docs/testing.md.
 """
 from suites import test, tier
@@ -36,6 +36,9 @@ STEPS = [
     on_release("shortage", 150, "ci/shortage"),
     on_release("compaction", 40, "ci/crash --workload compaction --rounds 5"),
     on_release("cluster", 70, "ci/cluster --rounds 5 --faults kill,stop,term,power-cut,blackout"),
+    on_release("nemesis-planted", 70, "ci/nemesis --planted"),
+    on_release("nemesis-faults", 210, "ci/nemesis --seed 1 --minutes 3 --nodes 3 --nodes 5 --jobs 2"),
+    on_release("nemesis-slow-links", 40, "ci/nemesis --scenario slow-links"),
     on_release("clients-kill", 30, "ci/clients --kill"),
     on_release("groups-kill", 60, "ci/groups --kill --rounds 3"),
     on_release("clients", 135, "ci/clients"),

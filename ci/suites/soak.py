@@ -1,6 +1,6 @@
 """Runs the checks that take hours: the sanitizers, the long forms of the suites, the same suites against Apache Kafka,
-the files of a release, and the tests of all crates on glommio. Then crashes, power cuts, fuzzing and the simulators take
-turns, with new seeds in each turn.
+the files of a release, and the tests of all crates on glommio. Then crashes, power cuts, ci/nemesis, fuzzing and the
+simulators take turns, with new seeds in each turn.
 
 The sanitizers and the fuzzer need a nightly toolchain. The last line is `N passed, N failed, N skipped`. The exit code
 is 0 only if every step ran and passed. See docs/testing.md.
@@ -12,7 +12,7 @@ import shlex
 from suites import tier
 from suites.tier import Step, cargo_test, on_dev, on_release, simulator
 
-TURN_MINUTES = 15
+TURN_MINUTES = 20
 
 ONCE = [
     Step("sanitize", 600, "ci/sanitize"),
@@ -42,6 +42,7 @@ def turn(number, data_dir):
         on_release(f"crash-{number}", 200, f"ci/crash --rounds 50 --seed {seed}{place}"),
         on_release(f"compaction-{number}", 100, f"ci/crash --workload compaction --rounds 20 --seed {seed}{place}"),
         on_release(f"power-cut-{number}", 100, f"ci/power-cut --rounds 50 --faults --seed {seed}"),
+        on_release(f"nemesis-{number}", 330, f"ci/nemesis --seed {seed} --nodes 3 --nodes 5 --jobs 2"),
         # The first turn builds the fuzzer.
         Step(f"fuzz-{number}", 180 if number > 1 else 900, "ci/fuzz --seconds 180"),
         simulator(f"sim-replicas-{number}", 150, f"replicas --seed {seed} --seconds 150"),

@@ -1,0 +1,149 @@
+"""Runs real nodes with unequal sizes, each with a network, a disk and a clock of its own, under the load of stock clients:
+producers, consumers, groups, and a compacted topic. One seed draws the faults, one at a time:
+
+  kill, restart, kill-all   SIGKILL of a minority; SIGTERM, and another number of shards; SIGKILL of all nodes
+  pause, hiccups            SIGSTOP for ten seconds; for about a second, five times
+  cut, one-way, link, port  nodes are cut off, with or without resets; in one direction; from one node; at one peer port
+  slow                      links of 10 to 50 Mbit/s
+  full, frozen, wipe        a disk is full; hangs; is replaced
+  journal, segment,         a file gets a flipped bit or a zeroed block, is cut short, or is removed
+  index, metadata
+  clock                     the time of day jumps by up to six hours, and back
+
+A seed repeats the faults, but not the timing. Needs root and loop devices. The disks are in memory: a run of five minutes
+takes about 1.5 GiB. The last line is `N passed, N failed, N skipped`. See docs/testing.md.
+"""
+import collections
+import concurrent.futures
+import contextlib
+import glob
+import os
+import pickle
+import random
+import shutil
+import signal
+import subprocess
+import sys
+import threading
+
+from suites import command, install, vdisk
+from suites.nemesis import faults, machines, page
+from suites.results import Results, table
+
+JOB, OUTCOME = "job.pickle", "outcome.pickle"
+SCENARIOS = {"faults": "the faults above (default)",
+             "slow-links": "links of 100 Mbit/s, and producers that offer twice that",
+             "silent-leader": "measures how long clients wait for a leader that is cut off; takes 10 minutes",
+             "planted": "breaks each rule on purpose, and passes if the checks notice"}
+PROGRAMS = ["nft:nftables", "ip:iproute2", "tc:iproute2", "setpriv:util-linux", "faketime:faketime", "java:default-jdk-headless", "mvn:maven"]
+UNSHARE = ["unshare", "--net", "--mount"]
+
+Job = collections.namedtuple("Job", "binary scenario seed nodes minutes faults keep")
+
+
+def arguments():
+    parser = command.parser("ci/nemesis", __doc__)
+    parser.add_argument("--seed", type=int, default=random.randrange(1 << 30), help="the first seed (default: a new one)")
+    parser.add_argument("--seeds", type=int, default=1, help="the number of seeds in a row (default: 1)")
+    parser.add_argument("--nodes", type=int, action="append", choices=[3, 5], help="default: 3; if both are given, each seed runs with each")
+    parser.add_argument("--minutes", type=float, default=5, help="time in which a run begins new faults (default: 5)")
+    parser.add_argument("--jobs", type=int, default=1, help="runs at a time; two for each core at most (default: 1)")
+    parser.add_argument("--faults", type=lambda text: text.split(","), default=list(faults.FAULTS), metavar="LIST", help="only these faults")
+    parser.add_argument("--scenario", choices=SCENARIOS, default="faults", help="; ".join(f"{name}: {text}" for name, text in SCENARIOS.items()))
+    parser.add_argument("--planted", action="store_const", dest="scenario", const="planted", help="the same as --scenario planted")
+    parser.add_argument("--report", type=os.path.abspath, metavar="FILE", help="write a page with a timeline of each run")
+    asked = parser.parse_args()
+    if unknown := set(asked.faults) - set(faults.FAULTS):
+        parser.error(f"{', '.join(unknown)}: there are only {', '.join(faults.FAULTS)}")
+    if asked.scenario == "planted" and asked.nodes not in (None, [3]):
+        parser.error("the planted faults need three nodes")
+    return asked
+
+
+def main():
+    asked, results = arguments(), Results()
+    if why := vdisk.missing() or (subprocess.run([*UNSHARE, "true"]).returncode and "this needs network and mount namespaces"):
+        results.excuse(why)
+        return results.end()
+    try:
+        prepare()
+    except install.Unavailable as why:
+        results.fail(why)
+        return results.end()
+    binary = command.ouzel(asked.profile)
+    jobs = [Job(binary, asked.scenario, asked.seed + number, nodes, asked.minutes, asked.faults, asked.keep)
+            for number in range(asked.seeds) for nodes in asked.nodes or [3]]
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    with results.directory("nemesis", asked.keep) as directory:
+        print(f"seed {asked.seed}, {len(jobs)} run(s); logs: {directory}")
+        try:
+            outcomes = Runs(directory, results, len(jobs) > 1).play(jobs, asked.jobs)
+        except KeyboardInterrupt:
+            shutil.rmtree(directory)
+            return 128 + signal.SIGINT
+        if len(jobs) > 1:
+            print(f"\n{table(page.summary(outcomes))}\n")
+        if asked.report:
+            page.write(asked.report, outcomes)
+            print(f"report: {asked.report}")
+    return results.end()
+
+
+def prepare():
+    """Installs the programs and the clients, and continues with the interpreter that has confluent-kafka."""
+    command.prepare_python()
+    if not command.prepared("install_programs", *PROGRAMS) or not glob.glob(machines.FAKETIME):
+        raise install.Unavailable(f"the suite needs these programs and packages: {' '.join(PROGRAMS)}")
+    installed = install.Installed()
+    installed.use()
+    installed.java()
+    if not os.environ.get("OUZEL_BIN") and not os.environ.get("CI_PREBUILT") and not command.prepare_rust():
+        raise install.Unavailable("Rust cannot be installed")
+
+
+class Runs:
+    """The processes of the runs. If there are several, each line of a run begins with its name."""
+
+    def __init__(self, directory, results, has_names):
+        self.directory, self.results, self.has_names = directory, results, has_names
+        self.children, self.is_ending, self.lock = [], False, threading.Lock()
+
+    def play(self, jobs, at_a_time):
+        """Returns name -> outcome for the runs that have come to their end."""
+        with concurrent.futures.ThreadPoolExecutor(at_a_time) as pool:
+            try:
+                return {name: outcome for name, outcome in pool.map(self.run, jobs) if outcome}
+            finally:
+                with self.lock:
+                    self.is_ending = True
+                    for child in self.children:
+                        child.terminate()
+
+    def run(self, job):
+        name, directory = f"seed {job.seed}, {job.nodes} nodes", os.path.join(self.directory, f"seed-{job.seed}-nodes-{job.nodes}")
+        os.mkdir(directory)
+        with open(os.path.join(directory, JOB), "wb") as file:
+            pickle.dump(job, file)
+        with self.lock:
+            if self.is_ending:
+                return name, None
+            # In a session of its own, a run gets one signal after Ctrl-C, and can end its fault before its nodes.
+            child = subprocess.Popen([*UNSHARE, "setpriv", "--pdeathsig", "TERM", sys.executable, "-m", "suites", "suites.nemesis.inside", directory],
+                                     stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, start_new_session=True)
+            self.children.append(child)
+        with child:
+            for line in child.stdout:
+                print(f"{name}: " * self.has_names + line, end="")
+        with contextlib.suppress(FileNotFoundError), open(os.path.join(directory, OUTCOME), "rb") as file:
+            return name, self.judge(name, pickle.load(file))
+        if not self.is_ending:
+            self.results.fail(f"{name}: the run has ended early, with {child.returncode}")
+        return name, None
+
+    def judge(self, name, outcome):
+        with self.results.lock:
+            print(f"\n{name} with {outcome.shards} shards: {len(outcome.faults)} faults, {outcome.acked} acknowledged records")
+            print(f"\n{table(outcome.figures or page.fault_rows(outcome))}\n")
+            for check, fact in outcome.checks.items():
+                self.results.check(not outcome.texts(check), f"{check}: {outcome.verdict(check) or fact}")
+        return outcome

@@ -1,0 +1,199 @@
+"""The faults of ci/nemesis. Each is a context that takes the cluster and the chance, and yields a `Fault`. The fault
+holds during the block. Afterwards the nodes that are down can be started.
+"""
+import contextlib
+import functools
+import os
+import signal
+import subprocess
+import time
+
+from suites.nemesis import damage, machines, network
+from suites.nemesis.history import Fault
+from suites.shortage.disks import fill
+
+# Sizes of a jump of the clock. Producers expire after a day.
+JUMPS_S = (60, 1800, 6 * 3600)
+SLOW_MEGABITS = (10, 20, 50)
+
+
+def minority(cluster, chance):
+    """Returns one node, or up to two of five."""
+    return chance.sample(cluster.nodes, chance.randint(1, len(cluster.nodes) // 2))
+
+
+def ids(nodes):
+    return sorted(node.id for node in nodes)
+
+
+def ips(nodes):
+    return [node.ip for node in nodes]
+
+
+@contextlib.contextmanager
+def kill(cluster, chance):
+    victims = minority(cluster, chance)
+    for node in victims:
+        node.end()
+    yield Fault("SIGKILL", ids(victims))
+
+
+@contextlib.contextmanager
+def restart(cluster, chance):
+    node = chance.choice(cluster.nodes)
+    node.end(is_clean=True)
+    shards, node.shards = node.shards, chance.choice(machines.SHARDS)
+    yield Fault(f"SIGTERM, and from {shards} to {node.shards} shards", [node.id])
+
+
+@contextlib.contextmanager
+def kill_all(cluster, chance):
+    for node in cluster.nodes:
+        node.end()
+    yield Fault("SIGKILL", ids(cluster.nodes), hold_s=0)
+
+
+@contextlib.contextmanager
+def wipe(cluster, chance):
+    node = chance.choice(cluster.nodes)
+    node.wipe()
+    yield Fault("an empty disk", [node.id], hold_s=1, needs_copy=True)
+
+
+@contextlib.contextmanager
+def pause(cluster, chance):
+    victims = minority(cluster, chance)
+    with paused(victims):
+        yield Fault("SIGSTOP", ids(victims))
+
+
+@contextlib.contextmanager
+def paused(nodes):
+    for node in nodes:
+        node.process.send_signal(signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        for node in nodes:
+            node.process.send_signal(signal.SIGCONT)
+
+
+@contextlib.contextmanager
+def hiccups(cluster, chance):
+    """Pauses nodes for about the time of a lease, one after the other."""
+    victims = [chance.choice(cluster.nodes) for _ in range(5)]
+    for node in victims:
+        with paused([node]):
+            time.sleep(chance.uniform(0.3, 1.2))
+        time.sleep(1)
+    yield Fault("five pauses of about a second", ids(set(victims)), away=[], hold_s=1, is_visible=False)
+
+
+@contextlib.contextmanager
+def blocking(cluster):
+    try:
+        yield
+    finally:
+        for node in cluster.nodes:
+            node.interface.unblock()
+
+
+def separate(some, others, resets=False):
+    for nodes, sources in ((some, others), (others, some)):
+        for node in nodes:
+            node.interface.block(ips(sources), resets=resets)
+
+
+@contextlib.contextmanager
+def cut(cluster, chance):
+    victims, resets, has_clients = minority(cluster, chance), chance.random() < 0.3, chance.random() < 0.5
+    with blocking(cluster):
+        separate(victims, cluster.others(*victims), resets)
+        for node in () if has_clients else victims:
+            node.interface.block([network.CLIENTS_IP])
+        yield Fault(f"from the other nodes{'' if has_clients else ' and the clients'}{', with resets' * resets}", ids(victims))
+
+
+@contextlib.contextmanager
+def one_way(cluster, chance):
+    node, is_deaf = chance.choice(cluster.nodes), chance.random() < 0.5
+    with blocking(cluster):
+        for receiver in [node] if is_deaf else cluster.others(node):
+            receiver.interface.block(ips(cluster.others(node) if is_deaf else [node]))
+        yield Fault("receives nothing from the others" if is_deaf else "reaches none of the others", [node.id])
+
+
+@contextlib.contextmanager
+def link(cluster, chance):
+    """Cuts the link between two nodes. Every other time, one of them leads the metadata."""
+    first, second = chance.sample(cluster.nodes, 2)
+    if chance.random() < 0.5 and (leader := cluster.nodes[0].replica_sets()[0]["leader"]) not in (None, second.id):
+        first = cluster.node(leader)
+    with blocking(cluster):
+        separate([first], [second])
+        yield Fault("the link between the two", ids([first, second]), away=[])
+
+
+@contextlib.contextmanager
+def port(cluster, chance):
+    node = chance.choice(cluster.nodes)
+    number = machines.PEER_PORT + chance.randrange(node.shards)
+    with blocking(cluster):
+        node.interface.block(ips(cluster.others(node)), number)
+        yield Fault(f"the peer port {number}", [node.id])
+
+
+@contextlib.contextmanager
+def slow(cluster, chance):
+    victims, megabits = chance.choice([cluster.nodes, minority(cluster, chance)]), chance.choice(SLOW_MEGABITS)
+    for node in victims:
+        node.interface.limit(megabits)
+    yield Fault(f"{megabits} Mbit/s to the other nodes", ids(victims), away=[], is_visible=False)
+    for node in victims:
+        node.interface.unlimit()
+
+
+@contextlib.contextmanager
+def full(cluster, chance):
+    node = chance.choice(cluster.nodes)
+    filler = os.path.join(node.mount, "filler")
+    fill(filler)
+    yield Fault("another program fills the disk", [node.id])
+    os.remove(filler)
+
+
+@contextlib.contextmanager
+def frozen(cluster, chance):
+    node = chance.choice(cluster.nodes)
+    # No signal ends a process that waits for a frozen file system. This shell thaws it even if the suite is killed.
+    script = 'fsfreeze --freeze "$0" || exit; echo frozen; read -r _; fsfreeze --unfreeze "$0"'
+    with subprocess.Popen(["sh", "-c", script, node.mount], stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True) as shell:
+        if not shell.stdout.readline():
+            raise RuntimeError(f"the disk of node {node.id} cannot be frozen")
+        yield Fault("all writes to the disk hang", [node.id])
+
+
+@contextlib.contextmanager
+def clock(cluster, chance):
+    node, jump_s = chance.choice(cluster.nodes), chance.choice((-1, 1)) * chance.choice(JUMPS_S)
+    with open(f"/proc/{node.process.pid}/maps") as libraries:
+        if "libfaketime" not in libraries.read():
+            raise RuntimeError("the clock of a static binary cannot jump: leave `clock` out of --faults")
+    node.set_clock(jump_s)
+    yield Fault(f"by {jump_s:+} s, and back", [node.id], away=[], hold_s=6, is_visible=False)
+    node.set_clock(0)
+
+
+@contextlib.contextmanager
+def damaged(part, cluster, chance):
+    """Damages a file of a node. The node gets no flag and no help."""
+    node, state = chance.choice(cluster.nodes), chance.choice(damage.PARTS[part].states)
+    if state != damage.RUNNING:
+        node.end(is_clean=state == damage.STOPPED)
+    text = damage.strike(cluster, node, part, chance)
+    yield Fault(f"{text}, while {state}", [node.id], hold_s=1, is_visible=False, needs_copy=True)
+
+
+FAULTS = {"kill": kill, "restart": restart, "kill-all": kill_all, "wipe": wipe, "pause": pause, "hiccups": hiccups, "cut": cut, "one-way": one_way,
+          "link": link, "port": port, "slow": slow, "full": full, "frozen": frozen, "clock": clock,
+          **{part: functools.partial(damaged, part) for part in damage.PARTS}}

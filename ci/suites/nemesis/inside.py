@@ -1,0 +1,45 @@
+"""The process of one run, in network and mount namespaces of its own. Argument: the directory of the run. The process
+reads its `Job` from there, and leaves its `Outcome` there.
+"""
+import os
+import pickle
+import random
+import signal
+import sys
+
+from suites import install
+from suites.nemesis import JOB, OUTCOME, machines, planted, run, silent_leader, slow_links
+
+# The disks are sparse. They take only the memory of their files.
+DISK_BYTES, DISK_BYTES_PER_MINUTE = 1 << 30, 32 << 20
+
+
+def main():
+    directory = sys.argv[1]
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    with open(os.path.join(directory, JOB), "rb") as file:
+        job = pickle.load(file)
+    cluster = machines.Cluster(job.binary, directory, job.nodes, memory=machines.isolate(directory), chance=random.Random(job.seed),
+                               disk_bytes=DISK_BYTES + int(job.minutes * DISK_BYTES_PER_MINUTE),
+                               sizes=machines.SMALL_SIZES if job.scenario in ("faults", "planted") else machines.DEFAULT_SIZES,
+                               has_false_clock=job.scenario == "faults" and "clock" in job.faults)
+    shards = [node.shards for node in cluster.nodes]
+    try:
+        with cluster, cluster.keeping_data(job.keep):
+            outcome = play(job, cluster, directory)
+    except KeyboardInterrupt:
+        os._exit(1)
+    outcome.shards = shards
+    with open(os.path.join(directory, OUTCOME), "wb") as file:
+        pickle.dump(outcome, file)
+    # librdkafka would wait for the nodes that have ended.
+    os._exit(0)
+
+
+def play(job, cluster, directory):
+    if job.scenario == "slow-links":
+        return slow_links.play(cluster)
+    if job.scenario == "silent-leader":
+        return silent_leader.play(cluster, install.Installed(), directory)
+    one = run.Run(cluster, install.Installed(), directory, job.seed)
+    return planted.play(one) if job.scenario == "planted" else one.play(job.faults, 60 * job.minutes)

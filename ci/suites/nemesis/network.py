@@ -1,0 +1,56 @@
+"""The network of a run: a bridge in the namespace of the clients, and a namespace for each node."""
+import os
+import subprocess
+
+CLIENTS_IP = "10.77.0.100"
+
+
+def run(*words, script=None):
+    """Runs a program of the system. Returns its output."""
+    done = subprocess.run(list(map(str, words)), input=script, capture_output=True, text=True)
+    if done.returncode:
+        raise RuntimeError(f"`{' '.join(map(str, words))}` ended with {done.returncode}: {done.stderr.strip()}")
+    return done.stdout
+
+
+def create_bridge():
+    run("ip", "-batch", "-", script=f"link set lo up\nlink add name hub type bridge\naddress add {CLIENTS_IP}/24 dev hub\nlink set hub up\n")
+
+
+class Interface:
+    """A network namespace with one address on the bridge. It is mounted in `directory`, and ends with that mount."""
+
+    def __init__(self, number, directory):
+        self.ip, path = f"10.77.0.{number}", os.path.join(directory, f"network-{number}")
+        # The words before a command that runs in the namespace.
+        self.enter = ["nsenter", f"--net={path}"]
+        open(path, "w").close()
+        run("unshare", f"--net={path}", "true")
+        run("ip", "-batch", "-", script=f"link add name port{number} type veth peer name eth0 netns {path}\nlink set port{number} master hub up\n")
+        run(*self.enter, "ip", "-batch", "-", script=f"link set lo up\naddress add {self.ip}/24 dev eth0\nlink set eth0 up\n")
+
+    def block(self, sources, port=None, resets=False):
+        """Drops the TCP packets that arrive from these addresses, or only those for one port. With `resets`, the sender
+        gets a reset, as from some firewalls.
+        """
+        match = f"ip saddr {{ {', '.join(sources)} }} {f'tcp dport {port}' if port else 'meta l4proto tcp'}"
+        rule = f"{match} {'reject with tcp reset' if resets else 'drop'}"
+        run(*self.enter, "nft", "-f", "-", script=f"table ip cut {{\nchain arriving {{\ntype filter hook input priority 0;\n{rule}\n}}\n}}\n")
+
+    def unblock(self):
+        run(*self.enter, "nft", "flush", "ruleset")
+
+    def limit(self, megabits):
+        """Limits the rate at which the node sends to all other nodes. The queue holds 40 ms, as that of a switch may."""
+        run(*self.enter, "tc", "-batch", "-", script=f"""qdisc add dev eth0 root handle 1: htb default 2
+            class add dev eth0 parent 1: classid 1:1 htb rate 10gbit burst 1m cburst 1m quantum 65536
+            class add dev eth0 parent 1: classid 1:2 htb rate {megabits}mbit burst 128k cburst 128k quantum 65536
+            qdisc add dev eth0 parent 1:2 bfifo limit {max(megabits * 5000, 100_000)}
+            filter add dev eth0 parent 1: protocol ip u32 match ip dst {CLIENTS_IP} flowid 1:1\n""")
+
+    def unlimit(self):
+        run(*self.enter, "tc", "qdisc", "del", "dev", "eth0", "root")
+
+    def close_connections(self, port):
+        """Resets the connections that a port has accepted."""
+        run(*self.enter, "ss", "--kill", "--tcp", "state", "established", f"sport = :{port}")

@@ -1,0 +1,177 @@
+"""One run with faults: the load, the faults that a seed draws, and the judgement."""
+import concurrent.futures
+import contextlib
+import itertools
+import random
+import time
+
+from suites import kafka, keyed
+from suites.nemesis import faults, load, probes, records
+from suites.nemesis.history import CHECKS, NOTICED_WITHIN_S, STALL_S_MAX, Call, History
+from suites.nemesis.outcome import Outcome
+from suites.results import until
+
+# A fault lasts long enough for a stall to exceed its limit, also that of a topic that is created during the fault.
+NEW_TOPIC_AFTER_S = 3
+HOLD_S = (NEW_TOPIC_AFTER_S + STALL_S_MAX + 1, NEW_TOPIC_AFTER_S + STALL_S_MAX + 4)
+CALM_S = (1, 3)
+WHOLE_WITHIN_S = 90
+# Time limit for the clients to go on after the last fault. Their own timeouts are up to a minute.
+CLIENTS_WITHIN_S = 90
+# Time limit for the replicas to become equal after the load.
+SETTLED_WITHIN_S = 30
+LOOK_S = 0.5
+STATUS_EVERY_S, STATUS_S_MAX = 2, 3
+
+
+def plan(kinds, chance):
+    """Yields kinds of faults without end. Each kind has its turn before one is repeated."""
+    while True:
+        yield from chance.sample(kinds, len(kinds))
+
+
+class Run:
+    def __init__(self, cluster, installed, directory, seed):
+        self.cluster, self.installed, self.directory, self.seed = cluster, installed, directory, seed
+        self.history, self.reader, self.topics = History(), kafka.Client(cluster.bootstrap), [probes.TOPIC, *load.TOPICS]
+        self.reader.settings["log_level"] = 0
+        self.probes, self.records = probes.Probes(cluster, self.history), load.Records(cluster.bootstrap, random.Random(seed))
+        self.streams = [load.stream(installed, client, client, cluster.bootstrap, directory) for client in load.CLIENTS]
+        self.read_copy, self.settled_within_s = records.copy_of, SETTLED_WITHIN_S
+
+    def play(self, kinds, seconds):
+        """Returns the outcome of a run with faults of these kinds."""
+        with self.loaded():
+            for number, kind in enumerate(plan(kinds, random.Random(self.seed))):
+                # Each fault has its own chance, so that the files which a fault finds do not change the later faults.
+                if time.monotonic() > self.began + seconds or not self.round(number, kind, random.Random(f"{self.seed} {number}")):
+                    break
+        self.judge_records()
+        self.judge_files()
+        return self.outcome()
+
+    @contextlib.contextmanager
+    def loaded(self):
+        """Runs all clients during the block. Afterwards they finish their work."""
+        self.create_topics()
+        with contextlib.ExitStack() as stack:
+            for stream in self.streams:
+                stack.callback(stream.host.kill)
+                stream.start(load.TIMEOUT_MS)
+            self.groups = load.Groups(self.installed, self.cluster.bootstrap, self.directory)
+            stack.callback(self.groups.host.kill)
+            for stream in self.streams:
+                stream.wait_for("read", 0)
+            with self.records, self.probes:
+                self.began = time.monotonic()
+                yield
+                self.ended = time.monotonic()
+            self.end_clients()
+
+    def create_topics(self):
+        count = len(self.cluster.nodes)
+        with keyed.Client(self.cluster.bootstrap) as client:
+            client.create_topics([probes.TOPIC], 3 * count, load.COMMON.items(), replicas=3)
+            for topic, settings in load.TOPICS.items():
+                client.create_topics([topic], load.PARTITIONS, settings.items(), replicas=count if topic == load.JAVA else 3)
+            until(0, lambda: client.find_coordinator(probes.GROUPS[0]))
+        self.cluster.wait_until_whole()
+
+    def round(self, number, kind, chance):
+        """Plays one fault. Returns whether the cluster is whole afterwards."""
+        time.sleep(chance.uniform(*CALM_S))
+        if not self.heal():
+            return False
+        began, hold_s = time.monotonic(), chance.uniform(*HOLD_S)
+        with faults.FAULTS[kind](self.cluster, chance) as fault:
+            fault.kind, fault.began, fault.held = kind, began, time.monotonic()
+            self.history.faults.append(fault)
+            print(f"{began - self.began:4.0f} s  {kind} of {fault.nodes}: {fault.text}")
+            self.records.wants_burst.set()
+            if fault.hold_s is None:
+                self.hold(fault, hold_s, f"new-{number}", chance)
+            else:
+                time.sleep(fault.hold_s)
+            fault.ended = time.monotonic()
+        is_whole = self.heal()
+        fault.healed = time.monotonic()
+        if is_whole and fault.needs_copy:
+            self.note(records.bulk_faults(self.reader, self.records.ledgers[load.BULK]), fault.ended)
+        return is_whole
+
+    def hold(self, fault, hold_s, topic, chance):
+        """Waits during a fault. Meanwhile a topic is created, and each node is asked for its status."""
+        node = chance.choice([node for node in self.cluster.nodes if not fault.takes_majority([node.id])])
+        time.sleep(NEW_TOPIC_AFTER_S)
+        with self.probes.new_topic(topic, node), concurrent.futures.ThreadPoolExecutor(4 * len(self.cluster.nodes)) as pool:
+            for after_s in itertools.takewhile(lambda at: at < hold_s - 1, itertools.count(NOTICED_WITHIN_S, STATUS_EVERY_S)):
+                time.sleep(max(0, fault.held + after_s - time.monotonic()))
+                for asked in self.cluster.nodes:
+                    pool.submit(self.ask_status, asked)
+            time.sleep(max(0, fault.held + hold_s - time.monotonic()))
+
+    def ask_status(self, node):
+        began, is_well = time.monotonic(), not node.complaint(STATUS_S_MAX)
+        self.history.statuses.append(Call(began, time.monotonic(), node.id, is_well))
+
+    def heal(self, within_s=WHOLE_WITHIN_S):
+        """Starts the nodes that are down, and waits until the cluster is whole. Returns whether it is."""
+        failed = []
+
+        def lack():
+            for node in self.cluster.nodes:
+                if node.has_failed():
+                    self.history.note("ended", f"node {node.id} ended with {node.process.returncode}: {node.last_words()}", time.monotonic())
+                    # The run has failed. It goes on with an empty disk, because it may find more.
+                    if node in failed:
+                        node.wipe()
+                    failed.append(node)
+                if not node.runs():
+                    node.spawn()
+            try:
+                return self.cluster.lack() or self.cluster.nodes[0].complaint(STATUS_S_MAX)
+            except RuntimeError as error:
+                return str(error)
+        if reason := until(None, lack, within_s, LOOK_S):
+            self.history.note("healing", f"the cluster is not whole after {within_s} s: {reason}", time.monotonic())
+        return not reason
+
+    def end_clients(self):
+        for stream in self.streams:
+            if silent := until([], lambda: stream.current().silent("acked", self.ended), CLIENTS_WITHIN_S):
+                self.history.note("failed", f"{stream.name} gets no acknowledgement from the partitions {silent}")
+            try:
+                stream.end()
+                self.note((rule, f"{stream.name}: {text}") for rule, texts in stream.faults(self.reader).items() for text in texts)
+            except RuntimeError as error:
+                self.history.note("failed", str(error))
+        ends = {f"{load.LIBRDKAFKA}/{index}": len(acked) for index, acked in enumerate(self.streams[0].ledger.acked)}
+        until([], lambda: self.groups.behind(ends), CLIENTS_WITHIN_S)
+        self.note(("groups", text) for text in self.groups.faults(ends))
+
+    def judge_records(self):
+        ledgers = self.records.ledgers
+        self.note(("failed", text) for text in self.records.refusals)
+        self.note(("reordered", f"{log.name}: {text}") for log in itertools.chain(*ledgers.values()) for text in log.faults)
+        self.note(records.bulk_faults(self.reader, ledgers[load.BULK]))
+        self.note(records.probe_faults(self.reader, self.probes.acked))
+        for topic in [*self.topics, probes.OFFSETS_TOPIC]:
+            self.note(records.replica_faults(self.cluster, topic, ledgers[load.KEYS], self.read_copy, self.settled_within_s))
+        self.note(records.verify_faults(self.cluster.nodes[0], self.settled_within_s))
+        self.heal()
+
+    def judge_files(self):
+        for node in self.cluster.nodes:
+            node.end(is_clean=True)
+            if node.has_failed():
+                self.history.note("ended", f"node {node.id} ended with {node.process.returncode} after SIGTERM: {node.last_words()}")
+            self.note(records.file_faults(node))
+
+    def note(self, found, at=None):
+        for check, text in found:
+            self.history.note(check, text, at)
+
+    def outcome(self):
+        acked = sum(len(events) for stream in self.streams for events in stream.ledger.acked)
+        acked += sum(log.acknowledged for log in itertools.chain(*self.records.ledgers.values())) + sum(map(len, self.probes.acked.values()))
+        return Outcome.of(self.history, CHECKS, self.began, self.ended, self.streams, acked)
