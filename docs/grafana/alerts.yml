@@ -66,6 +66,13 @@ groups:
         annotations:
           summary: The broker {{ $labels.instance }} sees a replica set without a leader
           description: A majority of its nodes must run. Without a leader of set 0, topics cannot be changed.
+      - alert: OuzelSegmentsDamaged
+        expr: ouzel_damaged_segments > 0
+        for: 15m
+        labels: { severity: critical }
+        annotations:
+          summary: The broker {{ $labels.instance }} has damaged segments that are not repaired
+          description: No replica with a sound copy responds, or the disk is full. See the log and docs/cluster-repair.md.
       - alert: OuzelShardSilent
         expr: ouzel_shard_up == 0
         for: 1m

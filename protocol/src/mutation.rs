@@ -70,6 +70,10 @@ pub enum Mutation {
     AckAfterLostTerm,
     /// Election time-outs are drawn at random (rule G16).
     RandomElectionTimeout,
+    /// A replica takes its damaged records for a gap that compaction has left (rule G19).
+    DamageSentAsGap,
+    /// A repair gives records up if the other replicas do not respond (rule G20).
+    RepairWithoutCopy,
     /// A tombstone is removed although a replica has not compacted it (rule G21).
     TombstoneLeavesEarly,
     /// A replica takes any message from any sender (rule G26).

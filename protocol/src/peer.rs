@@ -5,6 +5,7 @@ mod compacted;
 mod frame;
 mod message;
 mod operations;
+mod repair;
 mod report;
 
 pub use compacted::{CompactedPartition, CompactedRequest, CompactedResponse};
@@ -14,4 +15,5 @@ pub use message::{
     RaftKind, RaftMessage, Refusal, ReplicaState, Request, Response, SetStatus, Snapshot, Write,
 };
 pub use operations::{Operation, operations, write_batch, write_log_start};
+pub use repair::{RepairRequest, RepairResponse};
 pub use report::{Fault, NodeReport, Reason, ReportRequest};

@@ -238,6 +238,8 @@ pub struct PartitionConfig {
     pub segment_bytes: u64,
     /// Largest batch that is accepted, in bytes.
     pub batch_bytes_max: u32,
+    /// Whether other nodes have copies, so that damaged segments can be repaired.
+    pub is_replicated: bool,
 }
 
 impl Default for PartitionConfig {
@@ -247,6 +249,7 @@ impl Default for PartitionConfig {
             flush_interval_ms: 10,
             segment_bytes: 1024 * 1024 * 1024,
             batch_bytes_max: 1_048_588,
+            is_replicated: false,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The parts of one shard's storage that its tasks share, and the decisions that need several of them. Each part owns
 //! its cells. Lives on the owner shard. No borrow is held across an `.await`.
 
+mod damage;
 pub(crate) mod full_disk;
 pub(crate) mod journal_files;
 pub(crate) mod permits;
@@ -22,11 +23,12 @@ use crate::lifecycle::{Lifecycle, Stage};
 use crate::metrics::{Metrics, StoreStats};
 use crate::segment::freeing::FreeQueue;
 use crate::segment::replaced::ReplacedSegments;
-use crate::segment::{OpenSegment, SegmentFiles};
+use crate::segment::{OpenSegment, SegmentExtent, SegmentFiles};
 use crate::space::Space;
 use crate::space::admission::Permits;
 use crate::space::reserve::Reserve;
 use crate::state::cache::Cache;
+use crate::state::damage::DamagedSegments;
 use crate::state::excess::Excess;
 use crate::state::partition::{Partition, align_up};
 use crate::state::partitions::{Partitions, Sizes};
@@ -63,6 +65,7 @@ pub(crate) struct Core {
     pub(crate) background: BackgroundQueue,
     pub(crate) freeing: FreeQueue,
     pub(crate) replaced: ReplacedSegments,
+    pub(crate) damage: DamagedSegments,
     pub(crate) metrics: Metrics,
 }
 
@@ -92,6 +95,7 @@ impl Core {
             background: BackgroundQueue::new(shard, config.background_bytes_per_second_max),
             freeing: FreeQueue::default(),
             replaced: ReplacedSegments::default(),
+            damage: DamagedSegments::default(),
             metrics: Metrics::default(),
             data_dir,
             config,
@@ -126,9 +130,17 @@ impl Core {
             let partition = handle.borrow();
             let segment = partition.segments.iter().find(|segment| segment.id(id.partition) == id);
             let segment = segment.ok_or(StorageError::UnknownPartition { partition: id.partition })?;
-            Ok((partition.written.clamp(segment.start, align_up(segment.end)) - segment.start, segment.max_timestamp))
+            Ok(SegmentExtent {
+                valid_bytes: partition.written.clamp(segment.start, align_up(segment.end)) - segment.start,
+                max_timestamp: segment.max_timestamp,
+                is_replicated: partition.config.is_replicated,
+            })
         };
-        self.with_space(async || self.segments.get(id, extent).await).await
+        let segment = self.with_space(async || self.segments.get(id, extent).await).await?;
+        if let Some(flaw) = segment.flaw {
+            self.suspect(id, flaw);
+        }
+        Ok(segment)
     }
 
     /// Waits until entries of the journal are durable.
@@ -279,6 +291,7 @@ impl Core {
             journal_bytes_max: self.config.journal_bytes_max,
             wraps: counted.wraps_files / journal_files.max(1) as u64,
             poisoned: self.lifecycle.poisoned().map(|error| error.to_string()),
+            damaged_segments: self.damaged_ranges().len() as u64,
             disk_full: self.space.is_full(),
             reserve_bytes: self.space.reserve.size_bytes(),
             ..counted

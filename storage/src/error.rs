@@ -24,6 +24,9 @@ pub enum StorageError {
     /// Stored records are damaged. The records before `from` can be read, and so can those from `end` on.
     #[error("offsets {from}..{end} of partition {partition} are damaged in {path} at byte {position}: {detail}")]
     DamagedRecords { partition: PartitionId, from: Offset, end: Offset, path: PathBuf, position: u64, detail: String },
+    /// Stored records of a replicated partition cannot be read here, and no other replica has sent them yet.
+    #[error("the records at offset {offset} of partition {partition} are damaged here, and wait for their repair")]
+    AwaitsRepair { partition: PartitionId, offset: Offset },
     /// Nothing was written. Appends are refused until there is space again. No restart is needed.
     #[error("disk full under {path}: appends are refused until space is freed")]
     DiskFull { path: PathBuf },
@@ -76,6 +79,15 @@ impl StorageError {
         }
     }
 
+    /// Returns whether stored bytes are damaged or lost, so that another read would fail in the same way.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Self::Corrupt { .. } | Self::DamagedRecords { .. } => true,
+            Self::Io { source, .. } => is_lost(source),
+            _ => false,
+        }
+    }
+
     /// Returns whether an operation found no space and changed nothing. It may be retried once there is space. A log
     /// that was poisoned for want of space is not such a case, because only a restart helps.
     pub fn is_disk_full(&self) -> bool {
@@ -95,6 +107,14 @@ impl<T> IoContext<T> for std::io::Result<T> {
     fn during(self, stage: &'static str, path: &Path) -> Result<T, StorageError> {
         self.map_err(|source| StorageError::io(stage, path, source))
     }
+}
+
+/// Returns whether the medium has lost the bytes, or the file is missing or too short.
+pub(crate) fn is_lost(source: &std::io::Error) -> bool {
+    /// `EIO`, which `ErrorKind` does not name.
+    const MEDIUM_FAILED: i32 = 5;
+    source.raw_os_error() == Some(MEDIUM_FAILED)
+        || matches!(source.kind(), std::io::ErrorKind::NotFound | std::io::ErrorKind::UnexpectedEof)
 }
 
 /// Takes the removal of a file or directory as done if there was none.

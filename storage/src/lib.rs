@@ -9,6 +9,7 @@
 //!
 //! | Module | Job |
 //! |---|---|
+//! | `repair` | Offers the API for damage: list it, and rewrite its segments with the batches of other replicas. |
 //! | `replicated` | Offers the API for replica sets: store their logs, and apply their committed batches. |
 //! | `store` | Offers the public API: open partitions, append, read, wait for an acknowledgement. |
 //! | `recovery/` | Scans and replays the journals after a start, creates the new store, and keeps the node state. |
@@ -40,6 +41,7 @@ mod metrics;
 mod outsized;
 mod read;
 mod recovery;
+mod repair;
 mod replicated;
 mod segment;
 mod space;
@@ -57,12 +59,15 @@ pub use format::sets::{BatchOrigin, StoredSet, StoredSets};
 pub use metrics::{PartitionSegments, PartitionTraffic, StoreMeasures, StoreStats};
 pub use outsized::Outsized;
 pub use read::ReadPlan;
+pub use read::proven::ProvenRange;
 pub use recovery::metadata::open_metadata_log;
 pub use recovery::node_state::NodeStateFile;
 pub use recovery::recover::{recover, recover_watched, retire_old};
 pub use recovery::scan::LossPolicy;
+pub use repair::RepairOutcome;
 pub use replicated::StagedBatch;
 pub use space::admission::Reservation;
+pub use state::damage::DamagedRange;
 pub use state::excess::ExcessLines;
 pub use state::producers;
 pub use state::recovered::{

@@ -3,6 +3,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use ouzel_protocol::{Offset, PartitionId};
 use ouzel_runtime::{Histogram, HistogramCounts, Instant};
@@ -37,7 +38,7 @@ impl Metrics {
     }
 
     /// Logs damaged records, but only once for each position.
-    pub(crate) fn log_damage(&self, shard: u16, error: &StorageError) {
+    pub(crate) fn log_damage(&self, shard: u16, error: &StorageError, is_replicated: bool) {
         let StorageError::DamagedRecords { partition, from, end, path, position, detail } = error else { return };
         let mut logged = self.damage_logged.borrow_mut();
         if logged.len() >= DAMAGE_LOGGED_MAX {
@@ -48,8 +49,19 @@ impl Metrics {
             let partition = partition.0;
             let from = from.0;
             let end = end.0;
-            tracing::error!(shard, partition, from, end, path = %path.display(), position, %detail, "damaged records: consumers get an error and can continue from `end`");
+            let effect = if is_replicated {
+                "they will be copied from another replica"
+            } else {
+                "consumers get an error and can continue from `end`"
+            };
+            tracing::error!(shard, partition, from, end, path = %path.display(), position, %detail, "damaged records: {effect}");
         }
+    }
+
+    /// Counts a repaired segment. New damage in its offsets will be logged again.
+    pub(crate) fn note_repair(&self, id: PartitionId, offsets: Range<Offset>) {
+        self.damage_logged.borrow_mut().retain(|(partition, from)| *partition != id || !offsets.contains(from));
+        self.count(|stats| stats.segments_repaired += 1);
     }
 
     /// Counts a read that was served from memory.
@@ -110,6 +122,9 @@ pub struct StoreStats {
     pub scrubbed_bytes: u64,
     /// Damaged positions that were found in stored records.
     pub damages_found: u64,
+    /// Segments with known damage that is neither repaired nor deleted.
+    pub damaged_segments: u64,
+    pub segments_repaired: u64,
     /// Segments that were ended early because the journal had no capacity to carry their remainder.
     pub segments_ended: u64,
     pub journal_files: u64,

@@ -6,10 +6,13 @@
 pub(crate) mod epochs;
 pub(crate) mod fetch;
 pub(crate) mod large;
+pub(crate) mod proven;
 pub(crate) mod scrub;
 pub(crate) mod timestamps;
 pub(crate) mod view;
 
+use std::borrow::Cow;
+use std::ops::ControlFlow;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -121,11 +124,7 @@ pub(crate) async fn execute(core: &Rc<Core>, plan: ReadPlan) -> Result<Vec<Bytes
         PlanKind::Memory(_) => core.metrics.read_memory(),
         PlanKind::Disk(_) => core.metrics.read_disk(),
     }
-    let read = execute_planned(core, plan).await;
-    if let Err(error) = &read {
-        core.metrics.log_damage(core.shard_index, error);
-    }
-    read
+    execute_planned(core, plan).await
 }
 
 async fn execute_planned(core: &Rc<Core>, mut plan: ReadPlan) -> Result<Vec<Bytes>, StorageError> {
@@ -160,35 +159,52 @@ fn is_overtaken(core: &Rc<Core>, plan: &DiskPlan) -> Result<bool, StorageError> 
 }
 
 async fn read_disk(core: &Rc<Core>, plan: &DiskPlan) -> Result<Vec<Bytes>, StorageError> {
+    let read = read_segment(core, plan).await;
+    if let Err(error) = &read
+        && !is_overtaken(core, plan)?
+    {
+        core.note_failed_read(plan.segment, error);
+    }
+    read
+}
+
+async fn read_segment(core: &Rc<Core>, plan: &DiskPlan) -> Result<Vec<Bytes>, StorageError> {
     let request = &plan.request;
     if request.valid == 0 {
         return read_straddle(request, &[]);
     }
     let open = core.open_segment(plan.segment).await?;
-    match read_ranges(core, &open, request).await {
-        Err(StorageError::Corrupt { position, .. }) => read_around(core, &open, request, position).await,
-        result => result,
+    let mut request = Cow::Borrowed(request);
+    loop {
+        let damage = match read_ranges(core, &open, &request).await {
+            Err(StorageError::Corrupt { position, .. }) => position,
+            read => return read,
+        };
+        match read_around(core, &open, &request, damage).await? {
+            ControlFlow::Break(parts) => return Ok(parts),
+            ControlFlow::Continue(from) => request.to_mut().from = from,
+        }
     }
 }
 
 /// Reads near a damaged range at byte `damage`. Returns the sound batches before it, or else checks the batches of the
-/// range one by one.
+/// range one by one. Returns the offset to continue at if none of them is wanted.
 async fn read_around(
     core: &Core,
     open: &OpenSegment,
     request: &ReadRequest,
     damage: u64,
-) -> Result<Vec<Bytes>, StorageError> {
+) -> Result<ControlFlow<Vec<Bytes>, Offset>, StorageError> {
     if damage > 0 {
         let before = ReadRequest { valid: damage, straddle: Slices::new(), ..request.clone() };
         match read_ranges(core, open, &before).await {
             Ok(parts) if parts.is_empty() => {}
             Err(StorageError::Corrupt { .. }) => {}
-            read => return read,
+            read => return read.map(ControlFlow::Break),
         }
     }
-    let batches = open.read_around(damage, request).await?;
-    Ok(if batches.is_empty() { Vec::new() } else { vec![batches] })
+    let around = open.read_around(damage, request).await?;
+    Ok(around.map_break(|batches| if batches.is_empty() { Vec::new() } else { vec![batches] }))
 }
 
 async fn read_ranges(core: &Core, open: &OpenSegment, plan: &ReadRequest) -> Result<Vec<Bytes>, StorageError> {
@@ -282,6 +298,15 @@ fn read_straddle(plan: &ReadRequest, head: &[u8]) -> Result<Vec<Bytes>, StorageE
     }
     head.truncate(header.total_bytes());
     Ok(vec![Bytes::from(head)])
+}
+
+/// Returns the error for a lookup that has met damage at an offset. The lookup can be repeated after a repair.
+fn unless_repairable(partition: &Partition, offset: Offset, error: StorageError) -> StorageError {
+    if error.is_damage() && partition.config.is_replicated {
+        StorageError::AwaitsRepair { partition: partition.id, offset }
+    } else {
+        error
+    }
 }
 
 /// See [`crate::Store::wait_durable`].

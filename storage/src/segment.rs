@@ -15,6 +15,7 @@ mod survey;
 mod whole_end;
 
 use std::cell::{Cell, RefCell};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use ouzel_protocol::batch::parse_header;
@@ -27,13 +28,13 @@ use side::SideFile;
 
 use crate::both::both;
 use crate::config::{BLOCK, INDEX_INTERVAL_BYTES};
-use crate::error::{IoContext, StorageError};
+use crate::error::{IoContext, StorageError, is_lost};
 use crate::format::check::{CHECK_RANGE_BYTES_MAX, CheckMap, CheckSlot, RangeCrc, SegmentId};
 use crate::format::index::{IndexMap, IndexSlot};
 use crate::state::partition::{BatchRef, Slices};
 
 pub(crate) use damage::ReadRequest;
-pub(crate) use files::SegmentFiles;
+pub(crate) use files::{SegmentExtent, SegmentFiles};
 pub(crate) use spares::{SPARE_KIND, Spare};
 pub(crate) use whole_end::WholeEnd;
 
@@ -109,6 +110,12 @@ pub(crate) struct OpenSegment {
     /// Set if data was written since the last sync.
     dirty: Cell<bool>,
     max_timestamp: Cell<i64>,
+    /// See [`SegmentExtent::is_replicated`].
+    is_replicated: bool,
+    /// The valid bytes that the file lacked when it was opened.
+    missing: Range<u64>,
+    /// Description of the damage that the opening has found.
+    pub(crate) flaw: Option<&'static str>,
 }
 
 impl OpenSegment {
@@ -144,7 +151,11 @@ impl OpenSegment {
     pub(crate) async fn sync_name(&self, fs: &Fs) -> Result<(), StorageError> {
         if !self.is_name_synced.get() {
             for directory in self.path.ancestors().skip(1).take(2) {
-                fs.sync_dir(directory).await.during("sync directory", directory)?;
+                match fs.sync_dir(directory).await {
+                    // Somebody has removed the directory. The check of the files finds that later.
+                    Err(error) if self.is_replicated && error.kind() == std::io::ErrorKind::NotFound => {}
+                    synced => synced.during("sync directory", directory)?,
+                }
             }
             self.is_name_synced.set(true);
         }
@@ -303,7 +314,7 @@ impl OpenSegment {
     }
 
     /// Reads the stored bytes that cover `from..to`, and finds the ranges that do not match their checksums. If the
-    /// file ends early, the missing bytes are read as zeros.
+    /// file ends early, the missing bytes are read as zeros. So are unreadable bytes of a replicated partition.
     async fn read_as_is(&self, from: u64, to: u64) -> Result<StoredBytes, StorageError> {
         let slots: Vec<CheckSlot> = self.check.borrow().ranges_covering(from, to).to_vec();
         let (Some(first), Some(last)) = (slots.first(), slots.last()) else {
@@ -313,7 +324,10 @@ impl OpenSegment {
         let end = last.end();
         let bytes = (end - start) as usize;
         let padded = bytes.next_multiple_of(BLOCK);
-        let (read, mut buf) = self.data.read_new(padded, start).await.during("read segment", &self.path)?;
+        let (read, mut buf) = match self.data.read_new(padded, start).await {
+            Err(error) if self.is_replicated && is_lost(&error) => (padded, AlignedBuf::zeroed(padded)),
+            read => read.during("read segment", &self.path)?,
+        };
         if read < bytes {
             buf[read..].fill(0);
         }

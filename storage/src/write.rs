@@ -7,6 +7,7 @@ pub(crate) mod checkpoint;
 pub(crate) mod commit;
 pub(crate) mod direct;
 pub(crate) mod memory;
+pub(crate) mod output;
 pub(crate) mod recycle;
 pub(crate) mod removal;
 pub(crate) mod settle;

@@ -26,6 +26,9 @@ use warnings::Circumstances;
 /// Longest part of an illegal value that an error repeats, in characters.
 const QUOTED_CHARS_MAX: usize = 100;
 
+/// The only setting that clients may change in an internal topic.
+pub(crate) const ACCEPT_LOSS: &str = "ouzel.accept.loss";
+
 /// The rules for the records of a topic, as the broker and storage need them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicRules {
@@ -60,6 +63,8 @@ pub struct TopicRules {
     pub retention_bytes: Option<u64>,
     /// Age of records above which their segment is deleted, in ms (`retention.ms`); `None` for no bound.
     pub retention_ms: Option<u64>,
+    /// Whether a repair gives up records of which no replica has a sound copy (`ouzel.accept.loss`).
+    pub accepts_loss: bool,
     /// Whether old records are deleted (`cleanup.policy` has `delete`).
     pub is_deleting: bool,
     /// Rules for keeping only the latest record of each key (`cleanup.policy` has `compact`); `None` if all are kept.
@@ -123,6 +128,7 @@ static DEFAULT_RULES: LazyLock<TopicRules> = LazyLock::new(|| {
         zstd_level: 0,
         retention_bytes: None,
         retention_ms: None,
+        accepts_loss: false,
         is_deleting: false,
         compaction: None,
         compaction_rules: CompactionRules { dirty_ratio_min_ppm: 0, lag_ms_min: 0, lag_ms_max: 0, tombstone_ms: 0 },

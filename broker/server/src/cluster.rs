@@ -10,6 +10,7 @@ pub(crate) mod member;
 mod metadata_set;
 mod proposing;
 mod records;
+pub(crate) mod repair;
 mod strangers;
 pub(crate) mod tombstones;
 
@@ -52,6 +53,7 @@ pub(crate) fn start(
     member.spawn(follow_metadata(Rc::clone(member), metadata));
     member.spawn(connect::accept(Rc::clone(member), listener));
     member.spawn(gossip::spread(Rc::clone(member)));
+    member.state.shard.spawn(repair::run(Rc::clone(&member.state)));
     member.spawn(log_starts::follow(Rc::clone(member)));
     member.spawn(tick(Rc::clone(member)));
 }

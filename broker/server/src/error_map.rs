@@ -1,8 +1,6 @@
 //! Maps our errors to the error codes of both protocols, except the errors of groups. Owns no error and no code. Runs
 //! on any shard.
 
-use std::io;
-
 use ouzel_broker_core::MetadataError;
 use ouzel_protocol::kafka::{KafkaError, RecordsError};
 use ouzel_protocol::records::RecordFault;
@@ -23,8 +21,11 @@ pub(crate) fn of_storage(error: &StorageError) -> ErrorCode {
     match error {
         // At this code, consumers end their poll with an error that names the offset.
         StorageError::Corrupt { .. } | StorageError::DamagedRecords { .. } => ErrorCode::CorruptMessage,
-        StorageError::Io { source, .. } if is_lost(source) => ErrorCode::CorruptMessage,
-        StorageError::Poisoned { .. } | StorageError::Io { .. } => ErrorCode::StorageError,
+        StorageError::Io { .. } if error.is_damage() => ErrorCode::CorruptMessage,
+        // Clients retry this code, and never skip records because of it.
+        StorageError::Poisoned { .. } | StorageError::Io { .. } | StorageError::AwaitsRepair { .. } => {
+            ErrorCode::StorageError
+        }
         StorageError::DiskFull { .. } => ErrorCode::DiskFull,
         StorageError::UnknownPartition { .. } => ErrorCode::UnknownTopicOrPartition,
         StorageError::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
@@ -35,15 +36,6 @@ pub(crate) fn of_storage(error: &StorageError) -> ErrorCode {
         StorageError::ProducerFenced { .. } => ErrorCode::InvalidProducerEpoch,
         StorageError::Closing => ErrorCode::ShuttingDown,
     }
-}
-
-/// Returns whether another read would fail in the same way: the medium has lost the bytes, or the file is missing or
-/// too short.
-fn is_lost(source: &io::Error) -> bool {
-    /// `EIO`, which `ErrorKind` does not name.
-    const MEDIUM_FAILED: i32 = 5;
-    source.raw_os_error() == Some(MEDIUM_FAILED)
-        || matches!(source.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof)
 }
 
 pub(crate) fn of_batch(error: &BatchError) -> ErrorCode {
@@ -176,6 +168,7 @@ pub(crate) fn of_metadata_log(error: &StorageError) -> ErrorCode {
 #[cfg(test)]
 mod tests {
     use std::fmt::Debug;
+    use std::io;
     use std::path::PathBuf;
     use std::sync::Arc;
 
@@ -219,6 +212,7 @@ mod tests {
             E::DamagedRecords { .. } => E::DamagedRecords {
                 partition, from: Offset(0), end: Offset(1), path: path(), position: 0, detail: String::new(),
             }, false;
+            E::AwaitsRepair { .. } => E::AwaitsRepair { partition, offset: Offset(0) }, true;
             E::DiskFull { .. } => E::DiskFull { path: path() }, true;
             E::UnknownPartition { .. } => E::UnknownPartition { partition }, true;
             E::OffsetOutOfRange { .. } => E::OffsetOutOfRange {

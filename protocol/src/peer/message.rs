@@ -79,6 +79,8 @@ choices! {
         2: Join;
         /// Has a [`CopyRequest`]. The response has [`operations`](super::operations()).
         3: Copy;
+        /// Has a [`RepairRequest`](super::RepairRequest). The response is a [`RepairResponse`](super::RepairResponse).
+        5: Repair;
         /// Has a [`CompactedRequest`](super::CompactedRequest).
         6: Compacted;
         /// Has a [`ReportRequest`](super::ReportRequest). The response is a [`NodeReport`](super::NodeReport).

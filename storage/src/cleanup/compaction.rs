@@ -18,7 +18,6 @@
 //! time of that replica's run. So a tombstone also stays until an earlier run of this replica has passed it (rule G21).
 
 mod keys;
-mod output;
 mod range;
 mod source;
 
@@ -30,7 +29,6 @@ use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::records::{BatchRewriter, DecodedBatch, Record};
 use ouzel_protocol::{BatchError, BatchHeader, Offset, PartitionId};
 use ouzel_runtime::Instant;
-use ouzel_runtime::sync::oneshot;
 
 use crate::cleanup::retention::clamp_times;
 use crate::core::Core;
@@ -39,12 +37,11 @@ use crate::format::check::SegmentId;
 use crate::format::segment_times::SegmentTimes;
 use crate::segment::partition_dir;
 use crate::state::partition::{Partition, Phase, Segment, SharedPartition};
+use crate::write::output::{Output, OutputSize};
 use crate::write::removal::{remove_replaced, remove_segment_files};
-use crate::write::sync::sync_partition;
-use crate::write::write_back::write_back_partition;
+use crate::write::write_back::write_back_and_sync;
 
 use keys::LatestOffsets;
-use output::{Output, OutputSize};
 use range::{CleanableRange, grouped};
 use source::{BatchReader, StoredBatch};
 
@@ -135,7 +132,7 @@ pub(crate) async fn compact(
     if handle.borrow().compacting {
         return Ok(CompactionResult::default());
     }
-    settle(core, id).await?;
+    write_back_and_sync(core, id).await?;
     let (segments, end, dirty_bytes) = {
         let partition = handle.borrow();
         let extent = CleanableRange::of(&partition, partition.synced, rules, now_ms);
@@ -157,20 +154,6 @@ pub(crate) async fn compact(
     cleaner.result.keys = cleaner.latest.len() as u64;
     core.metrics.count(|stats| stats.compactions += 1);
     Ok(cleaner.result)
-}
-
-/// Writes all durable bytes into segments and syncs them. Runs as a task of its own, because a write-back must not be
-/// cancelled.
-async fn settle(core: &Rc<Core>, id: PartitionId) -> Result<(), StorageError> {
-    let (sender, receiver) = oneshot::channel();
-    let task_core = Rc::clone(core);
-    core.shard.spawn(async move {
-        let flushed = write_back_partition(&task_core, id).await;
-        let settled = if flushed.is_ok() { sync_partition(&task_core, id).await } else { flushed.map(drop) };
-        // Nobody waits any more if the run was cancelled.
-        drop(sender.send(settled));
-    });
-    receiver.await.map_err(|_| StorageError::Closing)?
 }
 
 /// One run for one partition.
@@ -343,6 +326,7 @@ impl<'a> Cleaner<'a> {
         if !self.core.change(&mut partition, replace) {
             return Err(StorageError::UnknownPartition { partition: self.id });
         }
+        partition.allow_gaps();
         if is_last {
             partition.compacted_to = partition.compacted_to.max(self.end);
             partition.delete_horizon_ms = self.delete_horizon_ms;

@@ -9,10 +9,11 @@ use ouzel_protocol::PartitionId;
 use crate::core::Core;
 use crate::error::StorageError;
 use crate::format::check::SegmentId;
+use crate::read::scrub::check_files;
 use crate::segment::{SEGMENT_FILE_KINDS, SPARE_KIND, partition_dir};
 
 /// Removes the strays of every partition, and logs how many there were. A failure costs disk space only: the next start
-/// tries again.
+/// tries again. Also looks for files that are missing.
 pub(crate) async fn remove_strays(core: Rc<Core>) {
     let mut segments = 0u64;
     let mut bytes = 0;
@@ -26,6 +27,8 @@ pub(crate) async fn remove_strays(core: Rc<Core>) {
             Ok((count, size)) => (segments, bytes) = (segments + count, bytes + size),
             Err(error) => drop(failure.get_or_insert(error)),
         }
+        // A directory that cannot be listed has failed above, and a dropped partition needs no check.
+        let _ = check_files(&core, id).await;
     }
     let shard = core.shard_index;
     if segments > 0 {

@@ -57,7 +57,7 @@ pub struct SegmentId {
     pub partition: PartitionId,
     /// First offset of the segment.
     pub base: Offset,
-    /// How often compaction has rewritten the segment. For a while, the old and the new files exist side by side.
+    /// How often compactions and repairs have rewritten the segment. For a while, old and new files exist side by side.
     pub generation: u32,
 }
 

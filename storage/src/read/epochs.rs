@@ -9,7 +9,7 @@ use ouzel_protocol::{LeaderEpoch, Offset, PartitionId};
 use crate::core::Core;
 use crate::error::StorageError;
 use crate::read::large::scan_turn_at;
-use crate::read::{execute, plan};
+use crate::read::{execute, plan, unless_repairable};
 
 /// See [`crate::Store::epoch_at`].
 pub(crate) async fn epoch_at(
@@ -38,12 +38,13 @@ pub(crate) async fn header_at(
     id: PartitionId,
     offset: Offset,
 ) -> Result<Option<BatchHeader>, StorageError> {
+    let handle = core.partitions.find(id)?;
     let plan_batch = || plan(&core.partitions.find(id)?.borrow(), offset, 1, true);
     let first = plan_batch()?;
     let _place = if first.needs_disk() { scan_turn_at(core, id, offset).await } else { None };
     let pieces = if first.needs_disk() {
         let _turn = core.background.turn().await;
-        execute(core, plan_batch()?).await?
+        execute(core, plan_batch()?).await.map_err(|error| unless_repairable(&handle.borrow(), offset, error))?
     } else {
         execute(core, first).await?
     };

@@ -1,14 +1,18 @@
-//! The scrub: reads stored records only to check them. Owner shard.
+//! The scrub: reads stored records only to check them, and looks for missing files. Owner shard.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use ouzel_protocol::batch::batches;
 use ouzel_protocol::{Offset, PartitionId};
 
 use crate::core::Core;
-use crate::error::StorageError;
+use crate::error::{IoContext, StorageError};
+use crate::format::check::SegmentId;
 use crate::read::large::scan_turn_at;
 use crate::read::{execute_planned, plan};
+use crate::segment::partition_dir;
+use crate::state::partition::{Phase, Segment};
 
 /// See [`crate::Store::scrub`].
 pub(crate) async fn scrub(
@@ -36,14 +40,36 @@ pub(crate) async fn scrub(
             let last = parts.last().and_then(|part| batches(part).filter_map(Result::ok).last());
             Ok(last.map(|(header, _)| header.end_offset()))
         }
-        Err(error) => {
-            core.metrics.log_damage(core.shard_index, &error);
-            match error {
-                StorageError::DamagedRecords { end, .. } => Ok(Some(end)),
-                // Retention has deleted the records meanwhile.
-                StorageError::OffsetOutOfRange { log_start, .. } if log_start > from => Ok(Some(log_start)),
-                error => Err(error),
-            }
+        Err(StorageError::DamagedRecords { end, .. }) => Ok(Some(end)),
+        // Retention has deleted the records meanwhile.
+        Err(StorageError::OffsetOutOfRange { log_start, .. }) if log_start > from => Ok(Some(log_start)),
+        Err(error) => Err(error),
+    }
+}
+
+/// See [`crate::Store::check_files`].
+pub(crate) async fn check_files(core: &Core, id: PartitionId) -> Result<(), StorageError> {
+    let handle = core.partitions.find(id)?;
+    let expected: Vec<(SegmentId, u64)> = {
+        let partition = handle.borrow();
+        let synced_bytes = |segment: &Segment| partition.synced.clamp(segment.start, segment.end) - segment.start;
+        let segments = partition.segments.iter().map(|segment| (segment.id(id), synced_bytes(segment)));
+        segments.filter(|(_, bytes)| *bytes > 0 && partition.config.is_replicated).collect()
+    };
+    if expected.is_empty() {
+        return Ok(());
+    }
+    let directory = partition_dir(&core.data_dir, id);
+    let entries = match core.shard.fs().read_dir(&directory).await {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
+        listed => listed.during("list partition", &directory)?,
+    };
+    let sizes: BTreeMap<&str, u64> = entries.iter().map(|entry| (&*entry.name, entry.bytes)).collect();
+    for (segment, bytes) in expected {
+        let size = |kind| sizes.get(&*format!("{}.{kind}", segment.file_stem())).copied().unwrap_or(0);
+        if (size("segment") < bytes || size("check") == 0) && handle.borrow().phase == Phase::Open {
+            core.suspect(segment, "a file is missing or too short");
         }
     }
+    Ok(())
 }

@@ -15,7 +15,7 @@ use crate::core::Core;
 use crate::error::StorageError;
 use crate::read::large::scan_turn;
 use crate::read::view::SegmentView;
-use crate::read::wait_durable;
+use crate::read::{unless_repairable, wait_durable};
 use crate::state::partition::{Segment, SharedPartition};
 
 /// How long a search waits for records that are not durable yet: many times the duration of a commit.
@@ -37,7 +37,8 @@ pub(crate) async fn offset_for_timestamp(
     };
     for segment in segments {
         let mut reached = segment.base;
-        match first_in_segment(core, &handle, &segment, timestamp, (log_start, end), &mut reached).await {
+        let found = first_in_segment(core, &handle, &segment, timestamp, (log_start, end), &mut reached).await;
+        match found.map_err(|error| failure(core, &handle, &segment, error)) {
             Ok(None) => {}
             // The record may be among the damaged ones. A read from this offset reports the damage.
             Err(StorageError::Corrupt { .. }) => return Ok(Some((reached.max(log_start), timestamp))),
@@ -45,6 +46,13 @@ pub(crate) async fn offset_for_timestamp(
         }
     }
     Ok(None)
+}
+
+/// Notes that the search in a segment has failed, and returns the error for the caller.
+fn failure(core: &Core, handle: &SharedPartition, segment: &Segment, error: StorageError) -> StorageError {
+    let partition = handle.borrow();
+    core.note_failed_read(segment.id(partition.id), &error);
+    unless_repairable(&partition, segment.base, error)
 }
 
 /// Returns the first record of one segment at or after a timestamp, within the offsets `log_start..end`. Moves
@@ -121,7 +129,10 @@ async fn newest_visible(core: &Rc<Core>, handle: &SharedPartition, missing: i64)
         let is_whole = segment.base >= visible.0 && segment.end_offset <= visible.1;
         newest = newest.max(match is_whole && segment.max_timestamp < missing {
             true => Some(segment.max_timestamp),
-            false => newest_of_part(core, handle, segment, visible).await?,
+            false => {
+                let newest = newest_of_part(core, handle, segment, visible).await;
+                newest.map_err(|error| failure(core, handle, segment, error))?
+            }
         });
     }
     Ok(newest)

@@ -44,9 +44,13 @@ pub(crate) async fn create(
     let journal = Journal::new(directory, journal_id, incarnation);
     let core = Rc::new(Core::new(shard, data_dir.to_owned(), index.0, config, journal));
     for (recovered, config) in partitions {
+        let is_damaged: Vec<bool> = recovered.segments.iter().map(|segment| segment.is_damaged).collect();
         let mut partition = restore(core.cache.ledger(), recovered, config, shard.wall_ms());
         core.write_back.note_grown(&mut partition);
+        let segments = partition.segments.iter().zip(is_damaged).filter(|(_, is_damaged)| *is_damaged);
+        let damaged: Vec<_> = segments.map(|(segment, _)| segment.id(partition.id)).collect();
         core.partitions.add(partition);
+        damaged.into_iter().for_each(|segment| core.suspect(segment, "a file was missing or damaged at the start"));
     }
     core.sets.restore(sets);
     core.space.reserve.adopt().await?;

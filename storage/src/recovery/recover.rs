@@ -50,7 +50,7 @@
 //! | l | drop | forget the partition's state |
 //! | m | entry or state of a replica set | as when it became durable (`format/sets.rs`) |
 //! | n | applied batch | as data, with the bytes of its set's entry; as row d if that entry is gone |
-//! | o | direct write | as data, but note the checksums of its blocks, which the segment has already; refuse if its file is too short |
+//! | o | direct write | as data, but note the checksums of its blocks, which the segment has already; refuse if its file is too short, unless a repair can restore it |
 //! | p | applied batch of a replicated direct write | as a direct write, behind the bytes of its first block |
 //! | q | after a gap, an entry of rows d or i | skip; its offsets count as lost unless a later carry has them |
 //!

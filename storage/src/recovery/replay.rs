@@ -120,6 +120,7 @@ impl<'a> Replay<'a> {
                 continue; // row b: dropped partition
             }
             let partition = self.partitions.entry(id).or_insert_with(|| ReplayedPartition::empty(id, 0));
+            partition.is_replicated = self.live.get(&id).is_some_and(|config| config.is_replicated);
             let last_drop = self.last_drops.get(&id).copied().unwrap_or(0);
             if commit.sequence >= last_drop {
                 partition.note_end(&header, commit.sequence);
@@ -176,7 +177,8 @@ impl<'a> Replay<'a> {
     /// Writes large tails into their segments, ends each log that may miss records, and syncs everything.
     pub(crate) async fn finish(mut self, losses: LossPolicy) -> Result<ReplayedJournal, StorageError> {
         let mut lost = Vec::new();
-        for partition in self.partitions.values_mut() {
+        for (id, partition) in &mut self.partitions {
+            partition.is_replicated = self.live.get(id).is_some_and(|config| config.is_replicated);
             let is_kept = |base| partition.state.segments.iter().any(|segment| segment.base == base);
             match partition.missing_direct_write.take().filter(|(base, _)| is_kept(*base)) {
                 Some((_, error)) if losses == LossPolicy::Refuse => return Err(error),
@@ -349,7 +351,7 @@ async fn apply_direct_write(
         write_back_blocks(files, partition).await?;
         let valid = partition.valid_bytes();
         let open = open_last(files, partition).await?;
-        if open.allocated() < to {
+        if open.allocated() < to && !partition.is_replicated {
             let error = open.corrupt(valid, "the file lacks records that the journal refers to");
             partition.missing_direct_write = Some((header.segment_base, error));
         }

@@ -11,12 +11,14 @@
 //! well, and only if the wrong epoch is between those of its neighbours. In a compacted segment, the same applies to
 //! base offsets.
 
+use std::ops::{ControlFlow, Range};
+
 use bytes::Bytes;
 use ouzel_protocol::crc::flipped_bit;
 use ouzel_protocol::{LeaderEpoch, Offset};
 
 use super::OpenSegment;
-use super::survey::{Piece, settle_offsets, survey, survey_compacted};
+use super::survey::{Piece, settle_offsets, survey, survey_compacted, survey_to_end};
 use crate::error::StorageError;
 use crate::format::check::CheckSlot;
 use crate::format::is_blank;
@@ -54,35 +56,50 @@ struct BatchRange {
     pieces: Vec<Piece>,
 }
 
+impl BatchRange {
+    /// Takes the batches as damaged whose base offset or epoch is in these bytes. No batch checksum covers them.
+    fn doubt(&mut self, bytes: Range<usize>) {
+        for piece in self.pieces.iter_mut().filter(|piece| piece.at < bytes.end && piece.at + 16 > bytes.start) {
+            piece.header = None;
+        }
+    }
+}
+
 impl OpenSegment {
     /// Reads whole sound batches from the one that contains `request.from` on. The range at byte `damage` does not
-    /// match its checksum. Returns nothing if the first batch is larger than the reader accepts. Fails with
+    /// match its checksum. Returns nothing if the first batch is larger than the reader accepts. Returns the offset to
+    /// continue at if compaction has removed all wanted batches near the damage. Fails with
     /// [`StorageError::DamagedRecords`] if the first batch is damaged.
-    pub(crate) async fn read_around(&self, damage: u64, request: &ReadRequest) -> Result<Bytes, StorageError> {
-        let damage_end = self.damage_end(damage, request.valid).await?;
+    pub(crate) async fn read_around(
+        &self,
+        damage: u64,
+        request: &ReadRequest,
+    ) -> Result<ControlFlow<Bytes, Offset>, StorageError> {
         let (start, from) = self.mark_at_or_below(damage);
-        let mark = self.mark_at_or_above(damage_end).filter(|(position, _)| *position < request.valid);
+        let mark_after = |position| self.mark_at_or_above(position).filter(|(position, _)| *position < request.valid);
+        if self.missing.contains(&start) {
+            let end = mark_after(self.missing.end).map_or(request.straddle_end, |(_, offset)| offset);
+            if request.from < end {
+                return Err(self.damaged(start, from, end, "the file is missing or too short"));
+            }
+        }
+        let mark = mark_after(self.damage_end(damage, request.valid).await?);
         let (end, end_offset) = mark.unwrap_or((request.valid, request.straddle_end));
         if end - start > STRETCH_BYTES_MAX {
-            return Err(self.damaged(
-                start,
-                from,
-                end_offset,
-                "too much data follows the damage to search for the next batch",
-            ));
+            let detail = "too much data follows the damage to search for the next batch";
+            return Err(self.damaged(start, from, end_offset, detail));
         }
         let stored = self.read_as_is(start, end).await?;
         let mut bytes = stored.slice(start, end).to_vec();
         if mark.is_none() {
             request.straddle.iter().for_each(|part| bytes.extend_from_slice(part));
         }
-        let pieces = self.survey(&bytes, from, Some(end_offset));
+        let pieces = survey_to_end(&bytes, from..end_offset, self.is_compacted());
         let mut stretch = BatchRange { start, bytes, pieces };
-        let mut limit = end.max(start + stretch.bytes.len() as u64);
         for slot in &stored.failing {
             if u64::from(slot.position) < start || slot.end() > end {
                 // The other part of the range is not in the stretch, so it cannot be checked.
-                limit = limit.min(u64::from(slot.position).max(start));
+                stretch.doubt(u64::from(slot.position).saturating_sub(start) as usize..(slot.end() - start) as usize);
             } else {
                 self.judge(&mut stretch, slot, request.leader_epoch);
             }
@@ -90,10 +107,13 @@ impl OpenSegment {
         if self.is_compacted() {
             settle_offsets(&mut stretch.pieces, from, Some(end_offset));
         }
-        self.take(stretch, limit, request)
+        if mark.is_some() && request.from < end_offset && stretch.pieces.iter().all(|piece| piece.end <= request.from) {
+            return Ok(ControlFlow::Continue(end_offset));
+        }
+        self.take(stretch, request).map(ControlFlow::Break)
     }
 
-    /// Returns whether there are gaps in the offsets between batches.
+    /// Returns whether there may be gaps in the offsets between batches.
     fn is_compacted(&self) -> bool {
         self.id.generation > 0
     }
@@ -158,10 +178,7 @@ impl OpenSegment {
         let epochs = || stretch.pieces.iter().filter_map(Piece::leader_epoch);
         let is_in_order = stretch.pieces.is_sorted_by(|one, next| one.end <= next.from);
         if !is_in_order || !epochs().is_sorted() || epochs().any(|epoch| epoch > leader_epoch) {
-            for piece in stretch.pieces.iter_mut().filter(|piece| piece.at < to && piece.at + 16 > from) {
-                piece.header = None;
-            }
-            return;
+            return stretch.doubt(from..to);
         }
         let records_end = stretch.pieces.last().map_or(0, |piece| piece.end_at);
         if records_end >= to || stretch.bytes.get(records_end.max(from)..to).is_some_and(is_blank) {
@@ -181,11 +198,11 @@ impl OpenSegment {
         self.dirty.set(true);
     }
 
-    fn take(&self, stretch: BatchRange, limit: u64, request: &ReadRequest) -> Result<Bytes, StorageError> {
+    fn take(&self, stretch: BatchRange, request: &ReadRequest) -> Result<Bytes, StorageError> {
         let BatchRange { start, bytes, pieces } = stretch;
         let mut pieces = pieces.iter().skip_while(|piece| piece.end <= request.from).peekable();
         let Some(first) = pieces.peek().copied() else { return Ok(Bytes::new()) };
-        if first.header.is_none() || start + first.at as u64 >= limit {
+        if first.header.is_none() {
             let position = start + first.at as u64;
             return Err(self.damaged(
                 position,
@@ -198,8 +215,7 @@ impl OpenSegment {
         for piece in pieces {
             let taken = piece.end_at - first.at;
             let fits = taken <= request.bytes_max || (end_at == first.at && request.at_least_one);
-            let is_sound = piece.header.is_some() && start + (piece.at as u64) < limit;
-            if !fits || !is_sound || piece.from >= request.end_offset {
+            if !fits || piece.header.is_none() || piece.from >= request.end_offset {
                 break;
             }
             end_at = piece.end_at;

@@ -2,6 +2,8 @@
 //! first. Owns the limit of open segments, the turn to sync them, and the list of directories with unsynced entries.
 //! Never reads or writes a segment's bytes. Lives on the owner shard.
 
+mod existing;
+
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -16,7 +18,7 @@ use ouzel_runtime::{File, FileSystem, Instant, OpenMode, Shard};
 
 use super::side::{SideFile, create_file};
 use super::spares::{SPARE_KIND, Spares};
-use super::{OpenSegment, SEGMENT_FILE_KINDS, partition_dir, read_all, segment_path};
+use super::{OpenSegment, SEGMENT_FILE_KINDS, partition_dir, segment_path};
 use crate::error::{IoContext, StorageError, if_there};
 use crate::format::check::{CheckMap, SegmentId};
 use crate::format::index::IndexMap;
@@ -47,6 +49,18 @@ pub(crate) struct SegmentFiles {
     /// The file system of the segments, once it is open.
     file_system: RefCell<Option<Rc<FileSystem>>>,
     pub(crate) spares: Spares,
+}
+
+/// The facts of the log that the opening of a segment needs.
+#[derive(Clone, Copy)]
+pub(crate) struct SegmentExtent {
+    /// Bytes that were written into the file.
+    pub(crate) valid_bytes: u64,
+    /// Largest timestamp of their batches, in milliseconds.
+    pub(crate) max_timestamp: i64,
+    /// Set if a repair can restore lost bytes. Files that are missing or unreadable then count as empty, so that their
+    /// records are damaged as any others, and appends continue behind them.
+    pub(crate) is_replicated: bool,
 }
 
 /// Partition, base offset and generation.
@@ -88,14 +102,13 @@ impl SegmentFiles {
         }
     }
 
-    /// Returns a segment, and opens it if necessary. If it has no valid bytes, it is created. `extent` returns the
-    /// number of written bytes, as the log knows it, and their largest timestamp. It is called when the opening begins,
-    /// because the values may change during a wait. A segment is opened by one task at a time, so there is never a
-    /// second open copy.
+    /// Returns a segment, and opens it if necessary. If it has no valid bytes, it is created. `extent` is called
+    /// when the opening begins, because its values may change during a wait. A segment is opened by one task at a time,
+    /// so there is never a second open copy.
     pub(crate) async fn get(
         &self,
         id: SegmentId,
-        extent: impl Fn() -> Result<(u64, i64), StorageError>,
+        extent: impl Fn() -> Result<SegmentExtent, StorageError>,
     ) -> Result<Rc<OpenSegment>, StorageError> {
         let key = key_of(id);
         loop {
@@ -110,13 +123,13 @@ impl SegmentFiles {
             }
             self.opening.borrow_mut().insert(key, false);
             let _opening = OpenGuard { files: self, key };
-            let (valid_bytes, max_timestamp) = extent()?;
-            let opened = if valid_bytes == 0 {
-                self.create(id).await
+            let extent = extent()?;
+            let opened = if extent.valid_bytes == 0 {
+                self.create(id, extent.is_replicated).await
             } else {
-                self.open_existing(id, valid_bytes, max_timestamp).await
+                self.open_existing(id, extent).await
             };
-            if self.opening.borrow().get(&key) == Some(&true) {
+            if self.is_forgotten(id) {
                 continue;
             }
             let segment = Rc::new(opened?);
@@ -124,6 +137,11 @@ impl SegmentFiles {
             self.shrink();
             return Ok(segment);
         }
+    }
+
+    /// Returns whether a segment that is being opened was forgotten meanwhile.
+    fn is_forgotten(&self, id: SegmentId) -> bool {
+        self.opening.borrow().get(&key_of(id)) == Some(&true)
     }
 
     /// See [`with_reserves_of_before`].
@@ -289,19 +307,24 @@ impl SegmentFiles {
         while self.opening.borrow().contains_key(&key_of(id)) {
             self.opened.notified().await;
         }
-        self.create(id).await
+        self.create(id, false).await
     }
 
-    async fn create(&self, id: SegmentId) -> Result<OpenSegment, StorageError> {
+    async fn create(&self, id: SegmentId, is_replicated: bool) -> Result<OpenSegment, StorageError> {
         let fs = self.shard.fs();
         let directory = partition_dir(&self.data_dir, id.partition);
         let path = segment_path(&self.data_dir, id, "segment");
         if !self.directories.borrow().contains(&id.partition) {
-            fs.create_dir_all(&directory).await.during("create partition directory", &directory)?;
-            self.directories.borrow_mut().insert(id.partition);
-            self.unsynced_directories.borrow_mut().insert(self.data_dir.join("partitions"));
+            self.create_directory(id.partition).await?;
         }
-        let (data, allocated) = self.data_file(id, &path).await?;
+        let (data, allocated) = match self.data_file(id, &path).await {
+            // Somebody has removed the directory.
+            Err(StorageError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
+                self.create_directory(id.partition).await?;
+                self.data_file(id, &path).await?
+            }
+            created => created?,
+        };
         let check_path = segment_path(&self.data_dir, id, "check");
         let check = SideFile { file: Some(create_file(&fs, &check_path).await?), ..self.absent(id, "check") };
         // An index of an earlier start would be taken for ours.
@@ -322,7 +345,18 @@ impl SegmentFiles {
             used: Cell::new(0),
             dirty: Cell::new(true),
             max_timestamp: Cell::new(i64::MIN),
+            is_replicated,
+            missing: 0..0,
+            flaw: None,
         })
+    }
+
+    async fn create_directory(&self, partition: PartitionId) -> Result<(), StorageError> {
+        let directory = partition_dir(&self.data_dir, partition);
+        self.shard.fs().create_dir_all(&directory).await.during("create partition directory", &directory)?;
+        self.directories.borrow_mut().insert(partition);
+        self.unsynced_directories.borrow_mut().insert(self.data_dir.join("partitions"));
+        Ok(())
     }
 
     /// Returns the data file of a segment without valid bytes, and its length. An existing file is kept, because direct
@@ -382,89 +416,5 @@ impl SegmentFiles {
     /// synced.
     pub(crate) fn put_unsynced_directories(&self, directories: BTreeSet<PathBuf>) {
         self.unsynced_directories.borrow_mut().extend(directories);
-    }
-
-    async fn side(&self, id: SegmentId, kind: &str) -> Result<SideFile, StorageError> {
-        let side = self.absent(id, kind);
-        let file = side.fs.open(&side.path, OpenMode::ReadWrite).await.during("open side file", &side.path)?;
-        Ok(SideFile { file: Some(file), ..side })
-    }
-
-    async fn open_existing(
-        &self,
-        id: SegmentId,
-        valid_bytes: u64,
-        max_timestamp: i64,
-    ) -> Result<OpenSegment, StorageError> {
-        let path = segment_path(&self.data_dir, id, "segment");
-        let data = self.shard.fs().open(&path, OpenMode::ReadWrite).await.during("open segment", &path)?;
-        let allocated = data.len().await.during("size segment", &path)?;
-        let (check, check_side, problem) = self.open_check(id, valid_bytes).await?;
-        let (index, index_side) = self.open_index(id, valid_bytes).await?;
-        let segment = OpenSegment {
-            id,
-            path,
-            data,
-            check: RefCell::new(check),
-            index: RefCell::new(index),
-            check_side: RefCell::new(Some(check_side)),
-            index_side: RefCell::new(Some(index_side)),
-            allocated: Cell::new(allocated),
-            growing: Semaphore::new(1),
-            is_name_synced: Cell::new(false),
-            used: Cell::new(valid_bytes),
-            dirty: Cell::new(false),
-            max_timestamp: Cell::new(max_timestamp),
-        };
-        segment.complete_index(valid_bytes).await?;
-        segment.max_timestamp.set(max_timestamp);
-        if problem {
-            segment.rewrite_check();
-        }
-        Ok(segment)
-    }
-
-    /// Reads the checksums of a segment. Logs damage to them. The ranges concerned have no checksum until their batches
-    /// are checked one by one. Returns whether there was damage.
-    async fn open_check(&self, id: SegmentId, valid_bytes: u64) -> Result<(CheckMap, SideFile, bool), StorageError> {
-        let (mut side, bytes) = match self.side(id, "check").await {
-            Ok(mut side) => {
-                let bytes = read_all(&side.created().await?, &side.path).await?;
-                (side, bytes)
-            }
-            Err(StorageError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
-                self.unsynced_directories.borrow_mut().insert(partition_dir(&self.data_dir, id.partition));
-                (self.absent(id, "check"), Vec::new())
-            }
-            Err(error) => return Err(error),
-        };
-        let (check, problem) = CheckMap::salvage(id, &bytes, valid_bytes).map_err(|error| {
-            let detail = format!("partition {} segment {}: {error}", id.partition, id.base);
-            StorageError::corrupt("side file", &side.path, 0, detail)
-        })?;
-        if let Some(error) = &problem {
-            let partition = id.partition.0;
-            let path = side.path.display();
-            tracing::error!(partition, %path, %error, "damaged side file: the batches of the ranges concerned are checked one by one");
-        }
-        // The content behind the valid slots is unknown, so the next sync rewrites the file from the last whole block
-        // on.
-        side.on_disk = check.file_bytes();
-        Ok((check, side, problem.is_some()))
-    }
-
-    async fn open_index(&self, id: SegmentId, valid_bytes: u64) -> Result<(IndexMap, SideFile), StorageError> {
-        let mut side = match self.side(id, "index").await {
-            Ok(side) => side,
-            Err(StorageError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
-                return Ok((IndexMap::new(id), self.absent(id, "index")));
-            }
-            Err(error) => return Err(error),
-        };
-        let bytes = read_all(&side.created().await?, &side.path).await?;
-        let (index, _) = IndexMap::from_bytes(id, &bytes, valid_bytes);
-        // The bytes that were read may not be durable, so even an undamaged file is rewritten.
-        (side.on_disk, side.stale) = (0, bytes.len() as u64);
-        Ok((index, side))
     }
 }

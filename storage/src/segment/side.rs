@@ -70,5 +70,12 @@ pub(super) async fn create_file(fs: &Fs, path: &Path) -> Result<File, StorageErr
         fs.remove_file(path).await.during("remove stale segment", path)?;
         created = fs.open(path, OpenMode::Create).await;
     }
+    // Somebody may have removed the directory of an open segment. The check of its files finds that later.
+    if let Some(directory) = path.parent()
+        && created.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+    {
+        fs.create_dir_all(directory).await.during("create partition directory", directory)?;
+        created = fs.open(path, OpenMode::Create).await;
+    }
     created.during("create segment", path)
 }

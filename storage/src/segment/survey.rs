@@ -11,14 +11,18 @@
 //!
 //! In a compacted segment, offsets have gaps, so nothing here proves a base offset either.
 
+use std::ops::Range;
+
 use ouzel_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, batch_crc, parse_header};
 use ouzel_protocol::{LeaderEpoch, Offset};
 
+use crate::config::BLOCK;
 use crate::format::is_blank;
 
 /// Position of the length field in a batch, and the first byte that it counts.
 const LENGTH_AT: usize = 8;
 const LENGTH_COUNTS_FROM: usize = 12;
+const MAGIC_AT: usize = 16;
 
 /// The bytes of one batch, or of a damaged part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,6 +90,64 @@ pub(super) fn survey_compacted(bytes: &[u8], from: Offset, end: Option<Offset>) 
     }
     settle_offsets(&mut pieces, from, end);
     pieces
+}
+
+/// Checks all batches of a range of offsets. If damage hides the length of a batch, searches for the batches behind it.
+pub(super) fn survey_to_end(bytes: &[u8], offsets: Range<Offset>, is_compacted: bool) -> Vec<Piece> {
+    let survey = if is_compacted { survey_compacted } else { survey };
+    let mut pieces = survey(bytes, offsets.start, Some(offsets.end));
+    while let Some(last) = pieces.last_mut().filter(|last| last.header.is_none())
+        && let Some((at, from)) = search(bytes, last, offsets.end)
+    {
+        (last.end_at, last.end) = (at, from);
+        let behind = survey(&bytes[at..], from, Some(offsets.end)).into_iter();
+        pieces.extend(behind.map(|piece| Piece { at: at + piece.at, end_at: at + piece.end_at, ..piece }));
+    }
+    if is_compacted {
+        doubt_beside_damage(&mut pieces, bytes.len(), offsets.clone());
+        settle_offsets(&mut pieces, offsets.start, Some(offsets.end));
+    }
+    pieces
+}
+
+/// Returns position and offset of the first sound batch behind a damaged one. A record may have a batch as its value,
+/// so a batch counts only if all later ones continue its offsets, and if these fit between the damage and `end`.
+fn search(bytes: &[u8], damaged: &Piece, end: Offset) -> Option<(usize, Offset)> {
+    let by_length = positions_behind(bytes, damaged.at).next().and_then(|next| bytes.get(next..));
+    if by_length.is_some_and(is_blank) {
+        return None;
+    }
+    let mut found: Vec<(usize, BatchHeader)> = Vec::new();
+    let mut at = damaged.at + 1;
+    while let Some(magic) = bytes.get(at + MAGIC_AT) {
+        let header = if *magic == 0 { None } else { whole_batch(bytes, at) };
+        if let Some(header) = header.filter(|header| header.base_offset > damaged.from && header.end_offset() <= end) {
+            if found.last().is_some_and(|(_, last)| last.end_offset() > header.base_offset) {
+                found.clear();
+            }
+            found.push((at, header));
+        }
+        at += header.map_or(1, |header| header.total_bytes());
+    }
+    found.first().map(|(at, header)| (*at, header.base_offset))
+}
+
+/// Finds the damage in a compacted segment that looks like a gap: a lowered base offset behind a damaged batch, and
+/// zeros in place of the last batches.
+fn doubt_beside_damage(pieces: &mut Vec<Piece>, bytes: usize, offsets: Range<Offset>) {
+    for index in 1..pieces.len() {
+        if pieces[index - 1].header.is_none() && pieces[index].from <= pieces[index - 1].from {
+            pieces[index].header = None;
+        }
+    }
+    let (at, from) = pieces.last().map_or((0, offsets.start), |last| (last.end_at, last.end));
+    if at < bytes && from < offsets.end {
+        match pieces.last_mut() {
+            // The zeros may be padding. The base offset of the last batch is wrong then.
+            Some(last) if bytes - at < BLOCK => (last.end_at, last.header) = (bytes, None),
+            _ => pieces.push(Piece { at, end_at: bytes, from, end: offsets.end, header: None }),
+        }
+    }
 }
 
 /// Gives damaged batches of a compacted segment the offsets between their neighbours.
@@ -219,6 +281,34 @@ mod tests {
                     assert_eq!(piece.at, expected.at, "byte {at}");
                 }
             });
+        }
+    }
+
+    #[test]
+    fn zeros_cost_only_the_batches_that_they_touch() {
+        let sound = stored(200);
+        let offsets = Offset(10)..Offset(410);
+        let expected = survey(&sound, offsets.start, Some(offsets.end));
+        for (is_compacted, at) in [false, true].into_iter().flat_map(|kind| (0..300).map(move |at| (kind, at))) {
+            let holes = [at..at + 1_000, 3_000 + at..4_000, sound.len() - BLOCK - at..sound.len()];
+            let mut bytes = sound.clone();
+            holes.iter().for_each(|hole| bytes[hole.clone()].fill(0));
+            let found = survey_to_end(&bytes, offsets.clone(), is_compacted);
+            let is_intact = |piece: &&Piece| bytes[piece.at..piece.end_at] == sound[piece.at..piece.end_at];
+            let survivors = found.iter().filter(|piece| piece.header.is_some());
+            assert!(survivors.eq(expected.iter().filter(is_intact)), "zeros from byte {at}, {is_compacted}");
+            assert!(found.is_sorted_by(|one, next| one.end == next.from) && found.last().unwrap().end == offsets.end);
+        }
+    }
+
+    #[test]
+    fn a_batch_in_the_value_of_a_damaged_record_is_not_taken_for_the_next_one() {
+        let sound = stored(4);
+        let batch_bytes = sound.len() / 4;
+        for inner in sound.chunks(batch_bytes) {
+            let bytes = [&[0xff; 70], inner, &[0], &sound[batch_bytes..]].concat();
+            let found = survey_to_end(&bytes, Offset(10)..Offset(18), false);
+            assert_eq!((found.len(), found[0].header, found[1].at), (4, None, 71 + batch_bytes));
         }
     }
 

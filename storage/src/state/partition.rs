@@ -73,7 +73,7 @@ pub(crate) struct Segment {
     /// Largest timestamp of the segment's batches, in milliseconds; `i64::MIN` while it is empty.
     pub(crate) max_timestamp: i64,
     pub(crate) times: SegmentTimes,
-    /// How often compaction has rewritten the segment.
+    /// How often a compaction or a repair has rewritten the segment.
     pub(crate) generation: u32,
 }
 
@@ -157,7 +157,7 @@ pub(crate) struct Partition {
     pub(crate) delete_horizon_ms: Option<i64>,
     /// Time at which retention last ended a segment since the start, in milliseconds since 1970.
     pub(crate) rolled_ms: Option<i64>,
-    /// Set while a compaction is running.
+    /// Set while a compaction or a repair is running.
     pub(crate) compacting: bool,
     /// Set while a write-back of this partition is in progress.
     pub(crate) is_writing_back: bool,
@@ -228,6 +228,22 @@ impl Partition {
     /// compaction.
     pub(crate) fn knows_segment(&self, id: SegmentId) -> bool {
         self.segments.iter().any(|segment| segment.id(self.id) == id) || self.leaving.contains(&id)
+    }
+
+    /// Returns whether compaction may have left offsets without a batch (rule G19).
+    pub(crate) fn may_have_gaps(&self) -> bool {
+        self.compacted_to > Offset::ZERO
+    }
+
+    /// Notes that compaction has removed batches, even if its run never ends. Every log is compacted up to offset 1.
+    pub(crate) fn allow_gaps(&mut self) {
+        self.compacted_to = self.compacted_to.max(Offset(1));
+    }
+
+    /// Returns the position of a segment in [`Self::segments`], if the log has it.
+    pub(crate) fn position_of(&self, id: SegmentId) -> Option<usize> {
+        let at = self.segments.binary_search_by_key(&id.base, |segment| segment.base).ok();
+        at.filter(|at| self.segments[*at].generation == id.generation)
     }
 
     /// Returns the offset after the last record that readers see.

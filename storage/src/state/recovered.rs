@@ -160,12 +160,15 @@ pub struct RecoveredSegment {
     pub max_timestamp: i64,
     /// The times that the segment's age counts from.
     pub times: SegmentTimes,
+    /// Set if replay has written behind bytes that the files lack. The length of the file no longer shows that.
+    pub is_damaged: bool,
 }
 
 impl RecoveredSegment {
     /// Returns a segment that begins at `base` and has no bytes yet.
     pub(crate) fn empty(base: Offset) -> Self {
-        Self { base, generation: 0, bytes: 0, end_offset: base, max_timestamp: i64::MIN, times: SegmentTimes::NONE }
+        let times = SegmentTimes::NONE;
+        Self { base, generation: 0, bytes: 0, end_offset: base, max_timestamp: i64::MIN, times, is_damaged: false }
     }
 }
 

@@ -8,6 +8,7 @@
 use std::rc::Rc;
 
 use ouzel_protocol::PartitionId;
+use ouzel_runtime::sync::oneshot;
 
 use crate::background::TRICKLE_WRITE_BYTES;
 use crate::config::SEGMENT_WRITE_BYTES_MAX;
@@ -16,7 +17,7 @@ use crate::error::StorageError;
 use crate::segment::Growth;
 use crate::state::partition::{Phase, SharedPartition};
 use crate::write::removal::trim;
-use crate::write::sync::{for_each_limited, free_slot_for_segment};
+use crate::write::sync::{for_each_limited, free_slot_for_segment, sync_partition};
 
 /// Largest number of segment writes in flight.
 pub(crate) const WRITE_BACK_TASKS: usize = 4;
@@ -68,6 +69,20 @@ pub(crate) async fn write_back_partition(core: &Rc<Core>, id: PartitionId) -> Re
     partition.borrow_mut().is_writing_back = false;
     core.write_back.ended.notify_all();
     result
+}
+
+/// Writes all durable bytes into segments and syncs them. Runs as a task of its own, because a write-back must not be
+/// cancelled.
+pub(crate) async fn write_back_and_sync(core: &Rc<Core>, id: PartitionId) -> Result<(), StorageError> {
+    let (sender, receiver) = oneshot::channel();
+    let task_core = Rc::clone(core);
+    core.shard.spawn(async move {
+        let flushed = write_back_partition(&task_core, id).await;
+        let settled = if flushed.is_ok() { sync_partition(&task_core, id).await } else { flushed.map(drop) };
+        // Nobody waits any more if the caller was cancelled.
+        drop(sender.send(settled));
+    });
+    receiver.await.map_err(|_| StorageError::Closing)?
 }
 
 /// Writes partitions back, at most `limit` at a time.

@@ -61,6 +61,7 @@ impl Sizes {
             flush_interval_ms: 5,
             segment_bytes: self.segment_bytes,
             batch_bytes_max: 16 * KIB as u32,
+            is_replicated: false,
         }
     }
 

@@ -50,6 +50,7 @@ fn partition_config(id: u64) -> PartitionConfig {
         flush_interval_ms: 5,
         segment_bytes: 64 * 1024,
         batch_bytes_max: 300 * 1024,
+        is_replicated: false,
     }
 }
 

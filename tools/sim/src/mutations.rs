@@ -60,6 +60,8 @@ impl Simulator {
             | Mutation::BatchAppliedTwice
             | Mutation::EpochWithoutTerms
             | Mutation::DeletionByStaleMetadata
+            | Mutation::DamageSentAsGap
+            | Mutation::RepairWithoutCopy
             | Mutation::TombstoneLeavesEarly
             | Mutation::AckAfterLostTerm => Self::Cluster,
         }

@@ -390,6 +390,7 @@ impl World {
             flush_interval_ms: config.rules().flush_interval_ms,
             segment_bytes: self.plan.segment_bytes,
             batch_bytes_max: u32::try_from(self.plan.store.batch_bytes_max()).unwrap_or(u32::MAX),
+            is_replicated: false,
         }
     }
 

@@ -7,6 +7,7 @@ use ouzel_protocol::TopicId;
 use super::{Command, Topic};
 use crate::error::MetadataError;
 use crate::limits::MESSAGE_BYTES_MAX_MAX;
+use crate::topic_config::ACCEPT_LOSS;
 
 /// The topic that stores groups, with Kafka's name.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -61,9 +62,14 @@ pub(super) fn check_create(name: &str, partitions: u32, configs: &[(String, Stri
     if is_internal(name) && !is_as_made_here { Err(refusal(name)) } else { Ok(()) }
 }
 
-/// Refuses to change an internal topic.
-pub(super) fn check_alter(topic: &Topic) -> Result<(), MetadataError> {
-    if topic.is_internal() { Err(refusal(&topic.name)) } else { Ok(()) }
+/// Refuses to change an internal topic, except for the decision to give up its damaged records.
+pub(super) fn check_alter(
+    topic: &Topic,
+    partitions: Option<u32>,
+    configs: &[(String, Option<String>)],
+) -> Result<(), MetadataError> {
+    let is_about_loss = partitions.is_none() && matches!(configs, [(key, _)] if key == ACCEPT_LOSS);
+    if topic.is_internal() && !is_about_loss { Err(refusal(&topic.name)) } else { Ok(()) }
 }
 
 fn refusal(name: &str) -> MetadataError {

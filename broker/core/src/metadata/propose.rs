@@ -165,7 +165,7 @@ impl MetadataImage {
         configs: &[(String, Option<String>)],
     ) -> Result<Record, MetadataError> {
         let topic = self.existing(name)?;
-        internal::check_alter(topic)?;
+        internal::check_alter(topic, partitions, configs)?;
         check_config_count(configs.len())?;
         let mut config = topic.config.clone();
         for (key, value) in configs {

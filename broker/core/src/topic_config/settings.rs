@@ -5,9 +5,9 @@
 
 use ouzel_protocol::{Codec, Durability};
 
-use super::TopicRules;
 use super::value::{ConfigKind, Domain, Value};
 use super::warnings::{self, Circumstances, Obeyed};
+use super::{ACCEPT_LOSS, TopicRules};
 use crate::limits;
 
 /// One setting of topics.
@@ -235,6 +235,10 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         .of_broker("min.insync.replicas")
         .does(|rules, value| rules.in_sync_min = value.count() as usize)
         .warns(warnings::above_replication_factor),
+    TopicSetting::new(ACCEPT_LOSS, "false", Domain::Switch)
+        .about("Whether records that are damaged on all replicas are given up, so that the repair can end.")
+        .does(|rules, value| rules.accepts_loss = value.number == 1)
+        .unlisted(),
     TopicSetting::new("ouzel.durability", "disk", Domain::Word(&["disk", "written"]))
         .about("When a batch is acknowledged: after the fsync (disk) or after the write (written).")
         .does(|rules, value| {

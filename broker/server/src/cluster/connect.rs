@@ -14,6 +14,7 @@ use ouzel_protocol::{ErrorCode, SetId, ShardIndex};
 use ouzel_runtime::{Listener, Socket, timeout_at};
 
 use super::member::{Member, Peer, REPLACED};
+use super::repair::others;
 use super::{copy, gossip, join, log_starts, proposing, strangers, tombstones};
 use crate::health;
 use crate::peers::link::{Session, response};
@@ -228,6 +229,7 @@ fn handle(member: &Rc<Member>, peer: Peer, session: &Rc<Session>, message: Messa
                 let responded = match call {
                     Call::Propose => proposing::handle(&member, body.bytes()).await.unwrap_or_else(malformed),
                     Call::Copy => copy::source::handle(&member, body.bytes()).await.unwrap_or_else(malformed),
+                    Call::Repair => others::handle(&member.state, body.bytes()).await.unwrap_or_else(malformed),
                     Call::Compacted => tombstones::handle(&member.state, body.bytes()).unwrap_or_else(malformed),
                     Call::Report => health::node::handle(&member.state, body.bytes()).await.unwrap_or_else(malformed),
                     Call::LogStarts => log_starts::handle(&member.state.store, body.bytes()).unwrap_or_else(malformed),

@@ -169,6 +169,7 @@ impl CoordinatorRef {
                 self.stored().snapshot_offset.set(snapshot_offset.0);
                 snapshot::grown(&self, tail_bytes);
             }
+            Err(error) if error.awaits_repair() => self.coordinator.give_up(),
             Err(error) => {
                 let shard = self.state().index.0;
                 let partition = self.coordinator.at.partition.0;

@@ -1,16 +1,18 @@
 //! Loading of groups from the log of a partition of `__consumer_offsets`, and from their snapshot if there is one. Owns
 //! the reading; `ouzel_groups` decides the effect of a record. Lives on the shard that owns the partition.
 
+use ouzel_broker_core::Partition;
 use ouzel_groups::{GroupConfig, GroupCoordinator};
 use ouzel_protocol::batch::{batches, check_batch};
 use ouzel_protocol::kafka::StoredGroupRecord;
 use ouzel_protocol::records::{DecodeLimits, DecodedBatch};
-use ouzel_protocol::{BatchError, BatchHeader, ErrorCode, Offset, PartitionId};
+use ouzel_protocol::{BatchError, BatchHeader, ErrorCode, Offset, PartitionId, SetId};
 use ouzel_storage::StorageError;
 use ouzel_storage::format::FormatError;
 
 use super::records;
 use super::snapshot::{self, SnapshotError, SnapshotReader};
+use crate::cluster::repair::others::{FailedRead, read_instead};
 use crate::limits;
 use crate::partition_requests::PartitionRef;
 use crate::shard::state::ShardState;
@@ -26,6 +28,13 @@ pub(super) enum LoadError {
     Batch { offset: Offset, error: BatchError },
     #[error("nothing could be read at offset {offset}, and the log ends at {end}")]
     Short { offset: Offset, end: Offset },
+}
+
+impl LoadError {
+    /// Returns whether the load can succeed after a repair. The repair logs its own obstacles.
+    pub(super) fn awaits_repair(&self) -> bool {
+        matches!(self, Self::Storage(StorageError::AwaitsRepair { .. } | StorageError::DamagedRecords { .. }))
+    }
 }
 
 /// The groups of a partition, and counts of the data that was read for them.
@@ -44,13 +53,14 @@ pub(super) struct LoadedGroups {
 }
 
 /// Loads the groups from the snapshot and the log after it, or from the whole log. Skips records that have no meaning
-/// here, and logs how many. Skips damaged batches as well, and logs an error for each.
+/// here, and logs how many. Reads damaged batches from another replica. A partition without replicas skips them, and
+/// logs an error for each.
 pub(super) async fn groups(
     state: &ShardState,
     at: PartitionRef,
     config: GroupConfig,
 ) -> Result<LoadedGroups, LoadError> {
-    let partition_id = state.topics.owned(at).map_err(LoadError::NotHere)?.partition_id;
+    let Partition { partition_id, set, .. } = state.topics.owned(at).map_err(LoadError::NotHere)?;
     let start = state.store.log_start(partition_id)?;
     let end = state.store.durable_end(partition_id)?;
     let (mut loaded, from) = match from_snapshot(state, partition_id, (start, end), config).await {
@@ -66,7 +76,7 @@ pub(super) async fn groups(
         }
     };
     let snapshot_records = loaded.record_count;
-    loaded.read_log(state, partition_id, from, end).await?;
+    loaded.read_log(state, (partition_id, set), from, end).await?;
     if loaded.record_count > 0 {
         tracing::info!(
             shard = state.index.0,
@@ -137,15 +147,20 @@ impl LoadedGroups {
     async fn read_log(
         &mut self,
         state: &ShardState,
-        partition_id: PartitionId,
+        (partition_id, set): (PartitionId, Option<SetId>),
         from: Offset,
         end: Offset,
     ) -> Result<(), LoadError> {
         let mut offset = from;
         while offset < end {
-            let plan = state.store.plan_read(partition_id, offset, limits::GROUP_LOAD_BYTES, true)?;
+            let bytes_max = limits::GROUP_LOAD_BYTES;
+            let plan = state.store.plan_read(partition_id, offset, bytes_max, true)?;
             let pieces = match state.store.read(plan).await {
                 Ok(pieces) => pieces,
+                Err(error) if set.is_some() => {
+                    let read = FailedRead { id: partition_id, set, from: offset, bytes_max, at_least_one: true };
+                    read_instead(state, read, error).await?
+                }
                 Err(error) => {
                     let StorageError::DamagedRecords { end: next, .. } = error else { return Err(error.into()) };
                     self.give_up(state, partition_id, (offset, next), &error);

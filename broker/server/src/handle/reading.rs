@@ -12,6 +12,7 @@ use ouzel_runtime::remote_oneshot::Receiver;
 use ouzel_storage::StorageError;
 
 use super::snapshots::ShardParts;
+use crate::cluster::repair::others::{FailedRead, read_instead};
 use crate::error_map;
 use crate::limits::ADMIN_READ_BYTES_MAX;
 use crate::partition_requests::PartitionRef;
@@ -80,9 +81,16 @@ pub(crate) async fn read(
 }
 
 async fn stored(state: &ShardState, partition: Partition, from: Offset) -> Result<Vec<Bytes>, StorageError> {
-    let plan = state.store.plan_read(partition.partition_id, from, ADMIN_READ_BYTES_MAX, true)?;
-    if plan.needs_disk() {
-        return state.store.fetch(partition.partition_id, from, ADMIN_READ_BYTES_MAX, true).await;
+    let id = partition.partition_id;
+    let bytes_max = ADMIN_READ_BYTES_MAX;
+    let plan = state.store.plan_read(id, from, bytes_max, true)?;
+    if !plan.needs_disk() {
+        return state.store.read(plan).await;
     }
-    state.store.read(plan).await
+    match state.store.fetch(id, from, bytes_max, true).await {
+        Ok(records) => Ok(records),
+        Err(error) => {
+            read_instead(state, FailedRead { id, set: partition.set, from, bytes_max, at_least_one: true }, error).await
+        }
+    }
 }

@@ -1,5 +1,6 @@
 //! The part of a report that one shard knows: its log, its replicas, its links and its partitions. Runs on every shard.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -67,6 +68,8 @@ fn faults(state: &ShardState) -> Vec<Fault> {
         faults.extend(replica_fault(state, id).filter(|_| votes(state, &image, set)));
         faults.extend(unlinked(state, &image, (id, set)).into_iter().map(Fault::Unreachable));
     }
+    let damaged: BTreeSet<_> = state.store.damaged_ranges().iter().map(|damage| damage.partition).collect();
+    faults.extend(damaged.into_iter().map(Fault::Damaged));
     faults
 }
 

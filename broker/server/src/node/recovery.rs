@@ -193,7 +193,7 @@ fn by_shard(setup: &ShardSetup, image: &MetadataImage, mut recovered: RecoveryRe
     for (topic, _, partition) in image.partitions() {
         let Some(shard) = image.shard_on(partition, setup.node, setup.shards) else { continue };
         let state = recovered.partitions.remove(&partition.partition_id).expect("every live partition is recovered");
-        shards[usize::from(shard.0)].partitions.push((state, partition_config(&topic.config)));
+        shards[usize::from(shard.0)].partitions.push((state, partition_config(&topic.config, partition)));
     }
     for (id, set) in image.sets() {
         shards[usize::from(set.shard(setup.shards).0)].sets.extend(recovered.sets.remove_entry(&id));
@@ -292,7 +292,7 @@ fn live_partitions(setup: &ShardSetup, image: &MetadataImage) -> BTreeMap<Partit
     image
         .partitions()
         .filter(|(_, _, partition)| image.replicas(partition).contains(&setup.node))
-        .map(|(topic, _, partition)| (partition.partition_id, partition_config(&topic.config)))
+        .map(|(topic, _, partition)| (partition.partition_id, partition_config(&topic.config, partition)))
         .collect()
 }
 

@@ -74,11 +74,16 @@ pub(crate) async fn compactor(state: Rc<ShardState>, snapshot_offset: impl Fn(Pa
     let mut waits = TombstoneWaits::default();
     // Damaged partitions, with the times of their next attempts: each attempt reads the partition and logs an error.
     let mut damaged: BTreeMap<PartitionId, Instant> = BTreeMap::new();
+    let mut repaired_count = 0;
     while !state.stops_within(cleanup_pause(&state, visited_count)).await {
         if state.store.poisoned().is_some() {
             continue;
         }
         damaged.retain(|_, retry_at| state.shard.now() < *retry_at);
+        let repaired = state.store.stats().segments_repaired;
+        if std::mem::replace(&mut repaired_count, repaired) != repaired {
+            damaged.clear();
+        }
         let candidates;
         (candidates, visited_count) = look(&state, &snapshot_offset).await;
         for due in agree_with_replicas(&state, &mut waits, candidates).await {

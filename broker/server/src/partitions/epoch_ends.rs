@@ -56,6 +56,7 @@ async fn end(state: &ShardState, at: PartitionRef, epoch: LeaderEpoch) -> Result
                     return Err(ErrorCode::StorageError);
                 }
                 Err(StorageError::OffsetOutOfRange { log_start, .. }) if log_start > offset => search.begins(log_start),
+                Err(error @ StorageError::AwaitsRepair { .. }) => return Err(code(error)),
                 Err(error) => {
                     tracing::error!(shard = state.index.0, partition = id.0, offset = offset.0, %error,
                         "the end of an epoch was not found");

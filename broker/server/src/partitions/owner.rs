@@ -19,6 +19,7 @@ use ouzel_protocol::{BatchHeader, Durability, ErrorCode, Offset, OffsetSpec, Par
 use ouzel_runtime::{Inbox, Instant, SharedSlice};
 use ouzel_storage::{Ack, PartitionHandle, Reservation, StorageError};
 
+use crate::cluster::repair::others::{FailedRead, read_instead};
 use crate::error_map;
 use crate::limits;
 use crate::partition_requests::{
@@ -373,6 +374,13 @@ async fn read_one(
         } else {
             store.read(plan).await
         };
+        let read = match read {
+            Ok(records) => Ok(records),
+            Err(error) => {
+                let set = state.topics.owned(request.at)?.set;
+                read_instead(state, FailedRead { id, set, from, bytes_max, at_least_one }, error).await
+            }
+        };
         // Some clients do not advance after a response that has batches but no records.
         match read.as_deref().ok().and_then(end_of_placeholders) {
             Some(end) if end < outcome.high_watermark && skipped_count < limits::SKIPPED_READ_COUNT_MAX => from = end,
@@ -387,6 +395,7 @@ async fn read_one(
             if !matches!(
                 error,
                 StorageError::DamagedRecords { .. }
+                    | StorageError::AwaitsRepair { .. }
                     | StorageError::OffsetOutOfRange { .. }
                     | StorageError::UnknownPartition { .. }
             ) {
@@ -450,7 +459,9 @@ pub(crate) async fn offset_in(
         OffsetSpec::Timestamp(timestamp) => store.offset_for_timestamp(id, timestamp).await,
     };
     let found = found.map_err(|error| {
-        tracing::error!(shard = state.index.0, partition = id.0, %error, "a lookup by time failed");
+        if !matches!(error, StorageError::AwaitsRepair { .. }) {
+            tracing::error!(shard = state.index.0, partition = id.0, %error, "a lookup by time failed");
+        }
         code(error)
     })?;
     Ok(found.unwrap_or((high_watermark, -1)))

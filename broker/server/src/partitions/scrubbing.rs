@@ -51,6 +51,9 @@ fn round(
 
 /// Scrubs offsets of one partition. Returns true if the broker stops.
 async fn scrub(state: &ShardState, id: PartitionId, Range { start: mut from, end }: Range<Offset>) -> bool {
+    if let Err(error @ StorageError::Io { .. }) = state.store.check_files(id).await {
+        tracing::warn!(shard = state.index.0, partition = id.0, %error, "the files of a partition could not be listed");
+    }
     while from < end {
         match state.store.scrub(id, from, limits::SCRUB_BYTES).await {
             Ok(Some(next)) => from = next,

@@ -197,8 +197,8 @@ impl Plan {
         shard: ShardIndex,
     ) -> Self {
         let mut plan = Self::default();
+        let is_ours = |partition: &&Partition| new.shard_on(partition, node, shards) == Some(shard);
         let ours = |topic: Option<&Arc<Topic>>| -> BTreeSet<PartitionId> {
-            let is_ours = |partition: &&Partition| new.shard_on(partition, node, shards) == Some(shard);
             let partitions = topic.map_or(&[][..], |topic| &topic.partitions);
             partitions.iter().filter(is_ours).map(|partition| partition.partition_id).collect()
         };
@@ -212,8 +212,9 @@ impl Plan {
                 continue;
             };
             let config_changed = before.is_some_and(|before| before.config != topic.config);
-            for partition_id in ours(now) {
-                let config = partition_config(&topic.config);
+            for partition in topic.partitions.iter().filter(is_ours) {
+                let partition_id = partition.partition_id;
+                let config = partition_config(&topic.config, partition);
                 if !known.contains(&partition_id) {
                     plan.opened.push((partition_id, config));
                 } else if config_changed {
@@ -225,14 +226,15 @@ impl Plan {
     }
 }
 
-/// Returns the settings of a topic in the form that storage takes.
-pub(crate) fn partition_config(config: &TopicConfig) -> PartitionConfig {
+/// Returns the settings of a partition in the form that storage takes.
+pub(crate) fn partition_config(config: &TopicConfig, partition: &Partition) -> PartitionConfig {
     let rules = config.rules();
     PartitionConfig {
         durability: rules.durability,
         flush_interval_ms: rules.flush_interval_ms,
         segment_bytes: rules.segment_bytes,
         batch_bytes_max: rules.message_bytes_max,
+        is_replicated: partition.set.is_some(),
     }
 }
 

@@ -87,7 +87,8 @@ impl BatchReader {
     async fn fill(&mut self, wanted: u64) -> Result<(), StorageError> {
         let turn = self.core.background.turn().await;
         let to = (self.position + wanted.max(turn.bytes(WINDOW_BYTES) as u64)).min(self.end);
-        let (buf, start, bytes) = self.open.read(self.position, to).await?;
+        let read = self.open.read(self.position, to).await;
+        let (buf, start, bytes) = read.inspect_err(|error| self.core.note_failed_read(self.open.id, error))?;
         self.core.background.spend(bytes as u64);
         (self.window, self.window_at) = (Bytes::from(buf).slice(..bytes), start);
         Ok(())

@@ -6,7 +6,7 @@ use super::partition::ReplayedPartition;
 use crate::config::{BLOCK, SEGMENT_WRITE_BYTES_MAX};
 use crate::error::StorageError;
 use crate::format::check::SegmentId;
-use crate::segment::{Growth, OpenSegment, SegmentFiles};
+use crate::segment::{Growth, OpenSegment, SegmentExtent, SegmentFiles};
 use crate::state::block_checksums;
 use crate::state::entry::shared_bytes;
 use crate::state::partition::Slices;
@@ -40,7 +40,13 @@ pub(super) async fn open_last(
 ) -> Result<Rc<OpenSegment>, StorageError> {
     let segment = partition.state.segments.last().expect("a tail belongs to a segment");
     let id = SegmentId { partition: partition.state.id, base: segment.base, generation: segment.generation };
-    let extent = || Ok((segment.bytes, segment.max_timestamp));
+    let extent = || {
+        Ok(SegmentExtent {
+            valid_bytes: segment.bytes,
+            max_timestamp: segment.max_timestamp,
+            is_replicated: partition.is_replicated,
+        })
+    };
     // Only a synced segment can be closed to make room.
     for crowding in files.crowding_out() {
         files.with_reserves_of_before(async || crowding.sync().await).await?;
@@ -56,4 +62,5 @@ pub(super) fn note_blocks(open: &OpenSegment, partition: &mut ReplayedPartition,
     let starting: Vec<_> = partition.batches.drain(..count).filter(|batch| batch.position >= segment.bytes).collect();
     open.note_blocks(segment.bytes, checksums, 0, &starting);
     segment.bytes = end;
+    segment.is_damaged |= open.flaw.is_some() || open.allocated() < end;
 }

@@ -22,6 +22,8 @@ use crate::state::recovered::{RecoveredPartition, RecoveredSegment};
 /// A partition during replay.
 pub(super) struct ReplayedPartition {
     pub(super) state: RecoveredPartition,
+    /// As in [`crate::PartitionConfig`].
+    pub(super) is_replicated: bool,
     pub(super) replay_from: u64,
     /// Commit in which the last carry or drop began. Earlier entries of the same commit are obsolete, like
     /// those of earlier commits.
@@ -49,6 +51,7 @@ impl ReplayedPartition {
     pub(super) fn empty(id: PartitionId, sequence: u64) -> Self {
         Self {
             state: RecoveredPartition::empty(id),
+            is_replicated: false,
             replay_from: sequence,
             begun: sequence,
             first_base: Offset::ZERO,
@@ -194,6 +197,7 @@ pub(super) fn restore(checkpoint: &PartitionCheckpoint) -> Result<ReplayedPartit
             end_offset: segment.record_end_offset,
             max_timestamp: segment.max_timestamp,
             times: segment.times,
+            is_damaged: false,
         })
         .collect();
     // Segments without a synced byte exist only in the journal. Replay opens them again. The successor of a

@@ -77,6 +77,7 @@ fn replay(entries: &[(EntryHeader, &[&[u8]])], last_drop: u64, gap: Option<u64>)
         flush_interval_ms: 5,
         segment_bytes: 1024 * 1024,
         batch_bytes_max: 1024 * 1024,
+        is_replicated: false,
     };
     let live = BTreeMap::from([(PARTITION, config)]);
     let last_drops = BTreeMap::from([(PARTITION, last_drop)]);

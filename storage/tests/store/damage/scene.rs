@@ -50,6 +50,7 @@ pub(crate) fn partition_config() -> PartitionConfig {
         flush_interval_ms: 5,
         segment_bytes: 2 * BLOCK as u64,
         batch_bytes_max: 8 * 1024,
+        is_replicated: false,
     }
 }
 

@@ -51,8 +51,9 @@ async fn read(store: &Store, extent: Extent, bytes_max: usize, out: &mut Vec<u8>
     let mut next = extent.from;
     let end = store.end_offset(extent.partition)?;
     let log_start = store.log_start(id)?;
-    let mut parts = store.read(store.plan_read(id, next.max(log_start), bytes_max, true)?).await?;
-    let bytes = if parts.len() == 1 { parts.remove(0) } else { parts.concat().into() };
+    // The asker fills gaps, so it gets only offsets that this replica can prove (rule G19).
+    let proven = store.read_proven(id, next.max(log_start)..end, bytes_max, true).await?;
+    let bytes = proven.batches;
     out.reserve(bytes.len() + bytes.len() / 8);
     let placeholders = LazyCell::new(|| store.placeholders(id).unwrap_or_default());
     let write_gap = |from: Offset, end: Offset, out: &mut Vec<u8>| {
@@ -66,9 +67,9 @@ async fn read(store: &Store, extent: Extent, bytes_max: usize, out: &mut Vec<u8>
         write_batch(id, &header, batch, out);
         next = header.end_offset();
     }
-    if log_start == end {
-        write_gap(next, end, out);
-        write_log_start(id, end, out);
+    if log_start == end || proven.end > next.max(log_start) {
+        write_gap(next, proven.end, out);
+        write_log_start(id, proven.end, out);
     }
     Ok(())
 }

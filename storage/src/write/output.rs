@@ -1,5 +1,5 @@
-//! The segment that compaction writes. It is not in the table of open segments, so nobody else reads or syncs it before
-//! it is part of the log. Owner shard.
+//! The segment that a compaction or a repair writes. It is not in the table of open segments, so nobody else reads or
+//! syncs it before it is part of the log. Owner shard.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -18,10 +18,10 @@ use crate::state::partition::{BatchRef, Slices, align_up};
 const BESIDE_TAIL_BYTES: usize = 64 * 1024;
 
 /// A segment that is being written.
-pub(super) struct Output {
+pub(crate) struct Output {
     core: Rc<Core>,
     open: OpenSegment,
-    /// Bytes that the whole run has to compact.
+    /// Bytes that the whole run has to rewrite.
     backlog_bytes: u64,
     /// Bytes in the file.
     written: u64,
@@ -35,14 +35,14 @@ pub(super) struct Output {
 
 /// The size of a segment that was written, and of its records.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct OutputSize {
-    pub(super) bytes: u64,
-    pub(super) end_offset: Offset,
-    pub(super) max_timestamp: i64,
+pub(crate) struct OutputSize {
+    pub(crate) bytes: u64,
+    pub(crate) end_offset: Offset,
+    pub(crate) max_timestamp: i64,
 }
 
 impl Output {
-    pub(super) fn new(core: Rc<Core>, open: OpenSegment, backlog_bytes: u64) -> Self {
+    pub(crate) fn new(core: Rc<Core>, open: OpenSegment, backlog_bytes: u64) -> Self {
         let end_offset = open.id.base;
         Self {
             core,
@@ -57,7 +57,7 @@ impl Output {
     }
 
     /// Adds a batch.
-    pub(super) async fn push(&mut self, header: &BatchHeader, mut bytes: &[u8]) -> Result<(), StorageError> {
+    pub(crate) async fn push(&mut self, header: &BatchHeader, mut bytes: &[u8]) -> Result<(), StorageError> {
         self.batches.push(BatchRef::of(header, self.bytes()));
         self.end_offset = header.end_offset();
         self.max_timestamp = self.max_timestamp.max(header.max_timestamp);
@@ -72,7 +72,7 @@ impl Output {
         Ok(())
     }
 
-    fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.written + self.chunk.len() as u64
     }
 
@@ -97,7 +97,7 @@ impl Output {
     }
 
     /// Writes the remaining bytes and syncs the segment, but not its directory.
-    pub(super) async fn finish(mut self) -> Result<OutputSize, StorageError> {
+    pub(crate) async fn finish(mut self) -> Result<OutputSize, StorageError> {
         let bytes = self.bytes();
         if !self.chunk.is_empty() {
             self.chunk.append(&[0; BLOCK][..(align_up(bytes) - bytes) as usize]);

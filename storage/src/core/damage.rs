@@ -1,0 +1,52 @@
+//! Notes the damage that any reader of segments finds: logs it, counts it, and lists it for a repair.
+
+use std::fmt::Display;
+
+use crate::core::Core;
+use crate::error::StorageError;
+use crate::format::check::SegmentId;
+use crate::segment::segment_path;
+use crate::state::damage::DamagedRange;
+
+impl Core {
+    /// Notes the error of a read from a segment, if it shows damage.
+    pub(crate) fn note_failed_read(&self, segment: SegmentId, error: &StorageError) {
+        match error {
+            StorageError::DamagedRecords { from, end, .. } => {
+                let handle = self.partitions.find(segment.partition);
+                let is_replicated = handle.is_ok_and(|handle| handle.borrow().config.is_replicated);
+                self.metrics.log_damage(self.shard_index, error, is_replicated);
+                self.damage.add(segment, *from..*end);
+            }
+            _ if error.is_damage() => self.suspect(segment, error),
+            _ => {}
+        }
+    }
+
+    /// Notes that the files of a segment are damaged in an unknown place. That may cost no record, so it matters only
+    /// if the segment can be repaired.
+    pub(crate) fn suspect(&self, id: SegmentId, detail: impl Display) {
+        let Ok(handle) = self.partitions.find(id.partition) else { return };
+        let partition = handle.borrow();
+        let Some(at) = partition.position_of(id).filter(|_| partition.config.is_replicated) else { return };
+        if self.damage.add(id, id.base..partition.segments[at].end_offset) {
+            self.metrics.count(|stats| stats.damages_found += 1);
+            let shard = self.shard_index;
+            let partition = id.partition.0;
+            let path = segment_path(&self.data_dir, id, "segment");
+            tracing::error!(shard, partition, path = %path.display(), %detail, "damaged segment: it will be repaired");
+        }
+    }
+
+    /// See [`crate::Store::damaged_ranges`].
+    pub(crate) fn damaged_ranges(&self) -> Vec<DamagedRange> {
+        self.damage.retain(|range| {
+            self.partitions.find(range.partition).is_ok_and(|handle| {
+                let partition = handle.borrow();
+                let Some(at) = partition.position_of(range.segment) else { return false };
+                let end = partition.segments.get(at + 1).map_or(partition.end_offset, |next| next.base);
+                range.offsets.end.min(end) > partition.log_start
+            })
+        })
+    }
+}
