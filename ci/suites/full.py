@@ -27,6 +27,7 @@ STEPS = [
     on_glommio("stall", 5, "ci/stall --short"),
     # ci/test has the first 500 seeds.
     simulator("sim-cluster", 65, "cluster --first 501 --seeds 500"),
+    simulator("sim-busy", 60, "cluster --busy 10000 --seeds 1"),
     simulator("mutations-replicas", 60, "replicas --mutations --seeds 10000"),
     simulator("mutations-cluster", 100, "cluster --mutations"),
     on_dev("mutations-storage", 450, "ci/power-cut --mutations"),
@@ -36,6 +37,7 @@ STEPS = [
     on_release("shortage", 150, "ci/shortage"),
     on_release("compaction", 40, "ci/crash --workload compaction --rounds 5"),
     on_release("cluster", 70, "ci/cluster --rounds 5 --faults kill,stop,term,power-cut,blackout"),
+    on_release("catch-up", 70, "ci/catch-up"),
     on_release("nemesis-planted", 70, "ci/nemesis --planted"),
     on_release("nemesis-faults", 210, "ci/nemesis --seed 1 --minutes 3 --nodes 3 --nodes 5 --jobs 2"),
     on_release("nemesis-slow-links", 40, "ci/nemesis --scenario slow-links"),

@@ -76,6 +76,10 @@ pub enum Mutation {
     RepairWithoutCopy,
     /// A tombstone is removed although a replica has not compacted it (rule G21).
     TombstoneLeavesEarly,
+    /// A leader never slows its producers for a follower that catches up (rule G24).
+    CatchUpWithoutBrake,
+    /// A leader waits for such a follower however slow it is (rule G24).
+    BrakeWithoutLimit,
     /// A replica takes any message from any sender (rule G26).
     MessagesNotScreened,
 }

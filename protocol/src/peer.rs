@@ -2,6 +2,7 @@
 //! clients accepts it. Fields have the encodings of the native protocol. Any core.
 
 mod compacted;
+mod copy;
 mod frame;
 mod message;
 mod operations;
@@ -9,10 +10,11 @@ mod repair;
 mod report;
 
 pub use compacted::{CompactedPartition, CompactedRequest, CompactedResponse};
+pub use copy::{CopyRequest, CopyResponse, ListRequest, LiveProducer};
 pub use frame::{PEER_HEADER_BYTES, PEER_VERSION, PeerHeader, decode_frame, encode_frame};
 pub use message::{
-    Call, CopyRequest, Extent, Gossip, Hello, LogEntry, LogStartsRequest, Manifest, Members, Message, Payload,
-    RaftKind, RaftMessage, Refusal, ReplicaState, Request, Response, SetStatus, Snapshot, Write,
+    Call, Extent, Gossip, Hello, LogEntry, LogStartsRequest, Manifest, Members, Message, Payload, RaftKind,
+    RaftMessage, Refusal, ReplicaState, Request, Response, SetStatus, Snapshot, Write,
 };
 pub use operations::{Operation, operations, write_batch, write_log_start};
 pub use repair::{RepairRequest, RepairResponse};

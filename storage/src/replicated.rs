@@ -12,7 +12,9 @@
 use bytes::Bytes;
 use ouzel_protocol::peer::Write;
 use ouzel_protocol::producer::restamp;
-use ouzel_protocol::{BatchHeader, Durability, LeaderEpoch, Offset, PartitionId, ProducerStamp, SetId, parse_header};
+use ouzel_protocol::{
+    BatchHeader, Durability, LeaderEpoch, Offset, PartitionId, ProducerId, ProducerStamp, SetId, parse_header,
+};
 
 use crate::cleanup::compaction::{self, CompactionProgress};
 use crate::cleanup::delete::raise_log_start;
@@ -28,6 +30,7 @@ use crate::state::partition::{Partition, Phase, Slices};
 use crate::store::Store;
 use crate::write::ack::Ack;
 use crate::write::append::{PartitionHandle, admit_producer, append_to_tail, check_batch};
+use crate::write::checkpoint::write_checkpoint;
 use crate::write::settle::{is_needed, settle};
 
 /// A batch that a leader has accepted.
@@ -145,6 +148,18 @@ impl Store {
         batch: &[u8],
         origin: Option<BatchOrigin>,
     ) -> Result<(), StorageError> {
+        self.append_committed(id, header, batch, origin, Some(0)).await
+    }
+
+    /// Does the work of [`Store::apply`]. [`Store::import`] explains `idle_ms`.
+    async fn append_committed(
+        &self,
+        id: PartitionId,
+        header: &BatchHeader,
+        batch: &[u8],
+        origin: Option<BatchOrigin>,
+        idle_ms: Option<u64>,
+    ) -> Result<(), StorageError> {
         let core = &self.0;
         if header.end_offset() <= self.end_offset(id)? {
             return Ok(());
@@ -169,12 +184,8 @@ impl Store {
         if header.base_offset != partition.end_offset {
             return Err(partition.out_of_range(header.base_offset, partition.end_offset));
         }
-        if partition.staged.is_none_or(|(_, end)| end <= header.base_offset) && header.producer().is_some() {
-            let may_grow = core.partitions.sizes().producers < core.config.producers_max;
-            let follow = |partition: &mut Partition| {
-                partition.producers.follow(header, core.shard.wall_ms(), may_grow, core.config.producers)
-            };
-            core.change(&mut partition, follow);
+        if partition.staged.is_none_or(|(_, end)| end <= header.base_offset) {
+            follow_producer(core, &mut partition, header, idle_ms);
         }
         partition.is_replica = true;
         let source = source_of(core, &partition, header, origin);
@@ -225,18 +236,42 @@ impl Store {
     }
 
     /// Appends a batch that was read from another replica, behind placeholder batches for the offsets before it.
-    /// Cancel-safe.
+    /// `idle_ms` is the result of [`Store::producer_idle_ms`] there. Cancel-safe.
     ///
     /// # Errors
     /// The errors of [`Store::apply`].
-    pub async fn import(&self, id: PartitionId, header: &BatchHeader, batch: &[u8]) -> Result<(), StorageError> {
+    pub async fn import(
+        &self,
+        id: PartitionId,
+        header: &BatchHeader,
+        batch: &[u8],
+        idle_ms: Option<u64>,
+    ) -> Result<(), StorageError> {
         // The gaps of two replicas need not begin at the same offset.
         if header.is_placeholder() && (header.producer().is_none() || header.base_offset < self.end_offset(id)?) {
             return self.fill(id, header.end_offset()).await;
         }
         self.fill(id, header.base_offset).await?;
         let leader_epoch = header.leader_epoch.max(self.0.partitions.find(id)?.borrow().leader_epoch);
-        self.apply(id, &BatchHeader { leader_epoch, ..*header }, batch, None).await
+        self.append_committed(id, &BatchHeader { leader_epoch, ..*header }, batch, None, idle_ms).await
+    }
+
+    /// Returns the time since the last batch of a producer; `None` if the partition does not remember the producer.
+    pub fn producer_idle_ms(&self, id: PartitionId, producer: ProducerId) -> Option<u64> {
+        let used_ms = self.0.partitions.find(id).ok()?.borrow().producers.producer(producer)?.last_used_ms;
+        let idle_ms = self.0.shard.wall_ms().saturating_sub(used_ms).max(0).cast_unsigned();
+        (idle_ms < self.0.config.producers.expiration_ms).then_some(idle_ms)
+    }
+
+    /// Writes a checkpoint with the producers as of all batches so far. Otherwise replay would remember the producers
+    /// that [`Store::import`] has left out. Call it only after an import.
+    ///
+    /// # Errors
+    /// The log is poisoned or closed, or the disk is full.
+    pub async fn save_producers(&self) -> Result<(), StorageError> {
+        let core = &self.0;
+        Ack { core: core.clone(), index: core.journal.next_index() - 1, durability: Durability::Disk }.await?;
+        write_checkpoint(core, core.journal.before_oldest()).await
     }
 
     /// Returns a placeholder batch for each batch that a partition would recognise as a retry, in the order of the log.
@@ -290,6 +325,19 @@ impl Store {
         let wanted = retention::roll(&self.0, id, keep)?;
         retention::remove_expired(&self.0, id).await.map(|_| wanted)
     }
+}
+
+/// Remembers the producer of a committed batch, which was idle for `idle_ms`. A producer that the source of a copy has
+/// forgotten takes no room here. If the partition knows that producer already, it expires.
+fn follow_producer(core: &Core, partition: &mut Partition, header: &BatchHeader, idle_ms: Option<u64>) {
+    let Some(stamp) = header.producer() else { return };
+    let limits = core.config.producers;
+    let Some(idle_ms) = idle_ms.or_else(|| partition.producers.producer(stamp.id).map(|_| limits.expiration_ms)) else {
+        return;
+    };
+    let used_ms = core.shard.wall_ms().saturating_sub_unsigned(idle_ms);
+    let may_grow = core.partitions.sizes().producers < core.config.producers_max;
+    core.change(partition, |partition| partition.producers.follow(header, used_ms, may_grow, limits));
 }
 
 /// The journal entry that has the bytes of a committed batch.

@@ -15,6 +15,7 @@
 //! Every `advance` ends with a check of this order and of the other invariants. `tests/replica/` has the scripted
 //! tests.
 
+mod catch_up;
 mod convert;
 mod elections;
 mod full_disks;
@@ -192,15 +193,27 @@ impl Replica {
         &self.node.store().state.members
     }
 
-    /// Returns whether a leader that has gathered `open_bytes` for its next entry may take more (rule G12).
+    /// Returns whether a leader that has gathered `open_bytes` for its next entry may take more (rules G12 and G24).
     pub fn has_capacity(&self, open_bytes: usize) -> bool {
-        self.node.store().pending_bytes + open_bytes < self.config.pending_bytes_max
-            || Mutation::NoPendingLimit.is_active()
+        let log = self.node.store();
+        let is_held = |leadership: &Leadership| leadership.holds(log, self.config.window_bytes_max, open_bytes);
+        (log.pending_bytes + open_bytes < self.config.pending_bytes_max || Mutation::NoPendingLimit.is_active())
+            && !self.leadership.as_ref().is_some_and(is_held)
+    }
+
+    /// Returns whether this leader may make producers wait for a follower that catches up (rule G24).
+    pub fn is_braking(&self) -> bool {
+        self.leadership.as_ref().is_some_and(Leadership::is_braking)
     }
 
     /// Returns the memory of the entries that are not applied, and of the applied ones.
     pub fn memory_bytes(&self) -> (usize, usize) {
         (self.node.store().pending_bytes, self.node.store().window_bytes)
+    }
+
+    /// Replaces the limits of [`ReplicaConfig`]. They apply from the next event on.
+    pub fn set_limits(&mut self, pending_bytes_max: usize, window_bytes_max: usize) {
+        (self.config.pending_bytes_max, self.config.window_bytes_max) = (pending_bytes_max, window_bytes_max);
     }
 
     /// Returns whether no other replica can lead at this time. A leader serves reads only then.
@@ -256,7 +269,8 @@ impl Replica {
         if self.is_damaged {
             return;
         }
-        if self.leadership.is_some() {
+        if let Some(leadership) = &mut self.leadership {
+            leadership.tick_brakes(self.node.store(), self.config.window_bytes_max, now_ms);
             self.lead();
             self.node.tick();
         } else {
@@ -470,7 +484,9 @@ impl Replica {
             let settled = self.applied().min(self.settled);
             self.node.advance_apply_to(settled);
             let settled = if Mutation::TrimBeforeFlush.is_active() { self.applied() } else { settled };
-            self.node.mut_store().trim(settled, self.everywhere, self.config.window_bytes_max);
+            let pinned = self.leadership.as_ref().and_then(|leadership| leadership.pinned(self.node.store()));
+            let droppable = pinned.map_or(settled, |pinned| pinned.min(settled));
+            self.node.mut_store().trim(droppable, self.everywhere, self.config.window_bytes_max);
         }
         self.assert_invariants();
     }
@@ -580,8 +596,8 @@ impl Replica {
         if let Some(leadership) = &mut self.leadership {
             let until_ms = leadership.handover_until_ms().filter(|_| message.kind == RaftKind::TimeoutNow);
             message.stamp_ms = until_ms.unwrap_or(self.now_ms);
-            if message.kind == RaftKind::Snapshot {
-                leadership.offered(message.to, self.now_ms);
+            if let Some(snapshot) = &message.snapshot {
+                leadership.offered(message.to, snapshot.index, self.node.store(), self.now_ms);
             }
         } else if message.is_handover {
             message.stamp_ms = self.handover_until_ms;

@@ -30,6 +30,7 @@ use crate::replication::tasks;
 use crate::shard::controller::Controller;
 use crate::shard::controller_messages::ControllerMessage;
 
+use copy::pull::Puller;
 use member::Member;
 
 /// Longest wait for successors at a stop.
@@ -44,7 +45,7 @@ pub(crate) fn start(
     listener: Listener,
     controller: Option<(Controller, Inbox<ControllerMessage>)>,
 ) {
-    member.state.store.reserve_for_drains(member.pending_bytes_max as u64 * DRAINING_SETS);
+    member.state.store.reserve_for_drains(member.state.replica_pools.pending_bytes_max() as u64 * DRAINING_SETS);
     let metadata = controller.map(|(controller, inbox)| {
         member.spawn(proposing::serve(Rc::clone(member), inbox));
         member.spawn(join::announce_start(Rc::clone(member)));
@@ -61,9 +62,14 @@ pub(crate) fn start(
 /// Gives the replicas their ticks. Stops the node if it gets no more metadata: it would lead topics that it never sees.
 async fn tick(member: Rc<Member>) {
     let state = &member.state;
+    let mut counted_bytes = 0;
     while state.replica(SetId::METADATA).is_none_or(|metadata| metadata.role() != Role::Damaged) {
         state.shard.sleep(Duration::from_millis(TICK_MS)).await;
         state.replicas.borrow().values().for_each(|replica| replica.tick());
+        let used_bytes = state.replica_pools.used_bytes();
+        if std::mem::replace(&mut counted_bytes, used_bytes) != used_bytes {
+            state.memory_changed();
+        }
     }
     // The replica stores meanwhile that it is damaged.
     state.shard.sleep(HANDOVER_WAIT).await;
@@ -90,6 +96,7 @@ pub(crate) async fn hand_over(member: &Member) {
 async fn follow_metadata(member: Rc<Member>, mut metadata: Option<Rc<dyn Machine>>) {
     let state = &member.state;
     let mut stored = state.store.stored_sets();
+    let puller = Puller::new(state);
     let mut dialed = BTreeSet::new();
     loop {
         let image = state.topics.image();
@@ -100,8 +107,9 @@ async fn follow_metadata(member: Rc<Member>, mut metadata: Option<Rc<dyn Machine
             |set: &ReplicaSet| set.nodes.contains(&state.node) && set.shard(state.links.len() as u16) == state.index;
         for (id, set) in image.sets().filter(|(_, set)| is_here(set)) {
             if state.replica(id).is_none() {
-                let machine =
-                    metadata.take_if(|_| id == SetId::METADATA).unwrap_or_else(|| records::machine(&member, id));
+                let machine = metadata
+                    .take_if(|_| id == SetId::METADATA)
+                    .unwrap_or_else(|| records::machine(&member, id, &puller));
                 start_replica(&member, &image, (id, set), stored.remove(&id), machine);
             }
             let replica = state.replica(id).expect("it was started");
@@ -126,15 +134,16 @@ fn start_replica(
     machine: Rc<dyn Machine>,
 ) {
     let state = &member.state;
-    let pending_bytes_max = member.pending_bytes_max;
+    let pools = &state.replica_pools;
+    let pending_bytes_max = pools.pending_bytes_max();
     let config =
-        ReplicaConfig { set: id, id: member.id, pending_bytes_max, window_bytes_max: member.window_bytes_max() };
+        ReplicaConfig { set: id, id: member.id, pending_bytes_max, window_bytes_max: pools.window_bytes_max() };
     let create = |(state, entries)| Replica::new(config, state, entries, image.plan(set));
     let blank = || create((first_state(member.id, &set.founders), Vec::new()));
     let replica = stored.map_or_else(blank, |stored| create(stored.into_log()?));
     let is_sound = replica.is_some();
     let replica = replica.or_else(blank).expect("a first state is sound");
-    let (local, tasks) = tasks::start(&state.shard, &state.store, config, replica, machine);
+    let (local, tasks) = tasks::start(&state.shard, &state.store, config, pools.share(), replica, machine);
     if !is_sound {
         local.fail(&"it has lost entries that it had acknowledged");
     }

@@ -3,5 +3,6 @@
 
 pub(crate) mod local;
 pub(crate) mod machine;
+pub(crate) mod pool;
 pub(crate) mod proposals;
 pub(crate) mod tasks;

@@ -77,12 +77,14 @@ choices! {
         /// Has the id and the registration of a new member, and whether records may be lost. The response is a
         /// snapshot of the metadata.
         2: Join;
-        /// Has a [`CopyRequest`]. The response has [`operations`](super::operations()).
+        /// Has a [`CopyRequest`](super::CopyRequest). The response is a [`CopyResponse`](super::CopyResponse).
         3: Copy;
         /// Has a [`RepairRequest`](super::RepairRequest). The response is a [`RepairResponse`](super::RepairResponse).
         5: Repair;
         /// Has a [`CompactedRequest`](super::CompactedRequest).
         6: Compacted;
+        /// Has a [`ListRequest`](super::ListRequest). The response is a [`Manifest`].
+        9: List;
         /// Has a [`ReportRequest`](super::ReportRequest). The response is a [`NodeReport`](super::NodeReport).
         11: Report;
         /// Has a [`LogStartsRequest`]. The response has [`operations`](super::operations()) with the higher log starts.
@@ -159,7 +161,7 @@ structures! {
         index: u64;
         term: u64;
         members: Members;
-        /// A [`Manifest`], or the metadata itself. It may be newer than `index`.
+        /// The metadata, which may be newer than `index`. In other sets it is empty: see [`Call::List`].
         content: Payload;
     }
 
@@ -178,6 +180,8 @@ structures! {
     Manifest = "manifest" {
         /// Partitions that were deleted up to this version are left out.
         version: MetadataVersion;
+        /// Names this manifest in the next request.
+        token: u64;
         partitions: Vec<Extent>;
     }
 
@@ -187,12 +191,6 @@ structures! {
         partition: PartitionId;
         from: Offset;
         end: Offset;
-    }
-
-    /// A request for committed records.
-    CopyRequest = "copy request" {
-        bytes_max: usize;
-        partitions: Vec<Extent>;
     }
 
     /// The log starts of a replica that takes no entries.

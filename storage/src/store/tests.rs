@@ -117,13 +117,41 @@ fn records_that_a_follower_copies_are_written_once() {
     with_store(&disk, 1, config(), async |store| {
         for _ in 0..100 {
             let (header, batch) = next_batch(store, 100_000);
-            store.import(ID, &header, &batch).await.expect("imported");
+            store.import(ID, &header, &batch, Some(0)).await.expect("imported");
         }
         store.0.shard.sleep(Duration::from_secs(1)).await;
         let stats = store.stats();
         assert!(stats.journal_bytes + stats.segment_bytes < 11_500_000, "{stats:?}");
     });
     with_store(&disk, 2, config(), async |store| consume(store, 0..100).await);
+}
+
+#[test]
+fn a_follower_remembers_only_the_producers_that_its_source_remembers() {
+    const IDLE_MS: u64 = 5_000;
+    let remembered = |store: &Store| -> Vec<u64> {
+        store.producers(ID).expect("open").producers.iter().map(|(id, _)| id.0).collect()
+    };
+    for live in [vec![3], vec![]] {
+        let disk = SimDisk::new(1);
+        // Each new producer would displace the last one.
+        let config = StoreConfig { producers_max: 1, ..config() };
+        with_store(&disk, 1, config.clone(), async |store| {
+            for producer in 0..10 {
+                let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
+                builder.set_producer(producer, 0, 0);
+                builder.push(1, None, Some(b"value"), &[]);
+                let batch = builder.build().expect("a batch");
+                let base_offset = store.end_offset(ID).expect("open");
+                let header = BatchHeader { base_offset, ..parse_header(&batch).expect("own") };
+                let idle_ms = live.contains(&producer.cast_unsigned()).then_some(IDLE_MS);
+                store.import(ID, &header, &batch, idle_ms).await.expect("imported");
+            }
+            assert_eq!(remembered(store), live);
+            store.save_producers().await.expect("saved");
+        });
+        with_store(&disk, 2, config, async |store| assert_eq!(remembered(store), live, "after a power cut"));
+    }
 }
 
 #[test]

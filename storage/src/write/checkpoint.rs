@@ -135,7 +135,8 @@ fn partition_checkpoint(core: &Core, partition: &Partition, number: u64) -> Part
 /// Returns the producer snapshot at the durable end. Every batch below it stays, and every batch from it on is replayed
 /// from the journal. The checkpoint's `end_offset` may be lower: the journal has all batches between the two.
 fn producers_of(core: &Core, partition: &Partition) -> Vec<u8> {
-    if partition.producers.is_empty() {
+    // A replica may have imported batches without their producers.
+    if partition.producers.is_empty() && !partition.is_replica {
         return Vec::new();
     }
     let now_ms = core.shard.wall_ms();

@@ -16,7 +16,7 @@ use std::sync::LazyLock;
 
 use ouzel_broker_core::Command;
 use ouzel_protocol::kafka::ApiKey;
-use ouzel_protocol::peer::{CopyRequest, Manifest, NodeReport};
+use ouzel_protocol::peer::{CopyRequest, ListRequest, Manifest, NodeReport};
 use ouzel_protocol::{Codec, Magic};
 pub(crate) use store::{INCARNATION, SEGMENT};
 
@@ -75,6 +75,7 @@ const OTHERS: &[Target] = &[
     target("peer-operations", peers::operations, PARSE),
     target("peer-commands", peers::body::<Vec<Command>>, PARSE),
     target("peer-manifest", peers::body::<Manifest>, PARSE),
+    target("peer-list-request", peers::body::<ListRequest>, PARSE),
     target("peer-copy-request", peers::body::<CopyRequest>, PARSE),
     target("peer-report", peers::body::<NodeReport>, PARSE),
     target("kafka-records", kafka::records, PARSE),

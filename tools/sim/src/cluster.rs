@@ -4,6 +4,7 @@
 //! A seed loses its schedule when the code changes. So a bug that a seed has found gets a test in `scripts.rs`.
 
 mod admin;
+mod busy;
 mod catch_up;
 mod clients;
 mod connection;
@@ -25,8 +26,10 @@ use ouzel_protocol::mutation::{self, Mutation};
 use crate::mutations::Simulator;
 use events::Counts;
 
-/// The seed of `--catch-up` and of `--deadlines` that every run plays.
+/// The seed of `--catch-up`, `--busy` and `--deadlines` that every run plays.
 const SCENARIO_SEED: u64 = 1;
+/// The partitions of `--busy` in that seed.
+const BUSY_PARTITIONS: u32 = 60;
 /// Seeds in which a mutation must be caught.
 const MUTATION_SEEDS: u64 = 500;
 /// One of this many seeds is played twice, to compare the traces.
@@ -54,8 +57,11 @@ pub(crate) struct Options {
     /// Check the time limits of a cluster, instead of random faults.
     #[arg(long, conflicts_with = "catch_up")]
     deadlines: bool,
+    /// Let a follower catch up while producers keep this many partitions as busy as they can, instead of random faults.
+    #[arg(long, value_name = "PARTITIONS", conflicts_with_all = ["catch_up", "deadlines"])]
+    busy: Option<u32>,
     /// Break each rule in turn; passes only if every fault is caught.
-    #[arg(long, conflicts_with_all = ["seed", "seeds", "seconds", "catch_up", "deadlines"])]
+    #[arg(long, conflicts_with_all = ["seed", "seeds", "seconds", "catch_up", "deadlines", "busy"])]
     mutations: bool,
     /// Seeds that are played at the same time.
     #[arg(long, default_value_t = 2)]
@@ -75,7 +81,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<bool> {
     }
     let begun = Instant::now();
     let totals = Mutex::new((0_u64, 0, Counts::new()));
-    let is_random = !options.catch_up && !options.deadlines;
+    let is_random = !options.catch_up && !options.deadlines && options.busy.is_none();
     let count = options.seconds.map_or(options.seeds, |_| u64::MAX);
     let range = options.first..options.first.saturating_add(count);
     let seeds = Mutex::new(options.seed.into_iter().chain(range.take_while(|_| options.seed.is_none())));
@@ -97,6 +103,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<bool> {
     let (seeds, mut failed, counts) = totals.into_inner()?;
     for (flag, scenario) in [
         ("--catch-up", Options { catch_up: true, ..options.clone() }),
+        ("--busy 60", Options { busy: Some(BUSY_PARTITIONS), ..options.clone() }),
         ("--deadlines", Options { deadlines: true, ..options.clone() }),
     ] {
         if options.seed.is_none() && is_random && play(SCENARIO_SEED, None, &scenario).is_none() {
@@ -112,6 +119,9 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<bool> {
 }
 
 fn is_caught(fault: Mutation, options: &Options) -> bool {
+    // Random seeds have too little load for a brake.
+    let needs_load = matches!(fault, Mutation::CatchUpWithoutBrake | Mutation::BrakeWithoutLimit);
+    let options = &Options { busy: needs_load.then_some(BUSY_PARTITIONS), ..options.clone() };
     let seed = (options.first..options.first + MUTATION_SEEDS).find(|seed| play(*seed, Some(fault), options).is_none());
     let is_caught = seed.is_some_and(|seed| play(seed, None, options).is_some());
     println!("{fault}: {}", if is_caught { "caught" } else { "NOT CAUGHT" });
@@ -129,12 +139,12 @@ fn play_checked(seed: u64, options: &Options) -> Option<Counts> {
 
 /// Returns the hash of the trace and the counts of events; `None` after a panic.
 fn play(seed: u64, fault: Option<Mutation>, options: &Options) -> Option<(u64, Counts)> {
-    let scenario = if options.catch_up {
-        catch_up::play
-    } else if options.deadlines {
-        deadlines::play
-    } else {
-        round::play
+    let Options { catch_up, deadlines, busy, .. } = *options;
+    let scenario = move |seed| match busy {
+        Some(partitions) => busy::play(seed, partitions),
+        None if catch_up => catch_up::play(seed),
+        None if deadlines => deadlines::play(seed),
+        None => round::play(seed),
     };
     let name = fault.map_or(format!("seed {seed}"), |fault| format!("seed {seed} with {fault}"));
     let thread = std::thread::Builder::new().name(name).spawn(move || {

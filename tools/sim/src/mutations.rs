@@ -57,6 +57,8 @@ impl Simulator {
             | Mutation::RandomElectionTimeout => Self::Replicas,
             Mutation::StagedBatchesKept
             | Mutation::NoPeerChecksum
+            | Mutation::CatchUpWithoutBrake
+            | Mutation::BrakeWithoutLimit
             | Mutation::BatchAppliedTwice
             | Mutation::EpochWithoutTerms
             | Mutation::DeletionByStaleMetadata

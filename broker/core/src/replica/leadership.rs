@@ -7,6 +7,7 @@ use ouzel_protocol::peer::Members;
 use ouzel_protocol::{NodeId, ReplicaId};
 use raft::{ProgressState, RawNode, SnapshotStatus};
 
+use super::catch_up::{CatchUp, Moment};
 use super::log::Log;
 
 /// Time after a message in which its receiver votes for nobody else. The receiver waits for at least 450 ms.
@@ -43,6 +44,7 @@ struct Follower {
     /// Time of the last snapshot.
     offered_ms: u64,
     is_busy: bool,
+    catch_up: CatchUp,
 }
 
 impl Follower {
@@ -52,6 +54,11 @@ impl Follower {
 
     fn is_heard(&self, now_ms: u64) -> bool {
         now_ms < self.stamp_ms + LEASE_MS
+    }
+
+    /// Returns whether the window exceeds its limit because of this follower's pin.
+    fn fills_window(&self, log: &Log, window_bytes_max: usize) -> bool {
+        log.window_bytes > window_bytes_max && self.catch_up.pinned() == Some(log.last_dropped())
     }
 }
 
@@ -84,8 +91,36 @@ impl Leadership {
         self.followers.retain(|id, _| id.node() != node);
     }
 
-    pub(super) fn offered(&mut self, to: ReplicaId, now_ms: u64) {
-        self.followers.entry(to).or_default().offered_ms = now_ms;
+    /// Notes that a snapshot at `index` is sent.
+    pub(super) fn offered(&mut self, to: ReplicaId, index: u64, log: &Log, now_ms: u64) {
+        let follower = self.followers.entry(to).or_default();
+        follower.offered_ms = now_ms;
+        follower.catch_up.offered(index, Moment { ms: now_ms, appended_bytes: log.appended_bytes });
+    }
+
+    pub(super) fn is_braking(&self) -> bool {
+        self.followers.values().any(|follower| follower.catch_up.is_braking())
+    }
+
+    /// Returns the index behind which the window must keep all entries. Ignores a pin that the window has passed.
+    pub(super) fn pinned(&self, log: &Log) -> Option<u64> {
+        let pins = self.followers.values().filter_map(|follower| follower.catch_up.pinned());
+        pins.filter(|index| *index >= log.last_dropped()).min()
+    }
+
+    /// Returns whether producers must wait for a follower that catches up (rule G24).
+    pub(super) fn holds(&self, log: &Log, window_bytes_max: usize, open_bytes: usize) -> bool {
+        self.followers.values().any(|follower| {
+            follower.fills_window(log, window_bytes_max)
+                || !follower.catch_up.allows(log.appended_bytes + open_bytes as u64)
+        })
+    }
+
+    pub(super) fn tick_brakes(&mut self, log: &Log, window_bytes_max: usize, now_ms: u64) {
+        let now = Moment { ms: now_ms, appended_bytes: log.appended_bytes };
+        for follower in self.followers.values_mut() {
+            follower.catch_up.tick(now, follower.is_heard(now_ms), follower.fills_window(log, window_bytes_max));
+        }
     }
 
     /// Notes the response of a follower, after the crate has handled it.
@@ -100,6 +135,7 @@ impl Leadership {
         let follower = self.followers.entry(from).or_default();
         let last = node.raft.raft_log.last_index();
         follower.is_busy = is_copying;
+        follower.catch_up.heard(progress.matched);
         follower.stamp_ms = follower.stamp_ms.max(stamp_ms.min(now_ms));
         if !follower.is_in_sync(now_ms) {
             follower.in_sync_since_ms = now_ms;

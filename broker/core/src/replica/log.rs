@@ -19,6 +19,8 @@ pub(super) struct Log {
     pub(super) window_bytes: usize,
     /// Memory of the other entries.
     pub(super) pending_bytes: usize,
+    /// Memory of all entries that were added since the last snapshot.
+    pub(super) appended_bytes: u64,
 }
 
 /// Returns the memory of an entry, with its share of the frame in which it came.
@@ -29,7 +31,7 @@ fn bytes_of(entry: &Entry) -> usize {
 impl Log {
     pub(super) fn new(state: ReplicaState) -> Self {
         let before = (state.applied, state.applied_term);
-        Self { state, entries: VecDeque::new(), before, window_bytes: 0, pending_bytes: 0 }
+        Self { state, entries: VecDeque::new(), before, window_bytes: 0, pending_bytes: 0, appended_bytes: 0 }
     }
 
     pub(super) fn entry(&self, index: u64) -> Option<&Entry> {
@@ -54,6 +56,7 @@ impl Log {
         }
         assert_eq!(entry.index, self.last() + 1, "the log has no gaps");
         self.pending_bytes += bytes_of(&entry);
+        self.appended_bytes += bytes_of(&entry) as u64;
         self.entries.push_back(entry);
     }
 

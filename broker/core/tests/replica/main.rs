@@ -1,6 +1,7 @@
 //! Scripted tests of `Replica`: a few replicas whose clock, disks and messages a test drives by hand. The rules G that
 //! the broker keeps outside of a replica have their scripts in `tools/sim/src/cluster/scripts.rs`.
 
+mod catch_up;
 mod fail_over;
 mod forgeries;
 mod rules;

@@ -13,7 +13,7 @@ pub(crate) const B: NodeId = NodeId(1);
 pub(crate) const C: NodeId = NodeId(2);
 
 pub(crate) const PENDING_BYTES_MAX: usize = 4 * 1024;
-const WINDOW_BYTES_MAX: usize = 64 * 1024;
+pub(crate) const WINDOW_BYTES_MAX: usize = 64 * 1024;
 
 /// The progress that a disk makes.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -38,6 +38,8 @@ struct Node {
     disk_state: DiskState,
     unflushed: Vec<(Write, Option<Mark>)>,
     is_running: bool,
+    /// Unset if only [`Set::end_copy`] ends the copy of a snapshot.
+    copies_at_once: bool,
 }
 
 pub(crate) struct Set {
@@ -99,7 +101,14 @@ impl Set {
         let state = disk.state.clone().unwrap_or_else(|| first_state(id, &self.founders));
         let entries = disk.entries.range(state.applied + 1..).map(|(_, entry)| entry.clone()).collect();
         let replica = Replica::new(config, state, entries, self.plan.clone()).expect("the disk is sound");
-        let node = Node { replica, disk, disk_state: DiskState::Working, unflushed: Vec::new(), is_running: true };
+        let node = Node {
+            replica,
+            disk,
+            disk_state: DiskState::Working,
+            unflushed: Vec::new(),
+            is_running: true,
+            copies_at_once: true,
+        };
         self.nodes.insert(id.node(), node);
         self.settle();
     }
@@ -130,6 +139,16 @@ impl Set {
         self.settle();
     }
 
+    /// Lets the copies of a node last until [`Self::end_copy`].
+    pub(crate) fn slow_copies(&mut self, node: NodeId) {
+        self.node(node).copies_at_once = false;
+    }
+
+    pub(crate) fn end_copy(&mut self, node: NodeId) {
+        self.node(node).replica.end_offer(true);
+        self.settle();
+    }
+
     /// Loses the messages that `is_lost` selects from now on, and no others.
     pub(crate) fn lose(&mut self, is_lost: impl Fn(&RaftMessage) -> bool + 'static) {
         self.is_lost = Box::new(is_lost);
@@ -157,8 +176,12 @@ impl Set {
     }
 
     pub(crate) fn propose(&mut self, node: NodeId) -> Result<u64, NotLeader> {
+        self.propose_body(node, Payload::new("records"))
+    }
+
+    pub(crate) fn propose_body(&mut self, node: NodeId, body: Payload) -> Result<u64, NotLeader> {
         let now_ms = self.now_ms;
-        let result = self.node(node).replica.propose(now_ms, Payload::new("records"));
+        let result = self.node(node).replica.propose(now_ms, body);
         self.settle();
         result
     }
@@ -226,7 +249,7 @@ impl Node {
                 self.unflushed.push(write);
             } else if let Some((index, _)) = self.replica.next_committed() {
                 self.replica.note_applied(index);
-            } else if self.replica.offer().is_some() {
+            } else if self.replica.offer().is_some() && self.copies_at_once {
                 self.replica.end_offer(true);
             } else if self.disk_state == DiskState::Working && needs_flush {
                 self.flush();

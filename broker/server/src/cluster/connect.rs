@@ -228,9 +228,10 @@ fn handle(member: &Rc<Member>, peer: Peer, session: &Rc<Session>, message: Messa
                 let malformed = |error: DecodeError| Err((ErrorCode::InvalidRequest, error.to_string()));
                 let responded = match call {
                     Call::Propose => proposing::handle(&member, body.bytes()).await.unwrap_or_else(malformed),
-                    Call::Copy => copy::source::handle(&member, body.bytes()).await.unwrap_or_else(malformed),
                     Call::Repair => others::handle(&member.state, body.bytes()).await.unwrap_or_else(malformed),
                     Call::Compacted => tombstones::handle(&member.state, body.bytes()).unwrap_or_else(malformed),
+                    Call::Copy => copy::source::handle(&member, peer.0, body.bytes()).await.unwrap_or_else(malformed),
+                    Call::List => member.changes.handle(&member.state, peer.0, body.bytes()).unwrap_or_else(malformed),
                     Call::Report => health::node::handle(&member.state, body.bytes()).await.unwrap_or_else(malformed),
                     Call::LogStarts => log_starts::handle(&member.state.store, body.bytes()).unwrap_or_else(malformed),
                     Call::Join => Err((ErrorCode::InvalidRequest, "a member cannot join".to_owned())),

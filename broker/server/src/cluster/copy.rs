@@ -1,8 +1,10 @@
-//! The copy of committed records from another node, outside of any Raft log. `pull.rs` asks, and `source.rs` responds.
+//! The copy of committed records from another node, outside of any Raft log. `pull.rs` asks for ranges of partitions,
+//! and `source.rs` responds. `changes.rs` tells a replica which ranges to ask for.
 //!
 //! On a busy shard, a request for records takes as long as a commit of the producers. A response must therefore be
 //! larger than such a commit, or the follower never gains. But a large response holds up the link and the disk. So the
-//! leader sends only as much as its load demands, and the follower asks only for as much as arrives in a set time.
+//! source sends only as much as its load demands, and the follower asks only for as much as arrives in a set time.
 
+pub(super) mod changes;
 pub(super) mod pull;
 pub(super) mod source;

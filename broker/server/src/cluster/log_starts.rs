@@ -68,7 +68,7 @@ async fn ask(store: &Store, link: &Link, known: Vec<(PartitionId, Offset)>) -> R
             raised.push((id, offset.min(end)));
         }
     }
-    raise_log_starts(store, &raised).await
+    raise_log_starts(store, raised).await
 }
 
 /// Handles a request for log starts.

@@ -9,6 +9,7 @@ use ouzel_protocol::{MetadataVersion, NodeId, ReplicaId, ShardIndex};
 use ouzel_runtime::TaskHandle;
 use ouzel_runtime::sync::{Event, Notify, Semaphore};
 
+use crate::cluster::copy::changes::Changes;
 use crate::peers::link::Link;
 use crate::setup::ShardSetup;
 use crate::shard::state::ShardState;
@@ -18,16 +19,12 @@ pub(super) type Peer = (NodeId, ShardIndex);
 
 pub(super) const REPLACED: &str = "another data directory has joined the cluster with this node id";
 
-/// Upper bound for the bytes of a set that are not applied. A checkpoint may have to hold them.
-const PENDING_BYTES_MAX: usize = 8 * 1024 * 1024;
-
 /// One shard as a member of the cluster: its links to other nodes, and its tasks.
 pub(crate) struct Member {
     pub(super) state: Rc<ShardState>,
     pub(super) id: ReplicaId,
     pub(super) rack: Option<String>,
-    /// See `ReplicaConfig`.
-    pub(super) pending_bytes_max: usize,
+    pub(super) changes: Rc<Changes>,
     /// The bytes that this shard had appended when a peer last asked for a copy of records.
     pub(super) appended_at_copy: Cell<u64>,
     pub(super) links: RefCell<BTreeMap<Peer, Rc<Link>>>,
@@ -48,7 +45,7 @@ impl Member {
             state: Rc::clone(state),
             id: state.topics.image().members()[&state.node].id,
             rack: setup.cluster.rack.clone(),
-            pending_bytes_max: (setup.store.dirty_bytes_max / 32).min(PENDING_BYTES_MAX),
+            changes: Rc::default(),
             appended_at_copy: Cell::new(0),
             links: RefCell::default(),
             versions: RefCell::default(),
@@ -57,11 +54,6 @@ impl Member {
             tasks: RefCell::default(),
             failed: Rc::clone(failed),
         })
-    }
-
-    /// Returns the bytes of applied entries that a set keeps for replicas that are behind.
-    pub(super) fn window_bytes_max(&self) -> usize {
-        2 * self.pending_bytes_max
     }
 
     /// Starts a task that runs until the stop, ahead of the tasks that read new requests of clients.

@@ -11,10 +11,9 @@ use futures_util::future::LocalBoxFuture;
 use ouzel_broker_core::{MetadataError, MetadataImage, decode_entry};
 use ouzel_protocol::MetadataVersion;
 use ouzel_protocol::native::Reader;
-use ouzel_protocol::peer::SetStatus;
+use ouzel_protocol::peer::{SetStatus, Snapshot};
 
-use crate::peers::link::Link;
-use crate::replication::machine::{ApplyError, Machine};
+use crate::replication::machine::{ApplyError, Machine, Source};
 use crate::shard::controller::{Controller, Draft};
 use crate::shard::state::ShardState;
 
@@ -65,9 +64,9 @@ impl Machine for Metadata {
         self.state.topics.image().encode_snapshot()
     }
 
-    fn restore<'a>(&'a self, _: &'a Link, content: &'a Bytes) -> LocalBoxFuture<'a, Result<(), ApplyError>> {
+    fn restore<'a>(&'a self, _: &'a [Source], snapshot: &'a Snapshot) -> LocalBoxFuture<'a, Result<(), ApplyError>> {
         Box::pin(self.change(async |controller| {
-            Ok(controller.install(MetadataImage::decode_snapshot(content)?, &self.state.links).await?)
+            Ok(controller.install(MetadataImage::decode_snapshot(snapshot.content.bytes())?, &self.state.links).await?)
         }))
     }
 

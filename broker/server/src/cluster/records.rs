@@ -1,77 +1,70 @@
 //! The partitions of a replica set as its state: applies committed operations, and copies records to a replica that is
 //! too far behind for entries. Lives on every shard.
 //!
-//! A snapshot lists the ends of the partitions. The follower copies the records that it lacks, and keeps its own log
-//! meanwhile. If the leader's window has moved past the snapshot by then, a smaller round follows.
+//! After a snapshot, the follower asks the leader for the ends of the partitions. It copies the records that it lacks,
+//! and keeps its own log meanwhile. If the leader's window has moved past the snapshot by then, another round follows.
+//! The leader makes sure that the rounds end (rule G24).
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
+use ouzel_protocol::SetId;
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::peer::{Extent, Manifest, Operation, SetStatus, operations};
-use ouzel_protocol::{Offset, SetId};
+use ouzel_protocol::peer::{Call, ListRequest, Manifest, Operation, SetStatus, Snapshot, operations};
 use ouzel_runtime::timeout_at;
 use ouzel_storage::BatchOrigin;
 
-use crate::cluster::copy::pull::{PARTITION_COUNT_MAX, pull, raise_log_starts, unless_deleted};
-use crate::cluster::copy::source::copy_bytes_max;
+use crate::cluster::copy::changes::Changes;
+use crate::cluster::copy::pull::{Puller, raise_log_starts, unless_deleted};
 use crate::cluster::member::Member;
-use crate::peers::link::Link;
-use crate::replication::machine::{ApplyError, Machine};
+use crate::replication::machine::{ApplyError, Machine, Source};
 use crate::shard::state::ShardState;
 
-/// Longest wait for the metadata of a snapshot.
+/// Longest wait for the metadata of a manifest.
 const METADATA_WAIT: Duration = Duration::from_secs(1);
 
 struct Records {
     state: Rc<ShardState>,
     set: SetId,
-    copy_bytes_max: usize,
+    changes: Rc<Changes>,
+    puller: Rc<Puller>,
+    /// The token of the last manifest, if the partitions have all of its records.
+    copied: Cell<Option<u64>>,
 }
 
-pub(super) fn machine(member: &Member, set: SetId) -> Rc<dyn Machine> {
-    Rc::new(Records { state: Rc::clone(&member.state), set, copy_bytes_max: copy_bytes_max(member) })
+pub(super) fn machine(member: &Member, set: SetId, puller: &Rc<Puller>) -> Rc<dyn Machine> {
+    let state = Rc::clone(&member.state);
+    let changes = Rc::clone(&member.changes);
+    Rc::new(Records { state, set, changes, puller: Rc::clone(puller), copied: Cell::new(None) })
 }
 
 impl Machine for Records {
     fn apply<'a>(&'a self, index: u64, body: &'a Bytes) -> LocalBoxFuture<'a, Result<(), ApplyError>> {
-        Box::pin(self.apply_entry(index, body))
+        Box::pin(async move {
+            // An entry fails if its partition lacks earlier records. Only a whole manifest is sure to list that one.
+            self.apply_entry(index, body).await.inspect_err(|_| self.copied.set(None))?;
+            self.changes.note_applied(&self.state, self.set, body);
+            Ok(())
+        })
     }
 
     fn snapshot(&self) -> Vec<u8> {
-        let image = self.state.topics.image();
-        let store = &self.state.store;
-        let ours = image.partitions().filter(|(_, _, partition)| partition.set == Some(self.set));
-        let extent = |partition| {
-            Some(Extent { partition, from: store.log_start(partition).ok()?, end: store.end_offset(partition).ok()? })
-        };
-        let extents = ours.filter_map(|(_, _, partition)| extent(partition.partition_id));
-        let mut content = Vec::new();
-        Manifest { version: image.version(), partitions: extents.filter(|extent| extent.end > Offset::ZERO).collect() }
-            .encode(&mut content);
-        content
+        Vec::new()
     }
 
-    fn restore<'a>(&'a self, leader: &'a Link, content: &'a Bytes) -> LocalBoxFuture<'a, Result<(), ApplyError>> {
+    fn restore<'a>(
+        &'a self,
+        sources: &'a [Source],
+        snapshot: &'a Snapshot,
+    ) -> LocalBoxFuture<'a, Result<(), ApplyError>> {
         Box::pin(async move {
-            let state = &self.state;
-            let Manifest { version, partitions } = Manifest::decode(content)?;
-            let reached =
-                timeout_at(&state.shard, state.shard.now() + METADATA_WAIT, state.topics.reached(version)).await;
-            reached
-                .map_err(|_| ApplyError::Leader(format!("this node waits for version {version} of the metadata")))?;
-            // A full disk may need this space for the copy.
-            let reachable = |extent: &Extent| {
-                (extent.partition, extent.from.min(state.store.end_offset(extent.partition).unwrap_or_default()))
-            };
-            raise_log_starts(&state.store, &partitions.iter().map(reachable).collect::<Vec<_>>()).await?;
-            for some in partitions.chunks(PARTITION_COUNT_MAX) {
-                pull(state, leader, some, self.copy_bytes_max).await?;
-            }
-            let log_starts: Vec<_> = partitions.iter().map(|extent| (extent.partition, extent.from)).collect();
-            raise_log_starts(&state.store, &log_starts).await
+            let Manifest { token, partitions, .. } = self.list(&sources[0], snapshot.index).await?;
+            let pulled = self.puller.pull(sources, &partitions).await;
+            self.changes.forget(self.set);
+            pulled.inspect(|()| self.copied.set(Some(token)))
         })
     }
 
@@ -81,6 +74,19 @@ impl Machine for Records {
 }
 
 impl Records {
+    /// Asks the leader for a manifest with the entries up to `index`, and waits until this shard knows its partitions.
+    async fn list(&self, leader: &Source, index: u64) -> Result<Manifest, ApplyError> {
+        let state = &self.state;
+        let mut request = Vec::new();
+        ListRequest { set: self.set, index, copied: self.copied.take() }.encode(&mut request);
+        let response = leader.link.call(Call::List, request).await.map_err(|(_, text)| ApplyError::Leader(text))?;
+        let manifest = Manifest::decode(&response)?;
+        let version = manifest.version;
+        let reached = timeout_at(&state.shard, state.shard.now() + METADATA_WAIT, state.topics.reached(version)).await;
+        reached.map_err(|_| ApplyError::Leader(format!("this node waits for version {version} of the metadata")))?;
+        Ok(manifest)
+    }
+
     async fn apply_entry(&self, index: u64, body: &[u8]) -> Result<(), ApplyError> {
         let state = &self.state;
         let mut log_starts = Vec::new();
@@ -104,6 +110,6 @@ impl Records {
                 Operation::LogStart(offset) => log_starts.push((id, offset)),
             }
         }
-        raise_log_starts(&state.store, &log_starts).await
+        raise_log_starts(&state.store, log_starts).await
     }
 }

@@ -15,6 +15,7 @@ use ouzel_storage::Store;
 
 use crate::peers::link::Link;
 use crate::replication::machine::Machine;
+use crate::replication::pool::PoolShare;
 use crate::replication::proposals::{ProposalOutcome, Proposals};
 
 /// Time between two announcements that differ only in the lag.
@@ -26,12 +27,15 @@ pub(crate) struct LocalReplica {
     pub(super) config: ReplicaConfig,
     pub(super) shard: Shard,
     pub(super) store: Store,
+    share: PoolShare,
     replica: RefCell<Replica>,
     machine: Weak<dyn Machine>,
     /// The link to the replica on each other node.
     pub(crate) links: RefCell<BTreeMap<NodeId, Rc<Link>>>,
     pub(super) proposals: RefCell<Proposals>,
     role: Cell<Role>,
+    /// As of the last tick.
+    is_braking: Cell<bool>,
     /// The last time at which this replica may have refused a batch for a reason that passes, in milliseconds.
     refused_ms: Cell<u64>,
     /// The last announcement, and its time in milliseconds.
@@ -58,6 +62,7 @@ impl LocalReplica {
         shard: &Shard,
         store: &Store,
         config: ReplicaConfig,
+        share: PoolShare,
         replica: Replica,
         machine: &Rc<dyn Machine>,
     ) -> Self {
@@ -65,11 +70,13 @@ impl LocalReplica {
             config,
             shard: shard.clone(),
             store: store.clone(),
+            share,
             replica: RefCell::new(replica),
             machine: Rc::downgrade(machine),
             links: RefCell::default(),
             proposals: RefCell::default(),
             role: Cell::new(Role::Following),
+            is_braking: Cell::new(false),
             refused_ms: Cell::new(0),
             announced: RefCell::default(),
             outbox: Cell::default(),
@@ -98,7 +105,8 @@ impl LocalReplica {
     }
 
     pub(crate) fn step(&self, message: RaftMessage) {
-        if self.role() == Role::Damaged || (self.store.refuses_appends() && !self.takes_on_full_disk(&message)) {
+        let is_full = self.store.refuses_appends() || !self.share.pools.lets_followers_append();
+        if self.role() == Role::Damaged || (is_full && !self.takes_on_full_disk(&message)) {
             return;
         }
         self.event(|replica| replica.step(self.now_ms(), message));
@@ -135,6 +143,10 @@ impl LocalReplica {
         if self.role() == Role::Leading {
             self.announce();
         }
+        let is_braking = self.state().is_braking();
+        if !self.is_braking.replace(is_braking) && is_braking {
+            tracing::info!(set = self.config.set.0, "slowing producers until a replica has caught up");
+        }
     }
 
     /// Takes this replica out of its set until the next start.
@@ -149,8 +161,10 @@ impl LocalReplica {
     pub(crate) fn event<T>(&self, change: impl FnOnce(&mut Replica) -> T) -> T {
         let mut replica = self.replica.borrow_mut();
         let mut outbox = self.outbox.take();
+        self.share.limit(&mut replica);
         let result = change(&mut replica);
         replica.advance(&mut outbox);
+        self.share.note(replica.memory_bytes());
         outbox.drain(..).for_each(|message| self.send(&mut replica, message));
         self.outbox.set(outbox);
         if replica.next_write().is_some() {
@@ -264,7 +278,7 @@ impl LocalReplica {
 
     /// Returns whether the leader takes more operations now (rule G12).
     pub(crate) fn has_capacity(&self) -> bool {
-        self.state().has_capacity(self.proposals.borrow().open_bytes())
+        self.state().has_capacity(self.proposals.borrow().open_bytes()) && self.share.pools.lets_leaders_append()
     }
 
     /// Waits until there is capacity, or this replica does not lead. Fails without a majority that keeps up, because

@@ -1,9 +1,12 @@
 //! The seam between a replica and the state that its log describes: partitions, or the metadata.
 
+use std::rc::Rc;
+
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
+use ouzel_protocol::NodeId;
 use ouzel_protocol::native::DecodeError;
-use ouzel_protocol::peer::SetStatus;
+use ouzel_protocol::peer::{SetStatus, Snapshot};
 use ouzel_storage::StorageError;
 
 use crate::peers::link::Link;
@@ -17,11 +20,21 @@ pub(crate) trait Machine {
     /// Returns the content of a snapshot with at least all applied entries.
     fn snapshot(&self) -> Vec<u8>;
 
-    /// Adds the content of the leader's snapshot to the state.
-    fn restore<'a>(&'a self, leader: &'a Link, content: &'a Bytes) -> LocalBoxFuture<'a, Result<(), ApplyError>>;
+    /// Adds the content of the leader's snapshot to the state. The leader is the first source.
+    fn restore<'a>(
+        &'a self,
+        sources: &'a [Source],
+        snapshot: &'a Snapshot,
+    ) -> LocalBoxFuture<'a, Result<(), ApplyError>>;
 
     /// Notes that this replica leads, has resigned, or has news of its followers.
     fn announce(&self, status: SetStatus);
+}
+
+/// A node from which records can be copied.
+pub(crate) struct Source {
+    pub(crate) node: NodeId,
+    pub(crate) link: Rc<Link>,
 }
 
 /// Reason why an entry or a snapshot was not applied.

@@ -13,7 +13,8 @@ use ouzel_runtime::{Shard, TaskHandle, timeout_at};
 use ouzel_storage::{Ack, StorageError, Store};
 
 use crate::replication::local::LocalReplica;
-use crate::replication::machine::{ApplyError, Machine};
+use crate::replication::machine::{ApplyError, Machine, Source};
+use crate::replication::pool::PoolShare;
 
 /// Pause before the next attempt to apply an entry or a snapshot.
 const RETRY: Duration = Duration::from_millis(200);
@@ -30,10 +31,11 @@ pub(crate) fn start(
     shard: &Shard,
     store: &Store,
     config: ReplicaConfig,
+    share: PoolShare,
     replica: Replica,
     machine: Rc<dyn Machine>,
 ) -> (Rc<LocalReplica>, [TaskHandle; 4]) {
-    let local = Rc::new(LocalReplica::new(shard, store, config, replica, &machine));
+    let local = Rc::new(LocalReplica::new(shard, store, config, share, replica, &machine));
     let flushes = Rc::default();
     let tasks = [
         shard.spawn(write(Rc::clone(&local), Rc::clone(&flushes))),
@@ -103,17 +105,12 @@ async fn restore(local: &LocalReplica, machine: &dyn Machine, offer: RaftMessage
     let set = offer.set.0;
     let leader = offer.from.node();
     let begun = local.shard.now();
-    let link = local.links.borrow().get(&leader).cloned().unwrap_or_default();
     let Some(snapshot) = offer.snapshot else { return false };
-    let mut outcome = machine.restore(&link, snapshot.content.bytes()).await;
-    // The leader's copy may be damaged.
-    let others: Vec<_> = local.links.borrow().values().filter(|other| !Rc::ptr_eq(other, &link)).cloned().collect();
-    for other in others {
-        if matches!(outcome, Err(ApplyError::Leader(_))) && link.is_up() {
-            outcome = machine.restore(&other, snapshot.content.bytes()).await.or(outcome);
-        }
-    }
-    if let Err(error) = outcome {
+    // The leader comes first, but its copy may be damaged.
+    let mut links = local.links.borrow().clone();
+    let first = (leader, links.remove(&leader).unwrap_or_default());
+    let sources: Vec<_> = std::iter::once(first).chain(links).map(|(node, link)| Source { node, link }).collect();
+    if let Err(error) = machine.restore(&sources, &snapshot).await {
         if !local.store.refuses_appends() {
             tracing::warn!(set, %leader, %error, "a replica has not caught up, and tries again");
         }

@@ -22,6 +22,7 @@ use crate::limits;
 use crate::log_limit::ConnectionLines;
 use crate::partition_requests::PartitionRef;
 use crate::replication::local::LocalReplica;
+use crate::replication::pool::ReplicaPools;
 use crate::setup::{ClientLimits, ShardSetup, TopicDefaults};
 use crate::shard::calls::Callee;
 use crate::shard::inspector_pool::InspectorPool;
@@ -50,6 +51,8 @@ pub(crate) struct ShardState {
     pub(crate) topics: TopicTable,
     /// The replicas on this shard. A single node has none.
     pub(crate) replicas: RefCell<BTreeMap<SetId, Rc<LocalReplica>>>,
+    /// The memory of their entries.
+    pub(crate) replica_pools: Rc<ReplicaPools>,
     /// The version of the metadata that all shards have applied. Only shard 0 of a cluster keeps it.
     pub(crate) published: Cell<MetadataVersion>,
     /// The links to all shards of this node, by index.
@@ -110,6 +113,7 @@ impl ShardState {
             node,
             store,
             replicas: RefCell::default(),
+            replica_pools: ReplicaPools::new(&setup.store),
             published: Cell::new(image.version()),
             topics: TopicTable::new(setup, incarnation, image),
             links: shard_addresses.into_iter().map(ShardLink::new).collect(),
@@ -183,10 +187,11 @@ impl ShardState {
         RequestInFlight::new(self, is_counted)
     }
 
-    /// Gives the log's chunks the memory that neither connections nor the node's state use. Each shard gives up an
-    /// equal part for the state. Call it when the memory of connections has changed.
+    /// Gives the log's chunks the memory that connections, replicas and the node's state leave. Each shard gives up an
+    /// equal part for the state. Call it when the memory of connections or replicas has changed.
     pub(crate) fn memory_changed(&self) {
-        let left = self.memory.left_for_chunks().saturating_sub(self.work.used_bytes()).min(self.cache_bytes_max);
+        let used = self.work.used_bytes() + self.replica_pools.used_bytes();
+        let left = self.memory.left_for_chunks().saturating_sub(used).min(self.cache_bytes_max);
         self.store.set_memory_budget(left.saturating_sub(self.state_memory.used_bytes() / self.links.len()));
     }
 

@@ -144,7 +144,7 @@ fn direct_writes_survive_the_copy_of_other_records_into_their_place() {
     assert_two_direct_writes_survive(async |store| {
         for _ in 0..30 {
             let (header, batch) = next_batch(store, 70_000);
-            store.import(ID, &header, &batch).await.expect("imported");
+            store.import(ID, &header, &batch, Some(0)).await.expect("imported");
         }
     });
 }

@@ -112,6 +112,32 @@ impl Clients {
         ProduceResponse::decode(&response).expect("a produce response").partitions[0].error
     }
 
+    /// Sends one batch to each of several partitions of one replica set, in one request. Retries until all are
+    /// acknowledged.
+    pub(super) async fn produce_widely(&self, connection: &mut Connection, ledgers: &[SharedLedger], bytes: usize) {
+        let next = |ledger: &SharedLedger| {
+            let mut ledger = ledger.borrow_mut();
+            let (sequence, batch) = ledger.next_batch(0, 1, bytes, self.shard.wall_ms());
+            (sequence, ProducePartition { topic_id: ledger.topic_id, partition: ledger.partition, batch: batch.into() })
+        };
+        let (sequences, partitions): (Vec<_>, _) = ledgers.iter().map(next).unzip();
+        let request = ProduceRequest { acks: -1, timeout_ms: 30_000, timings: false, partitions };
+        let request = [encoded(|out| request.encode(out))];
+        connection.misses = 0;
+        let results = loop {
+            let response = connection.call(Api::Produce, &request).await.pop();
+            let results = response.map(|body| ProduceResponse::decode(&body).expect("a produce response").partitions);
+            results.iter().flatten().filter(|result| !result.error.is_none()).for_each(|one| check_refusal(one.error));
+            match results.filter(|results| results.iter().all(|result| result.error.is_none())) {
+                Some(results) => break results,
+                None => connection.move_on().await,
+            }
+        };
+        for ((ledger, sequence), result) in ledgers.iter().zip(sequences).zip(results) {
+            ledger.borrow_mut().note(result.base_offset.0, (0, sequence));
+        }
+    }
+
     fn next_batch(&self, ledger: &mut Ledger, producer: u32, load: Load) -> PendingBatch {
         let bytes = match load {
             Load::Random { large_every, .. } => {

@@ -1,58 +1,131 @@
 //! The asking side of a copy: requests the records that this node lacks, and stores them.
+//!
+//! Each response says which of its producers the source still remembers. Only those are remembered here, so the
+//! producers of a long history displace no live ones, and a copy may end after any response.
 
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use ouzel_protocol::peer::{Call, CopyRequest, Extent, Operation, operations};
-use ouzel_protocol::{Offset, PartitionId};
+use ouzel_protocol::peer::{Call, CopyRequest, CopyResponse, Extent, Operation, operations};
+use ouzel_protocol::{NodeId, Offset, PartitionId};
+use ouzel_runtime::sync::Semaphore;
 use ouzel_storage::{StorageError, Store};
 
-use super::source::COPY_BYTES_MIN;
-use crate::peers::link::Link;
-use crate::replication::machine::ApplyError;
+use super::source::{COPY_BYTES_MIN, copy_bytes_max};
+use crate::replication::machine::{ApplyError, Source};
 use crate::shard::state::ShardState;
 
 /// Time that a response should take beyond the shortest one.
 const COPY_TIME: Duration = Duration::from_millis(100);
-/// Partitions in one request for records, and log starts in one commit.
-pub(crate) const PARTITION_COUNT_MAX: usize = 256;
+/// Partitions in one request for records.
+const EXTENT_COUNT_MAX: usize = 1024;
+/// Log starts in one commit.
+const LOG_START_COUNT_MAX: usize = 256;
+/// Responses of one node that a shard awaits or stores at once. A node that hangs holds up no copy from another one.
+const RESPONSE_COUNT_MAX: usize = 2;
 
-/// Copies records until each partition reaches the end of its extent.
-pub(crate) async fn pull(
-    state: &ShardState,
-    leader: &Link,
-    extents: &[Extent],
-    copy_bytes_max: usize,
-) -> Result<(), ApplyError> {
-    let shard = &state.shard;
-    let store = &state.store;
-    let mut requested = Vec::new();
-    let mut bytes_max = COPY_BYTES_MIN;
-    let mut shortest = Duration::MAX;
-    loop {
-        let own = extents
-            .iter()
-            .filter_map(|extent| Some(Extent { from: store.end_offset(extent.partition).ok()?, ..*extent }));
-        let partitions: Vec<_> = own.filter(|missing| missing.from < missing.end).collect();
-        if partitions.is_empty() {
-            return Ok(());
+/// The copies into one shard.
+pub(crate) struct Puller {
+    state: Rc<ShardState>,
+    turns: RefCell<BTreeMap<NodeId, Rc<Semaphore>>>,
+}
+
+/// The state of one call of [`Puller::pull`].
+struct Pull {
+    /// The size of the next response.
+    bytes_max: usize,
+    /// The time of the fastest response.
+    shortest: Duration,
+    has_forgotten_producers: bool,
+}
+
+impl Puller {
+    pub(crate) fn new(state: &Rc<ShardState>) -> Rc<Self> {
+        Rc::new(Self { state: Rc::clone(state), turns: RefCell::default() })
+    }
+
+    /// Copies records until each partition has the end and the log start of its extent. Skips deleted partitions. Asks
+    /// a later source only if the first one is reachable, but has nothing to send. Cancel-safe.
+    pub(crate) async fn pull(&self, sources: &[Source], extents: &[Extent]) -> Result<(), ApplyError> {
+        let store = &self.state.store;
+        // A full disk may need this space for the copy.
+        let reachable =
+            |extent: &Extent| Some((extent.partition, extent.from.min(store.end_offset(extent.partition).ok()?)));
+        raise_log_starts(store, extents.iter().filter_map(reachable).collect()).await?;
+        let mut pull = Pull { bytes_max: COPY_BYTES_MIN, shortest: Duration::MAX, has_forgotten_producers: false };
+        let copied = self.copy(&mut pull, sources, extents).await;
+        if pull.has_forgotten_producers {
+            store.save_producers().await?;
         }
-        if std::mem::replace(&mut requested, partitions.clone()) == partitions {
+        copied?;
+        raise_log_starts(store, extents.iter().map(|extent| (extent.partition, extent.from)).collect()).await
+    }
+
+    async fn copy(&self, pull: &mut Pull, sources: &[Source], extents: &[Extent]) -> Result<(), ApplyError> {
+        let mut waiting = VecDeque::from(extents.to_vec());
+        let mut asked = Vec::new();
+        loop {
+            asked = asked.into_iter().filter_map(|extent| self.missing(extent)).collect();
+            while asked.len() < EXTENT_COUNT_MAX
+                && let Some(extent) = waiting.pop_front()
+            {
+                asked.extend(self.missing(extent));
+            }
+            let Some((first, others)) = sources.split_first().filter(|_| !asked.is_empty()) else { return Ok(()) };
+            let mut outcome = self.ask(pull, first, &asked).await;
+            for other in others {
+                if matches!(outcome, Err(ApplyError::Leader(_))) && first.link.is_up() {
+                    outcome = self.ask(pull, other, &asked).await.or(outcome);
+                }
+            }
+            outcome?;
+        }
+    }
+
+    /// Returns the part of an extent behind the end of its partition.
+    fn missing(&self, extent: Extent) -> Option<Extent> {
+        let from = self.state.store.end_offset(extent.partition).ok()?;
+        (from < extent.end).then_some(Extent { from, ..extent })
+    }
+
+    /// Sends one request, and stores the response. Fails unless a partition has grown or is gone.
+    async fn ask(&self, pull: &mut Pull, source: &Source, extents: &[Extent]) -> Result<(), ApplyError> {
+        let new_turns = || Rc::new(Semaphore::new(RESPONSE_COUNT_MAX));
+        let turns = Rc::clone(self.turns.borrow_mut().entry(source.node).or_insert_with(new_turns));
+        let _turn = turns.acquire(1).await;
+        let mut request = Vec::new();
+        CopyRequest { bytes_max: pull.bytes_max, partitions: extents.to_vec() }.encode(&mut request);
+        let begun = self.state.shard.now();
+        let response = source.link.call(Call::Copy, request).await.map_err(|(_, text)| ApplyError::Leader(text))?;
+        let took = self.state.shard.now() - begun;
+        pull.shortest = pull.shortest.min(took);
+        let fitting = fitting_bytes(response.len(), took, pull.shortest);
+        pull.bytes_max = fitting.clamp(COPY_BYTES_MIN, copy_bytes_max(&self.state));
+        self.import(pull, CopyResponse::decode(&response)?).await?;
+        if extents.iter().all(|extent| self.missing(*extent) == Some(*extent)) {
             return Err(ApplyError::Leader("its response had nothing new".to_owned()));
         }
-        let mut request = Vec::new();
-        let begun = shard.now();
-        CopyRequest { bytes_max, partitions }.encode(&mut request);
-        let response = leader.call(Call::Copy, request).await.map_err(|(_, text)| ApplyError::Leader(text))?;
-        let took = shard.now() - begun;
-        shortest = shortest.min(took);
-        bytes_max = fitting_bytes(response.len(), took, shortest).clamp(COPY_BYTES_MIN, copy_bytes_max);
-        for operation in operations(&response) {
+        Ok(())
+    }
+
+    async fn import(&self, pull: &mut Pull, response: CopyResponse<'_>) -> Result<(), ApplyError> {
+        let store = &self.state.store;
+        let live: BTreeMap<_, _> =
+            response.producers.iter().map(|producer| ((producer.partition, producer.id), producer.idle_ms)).collect();
+        for operation in operations(response.operations) {
             unless_deleted(match operation? {
                 (id, Operation::LogStart(end)) => store.fill(id, end).await,
-                (id, Operation::Batch { header, bytes, .. }) => store.import(id, &header, bytes).await,
+                (id, Operation::Batch { header, bytes, .. }) => {
+                    let idle_ms = header.producer().map(|stamp| live.get(&(id, stamp.id)).copied());
+                    pull.has_forgotten_producers |= idle_ms == Some(None);
+                    store.import(id, &header, bytes, idle_ms.flatten()).await
+                }
             })?;
         }
+        Ok(())
     }
 }
 
@@ -66,8 +139,12 @@ pub(crate) fn unless_deleted(outcome: Result<(), StorageError>) -> Result<(), St
     if matches!(outcome, Err(StorageError::UnknownPartition { .. })) { Ok(()) } else { outcome }
 }
 
-pub(crate) async fn raise_log_starts(store: &Store, log_starts: &[(PartitionId, Offset)]) -> Result<(), ApplyError> {
-    for some in log_starts.chunks(PARTITION_COUNT_MAX) {
+pub(crate) async fn raise_log_starts(
+    store: &Store,
+    mut log_starts: Vec<(PartitionId, Offset)>,
+) -> Result<(), ApplyError> {
+    log_starts.retain(|(id, to)| store.log_start(*id).is_ok_and(|log_start| log_start < *to));
+    for some in log_starts.chunks(LOG_START_COUNT_MAX) {
         try_join_all(some.iter().map(async |(id, to)| unless_deleted(store.raise_log_start(*id, *to).await))).await?;
     }
     Ok(())

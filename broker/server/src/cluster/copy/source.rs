@@ -1,58 +1,132 @@
 //! The responding side of a copy: reads the records that another node asks for.
 
 use std::cell::LazyCell;
+use std::collections::BTreeSet;
 
+use futures_util::future::join_all;
 use ouzel_protocol::native::DecodeError;
-use ouzel_protocol::peer::{CopyRequest, Extent, write_batch, write_log_start};
-use ouzel_protocol::{Offset, batches};
+use ouzel_protocol::peer::{
+    CopyRequest, CopyResponse, Extent, LiveProducer, Operation, operations, write_batch, write_log_start,
+};
+use ouzel_protocol::{NodeId, Offset, PartitionId, batches};
 use ouzel_storage::{StorageError, Store};
 
 use crate::cluster::member::Member;
 use crate::error_map;
 use crate::peers::link::PeerResponse;
 use crate::shard::large_reads::ReadLoan;
+use crate::shard::state::ShardState;
 
 /// Smallest limit for a response with copied records. A larger batch is sent whole.
 pub(super) const COPY_BYTES_MIN: usize = 1024 * 1024;
 /// Bytes that are copied for each byte that producers append meanwhile.
 const COPY_GAIN: u64 = 4;
+/// Smallest limit for the responses to a node that has many shards for each shard of this one.
+const SHARED_BYTES_MIN: usize = 64 * 1024;
+/// Partitions that one request reads at once.
+const READ_COUNT_MAX: usize = 32;
 
-pub(crate) fn copy_bytes_max(member: &Member) -> usize {
-    member.window_bytes_max().max(COPY_BYTES_MIN)
+pub(super) fn copy_bytes_max(state: &ShardState) -> usize {
+    state.replica_pools.window_bytes_max().max(COPY_BYTES_MIN)
 }
 
-/// Handles a request for records. Any replica can, because its partitions have only committed records.
-pub(crate) async fn handle(member: &Member, request: &[u8]) -> Result<PeerResponse, DecodeError> {
-    let state = &member.state;
+/// Handles the request of a node for records. Any replica can, because its partitions have only committed records.
+pub(crate) async fn handle(member: &Member, node: NodeId, request: &[u8]) -> Result<PeerResponse, DecodeError> {
     let CopyRequest { bytes_max, partitions } = CopyRequest::decode(request)?;
+    let bytes_max = bytes_max.min(response_bytes_max(member, node));
+    Ok(match read_all(&member.state, &partitions, bytes_max).await {
+        Ok(mut response) => {
+            CopyResponse::finish(live_producers(&member.state.store, &response), &mut response);
+            Ok(response.into())
+        }
+        Err(error) => Err((error_map::of_storage(&error), error.to_string())),
+    })
+}
+
+/// Returns the size of a response that gains on the producers. The shards of a larger node share that size.
+fn response_bytes_max(member: &Member, node: NodeId) -> usize {
+    let state = &member.state;
     let appended = state.store.stats().payload_bytes;
     let needed = (appended - member.appended_at_copy.replace(appended)).saturating_mul(COPY_GAIN);
-    let needed = needed.clamp(COPY_BYTES_MIN as u64, copy_bytes_max(member) as u64) as usize;
-    let bytes_max = bytes_max.min(needed);
+    let needed = needed.clamp(COPY_BYTES_MIN as u64, copy_bytes_max(state) as u64) as usize;
+    let shards = state.topics.image().members().get(&node).map_or(1, |asker| asker.registration.shards());
+    (needed / usize::from(shards).div_ceil(state.links.len())).max(SHARED_BYTES_MIN)
+}
+
+/// Returns the operations of as many extents as fit. Leaves out a partition that cannot be read, and returns its error
+/// only if there is nothing else.
+///
+/// The size of an extent is unknown before its read. So the first one is read alone, and the largest one so far decides
+/// how many are read at once. Only the first batch of the response may exceed its part of `bytes_max`.
+async fn read_all(state: &ShardState, mut extents: &[Extent], bytes_max: usize) -> Result<Vec<u8>, StorageError> {
     let mut response = Vec::new();
-    for extent in partitions {
-        if response.len() >= bytes_max {
+    let mut failure = None;
+    let mut largest = 0;
+    while !extents.is_empty() && response.len() < bytes_max.max(1) {
+        let left = bytes_max - response.len();
+        let is_first = response.is_empty();
+        // A read would find room for less than the extents have, and would cost as much as a whole one.
+        if left < largest {
             break;
         }
-        // A replica must not depend on slow clients, so it reads without a loan if the wait takes too long.
-        let from = extent.from.max(state.store.log_start(extent.partition).unwrap_or_default());
-        let _loan = ReadLoan::take(state, extent.partition, from).await;
-        if let Err(error) = read(&state.store, extent, bytes_max - response.len(), &mut response).await {
-            return Ok(Err((error_map::of_storage(&error), error.to_string())));
+        let count = if is_first { 1 } else { (left / (2 * largest)).clamp(1, READ_COUNT_MAX).min(extents.len()) };
+        let (now, later) = extents.split_at(count);
+        extents = later;
+        for part in join_all(now.iter().map(|extent| read_one(state, *extent, left / count, is_first))).await {
+            match part {
+                // The next batch of that partition exceeds its part.
+                Ok(part) if part.is_empty() && !is_first => largest = largest.max(left / count + 1),
+                Ok(part) if is_first => (largest, response) = (part.len(), part),
+                Ok(part) => {
+                    largest = largest.max(part.len());
+                    response.extend_from_slice(&part);
+                }
+                Err(error) => failure = Some(error),
+            }
         }
     }
-    Ok(Ok(response.into()))
+    failure.filter(|_| response.is_empty()).map_or(Ok(response), Err)
+}
+
+async fn read_one(
+    state: &ShardState,
+    extent: Extent,
+    bytes_max: usize,
+    at_least_one: bool,
+) -> Result<Vec<u8>, StorageError> {
+    // A replica must not depend on slow clients, so it reads without a loan if the wait takes too long.
+    let from = extent.from.max(state.store.log_start(extent.partition)?);
+    let _loan = if at_least_one { ReadLoan::take(state, extent.partition, from).await } else { None };
+    let mut out = Vec::new();
+    read(&state.store, extent, bytes_max, at_least_one, &mut out).await.map(|()| out)
+}
+
+/// Returns the producers of the batches in `body` that their partitions remember.
+fn live_producers(store: &Store, body: &[u8]) -> Vec<LiveProducer> {
+    let producer = |(partition, operation): (PartitionId, Operation<'_>)| match operation {
+        Operation::Batch { header, .. } => Some((partition, header.producer()?.id)),
+        Operation::LogStart(_) => None,
+    };
+    let producers: BTreeSet<_> = operations(body).map_while(Result::ok).filter_map(producer).collect();
+    let live = |(partition, id)| Some(LiveProducer { partition, id, idle_ms: store.producer_idle_ms(partition, id)? });
+    producers.into_iter().filter_map(live).collect()
 }
 
 /// Appends the next batches of a partition, or its log start if it has no records. Removed batches that a producer may
 /// still send again are appended without their records.
-async fn read(store: &Store, extent: Extent, bytes_max: usize, out: &mut Vec<u8>) -> Result<(), StorageError> {
+async fn read(
+    store: &Store,
+    extent: Extent,
+    bytes_max: usize,
+    at_least_one: bool,
+    out: &mut Vec<u8>,
+) -> Result<(), StorageError> {
     let id = extent.partition;
     let mut next = extent.from;
     let end = store.end_offset(extent.partition)?;
     let log_start = store.log_start(id)?;
     // The asker fills gaps, so it gets only offsets that this replica can prove (rule G19).
-    let proven = store.read_proven(id, next.max(log_start)..end, bytes_max, true).await?;
+    let proven = store.read_proven(id, next.max(log_start)..end, bytes_max, at_least_one).await?;
     let bytes = proven.batches;
     out.reserve(bytes.len() + bytes.len() / 8);
     let placeholders = LazyCell::new(|| store.placeholders(id).unwrap_or_default());

@@ -1,0 +1,160 @@
+//! Makes the catch-up of a follower end, and limits the price that producers pay for it (rule G24).
+//!
+//! A follower behind the window copies in rounds. Each round copies the bytes that were appended during the one before,
+//! so the rounds shrink only if the follower is faster than the producers. If they stop shrinking, the leader brakes:
+//!
+//! | The next round | Brake |
+//! |---|---|
+//! | is long | *Pace*: producers get 3/4 of the rate of the copy, so each round is shorter than the last |
+//! | is short | *Pin*: the window keeps the entries that the follower needs next, and producers wait while it is full |
+//!
+//! The pin stays until the follower keeps up by itself, because producers that have waited send a burst. The leader
+//! does not brake for a follower that is silent, or that would leave the producers less than a quarter of their rate.
+
+use ouzel_protocol::mutation::Mutation;
+
+/// Longest round for which the window is pinned.
+const PINNED_ROUND_MS_MAX: u64 = 750;
+/// Longest time for which a brake lets no byte pass.
+const HOLD_MS_MAX: u64 = 1_500;
+/// Time for which producers can save up their pace.
+const BURST_MS: u64 = 50;
+/// Time without a full window after which a pin ends.
+const STEADY_MS: u64 = 2_000;
+/// Time without a brake after a follower was too slow for its pin.
+const PAUSE_MS: u64 = 10_000;
+/// Producers keep at least one of this many parts of their rate.
+const SLOWDOWN_MAX: u64 = 4;
+
+/// A moment in the life of a leader.
+#[derive(Clone, Copy)]
+pub(super) struct Moment {
+    pub(super) ms: u64,
+    /// Bytes of all entries so far.
+    pub(super) appended_bytes: u64,
+}
+
+/// The knowledge of a leader about the copies of one follower.
+#[derive(Default)]
+pub(super) struct CatchUp {
+    /// The follower has the entries up to this index.
+    matched: u64,
+    round: Option<Round>,
+    brake: Option<Brake>,
+    is_silent: bool,
+    paused_until_ms: u64,
+}
+
+#[derive(Clone, Copy)]
+struct Round {
+    /// The index of its snapshot.
+    index: u64,
+    begun: Moment,
+    /// Bytes that it copies; `None` for the first round.
+    bytes: Option<u64>,
+}
+
+#[derive(Clone, Copy)]
+struct Brake {
+    kind: BrakeKind,
+    /// Bytes per second that the producers keep.
+    rate_min: u64,
+    ticked: Moment,
+}
+
+#[derive(Clone, Copy)]
+enum BrakeKind {
+    /// `rate` is in bytes per second. Producers wait while the appended bytes exceed `allowed_bytes`.
+    Pace { rate: u64, allowed_bytes: u64, until_ms: u64 },
+    /// `debt_ms` is the time by which the producers are behind their lowest rate. They last waited at `held_ms`.
+    Pin { debt_ms: u64, held_ms: u64 },
+}
+
+impl CatchUp {
+    pub(super) fn is_braking(&self) -> bool {
+        self.brake_kind().is_some()
+    }
+
+    /// Returns the index behind which the window must keep all entries.
+    pub(super) fn pinned(&self) -> Option<u64> {
+        let BrakeKind::Pin { .. } = self.brake_kind()? else { return None };
+        Some(self.round?.index.max(self.matched))
+    }
+
+    /// Returns whether the pace lets producers append beyond this many bytes.
+    pub(super) fn allows(&self, appended_bytes: u64) -> bool {
+        !matches!(self.brake_kind(), Some(BrakeKind::Pace { allowed_bytes, .. }) if appended_bytes > allowed_bytes)
+    }
+
+    fn brake_kind(&self) -> Option<BrakeKind> {
+        self.brake.filter(|_| !self.is_silent).map(|brake| brake.kind)
+    }
+
+    pub(super) fn heard(&mut self, matched: u64) {
+        self.matched = matched;
+    }
+
+    /// Notes that a round begins, with a snapshot at `index`.
+    pub(super) fn offered(&mut self, index: u64, now: Moment) {
+        // A round that has failed, or after which the follower has kept up for a while, says nothing about this one.
+        let is_related = |last: &Round| {
+            self.matched == last.index || (self.matched > last.index && now.ms <= last.begun.ms + PINNED_ROUND_MS_MAX)
+        };
+        let last = self.round.filter(is_related);
+        let bytes = last.map(|last| now.appended_bytes - last.begun.appended_bytes);
+        self.round = Some(Round { index, begun: now, bytes });
+        self.brake = match (last, bytes) {
+            _ if now.ms < self.paused_until_ms || Mutation::CatchUpWithoutBrake.is_active() => None,
+            (Some(Round { begun, bytes: Some(copied), .. }), Some(bytes)) if bytes > copied / 8 * 7 => {
+                self.next_brake(copied.max(1), bytes, (now.ms - begun.ms).max(1), now)
+            }
+            _ => last.and(self.brake),
+        };
+    }
+
+    /// Returns the brake after a round that has taken `took_ms` for `copied` bytes, while `appended` bytes came.
+    fn next_brake(&self, copied: u64, appended: u64, took_ms: u64, now: Moment) -> Option<Brake> {
+        let rate_min = self.brake.map_or(appended * 1_000 / took_ms / SLOWDOWN_MAX, |brake| brake.rate_min).max(1);
+        let rate = copied * 1_000 / took_ms * 3 / 4;
+        let expected_ms = appended.saturating_mul(took_ms) / copied;
+        let is_short = expected_ms <= PINNED_ROUND_MS_MAX;
+        // The rate of a short round says little if the producers were slowed for it: most of its time is latency.
+        if rate < rate_min && !(is_short && self.brake.is_some()) && !Mutation::BrakeWithoutLimit.is_active() {
+            return None;
+        }
+        let until_ms = now.ms + 2 * expected_ms + HOLD_MS_MAX;
+        let pace = BrakeKind::Pace { rate, allowed_bytes: now.appended_bytes, until_ms };
+        let kind = if is_short { BrakeKind::Pin { debt_ms: 0, held_ms: now.ms } } else { pace };
+        Some(Brake { kind, rate_min, ticked: now })
+    }
+
+    /// Lets time pass. `is_held` says that producers wait because the window is full at this follower's pin.
+    pub(super) fn tick(&mut self, now: Moment, is_heard: bool, is_held: bool) {
+        let is_limited = !Mutation::BrakeWithoutLimit.is_active();
+        self.is_silent = !is_heard && is_limited;
+        let (Some(brake), Some(round)) = (&mut self.brake, self.round) else { return };
+        let last = std::mem::replace(&mut brake.ticked, now);
+        let elapsed_ms = now.ms - last.ms;
+        let is_installed = self.matched >= round.index;
+        match &mut brake.kind {
+            BrakeKind::Pace { .. } if is_installed => brake.kind = BrakeKind::Pin { debt_ms: 0, held_ms: now.ms },
+            BrakeKind::Pace { until_ms, .. } if now.ms > *until_ms && is_limited => self.brake = None,
+            BrakeKind::Pace { rate, allowed_bytes, .. } => {
+                let bytes_in = |ms: u64| rate.saturating_mul(ms) / 1_000;
+                let least = now.appended_bytes.saturating_sub(bytes_in(HOLD_MS_MAX));
+                let most = now.appended_bytes + bytes_in(elapsed_ms + BURST_MS);
+                *allowed_bytes = (*allowed_bytes + bytes_in(elapsed_ms)).clamp(least, most);
+            }
+            BrakeKind::Pin { debt_ms, held_ms } => {
+                let paid_ms = (now.appended_bytes - last.appended_bytes) * 1_000 / brake.rate_min;
+                *debt_ms = (*debt_ms + if is_held { elapsed_ms } else { 0 }).saturating_sub(paid_ms);
+                *held_ms = if is_held || !is_installed { now.ms } else { *held_ms };
+                if *debt_ms >= HOLD_MS_MAX && is_limited {
+                    (self.brake, self.paused_until_ms) = (None, now.ms + PAUSE_MS);
+                } else if now.ms >= *held_ms + STEADY_MS {
+                    self.brake = None;
+                }
+            }
+        }
+    }
+}

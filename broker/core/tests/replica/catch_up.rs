@@ -1,0 +1,127 @@
+//! Rule G24: `C` copies in rounds while producers write to `A`.
+
+use ouzel_broker_core::replica::TICK_MS;
+use ouzel_protocol::mutation::Mutation;
+use ouzel_protocol::peer::Payload;
+
+use crate::set::{A, C, PENDING_BYTES_MAX, Set, WINDOW_BYTES_MAX};
+
+/// Entries that the producers offer in each tick. The window holds those of about seven ticks.
+const LOAD: u64 = 4;
+static BODY: [u8; 2_048] = [0; _];
+const SECOND: u64 = 1_000 / TICK_MS;
+
+/// The time that a round takes.
+#[derive(Clone, Copy, Debug)]
+struct Speed {
+    entries_per_tick: u64,
+    latency_ticks: u64,
+}
+
+struct Scene {
+    set: Set,
+    speed: Speed,
+    /// Ticks of the present round so far.
+    round_ticks: u64,
+    /// Entries that the leader has taken in each tick.
+    taken: Vec<u64>,
+}
+
+impl Scene {
+    /// Lets `C` miss some ticks of the load.
+    fn new(outage_ticks: u64, speed: Speed) -> Self {
+        let mut scene = Self { set: Set::of_three(), speed, round_ticks: 0, taken: Vec::new() };
+        scene.set.slow_copies(C);
+        scene.set.isolate(C);
+        (0..outage_ticks).for_each(|_| scene.tick());
+        scene.set.heal();
+        scene
+    }
+
+    fn tick(&mut self) {
+        let set = &mut self.set;
+        let mut taken = 0;
+        while taken < LOAD && set[A].has_capacity(0) {
+            set.propose_body(A, Payload::new(&BODY[..])).unwrap();
+            taken += 1;
+        }
+        self.taken.push(taken);
+        assert!(set[A].memory_bytes().1 <= WINDOW_BYTES_MAX + PENDING_BYTES_MAX, "a pin keeps the window's limit");
+        set.tick(1);
+        set.sent.clear();
+        let Some(index) = set[C].offer().and_then(|offer| Some(offer.snapshot.as_ref()?.index)) else { return };
+        self.round_ticks += 1;
+        let copy_ticks = index.saturating_sub(set[C].applied()) / self.speed.entries_per_tick;
+        if self.round_ticks > copy_ticks.saturating_add(self.speed.latency_ticks) {
+            self.round_ticks = 0;
+            set.end_copy(C);
+        }
+    }
+
+    fn run_until(&mut self, what: &str, holds: impl Fn(&Set) -> bool) {
+        for _ in 0..30 * SECOND {
+            if holds(&self.set) {
+                return;
+            }
+            self.tick();
+        }
+        panic!("{what} at {:?}", self.speed);
+    }
+
+    /// Returns the most ticks in a row in which the leader took nothing.
+    fn longest_wait(&self) -> u64 {
+        self.taken.split(|taken| *taken > 0).map(<[_]>::len).max().unwrap_or(0) as u64
+    }
+
+    /// Returns the part of their load that the producers got in the last ticks.
+    fn share(&self, ticks: u64) -> f64 {
+        self.taken.iter().rev().take(ticks as usize).sum::<u64>() as f64 / (ticks * LOAD) as f64
+    }
+}
+
+#[test]
+fn a_follower_catches_up_although_its_rounds_do_not_shrink_by_themselves() {
+    for (outage_ticks, entries_per_tick, latency_ticks) in
+        [(10, LOAD, 0), (20, LOAD, 2), (10, LOAD / 2, 0), (10, 100 * LOAD, 10), (10, 100 * LOAD, 20)]
+    {
+        Mutation::CatchUpWithoutBrake.assert_caught_by(|| {
+            let mut scene = Scene::new(outage_ticks, Speed { entries_per_tick, latency_ticks });
+            scene.run_until("the rounds do not end", |set| set[C].last() == set[A].last());
+            assert!(scene.longest_wait() < SECOND && scene.share(scene.taken.len() as u64) > 0.25);
+            scene.run_until("the brake stays", |set| !set[A].is_braking());
+            assert_eq!(scene.share(SECOND), 1.0);
+        });
+    }
+}
+
+#[test]
+fn rounds_that_shrink_cost_the_producers_nothing() {
+    let mut scene = Scene::new(100, Speed { entries_per_tick: 2 * LOAD, latency_ticks: 1 });
+    scene.run_until("the rounds do not end", |set| set[C].last() == set[A].last());
+    assert!(scene.taken.iter().all(|taken| *taken == LOAD));
+}
+
+#[test]
+fn a_hopeless_follower_does_not_slow_the_producers() {
+    Mutation::BrakeWithoutLimit.assert_caught_by(|| {
+        let mut scene = Scene::new(10, Speed { entries_per_tick: LOAD / 4, latency_ticks: 0 });
+        (0..15 * SECOND).for_each(|_| scene.tick());
+        assert!(scene.taken.iter().all(|taken| *taken == LOAD));
+    });
+}
+
+#[test]
+fn a_follower_that_dies_or_hangs_under_a_brake_lets_the_producers_go_on() {
+    type Fault = fn(&mut Scene);
+    let faults: [(Fault, u64); 2] =
+        [(|scene| scene.set.isolate(C), SECOND / 2), (|scene| scene.speed.latency_ticks = u64::MAX, 2 * SECOND)];
+    // The short outage leads to a pin, and the long one to a pace.
+    for (outage_ticks, (fault, wait_max)) in [10, 20].into_iter().flat_map(|ticks| faults.map(|fault| (ticks, fault))) {
+        let mut scene = Scene::new(outage_ticks, Speed { entries_per_tick: LOAD, latency_ticks: 0 });
+        scene.run_until("there is no brake", |set| set[A].is_braking());
+        fault(&mut scene);
+        (0..6 * SECOND).for_each(|_| scene.tick());
+        assert!(scene.longest_wait() <= wait_max, "{:?}", scene.taken);
+        assert_eq!(scene.share(SECOND), 1.0);
+    }
+}

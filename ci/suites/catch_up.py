@@ -1,0 +1,153 @@
+"""Lets a node of three return while producers write, with the smallest memory and journal that a shard can have.
+
+  busy     all of 10,000 partitions get records. The node must get in sync and stay so, and then lead its partitions
+  unequal  one node has 64 shards, and another one has a single shard. The small node gets large batches in entries and
+           in a copy. All nodes must refuse the same batches
+
+The last line is `N passed, N failed, N skipped`.
+"""
+import itertools
+import os
+import struct
+import threading
+import time
+
+from suites import command, nodes, wire
+from suites.results import Results, some, until
+
+TOPIC = "load"
+MIB = 1 << 20
+MESSAGE_TOO_LARGE = 10
+# Partitions in one request, and the shortest time between two requests to one node. The disk must hold the records.
+PARTITIONS_IN_REQUEST, REQUEST_S = 200, 0.01
+OUTAGE_S, STEADY_S = 3, 10
+# Part of that time for which all replicas must be in sync.
+IN_SYNC_MIN = 0.9
+
+
+def main():
+    parser = command.parser("ci/catch-up", __doc__)
+    parser.add_argument("--only", choices=SCENARIOS, help="only this scenario")
+    parser.add_argument("--partitions", type=int, default=10_000, help="partitions of `busy` (default: 10000)")
+    asked, results = parser.parse_args(), Results()
+    binary = command.ouzel(asked.profile)
+    for name in [asked.only] if asked.only else SCENARIOS:
+        with results.directory(f"catch-up-{name}", asked.keep) as directory:
+            SCENARIOS[name](nodes.Cluster(binary, directory, 3, shards=64), results, asked.partitions)
+    return results.end()
+
+
+def size(node, shards, memory_mib=16, journal_mib=8):
+    """Gives a node its shards, each with these sizes."""
+    node.shards = shards
+    node.settings = {"memory.bytes.max": shards * memory_mib * MIB, "journal.bytes.max": shards * journal_mib * MIB}
+
+
+def produce(client, partitions, records):
+    """Appends a batch to each partition. Returns (partition, error, offset) for each."""
+    entries = [struct.pack(">ii", partition, len(records)) + records for partition in partitions]
+    topics = wire.array([wire.text(TOPIC) + wire.array(entries)])
+    reader = client.call(wire.PRODUCE, 3, struct.pack(">hhi", -1, -1, wire.WITHIN_MS) + topics)
+    reader.take("i"), reader.text()
+    return [reader.take("ihqq")[:3] for _ in reader.elements()]
+
+
+class Load:
+    """One producer for each node, which writes to all partitions that the node leads."""
+
+    def __init__(self, cluster, partitions):
+        self.ends, self.faults, self.is_ending = [0] * partitions, [], False
+        self.records = wire.batch(b"x" * 100, timestamp=int(time.time() * 1000))
+        self.threads = [threading.Thread(target=self.run, args=[node]) for node in cluster.nodes]
+
+    def __enter__(self):
+        for thread in self.threads:
+            thread.start()
+        return self
+
+    def __exit__(self, *_):
+        self.is_ending = True
+        for thread in self.threads:
+            thread.join()
+
+    def run(self, node):
+        while not self.is_ending:
+            try:
+                with wire.Client(node.bootstrap) as client:
+                    self.write_once(client, [index for (_, index), leader in client.leaders(TOPIC).items() if leader == node.id])
+            except OSError:
+                pass
+            time.sleep(10 * REQUEST_S)
+
+    def write_once(self, client, led):
+        for at in range(0, len(led), PARTITIONS_IN_REQUEST):
+            due, partitions = time.monotonic() + REQUEST_S, led[at:at + PARTITIONS_IN_REQUEST]
+            known = {partition: self.ends[partition] for partition in partitions}
+            for partition, error, offset in produce(client, partitions, self.records):
+                if not error and offset < known[partition]:
+                    self.faults.append(f"partition {partition} gave offset {offset} again")
+                if not error:
+                    self.ends[partition] = max(self.ends[partition], offset + 1)
+            time.sleep(max(0, due - time.monotonic()))
+
+    def wait_for_all(self):
+        """Waits until each partition has taken another record. Returns the number of those that have not."""
+        before = list(self.ends)
+        return until(0, lambda: sum(now == was for now, was in zip(self.ends, before, strict=True)), nodes.WHOLE_WITHIN_S)
+
+
+def busy(cluster, results, partitions):
+    for node in cluster.nodes:
+        # The metadata of the partitions needs the memory of four such shards.
+        size(node, 4)
+    with cluster:
+        cluster.nodes[0].run("topic", "create", TOPIC, "--partitions", partitions)
+        cluster.wait_until_whole()
+        with Load(cluster, partitions) as load:
+            results.equal("idle partitions before the outage", load.wait_for_all(), 0)
+            cluster.nodes[-1].kill()
+            time.sleep(OUTAGE_S)
+            results.equal("idle partitions during the outage", load.wait_for_all(), 0)
+            begun, before = time.monotonic(), sum(load.ends)
+            whole_s = cluster.start()
+            looks, deadline = [], time.monotonic() + STEADY_S
+            while time.monotonic() < deadline:
+                looks.append(cluster.lack() is None)
+                time.sleep(0.2)
+            rate = (sum(load.ends) - before) / (time.monotonic() - begun)
+            results.check(sum(looks) >= IN_SYNC_MIN * len(looks),
+                          f"in sync after {whole_s:.1f} s, and then in {sum(looks)} of {len(looks)} looks, at {rate:.0f} batches a second")
+            cluster.wait_for_preferred_leaders()
+            results.equal("idle partitions when the node leads again", load.wait_for_all(), 0)
+        results.check(not load.faults, some(load.faults) or "no offset was given twice")
+
+
+def unequal(cluster, results, _):
+    large, small, middle = cluster.nodes
+    size(large, 64), size(small, 1), size(middle, 2, 256, 64)
+    with cluster:
+        large.run("topic", "create", TOPIC, "--partitions", 12, "--config", f"max.message.bytes={64 * MIB}")
+        cluster.wait_until_whole()
+        cluster.wait_for_preferred_leaders()
+        # The small node takes requests of 4.25 MiB. Only the journal of the middle one has room for such a batch.
+        fitting, too_large = (wire.batch(os.urandom(mib * MIB), timestamp=int(time.time() * 1000)) for mib in (4, 5))
+        results.equal("errors for a batch that the small node cannot take", errors(cluster, too_large), {MESSAGE_TOO_LARGE})
+        results.equal("errors for the largest batch", until({0}, lambda: errors(cluster, fitting)), {0})
+        small.kill()
+        cluster.wait_for_successors(small)
+        results.equal("errors while the small node is away", until({0}, lambda: errors(cluster, fitting)), {0})
+        whole_s = cluster.start()
+        results.check(True, f"the small node is in sync after {whole_s:.1f} s, and has had {small.memory_bytes('VmHWM') // MIB} MiB")
+
+
+def errors(cluster, records):
+    """Sends a batch to each partition. Returns the error codes."""
+    found = set()
+    leaders = sorted((leader, partition) for partition, leader in cluster.nodes[0].leaders(TOPIC).items())
+    for leader, led in itertools.groupby(leaders, lambda pair: pair[0]):
+        with wire.Client(cluster.node(leader).bootstrap) as client:
+            found.update(produce(client, [partition], records)[0][1] for _, partition in led)
+    return found
+
+
+SCENARIOS = {"busy": busy, "unequal": unequal}
