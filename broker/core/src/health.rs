@@ -6,6 +6,8 @@
 
 mod nodes;
 mod sets;
+#[cfg(test)]
+mod tests;
 mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -10,6 +10,8 @@ mod clients;
 mod connection;
 mod deadlines;
 mod events;
+#[cfg(test)]
+mod health_scripts;
 mod ledger;
 mod nemesis;
 mod nodes;

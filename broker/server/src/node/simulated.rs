@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use ouzel_broker_core::replica::Role;
 use ouzel_broker_core::{Command, MetadataImage};
+use ouzel_protocol::native::Health;
 use ouzel_protocol::{ErrorCode, NodeId, Offset, PartitionIndex, SetId, TopicId};
 use ouzel_runtime::sim::{MachineId, World};
 use ouzel_runtime::sync::{Event, oneshot};
@@ -14,6 +15,8 @@ use ouzel_storage::{Store, StoreConfig};
 
 use crate::config::BrokerConfig;
 use crate::error::StartError;
+use crate::health::shard::backlog;
+use crate::health::survey::survey;
 use crate::listeners;
 use crate::node::{lifecycle, steps};
 use crate::partition_requests::PartitionRef;
@@ -151,6 +154,17 @@ impl SimulatedShard {
             (!is_whole || is_damaged).then(|| format!("set {} (damaged: {is_damaged}) has {status:?}", id.0))
         });
         of_sets.or_else(|| (!leaders.is_started).then(|| "the cluster does not know a start".to_owned()))
+    }
+
+    /// Returns the health of the cluster, as `ouzel cluster status` does.
+    pub fn health(&self) -> oneshot::Receiver<Health> {
+        let state = Rc::clone(&self.0);
+        self.spawn(async move { survey(&state, true).await.judge() })
+    }
+
+    /// Returns the reason why this shard keeps `/ready` at 503.
+    pub fn backlog(&self) -> Option<String> {
+        backlog(&self.0)
     }
 
     /// Logs the state of the store and of each replica.

@@ -7,6 +7,7 @@ mod admin;
 mod bench;
 mod doctor;
 mod groups;
+mod health;
 mod inspect;
 mod json;
 mod notify;

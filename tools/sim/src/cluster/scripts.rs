@@ -262,7 +262,7 @@ fn survive<const N: usize>(shards: [u16; N], topics: &[Kind], faults: &[Fault]) 
 }
 
 /// Plays a script on a new cluster, and then checks that all replicas have all acknowledged records.
-fn play(script: impl FnOnce(&mut Cluster)) {
+pub(super) fn play(script: impl FnOnce(&mut Cluster)) {
     let _log = tracing::subscriber::set_default(events::subscriber(false));
     let store = StoreConfig::for_shard(BrokerConfig::JOURNAL_BYTES_MIN, BrokerConfig::MEMORY_BYTES_MIN as usize);
     let mut cluster = Cluster::found(1, [1; NODE_COUNT], store);
@@ -272,7 +272,7 @@ fn play(script: impl FnOnce(&mut Cluster)) {
 }
 
 /// Creates a topic with one partition, and waits until all nodes have it.
-fn create_topic(cluster: &mut Cluster, kind: Kind) -> SharedLedger {
+pub(super) fn create_topic(cluster: &mut Cluster, kind: Kind) -> SharedLedger {
     let nodes = Rc::clone(&cluster.nodes);
     cluster.clients.spawn(async move |clients| drop(admin::create(&clients, &nodes, kind, 1).await));
     cluster.settle();
