@@ -12,15 +12,15 @@ use ouzel_protocol::native::DiskSpace;
 use ouzel_protocol::peer::{Fault, Reason};
 use ouzel_protocol::{NodeId, ShardIndex};
 use ouzel_runtime::sync::{Notify, Semaphore};
-use ouzel_runtime::{ALIGN, AlignedBuf, Fs, Instant, OpenMode, Shard, timeout_at};
+use ouzel_runtime::{ALIGN, AlignedBuf, File, Fs, Instant, OpenMode, Shard, timeout_at};
 
 use crate::data_dir;
 use crate::peers::wire::Wire;
 
 /// Time in which a probe must succeed.
 pub(crate) const PROBE_WAIT: Duration = Duration::from_secs(1);
-/// Free space below which a disk counts as full.
-const FREE_BYTES_MIN: u64 = 256 * 1024;
+/// Free space below which a disk counts as full. A file system refuses large writes before its last blocks are used.
+const FREE_BYTES_MIN: u64 = 4 * 1024 * 1024;
 /// Connections that the probes of one shard have at once.
 const CONNECT_COUNT_MAX: usize = 32;
 
@@ -32,6 +32,8 @@ pub(crate) struct Probes {
     disk_probed: Notify,
     /// The start of the last write that has succeeded.
     written_at: Cell<Instant>,
+    /// The file of that write. Its block is written again, which is as cheap as a commit of the journal.
+    file: Cell<Option<File>>,
     space: Cell<Option<DiskSpace>>,
     disk_fault: RefCell<Option<Fault>>,
     /// The time at which each port has last accepted a connection.
@@ -47,6 +49,7 @@ impl Probes {
             disk_probed_since: Cell::new(None),
             disk_probed: Notify::new(),
             written_at: Cell::new(shard.now()),
+            file: Cell::new(None),
             space: Cell::new(None),
             disk_fault: RefCell::default(),
             open_at: RefCell::default(),
@@ -92,7 +95,12 @@ impl Probes {
             return Err(io::ErrorKind::StorageFull.into());
         }
         if writes {
-            write_block(&fs, &data_dir::probe_file(data_dir)).await?;
+            let file = match self.file.take() {
+                Some(file) => file,
+                None => nameless_file(&fs, &data_dir::probe_file(data_dir)).await?,
+            };
+            file.write_synced_at(AlignedBuf::zeroed(ALIGN), 0).await.0?;
+            self.file.set(Some(file));
             self.written_at.set(begun);
         }
         Ok(())
@@ -120,13 +128,13 @@ impl Probes {
     }
 }
 
-/// Writes one block durably into a file whose name is gone by then.
-async fn write_block(fs: &Fs, path: &Path) -> io::Result<()> {
+/// Creates a file, and removes its name.
+async fn nameless_file(fs: &Fs, path: &Path) -> io::Result<File> {
     let file = match fs.open(path, OpenMode::Create).await {
         // A crash has left the file behind.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => fs.open(path, OpenMode::ReadWrite).await?,
         opened => opened?,
     };
     fs.remove_file(path).await?;
-    file.write_synced_at(AlignedBuf::zeroed(ALIGN), 0).await.0
+    Ok(file)
 }
