@@ -8,8 +8,9 @@ use ouzel_protocol::kafka::{
     CONFIG_WARNING_MARK, CreatableConfig, CreatableTopic, CreatePartitionsRequest, CreatePartitionsResponse,
     CreatePartitionsTopic, CreateTopicsRequest, CreateTopicsResponse, DeletableTopic, DeleteTopicsRequest,
     DeleteTopicsResponse, DescribeClusterRequest, DescribeClusterResponse, DescribeConfigsRequest,
-    DescribeConfigsResource, DescribeConfigsResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
-    IncrementalConfig, IncrementalResource, KafkaError, config_operation, resource_type,
+    DescribeConfigsResource, DescribeConfigsResponse, DescribedConfig, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse, IncrementalConfig, IncrementalResource, KafkaError, config_operation,
+    resource_type,
 };
 use ouzel_protocol::native::{
     Api, DescribeTopicRequest, DescribeTopicResponse, Health, HealthRequest, MetadataRequest, MetadataResponse,
@@ -20,7 +21,7 @@ use ouzel_protocol::{ErrorCode, NodeId, Offset, OffsetSpec, PartitionIndex, Topi
 use crate::cluster::Cluster;
 use crate::config::StartAt;
 use crate::connection::Connection;
-use crate::control::{code_of, version};
+use crate::control::{ControlResponse, code_of, version};
 use crate::error::ClientError;
 
 /// The settings of a topic to be created.
@@ -94,7 +95,7 @@ impl Admin {
         &self.cluster
     }
 
-    /// Creates a topic. When this returns, the topic can be used on every shard.
+    /// Creates a topic. When this returns, the topic can be used on every shard. Waits while the cluster forms.
     ///
     /// # Errors
     /// If the name, a number or a config is invalid, the topic exists, or the broker cannot be reached.
@@ -162,18 +163,26 @@ impl Admin {
     }
 
     async fn alter_configs(&self, name: &str, configs: &[(String, Option<String>)]) -> Result<(), ClientError> {
+        let response = self.ask_to_alter(resource_type::TOPIC, name, configs).await?;
+        let result = response.only(&response.decode::<IncrementalAlterConfigsResponse<'_>>()?.responses)?;
+        check_topic(name, result.error_code, result.error_message)
+    }
+
+    /// Sends changes of the configs of a topic or of the brokers.
+    pub(crate) async fn ask_to_alter(
+        &self,
+        resource_type: i8,
+        resource_name: &str,
+        configs: &[(String, Option<String>)],
+    ) -> Result<ControlResponse, ClientError> {
         let configs = configs.iter().map(|(name, value)| IncrementalConfig {
             name,
             config_operation: if value.is_some() { config_operation::SET } else { config_operation::DELETE },
             value: value.as_deref(),
         });
-        let resource_type = resource_type::TOPIC;
-        let resource_name = name;
         let resource = IncrementalResource { resource_type, resource_name, configs: configs.collect() };
         let request = IncrementalAlterConfigsRequest { resources: [resource].into(), ..Default::default() };
-        let response = self.cluster.ask(version::INCREMENTAL_ALTER_CONFIGS, &request).await?;
-        let result = response.only(&response.decode::<IncrementalAlterConfigsResponse<'_>>()?.responses)?;
-        check_topic(name, result.error_code, result.error_message)
+        self.cluster.ask(version::INCREMENTAL_ALTER_CONFIGS, &request).await
     }
 
     /// Returns the configs and partitions of a topic, with their offsets and sizes at their leaders.
@@ -235,10 +244,7 @@ impl Admin {
         let response = self.cluster.ask(version::DESCRIBE_CONFIGS, &request).await?;
         let result = response.only(&response.decode::<DescribeConfigsResponse<'_>>()?.results)?;
         check_topic(name, result.error_code, result.error_message)?;
-        let warnings = result.configs.iter().filter_map(|config| {
-            let (_, warning) = config.documentation?.split_once(CONFIG_WARNING_MARK)?;
-            Some((config.name.to_owned(), warning.trim_end_matches('.').to_owned()))
-        });
+        let warnings = result.configs.iter().filter_map(|config| Some((config.name.to_owned(), warning_of(&config)?)));
         Ok(warnings.collect())
     }
 
@@ -330,6 +336,12 @@ impl Admin {
         let connection = self.cluster.any_connection().await?;
         self.cluster.unless_down(&connection, connection.metadata(request, self.cluster.config.request_timeout)).await
     }
+}
+
+/// Returns the warnings that the broker has appended to the documentation of a config.
+pub(crate) fn warning_of(config: &DescribedConfig<'_>) -> Option<String> {
+    let (_, warning) = config.documentation?.split_once(CONFIG_WARNING_MARK)?;
+    Some(warning.trim_end_matches('.').to_owned())
 }
 
 /// Returns a count in the type that Kafka's messages use. The broker refuses the largest one.

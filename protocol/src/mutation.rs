@@ -82,6 +82,8 @@ pub enum Mutation {
     BrakeWithoutLimit,
     /// A replica takes any message from any sender (rule G26).
     MessagesNotScreened,
+    /// A node founds a cluster although the members of its old one call it (rule G25).
+    SecondCluster,
 }
 
 thread_local! {

@@ -38,7 +38,7 @@ pub enum MetadataError {
     UnknownConfig { key: String, known: String },
     #[error("{key} cannot be set while the cluster runs: it is a node setting or an unknown key")]
     FixedSetting { key: String },
-    #[error("illegal value {value:?} of topic config {key}: expected {expected}")]
+    #[error("illegal value {value:?} of config {key}: expected {expected}")]
     InvalidConfig { key: &'static str, value: String, expected: String },
     /// The request would exceed a limit. `what` is a plural, such as `topics`.
     #[error("limit of {limit} {what} reached")]

@@ -10,11 +10,13 @@
 //! | `replica` | Replicates the log of a replica set, elects its leader and changes its members. |
 //! | `health` | Judges a cluster by the reports of its nodes. |
 //! | `topic_config` | Defines all topic settings and the rules that follow from them. |
+//! | `cluster_settings` | Defines the settings on which the nodes of a cluster agree. |
 //! | `endpoint` | Describes the addresses of a node. |
 //! | `state_kind` | Names the kinds of state whose memory is limited. |
 //! | `limits`, `error` | List the limits and errors of the metadata. |
 #![forbid(unsafe_code)]
 
+mod cluster_settings;
 mod endpoint;
 mod error;
 pub mod health;
@@ -24,10 +26,11 @@ pub mod replica;
 mod state_kind;
 mod topic_config;
 
+pub use cluster_settings::{ClusterKey, ClusterSettings};
 pub use endpoint::{Endpoint, ListenerProtocol};
 pub use error::MetadataError;
 pub use metadata::{Command, MetadataImage, NodeState, Partition, Placement, Record, ShardMove, Topic};
-pub use metadata::{Member, Registration, ReplicaSet, decode_entry, encode_entry};
+pub use metadata::{DifferingSetting, Member, NodesDue, Registration, ReplicaSet, decode_entry, encode_entry};
 pub use state_kind::{StateKind, heap_bytes};
 pub use topic_config::{CompactionRules, ConfigEntry, ConfigKind, ConfigOrigin, ConfigWarning};
 pub use topic_config::{TopicConfig, TopicRules, TopicSetting};

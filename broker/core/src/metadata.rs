@@ -13,12 +13,14 @@ mod cluster_tests;
 mod command;
 mod counts;
 mod entry;
+mod factor;
 mod footprint;
 pub mod internal;
 mod placement;
 mod propose;
 mod record;
 mod sets;
+mod settings;
 mod snapshot;
 
 use std::collections::BTreeMap;
@@ -32,13 +34,16 @@ use ouzel_protocol::{
 use rpds::RedBlackTreeMapSync;
 
 use self::counts::Counts;
+use self::settings::Sources;
 use crate::limits;
 use crate::topic_config::{ConfigWarning, TopicConfig};
 
 pub use cluster::{Member, Registration, ReplicaSet};
 pub use command::Command;
 pub use entry::{decode_entry, encode_entry};
+pub use factor::NodesDue;
 pub use record::{Placement, Record, ShardMove};
+pub use settings::DifferingSetting;
 
 /// All metadata at one version. Equal images respond to the same command with the same record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,12 +56,9 @@ pub struct MetadataImage {
     /// [`limits::FIRST_LEADER_EPOCH_MAX`]. There is one number for the cluster, because a name that is never used again
     /// must cost nothing.
     first_leader_epoch: LeaderEpoch,
-    /// Cluster-wide defaults of topic settings that somebody has set. They follow `node_defaults`.
+    settings: Arc<Sources>,
+    /// The defaults of topic settings that follow from `settings`.
     topic_defaults: Arc<TopicConfig>,
-    /// Defaults of topic settings in this node's configuration. No record contains them.
-    node_defaults: Arc<TopicConfig>,
-    /// Default number of partitions of a new topic (`num.partitions`); `None` if nobody has set it.
-    partition_count_default: Option<u32>,
     nodes: BTreeMap<NodeId, NodeState>,
     topics: RedBlackTreeMapSync<TopicId, Arc<Topic>>,
     names: RedBlackTreeMapSync<Arc<str>, TopicId>,
@@ -135,21 +137,6 @@ impl MetadataImage {
         Self::default()
     }
 
-    /// Sets the defaults of topic settings from this node's configuration.
-    pub fn set_node_defaults(&mut self, defaults: TopicConfig) {
-        self.node_defaults = Arc::new(defaults);
-        self.set_topic_defaults(TopicConfig::clone(&self.topic_defaults));
-    }
-
-    fn set_topic_defaults(&mut self, defaults: TopicConfig) {
-        self.topic_defaults = Arc::new(defaults.following(&self.node_defaults));
-        let topics: Vec<TopicId> = self.topics.keys().copied().collect();
-        for topic in topics {
-            let topic = Arc::make_mut(self.topics.get_mut(&topic).expect("listed just now"));
-            topic.config = std::mem::take(&mut topic.config).following(&self.topic_defaults);
-        }
-    }
-
     /// Returns the number of records that were applied to reach this image.
     pub fn version(&self) -> MetadataVersion {
         self.version
@@ -158,16 +145,6 @@ impl MetadataImage {
     /// Returns the id of the cluster; `None` before its first start.
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.cluster_id
-    }
-
-    /// Returns the cluster-wide defaults of topic settings.
-    pub fn topic_defaults(&self) -> &Arc<TopicConfig> {
-        &self.topic_defaults
-    }
-
-    /// Returns the default number of partitions of a new topic; `None` if nobody has set it.
-    pub fn partition_count_default(&self) -> Option<u32> {
-        self.partition_count_default
     }
 
     /// Returns the state of `node`; `None` if it has never started.
@@ -216,12 +193,6 @@ impl MetadataImage {
     pub fn shard_on(&self, partition: &Partition, node: NodeId, shards: u16) -> Option<ShardIndex> {
         let slot = partition.set.and_then(|id| self.set(id)).map_or(partition.shard.0, |set| set.slot);
         self.replicas(partition).contains(&node).then_some(ShardIndex(slot % shards))
-    }
-
-    /// Returns the replication factor of a new topic if its request does not say one.
-    pub fn replication_factor_default(&self) -> u16 {
-        let factor = limits::REPLICATION_FACTOR_DEFAULT;
-        if self.members.len() >= usize::from(factor) { factor } else { 1 }
     }
 
     /// Returns whether a partition can be in this set, or in none.

@@ -18,13 +18,14 @@ use crate::limits::CONFIG_TEXT_BYTES_MAX;
 
 pub use settings::TopicSetting;
 pub use value::ConfigKind;
+pub(crate) use value::Domain;
 pub use warnings::ConfigWarning;
 
 use settings::SETTINGS;
 use warnings::Circumstances;
 
 /// Longest part of an illegal value that an error repeats, in characters.
-const QUOTED_CHARS_MAX: usize = 100;
+pub(crate) const QUOTED_CHARS_MAX: usize = 100;
 
 /// The only setting that clients may change in an internal topic.
 pub(crate) const ACCEPT_LOSS: &str = "ouzel.accept.loss";
@@ -160,7 +161,7 @@ impl Default for TopicConfig {
 pub enum ConfigOrigin {
     /// The built-in default.
     BuiltIn,
-    /// The configuration of the node.
+    /// The configuration of the node; in a cluster, that of the founder.
     Node,
     /// The cluster-wide default.
     Cluster,
@@ -459,7 +460,7 @@ mod tests {
         let refusal = |key, value| TopicConfig::default().set(key, Some(value)).expect_err("illegal").to_string();
         assert_eq!(
             refusal("remote.storage.enable", "yes"),
-            "illegal value \"yes\" of topic config remote.storage.enable: expected true or false"
+            "illegal value \"yes\" of config remote.storage.enable: expected true or false"
         );
         assert_eq!(
             refusal("retention.hours", "1"),

@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use ouzel_broker_core::ListenerProtocol;
 
 use crate::config::{BrokerConfig, ImpossibleSetting, impossible};
+use crate::loopback::is_loopback;
 
 /// Longest host name in bytes (RFC 1035).
 const HOST_BYTES_MAX: usize = 253;
@@ -75,11 +76,7 @@ impl BrokerConfig {
     /// interface.
     #[must_use]
     pub fn advertises_to_others(&self, listener: &str) -> bool {
-        let is_here = |host: &str| {
-            host.eq_ignore_ascii_case("localhost")
-                || host.parse::<IpAddr>().is_ok_and(|address| address.to_canonical().is_loopback())
-        };
-        self.advertised_by(listener).is_some_and(|advertised| !is_here(&advertised.host))
+        self.advertised_by(listener).is_some_and(|advertised| !is_loopback(&advertised.host))
     }
 
     /// Returns the entry of this listener, or else the common one.

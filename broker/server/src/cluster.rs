@@ -3,6 +3,7 @@
 
 mod connect;
 mod copy;
+pub(crate) mod founding;
 mod gossip;
 pub(crate) mod join;
 mod log_starts;
@@ -48,6 +49,7 @@ pub(crate) fn start(
     member.state.store.reserve_for_drains(member.state.replica_pools.pending_bytes_max() as u64 * DRAINING_SETS);
     let metadata = controller.map(|(controller, inbox)| {
         member.spawn(proposing::serve(Rc::clone(member), inbox));
+        member.spawn(founding::offer_settings(Rc::clone(member)));
         member.spawn(join::announce_start(Rc::clone(member)));
         metadata_set::machine(&member.state, controller)
     });

@@ -7,7 +7,7 @@ use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ouzel_broker_core::{ListenerProtocol, TopicConfig};
+use ouzel_broker_core::{ClusterSettings, ListenerProtocol, TopicConfig};
 use ouzel_groups::GroupConfig;
 use ouzel_protocol::units::counted;
 use ouzel_protocol::{NodeId, ShardIndex};
@@ -17,6 +17,7 @@ use ouzel_storage::{ExcessLines, StoreConfig};
 use crate::advertise::{AdvertisedAddress, ListenerConfig, ListenerPlan};
 use crate::body_pool::BodyPool;
 use crate::budget::ConnectionBudget;
+use crate::cluster_values;
 use crate::descriptors::DescriptorNeeds;
 use crate::host_size::HostSize;
 use crate::limits::{RECV_BUFFER_BYTES_MIN, SHARD_JOURNAL_BYTES_MIN, SHARD_MEMORY_BYTES_MIN};
@@ -160,10 +161,17 @@ impl BrokerConfig {
     pub fn check(&self) -> Result<(), ImpossibleSetting> {
         self.check_shards()?;
         self.check_clients()?;
+        self.cluster_settings()?;
         self.check_listeners()?;
         self.check_cluster()?;
         self.check_schema_registry()?;
         self.check_ports()
+    }
+
+    /// Returns this node's values of the settings that a cluster shares.
+    pub fn cluster_settings(&self) -> Result<ClusterSettings, ImpossibleSetting> {
+        let settings = cluster_values::of_node(&self.topic_config, self.topic_defaults, self.groups);
+        settings.map_err(|(key, reason)| ImpossibleSetting { key, reason })
     }
 
     fn check_schema_registry(&self) -> Result<(), ImpossibleSetting> {
@@ -246,12 +254,6 @@ impl BrokerConfig {
         ];
         if let Some((key, _)) = clients.into_iter().find(|(_, is_zero)| *is_zero) {
             return impossible(key, "0 is invalid: at least 1 is needed".to_owned());
-        }
-        let partitions_max = ouzel_broker_core::limits::TOPIC_PARTITION_COUNT_MAX;
-        let partitions = self.topic_defaults.partitions;
-        if partitions == 0 || partitions > partitions_max {
-            let reason = format!("invalid partition count {partitions}: expected 1 to {partitions_max}");
-            return impossible("num.partitions", reason);
         }
         let shortest_ms = self.groups.session_timeout_ms_min;
         let longest_ms = self.groups.session_timeout_ms_max;
@@ -386,8 +388,7 @@ impl BrokerConfig {
             work_budget: WorkBudget::new(self.shard_bytes(), self.shards),
             size_limits: self.size_limits(),
             limits: self.clients,
-            topic_defaults: self.topic_defaults,
-            topic_config: self.topic_config.clone(),
+            settings: self.cluster_settings().expect("the settings have passed the check"),
             connections: Arc::default(),
             has_excess: Arc::default(),
             body_pool: BodyPool::new(budget.pool_bytes, self.shards),

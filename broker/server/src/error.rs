@@ -54,6 +54,9 @@ pub enum StartError {
     MetadataMismatch { path: PathBuf, mismatch: MetadataMismatch },
     #[error("cannot join the cluster: {0}")]
     Join(String),
+    /// Another cluster has a member at this node's peer address (rule G25).
+    #[error("{0}")]
+    Claimed(String),
     #[error(
         "data directory {path} belongs to a cluster: give --peer, the address at which its other nodes reach this one"
     )]

@@ -28,6 +28,7 @@ use ouzel_protocol::{ErrorCode, MetadataVersion, Offset, PartitionIndex, ShardIn
 use ouzel_runtime::sync::{Notify, Semaphore};
 use ouzel_runtime::{Mailbox, Shard};
 
+use crate::cluster_values;
 use crate::groups::errors::CoordinatorError;
 use crate::limits;
 use crate::partition_requests::PartitionRef;
@@ -45,7 +46,8 @@ pub(crate) use records::numbers;
 /// The coordinators of one shard.
 pub(crate) struct Groups {
     pub(crate) state: Rc<ShardState>,
-    pub(crate) config: GroupConfig,
+    /// The settings of this node. [`Self::config`] returns those that are in force.
+    node_config: GroupConfig,
     /// Size at which a batch of records accepts no further one.
     batch_bytes_max: usize,
     /// Links to the groups of each shard, by index.
@@ -73,7 +75,7 @@ impl Groups {
         let link = |mailbox| CallLink::new(mailbox, limits::GROUP_CREDIT_COUNT);
         Rc::new(Self {
             state: Rc::clone(state),
-            config,
+            node_config: config,
             batch_bytes_max: limits::GROUP_BATCH_BYTES_MAX.min(log_batch_bytes_max / 2),
             links: links.into_iter().map(link).collect(),
             coordinators: RefCell::default(),
@@ -83,6 +85,10 @@ impl Groups {
             loading: Semaphore::new(limits::GROUP_LOAD_COUNT_MAX),
             snapshots: snapshot::Snapshots::default(),
         })
+    }
+
+    fn config(&self) -> GroupConfig {
+        cluster_values::of_groups(&self.state.topics.image(), self.node_config)
     }
 
     fn all(&self) -> Vec<Rc<Coordinator>> {

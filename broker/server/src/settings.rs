@@ -13,9 +13,9 @@ use crate::config::BrokerConfig;
 /// The nodes that need the same value of a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// Clients notice the value, so every node needs the same one.
+    /// Clients notice the value, so a cluster keeps it in its metadata, beginning with that of its founder.
     Cluster,
-    /// The default of a topic setting. It can also be changed while the cluster runs, and then holds on every node.
+    /// The default of a topic setting. A cluster keeps it in the same way.
     Topics,
     /// The value depends on the host.
     Node,
@@ -141,8 +141,11 @@ const OF_BROKERS: &[Setting] = &[
         .explain("Whether a missing topic is created when a Kafka client requests it; never for native clients")
         .why("Kafka's default: many programs rely on it"),
     Setting::of_cluster("num.partitions", number("partitions", 1, TOPIC_PARTITION_COUNT_MAX as u64), "1")
-        .explain("Partitions of a topic that a Kafka client creates without a partition count")
+        .explain("Partitions of a topic that is created without a partition count")
         .why("Kafka's default; one partition keeps all records in order, and more can be added"),
+    Setting::of_cluster("default.replication.factor", number("replicas", 1, 5), "auto")
+        .explain("Replicas of a topic that is created without a factor; in a cluster, the topic waits for enough nodes")
+        .why("auto is 3 if the cluster has three nodes or `join` promises them, and otherwise 1"),
     Setting::of_cluster("log.retention.check.interval.ms", number("ms", 1, KAFKA_INT_MAX), "300000")
         .explain("Longest pause between two runs of retention, and how long new records with old timestamps stay")
         .why("Kafka's default, five minutes; with up to 10,000 partitions, retention runs every second"),
@@ -202,16 +205,15 @@ const OF_BROKERS: &[Setting] = &[
         .why("auto is the address that the client connected to, which is correct if clients reach this host directly"),
     Setting::of_node("node.id", number("id", 0, KAFKA_INT_MAX), "0")
         .explain("Number of this node, unique in its cluster; a data directory keeps the number of its first start")
-        .why("suits a single node or the first one. `join` needs an explicit id: 0 could replace a node that is down"),
+        .why("suits a single node. `join` needs an explicit id: 0 could replace a node that is down"),
     Setting::of_node("peer", Kind::Address, "auto")
-        .explain(
-            "Address for the other nodes, without authentication; each further shard takes the next port. Without \
-             `join`, the node founds a cluster",
-        )
+        .explain("Address for the other nodes, without authentication; each further shard takes the next port")
         .why("auto is none, so a single node opens no such port; with `join` it is port 9492 on the native address"),
     Setting::of_node("join", Kind::Peers, "none")
-        .explain("Peer addresses of running nodes, through which an empty data directory joins their cluster")
-        .why("a single node and the first node of a cluster have no other node to ask"),
+        .explain(
+            "Peer addresses of all nodes, the same list on each; the first one founds the cluster if all are empty",
+        )
+        .why("a single node has no other node to ask"),
     Setting::of_node("rack", Kind::Name, "none")
         .explain("Rack or zone of this node; new replica sets take their nodes from different racks if possible")
         .why("only the operator knows which hosts fail together"),

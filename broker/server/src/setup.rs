@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
-use ouzel_broker_core::TopicConfig;
+use ouzel_broker_core::ClusterSettings;
 use ouzel_protocol::{NodeId, ShardIndex};
 use ouzel_storage::{ExcessLines, StoreConfig};
 
@@ -33,8 +33,8 @@ pub(crate) struct ShardSetup {
     pub(crate) size_limits: SizeLimits,
     pub(crate) work_budget: WorkBudget,
     pub(crate) limits: ClientLimits,
-    pub(crate) topic_defaults: TopicDefaults,
-    pub(crate) topic_config: TopicConfig,
+    /// This node's values of the settings that a cluster shares.
+    pub(crate) settings: ClusterSettings,
     /// Connections of the whole node, over all shards.
     pub(crate) connections: Arc<AtomicUsize>,
     /// The same pool for all shards of the node.
@@ -55,7 +55,7 @@ pub(crate) struct ShardSetup {
 pub struct ClusterConfig {
     /// Address for other nodes. Shard `i` listens on port + `i`. Without `join`, the first start founds a cluster.
     pub peer: Option<SocketAddr>,
-    /// Hosts and peer ports of running nodes. Only a data directory that is not a member yet needs them.
+    /// Hosts and peer ports of all nodes. An empty data directory joins through them, and the first one founds.
     pub join: Vec<(String, u16)>,
     /// The replicas of a set are placed in different racks if possible.
     pub rack: Option<String>,
@@ -63,20 +63,22 @@ pub struct ClusterConfig {
     pub is_moved: bool,
 }
 
-/// Defaults for topics that this node was started with.
+/// Defaults for topics that this node was started with. A cluster uses those of its founder.
 #[derive(Clone, Copy, Debug)]
 pub struct TopicDefaults {
     /// Whether a metadata request for an unknown topic creates it (`auto.create.topics.enable`).
     pub auto_create: bool,
     /// Partitions of a topic that is created without a partition count (`num.partitions`).
     pub partitions: u32,
+    /// Replicas of a topic that is created without a factor (`default.replication.factor`); 0 for `auto`.
+    pub replication_factor: u16,
     /// Longest pause between two runs of retention, and its grace, in milliseconds (`log.retention.check.interval.ms`).
     pub retention_check_ms: u64,
 }
 
 impl Default for TopicDefaults {
     fn default() -> Self {
-        Self { auto_create: true, partitions: 1, retention_check_ms: 300_000 }
+        Self { auto_create: true, partitions: 1, replication_factor: 0, retention_check_ms: 300_000 }
     }
 }
 

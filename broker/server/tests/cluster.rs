@@ -6,6 +6,8 @@ mod compacted;
 mod nodes;
 #[path = "cluster/settings.rs"]
 mod settings;
+#[path = "cluster/starting.rs"]
+mod starting;
 mod support;
 
 use std::io::Write;

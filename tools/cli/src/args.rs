@@ -117,7 +117,7 @@ pub(crate) enum Command {
     /// List, describe, reset and delete consumer groups
     #[command(after_help = "Examples:\n  ouzel group list\n  ouzel group describe billing")]
     Group(BrokerCommand<GroupCommand>),
-    /// Show the status of a cluster, or try one on this host
+    /// Show the status and the settings of a cluster, or try one on this host
     #[command(subcommand, after_help = "Examples:\n  ouzel cluster status\n  ouzel cluster try")]
     Cluster(ClusterCommand),
     /// Watch shards, topics, groups and connections, live
@@ -166,8 +166,7 @@ Examples:
   ouzel serve --data-dir /var/lib/ouzel --shards 4
   ouzel serve --native 0.0.0.0:9192 --set journal.bytes.max=1GiB
   ouzel serve --advertise broker.example                  clients on other hosts; listens on every address
-  ouzel serve --advertise a.lan --peer 0.0.0.0:9492       the first node of a cluster
-  ouzel serve --advertise b.lan --node-id 1 --join a.lan  a further node
+  ouzel serve --advertise b --node-id 1 --join a,b,c      a node of a cluster; all nodes get the same list
   ouzel serve --config /etc/ouzel/ouzel.toml
   ouzel doctor --data-dir /var/lib/ouzel                  before the first start")]
 pub(crate) struct ServeArgs {
@@ -214,10 +213,10 @@ pub(crate) struct SettingArgs {
     /// Number of this node, unique in its cluster; required with --join [default: 0]
     #[arg(long, value_name = "N")]
     pub(crate) node_id: Option<String>,
-    /// Address for other nodes; without --join, founds a cluster [default with --join: port 9492 of the native address]
+    /// Address for other nodes [default with --join: port 9492 of the native address]
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) peer: Option<String>,
-    /// Join the cluster of these nodes: their --peer addresses, separated by commas
+    /// All nodes of the cluster, the same list on each: their --advertise hosts, with the --peer port unless it is 9492
     #[arg(long, value_name = "HOST[:PORT]")]
     pub(crate) join: Option<String>,
     /// Rack or zone of this node; replicas are placed in different ones if possible

@@ -3,6 +3,7 @@
 
 mod child;
 pub(crate) mod replication;
+pub(crate) mod settings;
 pub(crate) mod trial;
 
 use std::time::{Duration, Instant};

@@ -3,7 +3,9 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use ouzel_bench::args::parse_pair;
 
+use crate::args::BrokerArgs;
 use crate::profile::Port;
 
 /// `ouzel cluster ...`.
@@ -13,6 +15,11 @@ pub(crate) enum ClusterCommand {
     #[command(after_help = "Examples:\n  ouzel cluster status\n  ouzel cluster status --wait 60\n  \
                             ouzel cluster status --admin 10.0.0.7:9191 --json")]
     Status(StatusArgs),
+    /// Show or change the settings that all nodes share
+    #[command(
+        after_help = "Examples:\n  ouzel cluster config\n  ouzel cluster config num.partitions=6 log.retention.ms=3d"
+    )]
+    Config(ClusterConfigArgs),
     /// Run a small cluster on this host until Ctrl-C, to try replication and fail-over
     #[command(after_help = "Examples:\n  ouzel cluster try\n  ouzel cluster try --nodes 5 --data-dir ./five-nodes")]
     Try(TryArgs),
@@ -43,6 +50,16 @@ pub(crate) struct StatusArgs {
     /// Wait up to this long until all is well, also for a node that does not listen yet
     #[arg(long, default_value_t = 0, value_name = "SECONDS")]
     pub(crate) wait: u32,
+}
+
+/// `ouzel cluster config`.
+#[derive(Debug, Args)]
+pub(crate) struct ClusterConfigArgs {
+    /// Settings to change; an empty value undoes an earlier change, and [] is an empty list
+    #[arg(value_name = "KEY=VALUE", value_parser = parse_pair)]
+    pub(crate) changes: Vec<(String, String)>,
+    #[command(flatten)]
+    pub(crate) broker: BrokerArgs,
 }
 
 /// `ouzel cluster try`.

@@ -91,6 +91,7 @@ fn run(cli: Cli) -> anyhow::Result<()> {
     match cli.command {
         Command::Serve(args) => serve::run(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Try(args)) => cluster::trial::run(&args, cli.global.json),
+        Command::Cluster(ClusterCommand::Config(args)) => cluster::settings::run(args, cli.global.json),
         Command::Topic(asking) => topic::run(asking.command, &asking.broker, cli.global.json),
         Command::Produce(args) => produce::run(&args, cli.global.json),
         Command::Consume(args) => consume::run(&args, cli.global.json),

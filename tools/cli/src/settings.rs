@@ -8,12 +8,14 @@ use serde_json::{Map, Value, json};
 use crate::args::ConfigArgs;
 use crate::config::setting::{heading, range, unit, variable};
 use crate::config::{EffectiveSettings, SETTINGS, Scope, Setting};
+use crate::inspect::stored_metadata;
 use crate::output::{print_json, print_line, print_note, table};
 
 /// Prints every setting with its value and its source.
 pub(crate) fn run(args: &ConfigArgs, json: bool) -> Result<()> {
     let effective = EffectiveSettings::load(&args.settings, std::env::vars_os())?;
-    let config = effective.broker_config()?;
+    let mut config = effective.broker_config()?;
+    warn_of_cluster(&mut config)?;
     if json {
         return print_json(&as_json(&effective, &config, args.explain));
     }
@@ -38,6 +40,20 @@ pub(crate) fn run(args: &ConfigArgs, json: bool) -> Result<()> {
     let limits = config.size_limits();
     let remedy = limits.remedy().map(|remedy| format!("\nLarger ones get MESSAGE_TOO_LARGE: {remedy}."));
     print_line(&format!("\nWith these settings, {limits}.{}", remedy.unwrap_or_default()))
+}
+
+/// Adds a warning to each setting for which the metadata in the data directory has another value.
+fn warn_of_cluster(config: &mut BrokerConfig) -> Result<()> {
+    // The only member of a cluster records its configuration again at each start.
+    let Some(mut image) = stored_metadata(&config.data_dir).filter(|image| image.members().len() != 1) else {
+        return Ok(());
+    };
+    image.set_node_settings(config.cluster_settings()?);
+    for differing in image.differing_settings() {
+        let shown = config.settings.iter_mut().find(|shown| shown.key == differing.key);
+        shown.expect("every cluster setting is shown").warning = Some(differing.to_string());
+    }
+    Ok(())
 }
 
 /// Formats a value as given. If the effective value is another one, it follows in brackets: `auto (2)`.

@@ -256,10 +256,13 @@ fn nodes_of(replicas: &BTreeMap<PartitionIndex, Replicas>, partition: &Described
     [nodes, in_sync].map(|nodes| nodes.iter().map(|node| node.0).collect())
 }
 
+/// Returns the change that `KEY=VALUE` asks for. An empty value removes the setting.
+pub(crate) fn config_change((key, value): (String, String)) -> (String, Option<String>) {
+    (key, (!value.is_empty()).then(|| without_brackets(&value).to_owned()))
+}
+
 async fn alter(admin: &Admin, args: TopicAlterArgs, json: bool) -> Result<()> {
-    let reset_if_empty =
-        |(key, value): (String, String)| (key, (!value.is_empty()).then(|| without_brackets(&value).to_owned()));
-    let configs = args.configs.into_iter().map(reset_if_empty).collect();
+    let configs = args.configs.into_iter().map(config_change).collect();
     admin.alter_topic(&args.topic, TopicChange { partitions: args.partitions, configs }).await?;
     let warnings = warnings_after_change(admin, &args.topic).await;
     if json {

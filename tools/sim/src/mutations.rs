@@ -61,6 +61,7 @@ impl Simulator {
             | Mutation::BrakeWithoutLimit
             | Mutation::BatchAppliedTwice
             | Mutation::EpochWithoutTerms
+            | Mutation::SecondCluster
             | Mutation::DeletionByStaleMetadata
             | Mutation::DamageSentAsGap
             | Mutation::RepairWithoutCopy

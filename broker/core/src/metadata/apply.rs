@@ -24,10 +24,8 @@ impl MetadataImage {
                 let topic = self.topics.get(topic_id);
                 !added.is_empty() || topic.is_none_or(|topic| !topic.config.overrides().eq(config.overrides()))
             }
-            Record::ClusterConfigured { topic_defaults, partition_count } => {
-                *partition_count != self.partition_count_default
-                    || !self.topic_defaults.overrides().eq(topic_defaults.overrides())
-            }
+            Record::ClusterConfigured { settings } => *settings != self.settings.changed,
+            Record::SettingsFounded { settings } => self.settings.founded.as_ref() != Some(settings),
             Record::NodeRegistered { member } => self.members.get(&member.id.node()) != Some(member),
             _ => true,
         }
@@ -59,9 +57,12 @@ impl MetadataImage {
                 None => self.cluster_id = Some(*cluster_id),
                 Some(known) => return Err(self.does_not_fit(format!("the cluster already has the id {known}"))),
             },
-            Record::ClusterConfigured { topic_defaults, partition_count } => {
-                self.set_topic_defaults(topic_defaults.clone());
-                self.partition_count_default = *partition_count;
+            Record::ClusterConfigured { settings } => self.change_settings(|known| known.changed = settings.clone()),
+            Record::SettingsFounded { .. } if self.members.is_empty() => {
+                return Err(self.does_not_fit("a single node has no founder".to_owned()));
+            }
+            Record::SettingsFounded { settings } => {
+                self.change_settings(|known| known.founded = Some(settings.clone()));
             }
             Record::NodeRegistered { member } => self.apply_register(member)?,
             Record::SetsFounded { sets } => {

@@ -1,5 +1,8 @@
 //! The metadata of a cluster: members, the placement of replica sets, and their bytes.
 
+mod placement;
+mod settings;
+
 use std::collections::BTreeSet;
 
 use ouzel_protocol::native::{Field, Reader};
@@ -29,8 +32,13 @@ fn create(id: u32, partitions: u32, replication_factor: u16) -> Command {
 
 /// Carries a command out. The command, its records and the new image must survive their encodings.
 fn run(image: &mut MetadataImage, command: Command) {
+    run_without(image, command, &BTreeSet::new());
+}
+
+fn run_without(image: &mut MetadataImage, command: Command, down: &BTreeSet<NodeId>) {
     assert_eq!(Reader::new("command", &encode(&command)).read::<Command>("kind").unwrap(), command);
-    for record in image.prerequisite(&command).into_iter().chain([image.propose(command).unwrap()]) {
+    for record in image.prerequisite(&command, down).into_iter().chain([image.propose_without(command, down).unwrap()])
+    {
         assert_eq!(Record::decode(&record.encode()).unwrap(), record);
         image.apply(&record).unwrap();
     }

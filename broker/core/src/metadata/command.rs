@@ -26,9 +26,10 @@ pub enum Command {
     /// Adds partitions to a topic or changes its settings. `partitions` is the new number in all, above the present
     /// one; `None` adds none.
     AlterTopic { name: String, partitions: Option<u32>, configs: Vec<(String, Option<String>)> },
-    /// Changes settings of the cluster: `num.partitions` and the defaults of topic settings, by the names that Kafka's
-    /// brokers have for them.
+    /// Changes settings of the cluster, by the names that Kafka's brokers have for them.
     AlterCluster { configs: Vec<(String, Option<String>)> },
+    /// Offers the configuration of a member as that of the cluster, by the same names.
+    FoundSettings { node: NodeId, configs: Vec<(String, String)> },
     /// Reports that a node has recovered its storage and is about to serve. The incarnation is above every earlier one.
     NodeStarted { node: NodeId, incarnation: Incarnation, shards: u16 },
     /// Gives an id to a cluster that has none. The id never changes.
@@ -100,4 +101,5 @@ encodings! {
     7 NameCluster: cluster_id;
     8 AllocateProducerIds: count;
     10 RegisterNode: node, registration, replaces, may_lose;
+    12 FoundSettings: node, configs;
 }

@@ -107,10 +107,11 @@ mod tests {
                 partitions: Vec::new(),
             },
             Record::TopicDeleted { topic_id },
-            Record::TopicAltered { topic_id, config: config.clone(), leader_epoch, added: Vec::new() },
+            Record::TopicAltered { topic_id, config, leader_epoch, added: Vec::new() },
             Record::ProducerIdBlock { first: ProducerId(0), count: 1 },
             Record::ClusterNamed { cluster_id: ClusterId(1) },
-            Record::ClusterConfigured { topic_defaults: config, partition_count: None },
+            Record::ClusterConfigured { settings: Default::default() },
+            Record::SettingsFounded { settings: Default::default() },
         ];
         for record in smallest {
             let records = vec![record; 2];

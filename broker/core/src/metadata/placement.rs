@@ -2,20 +2,27 @@
 //! shard 0 writes, never a hash of the number of cores. With another number of cores, every partition therefore still
 //! has its shard.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ouzel_protocol::{NodeId, PartitionId, SetId, ShardIndex, TopicId};
 
 use super::record::{Placement, ShardMove};
+use super::sets::Groups;
 use super::{MetadataImage, Topic};
 
 /// Places `count` new partitions of a topic. First spreads the topic's own partitions, then those of the whole cluster.
 ///
-/// The new partitions have the `count` ids from `first` on. The caller has checked that there is a node.
-pub(super) fn place(image: &MetadataImage, topic: Option<&Topic>, first: PartitionId, count: u32) -> Vec<Placement> {
+/// The nodes in `down` get none. The caller has checked that another node has started.
+pub(super) fn place(
+    image: &MetadataImage,
+    topic: Option<&Topic>,
+    count: u32,
+    down: &BTreeSet<NodeId>,
+) -> Vec<Placement> {
     // For each shard: partitions of this topic, and partitions of all topics. The lowest node and shard wins a tie.
     let mut load: BTreeMap<(NodeId, ShardIndex), (usize, usize)> = image
         .nodes()
+        .filter(|(node, _)| !down.contains(node))
         .flat_map(|(node, state)| (0..state.shards).map(move |shard| (node, ShardIndex(shard))))
         .map(|(node, shard)| ((node, shard), (0, image.partition_count_on(node, shard))))
         .collect();
@@ -27,7 +34,7 @@ pub(super) fn place(image: &MetadataImage, topic: Option<&Topic>, first: Partiti
         }
     }
     let mut placements = Vec::with_capacity(count as usize);
-    for partition_id in (first.0..).map(PartitionId).take(count as usize) {
+    for partition_id in (image.next_partition_id().0..).map(PartitionId).take(count as usize) {
         let (place, counts) =
             load.iter_mut().min_by_key(|(place, counts)| (**counts, **place)).expect("there is a place");
         counts.0 += 1;
@@ -37,10 +44,15 @@ pub(super) fn place(image: &MetadataImage, topic: Option<&Topic>, first: Partiti
     placements
 }
 
-/// Places partitions as [`place`] does, in the replica sets with `size` nodes. The caller has founded them.
-pub(super) fn place_in_sets(image: &MetadataImage, topic: Option<&Topic>, size: usize, count: u32) -> Vec<Placement> {
-    let sets = image.sets().skip(1).filter(|(_, set)| set.nodes.len() == size);
-    let mut load: BTreeMap<SetId, (usize, usize)> = sets.map(|(id, _)| (id, (0, image.set_size(id)))).collect();
+/// Places partitions as [`place`] does, in the usable sets of `groups`. The caller has founded them.
+pub(super) fn place_in_sets(
+    image: &MetadataImage,
+    topic: Option<&Topic>,
+    count: u32,
+    groups: &Groups<'_>,
+) -> Vec<Placement> {
+    let sets = groups.usable().into_iter();
+    let mut load: BTreeMap<SetId, (usize, usize)> = sets.map(|id| (id, (0, image.set_size(id)))).collect();
     for set in topic.iter().flat_map(|topic| &topic.partitions).filter_map(|partition| partition.set) {
         load.entry(set).and_modify(|(of_topic, _)| *of_topic += 1);
     }

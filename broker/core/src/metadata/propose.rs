@@ -8,67 +8,70 @@ use ouzel_protocol::{Incarnation, NodeId, PartitionId, ReplicaId, TopicId, check
 
 use super::cluster::{Member, Registration};
 use super::record::{Placement, Record, ShardMove};
-use super::{Command, MetadataImage, Topic, internal};
-use super::{placement, sets};
+use super::sets::Groups;
+use super::{Command, MetadataImage, Topic, internal, placement};
+use crate::cluster_settings::ClusterKey;
 use crate::error::MetadataError;
 use crate::limits;
 use crate::topic_config::TopicConfig;
 
 impl MetadataImage {
-    /// Returns the record that carries out `command`. The caller makes it durable and then applies it to this same
-    /// version, or to the next one if the command has a [`prerequisite`](Self::prerequisite).
+    /// Returns the record that carries out `command` while all nodes are up.
     pub fn propose(&self, command: Command) -> Result<Record, MetadataError> {
+        self.propose_without(command, &BTreeSet::new())
+    }
+
+    /// Returns the record that carries out `command`. New partitions avoid the nodes in `down`. The caller makes the
+    /// record durable and then applies it to this same version, or to the next one if the command has a
+    /// [`prerequisite`](Self::prerequisite).
+    pub fn propose_without(&self, command: Command, down: &BTreeSet<NodeId>) -> Result<Record, MetadataError> {
+        let Some(prerequisite) = self.prerequisite(&command, down) else { return self.decide(command, down) };
+        let mut next = self.clone();
+        next.apply(&prerequisite)?;
+        next.decide(command, down)
+    }
+
+    /// Returns a record that must be applied before that of `command`: the replica sets that new partitions lack.
+    pub fn prerequisite(&self, command: &Command, down: &BTreeSet<NodeId>) -> Option<Record> {
+        let size = match command {
+            Command::CreateTopic { name, replication_factor, .. } => self.replication_factor(name, *replication_factor),
+            Command::AlterTopic { name, partitions: Some(_), .. } => {
+                self.replication_factor(name, self.topic_named(name)?.replication_factor)
+            }
+            _ => return None,
+        };
+        let sets = Groups::of(self, size.ok().filter(|size| *size > 1)?.into(), down).missing();
+        (!sets.is_empty()).then_some(Record::SetsFounded { sets })
+    }
+
+    fn decide(&self, command: Command, down: &BTreeSet<NodeId>) -> Result<Record, MetadataError> {
         if self.version.0 == u64::MAX {
             return Err(MetadataError::LimitReached { what: "metadata versions", limit: usize::MAX });
-        }
-        if let Some(prerequisite) = self.prerequisite(&command) {
-            let mut next = self.clone();
-            next.apply(&prerequisite)?;
-            return next.propose(command);
         }
         match command {
             Command::RegisterNode { node, registration, replaces, may_lose } => {
                 self.propose_member(node, registration, replaces, may_lose)
             }
             Command::CreateTopic { name, topic_id, partitions, replication_factor, configs } => {
-                self.propose_create(name, topic_id, partitions, replication_factor, &configs)
+                self.propose_create(name, topic_id, partitions, replication_factor, &configs, down)
             }
             Command::DeleteTopic { name } => Ok(Record::TopicDeleted { topic_id: self.existing(&name)?.topic_id }),
             Command::DeleteTopicById { topic_id } => match self.topic(topic_id) {
                 Some(_) => Ok(Record::TopicDeleted { topic_id }),
                 None => Err(MetadataError::UnknownTopicId { topic_id }),
             },
-            Command::AlterTopic { name, partitions, configs } => self.propose_alter(&name, partitions, &configs),
-            Command::AlterCluster { configs } => self.propose_settings(&configs),
+            Command::AlterTopic { name, partitions, configs } => self.propose_alter(&name, partitions, &configs, down),
+            Command::AlterCluster { configs } => {
+                check_config_count(configs.len())?;
+                self.propose_settings(&configs)
+            }
+            Command::FoundSettings { node, configs } => self.propose_founded(node, &configs),
             Command::NodeStarted { node, incarnation, shards } => self.propose_start(node, incarnation, shards),
             Command::NameCluster { cluster_id } => match self.cluster_id {
                 None => Ok(Record::ClusterNamed { cluster_id }),
                 Some(cluster_id) => Err(MetadataError::ClusterNamed { cluster_id }),
             },
             Command::AllocateProducerIds { count } => self.propose_producer_ids(count),
-        }
-    }
-
-    /// Returns a record that must be applied before that of `command`: the replica sets for a new topic, if a member
-    /// has none of its replication factor.
-    pub fn prerequisite(&self, command: &Command) -> Option<Record> {
-        let Command::CreateTopic { replication_factor, .. } = command else { return None };
-        let size = self.replication_factor(*replication_factor).ok().filter(|size| *size > 1)?;
-        let sets = sets::found(&self.members, &self.sets[1..], size.into());
-        (!sets.is_empty()).then_some(Record::SetsFounded { sets })
-    }
-
-    /// Returns the replication factor of a new topic; 0 requests the default. An even factor is rounded up, because a
-    /// majority of two or four replicas survives no more failures than one replica fewer.
-    pub fn replication_factor(&self, requested: u16) -> Result<u16, MetadataError> {
-        match requested {
-            0 => Ok(self.replication_factor_default()),
-            1 => Ok(1),
-            2 | 3 if self.members.len() >= 3 => Ok(3),
-            4 | 5 if self.members.len() >= 5 => Ok(5),
-            got => {
-                Err(MetadataError::InvalidReplicationFactor { got, nodes: self.members.len().max(self.nodes.len()) })
-            }
         }
     }
 
@@ -128,6 +131,7 @@ impl MetadataImage {
         partitions: u32,
         replication_factor: u16,
         configs: &[(String, String)],
+        down: &BTreeSet<NodeId>,
     ) -> Result<Record, MetadataError> {
         if let Err(refusal) = check_topic_name(&name) {
             return Err(MetadataError::IllegalTopicName { name, detail: refusal.to_string() });
@@ -148,12 +152,12 @@ impl MetadataImage {
         if self.nodes.is_empty() {
             return Err(MetadataError::NoNode);
         }
-        let replication_factor = self.replication_factor(replication_factor)?;
+        let replication_factor = self.replication_factor(&name, replication_factor)?;
         let count = match partitions {
-            0 => self.partition_count_default.unwrap_or(limits::TOPIC_PARTITION_COUNT_DEFAULT),
+            0 => self.setting(ClusterKey::Partitions) as u32,
             requested => requested,
         };
-        let partitions = self.place_partitions(None, replication_factor, count)?;
+        let partitions = self.place_partitions(None, replication_factor, count, down)?;
         let leader_epoch = self.first_leader_epoch;
         Ok(Record::TopicCreated { topic_id, name, replication_factor, config, leader_epoch, partitions })
     }
@@ -163,6 +167,7 @@ impl MetadataImage {
         name: &str,
         partitions: Option<u32>,
         configs: &[(String, Option<String>)],
+        down: &BTreeSet<NodeId>,
     ) -> Result<Record, MetadataError> {
         let topic = self.existing(name)?;
         internal::check_alter(topic, partitions, configs)?;
@@ -174,7 +179,10 @@ impl MetadataImage {
         self.check_long_lists(topic.config.long_list_bytes(), &config)?;
         let added = match partitions {
             None => Vec::new(),
-            Some(requested) => self.place_partitions(Some(topic), topic.replication_factor, requested)?,
+            Some(requested) => {
+                let replicas = self.replication_factor(name, topic.replication_factor)?;
+                self.place_partitions(Some(topic), replicas, requested, down)?
+            }
         };
         let leader_epoch = self.first_leader_epoch;
         Ok(Record::TopicAltered { topic_id: topic.topic_id, config, leader_epoch, added })
@@ -191,30 +199,13 @@ impl MetadataImage {
         Ok(())
     }
 
-    /// Proposes settings of the cluster, by the names that Kafka's brokers have for them. Removing an override that
-    /// does not exist succeeds, also under an unknown name.
-    fn propose_settings(&self, configs: &[(String, Option<String>)]) -> Result<Record, MetadataError> {
-        check_config_count(configs.len())?;
-        let mut topic_defaults = TopicConfig::clone(&self.topic_defaults);
-        let mut partition_count = self.partition_count_default;
-        for (key, value) in configs {
-            if key == NUM_PARTITIONS {
-                partition_count = value.as_deref().map(parse_partition_count).transpose()?;
-            } else if let Some(setting) = TopicConfig::setting_of_broker(key) {
-                topic_defaults.set(setting.name, value.as_deref())?;
-            } else if value.is_some() {
-                return Err(MetadataError::FixedSetting { key: key.clone() });
-            }
-        }
-        Ok(Record::ClusterConfigured { topic_defaults, partition_count })
-    }
-
     /// Places new partitions until the topic has `requested` of them.
     fn place_partitions(
         &self,
         topic: Option<&Topic>,
         replicas: u16,
         requested: u32,
+        down: &BTreeSet<NodeId>,
     ) -> Result<Vec<Placement>, MetadataError> {
         let present = topic.map_or(0, |topic| topic.partitions.len() as u32);
         if requested <= present || requested > limits::TOPIC_PARTITION_COUNT_MAX {
@@ -231,10 +222,13 @@ impl MetadataImage {
                 limit: limits::PARTITION_ID_MAX as usize,
             });
         }
-        if self.replication_factor(replicas)? > 1 {
-            return Ok(placement::place_in_sets(self, topic, replicas.into(), missing));
+        if self.nodes.keys().all(|node| down.contains(node)) {
+            return Err(MetadataError::NoNode);
         }
-        Ok(placement::place(self, topic, self.next_partition_id(), missing))
+        Ok(match replicas {
+            1 => placement::place(self, topic, missing, down),
+            size => placement::place_in_sets(self, topic, missing, &Groups::of(self, size.into(), down)),
+        })
     }
 
     fn propose_start(&self, node: NodeId, incarnation: Incarnation, shards: u16) -> Result<Record, MetadataError> {
@@ -280,18 +274,6 @@ impl MetadataImage {
         }
         Ok(Record::ProducerIdBlock { first, count })
     }
-}
-
-/// The only cluster setting that is not the default of a topic setting.
-const NUM_PARTITIONS: &str = "num.partitions";
-
-fn parse_partition_count(text: &str) -> Result<u32, MetadataError> {
-    let count = text.trim().parse().ok().filter(|count| (1..=limits::TOPIC_PARTITION_COUNT_MAX).contains(count));
-    count.ok_or_else(|| MetadataError::InvalidConfig {
-        key: NUM_PARTITIONS,
-        value: text.to_owned(),
-        expected: format!("a whole number from 1 to {}", limits::TOPIC_PARTITION_COUNT_MAX),
-    })
 }
 
 fn check_config_count(count: usize) -> Result<(), MetadataError> {

@@ -5,16 +5,17 @@
 //! | Field | Type | Meaning |
 //! |---|---|---|
 //! | version | u16 | 2; version 1 had no leader epochs: partitions started at 0 |
-//! | kind | u8 | 1 node started, 2 topic created, 3 topic deleted, 4 topic altered, 5 producer ids taken, 6 cluster named, 8 cluster configured, 9 node registered, 10 replica sets founded; 7 is an entry of several records |
+//! | kind | u8 | 1 node started, 2 topic created, 3 topic deleted, 4 topic altered, 5 producer ids taken, 6 cluster named, 8 and 13 cluster configured, 9 node registered, 10 replica sets founded, 12 settings founded; 7 is an entry of several records |
 //! | node, incarnation, shards, moves | u32, u64, u16, u32 x (partition id u64, shard u16) | kind 1 |
 //! | topic id, name, replication factor, configs, leader epoch, partitions | u128, text, u16, configs, u32, placements | kind 2 |
 //! | topic id | u128 | kind 3 |
 //! | topic id, configs, leader epoch, added partitions | u128, configs, u32, placements | kind 4 |
 //! | first, count | u64, u32 | kind 5 |
 //! | cluster id | u128, not 0 | kind 6 |
-//! | topic defaults, partitions of a new topic | configs, u32 with 0 for not set | kind 8 |
+//! | topic defaults, partitions of a new topic | configs, u32 with 0 for not set | kind 8, which is only read |
 //! | member | see `cluster.rs` | kind 9 |
 //! | replica sets | u32 x set, see `cluster.rs` | kind 10 |
+//! | topic defaults, other settings | configs, configs | kinds 12 and 13 |
 //!
 //! text = u16 length and UTF-8. configs = u32 x (key text, value text), all overrides of the topic. placements = u32 x
 //! (partition id u64, shard u16, leader u32 with `u32::MAX` for none). In the placement of a replicated partition, the
@@ -26,6 +27,7 @@ use ouzel_protocol::{
 };
 
 use super::cluster::{Member, ReplicaSet};
+use crate::cluster_settings::{ClusterKey, ClusterSettings};
 use crate::error::{MetadataError, malformed};
 use crate::limits;
 use crate::topic_config::TopicConfig;
@@ -41,9 +43,11 @@ const PRODUCER_IDS_TAKEN: u8 = 5;
 const CLUSTER_NAMED: u8 = 6;
 /// The kind of an entry of several records (`entry.rs`). No record has it.
 pub(super) const SEVERAL: u8 = 7;
-const CLUSTER_CONFIGURED: u8 = 8;
+const TOPIC_DEFAULTS_CONFIGURED: u8 = 8;
 const NODE_REGISTERED: u8 = 9;
 const SETS_FOUNDED: u8 = 10;
+const SETTINGS_FOUNDED: u8 = 12;
+const CLUSTER_CONFIGURED: u8 = 13;
 const REPLICATED: ShardIndex = ShardIndex(u16::MAX);
 const NO_NODE: u32 = u32::MAX;
 const MOVE_BYTES: usize = 10;
@@ -83,13 +87,10 @@ pub enum Record {
     ProducerIdBlock { first: ProducerId, count: u32 },
     /// The cluster got its id, which never changes.
     ClusterNamed { cluster_id: ClusterId },
-    /// The settings of the cluster were changed.
-    ClusterConfigured {
-        /// All cluster-wide defaults of topic settings after the change.
-        topic_defaults: TopicConfig,
-        /// Default number of partitions of a new topic; `None` for the built-in one.
-        partition_count: Option<u32>,
-    },
+    /// Settings of the cluster were changed. `settings` has all changes so far.
+    ClusterConfigured { settings: ClusterSettings },
+    /// The configuration of the founder became that of all nodes.
+    SettingsFounded { settings: ClusterSettings },
     /// A node has joined the cluster, or has other addresses or another data directory.
     NodeRegistered { member: Member },
     /// Replica sets were added. They get the next ids.
@@ -127,8 +128,14 @@ impl Record {
             | Self::ClusterNamed { .. }
             | Self::NodeRegistered { .. }
             | Self::SetsFounded { .. }
+            | Self::SettingsFounded { .. }
             | Self::ClusterConfigured { .. } => None,
         }
+    }
+
+    /// Returns whether the record changes settings of the cluster, which concern every topic.
+    pub fn changes_settings(&self) -> bool {
+        matches!(self, Self::ClusterConfigured { .. } | Self::SettingsFounded { .. })
     }
 
     /// Encodes the record for the metadata log.
@@ -185,10 +192,13 @@ impl Record {
                 CLUSTER_NAMED.write(out);
                 cluster_id.0.write(out);
             }
-            Self::ClusterConfigured { topic_defaults, partition_count } => {
+            Self::ClusterConfigured { settings } => {
                 CLUSTER_CONFIGURED.write(out);
-                write_config(topic_defaults, out);
-                partition_count.unwrap_or(0).write(out);
+                write_settings(settings, out);
+            }
+            Self::SettingsFounded { settings } => {
+                SETTINGS_FOUNDED.write(out);
+                write_settings(settings, out);
             }
         }
         bytes
@@ -241,10 +251,9 @@ impl Record {
                 Some(cluster_id) => Self::ClusterNamed { cluster_id },
                 None => return Err(malformed(&reader, "the cluster id is empty")),
             },
-            CLUSTER_CONFIGURED => Self::ClusterConfigured {
-                topic_defaults: read_config(&mut reader)?,
-                partition_count: read_partition_count(&mut reader)?,
-            },
+            TOPIC_DEFAULTS_CONFIGURED => Self::ClusterConfigured { settings: read_topic_defaults(&mut reader)? },
+            CLUSTER_CONFIGURED => Self::ClusterConfigured { settings: read_settings(&mut reader)? },
+            SETTINGS_FOUNDED => Self::SettingsFounded { settings: read_settings(&mut reader)? },
             NODE_REGISTERED => Self::NodeRegistered { member: reader.read("member")? },
             SETS_FOUNDED => Self::SetsFounded { sets: reader.read("replica sets")? },
             kind => return Err(malformed(&reader, format!("unknown kind {kind}"))),
@@ -282,13 +291,43 @@ pub(super) fn read_config(reader: &mut Reader<'_>) -> Result<TopicConfig, Metada
     Ok(config)
 }
 
-/// Reads the default number of partitions of a new topic, where 0 stands for `None`.
-pub(super) fn read_partition_count(reader: &mut Reader<'_>) -> Result<Option<u32>, MetadataError> {
-    match reader.read::<u32>("partition count")? {
-        0 => Ok(None),
-        count @ 1..=limits::TOPIC_PARTITION_COUNT_MAX => Ok(Some(count)),
-        count => Err(malformed(reader, format!("new topics cannot have {count} partitions"))),
+/// Writes the defaults of topic settings, and then the other values in the same layout.
+pub(super) fn write_settings(settings: &ClusterSettings, out: &mut Vec<u8>) {
+    write_config(&settings.topics, out);
+    settings.numbers.len().write(out);
+    for (key, value) in &settings.numbers {
+        write_text(key.name(), out);
+        write_text(&key.text(*value), out);
     }
+}
+
+pub(super) fn read_settings(reader: &mut Reader<'_>) -> Result<ClusterSettings, MetadataError> {
+    const PAIR_BYTES_MIN: usize = 4;
+    let mut settings = ClusterSettings::of_topics(read_config(reader)?);
+    for _ in 0..reader.count("settings", PAIR_BYTES_MIN, ClusterKey::ALL.len())? {
+        let name = reader.text("name of a setting", limits::CONFIG_TEXT_BYTES_MAX)?;
+        let text = reader.text("value of a setting", limits::CONFIG_TEXT_BYTES_MAX)?;
+        settings.set(name, Some(text)).map_err(|refusal| malformed(reader, refusal.to_string()))?;
+    }
+    Ok(settings)
+}
+
+/// Writes the settings that a single node can change: the defaults of topic settings, and `num.partitions` or 0.
+pub(super) fn write_topic_defaults(settings: &ClusterSettings, out: &mut Vec<u8>) {
+    write_config(&settings.topics, out);
+    (settings.get(ClusterKey::Partitions).unwrap_or(0) as u32).write(out);
+}
+
+pub(super) fn read_topic_defaults(reader: &mut Reader<'_>) -> Result<ClusterSettings, MetadataError> {
+    let mut settings = ClusterSettings::of_topics(read_config(reader)?);
+    match reader.read::<u32>("partition count")? {
+        0 => {}
+        count @ 1..=limits::TOPIC_PARTITION_COUNT_MAX => {
+            _ = settings.numbers.insert(ClusterKey::Partitions, count.into())
+        }
+        count => return Err(malformed(reader, format!("new topics cannot have {count} partitions"))),
+    }
+    Ok(settings)
 }
 
 /// Reads the id of a cluster, where 0 stands for `None`. No cluster has the id 0.

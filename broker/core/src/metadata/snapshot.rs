@@ -4,13 +4,14 @@
 //!
 //! | Field | Type |
 //! |---|---|
-//! | version | u16: 6 for a cluster with members, otherwise 5 |
+//! | version | u16: 7 with the settings of a founder, 6 with members only, otherwise 5 |
 //! | metadata version, next partition id, next producer id | u64, u64, u64; version 1 had no producer ids |
 //! | cluster id | u128, 0 while there is none; versions 1 and 2 had none |
 //! | first leader epoch | u32; versions 1 to 3 had none |
-//! | topic defaults, partitions of a new topic | configs, u32 with 0 for not set; versions 1 to 4 had none |
+//! | topic defaults, partitions of a new topic | configs, u32 with 0 for not set; only in versions 5 and 6 |
+//! | changed settings, settings of the founder | each as in a record; only in version 7 |
 //! | nodes | u32 x (node u32, incarnation u64, shards u16) |
-//! | members, replica sets | u32 x member, u32 x set (`cluster.rs`); only in version 6 |
+//! | members, replica sets | u32 x member, u32 x set (`cluster.rs`); from version 6 on |
 //! | topics | u32 x topic, in the order of their ids |
 //! | topic | topic id u128, name text, replication factor u16, configs, partitions u32 x partition |
 //! | partition | partition id u64, shard u16, leader u32, leader epoch u32, ownership epoch u32 |
@@ -26,14 +27,15 @@ use ouzel_protocol::{LeaderEpoch, NodeId, PartitionId};
 
 use super::cluster::Member;
 use super::record::{
-    Placement, read_cluster_id, read_config, read_name, read_partition_count, read_placement, write_config,
-    write_placement,
+    Placement, read_cluster_id, read_config, read_name, read_placement, read_settings, read_topic_defaults,
+    write_config, write_placement, write_settings, write_topic_defaults,
 };
 use super::{MetadataImage, NodeState, Partition, Topic};
 use crate::error::{MetadataError, malformed};
 use crate::limits;
 
-const VERSION: u16 = 6;
+const VERSION: u16 = 7;
+const VERSION_WITHOUT_FOUNDER: u16 = 6;
 const VERSION_WITHOUT_MEMBERS: u16 = 5;
 const VERSION_WITHOUT_SETTINGS: u16 = 4;
 const VERSION_WITHOUT_FIRST_EPOCH: u16 = 3;
@@ -48,22 +50,28 @@ impl MetadataImage {
     pub fn encode_snapshot(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         let out = &mut bytes;
-        let version = if self.members.is_empty() { VERSION_WITHOUT_MEMBERS } else { VERSION };
+        let version = match self.settings.founded {
+            Some(_) => VERSION,
+            None if self.members.is_empty() => VERSION_WITHOUT_MEMBERS,
+            None => VERSION_WITHOUT_FOUNDER,
+        };
         version.write(out);
         self.version().write(out);
         self.next_partition_id.write(out);
         self.next_producer_id.write(out);
         self.cluster_id.map_or(0, |cluster_id| cluster_id.0).write(out);
         self.first_leader_epoch.write(out);
-        write_config(&self.topic_defaults, out);
-        self.partition_count_default.unwrap_or(0).write(out);
+        match &self.settings.founded {
+            Some(founded) => [&self.settings.changed, founded].into_iter().for_each(|one| write_settings(one, out)),
+            None => write_topic_defaults(&self.settings.changed, out),
+        }
         self.nodes.len().write(out);
         for (node, state) in self.nodes() {
             node.write(out);
             state.incarnation.write(out);
             state.shards.write(out);
         }
-        if version == VERSION {
+        if version > VERSION_WITHOUT_MEMBERS {
             self.members.values().cloned().collect::<Vec<_>>().write(out);
             self.sets.write(out);
         }
@@ -114,12 +122,16 @@ impl MetadataImage {
                 return Err(malformed(&reader, format!("first leader epoch {}", image.first_leader_epoch)));
             }
         }
-        if version > VERSION_WITHOUT_SETTINGS {
-            image.topic_defaults = Arc::new(read_config(&mut reader)?);
-            image.partition_count_default = read_partition_count(&mut reader)?;
+        if version > VERSION_WITHOUT_FOUNDER {
+            let changed = read_settings(&mut reader)?;
+            let founded = read_settings(&mut reader)?;
+            image.change_settings(|sources| (sources.changed, sources.founded) = (changed, Some(founded)));
+        } else if version > VERSION_WITHOUT_SETTINGS {
+            let changed = read_topic_defaults(&mut reader)?;
+            image.change_settings(|sources| sources.changed = changed);
         }
         read_nodes(&mut reader, &mut image)?;
-        if version == VERSION {
+        if version > VERSION_WITHOUT_MEMBERS {
             read_members(&mut reader, &mut image)?;
         }
         if version <= VERSION_WITHOUT_FIRST_EPOCH {
@@ -276,7 +288,7 @@ mod tests {
         bytes[0] = 4;
         bytes.drain(46..74);
         let without_settings = MetadataImage::decode_snapshot(&bytes).expect("version 4");
-        assert_eq!((without_settings.partition_count_default(), without_settings.topics().count()), (None, 2));
+        assert_eq!((without_settings.changed_settings().entries().len(), without_settings.topics().count()), (0, 2));
         assert!(without_settings.topics().all(|topic| topic.config.rules().retention_ms == Some(604_800_000)));
         bytes[0] = 3;
         bytes.drain(42..46);

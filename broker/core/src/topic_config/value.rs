@@ -25,7 +25,7 @@ pub enum ConfigKind {
 
 /// The legal values of a setting.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Domain {
+pub(crate) enum Domain {
     Number(i64, i64),
     /// In milliseconds.
     Time(i64, i64),
@@ -44,7 +44,7 @@ pub(super) enum Domain {
 /// A parsed value: its text as stored and shown, and its number. `true` has the number 1, a ratio has its millionths,
 /// and other words have 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Value {
+pub(crate) struct Value {
     pub(super) text: String,
     pub(super) number: i64,
 }
@@ -56,13 +56,13 @@ impl Value {
     }
 
     /// Returns the number of a setting that has no negative values.
-    pub(super) fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.bound().expect("the domain begins at 0 or above")
     }
 }
 
 impl Domain {
-    pub(super) fn kind(self) -> ConfigKind {
+    pub(crate) fn kind(self) -> ConfigKind {
         match self {
             Self::Number(_, most) | Self::Time(_, most) | Self::Bytes(_, most) if most <= i64::from(i32::MAX) => {
                 ConfigKind::Int
@@ -76,7 +76,7 @@ impl Domain {
     }
 
     /// Describes the legal values.
-    pub(super) fn expected(self) -> String {
+    pub(crate) fn expected(self) -> String {
         match self {
             Self::Number(least, most) => format!("a whole number from {least} to {most}"),
             Self::Time(least, most) => format!("milliseconds from {least} to {most}, or a time like 90s, 12h or 7d"),
@@ -91,7 +91,7 @@ impl Domain {
     }
 
     /// Parses a value; `None` if it is not legal.
-    pub(super) fn parse(self, text: &str) -> Option<Value> {
+    pub(crate) fn parse(self, text: &str) -> Option<Value> {
         let text = trimmed(text);
         let bytes_max = if matches!(self, Self::List) { CONFIG_LIST_BYTES_MAX } else { CONFIG_TEXT_BYTES_MAX };
         if text.len() > bytes_max {

@@ -15,7 +15,7 @@ use ouzel_runtime::{Listener, Socket, timeout_at};
 
 use super::member::{Member, Peer, REPLACED};
 use super::repair::others;
-use super::{copy, gossip, join, log_starts, proposing, strangers, tombstones};
+use super::{copy, founding, gossip, join, log_starts, proposing, strangers, tombstones};
 use crate::health;
 use crate::peers::link::{Session, response};
 use crate::peers::wire::{HELLO_BYTES_MAX, Wire};
@@ -62,6 +62,7 @@ async fn greet(member: &Rc<Member>, mut wire: Wire, greeting: Rc<Socket>) -> io:
     };
     let Message::Hello(theirs) = receive(&mut wire).await? else { return Err(io::ErrorKind::InvalidData.into()) };
     if let Some(refusal) = refusal(member, &theirs) {
+        founding::hear(member, &theirs, wire.socket.peer());
         return wire.send(Message::Refusal(refusal)).await;
     }
     let greeted = member.state.topics.image();
@@ -74,7 +75,7 @@ async fn greet(member: &Rc<Member>, mut wire: Wire, greeting: Rc<Socket>) -> io:
             Ok(())
         }
         (None, Message::Request(Request { id, call: Call::Join, body })) => {
-            wire.send(response(id, join::admit(member, &greeted, body.bytes()).await)).await
+            wire.send(response(id, join::admit(member, &greeted, wire.socket.peer(), body.bytes()).await)).await
         }
         _ => Err(io::ErrorKind::InvalidData.into()),
     }

@@ -1,28 +1,31 @@
 //! Makes a data directory a member of a cluster, and tells the cluster of each start. Lives on shard 0.
 
-use std::convert::Infallible;
 use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures_util::future::{Either, select};
 use ouzel_broker_core::{Command, MetadataError, MetadataImage, Registration};
 use ouzel_protocol::native::{FRAME_BYTES_MAX, Field, Reader};
 use ouzel_protocol::peer::{Call, Hello, Message, Payload, Request};
-use ouzel_protocol::{ErrorCode, SetId, ShardIndex};
+use ouzel_protocol::{ErrorCode, NodeId, ReplicaId, SetId, ShardIndex};
 use ouzel_runtime::{Listener, Shard, timeout_at};
 
+use super::founding::greet_as_empty;
 use super::member::Member;
+use crate::addresses::Addresses;
+use crate::join_list::JoinList;
+use crate::loopback;
 use crate::peers::link::{PeerResponse, opened};
 use crate::peers::wire::{HELLO_BYTES_MAX, Wire};
-use crate::setup::ShardSetup;
 use crate::shard::metadata_changes::propose;
 
 const RETRY: Duration = Duration::from_millis(100);
 /// Longest time for one attempt, and the time between two log lines. Most refusals are retried for as long, because the
 /// cluster may not have noticed yet that the node's last process has ended.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Longest wait of an empty node for a hello. The node handles one connection at a time.
-const GREETING_WAIT: Duration = Duration::from_secs(1);
 
 /// Reason why a node cannot join.
 #[derive(Debug, thiserror::Error)]
@@ -35,108 +38,126 @@ pub enum JoinError {
     Metadata(#[from] MetadataError),
 }
 
-/// Asks the nodes of `--join` and of `known` to admit this one, until one does or refuses. Returns its metadata.
-/// [`Command::RegisterNode`] explains `may_lose`.
-///
-/// Returns `None` if this node is to found the cluster: it is the first node of `--join`, and all others have said that
-/// they are empty. A node that does not respond may have the cluster's data, so it prevents that.
-pub(crate) async fn join(
-    shard: &Shard,
-    setup: &ShardSetup,
-    known: &MetadataImage,
-    registration: Registration,
-    may_lose: bool,
-) -> Result<Option<MetadataImage>, JoinError> {
-    let others = known.members().values().filter(|member| member.id.node() != setup.node);
-    let others =
-        others.map(|member| member.registration.peer_address()).map(|(host, ports)| (host.to_owned(), ports[0]));
-    let (own_host, own_ports) = registration.peer_address();
-    let own_address = format!("{own_host}:{}", own_ports[0]);
-    let is_other = |(host, port): &(String, u16)| host != own_host || !own_ports.contains(port);
-    let seeds: Vec<_> = setup.cluster.join.iter().cloned().chain(others).filter(is_other).collect();
-    let may_found = known.members().is_empty() && setup.cluster.join.first().is_some_and(|first| !is_other(first));
-    let hello =
-        Hello { cluster_id: known.cluster_id().map_or(0, |id| id.0), replica: None, shard: setup.index, features: 0 };
-    let mut request = Vec::new();
-    ((setup.node, registration), may_lose).write(&mut request);
-    let begun = shard.now();
-    let mut logged = shard.now();
-    let is_final = |code: ErrorCode| {
-        code == ErrorCode::PolicyViolation || (!code.is_retriable() && shard.now() > begun + PATIENCE)
-    };
-    let mut empty_in_a_row = 0;
-    for (host, port) in seeds.iter().cycle() {
-        let response =
-            timeout_at(shard, shard.now() + PATIENCE, ask(shard, (host, *port), hello, request.clone())).await;
-        empty_in_a_row = if matches!(response, Ok(Ok(None))) { empty_in_a_row + 1 } else { 0 };
-        if may_found && empty_in_a_row == seeds.len() {
-            tracing::info!("all other nodes of --join are empty: founding a cluster");
-            return Ok(None);
+/// The response of one node to a request to join.
+enum Reception {
+    /// That node belongs to no cluster. `founder` is its id if its `--join` begins with itself.
+    Empty { founder: Option<NodeId> },
+    /// The metadata, or a refusal.
+    Decided(PeerResponse),
+}
+
+/// A node that wants to join a cluster.
+pub(crate) struct Applicant<'a> {
+    pub(crate) node: NodeId,
+    pub(crate) addresses: &'a Addresses,
+    pub(crate) list: &'a JoinList,
+    /// The metadata in its data directory.
+    pub(crate) known: &'a MetadataImage,
+    pub(crate) registration: &'a Registration,
+    /// See [`Command::RegisterNode`].
+    pub(crate) may_lose: bool,
+}
+
+impl Applicant<'_> {
+    /// Asks the nodes of `--join` and the known members to admit this one, until one does or refuses. Returns its
+    /// metadata.
+    ///
+    /// Returns `None` if this node is to found the cluster: it is the first node of `--join`, and all others have said
+    /// that they are empty. A node that does not respond may have the cluster's data, so it prevents that.
+    pub(crate) async fn join(&self, shard: &Shard, listener: &Listener) -> Result<Option<MetadataImage>, JoinError> {
+        if self.known.cluster_id().is_some() {
+            return self.ask_all(shard).await;
         }
-        let reason = match response {
-            Ok(Ok(Some(Ok(snapshot)))) => return Ok(Some(MetadataImage::decode_snapshot(&snapshot)?)),
-            Ok(Ok(Some(Err((code, reason))))) if is_final(code) => {
-                return Err(JoinError::Refused(format!("{host}:{port} refuses: {reason}")));
+        let replica = self.list.is_first.then(|| ReplicaId::first(self.node));
+        let hello = Hello { cluster_id: 0, replica, shard: ShardIndex(0), features: 0 };
+        match select(pin!(self.ask_all(shard)), pin!(greet_as_empty(shard, listener, hello))).await {
+            Either::Left((image, _)) => image,
+            Either::Right((never, _)) => match never {},
+        }
+    }
+
+    async fn ask_all(&self, shard: &Shard) -> Result<Option<MetadataImage>, JoinError> {
+        let members = self.known.members().values().filter(|member| member.id.node() != self.node);
+        let members = members.map(|member| member.registration.peer_address()).map(|(host, ports)| (host, ports[0]));
+        let seeds: Vec<_> = self.list.others.iter().map(|(host, port)| (host.as_str(), *port)).chain(members).collect();
+        let may_found = self.known.members().is_empty() && self.list.is_first;
+        let begun = shard.now();
+        let mut logged = shard.now();
+        let is_final = |code: ErrorCode| {
+            code == ErrorCode::PolicyViolation || (!code.is_retriable() && shard.now() > begun + PATIENCE)
+        };
+        let mut empty_in_a_row = 0;
+        for (host, port) in seeds.iter().copied().cycle() {
+            let response = timeout_at(shard, shard.now() + PATIENCE, self.ask(shard, host, port)).await;
+            // If the lists differ in their order, several nodes would found. The one with the lowest id does.
+            let is_empty =
+                matches!(response, Ok(Ok(Reception::Empty { founder })) if founder.is_none_or(|id| id >= self.node));
+            empty_in_a_row = if is_empty { empty_in_a_row + 1 } else { 0 };
+            if may_found && empty_in_a_row == seeds.len() {
+                tracing::info!("all other nodes of --join are empty: founding a cluster");
+                return Ok(None);
             }
-            Ok(Ok(Some(Err((_, reason))))) => reason,
-            Ok(Ok(None)) => "that node waits to join too".to_owned(),
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => "no response".to_owned(),
-        };
-        if shard.now() >= logged + PATIENCE {
-            logged = shard.now();
-            let hint = match empty_in_a_row >= seeds.len() {
-                true => format!(
-                    "all nodes are empty, and the first one of --join must found the cluster; give all nodes the same \
-                     --join, in which this node is spelt {own_address}"
-                ),
-                false => "--join needs the --peer address of a running node".to_owned(),
+            let reason = match response {
+                Ok(Ok(Reception::Decided(Ok(snapshot)))) => {
+                    return Ok(Some(MetadataImage::decode_snapshot(&snapshot)?));
+                }
+                Ok(Ok(Reception::Decided(Err((code, reason))))) if is_final(code) => {
+                    return Err(JoinError::Refused(format!("{host}:{port} refuses: {reason}")));
+                }
+                Ok(Ok(Reception::Decided(Err((_, reason))))) => reason,
+                Ok(Ok(Reception::Empty { .. })) => "that node waits to join too".to_owned(),
+                Ok(Err(error)) => error.to_string(),
+                Err(_) => "no response".to_owned(),
             };
-            tracing::warn!(host, port, reason, "waiting to join the cluster: {hint}");
-        }
-        shard.sleep(RETRY).await;
-    }
-    Err(JoinError::Refused("--join names no other node; leave it out to found a cluster".to_owned()))
-}
-
-/// Asks one node to admit this one. Returns `None` if that node is empty.
-async fn ask(
-    shard: &Shard,
-    (host, port): (&str, u16),
-    hello: Hello,
-    request: Vec<u8>,
-) -> io::Result<Option<PeerResponse>> {
-    let mut wire = Wire::connect(shard, host, port).await?;
-    wire.send(Message::Hello(hello)).await?;
-    match wire.receive(HELLO_BYTES_MAX).await? {
-        Message::Refusal(refusal) => {
-            let reason = format!("{}; only an empty data directory can join it", refusal.reason);
-            return Ok(Some(Err((ErrorCode::InvalidRequest, reason))));
-        }
-        Message::Hello(Hello { cluster_id: 0, .. }) => return Ok(None),
-        _ => {}
-    }
-    wire.send(Message::Request(Request { id: 0, call: Call::Join, body: Payload::new(request) })).await?;
-    match wire.receive(FRAME_BYTES_MAX).await? {
-        Message::Response(response) => Ok(Some(opened(response))),
-        _ => Err(io::ErrorKind::InvalidData.into()),
-    }
-}
-
-/// Tells other nodes that want to join that this node belongs to no cluster either.
-pub(crate) async fn greet_as_empty(shard: &Shard, listener: &Listener) -> Infallible {
-    let hello = Hello { cluster_id: 0, replica: None, shard: ShardIndex(0), features: 0 };
-    loop {
-        let Ok((socket, address)) = listener.accept().await else {
+            if shard.now() >= logged + PATIENCE {
+                logged = shard.now();
+                tracing::warn!(host, port, reason, "waiting to join the cluster: {}", self.hint(host));
+            }
             shard.sleep(RETRY).await;
-            continue;
-        };
-        let mut wire = Wire::new(socket);
-        let theirs = timeout_at(shard, shard.now() + GREETING_WAIT, wire.receive(HELLO_BYTES_MAX)).await;
-        if matches!(theirs, Ok(Ok(Message::Hello(Hello { replica: None, .. }))))
-            && let Err(error) = wire.send(Message::Hello(hello)).await
+        }
+        Err(JoinError::Refused("--join names no other node; give every node the same list of all nodes".to_owned()))
+    }
+
+    /// Returns the advice for a node that has waited in vain for `asked`.
+    fn hint(&self, asked: &str) -> String {
+        let (host, ports) = self.registration.peer_address();
+        let port = ports[0];
+        if loopback::is_loopback(host) && !loopback::is_loopback(asked) {
+            return format!("no other host can reach this node at {host}:{port}; give it --advertise");
+        }
+        format!(
+            "the first node of --join founds it once all others run; give every node the same --join, in which this \
+             node is spelt {host}:{port}"
+        )
+    }
+
+    /// Asks one node to admit this one.
+    async fn ask(&self, shard: &Shard, host: &str, port: u16) -> io::Result<Reception> {
+        let refused = |code, reason| Ok(Reception::Decided(Err((code, reason))));
+        let mut wire = Wire::connect(shard, host, port).await?;
+        if let Some(flaw) = loopback::flaw_of_node(self.node, self.addresses)
+            && loopback::is_another_host(wire.socket.peer())
         {
-            tracing::debug!(%address, %error, "a node that wants to join has not waited for the hello");
+            return refused(ErrorCode::PolicyViolation, flaw);
+        }
+        let cluster_id = self.known.cluster_id().map_or(0, |id| id.0);
+        wire.send(Message::Hello(Hello { cluster_id, replica: None, shard: ShardIndex(0), features: 0 })).await?;
+        match wire.receive(HELLO_BYTES_MAX).await? {
+            Message::Refusal(refusal) => {
+                let reason = format!("{}; only an empty data directory can join it", refusal.reason);
+                return refused(ErrorCode::InvalidRequest, reason);
+            }
+            Message::Hello(Hello { cluster_id: 0, replica, .. }) => {
+                return Ok(Reception::Empty { founder: replica.map(ReplicaId::node) });
+            }
+            _ => {}
+        }
+        let mut request = Vec::new();
+        ((self.node, self.registration.clone()), self.may_lose).write(&mut request);
+        wire.send(Message::Request(Request { id: 0, call: Call::Join, body: Payload::new(request) })).await?;
+        match wire.receive(FRAME_BYTES_MAX).await? {
+            Message::Response(response) => Ok(Reception::Decided(opened(response))),
+            _ => Err(io::ErrorKind::InvalidData.into()),
         }
     }
 }
@@ -145,10 +166,21 @@ pub(crate) async fn greet_as_empty(shard: &Shard, listener: &Listener) -> Infall
 ///
 /// `greeted` is the metadata from before this node's hello. The joining process still ran after that hello. It may have
 /// ended since, so a member that is newer than `greeted` may be its successor, and is not replaced.
-pub(super) async fn admit(member: &Member, greeted: &MetadataImage, request: &[u8]) -> PeerResponse {
+pub(super) async fn admit(
+    member: &Member,
+    greeted: &MetadataImage,
+    caller: SocketAddr,
+    request: &[u8],
+) -> PeerResponse {
     let state = &member.state;
     let read = Reader::new("request to join", request).read("node");
     let ((node, registration), may_lose) = read.map_err(|error| (ErrorCode::InvalidRequest, error.to_string()))?;
+    let flaw = loopback::flaw_of_join(node, &registration, greeted);
+    if let Some(flaw) = flaw.or_else(|| loopback::flaw_of_node(state.node, &state.addresses))
+        && loopback::is_another_host(caller)
+    {
+        return Err((ErrorCode::PolicyViolation, flaw));
+    }
     if state.topics.leaders().is_live(node) {
         return Err((ErrorCode::InvalidRequest, format!("node {node} is running: choose another --node-id")));
     }

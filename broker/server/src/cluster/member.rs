@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use ouzel_broker_core::MetadataImage;
-use ouzel_protocol::{MetadataVersion, NodeId, ReplicaId, ShardIndex};
+use ouzel_protocol::{ClusterId, MetadataVersion, NodeId, ReplicaId, ShardIndex};
 use ouzel_runtime::TaskHandle;
 use ouzel_runtime::sync::{Event, Notify, Semaphore};
 
@@ -34,8 +34,10 @@ pub(crate) struct Member {
     /// One permit: the leader decides a change only when all earlier ones are applied.
     pub(super) deciding: Semaphore,
     pub(super) tasks: RefCell<Vec<TaskHandle>>,
+    /// The other cluster whose member has called last.
+    pub(super) claimed_by: Cell<Option<ClusterId>>,
     /// Ends the shard, and with it the broker.
-    failed: Rc<Event>,
+    pub(super) failed: Rc<Event>,
 }
 
 impl Member {
@@ -52,6 +54,7 @@ impl Member {
             version_heard: Notify::new(),
             deciding: Semaphore::new(1),
             tasks: RefCell::default(),
+            claimed_by: Cell::new(None),
             failed: Rc::clone(failed),
         })
     }

@@ -90,7 +90,10 @@ async fn forward(member: &Rc<Member>, commands: Vec<Command>) -> Result<Outcomes
     let (version, outcomes) =
         read_outcomes(&response, commands.len()).map_err(|error| (ErrorCode::Unknown, error.to_string()))?;
     state.topics.until(|| state.published.get() >= version).await;
-    if commands.iter().any(|command| matches!(command, Command::CreateTopic { .. })) {
+    if commands
+        .iter()
+        .any(|command| matches!(command, Command::CreateTopic { .. } | Command::AlterTopic { partitions: Some(_), .. }))
+    {
         let has_leaders = || state.topics.leaders().statuses.len() >= state.topics.image().sets().count();
         // Clients retry if the first elections take longer.
         let _ = timeout_at(&state.shard, state.shard.now() + SPREAD_WAIT, state.topics.until(has_leaders)).await;

@@ -1,11 +1,11 @@
 //! Finds the host that a client is told to connect to: the advertised one, or the one that the client has connected to.
 //! Owns no state.
 
-use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use crate::addresses::BoundListener;
 use crate::connection::Connection;
+use crate::loopback::towards;
 
 pub(crate) fn advertised_host(connection: &Connection) -> String {
     host_of(connection.listener(), connection.peer)
@@ -39,14 +39,6 @@ fn reached_at(bound: IpAddr, peer: SocketAddr) -> IpAddr {
             bound
         }
     }
-}
-
-/// Returns the local address that this host uses for connections to a peer. Sends nothing.
-fn towards(peer: SocketAddr) -> io::Result<IpAddr> {
-    let any = if peer.is_ipv4() { IpAddr::from(Ipv4Addr::UNSPECIFIED) } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = UdpSocket::bind(SocketAddr::new(any, 0))?;
-    socket.connect(peer)?;
-    Ok(socket.local_addr()?.ip())
 }
 
 /// Returns the loopback address for a client on this host. The listener is bound to both families, and the client can

@@ -144,13 +144,14 @@ impl CoordinatorRef {
         }
         let groups = {
             let _turn = self.groups.loading.acquire(1).await;
-            load::groups(self.state(), self.coordinator.at, self.groups.config).await
+            load::groups(self.state(), self.coordinator.at, self.groups.config()).await
         };
         match groups {
             _ if self.coordinator.is_gone() => {}
             _ if !self.coordinator.is_current(self.state()) => self.coordinator.give_up(),
             Ok(LoadedGroups { mut groups, tail_bytes, snapshot_bytes, snapshot_offset, .. }) => {
                 groups.set_topics(self.state().topics.image());
+                groups.set_config(self.groups.config());
                 let serving = LoadedCoordinator {
                     groups,
                     charge: Charge::new(&self.state().state_memory),
@@ -343,6 +344,7 @@ impl CoordinatorRef {
         // deleted topics.
         let _ = self.with(|serving| {
             serving.groups.set_topics(image.clone());
+            serving.groups.set_config(self.groups.config());
             for topic in gone {
                 serving.groups.drop_topic(&topic.name, Some(topic.topic_id));
             }

@@ -12,6 +12,7 @@ use ouzel_protocol::units::counted;
 use ouzel_protocol::{NodeId, SetId, ShardIndex};
 use ouzel_runtime::timeout_at;
 
+use crate::shard::forming;
 use crate::shard::probes::PROBE_WAIT;
 use crate::shard::state::ShardState;
 
@@ -45,7 +46,7 @@ pub(crate) fn backlog(state: &ShardState) -> Option<String> {
     if !leaders.is_started {
         return Some("no majority of the cluster has confirmed this start yet".to_owned());
     }
-    if let Some(due) = nodes_due(state) {
+    if let Some(due) = forming::nodes_due(state) {
         return Some(format!("only {} of {due} nodes have joined", image.members().len()));
     }
     let is_in_sync = |id| leaders.leader(id).is_some() && leaders.statuses[&id].in_sync.contains(&state.node);
@@ -63,7 +64,10 @@ fn faults(state: &ShardState) -> Vec<Fault> {
     faults.extend(state.stopping.is_set().then_some(Fault::Stopping));
     faults.extend(state.store.stats().disk_full.then_some(Fault::DiskFull));
     faults.extend(state.store.poisoned().map(|error| Fault::DiskFails(Reason::from(&error))));
-    faults.extend(nodes_due(state).map(Fault::NodesDue));
+    faults.extend(forming::nodes_due(state).map(Fault::NodesDue));
+    if state.index == ShardIndex(0) {
+        faults.extend(image.differing_settings().iter().map(Reason::from).map(Fault::SettingDiffers));
+    }
     for (id, set) in sets_here(state, &image) {
         faults.extend(replica_fault(state, id).filter(|_| votes(state, &image, set)));
         faults.extend(unlinked(state, &image, (id, set)).into_iter().map(Fault::Unreachable));
@@ -71,11 +75,6 @@ fn faults(state: &ShardState) -> Vec<Fault> {
     let damaged: BTreeSet<_> = state.store.damaged_ranges().iter().map(|damage| damage.partition).collect();
     faults.extend(damaged.into_iter().map(Fault::Damaged));
     faults
-}
-
-/// Returns the number of nodes that this node was told of, while the cluster still waits for them.
-fn nodes_due(_state: &ShardState) -> Option<u32> {
-    None
 }
 
 /// Returns the replica sets of which this shard should have a replica.

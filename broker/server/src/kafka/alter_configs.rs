@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use ouzel_broker_core::{Command, ConfigKind, TopicConfig, TopicSetting};
+use ouzel_broker_core::{ClusterSettings, Command, ConfigKind, TopicConfig, TopicSetting};
 use ouzel_protocol::kafka::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResponse, AlteredResource, Array,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, IncrementalConfig, KafkaError, config_operation,
@@ -101,8 +101,7 @@ fn to_alter(
         // These settings are the same on all brokers, so a change for one broker changes all.
         resource_type::BROKER if name.is_empty() || name.parse() == Ok(metadata::node(state.node)) => {
             let config = TopicConfig::clone(state.topics.image().topic_defaults());
-            let of_topics = TopicConfig::settings().iter().filter_map(|setting| setting.broker_name);
-            let names = of_topics.chain(["num.partitions"]).collect();
+            let names = ClusterSettings::defaults().map(|(name, _)| name).collect();
             let configs = changes(&Subject { config, find: TopicConfig::setting_of_broker, names })?;
             Ok(Command::AlterCluster { configs })
         }

@@ -5,8 +5,10 @@ use std::borrow::Cow;
 use std::net::SocketAddr;
 
 use ouzel_broker_core::metadata::internal::OFFSETS_PARTITION_COUNT;
-use ouzel_broker_core::{ConfigKind, ConfigOrigin, ConfigWarning, ListenerProtocol, Topic, TopicConfig, TopicSetting};
-use ouzel_groups::GroupConfig;
+use ouzel_broker_core::{
+    ClusterKey, ConfigKind, ConfigOrigin, ConfigWarning, ListenerProtocol, MetadataImage, Topic, TopicConfig,
+    TopicSetting,
+};
 use ouzel_protocol::kafka::config_type::{BOOLEAN, DOUBLE, INT, LIST, LONG, STRING};
 use ouzel_protocol::kafka::{CONFIG_WARNING_MARK, config_source};
 
@@ -14,7 +16,7 @@ use super::metadata;
 use crate::addresses::BoundListener;
 use crate::connection::advertised_host::address_of;
 use crate::settings::Setting;
-use crate::setup::{ClientLimits, TopicDefaults};
+use crate::setup::ClientLimits;
 use crate::shard::state::ShardState;
 
 /// A setting with its value, as DescribeConfigs returns it.
@@ -91,23 +93,47 @@ fn topic_entry(
     }
 }
 
-/// Returns the settings that can be changed while the cluster runs: `num.partitions` and the defaults of topic
-/// settings.
+/// Returns the settings that the nodes of a cluster share.
 pub(super) fn cluster_entries(state: &ShardState) -> Vec<ConfigEntry> {
     let image = state.topics.image();
     let of_topics = TopicConfig::settings().iter().filter_map(|setting| {
         Some(topic_entry(setting.broker_name?, setting, image.topic_defaults(), ConfigOrigin::Cluster))
     });
     let mut entries = with_warnings(of_topics.collect(), image.topic_defaults().warnings_as_defaults());
-    let mut count =
-        setting("num.partitions", INT, state.topic_defaults.partitions, TopicDefaults::default().partitions);
-    count.read_only = false;
-    if let Some(of_cluster) = image.partition_count_default() {
-        (count.value, count.source) = (of_cluster.to_string(), config_source::BROKER_DEFAULT);
-        count.synonyms.insert(0, (count.name, count.value.clone(), count.source));
-    }
-    entries.push(count);
+    entries.extend(ClusterKey::ALL.iter().map(|key| cluster_entry(&image, *key)));
     entries
+}
+
+fn cluster_entry(image: &MetadataImage, key: ClusterKey) -> ConfigEntry {
+    // Kafka's tools expect a number in place of `auto`.
+    let text = |value| match (key, value) {
+        (ClusterKey::ReplicationFactor, 0) => image.replication_factor_default().to_string(),
+        _ => key.text(value),
+    };
+    let configured = image.configured_settings().get(key).unwrap_or_else(|| key.default_value());
+    let kind = if key == ClusterKey::RetentionCheckMs { LONG } else { kind(key.kind()) };
+    let mut entry = setting(key.name(), kind, text(configured), configured == key.default_value());
+    entry.read_only = !image.is_changeable(key);
+    if let Some(changed) = image.changed_settings().get(key) {
+        (entry.value, entry.source) = (text(changed), config_source::BROKER_DEFAULT);
+        entry.synonyms.insert(0, (entry.name, entry.value.clone(), entry.source));
+    }
+    entry
+}
+
+/// Marks the values that hide this node's configuration. They come from the cluster, and the node's value follows.
+fn with_differences(mut entries: Vec<ConfigEntry>, image: &MetadataImage) -> Vec<ConfigEntry> {
+    let mut warnings = Vec::new();
+    for differing in image.differing_settings() {
+        let key = differing.key;
+        let entry = entries.iter_mut().find(|entry| entry.name == key).expect("every cluster setting has an entry");
+        entry.source = config_source::BROKER_DEFAULT;
+        entry.synonyms.retain(|(.., source)| *source == config_source::DEFAULT);
+        let values = [(entry.value.clone(), entry.source), (differing.of_node.clone(), config_source::STATIC_BROKER)];
+        entry.synonyms.splice(..0, values.map(|(value, source)| (key, value, source)));
+        warnings.push(ConfigWarning { key, message: differing.to_string() });
+    }
+    with_warnings(entries, warnings)
 }
 
 /// Returns a setting of this node that cannot be changed while it runs.
@@ -125,41 +151,21 @@ fn fixed(
 }
 
 /// Returns such a setting with the explanation from the table of settings.
-fn setting<T: ToString + PartialEq>(name: &'static str, kind: i8, value: T, default: T) -> ConfigEntry {
+fn setting(name: &'static str, kind: i8, value: impl ToString, is_default: bool) -> ConfigEntry {
     let explain = Setting::find(name).expect("the table has it").explain;
-    let is_default = value == default;
     fixed(name, kind, value, is_default, format!("{explain}."))
 }
 
 /// Returns every setting of this broker, for a client at `peer`.
-pub(super) fn broker_entries(state: &ShardState, groups: GroupConfig, peer: SocketAddr) -> Vec<ConfigEntry> {
-    let topics = state.topic_defaults;
-    let topic_defaults = TopicDefaults::default();
-    let of_groups =
-        |name, value: fn(GroupConfig) -> String| setting(name, INT, value(groups), value(GroupConfig::default()));
+pub(super) fn broker_entries(state: &ShardState, peer: SocketAddr) -> Vec<ConfigEntry> {
+    let idle_ms = state.limits.idle_ms;
     let protocols: Vec<_> = kafka_listeners(state).map(|(name, _)| format!("{name}:{PLAINTEXT}")).collect();
     let advertised = listeners(state, |listener| address_of(listener, peer));
     let bound = listeners(state, |listener| listener.bound.to_string());
     let request_bytes = state.budget.frame_bytes_max;
     let mut entries = vec![
-        setting("auto.create.topics.enable", BOOLEAN, topics.auto_create, topic_defaults.auto_create),
-        setting("connections.max.idle.ms", LONG, state.limits.idle_ms, ClientLimits::default().idle_ms),
-        of_groups("group.consumer.heartbeat.interval.ms", |groups| groups.consumer.heartbeat_interval_ms.to_string()),
-        of_groups("group.consumer.session.timeout.ms", |groups| groups.consumer.session_timeout_ms.to_string()),
-        of_groups("group.initial.rebalance.delay.ms", |groups| groups.initial_rebalance_delay_ms.to_string()),
-        of_groups("group.max.session.timeout.ms", |groups| groups.session_timeout_ms_max.to_string()),
-        of_groups("group.max.size", |groups| groups.member_count_max.to_string()),
-        of_groups("group.min.session.timeout.ms", |groups| groups.session_timeout_ms_min.to_string()),
-        setting("log.retention.check.interval.ms", LONG, topics.retention_check_ms, topic_defaults.retention_check_ms),
-        of_groups("offsets.retention.minutes", |groups| (groups.offsets_retention_ms / 60_000).to_string()),
+        setting("connections.max.idle.ms", LONG, idle_ms, idle_ms == ClientLimits::default().idle_ms),
         fixed("advertised.listeners", LIST, advertised, false, "Advertised address of each listener."),
-        fixed(
-            "default.replication.factor",
-            INT,
-            state.topics.image().replication_factor_default(),
-            true,
-            "Default replication factor of new topics.",
-        ),
         fixed("delete.topic.enable", BOOLEAN, true, true, "Whether topics can be deleted."),
         fixed(
             "listener.security.protocol.map",
@@ -182,7 +188,7 @@ pub(super) fn broker_entries(state: &ShardState, groups: GroupConfig, peer: Sock
     ];
     let rack = state.topics.image().members().get(&state.node).and_then(|member| member.registration.rack.clone());
     entries.extend(rack.map(|rack| fixed("broker.rack", STRING, rack, false, "The rack of this node.")));
-    entries.extend(cluster_entries(state));
+    entries.extend(with_differences(cluster_entries(state), &state.topics.image()));
     entries.sort_by_key(|entry| entry.name);
     entries
 }

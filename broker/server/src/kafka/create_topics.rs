@@ -1,22 +1,30 @@
 //! CreateTopics: each topic is checked on its own and has its own outcome; all are created together.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use ouzel_broker_core::{Command, ConfigEntry, TopicConfig};
+use ouzel_broker_core::{ClusterKey, Command, ConfigEntry, TopicConfig};
 use ouzel_protocol::kafka::{
     CreatableTopic, CreateTopicsRequest, CreateTopicsResponse, CreatedConfig, CreatedTopic, KafkaError, RowWriter,
 };
 use ouzel_protocol::{TopicId, check_topic_name};
 
+use super::metadata::creates_on_first_use;
 use super::refusal::{Refusal, change_all, error_code, error_message, repeated};
 use super::{config_keys, replicas};
+use crate::error_map;
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, Ticket, unspeakable};
+use crate::shard::forming;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 
 /// Value with which a client asks for the broker's default.
 const BROKERS_CHOICE: i32 = -1;
+/// Bounds of the wait for a cluster that forms, in milliseconds. Some clients send the timeout 0, and most give a
+/// request up after 30 s.
+const FORMING_WAIT_MS: (i32, i32) = (12_000, 25_000);
+const FORMING_PAUSE: Duration = Duration::from_millis(50);
 
 /// A topic that was created, or that would have been without `validate_only`.
 struct NewTopic {
@@ -30,8 +38,7 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     let body: CreateTopicsRequest<'_> = request.message()?;
     let state = &connection.state;
     refresh(state).await;
-    let repeated = repeated(body.topics.iter().map(|topic| topic.name));
-    let changes = body.topics.iter().map(|topic| to_create(state, &topic, &repeated, body.validate_only)).collect();
+    let changes = once_formed(state, &body).await;
     let outcomes = change_all(state, request.requester(connection), changes, body.validate_only).await;
     if !body.validate_only {
         warn_of_surprises(state, &body, &outcomes);
@@ -48,6 +55,24 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
     ticket.respond_rows(connection, writer)
 }
 
+/// Returns the change for each topic. Waits while one of them needs more nodes, because few clients repeat the request.
+async fn once_formed(
+    state: &ShardState,
+    request: &CreateTopicsRequest<'_>,
+) -> Vec<Result<(NewTopic, Command), Refusal>> {
+    let wait_ms = request.timeout_ms.clamp(FORMING_WAIT_MS.0, FORMING_WAIT_MS.1);
+    let deadline = state.shard.now() + Duration::from_millis(wait_ms.unsigned_abs().into());
+    let repeated = repeated(request.topics.iter().map(|topic| topic.name));
+    loop {
+        let changes: Vec<_> =
+            request.topics.iter().map(|topic| to_create(state, &topic, &repeated, request.validate_only)).collect();
+        let is_forming = changes.iter().any(|change| error_code(change) == KafkaError::NOT_CONTROLLER);
+        if !is_forming || state.shard.now() >= deadline || state.stops_within(FORMING_PAUSE).await {
+            return changes;
+        }
+    }
+}
+
 /// Logs the topics that have not become what their creator asked for. A program may ignore the response, as MirrorMaker
 /// does. Only the first refusal of a request is logged.
 fn warn_of_surprises(state: &ShardState, request: &CreateTopicsRequest<'_>, outcomes: &[Result<NewTopic, Refusal>]) {
@@ -59,7 +84,7 @@ fn warn_of_surprises(state: &ShardState, request: &CreateTopicsRequest<'_>, outc
                 let replicas = created.replication_factor;
                 tracing::warn!(topic = %topic.name, requested, replicas, "an even replication factor is rounded up");
             }
-            Err(refusal) if state.topic_defaults.auto_create && !has_warned && leaves_name_free(refusal) => {
+            Err(refusal) if creates_on_first_use(state) && !has_warned && leaves_name_free(refusal) => {
                 has_warned = true;
                 tracing::warn!(topic = ?topic.name, reason = ?refusal.message,
                     "a topic was refused; a client that uses it all the same creates it with the default settings, \
@@ -106,30 +131,35 @@ fn to_create(
     let effective = TopicConfig::from_entries(entries).unwrap_or_default();
     let effective = effective.following(state.topics.image().topic_defaults());
     let command = Command::CreateTopic { name: name.to_owned(), topic_id, partitions, replication_factor, configs };
+    forming::check(state, &command).map_err(|(code, message)| Refusal::new(error_map::kafka(code), message))?;
     let created = NewTopic {
         topic_id: if validate_only { TopicId(0) } else { topic_id },
         partitions,
         // An impossible factor is refused when the command is proposed.
-        replication_factor: state.topics.image().replication_factor(replication_factor).unwrap_or(replication_factor),
+        replication_factor: state
+            .topics
+            .image()
+            .replication_factor(name, replication_factor)
+            .unwrap_or(replication_factor),
         config: effective,
     };
     Ok((created, command))
 }
 
-/// Returns the number of partitions and of replicas for a new topic.
+/// Returns the number of partitions and of replicas for a new topic. 0 replicas stand for the default.
 fn counts(state: &ShardState, topic_request: &CreatableTopic<'_>) -> Result<(u32, u16), Refusal> {
     if !topic_request.assignments.is_empty() {
         return Ok((assigned(state, topic_request)?, 1));
     }
     let partitions = match topic_request.num_partitions {
-        BROKERS_CHOICE => state.partition_count_default(),
+        BROKERS_CHOICE => state.topics.setting(ClusterKey::Partitions) as u32,
         count => u32::try_from(count).ok().filter(|count| *count > 0).ok_or_else(|| {
             let message = "Number of partitions was set to an invalid non-positive value.";
             Refusal::new(KafkaError::INVALID_PARTITIONS, message)
         })?,
     };
     let replication_factor = match i32::from(topic_request.replication_factor) {
-        BROKERS_CHOICE => state.topics.image().replication_factor_default(),
+        BROKERS_CHOICE => 0,
         factor => u16::try_from(factor).ok().filter(|factor| *factor > 0).ok_or_else(|| {
             let message = "Replication factor must be larger than 0, or -1 to use the default value.";
             Refusal::new(KafkaError::INVALID_REPLICATION_FACTOR, message)

@@ -63,7 +63,7 @@ fn describe(
                     format!("Unexpected broker id, expected {this_node} or empty string, but received {name}");
                 return refused(KafkaError::INVALID_REQUEST, message);
             }
-            broker_entries(state, connection.groups.config, connection.peer)
+            broker_entries(state, connection.peer)
         }
         other => return refused(KafkaError::INVALID_REQUEST, format!("Unsupported resource type: {other}")),
     };

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ouzel_broker_core::{Partition, Topic};
+use ouzel_broker_core::{ClusterKey, Partition, Topic};
 use ouzel_protocol::kafka::{
     AUTHORIZED_OPERATIONS_NONE, KafkaError, MetadataBroker, MetadataPartition, MetadataRequest, MetadataRequestTopic,
     MetadataResponse, MetadataTopic,
@@ -80,9 +80,14 @@ pub(super) async fn handle(connection: &KafkaConnection, request: &KafkaRequest,
 pub(super) fn creates_topics(state: &ShardState, request: &MetadataRequest<'_>) -> bool {
     let mut named = request.topics.iter().flatten().filter_map(|topic| name_of(&topic));
     request.allow_auto_topic_creation
-        && state.topic_defaults.auto_create
+        && creates_on_first_use(state)
         && has_controller(state)
         && named.any(|name| names::topic(state, name).is_none())
+}
+
+/// Returns whether the settings let a request create a missing topic.
+pub(super) fn creates_on_first_use(state: &ShardState) -> bool {
+    state.topics.setting(ClusterKey::AutoCreate) > 0
 }
 
 /// Returns the name by which a request asks for a topic, or `None` if it asks by id. Java's clients send an empty name
@@ -156,7 +161,7 @@ async fn find(
     if !state.topics.leaders().is_started {
         return refused(KafkaError::LEADER_NOT_AVAILABLE);
     }
-    if !(may_create && state.topic_defaults.auto_create) {
+    if !(may_create && creates_on_first_use(state)) {
         return refused(KafkaError::UNKNOWN_TOPIC_OR_PARTITION);
     }
     // The client needs the rest of the response to find other nodes, so the request does not wait for an election.

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ouzel_broker_core::{Command, MetadataError, MetadataImage, StateKind, Topic};
+use ouzel_broker_core::{Command, MetadataError, StateKind, Topic};
 use ouzel_protocol::check_topic_name;
 use ouzel_protocol::kafka::KafkaError;
 
@@ -78,8 +78,9 @@ pub(super) async fn change_all<T>(
     let made: Vec<Result<(), Refusal>> = if validate_only {
         let image = state.topics.image();
         let bytes_max = state.state_memory.usage(StateKind::Topics).bytes_max;
-        let check = |command| validate(&image, command, bytes_max).map_err(|error| Refusal::of_metadata(&error));
-        commands.into_iter().map(check).collect()
+        let down = state.topics.nodes_down();
+        let check = |command| image.check_memory(&image.propose_without(command, &down)?, bytes_max);
+        commands.into_iter().map(|command| check(command).map_err(|error| Refusal::of_metadata(&error))).collect()
     } else {
         let refusal = |(code, message)| Refusal::new(error_map::kafka(code), message);
         let outcomes = metadata_changes::change_all(state, &requester, commands).await;
@@ -92,15 +93,6 @@ pub(super) async fn change_all<T>(
         Ok(value)
     };
     values.into_iter().map(outcome).collect()
-}
-
-/// Checks whether a command is possible. A new topic may need new replica sets first.
-fn validate(image: &MetadataImage, command: Command, topic_bytes_max: usize) -> Result<(), MetadataError> {
-    let mut image = image.clone();
-    if let Some(record) = image.prerequisite(&command) {
-        image.apply(&record)?;
-    }
-    image.check_memory(&image.propose(command)?, topic_bytes_max)
 }
 
 /// Returns the items that a request names more than once. A client could not tell their results in the response apart.

@@ -1,9 +1,6 @@
 //! The identity of a node: checks that node state, metadata log and settings belong together, and notices a copied data
 //! directory. `ouzel_storage` owns the file. Runs on shard 0 before the broker serves.
 
-use std::pin::pin;
-
-use futures_util::future::{Either, select};
 use ouzel_broker_core::{MetadataImage, Registration};
 use ouzel_protocol::{DirectoryId, Incarnation};
 use ouzel_runtime::{Listener, Shard};
@@ -11,8 +8,11 @@ use ouzel_storage::NodeStateFile;
 use ouzel_storage::format::node_state::{Fingerprint, NodeState};
 
 use crate::addresses::Addresses;
-use crate::cluster::join::{JoinError, greet_as_empty, join};
+use crate::cluster::founding::{self, Claim};
+use crate::cluster::join::{Applicant, JoinError};
 use crate::error::{MetadataMismatch, StartError};
+use crate::join_list::JoinList;
+use crate::loopback;
 use crate::setup::ShardSetup;
 use crate::shard::controller::Controller;
 
@@ -76,24 +76,26 @@ pub(crate) async fn establish(
         (None, _) => drawn,
     };
     let registration = addresses.registration(directory_id, setup.cluster.rack.clone());
-    let is_new_member = known != Some(directory_id) && !(members.is_empty() && setup.cluster.join.is_empty());
+    let list = JoinList::new(&setup.cluster.join, addresses);
+    let is_new_member = known != Some(directory_id) && !(members.is_empty() && list.others.is_empty());
+    let Some(listener) = peer else { return Ok(Identity { registration, is_new_member, fingerprint }) };
     if !is_new_member {
+        if let Some(flaw) = loopback::flaw_of_restart(setup.node, &registration, controller.image()) {
+            return Err(StartError::Join(flaw));
+        }
+        founding::listen(shard, listener, controller.image(), founding::LISTENING).await?;
         return Ok(Identity { registration, is_new_member, fingerprint });
     }
     let registration = Registration { directory_id: drawn, ..registration };
     // A copy brings the partitions without replicas along.
     let may_lose = setup.accept_loss || file.state().is_some();
-    let image = {
-        let joining = pin!(join(shard, setup, controller.image(), registration.clone(), may_lose));
-        match peer.filter(|_| controller.image().cluster_id().is_none()) {
-            Some(listener) => match select(joining, pin!(greet_as_empty(shard, listener))).await {
-                Either::Left((image, _)) => image?,
-                Either::Right((never, _)) => match never {},
-            },
-            None => joining.await?,
-        }
+    let known = controller.image();
+    let applicant =
+        Applicant { node: setup.node, addresses, list: &list, known, registration: &registration, may_lose };
+    let Some(image) = applicant.join(shard, listener).await? else {
+        founding::listen(shard, listener, known, founding::LISTENING_AFTER_LIST).await?;
+        return Ok(Identity { registration, is_new_member: false, fingerprint });
     };
-    let Some(image) = image else { return Ok(Identity { registration, is_new_member: false, fingerprint }) };
     controller.install(image, &[]).await.map_err(StartError::MetadataLog)?;
     Ok(Identity { registration, is_new_member, fingerprint })
 }
@@ -124,5 +126,11 @@ impl From<JoinError> for StartError {
             JoinError::Refused(reason) => Self::Join(reason),
             JoinError::Metadata(error) => Self::Metadata(error),
         }
+    }
+}
+
+impl From<Claim> for StartError {
+    fn from(claim: Claim) -> Self {
+        Self::Claimed(claim.to_string())
     }
 }

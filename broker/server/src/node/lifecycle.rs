@@ -225,10 +225,7 @@ impl Lifecycle {
         addresses: &Addresses,
         progress: &RecoveryProgress,
     ) -> Result<NodeRecovery, StartError> {
-        let mut controller = {
-            let node_defaults = self.setup.topic_config.clone();
-            Controller::open(&self.shard, &self.setup.data_dir, node_defaults).await?
-        };
+        let mut controller = Controller::open(&self.shard, &self.setup.data_dir, self.setup.settings.clone()).await?;
         let node_state = NodeStateFile::open(&self.shard, &self.setup.data_dir).await?;
         if node_state.state().is_none() {
             data_dir::sync_name(&self.shard.fs(), &self.setup.data_dir).await;

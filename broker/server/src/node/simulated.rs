@@ -26,7 +26,7 @@ use crate::shard::metadata_changes::propose;
 use crate::shard::state::ShardState;
 
 /// One start of a node. A failed start, a failed stop and a shard that ends by itself are panics, except for
-/// [`Self::allow_full_disk`].
+/// [`Self::allow_full_disk`] and a start that another cluster forbids.
 #[derive(Default)]
 pub struct SimulatedNode {
     shards: RefCell<Vec<Weak<ShardState>>>,
@@ -68,8 +68,10 @@ impl SimulatedNode {
             shard.fs().create_dir_all(&data_dir).await.expect("the data directory can be created");
             if let Err(error) = steps::bring_up(&shards, listeners, &Arc::new(addresses), Arc::default()).await {
                 let is_disk_full = matches!(&error, StartError::Storage(error) if error.is_disk_full());
-                assert!(is_disk_full && main.is_full_disk_allowed.get(), "a start has failed: {error}");
-                tracing::info!(%error, "a start has found the disk full");
+                let is_allowed =
+                    matches!(error, StartError::Claimed(_)) || (is_disk_full && main.is_full_disk_allowed.get());
+                assert!(is_allowed, "a start has failed: {error}");
+                tracing::info!(%error, "a start has failed");
                 main.has_failed.set(true);
                 return main.stopping.set();
             }
@@ -90,7 +92,7 @@ impl SimulatedNode {
         self.is_full_disk_allowed.set(true);
     }
 
-    /// Returns whether the start has found the disk full.
+    /// Returns whether the start has failed.
     pub fn has_failed(&self) -> bool {
         self.has_failed.get()
     }

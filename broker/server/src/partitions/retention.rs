@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ouzel_broker_core::{Partition, TopicRules};
+use ouzel_broker_core::{ClusterKey, Partition, TopicRules};
 use ouzel_protocol::PartitionId;
 use ouzel_storage::{Retention, StorageError};
 
@@ -28,7 +28,7 @@ pub(crate) async fn keeper(state: Rc<ShardState>) {
             continue;
         }
         if stats.disk_full || state.shard.now() >= looked + cleanup_pause(&state, visited_count) {
-            let grace_ms = if stats.disk_full { 0 } else { state.topic_defaults.retention_check_ms };
+            let grace_ms = if stats.disk_full { 0 } else { state.topics.setting(ClusterKey::RetentionCheckMs) };
             visited_count = look(&state, grace_ms).await;
             looked = state.shard.now();
         }
@@ -38,7 +38,7 @@ pub(crate) async fn keeper(state: Rc<ShardState>) {
 /// Returns the pause after a search that has visited this many topics and partitions.
 pub(super) fn cleanup_pause(state: &ShardState, visited_count: usize) -> Duration {
     let pause = limits::CLEANUP_PAUSE_EACH.saturating_mul(visited_count.try_into().unwrap_or(u32::MAX));
-    pause.max(limits::CLEANUP_PAUSE_MIN).min(Duration::from_millis(state.topic_defaults.retention_check_ms))
+    pause.max(limits::CLEANUP_PAUSE_MIN).min(Duration::from_millis(state.topics.setting(ClusterKey::RetentionCheckMs)))
 }
 
 /// Ends and deletes the old segments of all partitions. Returns the number of partitions that it has visited.

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
+use ouzel_broker_core::ClusterKey;
 use ouzel_protocol::{Offset, PartitionId};
 use ouzel_storage::StorageError;
 
@@ -18,7 +19,8 @@ const NO_END: Offset = Offset(u64::MAX);
 
 /// Scrubs all partitions of this shard periodically until the broker stops.
 pub(crate) async fn scrubber(state: Rc<ShardState>) {
-    let mut pause = Duration::from_millis(state.topic_defaults.retention_check_ms).min(limits::SCRUB_DELAY_MAX);
+    let mut pause =
+        Duration::from_millis(state.topics.setting(ClusterKey::RetentionCheckMs)).min(limits::SCRUB_DELAY_MAX);
     while !state.stops_within(pause).await {
         let image = state.topics.image();
         let ours =

@@ -9,18 +9,19 @@
 //! one append, and are published once. The copy is cheap, and each shard is told which topics changed, so the cost of a
 //! change does not depend on the number of topics.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
 use ouzel_broker_core::{
-    Command, MetadataError, MetadataImage, Record, StateKind, TopicConfig, decode_entry, encode_entry,
+    ClusterSettings, Command, MetadataError, MetadataImage, Record, StateKind, decode_entry, encode_entry,
     limits as core_limits,
 };
-use ouzel_protocol::TopicId;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::units::counted;
+use ouzel_protocol::{NodeId, TopicId};
 use ouzel_runtime::{Inbox, Shard};
 use ouzel_storage::metadata_log::{LoadedLog, METADATA_PAYLOAD_BYTES_MAX, METADATA_STEP_BYTES, MetadataLog};
 use ouzel_storage::{StorageError, open_metadata_log};
@@ -63,17 +64,24 @@ impl Draft {
         term_max: u64,
     ) -> Vec<Result<Record, MetadataError>> {
         let topic_bytes_max = state.state_memory.usage(StateKind::Topics).bytes_max;
+        let down = state.topics.nodes_down();
         let decided: Vec<_> =
-            commands.into_iter().map(|command| self.decide(command, term_max, topic_bytes_max)).collect();
+            commands.into_iter().map(|command| self.decide(command, &down, term_max, topic_bytes_max)).collect();
         for _ in decided.iter().filter(|decided| matches!(decided, Err(MetadataError::MemoryFull { .. }))) {
             state.state_memory.refused(StateKind::Topics, state.shard.now());
         }
         decided
     }
 
-    fn decide(&mut self, command: Command, term_max: u64, topic_bytes_max: usize) -> Result<Record, MetadataError> {
-        let prerequisite = self.image.prerequisite(&command);
-        let mut record = self.image.propose(command)?;
+    fn decide(
+        &mut self,
+        command: Command,
+        down: &BTreeSet<NodeId>,
+        term_max: u64,
+        topic_bytes_max: usize,
+    ) -> Result<Record, MetadataError> {
+        let prerequisite = self.image.prerequisite(&command, down);
+        let mut record = self.image.propose_without(command, down)?;
         self.image.check_memory(&record, topic_bytes_max)?;
         // The epochs of a deleted topic of this name included the terms of its sets (rule G10).
         if let Record::TopicCreated { leader_epoch, .. } | Record::TopicAltered { leader_epoch, .. } = &mut record
@@ -107,13 +115,16 @@ pub enum OpenError {
 /// The metadata log and the image that follows from it.
 pub(crate) struct Controller {
     log: MetadataLog,
-    node_defaults: TopicConfig,
     image: MetadataImage,
 }
 
 impl Controller {
     /// Opens the log of a data directory and replays it.
-    pub(crate) async fn open(shard: &Shard, data_dir: &Path, node_defaults: TopicConfig) -> Result<Self, OpenError> {
+    pub(crate) async fn open(
+        shard: &Shard,
+        data_dir: &Path,
+        node_settings: ClusterSettings,
+    ) -> Result<Self, OpenError> {
         let (log, loaded) = open_metadata_log(shard, data_dir, &metadata_dir(data_dir)).await?;
         for cut in loaded.cut.iter().chain(&loaded.discarded) {
             tracing::warn!(path = %cut.path.display(), position = cut.position, index = cut.index, detail = %cut.detail,
@@ -125,10 +136,10 @@ impl Controller {
                  disk");
         }
         let mut image = replay(&loaded)?;
-        image.set_node_defaults(node_defaults.clone());
+        image.set_node_settings(node_settings);
         image.assert_invariants();
         config_warnings::log_at_start(&image);
-        Ok(Self { log, node_defaults, image })
+        Ok(Self { log, image })
     }
 
     /// Returns the metadata with all changes that the controller has applied.
@@ -139,7 +150,7 @@ impl Controller {
     /// Proposes a command, makes it durable and applies it. Does not publish the new image.
     pub(crate) async fn commit(&mut self, command: Command) -> Result<(), ProposeError> {
         let mut draft = Draft::of(&self.image);
-        draft.decide(command, 0, usize::MAX)?;
+        draft.decide(command, &BTreeSet::new(), 0, usize::MAX)?;
         if draft.records.is_empty() {
             return Ok(());
         }
@@ -225,7 +236,10 @@ impl Controller {
     pub(crate) async fn install(&mut self, mut image: MetadataImage, links: &[ShardLink]) -> Result<(), StorageError> {
         if image.version() > self.image.version() {
             self.log.compact(&image.encode_snapshot()).await?;
-            image.set_node_defaults(self.node_defaults.clone());
+            image.set_node_settings(self.image.node_settings().clone());
+            if image.differing_settings() != self.image.differing_settings() {
+                config_warnings::log_differences(&image);
+            }
             let changed = self.image.topics().chain(image.topics()).map(|topic| topic.topic_id).collect();
             self.image = image.clone();
             publish(&Arc::new(image), &changed, links).await;
@@ -275,7 +289,7 @@ async fn publish(image: &Arc<MetadataImage>, changed: &Arc<[TopicId]>, links: &[
 
 /// Returns the topics on which the shards have to act.
 fn changed_topics(records: &[Record], image: &MetadataImage) -> Arc<[TopicId]> {
-    let concerns_all = records.iter().any(|record| matches!(record, Record::ClusterConfigured { .. }));
+    let concerns_all = records.iter().any(Record::changes_settings);
     let of_all = concerns_all.then(|| image.topics().map(|topic| topic.topic_id));
     // The image does not contain deleted topics, only the records do.
     records.iter().filter_map(Record::topic_id).chain(of_all.into_iter().flatten()).collect()
@@ -328,7 +342,8 @@ fn record_in_words(record: &Record) -> String {
         }
         Record::SetsFounded { sets } => format!("{} replica sets founded", sets.len()),
         Record::ClusterNamed { cluster_id } => format!("the cluster id is {cluster_id}"),
-        Record::ClusterConfigured { .. } => "settings of the cluster changed".to_owned(),
+        Record::ClusterConfigured { settings } => format!("settings of the cluster changed; all changes: {settings}"),
+        Record::SettingsFounded { settings } => format!("settings of the founder recorded: {settings}"),
         Record::TopicAltered { topic_id, added, .. } => {
             format!("topic {topic_id} altered, {} added", counted(added.len(), "partition"))
         }

@@ -11,6 +11,7 @@ use crate::change_log::{self, Requester};
 use crate::error_map;
 use crate::limits;
 use crate::shard::controller_messages::{AppliedChange, ControllerMessage, ProposeError};
+use crate::shard::forming;
 use crate::shard::state::ShardState;
 
 /// The change, or the reason why it was not made, as a code and as a message.
@@ -46,6 +47,13 @@ pub(crate) async fn change_all(state: &ShardState, requester: &Requester, comman
 /// Proposes commands that do not depend on each other. Returns the outcomes in the same order. Up to
 /// `limits::CHANGE_COUNT_MAX` commands share one commit and one publication.
 async fn propose_all(state: &ShardState, commands: Vec<Command>) -> Vec<Outcome> {
+    let checks: Vec<_> = commands.iter().map(|command| forming::check(state, command)).collect();
+    let passed = commands.into_iter().zip(&checks).filter_map(|(command, check)| check.is_ok().then_some(command));
+    let mut outcomes = send_to_controller(state, passed.collect()).await.into_iter();
+    checks.into_iter().map(|check| check.and_then(|()| outcomes.next().expect("each command has an outcome"))).collect()
+}
+
+async fn send_to_controller(state: &ShardState, commands: Vec<Command>) -> Vec<Outcome> {
     let refused = |code: ErrorCode| Err((code, code.to_string()));
     let mut outcomes = Vec::with_capacity(commands.len());
     let mut commands = commands.into_iter().peekable();
@@ -88,17 +96,12 @@ pub(crate) async fn create_with_defaults(
 ) -> Result<Arc<Topic>, ErrorCode> {
     let topic_id = TopicId(state.shard.random().max(1));
     let command = if name == OFFSETS_TOPIC {
-        // The topic would keep one replica for ever. Kafka waits for its brokers too.
-        let image = state.topics.image();
-        if !image.members().is_empty() && image.replication_factor_default() == 1 {
-            return Err(ErrorCode::LeaderNotAvailable);
-        }
         Command::create_offsets_topic(topic_id)
     } else {
         Command::CreateTopic {
             name: name.to_owned(),
             topic_id,
-            partitions: state.partition_count_default(),
+            partitions: 0,
             replication_factor: 0,
             configs: Vec::new(),
         }

@@ -18,12 +18,13 @@ use ouzel_storage::Store;
 use crate::addresses::Addresses;
 use crate::budget::ConnectionBudget;
 use crate::descriptors::DescriptorBudget;
+use crate::join_list::JoinList;
 use crate::limits;
 use crate::log_limit::ConnectionLines;
 use crate::partition_requests::PartitionRef;
 use crate::replication::local::LocalReplica;
 use crate::replication::pool::ReplicaPools;
-use crate::setup::{ClientLimits, ShardSetup, TopicDefaults};
+use crate::setup::{ClientLimits, ShardSetup};
 use crate::shard::calls::Callee;
 use crate::shard::inspector_pool::InspectorPool;
 use crate::shard::memory::{ConnectionMemory, Shortage};
@@ -67,8 +68,8 @@ pub(crate) struct ShardState {
     pub(crate) limits: ClientLimits,
     /// The present division of the limit of open files.
     pub(crate) descriptors: Cell<DescriptorBudget>,
-    /// Defaults that this node was started with.
-    pub(crate) topic_defaults: TopicDefaults,
+    /// The number of nodes that `--join` promises, this one included.
+    pub(crate) nodes_due: usize,
     /// The memory of all connections.
     pub(crate) memory: ConnectionMemory,
     /// The memory that requests take while they are handled.
@@ -117,13 +118,13 @@ impl ShardState {
             published: Cell::new(image.version()),
             topics: TopicTable::new(setup, incarnation, image),
             links: shard_addresses.into_iter().map(ShardLink::new).collect(),
+            nodes_due: JoinList::new(&setup.cluster.join, &addresses).node_count(),
             addresses,
             budget,
             size_limits: setup.size_limits,
             producer_ids: ProducerIds::new(),
             limits: setup.limits,
             descriptors: Cell::new(DescriptorBudget::UNLIMITED),
-            topic_defaults: setup.topic_defaults,
             memory: ConnectionMemory::new(budget, Arc::clone(&setup.body_pool), Arc::clone(&setup.read_pool)),
             work: WorkMemory::new(shard, setup.work_budget, &setup.has_excess),
             state_memory: Arc::clone(&setup.state_memory),
@@ -217,11 +218,6 @@ impl ShardState {
     pub(crate) async fn stops_within(&self, pause: Duration) -> bool {
         select(pin!(self.shard.sleep(pause)), pin!(self.stopping.wait())).await;
         self.stopping.is_set()
-    }
-
-    /// Returns the partition count of a topic that is created without one.
-    pub(crate) fn partition_count_default(&self) -> u32 {
-        self.topics.image().partition_count_default().unwrap_or(self.topic_defaults.partitions)
     }
 
     /// Returns the number of requests without a response yet, over all connections.

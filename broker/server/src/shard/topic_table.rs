@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use ouzel_broker_core::{MetadataImage, Partition, Topic, TopicConfig};
+use ouzel_broker_core::{ClusterKey, MetadataImage, Partition, Topic, TopicConfig};
 use ouzel_protocol::{ErrorCode, Incarnation, MetadataVersion, NodeId, PartitionId, ShardIndex, TopicId};
 use ouzel_runtime::sync::Notify;
 use ouzel_storage::{PartitionConfig, Store};
@@ -92,6 +92,16 @@ impl TopicTable {
     /// Returns the newest image that this shard has applied.
     pub(crate) fn image(&self) -> Arc<MetadataImage> {
         Arc::clone(&self.image.borrow())
+    }
+
+    /// Returns the value of a setting of the cluster.
+    pub(crate) fn setting(&self, key: ClusterKey) -> u64 {
+        self.image.borrow().setting(key)
+    }
+
+    /// Returns the nodes of the cluster that this node does not reach.
+    pub(crate) fn nodes_down(&self) -> BTreeSet<NodeId> {
+        self.image.borrow().members().keys().copied().filter(|node| !self.leaders.borrow().is_live(*node)).collect()
     }
 
     /// Returns the version of the metadata that this shard has applied.

@@ -37,6 +37,12 @@ pub(crate) fn until<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
 
 impl Nodes {
     pub(crate) fn new(shards: [u16; 3]) -> Self {
+        let mut nodes = Self::unstarted(shards);
+        nodes.start_all();
+        nodes
+    }
+
+    pub(crate) fn unstarted(shards: [u16; 3]) -> Self {
         static NEXT_HOST: AtomicU8 = AtomicU8::new(2);
         let first = NEXT_HOST.fetch_add(3, Ordering::Relaxed);
         let [.., high, low] = std::process::id().to_be_bytes();
@@ -55,13 +61,15 @@ impl Nodes {
             };
             config
         });
-        // All nodes have the same `join`. The first one founds the cluster when the others wait.
-        let starting = configs.clone().map(|config| std::thread::spawn(|| support::try_start(config)));
+        Self { brokers: Default::default(), configs, _directory: directory }
+    }
+
+    /// Starts all nodes together. The first one of `join` founds the cluster when the others wait.
+    pub(crate) fn start_all(&mut self) {
+        let starting = self.configs.clone().map(|config| std::thread::spawn(|| support::try_start(config)));
         until("all nodes have started", || starting.iter().all(|thread| thread.is_finished()).then_some(()));
-        let brokers = starting.map(|thread| Some(thread.join().expect("no panic").expect("the node starts")));
-        let nodes = Self { brokers, configs, _directory: directory };
-        nodes.settle();
-        nodes
+        self.brokers = starting.map(|thread| Some(thread.join().expect("no panic").expect("the node starts")));
+        self.settle();
     }
 
     pub(crate) fn start(&mut self, node: usize) {

@@ -81,7 +81,7 @@ impl ChildNode {
     }
 
     /// Starts the node, at once or `pause` after it was killed. Fails if the node has failed by itself.
-    pub(super) fn keep_running(&mut self, join: Option<&str>, pause: Duration) -> Result<()> {
+    pub(super) fn keep_running(&mut self, join: &str, pause: Duration) -> Result<()> {
         if let Some(process) = &mut self.process {
             let Some(status) = process.try_wait()? else { return Ok(()) };
             (self.process, self.ended) = (None, Some(Instant::now()));
@@ -110,7 +110,7 @@ impl ChildNode {
         }
     }
 
-    fn spawn(&self, join: Option<&str>) -> std::io::Result<Child> {
+    fn spawn(&self, join: &str) -> std::io::Result<Child> {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["serve", "--node-id", &self.id.to_string(), "--data-dir"]).arg(&self.path).args(SMALL);
         let listeners =
@@ -118,7 +118,7 @@ impl ChildNode {
         for (flag, port) in listeners {
             command.arg(flag).arg(self.address(port));
         }
-        command.args(["--join", join.unwrap_or("none"), "--die-with", &std::process::id().to_string()]);
+        command.args(["--join", join, "--die-with", &std::process::id().to_string()]);
         // Settings in the environment are meant for a real broker.
         for (name, _) in std::env::vars_os() {
             if name.as_encoded_bytes().starts_with(b"OUZEL_") && name != "OUZEL_LOG" {

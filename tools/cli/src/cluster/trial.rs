@@ -47,7 +47,7 @@ pub(crate) fn run(args: &TryArgs, json: bool) -> Result<()> {
     let ids = (0..).take_while(|id| *id < args.nodes || ChildNode::exists(directory, *id));
     let nodes = ids.map(|id| ChildNode::new(directory, id)).collect::<Result<Vec<_>>>()?;
     let ports = nodes.iter().map(|node| Http::new(&node.address(Port::Admin))).collect();
-    let mut trial = Trial { args, directory, nodes, ports, is_founded: false };
+    let mut trial = Trial { args, directory, nodes, ports };
     block_on(async {
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;
@@ -69,8 +69,6 @@ struct Trial<'a> {
     nodes: Vec<ChildNode>,
     /// The admin ports. The first one is asked, until it does not respond.
     ports: Vec<Http>,
-    /// Set once the cluster exists. From then on, even node 0 joins it if its directory is deleted.
-    is_founded: bool,
 }
 
 /// The printed state of the cluster.
@@ -105,7 +103,6 @@ impl Trial<'_> {
             ))?;
         }
         self.until_whole().await?;
-        self.is_founded = true;
         self.create_topic().await?;
         self.until_whole().await?;
         let begun = Instant::now();
@@ -146,11 +143,10 @@ impl Trial<'_> {
     }
 
     fn keep_running(&mut self) -> Result<()> {
-        // A node that is still joining admits no other, so all ask the founder at first.
-        let peers = if self.is_founded { self.addresses(Port::Peer) } else { self.nodes[0].address(Port::Peer) };
+        let peers = self.addresses(Port::Peer);
         let pause = Duration::from_secs(self.args.restart_seconds.into());
         for node in &mut self.nodes {
-            node.keep_running((self.is_founded || node.id > 0).then_some(&peers), pause)?;
+            node.keep_running(&peers, pause)?;
         }
         Ok(())
     }

@@ -38,6 +38,7 @@ impl EffectiveSettings {
         self.set_number("connections.max.idle.ms", &mut config.clients.idle_ms);
         config.topic_defaults.auto_create = self.switch("auto.create.topics.enable");
         self.set_number("num.partitions", &mut config.topic_defaults.partitions);
+        self.set_number("default.replication.factor", &mut config.topic_defaults.replication_factor);
         self.set_number("log.retention.check.interval.ms", &mut config.topic_defaults.retention_check_ms);
         config.topic_config = self.topic_config();
         let groups = &mut config.groups;
@@ -113,6 +114,7 @@ impl EffectiveSettings {
         match key {
             "advertise" => "the address that the client connected to".to_owned(),
             "peer" => config.cluster.peer.map_or_else(|| "none".to_owned(), |peer| peer.to_string()),
+            "default.replication.factor" => "3 in a cluster of three nodes or more, else 1".to_owned(),
             "shards" => config.shards.to_string(),
             "memory.bytes.max" => exact_bytes(config.memory_bytes_max),
             "journal.bytes.max" => exact_bytes(config.journal_bytes_max),

@@ -36,7 +36,7 @@ const NOT_NEEDED: &[(&[&str], &str)] = &[
     (&["zookeeper.", "controller.", "process.roles", "inter.broker."], "nodes find each other with `peer` and `join`"),
     (&[".threads", ".fetchers"], "`shards` is the number of threads"),
     (&["transaction.", "share."], "this version has neither transactions nor share groups"),
-    (&["replication.factor"], "topics get three replicas from three nodes on"),
+    (&["replication.factor"], "internal topics get three replicas from three nodes on"),
     (&["ssl.", "sasl.", "security.", "authorizer."], "this version has no encryption and no authentication"),
     (&["socket."], "the kernel sizes the buffers of sockets, and `memory.bytes.max` limits requests"),
 ];

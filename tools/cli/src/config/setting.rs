@@ -14,8 +14,10 @@ pub(super) const ENVIRONMENT_PREFIX: &str = "OUZEL_";
 
 pub(crate) fn heading(scope: Scope) -> &'static str {
     match scope {
-        Scope::Cluster => "Cluster settings: give every node the same value",
-        Scope::Topics => "Topic defaults: kafka-configs changes them while the cluster runs",
+        Scope::Cluster => {
+            "Cluster settings: a cluster takes its founder's values, and `ouzel cluster config` changes them"
+        }
+        Scope::Topics => "Topic defaults: shared in the same way, and changeable on a single node too",
         Scope::Node => "Node settings: addresses, paths and resources of this host",
     }
 }

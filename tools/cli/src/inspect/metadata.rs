@@ -184,7 +184,8 @@ fn describe(record: &Record) -> String {
         Record::TopicDeleted { topic_id } => format!("topic {topic_id} deleted"),
         Record::ProducerIdBlock { first, count } => format!("{count} producer ids allocated, starting at {first}"),
         Record::ClusterNamed { cluster_id } => format!("cluster named {cluster_id}"),
-        Record::ClusterConfigured { .. } => "settings of the cluster changed".to_string(),
+        Record::ClusterConfigured { settings } => format!("settings of the cluster changed: {settings}"),
+        Record::SettingsFounded { settings } => format!("settings of the founder recorded: {settings}"),
         Record::TopicAltered { topic_id, added, .. } => {
             format!("topic {topic_id} altered: {} added", counted(added.len(), "partition"))
         }

@@ -16,6 +16,7 @@ mod segment;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
+use ouzel_broker_core::MetadataImage;
 use serde_json::Value;
 
 use crate::args::InspectArgs;
@@ -52,6 +53,11 @@ struct Inspection {
     sections: Vec<Section>,
     json: Value,
     findings: Findings,
+}
+
+/// Returns the metadata in a data directory; `None` if it has none that can be read.
+pub(crate) fn stored_metadata(data_dir: &Path) -> Option<MetadataImage> {
+    metadata::read(&data_dir.join("metadata")).ok()?.image
 }
 
 /// Inspects a path and prints the result. Fails if there is damage.

@@ -72,7 +72,7 @@ fn carry_out(commands: impl IntoIterator<Item = Command>) -> (MetadataImage, Vec
     let mut image = MetadataImage::new();
     let mut records = Vec::new();
     for command in commands {
-        let prerequisite = image.prerequisite(&command);
+        let prerequisite = image.prerequisite(&command, &Default::default());
         for record in prerequisite.into_iter().chain([image.propose(command).expect("legal in this order")]) {
             image.apply(&record).expect("a proposed record fits");
             records.push(record);

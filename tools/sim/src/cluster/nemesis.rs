@@ -120,7 +120,20 @@ fn replace_disk(cluster: &mut Cluster, rng: &mut SmallRng, node: usize) {
     }
     cluster.count(node);
     cluster.world.replace_disk(cluster.machines[node]);
+    if rng.random() {
+        start_without_join(cluster, node);
+    }
     cluster.accepts_loss = true;
     restart(cluster, rng, node);
     cluster.expect(|cluster| cluster.nodes.of(node).shards().is_empty().then(|| format!("node {node} does not join")));
+}
+
+/// Starts an empty node as a founder. The other nodes must keep it from founding a second cluster (rule G25).
+pub(super) fn start_without_join(cluster: &mut Cluster, node: usize) {
+    cluster.forgets_join = true;
+    cluster.start(node);
+    let process = cluster.nodes.of(node);
+    cluster.world.run_until(Duration::from_secs(5), || process.has_failed() || process.has_started());
+    assert!(process.has_failed(), "node {node} has founded a second cluster");
+    cluster.world.kill(cluster.machines[node]);
 }

@@ -75,9 +75,10 @@ pub(super) struct Cluster {
     pub(super) sizes: Vec<ShardSize>,
     /// Whether the next start has `--accept-loss`.
     pub(super) accepts_loss: bool,
+    /// Whether the next start lacks `--join`.
+    pub(super) forgets_join: bool,
     /// The shards of each node that surely have a reserve for the full disk.
     pub(super) reserves: Vec<u16>,
-    is_founded: bool,
 }
 
 impl Cluster {
@@ -106,11 +107,10 @@ impl Cluster {
             shards,
             sizes,
             accepts_loss: false,
+            forgets_join: false,
             reserves: vec![0; count],
-            is_founded: false,
         };
         (0..count).for_each(|node| cluster.start(node));
-        cluster.is_founded = true;
         cluster.expect(Self::unstarted);
         cluster
     }
@@ -136,7 +136,7 @@ impl Cluster {
             accept_loss: std::mem::take(&mut self.accepts_loss),
             ..DEFAULTS.clone()
         };
-        let seeds = if self.is_founded { 0..self.node_count() } else { 0..node.min(1) };
+        let seeds = if std::mem::take(&mut self.forgets_join) { 0..0 } else { 0..self.node_count() };
         config.cluster.join = seeds.map(|seed| (native_address(seed).ip().to_string(), PEER_PORT)).collect();
         config.cluster.peer = Some(SocketAddr::new(native.ip(), PEER_PORT));
         config.topic_defaults.retention_check_ms = 200;

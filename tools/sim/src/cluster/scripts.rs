@@ -114,6 +114,19 @@ fn a_follower_with_old_metadata_keeps_the_batches_of_a_topic_that_it_does_not_kn
     });
 }
 
+/// Rule G25.
+#[test]
+fn a_founder_that_has_lost_its_disk_founds_no_second_cluster() {
+    Mutation::SecondCluster.assert_caught_by(|| {
+        play(|cluster| {
+            create_topic(cluster, Kind::Plain);
+            cluster.world.replace_disk(cluster.machines[0]);
+            nemesis::start_without_join(cluster, 0);
+            cluster.start(0);
+        })
+    });
+}
+
 /// Rule G3. The error `OutOfOrderSequence` would make the producer reset its sequences.
 #[test]
 fn a_leader_that_wakes_from_a_freeze_does_not_judge_the_sequence_of_a_batch() {

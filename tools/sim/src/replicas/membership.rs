@@ -20,7 +20,7 @@ impl Membership {
         let replication_factor = nodes as u16;
         let create =
             Command::CreateTopic { name, topic_id: TopicId(1), partitions: 1, replication_factor, configs: Vec::new() };
-        if let Some(sets) = membership.image.prerequisite(&create) {
+        if let Some(sets) = membership.image.prerequisite(&create, &Default::default()) {
             membership.image.apply(&sets).expect("a proposed record fits");
             membership.set = SetId(1 + rotation as u32);
         }

@@ -1,0 +1,69 @@
+//! The replication factor of a new topic, and the nodes for which the topic must wait. A topic keeps its factor, so a
+//! cluster that still forms must not choose a low one.
+
+use super::{MetadataImage, internal};
+use crate::cluster_settings::ClusterKey;
+use crate::error::MetadataError;
+use crate::limits::REPLICATION_FACTOR_DEFAULT;
+
+/// The knowledge of one node about the size of its cluster.
+#[derive(Clone, Copy, Debug)]
+pub struct NodesDue {
+    /// The nodes that its configuration names, itself included.
+    pub count: usize,
+    /// Set for a short time after the start. A topic with a default factor then waits for all of them, so that all get
+    /// partitions.
+    pub waits_for_all: bool,
+}
+
+impl MetadataImage {
+    /// Returns the replication factor that a new topic requests if it does not name one.
+    pub fn replication_factor_default(&self) -> u16 {
+        match self.setting(ClusterKey::ReplicationFactor) {
+            0 => automatic(self.members.len()),
+            factor => factor as u16,
+        }
+    }
+
+    /// Returns the replication factor of a new topic; 0 requests the default. An even factor is rounded up, because a
+    /// majority of two or four replicas survives no more failures than one replica fewer.
+    pub fn replication_factor(&self, topic: &str, requested: u16) -> Result<u16, MetadataError> {
+        let factor = match requested {
+            0 if internal::is_internal(topic) => automatic(self.members.len()),
+            0 => self.replication_factor_default(),
+            named => named,
+        };
+        match factor {
+            1 => Ok(1),
+            2 | 3 if self.members.len() >= 3 => Ok(3),
+            4 | 5 if self.members.len() >= 5 => Ok(5),
+            got => {
+                Err(MetadataError::InvalidReplicationFactor { got, nodes: self.members.len().max(self.nodes.len()) })
+            }
+        }
+    }
+
+    /// Returns the number of nodes that must have joined before this topic is created; `None` if it need not wait. An
+    /// internal topic always waits for three, as in Kafka.
+    pub fn nodes_awaited(&self, topic: &str, requested: u16, due: NodesDue) -> Option<usize> {
+        if self.members.is_empty() {
+            return None;
+        }
+        if requested == 0 && due.waits_for_all && self.nodes.len() < due.count {
+            return Some(due.count);
+        }
+        let factor = match (requested, self.setting(ClusterKey::ReplicationFactor) as u16) {
+            (0, _) if internal::is_internal(topic) => REPLICATION_FACTOR_DEFAULT,
+            (0, 0) => automatic(due.count),
+            (0, configured) => configured,
+            // A factor that the nodes due cannot give is refused at once.
+            (named, _) if named > 5 || usize::from(named | 1) > due.count => return None,
+            (named, _) => named,
+        };
+        Some(usize::from(factor | 1)).filter(|needed| self.members.len() < *needed)
+    }
+}
+
+fn automatic(nodes: usize) -> u16 {
+    if nodes >= usize::from(REPLICATION_FACTOR_DEFAULT) { REPLICATION_FACTOR_DEFAULT } else { 1 }
+}

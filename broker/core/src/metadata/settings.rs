@@ -1,0 +1,176 @@
+//! The settings of the cluster in the image: which source of a value counts, and the checks of a change.
+//!
+//! A change while the cluster runs comes first. The founder's configuration follows, and then the built-in value. A
+//! node whose metadata has no founder's configuration uses its own instead. A single node never has one.
+
+use std::fmt;
+use std::sync::Arc;
+
+use ouzel_protocol::NodeId;
+
+use super::MetadataImage;
+use super::record::Record;
+use crate::cluster_settings::{ClusterKey, ClusterSettings};
+use crate::error::MetadataError;
+use crate::topic_config::TopicConfig;
+
+/// The sources of the settings.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Sources {
+    /// The changes while the cluster ran.
+    pub(super) changed: ClusterSettings,
+    /// The configuration of the founder.
+    pub(super) founded: Option<ClusterSettings>,
+    /// The configuration of this node. No record contains it.
+    node: ClusterSettings,
+}
+
+impl Sources {
+    fn configured(&self) -> &ClusterSettings {
+        self.founded.as_ref().unwrap_or(&self.node)
+    }
+
+    fn value(&self, key: ClusterKey) -> u64 {
+        self.changed.get(key).or_else(|| self.configured().get(key)).unwrap_or_else(|| key.default_value())
+    }
+}
+
+/// A setting for which the configuration of this node has another value than the one in force.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the names of the fields suffice")]
+pub struct DifferingSetting {
+    pub key: &'static str,
+    pub of_node: String,
+    pub of_cluster: String,
+}
+
+impl fmt::Display for DifferingSetting {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { key, of_node, of_cluster } = self;
+        write!(
+            f,
+            "{key}={of_node} of this node has no effect: the cluster has {of_cluster}; give the node that value, or \
+             change it with `ouzel cluster config`"
+        )
+    }
+}
+
+impl MetadataImage {
+    /// Returns the value of a setting that is in force.
+    pub fn setting(&self, key: ClusterKey) -> u64 {
+        self.settings.value(key)
+    }
+
+    /// Returns the cluster-wide defaults of topic settings.
+    pub fn topic_defaults(&self) -> &Arc<TopicConfig> {
+        &self.topic_defaults
+    }
+
+    /// Returns the settings that were changed while the cluster ran.
+    pub fn changed_settings(&self) -> &ClusterSettings {
+        &self.settings.changed
+    }
+
+    /// Returns the configuration that those changes hide: the founder's, or else this node's.
+    pub fn configured_settings(&self) -> &ClusterSettings {
+        self.settings.configured()
+    }
+
+    /// Returns whether the metadata has the founder's configuration, so that no node obeys its own.
+    pub fn shares_settings(&self) -> bool {
+        self.settings.founded.is_some()
+    }
+
+    /// Returns whether a setting can be changed at run time. A single node reads most of them from its configuration.
+    pub fn is_changeable(&self, key: ClusterKey) -> bool {
+        self.shares_settings() || key == ClusterKey::Partitions
+    }
+
+    /// Returns whether the configuration of `node` would become that of the cluster. The first one stays, unless its
+    /// node is still alone.
+    pub fn takes_settings_of(&self, node: NodeId) -> bool {
+        self.members.contains_key(&node) && (!self.shares_settings() || self.members.len() == 1)
+    }
+
+    /// Returns the settings in which this node's configuration is not obeyed. A change at run time does not contradict
+    /// a configuration that leaves the setting out.
+    pub fn differing_settings(&self) -> Vec<DifferingSetting> {
+        let own = self.settings.node.entries();
+        let changed = self.settings.changed.entries();
+        let configured = self.settings.configured().entries();
+        let differing = ClusterSettings::defaults().filter_map(|(key, default)| {
+            let of_node = own.get(key).or_else(|| (!changed.contains_key(key)).then_some(&default))?;
+            let of_cluster = changed.get(key).or_else(|| configured.get(key)).unwrap_or(&default);
+            (of_node != of_cluster).then(|| DifferingSetting {
+                key,
+                of_node: of_node.clone(),
+                of_cluster: of_cluster.clone(),
+            })
+        });
+        differing.collect()
+    }
+
+    /// Returns the configuration of this node.
+    pub fn node_settings(&self) -> &ClusterSettings {
+        &self.settings.node
+    }
+
+    /// Sets the configuration of this node.
+    pub fn set_node_settings(&mut self, settings: ClusterSettings) {
+        self.change_settings(|sources| sources.node = settings);
+    }
+
+    /// Changes a source, and lets all topics follow.
+    pub(super) fn change_settings(&mut self, change: impl FnOnce(&mut Sources)) {
+        change(Arc::make_mut(&mut self.settings));
+        let configured = Arc::new(self.settings.configured().topics.clone());
+        self.topic_defaults = Arc::new(self.settings.changed.topics.clone().following(&configured));
+        let topics: Vec<_> = self.topics.keys().copied().collect();
+        for topic in topics {
+            let topic = Arc::make_mut(self.topics.get_mut(&topic).expect("listed just now"));
+            topic.config = std::mem::take(&mut topic.config).following(&self.topic_defaults);
+        }
+    }
+
+    /// Proposes changes, by the names that Kafka's brokers have for the settings.
+    pub(super) fn propose_settings(&self, configs: &[(String, Option<String>)]) -> Result<Record, MetadataError> {
+        let mut next = Sources::clone(&self.settings);
+        for (name, text) in configs {
+            if text.is_some() && ClusterKey::named(name).is_some_and(|key| !self.is_changeable(key)) {
+                return Err(MetadataError::FixedSetting { key: name.clone() });
+            }
+            next.changed.set(name, text.as_deref())?;
+        }
+        if next.changed.numbers != self.settings.changed.numbers {
+            check_group_times(&next)?;
+        }
+        Ok(Record::ClusterConfigured { settings: next.changed })
+    }
+
+    /// Proposes the configuration of `node` as that of the cluster. If that is settled, the record changes nothing.
+    pub(super) fn propose_founded(&self, node: NodeId, configs: &[(String, String)]) -> Result<Record, MetadataError> {
+        if !self.takes_settings_of(node) {
+            let settings = self.settings.founded.clone().ok_or(MetadataError::NoNode)?;
+            return Ok(Record::SettingsFounded { settings });
+        }
+        let mut settings = ClusterSettings::default();
+        configs.iter().try_for_each(|(name, text)| settings.set(name, Some(text)))?;
+        Ok(Record::SettingsFounded { settings })
+    }
+}
+
+/// Refuses times with which no member could stay in a group.
+fn check_group_times(sources: &Sources) -> Result<(), MetadataError> {
+    for (lower, upper, gap) in [
+        (ClusterKey::SessionMsMin, ClusterKey::SessionMsMax, 0),
+        (ClusterKey::ConsumerHeartbeatMs, ClusterKey::ConsumerSessionMs, 1),
+    ] {
+        let value = sources.value(lower);
+        let bound = sources.value(upper);
+        if value + gap > bound {
+            let expected = format!("at most {}, because {} is {bound}", bound - gap, upper.name());
+            return Err(MetadataError::InvalidConfig { key: lower.name(), value: value.to_string(), expected });
+        }
+    }
+    Ok(())
+}

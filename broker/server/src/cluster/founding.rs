@@ -1,0 +1,128 @@
+//! Keeps a node that has lost its data from running a second cluster beside its old one (rule G25), and gives a new
+//! cluster its settings. Lives on shard 0.
+//!
+//! The members of a cluster dial each other for ever. So a call from a member of another cluster shows that this
+//! address belongs to that cluster. A cluster of fewer than three nodes has no replicated records, and gives way.
+
+use std::convert::Infallible;
+use std::net::{IpAddr, SocketAddr};
+use std::rc::Rc;
+use std::time::Duration;
+
+use ouzel_broker_core::limits::REPLICATION_FACTOR_DEFAULT;
+use ouzel_broker_core::{Command, MetadataImage};
+use ouzel_protocol::mutation::Mutation;
+use ouzel_protocol::peer::{Hello, Message};
+use ouzel_protocol::{ClusterId, NodeId, SetId};
+use ouzel_runtime::{Listener, Shard, timeout_at};
+
+use super::member::Member;
+use crate::peers::wire::{HELLO_BYTES_MAX, Wire};
+use crate::shard::metadata_changes::propose;
+
+/// Time for which a node listens for an older cluster. A member dials again within 1.1 s, also if packets were lost.
+pub(crate) const LISTENING: Duration = Duration::from_secs(2);
+/// The same time for a node whose `--join` list has just responded. Only a node that the list leaves out can call.
+pub(crate) const LISTENING_AFTER_LIST: Duration = Duration::from_millis(300);
+/// Longest wait for a hello. A node that does not serve yet handles one connection at a time.
+const GREETING_WAIT: Duration = Duration::from_secs(1);
+const RETRY: Duration = Duration::from_millis(200);
+/// Time for which other nodes leave it to the founder to offer its settings.
+const FOUNDER_WAIT: Duration = Duration::from_secs(10);
+
+/// A call from a member of another cluster.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "node {node} at {host} expects a member of cluster {cluster_id} at this peer address, so this node must not run a \
+     second cluster; start it with an empty data directory and --join, or stop the nodes of the other cluster"
+)]
+pub(crate) struct Claim {
+    cluster_id: ClusterId,
+    node: NodeId,
+    host: IpAddr,
+}
+
+impl Claim {
+    /// Returns the claim in a hello, if a node with this metadata must give way to it.
+    fn of(hello: &Hello, caller: SocketAddr, image: &MetadataImage) -> Option<Self> {
+        let cluster_id = ClusterId(hello.cluster_id);
+        let is_foreign = hello.cluster_id != 0 && image.cluster_id() != Some(cluster_id);
+        let claim = Self { cluster_id, node: hello.replica?.node(), host: caller.ip() };
+        (is_foreign && gives_way(image)).then_some(claim)
+    }
+}
+
+fn gives_way(image: &MetadataImage) -> bool {
+    image.members().len() < REPLICATION_FACTOR_DEFAULT.into() && !Mutation::SecondCluster.is_active()
+}
+
+/// Listens for another cluster before a node serves. Responds to nobody, so callers try again.
+pub(crate) async fn listen(
+    shard: &Shard,
+    listener: &Listener,
+    image: &MetadataImage,
+    time: Duration,
+) -> Result<(), Claim> {
+    let first_claim = async {
+        loop {
+            let (wire, hello) = next_caller(shard, listener).await;
+            if let Some(claim) = Claim::of(&hello, wire.socket.peer(), image) {
+                return claim;
+            }
+        }
+    };
+    if gives_way(image) { timeout_at(shard, shard.now() + time, first_claim).await.map_or(Ok(()), Err) } else { Ok(()) }
+}
+
+/// Stops a serving node that another cluster claims. A member calls again at once, so a single stray frame is ignored.
+pub(super) fn hear(member: &Member, hello: &Hello, caller: SocketAddr) {
+    if let Some(claim) = Claim::of(hello, caller, &member.state.topics.image())
+        && member.claimed_by.replace(Some(claim.cluster_id)) == Some(claim.cluster_id)
+    {
+        tracing::error!("stopping: {claim}");
+        member.failed.set();
+    }
+}
+
+/// Tells other nodes that want to join that this node belongs to no cluster either.
+pub(crate) async fn greet_as_empty(shard: &Shard, listener: &Listener, hello: Hello) -> Infallible {
+    loop {
+        let (wire, theirs) = next_caller(shard, listener).await;
+        if theirs.replica.is_none()
+            && let Err(error) = wire.send(Message::Hello(hello)).await
+        {
+            tracing::debug!(address = %wire.socket.peer(), %error, "a node that wants to join has not waited for the hello");
+        }
+    }
+}
+
+async fn next_caller(shard: &Shard, listener: &Listener) -> (Wire, Hello) {
+    loop {
+        let Ok((socket, _)) = listener.accept().await else {
+            shard.sleep(RETRY).await;
+            continue;
+        };
+        let mut wire = Wire::new(socket);
+        let first = timeout_at(shard, shard.now() + GREETING_WAIT, wire.receive(HELLO_BYTES_MAX)).await;
+        if let Ok(Ok(Message::Hello(hello))) = first {
+            return (wire, hello);
+        }
+    }
+}
+
+/// Offers this node's configuration as that of the cluster. Another node does so only for a cluster of an older version
+/// whose founder is down.
+pub(super) async fn offer_settings(member: Rc<Member>) {
+    let state = &member.state;
+    let node = state.node;
+    let is_wanted = || state.topics.image().takes_settings_of(node);
+    if state.topics.image().set(SetId::METADATA).is_some_and(|set| set.nodes[0] != node) && is_wanted() {
+        state.topics.until(|| state.topics.leaders().is_started).await;
+        state.shard.sleep(FOUNDER_WAIT).await;
+    }
+    let own = state.topics.image().node_settings().entries();
+    let configs: Vec<_> = own.into_iter().map(|(name, text)| (name.to_owned(), text)).collect();
+    while is_wanted() && propose(state, Command::FoundSettings { node, configs: configs.clone() }).await.is_err() {
+        state.shard.sleep(RETRY).await;
+    }
+}

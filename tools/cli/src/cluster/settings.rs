@@ -1,0 +1,38 @@
+//! `ouzel cluster config`: shows and changes the settings that all nodes share. Runs on the CLI's main thread.
+
+use anyhow::Result;
+use serde_json::{Map, Value, json};
+
+use crate::cluster_args::ClusterConfigArgs;
+use crate::connect::{block_on, connect};
+use crate::output::{print_json, print_line, print_note, table};
+use crate::topic::config_change;
+
+/// Makes the changes and prints the changed settings. Without changes, prints all settings.
+pub(crate) fn run(args: ClusterConfigArgs, json: bool) -> Result<()> {
+    let changes: Vec<_> = args.changes.into_iter().map(config_change).collect();
+    block_on(async {
+        let admin = connect(&args.broker).await?.admin();
+        if !changes.is_empty() {
+            admin.alter_cluster(&changes).await?;
+        }
+        let mut settings = admin.cluster_settings().await?;
+        settings.retain(|setting| changes.is_empty() || changes.iter().any(|(key, _)| *key == setting.key));
+        if json {
+            let entries = settings.into_iter().map(|setting| {
+                (
+                    setting.key,
+                    json!({ "value": setting.value, "default": setting.is_default, "warning": setting.warning }),
+                )
+            });
+            return print_json(&entries.collect::<Map<String, Value>>());
+        }
+        for warning in settings.iter().filter_map(|setting| setting.warning.as_ref()) {
+            print_note(&format!("warning: {warning}"));
+        }
+        let rows = settings.into_iter().map(|setting| {
+            vec![setting.key, setting.value, if setting.is_default { "default" } else { "cluster" }.to_owned()]
+        });
+        print_line(&table(&["key", "value", "from"], &[], rows))
+    })
+}
