@@ -76,6 +76,8 @@ pub enum Mutation {
     RepairWithoutCopy,
     /// A tombstone is removed although a replica has not compacted it (rule G21).
     TombstoneLeavesEarly,
+    /// A leader with a lease asks no majority before it says where a log ends (rule G22).
+    LeaseAsConfirmation,
     /// A leader never slows its producers for a follower that catches up (rule G24).
     CatchUpWithoutBrake,
     /// A leader waits for such a follower however slow it is (rule G24).

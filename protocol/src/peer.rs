@@ -14,7 +14,7 @@ pub use copy::{CopyRequest, CopyResponse, ListRequest, LiveProducer};
 pub use frame::{PEER_HEADER_BYTES, PEER_VERSION, PeerHeader, decode_frame, encode_frame};
 pub use message::{
     Call, Extent, Gossip, Hello, LogEntry, LogStartsRequest, Manifest, Members, Message, Payload, RaftKind,
-    RaftMessage, Refusal, ReplicaState, Request, Response, SetStatus, Snapshot, Write,
+    RaftMessage, Refusal, Relay, ReplicaState, Request, Response, SetStatus, Snapshot, Write,
 };
 pub use operations::{Operation, operations, write_batch, write_log_start};
 pub use repair::{RepairRequest, RepairResponse};

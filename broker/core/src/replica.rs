@@ -20,6 +20,7 @@ mod convert;
 mod elections;
 mod full_disks;
 mod leadership;
+mod links;
 mod log;
 mod membership;
 mod screening;
@@ -271,6 +272,7 @@ impl Replica {
         }
         if let Some(leadership) = &mut self.leadership {
             leadership.tick_brakes(self.node.store(), self.config.window_bytes_max, now_ms);
+            leadership.tick(&mut self.node);
             self.lead();
             self.node.tick();
         } else {
@@ -309,8 +311,10 @@ impl Replica {
             }
             _ => {}
         }
-        // The only error is a response from a replica that is no member any more.
-        let _ = self.node.step(convert::to_raft(message));
+        if !self.has_overtaken(kind, term, from) {
+            // The only error is a response from a replica that is no member any more.
+            let _ = self.node.step(convert::to_raft(message));
+        }
         if let Some(leadership) = self.leadership.as_mut().filter(|leadership| leadership.term == term)
             && matches!(kind, RaftKind::AppendResponse | RaftKind::HeartbeatResponse)
         {

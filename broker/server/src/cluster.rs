@@ -11,6 +11,7 @@ pub(crate) mod member;
 mod metadata_set;
 mod proposing;
 mod records;
+mod relay;
 pub(crate) mod repair;
 mod strangers;
 pub(crate) mod tombstones;
@@ -22,6 +23,7 @@ use std::time::Duration;
 use ouzel_broker_core::replica::{Replica, ReplicaConfig, Role, TICK_MS, first_state};
 use ouzel_broker_core::{MetadataImage, ReplicaSet};
 use ouzel_protocol::SetId;
+use ouzel_protocol::peer::Message;
 use ouzel_runtime::{Inbox, Listener, timeout_at};
 use ouzel_storage::StoredSet;
 
@@ -36,6 +38,8 @@ use member::Member;
 
 /// Longest wait for successors at a stop.
 const HANDOVER_WAIT: Duration = Duration::from_secs(1);
+/// Ticks without a leader of the metadata after which a node is not fit to lead: it would never see new topics.
+const UNINFORMED_TICKS_MAX: u64 = 2_000 / TICK_MS;
 
 /// Sets of a shard whose uncommitted entries the reserve for the full disk covers.
 const DRAINING_SETS: u64 = 3;
@@ -51,6 +55,7 @@ pub(crate) fn start(
         member.spawn(proposing::serve(Rc::clone(member), inbox));
         member.spawn(founding::offer_settings(Rc::clone(member)));
         member.spawn(join::announce_start(Rc::clone(member)));
+        member.spawn(relay::keep_detours(Rc::clone(member), |member| Message::Gossip(gossip::news(&member.state))));
         metadata_set::machine(&member.state, controller)
     });
     member.spawn(follow_metadata(Rc::clone(member), metadata));
@@ -65,9 +70,12 @@ pub(crate) fn start(
 async fn tick(member: Rc<Member>) {
     let state = &member.state;
     let mut counted_bytes = 0;
+    let mut uninformed_ticks = 0;
     while state.replica(SetId::METADATA).is_none_or(|metadata| metadata.role() != Role::Damaged) {
         state.shard.sleep(Duration::from_millis(TICK_MS)).await;
-        state.replicas.borrow().values().for_each(|replica| replica.tick());
+        let is_informed = state.topics.leaders().leader(SetId::METADATA).is_some();
+        uninformed_ticks = if is_informed { 0 } else { uninformed_ticks + 1 };
+        state.replicas.borrow().values().for_each(|replica| replica.tick(uninformed_ticks < UNINFORMED_TICKS_MAX));
         let used_bytes = state.replica_pools.used_bytes();
         if std::mem::replace(&mut counted_bytes, used_bytes) != used_bytes {
             state.memory_changed();

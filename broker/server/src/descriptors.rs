@@ -87,10 +87,10 @@ impl DescriptorNeeds {
         DescriptorBudget { client_connections, ..others }
     }
 
-    /// Returns the descriptors that are not divided. A link has two while a new connection replaces the old one.
+    /// Returns the descriptors that are not divided. A link has two connections, and three while one is replaced.
     fn fixed(self, link_count: usize) -> usize {
         let link_count = if self.has_peers { link_count.max(PEER_COUNT_MIN * self.shards) } else { 0 };
-        OF_PROCESS + self.shards * self.of_shard + 2 * link_count
+        OF_PROCESS + self.shards * self.of_shard + 3 * link_count
     }
 }
 

@@ -33,6 +33,7 @@ use crate::groups::errors::CoordinatorError;
 use crate::limits;
 use crate::partition_requests::PartitionRef;
 use crate::shard::calls::{Call, CallLink, Callee};
+use crate::shard::hold::Hold;
 use crate::shard::metadata_changes::{create_with_defaults, refresh};
 use crate::shard::state::ShardState;
 use coordinator::Coordinator;
@@ -155,7 +156,12 @@ pub fn partition_of(topic: &Topic, group_id: &str) -> PartitionRef {
 }
 
 /// Runs `work` with the coordinator of a group, on the shard that has it.
-pub(crate) async fn at_coordinator<R, W, F>(groups: &Rc<Groups>, group_id: &str, work: W) -> Result<R, CoordinatorError>
+pub(crate) async fn at_coordinator<R, W, F>(
+    groups: &Rc<Groups>,
+    hold: Hold,
+    group_id: &str,
+    work: W,
+) -> Result<R, CoordinatorError>
 where
     R: Send + 'static,
     W: FnOnce(CoordinatorRef) -> F + Send + 'static,
@@ -164,8 +170,10 @@ where
     let state = &groups.state;
     let topic = offsets_topic(state).ok_or(CoordinatorError::NotHere)?;
     let at = partition_of(&topic, group_id);
+    // librdkafka does not recover if it is sent away, and then finds the same coordinator again.
+    hold.until_elected(state, at).await;
     let shard = state.topics.route(at).map_err(|_| CoordinatorError::NotHere)?.shard;
-    let call = async move |groups: Rc<Groups>| Ok(work(CoordinatorRef::open(&groups, at).await?).await);
+    let call = async move |groups: Rc<Groups>| Ok(work(CoordinatorRef::open(&groups, hold, at).await?).await);
     at_shard(groups, shard, call).await?
 }
 

@@ -5,6 +5,7 @@ mod config_warnings;
 pub(crate) mod controller;
 pub(crate) mod controller_messages;
 pub(crate) mod forming;
+pub(crate) mod hold;
 pub(crate) mod inspector_pool;
 pub(crate) mod large_reads;
 pub(crate) mod leaders;

@@ -10,8 +10,9 @@
 
 use bytes::Bytes;
 
-use super::message::Message;
+use super::message::{Message, Payload, Relay};
 use crate::crc::crc32c;
+use crate::ids::NodeId;
 use crate::mutation::Mutation;
 use crate::native::{DecodeError, Field, Reader};
 
@@ -90,10 +91,30 @@ pub fn decode_frame(header: &PeerHeader, body: &Bytes) -> Result<Message, Decode
     Ok(message)
 }
 
+impl Relay {
+    /// Wraps a message. Copies its payloads.
+    pub fn of(from: NodeId, to: NodeId, mut message: Message) -> Self {
+        let mut frame = Vec::new();
+        encode_frame(&mut message, &mut frame);
+        message.payloads().for_each(|payload| frame.extend_from_slice(payload.bytes()));
+        Self { from, to, frame: Payload::new(frame) }
+    }
+
+    /// Unwraps the message.
+    ///
+    /// # Errors
+    /// The frame is malformed or damaged.
+    pub fn message(&self) -> Result<Message, DecodeError> {
+        let frame = self.frame.bytes();
+        let header = PeerHeader::parse(frame, frame.len())?;
+        decode_frame(&header, &frame.slice(PEER_HEADER_BYTES..))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peer::{Call, Payload, Request};
+    use crate::peer::{Call, Request};
 
     fn decode(frame: &[u8]) -> Option<Message> {
         let header = PeerHeader::parse(frame, 1024).ok()?;

@@ -51,6 +51,9 @@ choices! {
         5: Gossip(gossip: Gossip);
         6: Request(request: Request);
         7: Response(response: Response);
+        /// Follows the hellos instead of a ping, if the connection is for entries and other large messages.
+        8: Bulk;
+        9: Relay(relay: Relay);
     }
 
     /// The kinds of messages in Raft.
@@ -83,6 +86,8 @@ choices! {
         5: Repair;
         /// Has a [`CompactedRequest`](super::CompactedRequest).
         6: Compacted;
+        /// Has a node, and a call for that node. The response is that node's response.
+        8: Relay;
         /// Has a [`ListRequest`](super::ListRequest). The response is a [`Manifest`].
         9: List;
         /// Has a [`ReportRequest`](super::ReportRequest). The response is a [`NodeReport`](super::NodeReport).
@@ -204,6 +209,16 @@ structures! {
         version: MetadataVersion;
         /// Replica sets that the sender leads or has led.
         sets: Vec<SetStatus>;
+        /// The nodes to which the sender has a link.
+        linked: Vec<NodeId>;
+    }
+
+    /// A message that travels through a third node.
+    Relay {
+        from: NodeId;
+        to: NodeId;
+        /// The whole frame of the message.
+        frame: Payload;
     }
 
     /// A replica set as the leader of one term sees it.
@@ -307,7 +322,8 @@ impl Message {
         let (entries, last): (&mut [LogEntry], _) = match self {
             Self::Raft(raft) => (&mut raft.entries, raft.snapshot.as_mut().map(|snapshot| &mut snapshot.content)),
             Self::Request(Request { body, .. }) | Self::Response(Response { body, .. }) => (&mut [], Some(body)),
-            Self::Hello(_) | Self::Refusal(_) | Self::Ping | Self::Gossip(_) => (&mut [], None),
+            Self::Relay(relay) => (&mut [], Some(&mut relay.frame)),
+            Self::Hello(_) | Self::Refusal(_) | Self::Ping | Self::Bulk | Self::Gossip(_) => (&mut [], None),
         };
         entries.iter_mut().map(|entry| &mut entry.body).chain(last)
     }

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use bytes::Bytes;
 use rand::RngExt;
@@ -161,6 +162,7 @@ impl Endpoint {
             received: self.receive.received,
             unsent: (self.send.written - self.send.sent) as u32,
             is_receive_full: self.receive.received - self.receive.read >= self.buffer_bytes / 2,
+            round_trip_min: Duration::ZERO,
         }
     }
 

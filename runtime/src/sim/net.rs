@@ -26,7 +26,8 @@ pub(super) struct Net {
     pub(super) wires: Wires,
     /// The address of each machine.
     pub(super) ips: Vec<IpAddr>,
-    buffer_bytes: u64,
+    /// The size of the buffers of new connections.
+    pub(super) buffer_bytes: u64,
     endpoints: BTreeMap<Route, Endpoint>,
     ports: BTreeMap<u64, Port>,
     /// Connections and listening sockets so far.
@@ -72,6 +73,11 @@ impl Net {
             trace.add(route.number);
             if let Packet::Data(bytes) = &packet {
                 trace.add_bytes(bytes);
+            }
+            if self.wires.rejections.contains(&(route.from, route.to)) {
+                self.wires.lose(|lost| lost == route);
+                self.with(route, |sender, wires| sender.handle(Packet::Reset, wires));
+                continue;
             }
             let route = route.back();
             if let Packet::Syn { source, target } = packet {
@@ -153,7 +159,7 @@ impl SimNetwork for Interface {
         let target = if address.ip().is_loopback() { SocketAddr::new(source.ip(), address.port()) } else { address };
         // If no machine has the address, the caller's own machine refuses the connection.
         let to = net.machine_at(target.ip()).unwrap_or(self.machine);
-        let route = Route { number: 2 * net.sockets, from: self.machine, to };
+        let route = Route { number: 2 * net.sockets, from: self.machine, to, port: target.port() };
         net.endpoints.insert(route, Endpoint::new(route, net.buffer_bytes, false));
         net.wires.send(route, Packet::Syn { source, target });
         Box::new(Stream { net: Rc::clone(&self.net), route, peer: address })

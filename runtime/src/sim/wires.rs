@@ -29,11 +29,13 @@ pub(super) struct Route {
     pub(super) number: u64,
     pub(super) from: MachineId,
     pub(super) to: MachineId,
+    /// The port of the endpoint that listened.
+    pub(super) port: u16,
 }
 
 impl Route {
     pub(super) fn back(self) -> Route {
-        Route { number: self.number ^ 1, from: self.to, to: self.from }
+        Route { number: self.number ^ 1, from: self.to, to: self.from, port: self.port }
     }
 }
 
@@ -64,6 +66,12 @@ pub(super) struct Wires {
     blocked: Vec<Route>,
     /// Pairs of sender and receiver. Call [`Wires::retransmit`] after a removal, also from `unpowered`.
     pub(super) cuts: BTreeSet<(MachineId, MachineId)>,
+    /// Machines with a port number. Their connections to and from that port are cut.
+    pub(super) cut_ports: BTreeSet<(MachineId, u16)>,
+    /// Pairs of sender and receiver between which a firewall responds with resets.
+    pub(super) rejections: BTreeSet<(MachineId, MachineId)>,
+    /// The time for one byte on each interface that is slower than `byte_ns`.
+    pub(super) slow_byte_ns: BTreeMap<MachineId, u64>,
     pub(super) unpowered: BTreeSet<MachineId>,
 }
 
@@ -81,6 +89,9 @@ impl Wires {
             due: BTreeSet::new(),
             blocked: Vec::new(),
             cuts: BTreeSet::new(),
+            cut_ports: BTreeSet::new(),
+            rejections: BTreeSet::new(),
+            slow_byte_ns: BTreeMap::new(),
             unpowered: BTreeSet::new(),
         }
     }
@@ -96,7 +107,8 @@ impl Wires {
                 *bytes = damaged.into();
             }
             let free_at = self.free_at.entry(route.from).or_insert(at);
-            at = at.max(*free_at) + Duration::from_nanos(bytes.len() as u64 * self.byte_ns);
+            let byte_ns = self.slow_byte_ns.get(&route.from).unwrap_or(&self.byte_ns);
+            at = at.max(*free_at) + Duration::from_nanos(bytes.len() as u64 * byte_ns);
             *free_at = at;
         }
         let per_mille_max = if self.rng.random_ratio(1, 64) { 10_000 } else { 1_500 };
@@ -116,7 +128,8 @@ impl Wires {
     pub(super) fn take_arrived(&mut self) -> Option<(Route, Packet)> {
         while self.next_arrival()? <= self.clock.get() {
             let (_, route) = self.due.pop_first()?;
-            if self.cuts.contains(&(route.from, route.to)) || self.unpowered.contains(&route.to) {
+            let is_port_cut = [route.from, route.to].iter().any(|end| self.cut_ports.contains(&(*end, route.port)));
+            if is_port_cut || self.cuts.contains(&(route.from, route.to)) || self.unpowered.contains(&route.to) {
                 self.blocked.push(route);
                 continue;
             }

@@ -220,10 +220,33 @@ impl World {
         wires.retransmit();
     }
 
-    /// Ends all cuts.
+    /// Holds back the packets of a machine's connections to and from one port number, as a firewall does.
+    pub fn cut_port(&mut self, machine: MachineId, port: u16) {
+        self.net.borrow_mut().wires.cut_ports.insert((machine, port));
+    }
+
+    /// Drops all packets in one direction and resets their sender, as a firewall does. The receiver notices nothing.
+    pub fn reject(&mut self, from: MachineId, to: MachineId) {
+        self.net.borrow_mut().wires.rejections.insert((from, to));
+    }
+
+    /// Sets the time in which the interface of one machine sends a byte. Its queue has no limit.
+    pub fn slow_down(&mut self, machine: MachineId, byte_ns: u64) {
+        self.net.borrow_mut().wires.slow_byte_ns.insert(machine, byte_ns);
+    }
+
+    /// Sets the size of the buffers of new connections. A connection can put so many bytes into a queue.
+    pub fn set_buffer_bytes(&mut self, bytes: u64) {
+        self.net.borrow_mut().buffer_bytes = bytes;
+    }
+
+    /// Ends all cuts and rejections, and gives slow interfaces their speed back.
     pub fn heal_links(&mut self) {
         let wires = &mut self.net.borrow_mut().wires;
         wires.cuts.clear();
+        wires.cut_ports.clear();
+        wires.rejections.clear();
+        wires.slow_byte_ns.clear();
         wires.retransmit();
     }
 

@@ -4,13 +4,15 @@
 use std::io;
 use std::mem;
 use std::os::fd::{AsRawFd, OwnedFd};
+use std::time::Duration;
 
-/// The offsets of `tcpi_bytes_acked`, `tcpi_bytes_received` and `tcpi_notsent_bytes` in the kernel's `struct tcp_info`
-/// (include/uapi/linux/tcp.h). That struct only grows at its end.
+/// The offsets of `tcpi_bytes_acked`, `tcpi_bytes_received`, `tcpi_notsent_bytes` and `tcpi_min_rtt` in the kernel's
+/// `struct tcp_info` (include/uapi/linux/tcp.h). That struct only grows at its end.
 const ACKED_AT: usize = 120;
 const RECEIVED_AT: usize = 128;
 const UNSENT_AT: usize = 144;
-const INFO_BYTES: usize = UNSENT_AT + mem::size_of::<u32>();
+const ROUND_TRIP_AT: usize = 148;
+const INFO_BYTES: usize = ROUND_TRIP_AT + mem::size_of::<u32>();
 
 /// `SO_MEMINFO` of include/uapi/asm-generic/socket.h, which the libc crate lacks.
 const SO_MEMINFO: libc::c_int = 55;
@@ -32,6 +34,8 @@ pub struct PeerProgress {
     /// Set if unread bytes take at least half of the receive buffer. The peer may then have more to send, without room
     /// for it here. (A peer that sends as much as it can fills the buffer.)
     pub is_receive_full: bool,
+    /// The shortest round trip of the last minutes.
+    pub round_trip_min: Duration,
 }
 
 pub(super) fn of(fd: &OwnedFd) -> io::Result<PeerProgress> {
@@ -43,6 +47,7 @@ pub(super) fn of(fd: &OwnedFd) -> io::Result<PeerProgress> {
         unsent: u32::from_ne_bytes(field(&info, UNSENT_AT)),
         is_receive_full: u32::from_ne_bytes(field(&memory, RECEIVE_USED_AT))
             >= u32::from_ne_bytes(field(&memory, RECEIVE_MAX_AT)) / 2,
+        round_trip_min: Duration::from_micros(u32::from_ne_bytes(field(&info, ROUND_TRIP_AT)).into()),
     })
 }
 

@@ -15,6 +15,7 @@ mod health_scripts;
 mod ledger;
 mod nemesis;
 mod nodes;
+mod progress;
 mod round;
 #[cfg(test)]
 mod scripts;

@@ -62,6 +62,7 @@ impl Simulator {
             | Mutation::BatchAppliedTwice
             | Mutation::EpochWithoutTerms
             | Mutation::SecondCluster
+            | Mutation::LeaseAsConfirmation
             | Mutation::DeletionByStaleMetadata
             | Mutation::DamageSentAsGap
             | Mutation::RepairWithoutCopy

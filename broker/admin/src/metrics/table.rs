@@ -56,7 +56,7 @@ metrics! {
 
     WELL = Gauge "ouzel_cluster_well" [] "The verdict of `ouzel cluster status`: 1 if all is well, else 0.";
     NODES = Gauge "ouzel_cluster_nodes" [] "Nodes of the cluster, running or not.";
-    NODES_DOWN = Gauge "ouzel_cluster_nodes_down" [] "Nodes to which this node has no link.";
+    NODES_DOWN = Gauge "ouzel_cluster_nodes_down" [] "Nodes that this node does not reach, not even through a third one.";
     UNDER_REPLICATED = Gauge "ouzel_cluster_under_replicated_partitions" []
         "Replicated partitions with a replica that is down, behind or unable to write, as this node sees the cluster.";
     LEADERLESS = Gauge "ouzel_cluster_leaderless_partitions" []

@@ -8,12 +8,22 @@ use ouzel_protocol::{NodeId, ReplicaId};
 use raft::{ProgressState, RawNode, SnapshotStatus};
 
 use super::catch_up::{CatchUp, Moment};
+use super::elections::ELECTION_TICKS;
 use super::log::Log;
 
 /// Time after a message in which its receiver votes for nobody else. The receiver waits for at least 450 ms.
 const LEASE_MS: u64 = 400;
 /// A follower is in sync if it has every entry that is this old.
 const LAG_MS_MAX: u64 = 2_000;
+/// The same limit for committed entries, while a follower's link is slow.
+const SLOW_LAG_MS_MAX: u64 = 4_000;
+/// Age of a committed entry at which producers wait until such a follower has it.
+const TRAIL_MS_MAX: u64 = 500;
+/// Time for which a follower counts as receiving, after entries were seen to wait for its link.
+const RECEIVING_MS: u64 = 1_000;
+/// Ticks for which a response counts towards the leader's majority. The crate checks that majority every 500 ms. The
+/// lease ends much earlier, so this delay risks nothing, and a short pause of the followers causes no election.
+const ACTIVE_TICKS: usize = 2 * ELECTION_TICKS;
 /// Time that the preferred leader must be in sync before it gets the leadership back.
 const RETURN_MS: u64 = 5_000;
 /// Time after which a handover is given up.
@@ -30,16 +40,22 @@ pub(super) struct Leadership {
     retry: (u64, u64),
     /// Only messages that were sent after this time extend the lease.
     lease_from_ms: u64,
+    /// The time of the last heartbeats that a request has asked for.
+    pub(super) asked_ms: u64,
 }
 
 #[derive(Default)]
 struct Follower {
     /// The time of the last message that the follower is known to have received.
     stamp_ms: u64,
-    /// An index that the follower has to reach, and the time at which it was the last one.
-    target: Option<(u64, u64)>,
-    /// The follower has every entry that existed at this time.
-    caught_up_ms: Option<u64>,
+    /// Ticks for which the last response still counts towards the majority.
+    active_ticks: usize,
+    of_last: Lag,
+    of_committed: Lag,
+    /// The last time at which entries or a snapshot waited for the follower's link.
+    waiting_ms: Option<u64>,
+    /// The last such time at which the follower took entries as they came.
+    receiving_ms: Option<u64>,
     in_sync_since_ms: u64,
     /// Time of the last snapshot.
     offered_ms: u64,
@@ -47,9 +63,38 @@ struct Follower {
     catch_up: CatchUp,
 }
 
+/// The time by which a follower is behind an index that rises.
+#[derive(Default)]
+struct Lag {
+    /// A value of the index that the follower has to reach, and its time.
+    target: Option<(u64, u64)>,
+    /// The follower has reached the value of this time.
+    caught_up_ms: Option<u64>,
+}
+
+impl Lag {
+    fn note(&mut self, matched: u64, index: u64, now_ms: u64) {
+        let (target, at_ms) = *self.target.get_or_insert((index, now_ms));
+        if matched >= target {
+            self.caught_up_ms = Some(if matched >= index { now_ms } else { at_ms });
+            self.target = Some((index, now_ms));
+        }
+    }
+
+    fn is_below(&self, lag_ms: u64, now_ms: u64) -> bool {
+        self.caught_up_ms.is_some_and(|at| now_ms < at + lag_ms)
+    }
+}
+
 impl Follower {
+    /// Returns whether the follower keeps up. Entries that are not committed do not count while its link is slow.
     fn is_in_sync(&self, now_ms: u64) -> bool {
-        self.caught_up_ms.is_some_and(|at| now_ms < at + LAG_MS_MAX)
+        self.of_last.is_below(LAG_MS_MAX, now_ms)
+            || (self.is_receiving(now_ms) && self.of_committed.is_below(SLOW_LAG_MS_MAX, now_ms))
+    }
+
+    fn is_receiving(&self, now_ms: u64) -> bool {
+        self.receiving_ms.is_some_and(|at| now_ms < at + RECEIVING_MS)
     }
 
     fn is_heard(&self, now_ms: u64) -> bool {
@@ -64,8 +109,18 @@ impl Follower {
 
 impl Leadership {
     pub(super) fn new(term: u64, first_index: u64) -> Self {
-        let retry = (0, 0);
-        Self { term, serves_from: first_index, followers: BTreeMap::new(), handover: None, retry, lease_from_ms: 0 }
+        let followers = BTreeMap::new();
+        Self { term, serves_from: first_index, followers, handover: None, retry: (0, 0), lease_from_ms: 0, asked_ms: 0 }
+    }
+
+    /// Tells the crate which followers count towards the majority. Call it before each tick of the crate.
+    pub(super) fn tick(&mut self, node: &mut RawNode<Log>) {
+        for (id, follower) in self.followers.iter_mut().filter(|(_, follower)| follower.active_ticks > 0) {
+            follower.active_ticks -= 1;
+            if let Some(progress) = node.raft.mut_prs().get_mut(id.0) {
+                progress.recent_active = true;
+            }
+        }
     }
 
     pub(super) fn is_serving(&self, applied: u64) -> bool {
@@ -77,10 +132,44 @@ impl Leadership {
     }
 
     pub(super) fn has_lease(&self, node: &RawNode<Log>, now_ms: u64) -> bool {
+        let is_bound = |follower: &Follower| follower.stamp_ms > self.lease_from_ms && follower.is_heard(now_ms);
+        self.handover.is_none() && self.has_majority(node, is_bound)
+    }
+
+    pub(super) fn is_confirmed(&self, node: &RawNode<Log>, since_ms: u64) -> bool {
+        self.has_majority(node, |follower| follower.stamp_ms >= since_ms)
+    }
+
+    /// Returns whether this leader and the followers that `agree` are a majority.
+    fn has_majority(&self, node: &RawNode<Log>, agrees: impl Fn(&Follower) -> bool) -> bool {
         let voters = &node.store().state.members.voters;
-        let followers = voters.iter().filter_map(|id| self.followers.get(id));
-        let bound = followers.filter(|follower| follower.stamp_ms > self.lease_from_ms && follower.is_heard(now_ms));
-        self.handover.is_none() && bound.count() >= voters.len() / 2
+        voters.iter().filter(|id| self.followers.get(id).is_some_and(&agrees)).count() >= voters.len() / 2
+    }
+
+    pub(super) fn note_waiting(&mut self, node: &RawNode<Log>, id: ReplicaId, now_ms: u64) {
+        let Some(progress) = node.raft.prs().get(id.0) else { return };
+        let follower = self.followers.entry(id).or_default();
+        follower.waiting_ms = Some(now_ms);
+        // A follower that drops entries gets probes for ever. That is no progress.
+        if progress.state == ProgressState::Replicate {
+            follower.receiving_ms = Some(now_ms);
+        }
+    }
+
+    pub(super) fn has_trailing_follower(&self, now_ms: u64) -> bool {
+        self.followers.values().any(|follower| {
+            follower.is_receiving(now_ms)
+                && follower.is_in_sync(now_ms)
+                && !follower.of_committed.is_below(TRAIL_MS_MAX, now_ms)
+        })
+    }
+
+    pub(super) fn is_waiting(&self, id: ReplicaId, now_ms: u64) -> bool {
+        self.followers.get(&id).is_some_and(|follower| follower.waiting_ms == Some(now_ms))
+    }
+
+    pub(super) fn is_receiving(&self, id: ReplicaId, now_ms: u64) -> bool {
+        self.followers.get(&id).is_some_and(|follower| follower.is_receiving(now_ms))
     }
 
     pub(super) fn is_in_sync(&self, id: ReplicaId, now_ms: u64) -> bool {
@@ -133,24 +222,22 @@ impl Leadership {
     ) {
         let Some(progress) = node.raft.prs().get(from.0) else { return };
         let follower = self.followers.entry(from).or_default();
-        let last = node.raft.raft_log.last_index();
+        follower.active_ticks = ACTIVE_TICKS;
         follower.is_busy = is_copying;
         follower.catch_up.heard(progress.matched);
         follower.stamp_ms = follower.stamp_ms.max(stamp_ms.min(now_ms));
-        if !follower.is_in_sync(now_ms) {
+        if !follower.of_last.is_below(LAG_MS_MAX, now_ms) {
             follower.in_sync_since_ms = now_ms;
         }
-        let (index, at_ms) = *follower.target.get_or_insert((last, now_ms));
-        if progress.matched >= index {
-            follower.caught_up_ms = Some(if progress.matched == last { now_ms } else { at_ms });
-            follower.target = Some((last, now_ms));
-        }
+        follower.of_last.note(progress.matched, node.raft.raft_log.last_index(), now_ms);
+        follower.of_committed.note(progress.matched, node.raft.raft_log.committed, now_ms);
         // The response says nothing about a snapshot that it has just caused.
         if node.raft.msgs.iter().any(|message| message.to == from.0 && message.has_snapshot()) {
             return;
         }
-        // The follower has a later message but does not copy, so the snapshot was lost or has failed.
-        if progress.state == ProgressState::Snapshot && !is_copying && stamp_ms > follower.offered_ms {
+        // The snapshot has left before this heartbeat, but the follower does not copy. So it was lost or has failed.
+        let left_ms = follower.offered_ms.max(follower.waiting_ms.unwrap_or(0));
+        if progress.state == ProgressState::Snapshot && !is_copying && stamp_ms > left_ms {
             node.report_snapshot(from.0, SnapshotStatus::Failure);
         }
     }
@@ -169,7 +256,7 @@ impl Leadership {
         let (count, steady_ms) = if must_leave { (usize::MAX, 0) } else { (1, RETURN_MS) };
         let is_ready = |follower: &Follower| {
             !follower.is_busy
-                && follower.is_in_sync(now_ms)
+                && follower.of_last.is_below(LAG_MS_MAX, now_ms)
                 && follower.is_heard(now_ms)
                 && now_ms >= follower.in_sync_since_ms + steady_ms
         };

@@ -4,5 +4,6 @@
 mod catch_up;
 mod fail_over;
 mod forgeries;
+mod links;
 mod rules;
 mod set;

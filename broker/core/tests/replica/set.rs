@@ -50,6 +50,8 @@ pub(crate) struct Set {
     now_ms: u64,
     is_lost: Box<dyn Fn(&RaftMessage) -> bool>,
     in_flight: VecDeque<RaftMessage>,
+    /// The followers whose entries wait for their links.
+    pub(crate) slow: Vec<NodeId>,
     /// All messages so far, the lost ones too.
     pub(crate) sent: Vec<RaftMessage>,
 }
@@ -80,6 +82,7 @@ impl Set {
             now_ms: 0,
             is_lost: Box::new(|_| false),
             in_flight: VecDeque::new(),
+            slow: Vec::new(),
             sent: Vec::new(),
         };
         voters.into_iter().for_each(|id| set.start(id, Disk::default()));
@@ -223,6 +226,9 @@ impl Set {
 
     fn receive(&mut self, message: RaftMessage) {
         if let Some(node) = self.nodes.get_mut(&message.to.node()).filter(|node| node.is_running) {
+            if message.kind == RaftKind::HeartbeatResponse && self.slow.contains(&message.from.node()) {
+                node.replica.note_waiting(self.now_ms, message.from);
+            }
             node.replica.step(self.now_ms, message);
         }
     }

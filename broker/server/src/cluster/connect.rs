@@ -1,13 +1,14 @@
 //! Opens the links of a shard and dispatches their messages.
 //!
 //! Both sides dial, because only one of them may know the other's address. The node with the lower id lets the other
-//! one try first. A newer connection replaces an older one.
+//! one try first. A dialer opens the control lane and then the bulk lane. A newer connection replaces an older one.
 
 use std::collections::VecDeque;
 use std::io;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
+use futures_util::future;
 use ouzel_protocol::native::DecodeError;
 use ouzel_protocol::peer::{Call, Hello, Message, Refusal, Request};
 use ouzel_protocol::{ErrorCode, SetId, ShardIndex};
@@ -15,9 +16,11 @@ use ouzel_runtime::{Listener, Socket, timeout_at};
 
 use super::member::{Member, Peer, REPLACED};
 use super::repair::others;
-use super::{copy, founding, gossip, join, log_starts, proposing, strangers, tombstones};
+use super::{copy, founding, gossip, join, log_starts, proposing, relay, strangers, tombstones};
 use crate::health;
-use crate::peers::link::{Session, response};
+use crate::peers::lane::Lane;
+use crate::peers::link::response;
+use crate::peers::session::Session;
 use crate::peers::wire::{HELLO_BYTES_MAX, Wire};
 
 /// Longest time from a connect to the end of both hellos.
@@ -68,13 +71,14 @@ async fn greet(member: &Rc<Member>, mut wire: Wire, greeting: Rc<Socket>) -> io:
     let greeted = member.state.topics.image();
     wire.send(hello(member)).await?;
     // The dialer may have given up while its connection waited. Its next message shows that it has not.
-    match (theirs.replica, receive(&mut wire).await?) {
-        (Some(replica), Message::Ping) if strangers::may_link(&member.state, replica).await => {
+    let next = receive(&mut wire).await?;
+    match (theirs.replica, Lane::confirmed_by(&next), next) {
+        (Some(replica), Some(lane), _) if strangers::may_link(&member.state, replica).await => {
             drop((greeting, greeted));
-            serve(member, (replica.node(), theirs.shard), wire).await;
+            serve(member, (replica.node(), theirs.shard), lane, wire).await;
             Ok(())
         }
-        (None, Message::Request(Request { id, call: Call::Join, body })) => {
+        (None, _, Message::Request(Request { id, call: Call::Join, body })) => {
             wire.send(response(id, join::admit(member, &greeted, wire.socket.peer(), body.bytes()).await)).await
         }
         _ => Err(io::ErrorKind::InvalidData.into()),
@@ -115,7 +119,7 @@ pub(super) async fn dial(member: Rc<Member>, peer: Peer) {
     let mut is_reported = true;
     let mut is_logged = false;
     loop {
-        while link.is_up() {
+        while link.is_taken() {
             link.ended.notified().await;
         }
         let now = state.shard.now();
@@ -124,12 +128,13 @@ pub(super) async fn dial(member: Rc<Member>, peer: Peer) {
                 (link.session_count.get(), now, PAUSE_MIN, false, false);
         }
         let is_probe = state.node < peer.0 && now < down_since + COURTESY;
-        match timeout_at(&state.shard, now + HELLO_WAIT, open(&member, peer, is_probe)).await {
-            Ok(Ok(Some(wire))) => {
-                serve(&member, peer, wire).await;
+        match open_lanes(&member, peer, is_probe).await {
+            Ok(Some((control, bulk))) => {
+                let control = serve(&member, peer, Lane::Control, control);
+                future::join(control, serve(&member, peer, Lane::Bulk, bulk)).await;
                 pause = PAUSE_MIN;
             }
-            Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused && !is_reported && !link.is_up() => {
+            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused && !is_reported && !link.is_taken() => {
                 is_reported = true;
                 state
                     .replicas
@@ -137,7 +142,7 @@ pub(super) async fn dial(member: Rc<Member>, peer: Peer) {
                     .values()
                     .for_each(|replica| replica.event(|replica| replica.node_ended(peer.0)));
             }
-            Ok(Err(error)) if !is_logged && peer.1 == ShardIndex(0) && now > down_since + 5 * HELLO_WAIT => {
+            Err(error) if !is_logged && peer.1 == ShardIndex(0) && now > down_since + 5 * HELLO_WAIT => {
                 is_logged = true;
                 tracing::warn!(node = peer.0.0, %error, "a node cannot be reached");
             }
@@ -148,8 +153,19 @@ pub(super) async fn dial(member: Rc<Member>, peer: Peer) {
     }
 }
 
+/// Opens the control lane and the bulk lane. Returns `None` if no link is wanted after all.
+async fn open_lanes(member: &Member, peer: Peer, is_probe: bool) -> io::Result<Option<(Wire, Wire)>> {
+    let shard = &member.state.shard;
+    let open_in_time = async |lane| {
+        let opened = timeout_at(shard, shard.now() + HELLO_WAIT, open(member, peer, lane, is_probe)).await;
+        opened.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+    };
+    let Some(control) = open_in_time(Lane::Control).await? else { return Ok(None) };
+    Ok(open_in_time(Lane::Bulk).await?.map(|bulk| (control, bulk)))
+}
+
 /// Connects and exchanges hellos. Returns `None` if no connection is wanted after all.
-async fn open(member: &Member, peer: Peer, is_probe: bool) -> io::Result<Option<Wire>> {
+async fn open(member: &Member, peer: Peer, lane: Lane, is_probe: bool) -> io::Result<Option<Wire>> {
     let image = member.state.topics.image();
     let (host, ports) = image.members()[&peer.0].registration.peer_address();
     let Some(port) = ports.get(usize::from(peer.1.0)) else { return Ok(None) };
@@ -162,8 +178,8 @@ async fn open(member: &Member, peer: Peer, is_probe: bool) -> io::Result<Option<
         theirs.replica.map(|id| (id.node(), theirs.shard)) == Some(peer) && refusal(member, theirs).is_none()
     };
     match wire.receive(HELLO_BYTES_MAX).await? {
-        Message::Hello(_) if member.link(peer).is_up() => Ok(None),
-        Message::Hello(theirs) if is_expected(&theirs) => wire.send(Message::Ping).await.map(|()| Some(wire)),
+        Message::Hello(_) if member.link(peer).is_taken() => Ok(None),
+        Message::Hello(theirs) if is_expected(&theirs) => wire.send(lane.confirmation()).await.map(|()| Some(wire)),
         Message::Refusal(Refusal { is_replaced, reason }) => {
             if is_replaced {
                 member.leave(&reason);
@@ -175,21 +191,25 @@ async fn open(member: &Member, peer: Peer, is_probe: bool) -> io::Result<Option<
 }
 
 /// Handles the messages of a connection until it ends.
-async fn serve(member: &Rc<Member>, peer: Peer, wire: Wire) {
+async fn serve(member: &Rc<Member>, peer: Peer, lane: Lane, wire: Wire) {
     let state = &member.state;
     let link = member.link(peer);
-    let session = link.attach(&wire);
+    let session = link.attach(lane, &wire);
     let is_first = (state.index, peer.1) == (ShardIndex(0), ShardIndex(0));
-    if is_first {
+    if is_first && link.is_up() {
         tracing::info!(node = peer.0.0, "connected to a node");
-        state.topics.hear(|leaders| _ = leaders.linked.insert(peer.0));
+        state.topics.hear(|leaders| {
+            leaders.linked.insert(peer.0);
+            leaders.relayed.remove(&peer.0);
+        });
         link.send(Message::Gossip(gossip::news(state)));
         // The leader of the metadata may be a node that this one has not heard of yet.
         state.replica(SetId::METADATA).map(|metadata| metadata.links.borrow_mut().insert(peer.0, Rc::clone(&link)));
     }
-    let reason = link.run(&state.shard, &session, wire, |message| handle(member, peer, &session, message)).await;
+    let shards = (&state.shard, state.links.len());
+    let reason = link.run(shards, &session, wire, |message| handle(member, peer, &session, message)).await;
     state.replicas.borrow().values().for_each(|replica| replica.event(|replica| replica.unreachable(peer.0)));
-    if is_first && !link.is_up() {
+    if is_first && !link.is_up() && state.topics.leaders().linked.contains(&peer.0) {
         tracing::warn!(node = peer.0.0, %reason, "lost the connection to a node");
         note_departure(member, peer);
     }
@@ -222,6 +242,11 @@ fn handle(member: &Rc<Member>, peer: Peer, session: &Rc<Session>, message: Messa
             }
         }
         Message::Gossip(news) => gossip::hear(member, peer.0, news),
+        Message::Relay(relay) if member.state.index == ShardIndex(0) => {
+            if let Some((origin, message)) = relay::pass(member, peer.0, relay) {
+                handle(member, (origin, ShardIndex(0)), session, message);
+            }
+        }
         Message::Request(Request { id, call, body }) => {
             let member = Rc::clone(member);
             let session = Rc::clone(session);
@@ -235,6 +260,7 @@ fn handle(member: &Rc<Member>, peer: Peer, session: &Rc<Session>, message: Messa
                     Call::List => member.changes.handle(&member.state, peer.0, body.bytes()).unwrap_or_else(malformed),
                     Call::Report => health::node::handle(&member.state, body.bytes()).await.unwrap_or_else(malformed),
                     Call::LogStarts => log_starts::handle(&member.state.store, body.bytes()).unwrap_or_else(malformed),
+                    Call::Relay => relay::handle(&member, body.bytes()).await.unwrap_or_else(malformed),
                     Call::Join => Err((ErrorCode::InvalidRequest, "a member cannot join".to_owned())),
                 };
                 session.send(response(id, responded));

@@ -16,11 +16,13 @@ use crate::shard::state::ShardState;
 pub(super) fn news(state: &ShardState) -> Gossip {
     let leaders = state.topics.leaders();
     let own = leaders.statuses.values().filter(|status| status.leader.is_none_or(|node| node == state.node));
-    Gossip { version: state.published.get(), sets: own.cloned().collect() }
+    let linked = leaders.linked.iter().copied().collect();
+    Gossip { version: state.published.get(), sets: own.cloned().collect(), linked }
 }
 
 pub(super) fn hear(member: &Member, from: NodeId, news: Gossip) {
     member.versions.borrow_mut().insert(from, news.version);
+    member.links_of_others.borrow_mut().insert(from, news.linked);
     member.version_heard.notify_all();
     let own = news.sets.into_iter().filter(|status| status.leader.is_none_or(|node| node == from));
     member.state.topics.hear(|leaders| leaders.merge(own));
@@ -40,6 +42,7 @@ pub(super) async fn spread(member: Rc<Member>) {
                     leaders.merge(known.statuses.values().cloned());
                     if there.index != ShardIndex(0) {
                         leaders.linked.clone_from(&known.linked);
+                        leaders.relayed.clone_from(&known.relayed);
                         leaders.departed.clone_from(&known.departed);
                     }
                 });

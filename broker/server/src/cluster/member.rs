@@ -6,8 +6,8 @@ use std::rc::Rc;
 
 use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::{ClusterId, MetadataVersion, NodeId, ReplicaId, ShardIndex};
-use ouzel_runtime::TaskHandle;
 use ouzel_runtime::sync::{Event, Notify, Semaphore};
+use ouzel_runtime::{Instant, TaskHandle};
 
 use crate::cluster::copy::changes::Changes;
 use crate::peers::link::Link;
@@ -30,6 +30,11 @@ pub(crate) struct Member {
     pub(super) links: RefCell<BTreeMap<Peer, Rc<Link>>>,
     /// The version of the metadata that each other node has reported. Shard 0 only.
     pub(super) versions: RefCell<BTreeMap<NodeId, MetadataVersion>>,
+    /// The links that each other node has reported. Shard 0 only.
+    pub(super) links_of_others: RefCell<BTreeMap<NodeId, Vec<NodeId>>>,
+    /// The time of each node's last gossip that came through a third node. Shard 0 only.
+    pub(super) relayed_at: RefCell<BTreeMap<NodeId, Instant>>,
+    /// Signals gossip, and the end of a link.
     pub(super) version_heard: Notify,
     /// One permit: the leader decides a change only when all earlier ones are applied.
     pub(super) deciding: Semaphore,
@@ -51,6 +56,8 @@ impl Member {
             appended_at_copy: Cell::new(0),
             links: RefCell::default(),
             versions: RefCell::default(),
+            links_of_others: RefCell::default(),
+            relayed_at: RefCell::default(),
             version_heard: Notify::new(),
             deciding: Semaphore::new(1),
             tasks: RefCell::default(),

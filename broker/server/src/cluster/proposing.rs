@@ -11,13 +11,15 @@ use bytes::Bytes;
 use ouzel_broker_core::{Command, MetadataError, Record, encode_entry};
 use ouzel_protocol::native::{DecodeError, Field, Reader};
 use ouzel_protocol::peer::Call;
-use ouzel_protocol::{ErrorCode, MetadataVersion, SetId, ShardIndex};
+use ouzel_protocol::{ErrorCode, MetadataVersion, SetId};
 use ouzel_runtime::{Inbox, timeout_at};
 
 use super::member::Member;
+use super::relay;
 use crate::peers::link::PeerResponse;
 use crate::shard::controller::Draft;
 use crate::shard::controller_messages::{AppliedChange, ControllerMessage, ProposeError};
+use crate::shard::hold::Hold;
 use crate::{error_map, limits};
 
 /// Longest wait for a leader.
@@ -79,7 +81,7 @@ async fn forward(member: &Rc<Member>, commands: Vec<Command>) -> Result<Outcomes
             Some(leader) => {
                 let mut request = Vec::new();
                 commands.write(&mut request);
-                member.link((leader, ShardIndex(0))).call(Call::Propose, request).await
+                relay::call(member, leader, Call::Propose, request).await
             }
         };
         match responded {
@@ -129,12 +131,13 @@ pub(super) async fn handle(member: &Rc<Member>, request: &[u8]) -> Result<PeerRe
 async fn decide(member: &Member, commands: Vec<Command>) -> PeerResponse {
     let state = &member.state;
     let replica = state.replica(SetId::METADATA).ok_or_else(leaderless)?;
+    let hold = Hold::begin(state);
     let turn = timeout_at(&state.shard, state.shard.now() + LEADER_WAIT, member.deciding.acquire(1))
         .await
         .map_err(|_| leaderless())?;
     // The entry of a cancelled call may still be on its way.
     let ((), earlier) = replica.propose(0, |_| Ok(())).map_err(|_| leaderless())?;
-    if earlier.committed().await.is_err() || !replica.has_lease() {
+    if earlier.committed().await.is_err() || !hold.is_confirmed(&replica).await {
         return Err(leaderless());
     }
     let base = state.topics.version();
@@ -167,6 +170,6 @@ async fn decide(member: &Member, commands: Vec<Command>) -> PeerResponse {
 async fn spread(member: &Member, version: MetadataVersion) {
     let state = &member.state;
     let deadline = member.state.shard.now() + SPREAD_WAIT;
-    let lags = || state.topics.leaders().linked.iter().any(|node| member.versions.borrow().get(node) < Some(&version));
+    let lags = || state.topics.leaders().reached().any(|node| member.versions.borrow().get(node) < Some(&version));
     while lags() && timeout_at(&state.shard, deadline, member.version_heard.notified()).await.is_ok() {}
 }

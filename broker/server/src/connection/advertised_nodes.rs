@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use ouzel_broker_core::{Endpoint, Registration, ReplicaSet};
+use ouzel_broker_core::{Endpoint, Registration};
 use ouzel_protocol::{NodeId, SetId};
 use ouzel_runtime::timeout_at;
 
@@ -65,7 +65,7 @@ fn nodes_where(connection: &Connection, is_advertised: fn(&Leaders, NodeId) -> b
         Some(advertised(id, endpoint.host.as_deref().unwrap_or(registration.peer_address().0).to_owned(), endpoint))
     };
     let is_cut_off = leaders.leader(SetId::METADATA).is_none()
-        && image.set(SetId::METADATA).is_some_and(|set| !has_majority(&leaders, set));
+        && image.set(SetId::METADATA).is_some_and(|set| !leaders.has_majority(set));
     let peers =
         image.members().iter().filter(|(id, _)| **id != state.node && (is_cut_off || is_advertised(&leaders, **id)));
     let mut nodes: Vec<_> = peers.filter_map(|(id, member)| peer(*id, &member.registration)).collect();
@@ -83,14 +83,10 @@ pub(crate) async fn await_elections(state: &ShardState) {
     let is_settled = || {
         let image = state.topics.image();
         let leaders = state.topics.leaders();
-        leaders.is_started && image.sets().all(|(id, set)| leaders.leader(id).is_some() || !has_majority(&leaders, set))
+        leaders.is_started && !image.sets().any(|(id, set)| leaders.elects(id, set))
     };
     if !is_settled() {
         // After the time-out, the response says which partitions have no leader.
         let _ = timeout_at(&state.shard, state.shard.now() + ELECTION_WAIT, state.topics.until(is_settled)).await;
     }
-}
-
-fn has_majority(leaders: &Leaders, set: &ReplicaSet) -> bool {
-    set.nodes.iter().filter(|node| leaders.is_live(**node)).count() > set.nodes.len() / 2
 }

@@ -28,6 +28,7 @@ use crate::groups::Groups;
 use crate::limits;
 use crate::partition_requests::{AppendRequest, NO_STAMP, PartitionRef};
 use crate::partitions::owner;
+use crate::shard::hold::Hold;
 use crate::shard::metadata_changes::catch_up;
 use crate::shard::state::ShardState;
 use crate::state_memory::Charge;
@@ -94,9 +95,9 @@ impl CoordinatorRef {
 
     /// Returns the coordinator of a partition that this shard owns, after its log was read. Waits for that at most
     /// [`limits::GROUP_LOAD_WAIT_MS_MAX`].
-    pub(super) async fn open(groups: &Rc<Groups>, at: PartitionRef) -> Result<Self, CoordinatorError> {
+    pub(super) async fn open(groups: &Rc<Groups>, hold: Hold, at: PartitionRef) -> Result<Self, CoordinatorError> {
+        hold.leased(&groups.state, at).await.map_err(|_| CoordinatorError::NotHere)?;
         let deadline = groups.state.shard.now() + Duration::from_millis(limits::GROUP_LOAD_WAIT_MS_MAX);
-        groups.state.readable(at).map_err(|_| CoordinatorError::NotHere)?;
         Self::begin(groups, at)?.loaded(deadline).await
     }
 
@@ -292,6 +293,12 @@ impl CoordinatorRef {
     pub(crate) fn direct<R>(&self, event: impl FnOnce(&mut GroupCoordinator, Now) -> R) -> Result<R, CoordinatorError> {
         let now = clock::now(self.state());
         self.with(|serving| event(&mut serving.groups, now))
+    }
+
+    /// Waits until a majority confirms that no successor has newer commits (rule G22).
+    pub(crate) async fn confirm(&self, hold: Hold) -> Result<(), CoordinatorError> {
+        let confirmed = hold.confirmed(self.state(), self.coordinator.at).await;
+        confirmed.map(drop).map_err(|_| CoordinatorError::NotHere)
     }
 
     /// Reads the state, and waits until every change in it is durable.

@@ -34,6 +34,7 @@ use crate::limits;
 use crate::partition_requests::{PartitionRef, PartitionStatus};
 use crate::partitions::owner;
 use crate::shard::calls::Callee;
+use crate::shard::hold::Hold;
 use crate::shard::metrics::MetricsSnapshot;
 use crate::shard::state::ShardState;
 use crate::shard::status::{self, ShardStatus};
@@ -392,7 +393,7 @@ pub(crate) async fn group(
     }
     let id = group_id.clone();
     let look = async move |coordinator: groups::CoordinatorRef| coordinator.look(|groups| detail(groups, &id));
-    groups::at_coordinator(&here.groups, &group_id, look).await.flatten()
+    groups::at_coordinator(&here.groups, Hold::begin(&here.state), &group_id, look).await.flatten()
 }
 
 fn detail(groups: &GroupCoordinator, group_id: &str) -> Option<Box<GroupDetail>> {

@@ -152,7 +152,8 @@ async fn at_group<R: Into<GroupResponse> + Send + 'static, F: Future<Output = Re
     let responded = match ready {
         Ok(()) => {
             let sent = Arc::clone(&frame);
-            let responded = at_coordinator(&connection.groups, group_id, move |coordinator| work(coordinator, sent));
+            let work = move |coordinator| work(coordinator, sent);
+            let responded = at_coordinator(&connection.groups, ticket.hold(), group_id, work);
             responded.await.map(|response| response.map(Into::into)).map_err(errors::of_unavailable)
         }
         Err(error) => Err(error_map::without_coordinator(error)),
@@ -177,15 +178,17 @@ async fn read_group<R: Send + 'static>(
     question: impl Fn(&GroupCoordinator, &MetadataImage, &str, usize) -> Fitted<R> + Send + Sync + 'static,
 ) -> Result<Result<R, CoordinatorError>, OverBudget> {
     let shared = Arc::new((question, group_id.to_owned()));
+    let hold = ticket.hold();
     let ask = |room| {
         let shared = Arc::clone(&shared);
         let read = async move |coordinator: CoordinatorRef| {
             let (question, group_id) = &*shared;
+            coordinator.confirm(hold).await?;
             let image = coordinator.state().topics.image();
             coordinator.read(|groups| question(groups, &image, group_id, room)).await
         };
         async move {
-            match at_coordinator(&connection.groups, group_id, read).await.flatten() {
+            match at_coordinator(&connection.groups, hold, group_id, read).await.flatten() {
                 Ok(fitted) => fitted.map(|(response, bytes)| (Ok(response), bytes)),
                 Err(error) => Ok((Err(error), 0)),
             }

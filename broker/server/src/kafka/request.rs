@@ -17,6 +17,7 @@ use crate::change_log::Requester;
 use crate::connection::request::RequestResources;
 use crate::connection_error::ConnectionError;
 use crate::kafka::connection::KafkaConnection;
+use crate::shard::hold::Hold;
 use crate::shard::work_memory::OverBudget;
 use crate::wire_protocol::RequestKind;
 
@@ -118,6 +119,11 @@ impl Ticket {
     pub(crate) fn new(header: Header, mut resources: RequestResources) -> Self {
         resources.asks(RequestKind::Kafka(header.api));
         Self { header, resources }
+    }
+
+    /// Returns the hold that all parts of the request share.
+    pub(super) fn hold(&self) -> Hold {
+        Hold::since(self.resources.started)
     }
 
     /// Claims work memory for a part of the response that does not follow from the rows of the request. Call it before

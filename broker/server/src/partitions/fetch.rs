@@ -18,6 +18,7 @@ use crate::limits;
 use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::partitions::owner;
 use crate::partitions::owners::{by_shard, routes};
+use crate::shard::hold::Hold;
 use crate::shard::state::ShardState;
 use crate::shard::topic_table::Route;
 
@@ -167,13 +168,14 @@ async fn read<Read: AsRef<ReadRequest>>(
     };
     let mut outcomes: Vec<ReadOutcome> = routes.iter().map(refused).collect();
     let mut used = 0;
+    let hold = Hold::begin(state);
     let large_read_deadline = state.shard.now() + limits::LARGE_READ_WAIT_MAX;
     for (shard, indices) in by_shard(routes) {
         let requests: Vec<ReadRequest> =
             indices.iter().filter_map(|index| requests.get(*index).map(|request| *request.as_ref())).collect();
         let left = bytes_max.saturating_sub(used);
         let at_least_one = at_least_one && used == 0 && state.shard.now() < large_read_deadline;
-        for (index, outcome) in indices.iter().zip(read_from(state, shard, requests, left, at_least_one).await) {
+        for (index, outcome) in indices.iter().zip(read_from(state, hold, shard, requests, left, at_least_one).await) {
             used += outcome.bytes();
             if let Some(slot) = outcomes.get_mut(*index) {
                 *slot = outcome;
@@ -185,17 +187,18 @@ async fn read<Read: AsRef<ReadRequest>>(
 
 async fn read_from(
     state: &ShardState,
+    hold: Hold,
     shard: ShardIndex,
     requests: Vec<ReadRequest>,
     bytes_max: usize,
     at_least_one: bool,
 ) -> Vec<ReadOutcome> {
     if shard == state.index {
-        return owner::read(state, &requests, bytes_max, at_least_one).await;
+        return owner::read(state, hold, &requests, bytes_max, at_least_one).await;
     }
     state.metrics.hopped();
     let count = requests.len();
-    let read = async move |owner: Rc<ShardState>| owner::read(&owner, &requests, bytes_max, at_least_one).await;
+    let read = async move |owner: Rc<ShardState>| owner::read(&owner, hold, &requests, bytes_max, at_least_one).await;
     let response = state.link(shard).requests.call(state.topics.version(), read).await;
     response.unwrap_or_else(|_| vec![ReadOutcome::refused(ErrorCode::ShardUnavailable); count])
 }

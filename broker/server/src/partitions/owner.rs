@@ -15,7 +15,9 @@ use futures_util::future::{join_all, select_all};
 use ouzel_broker_core::Partition;
 use ouzel_protocol::batch::{BATCH_HEADER_BYTES, parse_header};
 use ouzel_protocol::peer::{write_batch, write_log_start};
-use ouzel_protocol::{BatchHeader, Durability, ErrorCode, Offset, OffsetSpec, PartitionId, ProducerId, SetId};
+use ouzel_protocol::{
+    BatchHeader, Durability, ErrorCode, LeaderEpoch, Offset, OffsetSpec, PartitionId, ProducerId, SetId,
+};
 use ouzel_runtime::{Inbox, Instant, SharedSlice};
 use ouzel_storage::{Ack, PartitionHandle, Reservation, StorageError};
 
@@ -27,6 +29,7 @@ use crate::partition_requests::{
     ReadOutcome, ReadRequest,
 };
 use crate::replication::local::PendingProposal;
+use crate::shard::hold::Hold;
 use crate::shard::large_reads::ReadLoan;
 use crate::shard::queues::ProduceMessage;
 use crate::shard::state::ShardState;
@@ -45,6 +48,8 @@ pub(crate) struct DispatchedBatch {
 pub(crate) enum PendingAck {
     Journal(Ack),
     Majority(PendingProposal),
+    /// The batch was refused in this epoch. The refusal holds once a majority confirms the leader.
+    Confirmation(PartitionRef, LeaderEpoch),
 }
 
 /// The capacity that is reserved for a batch, in the journal or in a replica set.
@@ -64,6 +69,15 @@ pub(crate) struct Destination<'a> {
 impl DispatchedBatch {
     pub(crate) fn refused(error: ErrorCode, now: Instant) -> Self {
         Self { outcome: AppendOutcome::refused(error, now), ack: None }
+    }
+
+    /// Returns a batch that the owner of its partition has refused. The error for a wrong sequence makes a producer
+    /// reset its sequences, and a successor may have the missing batches. So that error waits (rule G22).
+    pub(crate) fn refused_by_owner(state: &ShardState, at: PartitionRef, error: ErrorCode, now: Instant) -> Self {
+        let judged = state.topics.owned(at).ok().filter(|partition| partition.set.is_some());
+        let judged = judged.filter(|_| error == ErrorCode::OutOfOrderSequence);
+        let ack = judged.map(|partition| PendingAck::Confirmation(at, partition.leader_epoch));
+        Self { ack, ..Self::refused(error, now) }
     }
 }
 
@@ -86,7 +100,7 @@ pub(crate) async fn append(state: &ShardState, requests: Vec<AppendRequest>) -> 
         });
         dispatched.push(match appended {
             Ok(batch) => DispatchedBatch { outcome: batch.outcome.appended_at(state.shard.now()), ..batch },
-            Err(error) => DispatchedBatch::refused(error, taken),
+            Err(error) => DispatchedBatch::refused_by_owner(state, request.at, error, taken),
         });
     }
     dispatched
@@ -178,7 +192,7 @@ fn propose(
 ) -> Result<(Offset, i64, Offset, PendingAck), ErrorCode> {
     let replica = state.replica(set).ok_or(ErrorCode::NotLeader)?;
     replica.check_space()?;
-    if to.copies_min > 1 && replica.state().in_sync().count() < to.copies_min {
+    if to.copies_min > 1 && replica.state().keeping_up_count() < to.copies_min {
         return Err(replica.refuse());
     }
     // A partition takes any sequence from a producer that it does not know, so it would not notice the gap.
@@ -189,13 +203,8 @@ fn propose(
         return Err(ErrorCode::NotEnoughReplicas);
     }
     let (staged, mut proposed) = replica.propose(batch.len(), |body| {
-        let staged = state.store.stage(set, to.handle, to.partition.leader_epoch, header).map_err(|error| {
-            match refused(state, &error) {
-                // A successor may have the missing batches. This error would make the producer reset its sequences.
-                ErrorCode::OutOfOrderSequence if !replica.has_lease() => ErrorCode::NotLeader,
-                code => code,
-            }
-        })?;
+        let staged = state.store.stage(set, to.handle, to.partition.leader_epoch, header);
+        let staged = staged.map_err(|error| refused(state, &error))?;
         if !staged.is_duplicate {
             write_batch(to.partition.partition_id, &staged.header, batch, body);
         }
@@ -232,12 +241,18 @@ fn refused(state: &ShardState, error: &StorageError) -> ErrorCode {
 /// Waits until each batch has reached its durability level (produced) or failed. Then every outcome is final.
 pub(crate) async fn produced(state: &ShardState, batches: &mut [impl AsMut<DispatchedBatch>]) {
     let mut has_waited = false;
+    let mut hold = None;
     for batch in batches.iter_mut().map(AsMut::as_mut) {
         let Some(ack) = batch.ack.take() else { continue };
         has_waited = true;
         let outcome = match ack {
             PendingAck::Journal(ack) => ack.await.map_err(|error| error_map::of_storage(&error)),
             PendingAck::Majority(proposed) => proposed.committed().await.map(|()| Durability::Disk),
+            PendingAck::Confirmation(at, epoch) => {
+                let confirmed = hold.get_or_insert_with(|| Hold::begin(state)).confirmed(state, at).await;
+                let is_judge = confirmed.is_ok_and(|partition| partition.leader_epoch == epoch);
+                Err(if is_judge { batch.outcome.error } else { ErrorCode::NotLeader })
+            }
         };
         match outcome {
             Ok(durability) => batch.outcome.durability = durability,
@@ -257,6 +272,7 @@ pub(crate) async fn produced(state: &ShardState, batches: &mut [impl AsMut<Dispa
 /// so that a batch above every limit can still be read.
 pub(crate) async fn read(
     state: &ShardState,
+    hold: Hold,
     requests: &[ReadRequest],
     mut bytes_max: usize,
     mut at_least_one: bool,
@@ -268,7 +284,7 @@ pub(crate) async fn read(
     let large_read_deadline = state.shard.now() + limits::LARGE_READ_WAIT_MAX;
     for request in requests {
         let left = bytes_max.saturating_sub(used).min(request.bytes_max);
-        let outcome = match read_one(state, request, left, at_least_one && used == 0).await {
+        let outcome = match read_one(state, hold, request, left, at_least_one && used == 0).await {
             Ok(outcome) => outcome,
             Err(error) => ReadOutcome::refused(error),
         };
@@ -303,14 +319,16 @@ fn prefetch(state: &ShardState, requests: &[ReadRequest], mut bytes_max: usize) 
 }
 
 /// Appends the records of a partition to `pieces` if they are in memory. The returned outcome has no records. If the
-/// disk is needed, returns `None` and appends nothing.
+/// disk or a majority is needed, returns `None` and appends nothing.
 pub(crate) fn try_read(
     state: &ShardState,
     request: &ReadRequest,
     at_least_one: bool,
     pieces: &mut Vec<SharedSlice>,
 ) -> Option<ReadOutcome> {
-    let (id, outcome) = match outcome_without_records(state, request, request.bytes_max, at_least_one) {
+    let id = state.readable(request.at).ok()?.partition_id;
+    let (id, outcome) = match outcome_without_records(state, id, request, request.bytes_max, at_least_one) {
+        Ok((_, outcome)) if request.offset > outcome.high_watermark => return None,
         Ok((Some(id), outcome)) => (id, outcome),
         Ok((None, outcome)) => return Some(outcome),
         Err(error) => return Some(ReadOutcome::refused(error)),
@@ -325,11 +343,11 @@ pub(crate) fn try_read(
 /// Returns the outcome without the records. The partition id is `None` if there is nothing to read.
 fn outcome_without_records(
     state: &ShardState,
+    id: PartitionId,
     request: &ReadRequest,
     bytes_max: usize,
     at_least_one: bool,
 ) -> Result<(Option<PartitionId>, ReadOutcome), ErrorCode> {
-    let id = state.readable(request.at)?.partition_id;
     let store = &state.store;
     let code = |error: StorageError| error_map::of_storage(&error);
     let high_watermark = store.durable_end(id).map_err(code)?;
@@ -346,11 +364,17 @@ fn outcome_without_records(
 
 async fn read_one(
     state: &ShardState,
+    hold: Hold,
     request: &ReadRequest,
     bytes_max: usize,
     at_least_one: bool,
 ) -> Result<ReadOutcome, ErrorCode> {
-    let (id, mut outcome) = match outcome_without_records(state, request, bytes_max, at_least_one)? {
+    let id = hold.leased(state, request.at).await?.partition_id;
+    // A successor may have this offset, and the refusal would make the consumer reset its position (rule G22).
+    if state.store.durable_end(id).is_ok_and(|end| request.offset > end) {
+        hold.confirmed(state, request.at).await?;
+    }
+    let (id, mut outcome) = match outcome_without_records(state, id, request, bytes_max, at_least_one)? {
         (Some(id), outcome) => (id, outcome),
         (None, outcome) => return Ok(outcome),
     };
@@ -420,10 +444,14 @@ fn end_of_placeholders(pieces: &[Bytes]) -> Option<Offset> {
 }
 
 /// Looks up offsets: the earliest, the latest, that of the newest timestamp, or the first at or after a time.
-pub(crate) async fn offsets(state: &ShardState, requests: &[(PartitionRef, OffsetSpec)]) -> Vec<OffsetOutcome> {
+pub(crate) async fn offsets(
+    state: &ShardState,
+    hold: Hold,
+    requests: &[(PartitionRef, OffsetSpec)],
+) -> Vec<OffsetOutcome> {
     let mut outcomes = Vec::with_capacity(requests.len());
     for (at, spec) in requests {
-        outcomes.push(match offset_one(state, *at, *spec).await {
+        outcomes.push(match offset_one(state, hold, *at, *spec).await {
             Ok(outcome) => outcome,
             Err(error) => OffsetOutcome::refused(error),
         });
@@ -431,8 +459,13 @@ pub(crate) async fn offsets(state: &ShardState, requests: &[(PartitionRef, Offse
     outcomes
 }
 
-async fn offset_one(state: &ShardState, at: PartitionRef, spec: OffsetSpec) -> Result<OffsetOutcome, ErrorCode> {
-    let partition = state.readable(at)?;
+async fn offset_one(
+    state: &ShardState,
+    hold: Hold,
+    at: PartitionRef,
+    spec: OffsetSpec,
+) -> Result<OffsetOutcome, ErrorCode> {
+    let partition = hold.confirmed(state, at).await?;
     let (offset, timestamp) = offset_in(state, partition, spec).await?;
     let current_epoch = partition.leader_epoch;
     // The offset is right even if its batch is damaged or was just deleted. A fetch reports that.
@@ -473,14 +506,20 @@ pub(crate) async fn delete_records(
     requests: &[(PartitionRef, Option<Offset>)],
 ) -> Vec<Result<Offset, ErrorCode>> {
     let mut outcomes = Vec::with_capacity(requests.len());
+    let hold = Hold::begin(state);
     // The partitions are changed at the same time, so that many share one sync.
     for chunk in requests.chunks(limits::DELETING_COUNT_MAX) {
-        outcomes.extend(join_all(chunk.iter().map(|(at, to)| delete_records_of(state, *at, *to))).await);
+        outcomes.extend(join_all(chunk.iter().map(|(at, to)| delete_records_of(state, hold, *at, *to))).await);
     }
     outcomes
 }
 
-async fn delete_records_of(state: &ShardState, at: PartitionRef, to: Option<Offset>) -> Result<Offset, ErrorCode> {
+async fn delete_records_of(
+    state: &ShardState,
+    hold: Hold,
+    at: PartitionRef,
+    to: Option<Offset>,
+) -> Result<Offset, ErrorCode> {
     let (partition, topic) = state.topics.owned_with_topic(at)?;
     if topic.is_internal() {
         return Err(ErrorCode::InvalidTopic);
@@ -490,8 +529,8 @@ async fn delete_records_of(state: &ShardState, at: PartitionRef, to: Option<Offs
     if rules.compaction.is_some() && !rules.is_deleting {
         return Err(ErrorCode::PolicyViolation);
     }
-    // Without a lease, the high watermark may be an old one.
-    let id = state.readable(at)?.partition_id;
+    // Without a confirmation, the high watermark may be an old one.
+    let id = hold.confirmed(state, at).await?.partition_id;
     let code = |error: StorageError| error_map::of_storage(&error);
     let high_watermark = state.store.durable_end(id).map_err(code)?;
     let to = to.unwrap_or(high_watermark);

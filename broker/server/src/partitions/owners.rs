@@ -7,6 +7,7 @@ use ouzel_protocol::{ErrorCode, OffsetSpec};
 
 use crate::partition_requests::{OffsetOutcome, PartitionRef, PartitionStatus};
 use crate::partitions::owner;
+use crate::shard::hold::Hold;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 use crate::shard::topic_table::Route;
@@ -126,5 +127,9 @@ pub(crate) async fn statuses(state: &ShardState, partitions: &[PartitionRef]) ->
 
 /// Looks up offsets at the owners, in the order of the partition requests.
 pub(crate) async fn offsets(state: &ShardState, requests: &[(PartitionRef, OffsetSpec)]) -> Vec<OffsetOutcome> {
-    of_owners(state, requests, OffsetOutcome::refused, owner::offsets).await
+    let hold = Hold::begin(state);
+    let look_up = async move |state: &ShardState, requests: &[(PartitionRef, OffsetSpec)]| {
+        owner::offsets(state, hold, requests).await
+    };
+    of_owners(state, requests, OffsetOutcome::refused, look_up).await
 }

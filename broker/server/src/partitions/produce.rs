@@ -148,7 +148,7 @@ pub(crate) fn try_dispatch<C: ProduceConnection>(
                     owner::append_to(state, reserved, to, (&header, batch), log_append_ms, taken)
                 })
             });
-        let dispatched = admitted.unwrap_or_else(|error| DispatchedBatch::refused(error, taken));
+        let dispatched = admitted.unwrap_or_else(|error| DispatchedBatch::refused_by_owner(state, *at, error, taken));
         appends.push(PartitionAppend {
             at: *at,
             bytes: batch.len(),

@@ -1,74 +1,108 @@
-//! The link from this shard to one shard of a peer: one connection at a time, for both directions. Messages arrive in
-//! order. They are dropped while there is no connection, and when it ends.
+//! The link from this shard to one shard of a peer: a connection for each [`Lane`], and each for both directions. The
+//! lanes end together. Messages are dropped while a lane is missing, and when it ends.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::io;
 use std::pin::pin;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{Either, select};
-use ouzel_protocol::ErrorCode;
 use ouzel_protocol::native::FRAME_BYTES_MAX;
-use ouzel_protocol::peer::{Call, Message, Payload, Request, Response};
+use ouzel_protocol::peer::{Call, Message, Payload, Relay, Request, Response};
+use ouzel_protocol::{ErrorCode, NodeId, SetId};
 use ouzel_runtime::sync::{Notify, oneshot};
-use ouzel_runtime::{Outgoing, Shard, Socket};
+use ouzel_runtime::{Instant, Shard};
 
-use crate::peers::wire::{self, Wire};
+use crate::peers::lane::Lane;
+use crate::peers::session::Session;
+use crate::peers::wire::Wire;
 
-/// Time between two pings.
-const PING: Duration = Duration::from_millis(250);
-/// Pings without a byte from the peer after which a connection ends.
-const SILENT_PINGS_MAX: u32 = 6;
+/// Silence of a lane that is longer than the time between two heartbeats.
+const SILENCE: Duration = Duration::from_millis(150);
+/// Bytes in the control lane at which it takes no more messages of other links.
+const RELAYED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The body of a response, or an error with a message for people.
 pub(crate) type PeerResponse = Result<Bytes, (ErrorCode, String)>;
 
 #[derive(Default)]
 pub(crate) struct Link {
-    session: RefCell<Option<Rc<Session>>>,
+    /// The present connection of each lane.
+    sessions: RefCell<[Option<Rc<Session>>; 2]>,
     /// Number of connections so far.
     pub(crate) session_count: Cell<u64>,
-    /// Signals that a connection has ended.
+    /// Signals that the connections have ended.
     pub(crate) ended: Notify,
+    /// The way of gossip and of the metadata's messages while the link is down.
+    pub(crate) detour: RefCell<Option<Detour>>,
+    last_id: Cell<u64>,
 }
 
-/// One connection.
-pub(crate) struct Session {
-    socket: Socket,
-    outbox: RefCell<Outgoing>,
-    filled: Notify,
-    last_id: Cell<u64>,
-    calls: RefCell<BTreeMap<u64, oneshot::Sender<Response>>>,
+/// The way to a peer through a third node.
+pub(crate) struct Detour {
+    /// The link to the third node.
+    pub(crate) via: Weak<Link>,
+    pub(crate) from: NodeId,
+    pub(crate) to: NodeId,
 }
 
 impl Link {
+    /// Returns whether both lanes have a connection.
     pub(crate) fn is_up(&self) -> bool {
-        self.session.borrow().is_some()
+        self.sessions.borrow().iter().all(Option::is_some)
     }
 
-    /// Returns the bytes that wait behind the send in progress.
-    pub(crate) fn queued_bytes(&self) -> usize {
-        self.session.borrow().as_ref().map_or(0, |session| session.outbox.borrow().len())
+    /// Returns whether a lane has a connection.
+    pub(crate) fn is_taken(&self) -> bool {
+        self.sessions.borrow().iter().any(Option::is_some)
     }
 
-    pub(crate) fn send(&self, message: Message) {
-        if let Some(session) = &*self.session.borrow() {
+    /// Returns whether the messages of a replica set have a way to the peer.
+    pub(crate) fn carries(&self, set: SetId) -> bool {
+        self.is_up() || (set == SetId::METADATA && self.detour.borrow().is_some())
+    }
+
+    /// Returns the bytes of a replica set that wait for the bulk lane.
+    pub(crate) fn waiting_bytes(&self, set: SetId) -> usize {
+        self.sessions.borrow()[Lane::Bulk as usize].as_ref().map_or(0, |bulk| bulk.waiting_bytes(Some(set)))
+    }
+
+    /// Returns whether the bulk lane delivers while the control lane is silent. The peer then runs, and its heartbeats
+    /// wait in the network or are being sent again. Knows only what earlier calls have seen, so call it at each tick.
+    pub(crate) fn is_congested(&self, now: Instant) -> bool {
+        let [Some(control), Some(bulk)] = &*self.sessions.borrow() else { return false };
+        let arrival = bulk.last_arrival(now);
+        control.last_arrival(now) + SILENCE <= arrival && now < arrival + 2 * SILENCE
+    }
+
+    pub(crate) fn send(&self, mut message: Message) {
+        if let Some(session) = self.session_for(&mut message) {
             session.send(message);
+        } else if let Some(Detour { via, from, to }) = &*self.detour.borrow()
+            && let Some(via) = via.upgrade()
+        {
+            via.relay(Relay::of(*from, *to, message));
         }
+    }
+
+    /// Sends the message of another link, unless too many bytes wait.
+    pub(crate) fn relay(&self, relay: Relay) {
+        let mut message = Message::Relay(relay);
+        let session = self.session_for(&mut message).filter(|session| session.waiting_bytes(None) < RELAYED_BYTES_MAX);
+        session.inspect(|session| session.send(message));
     }
 
     /// Sends a request and waits for its response, or until the connection ends. Cancel-safe.
     pub(crate) async fn call(&self, call: Call, body: Vec<u8>) -> PeerResponse {
         let (sender, receiver) = oneshot::channel();
-        match &*self.session.borrow() {
+        let id = self.last_id.replace(self.last_id.get() + 1);
+        let mut request = Message::Request(Request { id, call, body: Payload::new(body) });
+        match self.session_for(&mut request) {
             Some(session) => {
-                let id = session.last_id.get() + 1;
-                session.last_id.set(id);
-                session.calls.borrow_mut().insert(id, sender);
-                session.send(Message::Request(Request { id, call, body: Payload::new(body) }));
+                session.expect_response(id, sender);
+                session.send(request);
             }
             None => drop(sender),
         }
@@ -76,29 +110,28 @@ impl Link {
         opened(receiver.await.map_err(lost)?)
     }
 
-    /// Makes a connection the present one, and ends an earlier one.
-    pub(crate) fn attach(&self, wire: &Wire) -> Rc<Session> {
-        let outbox = Default::default();
-        let filled = Default::default();
-        let last_id = Default::default();
-        let calls = Default::default();
-        let session = Rc::new(Session { socket: wire.socket.clone(), outbox, filled, last_id, calls });
+    /// Makes a connection the present one of its lane, and ends an earlier one. A dialer begins with the control
+    /// lane, so a second control lane also ends the bulk lane of the first.
+    pub(crate) fn attach(&self, lane: Lane, wire: &Wire) -> Rc<Session> {
+        let session = Rc::new(Session::new(lane, wire.socket.clone()));
         self.session_count.set(self.session_count.get() + 1);
-        if let Some(earlier) = self.session.replace(Some(Rc::clone(&session))) {
-            earlier.socket.abort();
+        let sessions = &mut *self.sessions.borrow_mut();
+        if sessions[lane as usize].is_some() {
+            sessions[lane as usize..].iter_mut().filter_map(Option::take).for_each(|earlier| earlier.abort());
         }
+        sessions[lane as usize] = Some(Rc::clone(&session));
         session
     }
 
-    /// Carries messages until the connection ends. Returns the reason.
+    /// Carries messages until the connection ends. Returns the reason. This node has `shards` shards.
     pub(crate) async fn run(
         &self,
-        shard: &Shard,
+        (shard, shards): (&Shard, usize),
         session: &Rc<Session>,
         mut wire: Wire,
         handle: impl Fn(Message),
     ) -> io::Error {
-        let sender = shard.spawn(Rc::clone(session).send_all());
+        let sender = shard.spawn(Rc::clone(session).send_all(shard.clone(), shards));
         let is_heard = Rc::clone(&wire.is_heard);
         let receive_all = async {
             loop {
@@ -116,54 +149,20 @@ impl Link {
             Either::Right(_) => io::ErrorKind::TimedOut.into(),
         };
         sender.cancel();
-        session.socket.abort();
-        session.calls.borrow_mut().clear();
         if self.has(session) {
-            self.session.take();
+            self.sessions.take().iter().flatten().for_each(|session| session.abort());
             self.ended.notify_all();
         }
         reason
     }
 
+    /// Returns the connection that carries a message, if the link is up.
+    fn session_for(&self, message: &mut Message) -> Option<Rc<Session>> {
+        self.sessions.borrow()[Lane::of(message) as usize].clone().filter(|_| self.is_up())
+    }
+
     fn has(&self, session: &Rc<Session>) -> bool {
-        self.session.borrow().as_ref().is_some_and(|present| Rc::ptr_eq(present, session))
-    }
-}
-
-impl Session {
-    pub(crate) fn send(&self, message: Message) {
-        wire::write(message, &mut self.outbox.borrow_mut());
-        self.filled.notify_one();
-    }
-
-    fn complete(&self, response: Response) {
-        let caller = self.calls.borrow_mut().remove(&response.id);
-        // The caller may have stopped waiting.
-        let _ = caller.map(|caller| caller.send(response));
-    }
-
-    async fn send_all(self: Rc<Self>) {
-        let mut spare = Outgoing::new();
-        loop {
-            while self.outbox.borrow().is_empty() {
-                self.filled.notified().await;
-            }
-            let (Ok(()), sent) = self.socket.send_outgoing(self.outbox.replace(spare)).await else {
-                return self.socket.abort();
-            };
-            spare = sent;
-            spare.clear(64 * 1024);
-        }
-    }
-
-    /// Pings the peer until it is silent. Counts pings and not time, because this process may have been frozen.
-    async fn watch(&self, shard: &Shard, is_heard: &Cell<bool>) {
-        let mut silent = 0;
-        while silent < SILENT_PINGS_MAX {
-            shard.sleep(PING).await;
-            self.send(Message::Ping);
-            silent = if is_heard.take() { 0 } else { silent + 1 };
-        }
+        self.sessions.borrow()[session.lane as usize].as_ref().is_some_and(|present| Rc::ptr_eq(present, session))
     }
 }
 

@@ -47,9 +47,10 @@ impl Wire {
     }
 
     /// Sends one message. Not cancel-safe.
-    pub(crate) async fn send(&self, message: Message) -> io::Result<()> {
+    pub(crate) async fn send(&self, mut message: Message) -> io::Result<()> {
         let mut outgoing = Outgoing::new();
-        write(message, &mut outgoing);
+        outgoing.write(|out| encode_frame(&mut message, out));
+        message.payloads().for_each(|payload| outgoing.push(payload.bytes().clone()));
         self.socket.send_outgoing(outgoing).await.0
     }
 
@@ -94,10 +95,4 @@ impl Wire {
         old.truncate(arrived);
         if fits { old } else { copied(&mut old) }
     }
-}
-
-/// Appends the frame of a message. Its payloads are not copied.
-pub(crate) fn write(mut message: Message, outgoing: &mut Outgoing) {
-    outgoing.write(|out| encode_frame(&mut message, out));
-    message.payloads().for_each(|payload| outgoing.push(payload.bytes().clone()));
 }

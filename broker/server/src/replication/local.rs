@@ -7,7 +7,7 @@ use std::rc::{Rc, Weak};
 
 use ouzel_broker_core::replica::{ENTRY_BYTES_TARGET, Replica, ReplicaConfig, Role};
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::peer::{LogEntry, Message, Operation, Payload, RaftMessage, SetStatus, operations};
+use ouzel_protocol::peer::{LogEntry, Message, Operation, Payload, RaftKind, RaftMessage, SetStatus, operations};
 use ouzel_protocol::{ErrorCode, NodeId, ReplicaId, SetId};
 use ouzel_runtime::Shard;
 use ouzel_runtime::sync::Notify;
@@ -95,7 +95,7 @@ impl LocalReplica {
         self.role.get()
     }
 
-    fn now_ms(&self) -> u64 {
+    pub(super) fn now_ms(&self) -> u64 {
         self.shard.now().as_nanos() / 1_000_000
     }
 
@@ -109,7 +109,14 @@ impl LocalReplica {
         if self.role() == Role::Damaged || (is_full && !self.takes_on_full_disk(&message)) {
             return;
         }
-        self.event(|replica| replica.step(self.now_ms(), message));
+        let is_waiting = message.kind == RaftKind::HeartbeatResponse && self.waiting_bytes(message.from.node()) > 0;
+        self.event(|replica| {
+            let now_ms = self.now_ms();
+            if is_waiting {
+                replica.note_waiting(now_ms, message.from);
+            }
+            replica.step(now_ms, message);
+        });
         if self.role() == Role::Damaged {
             self.event(Replica::condemn);
         }
@@ -130,15 +137,23 @@ impl LocalReplica {
         bytes == 0 || (message.is_full && self.store.can_drain(pending_bytes + bytes))
     }
 
-    pub(crate) fn tick(&self) {
+    /// Lets a tick pass. A replica of records is not fit to lead unless its node `has_metadata` from a present leader.
+    pub(crate) fn tick(&self, has_metadata: bool) {
         if let Some(error) = self.store.poisoned() {
             return self.fail(&error);
         }
-        self.proposals.borrow_mut().tick();
+        if self.is_leader_delayed() {
+            return;
+        }
+        // The time on a slow link does not count towards the deadline of an entry.
+        if !self.state().waits_for_links() {
+            self.proposals.borrow_mut().tick();
+        }
         let is_full = self.store.refuses_appends();
+        let is_fit = !is_full && (has_metadata || self.config.set == SetId::METADATA);
         self.event(|replica| {
             replica.set_disk_full(is_full);
-            replica.tick(self.now_ms(), !is_full);
+            replica.tick(self.now_ms(), is_fit);
         });
         if self.role() == Role::Leading {
             self.announce();
@@ -192,9 +207,10 @@ impl LocalReplica {
     fn send(&self, replica: &mut Replica, mut message: RaftMessage) {
         let node = message.to.node();
         let links = self.links.borrow();
-        let has_capacity =
-            |link: &Link| message.entries.is_empty() || link.queued_bytes() <= 2 * self.config.window_bytes_max;
-        let Some(link) = links.get(&node).filter(|link| link.is_up() && has_capacity(link)) else {
+        let has_capacity = |link: &Link| {
+            message.entries.is_empty() || link.waiting_bytes(message.set) <= 2 * self.config.window_bytes_max
+        };
+        let Some(link) = links.get(&node).filter(|link| link.carries(message.set) && has_capacity(link)) else {
             return replica.unreachable(node);
         };
         if let Some(snapshot) = &mut message.snapshot {
@@ -278,7 +294,9 @@ impl LocalReplica {
 
     /// Returns whether the leader takes more operations now (rule G12).
     pub(crate) fn has_capacity(&self) -> bool {
-        self.state().has_capacity(self.proposals.borrow().open_bytes()) && self.share.pools.lets_leaders_append()
+        self.state().has_capacity(self.proposals.borrow().open_bytes())
+            && self.share.pools.lets_leaders_append()
+            && !self.is_link_full()
     }
 
     /// Waits until there is capacity, or this replica does not lead. Fails without a majority that keeps up, because
@@ -286,7 +304,7 @@ impl LocalReplica {
     pub(crate) async fn wait_for_capacity(&self) -> Result<(), ErrorCode> {
         while self.role() == Role::Leading && !self.has_capacity() {
             self.check_space()?;
-            if self.state().in_sync().count() <= self.state().members().voters.len() / 2
+            if self.state().keeping_up_count() <= self.state().members().voters.len() / 2
                 || self.proposals.borrow().is_stuck()
             {
                 return Err(self.refuse());
@@ -350,7 +368,7 @@ impl PendingProposal {
         let index = replica.proposals.borrow().outcome(&self.outcome)?;
         let majority = replica.state().members().voters.len() / 2 + 1;
         while self.copies_min > majority && replica.state().copies(index) < self.copies_min {
-            if replica.state().in_sync().count() < self.copies_min {
+            if replica.state().keeping_up_count() < self.copies_min {
                 return Err(ErrorCode::NotEnoughReplicasAfterAppend);
             }
             // A leader counts as in sync although its own disk hangs.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ouzel_broker_core::limits::LEADER_EPOCH_MAX;
 use ouzel_broker_core::replica::FIRST_TERM;
-use ouzel_broker_core::{MetadataImage, Partition};
+use ouzel_broker_core::{MetadataImage, Partition, ReplicaSet};
 use ouzel_protocol::peer::SetStatus;
 use ouzel_protocol::{LeaderEpoch, NodeId, SetId};
 
@@ -17,6 +17,8 @@ pub struct Leaders {
     pub is_started: bool,
     /// The other nodes to which there is a link.
     pub(crate) linked: BTreeSet<NodeId>,
+    /// The other nodes that are reached only through a third one.
+    pub relayed: BTreeSet<NodeId>,
     /// The nodes whose link has ended a moment ago.
     pub(crate) departed: BTreeSet<NodeId>,
     /// The last known state of each set.
@@ -26,14 +28,30 @@ pub struct Leaders {
 impl Leaders {
     pub(crate) fn new(node: NodeId, shards: u16, is_started: bool) -> Self {
         let linked = Default::default();
+        let relayed = Default::default();
         let departed = Default::default();
         let statuses = Default::default();
-        Self { own: (node, shards), is_started, linked, departed, statuses }
+        Self { own: (node, shards), is_started, linked, relayed, departed, statuses }
     }
 
-    /// Returns whether `node` is this node, or has a link to it.
+    /// Returns whether `node` is this node, or is reached from it.
     pub fn is_live(&self, node: NodeId) -> bool {
-        node == self.own.0 || self.linked.contains(&node)
+        node == self.own.0 || self.linked.contains(&node) || self.relayed.contains(&node)
+    }
+
+    /// Returns the other nodes that are reached, through a link or through a third node.
+    pub(crate) fn reached(&self) -> impl Iterator<Item = &NodeId> {
+        self.linked.union(&self.relayed)
+    }
+
+    /// Returns whether most nodes of a set run.
+    pub(crate) fn has_majority(&self, set: &ReplicaSet) -> bool {
+        set.nodes.iter().filter(|node| self.is_live(**node)).count() > set.nodes.len() / 2
+    }
+
+    /// Returns whether a set has no leader, but enough nodes to elect one.
+    pub(crate) fn elects(&self, id: SetId, set: &ReplicaSet) -> bool {
+        self.leader(id).is_none() && self.has_majority(set)
     }
 
     /// Returns the leader of a set, if it runs.

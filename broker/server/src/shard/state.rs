@@ -155,7 +155,8 @@ impl ShardState {
         self.replicas.borrow().get(&set).cloned()
     }
 
-    /// Returns a partition that this shard owns, unless another node may have taken over unnoticed.
+    /// Returns a partition that this shard owns, if it has the lease at this moment. A request is not refused for a
+    /// lapsed lease: it uses [`Hold`](crate::shard::hold::Hold).
     pub(crate) fn readable(&self, at: PartitionRef) -> Result<Partition, ErrorCode> {
         let partition = self.topics.owned(at)?;
         let has_lease = partition.set.is_none_or(|set| self.replica(set).is_some_and(|replica| replica.has_lease()));

@@ -79,7 +79,9 @@ fn messages() -> Vec<Message> {
         Message::Ping,
         raft(RaftKind::Append, vec![entry(), entry()], None),
         raft(RaftKind::Snapshot, Vec::new(), Some(snapshot)),
-        Message::Gossip(Gossip { version: MetadataVersion(4), sets: vec![status] }),
+        Message::Gossip(Gossip { version: MetadataVersion(4), sets: vec![status], linked: vec![NodeId(2)] }),
+        Message::Bulk,
+        Message::Relay(Relay::of(NodeId(1), NodeId(2), Message::Ping)),
         Message::Request(Request { id: 1, call: Call::Copy, body: body.clone() }),
         Message::Response(Response { id: 1, error: ErrorCode::NotLeader, body }),
     ]

@@ -6,15 +6,13 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ouzel_protocol::native::{
-    Api, FetchPartition, FetchRequest, FetchResponse, ProducePartition, ProduceRequest, ProduceResponse,
-};
-use ouzel_protocol::{ErrorCode, Offset};
-use ouzel_runtime::Shard;
+use ouzel_protocol::ErrorCode;
+use ouzel_protocol::native::{Api, ProducePartition, ProduceRequest, ProduceResponse};
+use ouzel_runtime::{Instant, Shard};
 
 use super::connection::{Connection, encoded};
 use super::events;
-use super::ledger::Ledger;
+use super::ledger::{Floor, Ledger};
 
 pub(super) type SharedLedger = Rc<RefCell<Ledger>>;
 
@@ -38,6 +36,8 @@ pub(super) struct Clients {
     pub(super) busy: Cell<usize>,
     /// Produce requests with new batches so far, and the node that gets the last one.
     pub(super) sent: Cell<(u64, usize)>,
+    /// Until this time, resets may make a deposed leader show an old high watermark in a fetch (rule G22).
+    pub(super) deceived_until: Cell<Instant>,
 }
 
 /// A batch that is not acknowledged.
@@ -53,7 +53,8 @@ impl Clients {
         let is_ending = Default::default();
         let busy = Default::default();
         let sent = Default::default();
-        Rc::new(Self { shard, node_count, ledgers, is_ending, busy, sent })
+        let deceived_until = Cell::new(shard.now());
+        Rc::new(Self { shard, node_count, ledgers, is_ending, busy, sent, deceived_until })
     }
 
     /// Starts a task that must end once the cluster is whole and `is_ending` is set.
@@ -103,13 +104,22 @@ impl Clients {
 
     /// Sends one batch to a node and waits for the response. Retries until it is acknowledged. Returns the first error.
     pub(super) async fn produce_patiently(&self, ledger: &SharedLedger, producer: u32, node: usize) -> ErrorCode {
-        let mut connection = Connection::new(&self.shard, self.node_count);
-        (connection.node, connection.patience) = (node, Duration::from_secs(60));
-        let batch =
-            self.next_batch(&mut ledger.borrow_mut(), producer, Load::Steady { bytes: 100, every: Duration::ZERO });
-        let response = connection.call(Api::Produce, std::slice::from_ref(&batch.request)).await.remove(0);
-        deliver(&mut connection, ledger, producer, [batch].into()).await;
-        ProduceResponse::decode(&response).expect("a produce response").partitions[0].error
+        let mut connection = Connection::to(&self.shard, self.node_count, node);
+        self.produce_one(&mut connection, ledger, producer, 100).await.expect("the node responds")
+    }
+
+    /// Sends one batch until it is acknowledged. Returns the error of the first attempt, if that had a response.
+    pub(super) async fn produce_one(
+        &self,
+        connection: &mut Connection,
+        ledger: &SharedLedger,
+        producer: u32,
+        bytes: usize,
+    ) -> Option<ErrorCode> {
+        let batch = self.next_batch(&mut ledger.borrow_mut(), producer, Load::Steady { bytes, every: Duration::ZERO });
+        let response = connection.call(Api::Produce, std::slice::from_ref(&batch.request)).await.pop();
+        deliver(connection, ledger, producer, [batch].into()).await;
+        Some(ProduceResponse::decode(&response?).expect("a produce response").partitions[0].error)
     }
 
     /// Sends one batch to each of several partitions of one replica set, in one request. Retries until all are
@@ -158,14 +168,13 @@ impl Clients {
         let mut connection = Connection::new(&self.shard, self.node_count);
         let mut offset = 0;
         while !self.is_ending.get() {
-            let Ledger { topic_id, partition, floor, .. } = *ledger.borrow();
-            let partitions = vec![FetchPartition { topic_id, partition, offset: Offset(offset), max_bytes: 32_000 }];
-            let request = FetchRequest { max_wait_ms: 200, min_bytes: 1, max_bytes: 32_000, partitions };
-            let response = connection.call(Api::Fetch, &[encoded(|out| request.encode(out))]).await.pop();
-            match response.map(|body| FetchResponse::decode(body).expect("a fetch response").partitions.remove(0)) {
+            let may_be_old = self.shard.now() < self.deceived_until.get();
+            let floor = if may_be_old { Floor::default() } else { ledger.borrow().floor };
+            match connection.fetch(ledger, offset, 200).await {
                 _ if ledger.borrow().is_void => return,
                 Some(result) if matches!(result.error, ErrorCode::None | ErrorCode::OffsetOutOfRange) => {
                     events::count("fetch checked", 1);
+                    assert!(offset <= result.high_watermark.0, "a node denies offset {offset}, which was read");
                     ledger.borrow_mut().note_range(floor, result.log_start.0, result.high_watermark.0);
                     offset = ledger.borrow_mut().note_read(offset, &result.records.concat()).max(result.log_start.0);
                     offset = if self.draw(8) == 0 { self.draw(offset + 1) } else { offset };

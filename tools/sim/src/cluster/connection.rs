@@ -4,10 +4,16 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use ouzel_protocol::CorrelationId;
-use ouzel_protocol::native::{Api, FRAME_HEADER_BYTES, FrameHeader, HelloRequest, PROTOCOL_VERSION, request_frame};
+use ouzel_protocol::kafka::ApiKey;
+use ouzel_protocol::native::{
+    Api, FRAME_HEADER_BYTES, FetchPartition, FetchRequest, FetchResponse, FetchResult, FrameHeader, HelloRequest,
+    PROTOCOL_VERSION, request_frame,
+};
+use ouzel_protocol::{CorrelationId, Offset};
 use ouzel_runtime::{Shard, Socket, timeout_at};
 
+use super::clients::SharedLedger;
+use super::ledger::Ledger;
 use super::nodes::native_address;
 
 pub(super) struct Connection {
@@ -17,6 +23,8 @@ pub(super) struct Connection {
     pub(super) patience: Duration,
     /// Nodes that were tried since the last success.
     pub(super) misses: usize,
+    /// Names the next node, instead of their order.
+    guide: Option<Box<dyn Fn() -> Option<usize>>>,
 }
 
 impl Connection {
@@ -28,15 +36,67 @@ impl Connection {
             sockets: vec![None; node_count],
             patience,
             misses: 0,
+            guide: None,
         }
+    }
+
+    /// Returns a connection that begins at `node`, and waits longer than a node holds any request.
+    pub(super) fn to(shard: &Shard, node_count: usize, node: usize) -> Self {
+        Self { node, patience: Duration::from_secs(60), ..Self::new(shard, node_count) }
+    }
+
+    /// Turns only to the nodes that `guide` names from now on.
+    pub(super) async fn follow(&mut self, guide: Box<dyn Fn() -> Option<usize>>) {
+        self.guide = Some(guide);
+        self.move_on().await;
     }
 
     /// Turns to the next node. Pauses after all have been tried.
     pub(super) async fn move_on(&mut self) {
+        while let Some(guide) = &self.guide {
+            self.shard.sleep(Duration::from_millis(20)).await;
+            if let Some(node) = guide() {
+                self.node = node;
+                return;
+            }
+        }
         (self.node, self.misses) = ((self.node + 1) % self.sockets.len(), self.misses + 1);
         if self.misses.is_multiple_of(self.sockets.len()) {
             self.shard.sleep(Duration::from_millis(self.shard.random() as u64 % 300)).await;
         }
+    }
+
+    /// Fetches from a partition. Returns `None` without a response.
+    pub(super) async fn fetch(&mut self, ledger: &SharedLedger, offset: u64, max_wait_ms: u32) -> Option<FetchResult> {
+        let Ledger { topic_id, partition, .. } = *ledger.borrow();
+        let partitions = vec![FetchPartition { topic_id, partition, offset: Offset(offset), max_bytes: 32_000 }];
+        let request = FetchRequest { max_wait_ms, min_bytes: 1, max_bytes: 32_000, partitions };
+        let response = self.call(Api::Fetch, &[encoded(|out| request.encode(out))]).await.pop()?;
+        Some(FetchResponse::decode(response).expect("a fetch response").partitions.remove(0))
+    }
+
+    /// Asks for the end of a partition with ListOffsets. Returns `None` without a response, and after an error.
+    pub(super) async fn latest_offset(&mut self, ledger: &SharedLedger) -> Option<u64> {
+        let Ledger { kind, partition, .. } = *ledger.borrow();
+        let name = format!("{kind:?}");
+        let one = 1_i32.to_be_bytes();
+        let topic = [&(name.len() as i16).to_be_bytes(), name.as_bytes()].concat();
+        let body = [&[0xff; 4], &one, &topic[..], &one, &partition.0.to_be_bytes(), &[0xff; 8]].concat();
+        let response = self.call_kafka(ApiKey::ListOffsets, 1, &body).await?;
+        i64::from_be_bytes(*response.last_chunk()?).try_into().ok()
+    }
+
+    /// Sends the heartbeat of a stranger to a group whose name is one letter. Returns Kafka's error code.
+    #[cfg(test)]
+    pub(super) async fn heartbeat(&mut self, group: u8) -> Option<i16> {
+        let response = self.call_kafka(ApiKey::Heartbeat, 0, &[0, 1, group, 0, 0, 0, 1, 0, 1, b'm']).await?;
+        Some(i16::from_be_bytes(*response.last_chunk()?))
+    }
+
+    /// Sends one of Kafka's requests, in a version without tagged fields.
+    async fn call_kafka(&mut self, api: ApiKey, version: i16, body: &[u8]) -> Option<Bytes> {
+        let request = [&(api as i16).to_be_bytes()[..], &version.to_be_bytes(), &[0; 6], body].concat();
+        self.call(Api::Control, &[request]).await.pop()
     }
 
     /// Sends requests without waiting in between. Returns the responses in the same order, or none of them.

@@ -25,6 +25,10 @@ pub(super) enum Kind {
     Single,
     /// It is deleted and created again, with one replica or more.
     Recreated,
+    /// The check of progress creates it before a fault.
+    Older,
+    /// The check of progress creates it during a fault.
+    Newer,
 }
 
 /// The producer of a record, and the record's sequence.

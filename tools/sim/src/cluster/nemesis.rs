@@ -5,7 +5,11 @@ use std::time::Duration;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 
-use super::nodes::Cluster;
+use super::nodes::{Cluster, PEER_PORT};
+use super::progress::Casualty;
+
+/// Time after its last response in which a leader relies on a follower.
+const LEASE: Duration = Duration::from_millis(400);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::VariantArray)]
 pub(super) enum Fault {
@@ -23,15 +27,40 @@ pub(super) enum Fault {
     Isolation,
     Reset,
     DamagedPacket,
+    /// One link is cut in both directions.
+    LinkCut,
+    /// One shard of a node has no links.
+    PortCut,
+    /// A firewall in front of a node responds to its peers with resets.
+    Rejection,
+    SlowInterface,
+}
+
+impl Fault {
+    /// The faults that only a check of progress can judge.
+    pub(super) const OF_LINKS: [Self; 4] = [Self::OneWayCut, Self::LinkCut, Self::PortCut, Self::Rejection];
+
+    /// Returns whether the fault harms one node at most.
+    pub(super) fn leaves_majority(self) -> bool {
+        self != Self::PowerCutOfAll
+    }
+
+    fn casualty(self, node: usize) -> Casualty {
+        match self {
+            Self::OneWayCut | Self::LinkCut | Self::Reset | Self::DamagedPacket | Self::SlowInterface => Casualty::None,
+            Self::Rejection => Casualty::Deceived(node),
+            _ => Casualty::Node(node),
+        }
+    }
 }
 
 /// Begins a fault, if possible while a batch is on its way.
-pub(super) fn strike(cluster: &mut Cluster, rng: &mut SmallRng, fault: Fault) {
+pub(super) fn strike(cluster: &mut Cluster, rng: &mut SmallRng, fault: Fault) -> Casualty {
     let count = cluster.node_count();
     if fault == Fault::EmptyDisk {
         // Only a majority of the other nodes can replace a member.
         if count < 3 {
-            return;
+            return Casualty::None;
         }
         heal(cluster, rng);
         cluster.expect(Cluster::flaw);
@@ -76,7 +105,25 @@ pub(super) fn strike(cluster: &mut Cluster, rng: &mut SmallRng, fault: Fault) {
         }
         Fault::Reset => cluster.world.reset_connections(machine, peer),
         Fault::DamagedPacket => cluster.world.damage_packet(machine, peer),
+        Fault::LinkCut => {
+            cluster.world.cut_link(machine, peer);
+            cluster.world.cut_link(peer, machine);
+        }
+        Fault::PortCut => cluster.world.cut_port(machine, PEER_PORT + rng.random_range(0..cluster.shards[node])),
+        Fault::Rejection => reject(cluster, node),
+        // 2 to 100 Mbit/s.
+        Fault::SlowInterface => cluster.world.slow_down(machine, rng.random_range(80..4_000)),
     }
+    fault.casualty(node)
+}
+
+/// Lets a firewall in front of a node reset the connections of its peers. They take the node for dead.
+pub(super) fn reject(cluster: &mut Cluster, node: usize) {
+    let machine = cluster.machines[node];
+    for peer in cluster.machines.clone().into_iter().filter(|peer| *peer != machine) {
+        cluster.world.reject(peer, machine);
+    }
+    cluster.clients.deceived_until.set(cluster.world.now() + LEASE);
 }
 
 /// Ends all faults.

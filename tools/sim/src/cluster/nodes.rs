@@ -19,7 +19,7 @@ use super::ledger::{Kind, Ledger, RecordId, ids_of};
 /// The nodes of most scripts.
 #[cfg(test)]
 pub(super) const NODE_COUNT: usize = 3;
-const PEER_PORT: u16 = 9292;
+pub(super) const PEER_PORT: u16 = 9292;
 /// Time in which a cluster without faults must do anything that is expected of it.
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -55,6 +55,11 @@ pub(super) struct Processes(RefCell<Vec<Rc<SimulatedNode>>>);
 impl Processes {
     pub(super) fn of(&self, node: usize) -> Rc<SimulatedNode> {
         Rc::clone(&self.0.borrow()[node])
+    }
+
+    /// Returns the processes of a cluster that has only this node.
+    pub(super) fn only(&self, node: usize) -> Self {
+        Self(RefCell::new(vec![self.of(node)]))
     }
 
     /// Returns the shards of all nodes that serve.

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use ouzel_storage::StoreConfig;
 use rand::rngs::SmallRng;
-use rand::seq::IndexedRandom;
+use rand::seq::{IndexedRandom, IteratorRandom};
 use rand::{RngExt, SeedableRng};
 use strum::VariantArray;
 
-use super::admin;
 use super::clients::Load;
 use super::ledger::Kind;
 use super::nemesis::{self, Fault};
 use super::nodes::{Cluster, ShardSize};
+use super::{admin, progress};
 
 const KIB: usize = 1024;
 /// Most seeds have three nodes, because larger clusters take longer.
@@ -35,6 +35,9 @@ pub(super) fn play(seed: u64) -> u64 {
         cluster.clients.spawn(async move |clients| admin::run_topic(&clients, &nodes, kind, load).await);
     }
     cluster.world.run_for(Duration::from_millis(rng.random_range(0..800)));
+    if seed % 4 == 1 && cluster.node_count() >= 3 {
+        check_progress(&mut cluster, rng);
+    }
     // In the long seeds, terms drift apart and deposed leaders return.
     let faults = if seed.is_multiple_of(20) { 20 } else { rng.random_range(1..=4) };
     for _ in 0..faults {
@@ -50,6 +53,14 @@ pub(super) fn play(seed: u64) -> u64 {
     }
     nemesis::heal(&mut cluster, rng);
     cluster.finish()
+}
+
+/// Strikes with one fault, and heals it only after all clients have made progress.
+fn check_progress(cluster: &mut Cluster, rng: &mut SmallRng) {
+    let faults = if rng.random() { &Fault::OF_LINKS } else { Fault::VARIANTS };
+    let fault = faults.iter().copied().filter(|fault| fault.leaves_majority()).choose(rng).expect("there are faults");
+    progress::check(cluster, |cluster| nemesis::strike(cluster, rng, fault));
+    nemesis::heal(cluster, rng);
 }
 
 /// Starts a cluster. In half of the seeds, each node has its own sizes, and some have more shards.

@@ -1,12 +1,13 @@
 //! Scripted faults on three real nodes: the rules G that the broker keeps outside of a replica, and the bugs that
 //! random seeds have found. A script of a rule also runs with the mutation that breaks the rule, and must fail then.
 
+mod links;
 mod tombstones;
 
 use std::rc::Rc;
 use std::time::Duration;
 
-use ouzel_broker::BrokerConfig;
+use ouzel_broker::{BrokerConfig, SimulatedShard};
 use ouzel_broker_core::{Command, Partition};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{ErrorCode, Offset};
@@ -17,7 +18,8 @@ use rand::rngs::SmallRng;
 use super::clients::{Load, SharedLedger};
 use super::ledger::{Kind, Ledger};
 use super::nemesis::{self, Fault};
-use super::nodes::{Cluster, NODE_COUNT};
+use super::nodes::{Cluster, NODE_COUNT, PEER_PORT, ShardSize};
+use super::progress::{self, Casualty};
 use super::{admin, events, round};
 
 /// Rule G5. [`Cluster::finish`] compares the producers that the replicas remember.
@@ -56,12 +58,18 @@ fn a_follower_skips_the_entries_whose_batches_it_has_copied() {
         play(|cluster| {
             let ledger = create_topic(cluster, Kind::Plain);
             let follower = (await_leader(cluster, &ledger, None) + 1) % NODE_COUNT;
+            let id = partition(cluster, &ledger).partition_id;
             let load = Load::Steady { bytes: 100, every: Duration::from_millis(2) };
-            cluster.clients.spawn(async move |clients| clients.produce(&ledger, 0, load).await);
+            for (producer, ledger) in (0..3).zip(std::iter::repeat(ledger)) {
+                cluster.clients.spawn(async move |clients| clients.produce(&ledger, producer, load).await);
+            }
             cluster.world.run_for(Duration::from_millis(100));
 
             cluster.world.replace_disk(cluster.machines[follower]);
             cluster.start(follower);
+            let has_records = |shard: &SimulatedShard| shard.store().durable_end(id).is_ok_and(|end| end.0 > 0);
+            let has_copied = |cluster: &Cluster| cluster.nodes.of(follower).shards().iter().any(has_records);
+            cluster.expect(|cluster| (!has_copied(cluster)).then(|| "the follower copies nothing".to_owned()));
             cluster.expect(Cluster::flaw);
         })
     });
@@ -93,24 +101,14 @@ fn a_recreated_topic_begins_above_the_leader_epoch_of_its_predecessor() {
     });
 }
 
-/// Rule G13.
+/// Rule G13. The first shard of the follower has no links, so only its second shard gets entries.
 #[test]
 fn a_follower_with_old_metadata_keeps_the_batches_of_a_topic_that_it_does_not_know_yet() {
     Mutation::DeletionByStaleMetadata.assert_caught_by(|| {
-        play(|cluster| {
-            create_topic(cluster, Kind::Trimmed);
-            let follower = NODE_COUNT - 1;
-            cluster.world.kill(cluster.machines[follower]);
-
-            let nodes = Rc::clone(&cluster.nodes);
-            cluster.clients.spawn(async move |clients| {
-                for ledger in admin::create(&clients, &nodes, Kind::Plain, 6).await {
-                    clients.produce_patiently(&ledger, 0, 0).await;
-                }
-            });
-            await_clients(cluster);
-            cluster.start(follower);
-        })
+        during_fault([2; NODE_COUNT], |cluster| {
+            cluster.world.cut_port(cluster.machines[2], PEER_PORT);
+            Casualty::Node(2)
+        });
     });
 }
 
@@ -127,7 +125,7 @@ fn a_founder_that_has_lost_its_disk_founds_no_second_cluster() {
     });
 }
 
-/// Rule G3. The error `OutOfOrderSequence` would make the producer reset its sequences.
+/// Rule G22. The error `OutOfOrderSequence` would make the producer reset its sequences.
 #[test]
 fn a_leader_that_wakes_from_a_freeze_does_not_judge_the_sequence_of_a_batch() {
     play(|cluster| {
@@ -272,6 +270,15 @@ fn survive<const N: usize>(shards: [u16; N], topics: &[Kind], faults: &[Fault]) 
         }
         cluster.finish();
     }
+}
+
+/// Checks the progress of a new cluster during a fault, and then that all replicas have all acknowledged records.
+fn during_fault<const N: usize>(shards: [u16; N], strike: impl FnOnce(&mut Cluster) -> Casualty) {
+    let _log = tracing::subscriber::set_default(events::subscriber(false));
+    let mut cluster = Cluster::found(1, shards, ShardSize::smallest().store);
+    progress::check(&mut cluster, strike);
+    cluster.world.heal_links();
+    cluster.finish();
 }
 
 /// Plays a script on a new cluster, and then checks that all replicas have all acknowledged records.

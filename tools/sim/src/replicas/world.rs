@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use ouzel_broker_core::replica::{Replica, ReplicaConfig, Role, TICK_MS};
 use ouzel_protocol::NodeId;
-use ouzel_protocol::peer::{Payload, RaftMessage};
+use ouzel_protocol::peer::{Payload, RaftKind, RaftMessage};
 
 use super::dice::{Dice, MS, Work};
 use super::history::{ENTRY_BYTES_MAX, History};
@@ -323,8 +323,11 @@ impl World {
         }
         self.history.message_entries_max = self.history.message_entries_max.max(message.entries.len());
         let queue = &mut self.links[from][to].queue;
-        let arrival = (self.now + self.dice.delay(Work::Send)).max(queue.back().map_or(0, |(arrival, _)| *arrival));
-        queue.push_back((arrival, message));
+        // Messages keep their order only within a lane.
+        let is_bulk = |message: &RaftMessage| matches!(message.kind, RaftKind::Append | RaftKind::Snapshot);
+        let earlier = queue.iter().rfind(|(_, earlier)| is_bulk(earlier) == is_bulk(&message));
+        let arrival = (self.now + self.dice.delay(Work::Send)).max(earlier.map_or(0, |(arrival, _)| *arrival));
+        queue.insert(queue.partition_point(|(other, _)| *other <= arrival), (arrival, message));
         self.at(arrival, to, Event::Receive(from));
     }
 }

@@ -142,7 +142,7 @@ pub(super) async fn delete(connection: &KafkaConnection, request: &KafkaRequest,
     let mut results = Vec::with_capacity(body.groups_names.len());
     for group_id in &body.groups_names {
         let id = group_id.to_owned();
-        let responded = at_coordinator(&connection.groups, group_id, async move |coordinator| {
+        let responded = at_coordinator(&connection.groups, ticket.hold(), group_id, async move |coordinator| {
             coordinator.ask(|groups, _, waiter| groups.delete_group(waiter, &id)).await
         });
         let error_code = match responded.await.flatten() {

@@ -1,0 +1,118 @@
+//! Reaches a node through a third one while the link to it is down. Gossip, the messages of the metadata and calls take
+//! such a detour; records do not. A detour has one third node. Lives on shard 0.
+//!
+//! A relayed call has the id of its receiver (`u32`), the kind of the call, and then the body.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+use ouzel_protocol::native::{DecodeError, Field, Reader};
+use ouzel_protocol::peer::{Call, Message, Relay};
+use ouzel_protocol::{ErrorCode, NodeId, SetId, ShardIndex};
+use ouzel_runtime::Instant;
+
+use super::member::Member;
+use crate::peers::link::{Detour, PeerResponse};
+
+/// Time between two messages with gossip on a detour. They replace the pings of a link.
+const GOSSIP_PAUSE: Duration = Duration::from_millis(100);
+/// Time without gossip after which a node behind a detour counts as down.
+const SILENCE_MAX: Duration = Duration::from_millis(1_500);
+
+/// Keeps a detour to each node that only other nodes reach, and sends `news` there. Rests while there is none.
+pub(super) async fn keep_detours(member: Rc<Member>, news: impl Fn(&Member) -> Message) {
+    let state = &member.state;
+    let mut kept = BTreeMap::new();
+    loop {
+        let detours = detours(&member);
+        for node in kept.keys() {
+            member.link((*node, ShardIndex(0))).detour.take();
+        }
+        for (&to, &via) in &detours {
+            let link = member.link((to, ShardIndex(0)));
+            let via = Rc::downgrade(&member.link((via, ShardIndex(0))));
+            link.detour.replace(Some(Detour { via, from: state.node, to }));
+            link.send(news(&member));
+        }
+        note_reached(&member, &detours, state.shard.now());
+        kept = detours;
+        if kept.is_empty() {
+            member.version_heard.notified().await;
+        } else {
+            state.shard.sleep(GOSSIP_PAUSE).await;
+        }
+    }
+}
+
+/// Returns the third node for each member that needs one.
+fn detours(member: &Member) -> BTreeMap<NodeId, NodeId> {
+    let state = &member.state;
+    let linked = &state.topics.leaders().linked;
+    let links_of = member.links_of_others.borrow();
+    let via = |to: &NodeId| linked.iter().find(|via| links_of.get(via).is_some_and(|links| links.contains(to)));
+    let image = state.topics.image();
+    let unlinked = image.members().keys().filter(|node| **node != state.node && !linked.contains(node));
+    unlinked.filter_map(|to| Some((*to, *via(to)?))).collect()
+}
+
+/// Notes the nodes whose gossip arrives on a detour. The word of the third node is not enough: it may notice the end of
+/// a node later than this one.
+fn note_reached(member: &Member, detours: &BTreeMap<NodeId, NodeId>, now: Instant) {
+    let topics = &member.state.topics;
+    let is_heard = |node: &&NodeId| member.relayed_at.borrow().get(node).is_some_and(|at| now < *at + SILENCE_MAX);
+    let reached: BTreeSet<_> = detours.keys().filter(is_heard).copied().collect();
+    let known = topics.leaders();
+    for node in reached.difference(&known.relayed) {
+        tracing::info!(node = node.0, via = detours[node].0, "a node is reached only through a third one");
+    }
+    if reached != known.relayed {
+        topics.hear(|leaders| leaders.relayed = reached);
+    }
+}
+
+/// Passes a message of `sender` on, or returns it with its origin if it is for this node.
+pub(super) fn pass(member: &Member, sender: NodeId, relay: Relay) -> Option<(NodeId, Message)> {
+    let state = &member.state;
+    if relay.to != state.node {
+        if relay.from == sender && state.topics.leaders().linked.contains(&relay.to) {
+            member.link((relay.to, ShardIndex(0))).relay(relay);
+        }
+        return None;
+    }
+    let is_other_member = relay.from != state.node && state.topics.image().members().contains_key(&relay.from);
+    let message = relay.message().ok().filter(|_| is_other_member)?;
+    match &message {
+        Message::Gossip(_) => _ = member.relayed_at.borrow_mut().insert(relay.from, state.shard.now()),
+        Message::Raft(raft) if raft.set == SetId::METADATA => {}
+        _ => return None,
+    }
+    Some((relay.from, message))
+}
+
+/// Calls shard 0 of a node, through a third node if necessary. Cancel-safe.
+pub(super) async fn call(member: &Member, node: NodeId, call: Call, body: Vec<u8>) -> PeerResponse {
+    let link = member.link((node, ShardIndex(0)));
+    let via = link.detour.borrow().as_ref().and_then(|detour| detour.via.upgrade());
+    let Some(via) = via.filter(|_| !link.is_up()) else { return link.call(call, body).await };
+    let mut request = Vec::new();
+    node.write(&mut request);
+    call.write(&mut request);
+    request.extend(body);
+    via.call(Call::Relay, request).await
+}
+
+/// Handles a call for another node.
+pub(super) async fn handle(member: &Member, request: &[u8]) -> Result<PeerResponse, DecodeError> {
+    let mut reader = Reader::new("relayed call", request);
+    let node: NodeId = reader.read("node")?;
+    let call: Call = reader.read("call")?;
+    let body = request.get(NodeId::BYTES_MIN + Call::BYTES_MIN..).unwrap_or_default();
+    if call == Call::Relay {
+        return Ok(Err((ErrorCode::InvalidRequest, "a call is relayed only once".to_owned())));
+    }
+    if !member.state.topics.leaders().linked.contains(&node) {
+        return Ok(Err((ErrorCode::RequestTimedOut, format!("node {} has no link to node {node}", member.state.node))));
+    }
+    Ok(member.link((node, ShardIndex(0))).call(call, body.to_vec()).await)
+}

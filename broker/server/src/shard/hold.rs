@@ -1,0 +1,81 @@
+//! Holds a request while it is open whether this node leads: its lease has lapsed, or an election runs. A refusal would
+//! send the client away, although the node usually stays the leader. Lives on every shard.
+//!
+//! A held request keeps the memory that its connection has granted, and takes no more.
+
+use std::time::Duration;
+
+use ouzel_broker_core::Partition;
+use ouzel_protocol::ErrorCode;
+use ouzel_runtime::{Instant, timeout_at};
+
+use crate::partition_requests::PartitionRef;
+use crate::replication::local::LocalReplica;
+use crate::shard::state::ShardState;
+
+/// Longest wait of a request. A leader without a majority resigns in half of this time.
+const HOLD_MAX: Duration = Duration::from_secs(3);
+
+/// The waits of one request, for all its partitions and on any shard. They end at the same time. All are cancel-safe.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Hold {
+    /// A time after the arrival of the request.
+    begun: Instant,
+}
+
+impl Hold {
+    pub(crate) fn begin(state: &ShardState) -> Self {
+        Self::since(state.shard.now())
+    }
+
+    /// Returns the hold of a request that has arrived by `begun`.
+    pub(crate) fn since(begun: Instant) -> Self {
+        Self { begun }
+    }
+
+    /// Returns a partition that this shard leads. Waits only if the lease has lapsed.
+    pub(crate) async fn leased(self, state: &ShardState, at: PartitionRef) -> Result<Partition, ErrorCode> {
+        match state.readable(at) {
+            Err(ErrorCode::NotLeader) => self.confirmed(state, at).await,
+            decided => decided,
+        }
+    }
+
+    /// Returns a partition that this shard has led since the arrival of the request, or later. Asks a majority, because
+    /// followers end a lease early if a firewall makes the leader look dead (rule G22).
+    pub(crate) async fn confirmed(self, state: &ShardState, at: PartitionRef) -> Result<Partition, ErrorCode> {
+        loop {
+            self.until_elected(state, at).await;
+            let set = state.topics.owned(at)?.set;
+            let is_confirmed = match set {
+                Some(set) => self.is_confirmed(&*state.replica(set).ok_or(ErrorCode::NotLeader)?).await,
+                None => true,
+            };
+            match state.topics.owned(at) {
+                Ok(partition) if is_confirmed => return Ok(partition),
+                Ok(_) => return Err(ErrorCode::NotLeader),
+                // This node has resigned, and may win the election.
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Returns whether a majority confirms in time that `replica` leads.
+    pub(crate) async fn is_confirmed(self, replica: &LocalReplica) -> bool {
+        replica.is_confirmed(self.begun, self.begun + HOLD_MAX).await
+    }
+
+    /// Waits while a partition has no leader, but enough nodes to elect one.
+    pub(crate) async fn until_elected(self, state: &ShardState, at: PartitionRef) {
+        let is_decided = || {
+            let image = state.topics.image();
+            let set = image.partition(at.topic_id, at.partition).and_then(|partition| partition.set);
+            let set = set.and_then(|id| Some((id, image.set(id)?)));
+            state.stopping.is_set() || set.is_none_or(|(id, set)| !state.topics.leaders().elects(id, set))
+        };
+        if !is_decided() {
+            // After the time-out, the caller finds no leader.
+            let _ = timeout_at(&state.shard, self.begun + HOLD_MAX, state.topics.until(is_decided)).await;
+        }
+    }
+}
