@@ -70,6 +70,10 @@ pub enum Mutation {
     AckAfterLostTerm,
     /// Election time-outs are drawn at random (rule G16).
     RandomElectionTimeout,
+    /// A replica that may have lost writes votes by its own log (rule G17).
+    VoteInDoubt,
+    /// A node starts with a metadata log that is older than its replica of the metadata (rule G18).
+    OldMetadataLogTrusted,
     /// A replica takes its damaged records for a gap that compaction has left (rule G19).
     DamageSentAsGap,
     /// A repair gives records up if the other replicas do not respond (rule G20).

@@ -13,8 +13,8 @@ pub use compacted::{CompactedPartition, CompactedRequest, CompactedResponse};
 pub use copy::{CopyRequest, CopyResponse, ListRequest, LiveProducer};
 pub use frame::{PEER_HEADER_BYTES, PEER_VERSION, PeerHeader, decode_frame, encode_frame};
 pub use message::{
-    Call, Extent, Gossip, Hello, LogEntry, LogStartsRequest, Manifest, Members, Message, Payload, RaftKind,
-    RaftMessage, Refusal, Relay, ReplicaState, Request, Response, SetStatus, Snapshot, Write,
+    Call, Extent, Gossip, Hello, LogEntry, LogPosition, LogStartsRequest, Manifest, Members, Message, Payload,
+    RaftKind, RaftMessage, Refusal, Relay, ReplicaState, Request, Response, SetStatus, Snapshot, Write,
 };
 pub use operations::{Operation, operations, write_batch, write_log_start};
 pub use repair::{RepairRequest, RepairResponse};

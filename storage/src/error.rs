@@ -6,6 +6,9 @@ use std::sync::Arc;
 
 use ouzel_protocol::{Offset, PartitionId, ProducerEpoch, ProducerId, Sequence};
 
+/// The `what` of a [`StorageError::Corrupt`] whose bytes are sound, but which this version of ouzel cannot read.
+pub(crate) const NEWER_FORMAT: &str = "or newer journal";
+
 /// The reason why storage refused a request or failed. Cheap to clone, because all waiters of a failed commit get the
 /// same error.
 #[derive(Clone, Debug, thiserror::Error)]

@@ -71,8 +71,8 @@ pub use state::damage::DamagedRange;
 pub use state::excess::ExcessLines;
 pub use state::producers;
 pub use state::recovered::{
-    AssignedIds, CommittedStart, CutReport, LostRecords, RecoveredPartition, RecoveredSegment, RecoveredShard,
-    RecoveryProgress, RecoveryReport, RecoveryResult,
+    AssignedIds, CommittedStart, CutReport, DamagedJournal, LostRecords, RecoveredPartition, RecoveredSegment,
+    RecoveredShard, RecoveryProgress, RecoveryReport, RecoveryResult,
 };
 pub use store::Store;
 pub use write::ack::{Ack, AppendResult};

@@ -17,6 +17,7 @@
 
 mod catch_up;
 mod convert;
+mod doubt;
 mod elections;
 mod full_disks;
 mod leadership;
@@ -32,12 +33,14 @@ use ouzel_protocol::{NodeId, ReplicaId, SetId};
 use raft::eraftpb::{self, EntryType, MessageType};
 use raft::{RawNode, StateRole};
 
+use doubt::Inquiries;
 use elections::{ELECTION_TICKS, Elections};
 use full_disks::FullDisks;
 use leadership::Leadership;
 use log::Log;
 use writes::Writes;
 
+pub use doubt::{Loss, state_after_loss, state_of_sole_voter_after_loss};
 pub use writes::Mark;
 
 /// Time between two calls of [`Replica::tick`] in milliseconds. Ticks may come late, but never early.
@@ -49,6 +52,8 @@ pub const FIRST_TERM: u64 = 2;
 
 /// Ticks without progress after which a replica is not fit to lead, because its disk hangs or its metadata is old.
 const STALLED_TICKS_MAX: u64 = 2_000 / TICK_MS;
+/// Messages with entries that a leader sends to a follower before it waits for a response.
+const IN_FLIGHT_COUNT_MAX: usize = 256;
 
 /// The settings of a replica.
 #[derive(Clone, Copy, Debug)]
@@ -71,7 +76,7 @@ pub enum Role {
     Elected,
     /// It takes requests.
     Leading,
-    /// It has lost entries that it had acknowledged, or cannot store any. It never votes or responds again (rule G7).
+    /// It cannot store or apply entries. It neither votes nor responds until the next start.
     Damaged,
 }
 
@@ -87,6 +92,7 @@ pub struct Replica {
     writes: Writes,
     elections: Elections,
     full_disks: FullDisks,
+    inquiries: Inquiries,
     leadership: Option<Leadership>,
     /// The members that the metadata wants. The first voter is the preferred leader.
     plan: Members,
@@ -111,7 +117,8 @@ pub fn first_state(id: ReplicaId, founders: &[ReplicaId]) -> ReplicaState {
     let voters = if founders.contains(&id) { founders.to_vec() } else { Vec::new() };
     let applied = u64::from(!voters.is_empty());
     let members = Members { voters, learners: Vec::new() };
-    ReplicaState { term: FIRST_TERM - 1, vote: None, commit: applied, applied, applied_term: applied, members }
+    let term = FIRST_TERM - 1;
+    ReplicaState { term, commit: applied, applied, applied_term: applied, members, ..ReplicaState::default() }
 }
 
 impl Replica {
@@ -130,14 +137,15 @@ impl Replica {
             max_election_tick: usize::MAX,
             heartbeat_tick: 2,
             max_size_per_msg: ENTRY_BYTES_TARGET as u64,
-            max_inflight_msgs: 256,
+            max_inflight_msgs: IN_FLIGHT_COUNT_MAX,
             check_quorum: true,
             pre_vote: true,
             // Followers serve no records, so they can learn of a commit with the next message.
             skip_bcast_commit: config.set != SetId::METADATA,
             ..raft::Config::default()
         };
-        let elections = Elections::new(state.term < FIRST_TERM || state.members.voters == [config.id]);
+        let is_vacant = state.term < FIRST_TERM || state.members.voters == [config.id];
+        let elections = Elections::new(is_vacant && state.doubt.is_none());
         let mut log = Log::new(state);
         entries.into_iter().zip(applied + 1..).for_each(|(entry, index)| log.append(convert::to_entry(index, &entry)));
         Some(Self {
@@ -147,6 +155,7 @@ impl Replica {
             writes: Writes::new(last),
             elections,
             full_disks: FullDisks::default(),
+            inquiries: Inquiries::default(),
             leadership: None,
             plan,
             settled: applied,
@@ -258,17 +267,15 @@ impl Replica {
         (self.is_damaged, self.leadership, self.offer) = (true, None, None);
     }
 
-    /// Queues a state that [`Self::new`] refuses, so that a restart does not bring a damaged replica back.
-    pub fn condemn(&mut self) {
-        self.writes.push_vote(&ReplicaState { commit: u64::MAX, ..self.node.store().state.clone() });
-    }
-
     /// Lets [`TICK_MS`] pass. A replica that is not `fit` to take records leaves the leadership to others if it can.
     pub fn tick(&mut self, now_ms: u64, is_fit: bool) {
         self.stalled_ticks = if self.applied() < self.committed() { self.stalled_ticks + 1 } else { 0 };
         (self.now_ms, self.elections.is_fit) = (now_ms, is_fit && self.stalled_ticks < STALLED_TICKS_MAX);
         if self.is_damaged {
             return;
+        }
+        if self.is_in_doubt() {
+            self.inquire();
         }
         if let Some(leadership) = &mut self.leadership {
             leadership.tick_brakes(self.node.store(), self.config.window_bytes_max, now_ms);
@@ -284,9 +291,17 @@ impl Replica {
     /// Handles a message of another replica.
     pub fn step(&mut self, now_ms: u64, message: RaftMessage) {
         self.now_ms = now_ms;
-        if self.is_damaged || message.to != self.config.id || !self.screen(&message) || !self.accepts(&message) {
+        // The sender of an inquiry may know this node by an old id.
+        let is_addressed = message.to == self.config.id || message.kind == RaftKind::Inquiry;
+        if self.is_damaged || !is_addressed || !self.screen(&message) || !self.accepts(&message) {
             return;
         }
+        let message = match message.kind {
+            RaftKind::Inquiry => return self.handle_inquiry(message.from),
+            RaftKind::InquiryResponse => return self.handle_inquiry_response(&message),
+            _ => self.allowed_by_doubt(message),
+        };
+        let Some(message) = message else { return };
         let RaftMessage { kind, term, from, stamp_ms, is_copying, .. } = message;
         let may_campaign = self.may_campaign();
         self.full_disks.hear(&message);
@@ -294,7 +309,7 @@ impl Replica {
             RaftKind::Heartbeat
                 if term >= self.term() && message.commit > self.last() && !Mutation::LostWritesIgnored.is_active() =>
             {
-                return self.damage();
+                return self.begin_doubt();
             }
             RaftKind::Snapshot => {
                 self.offer.get_or_insert(message);
@@ -351,6 +366,7 @@ impl Replica {
         self.node.raft.promotable()
             && (!is_flushing || Mutation::CampaignDuringFlush.is_active())
             && !self.elections.is_retired
+            && !self.is_in_doubt()
     }
 
     /// Notes that messages to a node were lost.
@@ -485,6 +501,7 @@ impl Replica {
             }
         }
         if !self.writes.is_installing() && !self.is_damaged {
+            self.end_doubt_if_caught_up();
             let settled = self.applied().min(self.settled);
             self.node.advance_apply_to(settled);
             let settled = if Mutation::TrimBeforeFlush.is_active() { self.applied() } else { settled };

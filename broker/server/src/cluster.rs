@@ -8,6 +8,7 @@ mod gossip;
 pub(crate) mod join;
 mod log_starts;
 pub(crate) mod member;
+pub(crate) mod metadata_copy;
 mod metadata_set;
 mod proposing;
 mod records;
@@ -81,9 +82,7 @@ async fn tick(member: Rc<Member>) {
             state.memory_changed();
         }
     }
-    // The replica stores meanwhile that it is damaged.
-    state.shard.sleep(HANDOVER_WAIT).await;
-    member.leave("its replica of the metadata has failed");
+    member.leave("its replica of the metadata has failed; mend the cause in the log above, and start the node again");
 }
 
 /// Hands all leaderships of this shard over, as far as there are successors.
@@ -148,15 +147,10 @@ fn start_replica(
     let pending_bytes_max = pools.pending_bytes_max();
     let config =
         ReplicaConfig { set: id, id: member.id, pending_bytes_max, window_bytes_max: pools.window_bytes_max() };
-    let create = |(state, entries)| Replica::new(config, state, entries, image.plan(set));
-    let blank = || create((first_state(member.id, &set.founders), Vec::new()));
-    let replica = stored.map_or_else(blank, |stored| create(stored.into_log()?));
-    let is_sound = replica.is_some();
-    let replica = replica.or_else(blank).expect("a first state is sound");
+    let log = stored.map_or_else(|| Some((first_state(member.id, &set.founders), Vec::new())), StoredSet::into_log);
+    let replica = log.and_then(|(stored, entries)| Replica::new(config, stored, entries, image.plan(set)));
+    let replica = replica.expect("recovery leaves only sound logs");
     let (local, tasks) = tasks::start(&state.shard, &state.store, config, pools.share(), replica, machine);
-    if !is_sound {
-        local.fail(&"it has lost entries that it had acknowledged");
-    }
     member.tasks.borrow_mut().extend(tasks);
     state.replicas.borrow_mut().insert(id, local);
 }

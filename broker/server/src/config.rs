@@ -85,8 +85,9 @@ pub struct BrokerConfig {
     pub topic_config: TopicConfig,
     /// Settings of consumer groups.
     pub groups: GroupConfig,
-    /// Starts without acknowledged records that are damaged in the journal, instead of refusing to start. Also lets
-    /// an empty data directory replace a node that has the only replica of a partition.
+    /// Starts without acknowledged records that are damaged in the journal, instead of refusing to start. In a
+    /// cluster, only partitions with one replica need that. Also lets an empty data directory replace a node that has
+    /// the only replica of a partition.
     pub accept_loss: bool,
     /// URL of the schema registry with which the console decodes records.
     pub schema_registry: Option<String>,

@@ -52,6 +52,11 @@ pub enum StartError {
         "the metadata log in {path} {mismatch}; no record was deleted: restore the directory `metadata`, or the whole data directory"
     )]
     MetadataMismatch { path: PathBuf, mismatch: MetadataMismatch },
+    #[error(
+        "a journal in {path} is damaged, and may have had the only copy of records of these topics: {topics}; the log \
+         names the damage; `ouzel serve --accept-loss` starts without those records, and copies all others from the cluster"
+    )]
+    OnlyCopyDamaged { path: PathBuf, topics: String },
     #[error("cannot join the cluster: {0}")]
     Join(String),
     /// Another cluster has a member at this node's peer address (rule G25).
@@ -83,7 +88,7 @@ pub enum MetadataMismatch {
     Missing,
     #[error("belongs to cluster {got}, but the records belong to cluster {expected}")]
     OtherCluster { expected: ClusterId, got: ClusterId },
-    #[error("ends at version {got}, but the last start wrote version {expected}")]
+    #[error("ends at version {got}, but this node had reached version {expected}")]
     Older { expected: MetadataVersion, got: MetadataVersion },
     #[error("is older than the journal, which has partition {partition}")]
     UnknownPartition { partition: PartitionId },

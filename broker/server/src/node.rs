@@ -8,11 +8,14 @@
 
 mod accept;
 pub(crate) mod clean_mark;
+mod damage;
 mod identity;
 pub(crate) mod lifecycle;
+mod metadata_repair;
 mod open_files;
 pub(crate) mod pulse;
 pub(crate) mod recovery;
+mod set_aside;
 #[cfg(feature = "sim")]
 pub(crate) mod simulated;
 mod spare_inodes;

@@ -70,6 +70,10 @@ choices! {
         9: Snapshot;
         /// Tells a follower to take over.
         10: TimeoutNow;
+        /// Says that the sender may have lost writes, and asks for the receiver's term and last entry (rule G17).
+        11: Inquiry;
+        /// Has the last entry in `log_term` and `index`. `reject` is set if the sender may have lost writes too.
+        12: InquiryResponse;
     }
 
     /// The kinds of requests.
@@ -82,6 +86,9 @@ choices! {
         2: Join;
         /// Has a [`CopyRequest`](super::CopyRequest). The response is a [`CopyResponse`](super::CopyResponse).
         3: Copy;
+        /// Is sent in place of a hello, and has the lowest version that the sender takes. The response is a snapshot of
+        /// the metadata.
+        4: Metadata;
         /// Has a [`RepairRequest`](super::RepairRequest). The response is a [`RepairResponse`](super::RepairResponse).
         5: Repair;
         /// Has a [`CompactedRequest`](super::CompactedRequest).
@@ -171,6 +178,7 @@ structures! {
     }
 
     /// The durable state of a replica, without its entries.
+    #[derive(Default)]
     ReplicaState = "state of a replica" {
         term: u64;
         vote: Option<ReplicaId>;
@@ -179,6 +187,17 @@ structures! {
         applied_term: u64;
         /// The members as of `applied`.
         members: Members;
+        /// The metadata log has at least this version (rule G18). Only the set of the metadata stores one.
+        metadata_version: MetadataVersion;
+        /// Set while the replica may have lost writes: the highest entry that it knows it had (rule G17).
+        doubt: Option<LogPosition>;
+    }
+
+    /// The end of a log. Of two logs, the one with the higher position is more up to date.
+    #[derive(Copy, Default, PartialOrd, Ord)]
+    LogPosition {
+        term: u64;
+        index: u64;
     }
 
     /// The records that a follower must copy before it installs a snapshot.
@@ -266,7 +285,8 @@ impl Write {
         match self {
             Self::Entry { entry, .. } => entry.body.length,
             Self::State { state: ReplicaState { members, .. }, .. } => {
-                ReplicaState::BYTES_MIN + ReplicaId::BYTES_MIN * (1 + members.voters.len() + members.learners.len())
+                let ids = 1 + members.voters.len() + members.learners.len();
+                ReplicaState::BYTES_MIN + LogPosition::BYTES_MIN + ReplicaId::BYTES_MIN * ids
             }
         }
     }

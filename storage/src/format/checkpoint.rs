@@ -58,6 +58,9 @@ pub const CHECKPOINT_HEADER_BYTES: usize = 72;
 /// Largest padded slot that a reader accepts. This limits the bytes that are read because of a damaged length.
 pub const CHECKPOINT_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
+/// The rule that a sound checkpoint of a newer version breaks.
+pub(crate) const VERSION_RULE: &str = "version of checkpoint";
+
 const VERSION_WITH_SETS: u16 = 5;
 const OLD_VERSION_WITH_SETS: u16 = 3;
 const TIMES_FROM_VERSION: u16 = 4;
@@ -217,7 +220,7 @@ impl Checkpoint {
         FormatError::equal("checksum of checkpoint", computed, raw.checksum.get())?;
         let version = raw.version.get();
         if !(1..=VERSION_WITH_SETS).contains(&version) {
-            FormatError::equal("version of checkpoint", CHECKPOINT_VERSION, version)?;
+            FormatError::equal(VERSION_RULE, CHECKPOINT_VERSION, version)?;
         }
         FormatError::equal("reserved bytes of checkpoint", 0u8, raw.reserved.get())?;
         let (content, padding) = slot.split_at_checked(length).ok_or_else(short)?;

@@ -7,16 +7,23 @@
 //! | set state | set | 0 | 0 | 1 for a snapshot | `ReplicaState` |
 //! | applied | as in a data entry | | | | [`BatchOrigin`] |
 //!
-//! In a checkpoint: u32 x (set u32, optional `ReplicaState`, u32 x (index u64, term u64, change of members u8, length
-//! u32, body)).
+//! In a checkpoint: u32 x (set u32, form of the state u8, `ReplicaState`, u32 x (index u64, term u64, change of members
+//! u8, length u32, body)).
+//!
+//! A state has its short form (1) unless it has a metadata version or a doubt (2). The short form ends before these two
+//! fields, and older versions wrote no other. Form 0 says that a set has no state.
 
 use std::collections::BTreeMap;
 
 use ouzel_protocol::native::{DecodeError, Field, Reader};
-use ouzel_protocol::peer::{LogEntry, Payload, ReplicaState, Write};
-use ouzel_protocol::{LeaderEpoch, Offset, PartitionId, SetId};
+use ouzel_protocol::peer::{LogEntry, LogPosition, Payload, ReplicaState, Write};
+use ouzel_protocol::{LeaderEpoch, MetadataVersion, Offset, PartitionId, SetId};
 
 use super::commit::{EntryHeader, EntryKind};
+
+const NO_STATE: u8 = 0;
+const SHORT_FORM: u8 = 1;
+const LONG_FORM: u8 = 2;
 
 /// The replica sets of one journal or one node.
 pub type StoredSets = BTreeMap<SetId, StoredSet>;
@@ -90,6 +97,19 @@ impl StoredSet {
         }
     }
 
+    /// Returns the position of the last entry; the lowest position without entries.
+    pub fn last_entry(&self) -> LogPosition {
+        let last = self.entries.last_key_value();
+        last.map(|(index, (_, entry))| LogPosition { term: entry.term, index: *index }).unwrap_or_default()
+    }
+
+    /// Returns whether the set has a state, and all entries from there up to its commit and its last entry.
+    pub fn is_sound(&self) -> bool {
+        self.clone().into_log().is_some_and(|(state, entries)| {
+            state.commit.checked_sub(state.applied).is_some_and(|committed| committed <= entries.len() as u64)
+        })
+    }
+
     /// Returns the state and the entries behind it; `None` if one of them is missing.
     pub fn into_log(self) -> Option<(ReplicaState, Vec<LogEntry>)> {
         let state = self.state?;
@@ -106,9 +126,7 @@ pub(crate) fn encode_write(set: SetId, write: &Write) -> (EntryHeader, Payload) 
             (EntryKind::SetEntry, *index, entry.term, entry.is_membership, entry.body.clone())
         }
         Write::State { state, is_snapshot } => {
-            let mut bytes = Vec::with_capacity(write.bytes_max());
-            state.encode(&mut bytes);
-            (EntryKind::SetState, 0, 0, *is_snapshot, Payload::new(bytes))
+            (EntryKind::SetState, 0, 0, *is_snapshot, Payload::new(encode_state(state).1))
         }
     };
     let header = EntryHeader {
@@ -135,9 +153,37 @@ pub(crate) fn decode_write(header: &EntryHeader, payload: Vec<u8>) -> Result<(Se
         EntryKind::SetEntry | EntryKind::ReplicatedDirectWrite => {
             Write::Entry { index, entry: LogEntry { term, is_membership: flag, body: Payload::new(payload) } }
         }
-        _ => Write::State { state: ReplicaState::decode(&payload)?, is_snapshot: flag },
+        _ => {
+            let mut reader = Reader::new("state of a replica", &payload);
+            let short = read_short_state(&mut reader)?;
+            let state = if reader.finish().is_ok() { short } else { ReplicaState::decode(&payload)? };
+            Write::State { state, is_snapshot: flag }
+        }
     };
     Ok((SetId(header.partition.0 as u32), write))
+}
+
+/// Returns the form and the bytes of a state.
+fn encode_state(state: &ReplicaState) -> (u8, Vec<u8>) {
+    let mut bytes = Vec::new();
+    state.encode(&mut bytes);
+    if state.metadata_version > MetadataVersion(0) || state.doubt.is_some() {
+        return (LONG_FORM, bytes);
+    }
+    bytes.truncate(bytes.len() - <(MetadataVersion, Option<LogPosition>)>::BYTES_MIN);
+    (SHORT_FORM, bytes)
+}
+
+fn read_short_state(reader: &mut Reader<'_>) -> Result<ReplicaState, DecodeError> {
+    Ok(ReplicaState {
+        term: reader.read("term")?,
+        vote: reader.read("vote")?,
+        commit: reader.read("commit")?,
+        applied: reader.read("applied")?,
+        applied_term: reader.read("applied_term")?,
+        members: reader.read("members")?,
+        ..ReplicaState::default()
+    })
 }
 
 /// Returns the part of a checkpoint behind its partitions, which is empty without sets.
@@ -147,7 +193,10 @@ pub(super) fn encode_all(sets: &StoredSets) -> Vec<u8> {
         sets.len().write(&mut out);
     }
     for (id, set) in sets {
-        ((*id, set.state.clone()), set.entries.len()).write(&mut out);
+        let (form, state) = set.state.as_ref().map_or((NO_STATE, Vec::new()), encode_state);
+        (*id, form).write(&mut out);
+        out.extend(state);
+        set.entries.len().write(&mut out);
         for (index, (_, entry)) in &set.entries {
             ((*index, entry.term), (entry.is_membership, entry.body.bytes().len())).write(&mut out);
             out.extend_from_slice(entry.body.bytes());
@@ -160,9 +209,15 @@ pub(super) fn decode_all(bytes: &[u8]) -> Result<StoredSets, DecodeError> {
     let mut reader = Reader::new("replica sets", bytes);
     let mut sets = StoredSets::new();
     for _ in 0..reader.read::<usize>("sets")? {
-        let ((id, state), count): (_, usize) = reader.read("set")?;
+        let (id, form) = reader.read("set")?;
+        let state = match form {
+            NO_STATE => None,
+            SHORT_FORM => Some(read_short_state(&mut reader)?),
+            LONG_FORM => Some(reader.read("state")?),
+            got => return Err(reader.unknown("form of a state", "0 to 2", got)),
+        };
         let mut entries = BTreeMap::new();
-        for _ in 0..count {
+        for _ in 0..reader.read::<usize>("entries")? {
             let ((index, term), (is_membership, length)) = reader.read("entry")?;
             let body = Payload::new(reader.take("body", length)?.to_vec());
             entries.insert(index, (0, LogEntry { term, is_membership, body }));

@@ -24,6 +24,9 @@
 //! | 7 | valid | a whole commit of another version | any | refuse | a newer version of ouzel wrote it, so it must not be cut |
 //! | 8 | valid | may have been in the missing part of a file | `D < N` | as 2b or 2c, before rows 3 to 6 | the evidence is gone with that part (`format/size_mark.rs`) |
 //!
+//! In a cluster, rows 2b and 8 are handled as 2c. After row 1, and after any refusal below, the whole journal is given
+//! up (`LossPolicy::SetAside`). The broker then decides whether the node can start.
+//!
 //! A damaged commit is recognised as `N` by two of magic, journal id and incarnation, and by its sequence or the
 //! checksum of the commit before it. A single flipped bit always leaves enough of these. The other fields are reported,
 //! but never trusted.
@@ -65,14 +68,15 @@ use ouzel_protocol::{Incarnation, Offset, PartitionId};
 use ouzel_runtime::Shard;
 
 use crate::config::{PartitionConfig, StoreConfig};
-use crate::error::{IoContext, StorageError};
+use crate::error::{IoContext, NEWER_FORMAT, StorageError};
 use crate::recovery::agreement;
 use crate::recovery::replay::{Replay, ReplayedJournal};
 use crate::recovery::scan::{JournalScan, LossPolicy, scan_journal};
+use crate::segment::partition_dir;
 use crate::space::reserve::remove_reserves_but;
 use crate::state::recovered::{
-    AssignedIds, CommittedStart, CutReport, LostRecords, RecoveredPartition, RecoveryProgress, RecoveryReport,
-    RecoveryResult,
+    AssignedIds, CommittedStart, CutReport, DamagedJournal, LostRecords, RecoveredPartition, RecoveryProgress,
+    RecoveryReport, RecoveryResult,
 };
 
 /// Returns the directory of one journal.
@@ -119,41 +123,71 @@ pub async fn recover_watched(
     let mut partitions = BTreeMap::new();
     let mut sets = BTreeMap::new();
     let mut salvaged_ends = Vec::new();
-    if let Some(committed) = committed {
-        for index in 0..committed.shards {
-            let directory = journal_dir(data_dir, committed.incarnation, index);
-            let scan = scan_journal(shard, &directory, committed.incarnation, losses, progress).await?;
-            note_scan(&mut report, &scan);
+    let mut is_journal_lost = false;
+    let journals = committed.iter().flat_map(|start| (0..start.shards).map(|index| (start.incarnation, index)));
+    for (incarnation, index) in journals {
+        let directory = journal_dir(data_dir, incarnation, index);
+        let replaying = async {
+            let scan = scan_journal(shard, &directory, incarnation, losses, progress).await?;
+            note_scan(&mut report, &scan, losses);
             let replay = Replay::new(shard, data_dir, config, &scan.checkpoint, live, assigned, &scan.last_drops)
                 .map_err(|error| StorageError::corrupt("checkpoint", &directory, 0, error))?;
-            let mut replayed = replay_commits(replay, &scan, losses, progress, &mut report).await?;
-            salvaged_ends.extend(scan.salvaged_ends);
-            report.lost.append(&mut replayed.lost);
-            sets.append(&mut replayed.sets);
-            for recovered in replayed.partitions {
-                let id = recovered.id;
-                agreement::check(&recovered).map_err(|error| {
-                    StorageError::corrupt("partition", &directory, 0, format!("partition {id}: {error}"))
-                })?;
-                if partitions.insert(id, recovered).is_some() {
-                    let detail = format!("partition {id} appears in two journals of one start");
-                    return Err(StorageError::corrupt("journal", &directory, 0, detail));
+            let replayed = replay_commits(replay, &scan, losses, progress, &mut report).await?;
+            check_partitions(&replayed.partitions, &partitions, &directory)?;
+            Ok::<_, StorageError>((scan, replayed))
+        };
+        match replaying.await {
+            Ok((scan, mut replayed)) => {
+                if let Some(gap) = scan.given_up.first() {
+                    let continued_sets =
+                        (gap.sequence > scan.checkpoint.durable_sequence).then_some(replayed.continued_sets);
+                    report.damaged.insert(index, DamagedJournal { directory, continued_sets });
                 }
+                salvaged_ends.extend(scan.salvaged_ends);
+                report.lost.append(&mut replayed.lost);
+                sets.append(&mut replayed.sets);
+                partitions.extend(replayed.partitions.into_iter().map(|recovered| (recovered.id, recovered)));
             }
-            progress.finish_journal();
+            Err(error @ StorageError::Corrupt { what: NEWER_FORMAT, .. }) => return Err(error),
+            Err(error) if losses == LossPolicy::SetAside && error.is_damage() => {
+                tracing::error!(%error, "damaged journal: none of its records can be proved; check the disk");
+                report.damaged.insert(index, DamagedJournal { directory, continued_sets: None });
+                is_journal_lost = true;
+            }
+            Err(error) => return Err(error),
         }
+        progress.finish_journal();
     }
     for id in live.keys() {
         partitions.entry(*id).or_insert_with(|| {
             // A partition that is newer than the checkpoint may have had all of its entries in a gap.
             let lost = LostRecords { partition: *id, from: Offset::ZERO, end: Offset::ZERO, is_end_known: false };
-            report.lost.extend((!report.given_up.is_empty()).then_some(lost));
+            report.lost.extend((!report.damaged.is_empty()).then_some(lost));
+            report.orphans.extend(is_journal_lost.then(|| partition_dir(data_dir, *id)));
             RecoveredPartition::empty(*id)
         });
     }
     extend_losses(&mut report.lost, salvaged_ends);
     report.elapsed = shard.now() - started;
     Ok(RecoveryResult { partitions, sets, report })
+}
+
+/// Checks the partitions of one journal. `earlier` has those of the journals before it.
+fn check_partitions(
+    partitions: &[RecoveredPartition],
+    earlier: &BTreeMap<PartitionId, RecoveredPartition>,
+    directory: &Path,
+) -> Result<(), StorageError> {
+    for recovered in partitions {
+        let id = recovered.id;
+        agreement::check(recovered)
+            .map_err(|error| StorageError::corrupt("partition", directory, 0, format!("partition {id}: {error}")))?;
+        if earlier.contains_key(&id) {
+            let detail = format!("partition {id} appears in two journals of one start");
+            return Err(StorageError::corrupt("journal", directory, 0, detail));
+        }
+    }
+    Ok(())
 }
 
 /// Applies the accepted commits of one journal, and notes the gaps between them.
@@ -188,7 +222,7 @@ fn extend_losses(lost: &mut [LostRecords], salvaged_ends: Vec<(PartitionId, Offs
     }
 }
 
-fn note_scan(report: &mut RecoveryReport, scan: &JournalScan) {
+fn note_scan(report: &mut RecoveryReport, scan: &JournalScan, losses: LossPolicy) {
     report.journals += 1;
     report.commits += scan.accepted.len() as u64;
     report.bytes += scan.accepted.iter().map(|commit| commit.bytes as u64).sum::<u64>();
@@ -197,8 +231,12 @@ fn note_scan(report: &mut RecoveryReport, scan: &JournalScan) {
     for CutReport { path, position, sequence, detail } in &scan.mended {
         tracing::error!(path = %path.display(), position, sequence, %detail, "damaged journal commit: nothing is lost; check disk and memory");
     }
+    let consequence = match losses {
+        LossPolicy::SetAside => "only other replicas have its records",
+        LossPolicy::Refuse | LossPolicy::Accept => "acknowledged records are lost",
+    };
     for CutReport { path, position, sequence, detail } in &scan.given_up {
-        tracing::error!(path = %path.display(), position, sequence, %detail, "damaged journal commit discarded: acknowledged records are lost");
+        tracing::error!(path = %path.display(), position, sequence, %detail, "damaged journal commit discarded: {consequence}");
     }
     report.mended.extend(scan.mended.iter().cloned());
     report.given_up.extend(scan.given_up.iter().cloned());

@@ -7,11 +7,11 @@ mod gaps;
 mod partition;
 mod sets;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use ouzel_protocol::batch::{batches, parse_header};
-use ouzel_protocol::{Offset, PartitionId};
+use ouzel_protocol::{Offset, PartitionId, SetId};
 use ouzel_runtime::{Fs, Shard};
 
 use crate::config::{BLOCK, CARRY_BYTES_MAX, PartitionConfig, ProducerLimits, StoreConfig};
@@ -36,6 +36,8 @@ use sets::ReplayedSets;
 pub(crate) struct ReplayedJournal {
     pub(crate) partitions: Vec<RecoveredPartition>,
     pub(crate) sets: StoredSets,
+    /// The sets that have writes behind a gap.
+    pub(crate) continued_sets: BTreeSet<SetId>,
     pub(crate) lost: Vec<LostRecords>,
 }
 
@@ -191,7 +193,7 @@ impl<'a> Replay<'a> {
             if self.last_gap.is_none() {
                 partition.complete();
             }
-            if self.last_gap.is_some() || (losses == LossPolicy::Accept && agreement::check(&partition.state).is_err())
+            if self.last_gap.is_some() || (losses != LossPolicy::Refuse && agreement::check(&partition.state).is_err())
             {
                 lost.extend(gaps::cut(&self.files, partition, self.last_gap.unwrap_or(0)).await?);
             }
@@ -201,7 +203,9 @@ impl<'a> Replay<'a> {
         }
         self.files.with_reserves_of_before(async || self.files.sync_directories().await).await?;
         let partitions = self.partitions.into_values().map(|partition| partition.state).collect();
-        Ok(ReplayedJournal { partitions, sets: self.sets.finish(&self.fs, &self.data_dir, losses).await?, lost })
+        let continued_sets = self.sets.continued.take().unwrap_or_default();
+        let sets = self.sets.finish(&self.fs, &self.data_dir, losses).await?;
+        Ok(ReplayedJournal { partitions, sets, continued_sets, lost })
     }
 }
 

@@ -13,8 +13,8 @@ use ouzel_protocol::{Incarnation, Offset, PartitionId};
 use ouzel_runtime::{AlignedBuf, OpenMode, Shard};
 
 use crate::config::BLOCK;
-use crate::error::{IoContext, StorageError};
-use crate::format::checkpoint::Checkpoint;
+use crate::error::{IoContext, NEWER_FORMAT, StorageError};
+use crate::format::checkpoint::{Checkpoint, VERSION_RULE};
 use crate::format::commit::{
     COMMIT_BYTES_MAX, COMMIT_HEADER_BYTES, Commit, CommitError, CommitHeader, EntryKind, Salvage, mend, parse_commit,
     peek_header, salvage,
@@ -134,6 +134,9 @@ pub enum LossPolicy {
     Refuse,
     /// Start without these records, and report them. Only the operator may decide this.
     Accept,
+    /// As `Accept`, and go on without a journal that cannot be replayed at all. The caller decides by the report, and
+    /// keeps the damaged files until other nodes have restored their records.
+    SetAside,
 }
 
 /// Reads the checkpoint and every file of a journal. Decides by the table in `recover.rs` which commits replay accepts.
@@ -328,6 +331,9 @@ async fn read_checkpoint(
                     best = Some(checkpoint);
                 }
             }
+            Err(error) if error.what == VERSION_RULE => {
+                return Err(StorageError::corrupt(NEWER_FORMAT, &path, 0, error));
+            }
             Err(error) => problems.push(format!("{}: {error}", path.display())),
         }
     }
@@ -383,7 +389,7 @@ async fn scan_file(
             }
             Err(CommitError::UnknownVersion { got }) if peek_ours(bytes, checkpoint) => {
                 let detail = format!("a whole commit of version {got}, which this version of ouzel does not know");
-                return Err(StorageError::corrupt("journal commit", &file.path, position, detail));
+                return Err(StorageError::corrupt(NEWER_FORMAT, &file.path, position, detail));
             }
             Err(_) => {
                 remains.note(index, position, bytes, checkpoint);

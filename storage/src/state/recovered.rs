@@ -1,11 +1,11 @@
 //! The input of recovery, its progress and its result, as plain values. Any thread may use them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use ouzel_protocol::{BatchHeader, Incarnation, LeaderEpoch, Offset, PartitionId};
+use ouzel_protocol::{BatchHeader, Incarnation, LeaderEpoch, Offset, PartitionId, SetId};
 
 use crate::config::PartitionConfig;
 use crate::format::segment_times::SegmentTimes;
@@ -57,11 +57,32 @@ pub struct RecoveryReport {
     pub given_up: Vec<CutReport>,
     /// Records that are lost with these commits, or may be; at most one element for each partition.
     pub lost: Vec<LostRecords>,
+    /// The journals that have lost commits, by the index of their shard.
+    pub damaged: BTreeMap<u16, DamagedJournal>,
+    /// The directories of partitions that no checkpoint describes any more. These partitions are recovered as empty, so
+    /// the caller must move the directories away before it opens a store.
+    pub orphans: Vec<PathBuf>,
     /// Journals whose last commit is no seal: the process died with a commit in flight or soon after one.
     pub unsealed: usize,
     /// How often the journals had reused all of their files before the stop.
     pub wraps: u64,
     pub elapsed: Duration,
+}
+
+/// A journal that has lost commits, or cannot be replayed at all.
+#[derive(Clone, Debug)]
+pub struct DamagedJournal {
+    /// The directory of the journal.
+    pub directory: PathBuf,
+    /// The replica sets that have writes behind the first lost commit; `None` if the checkpoint is behind it, or lost.
+    pub(crate) continued_sets: Option<BTreeSet<SetId>>,
+}
+
+impl DamagedJournal {
+    /// Returns whether the damage can have taken only the last writes of a replica set.
+    pub fn is_end_of(&self, set: SetId) -> bool {
+        self.continued_sets.as_ref().is_some_and(|continued| !continued.contains(&set))
+    }
 }
 
 impl RecoveryReport {

@@ -173,7 +173,7 @@ pub(crate) struct ServeArgs {
     #[command(flatten)]
     pub(crate) settings: SettingArgs,
     /// Start without acknowledged records that are damaged in the journal; the log names each lost range. In a cluster,
-    /// start with an empty data directory instead. Also lets an empty data directory replace a node that has the only
+    /// only partitions with one replica need it. Also lets an empty data directory replace a node that has the only
     /// replica of a partition
     #[arg(long)]
     pub(crate) accept_loss: bool,

@@ -39,7 +39,6 @@ pub(crate) fn run(args: &ServeArgs, json: bool) -> Result<()> {
     let mut config = BrokerConfig { accept_loss: args.accept_loss, ..effective.broker_config()? };
     config.cluster.is_moved = args.moved;
     let data_dir = config.data_dir.clone();
-    let has_peers = config.cluster.peer.is_some();
     check_mounted(&data_dir)?;
     let marker = args.data_dir_marker.as_ref().map(|file| DataDirMarker::check(file, &data_dir)).transpose()?;
     warn_of_data_in_memory(&data_dir);
@@ -66,7 +65,7 @@ pub(crate) fn run(args: &ServeArgs, json: bool) -> Result<()> {
         },
         || notify("STOPPING=1\nSTATUS=finishing requests"),
     );
-    served.map_err(|error| with_next_step(error, &data_dir, has_peers))?;
+    served.map_err(|error| with_next_step(error, &data_dir))?;
     tracing::info!("stopped");
     Ok(())
 }
@@ -140,7 +139,7 @@ fn as_json(addresses: &Addresses) -> Value {
 }
 
 /// Adds a command that helps: one that examines the host, or one that starts without the damaged records.
-fn with_next_step(error: ServeError, data_dir: &Path, has_peers: bool) -> anyhow::Error {
+fn with_next_step(error: ServeError, data_dir: &Path) -> anyhow::Error {
     let is_host = matches!(
         error,
         ServeError::Start(
@@ -156,12 +155,6 @@ fn with_next_step(error: ServeError, data_dir: &Path, has_peers: bool) -> anyhow
         ServeError::Start(StartError::Storage(StorageError::Corrupt { what: "journal commit" | "partition", .. }))
     ) {
         let path = data_dir.display();
-        if has_peers {
-            return anyhow!(
-                "{error}; move {path} aside and start with an empty directory and --join: the node copies its records \
-                 from the others. Use --accept-loss only if no other node has them"
-            );
-        }
         anyhow!(
             "{error}; keep a copy of {path}, then `ouzel serve --data-dir {path} --accept-loss` starts without the damaged records and names them"
         )

@@ -8,6 +8,7 @@ mod busy;
 mod catch_up;
 mod clients;
 mod connection;
+mod damaged_start;
 mod deadlines;
 mod events;
 #[cfg(test)]

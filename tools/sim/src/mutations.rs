@@ -50,12 +50,14 @@ impl Simulator {
             | Mutation::ApplyBeforeWrite
             | Mutation::CampaignDuringFlush
             | Mutation::LostWritesIgnored
+            | Mutation::VoteInDoubt
             | Mutation::TrimBeforeFlush
             | Mutation::NoPendingLimit
             | Mutation::ProposeWithoutServing
             | Mutation::MessagesNotScreened
             | Mutation::RandomElectionTimeout => Self::Replicas,
             Mutation::StagedBatchesKept
+            | Mutation::OldMetadataLogTrusted
             | Mutation::NoPeerChecksum
             | Mutation::CatchUpWithoutBrake
             | Mutation::BrakeWithoutLimit

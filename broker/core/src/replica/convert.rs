@@ -5,7 +5,8 @@ use ouzel_protocol::{ReplicaId, SetId};
 use raft::CAMPAIGN_TRANSFER;
 use raft::eraftpb::{self, ConfState, Entry, EntryType, Message, MessageType};
 
-const KINDS: [(RaftKind, MessageType); 10] = [
+/// The crate never handles an inquiry or its response. They borrow types that it sends only for reads by index.
+const KINDS: [(RaftKind, MessageType); 12] = [
     (RaftKind::Append, MessageType::MsgAppend),
     (RaftKind::AppendResponse, MessageType::MsgAppendResponse),
     (RaftKind::Heartbeat, MessageType::MsgHeartbeat),
@@ -16,13 +17,19 @@ const KINDS: [(RaftKind, MessageType); 10] = [
     (RaftKind::VoteResponse, MessageType::MsgRequestVoteResponse),
     (RaftKind::Snapshot, MessageType::MsgSnapshot),
     (RaftKind::TimeoutNow, MessageType::MsgTimeoutNow),
+    (RaftKind::Inquiry, MessageType::MsgReadIndex),
+    (RaftKind::InquiryResponse, MessageType::MsgReadIndexResp),
 ];
+
+pub(super) fn to_type(kind: RaftKind) -> MessageType {
+    KINDS.iter().find(|(ours, _)| *ours == kind).expect("every kind is listed").1
+}
 
 pub(super) fn to_raft(message: RaftMessage) -> Message {
     let RaftMessage { term, log_term, index, commit, commit_term, reject, reject_hint, .. } = message;
     let snapshot = message.snapshot.map(|snapshot| to_snapshot(snapshot.index, snapshot.term, &snapshot.members));
     Message {
-        msg_type: KINDS.iter().find(|(ours, _)| *ours == message.kind).expect("every kind is listed").1,
+        msg_type: to_type(message.kind),
         from: message.from.0,
         to: message.to.0,
         context: if message.is_handover { CAMPAIGN_TRANSFER.into() } else { Default::default() },

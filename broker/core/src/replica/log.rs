@@ -74,11 +74,8 @@ impl Log {
     pub(super) fn install(&mut self, at: &SnapshotMetadata) {
         assert!(at.index >= self.state.applied, "a snapshot never takes entries back");
         let members = convert::from_members(at.get_conf_state());
-        let ReplicaState { term, vote, .. } = &self.state;
-        let term = *term;
-        let vote = *vote;
-        *self =
-            Self::new(ReplicaState { term, vote, commit: at.index, applied: at.index, applied_term: at.term, members });
+        let old = std::mem::take(&mut self.state);
+        *self = Self::new(ReplicaState { commit: at.index, applied: at.index, applied_term: at.term, members, ..old });
     }
 
     /// Drops entries up to `settled` that every replica has, or that exceed the window (rule G11).

@@ -42,6 +42,13 @@ impl Writes {
         self.last_snapshot = self.push(Write::State { state: state.clone(), is_snapshot: true });
     }
 
+    /// Queues a state that replaces the whole log, and drops the messages of the old one.
+    pub(super) fn start_over(&mut self, state: &ReplicaState) {
+        self.deferred.clear();
+        self.begun = 0;
+        self.push_snapshot(state);
+    }
+
     /// Queues a state that nobody waits for.
     pub(super) fn push_progress(&mut self, state: &ReplicaState) {
         self.queue.pop_back_if(|(_, mark)| mark.is_none());

@@ -11,7 +11,7 @@ use rand::{RngExt, SeedableRng};
 use crate::set::{A, B, C, DiskState, Set};
 
 const STRANGER: NodeId = NodeId(77);
-const KINDS: [RaftKind; 10] = [
+const KINDS: [RaftKind; 12] = [
     RaftKind::Append,
     RaftKind::AppendResponse,
     RaftKind::Heartbeat,
@@ -22,6 +22,8 @@ const KINDS: [RaftKind; 10] = [
     RaftKind::VoteResponse,
     RaftKind::Snapshot,
     RaftKind::TimeoutNow,
+    RaftKind::Inquiry,
+    RaftKind::InquiryResponse,
 ];
 
 #[test]
@@ -38,11 +40,11 @@ fn no_message_of_a_stranger_changes_a_replica() {
 }
 
 #[test]
-fn a_heartbeat_of_an_old_term_condemns_no_replica() {
+fn a_heartbeat_of_an_old_term_causes_no_doubt() {
     let mut set = Set::of_three();
     let heartbeat = heartbeat_to_c(&mut set);
     set.deliver(RaftMessage { term: 1, commit: 1 << 40, ..heartbeat });
-    assert_eq!(set[C].role(), Role::Following);
+    assert!(set[C].role() == Role::Following && !set[C].is_in_doubt());
 }
 
 #[test]

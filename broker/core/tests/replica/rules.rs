@@ -112,13 +112,19 @@ fn a_replica_that_has_lost_acknowledged_entries_neither_responds_nor_votes() {
         set.propose(A).unwrap();
         set.start(ReplicaId::first(C), old_disk);
         set.sent.clear();
+        set.lose(|message| message.kind == RaftKind::Inquiry);
         set.tick(2);
-        assert_eq!(set[C].role(), Role::Damaged);
+        assert!(set[C].is_in_doubt());
 
         set.kill(A);
         set.tick(40);
         assert_eq!(set.leader(), None);
-        assert!(set.sent.iter().all(|message| message.from.node() != C));
+        assert!(set.sent.iter().all(|message| message.from.node() != C || message.kind == RaftKind::Inquiry));
+
+        set.heal();
+        set.restart(A);
+        set.tick(40);
+        assert!(set.leader().is_some() && !set[C].is_in_doubt());
     });
 }
 

@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Index;
 
-use ouzel_broker_core::replica::{Mark, NotLeader, Replica, ReplicaConfig, Role, TICK_MS, first_state};
-use ouzel_protocol::peer::{LogEntry, Members, Payload, RaftKind, RaftMessage, ReplicaState, Write};
+use ouzel_broker_core::replica::{
+    Loss, Mark, NotLeader, Replica, ReplicaConfig, Role, TICK_MS, first_state, state_after_loss,
+};
+use ouzel_protocol::peer::{LogEntry, LogPosition, Members, Payload, RaftKind, RaftMessage, ReplicaState, Write};
 use ouzel_protocol::{NodeId, ReplicaId, SetId};
 
 /// The first leader. The other nodes follow in the order of their ranks.
@@ -124,12 +126,22 @@ impl Set {
     /// Ends a node. The others learn of it at once, because its port refuses connections.
     pub(crate) fn kill(&mut self, node: NodeId) {
         self.node(node).is_running = false;
+        self.tell_of_end(node);
+    }
+
+    /// Tells all replicas that the port of a node refuses connections.
+    pub(crate) fn tell_of_end(&mut self, node: NodeId) {
         self.nodes.values_mut().for_each(|other| other.replica.node_ended(node));
         self.settle();
     }
 
     pub(crate) fn retire(&mut self, node: NodeId) {
         self.node(node).replica.retire();
+        self.settle();
+    }
+
+    pub(crate) fn start_over(&mut self, node: NodeId) {
+        self.node(node).replica.start_over();
         self.settle();
     }
 
@@ -278,6 +290,14 @@ impl Node {
 }
 
 impl Disk {
+    /// Returns the disk as recovery leaves it if it finds damage.
+    pub(crate) fn after(mut self, loss: Loss) -> Self {
+        let last = self.entries.last_key_value().map(|(index, entry)| LogPosition { term: entry.term, index: *index });
+        self.state = self.state.map(|state| state_after_loss(loss, state, last.unwrap_or_default()));
+        self.entries.retain(|_, _| loss == Loss::LastWrites);
+        self
+    }
+
     fn store(&mut self, write: Write) {
         match write {
             Write::Entry { index, entry } => {

@@ -16,7 +16,7 @@ use ouzel_runtime::{Listener, Socket, timeout_at};
 
 use super::member::{Member, Peer, REPLACED};
 use super::repair::others;
-use super::{copy, founding, gossip, join, log_starts, proposing, relay, strangers, tombstones};
+use super::{copy, founding, gossip, join, log_starts, metadata_copy, proposing, relay, strangers, tombstones};
 use crate::health;
 use crate::peers::lane::Lane;
 use crate::peers::link::response;
@@ -186,6 +186,9 @@ async fn open(member: &Member, peer: Peer, lane: Lane, is_probe: bool) -> io::Re
             }
             Err(io::Error::other(reason))
         }
+        Message::Request(Request { id, call: Call::Metadata, body }) => {
+            wire.send(response(id, metadata_copy::handle(&image, body.bytes()))).await.map(|()| None)
+        }
         _ => Err(io::Error::other(format!("another node listens on {host}:{port}"))),
     }
 }
@@ -254,6 +257,7 @@ fn handle(member: &Rc<Member>, peer: Peer, session: &Rc<Session>, message: Messa
                 let malformed = |error: DecodeError| Err((ErrorCode::InvalidRequest, error.to_string()));
                 let responded = match call {
                     Call::Propose => proposing::handle(&member, body.bytes()).await.unwrap_or_else(malformed),
+                    Call::Metadata => metadata_copy::handle(&member.state.topics.image(), body.bytes()),
                     Call::Repair => others::handle(&member.state, body.bytes()).await.unwrap_or_else(malformed),
                     Call::Compacted => tombstones::handle(&member.state, body.bytes()).unwrap_or_else(malformed),
                     Call::Copy => copy::source::handle(&member, peer.0, body.bytes()).await.unwrap_or_else(malformed),

@@ -17,7 +17,8 @@ use crate::shard::state::ShardState;
 /// A shard of another node.
 pub(super) type Peer = (NodeId, ShardIndex);
 
-pub(super) const REPLACED: &str = "another data directory has joined the cluster with this node id";
+pub(super) const REPLACED: &str =
+    "another data directory has joined the cluster with this node id; only an empty one can replace it";
 
 /// One shard as a member of the cluster: its links to other nodes, and its tasks.
 pub(crate) struct Member {
@@ -93,17 +94,12 @@ impl Member {
             return Some(REPLACED);
         }
         let is_outdated = image.node(node).is_some_and(|started| started.incarnation > incarnation);
-        is_outdated
-            .then_some("the cluster knows a later start of this data directory, so this is an old image of its disk")
+        is_outdated.then_some("the cluster knows a later start, so this is an old image of the disk; use an empty one")
     }
 
     /// Stops the broker, because it must not take part any more.
     pub(super) fn leave(&self, reason: &str) {
-        tracing::error!(
-            node = self.state.node.0,
-            reason,
-            "leaving the cluster: with --accept-loss, this data directory joins again as a new member"
-        );
+        tracing::error!(node = self.state.node.0, reason, "leaving the cluster");
         self.failed.set();
     }
 }

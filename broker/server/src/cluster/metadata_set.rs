@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
-use ouzel_broker_core::{MetadataError, MetadataImage, decode_entry};
+use ouzel_broker_core::{MetadataImage, decode_entry};
 use ouzel_protocol::MetadataVersion;
 use ouzel_protocol::native::Reader;
 use ouzel_protocol::peer::{SetStatus, Snapshot};
@@ -48,8 +48,7 @@ impl Machine for Metadata {
             let version = controller.image().version();
             let mut image = controller.image().clone();
             if base > version {
-                let detail = format!("the next change is for version {base}");
-                return Err(MetadataError::DoesNotFit { version: version.0, detail }.into());
+                return Err(ApplyError::MetadataBehind { expected: base, got: version });
             }
             if base == version {
                 let records = decode_entry(body.get(size_of::<u64>()..).unwrap_or_default())?;
@@ -68,6 +67,10 @@ impl Machine for Metadata {
         Box::pin(self.change(async |controller| {
             Ok(controller.install(MetadataImage::decode_snapshot(snapshot.content.bytes())?, &self.state.links).await?)
         }))
+    }
+
+    fn metadata_version(&self) -> MetadataVersion {
+        self.state.topics.version()
     }
 
     fn announce(&self, status: SetStatus) {

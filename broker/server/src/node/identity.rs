@@ -43,7 +43,7 @@ pub(crate) struct Identity {
 }
 
 /// Finds the id of the data directory, and joins the cluster if that does not know the id. A copy may lack records that
-/// its original has acknowledged, so it gets an id of its own (rule G2). So does a directory that gives records up.
+/// its original has acknowledged, so it gets an id of its own (rule G2).
 pub(crate) async fn establish(
     shard: &Shard,
     setup: &ShardSetup,
@@ -67,7 +67,6 @@ pub(crate) async fn establish(
     let directory_id = match (file.state(), known) {
         // No other node relies on the only member.
         (_, Some(known)) if members.len() == 1 => known,
-        (_, Some(_)) if setup.accept_loss => drawn,
         (Some(old), _) if old.fingerprint == fingerprint || setup.cluster.is_moved => old.directory_id,
         (Some(old), _) => {
             tracing::info!(original = %old.directory_id, directory_id = %drawn, "the data directory is a copy and gets a new id");

@@ -27,9 +27,11 @@ use crate::handle::snapshots::ShardParts;
 use crate::limits;
 use crate::node::accept;
 use crate::node::identity::{self, Identity};
+use crate::node::metadata_repair::MetadataRepair;
 use crate::node::open_files;
 use crate::node::pulse;
-use crate::node::recovery::{self, NodeRecovery};
+use crate::node::recovery::{self, DamagedJournals, NodeRecovery};
+use crate::node::set_aside;
 use crate::partitions::{compacting, owner, retention, scrubbing};
 use crate::setup::ShardSetup;
 use crate::shard::calls;
@@ -152,7 +154,7 @@ struct Lifecycle {
     /// Keeps every queue open. Without an admin server, for example, the admin queue has no other sender.
     _handle: ShardHandle,
     controller: Option<Controller>,
-    node_state: Option<(NodeStateFile, Identity)>,
+    node_state: Option<(NodeStateFile, Identity, DamagedJournals)>,
     member: Option<Rc<Member>>,
     /// The listener for peers of shard 0, until the shard serves.
     peer: Option<Listener>,
@@ -225,21 +227,29 @@ impl Lifecycle {
         addresses: &Addresses,
         progress: &RecoveryProgress,
     ) -> Result<NodeRecovery, StartError> {
-        let mut controller = Controller::open(&self.shard, &self.setup.data_dir, self.setup.settings.clone()).await?;
         let node_state = NodeStateFile::open(&self.shard, &self.setup.data_dir).await?;
         if node_state.state().is_none() {
             data_dir::sync_name(&self.shard.fs(), &self.setup.data_dir).await;
         }
-        let identity =
-            identity::establish(&self.shard, &self.setup, addresses, self.peer.as_ref(), &node_state, &mut controller)
-                .await?;
-        let mut recovered =
-            recovery::recover(&self.shard, &self.setup, &node_state, controller.image(), progress).await?;
+        let Self { shard, setup, .. } = &*self;
+        let peer = self.peer.as_ref();
+        let repair = MetadataRepair { shard, setup, member: peer.zip(node_state.state()) };
+        let mut controller = repair.open().await?;
+        let (identity, (mut recovered, damaged)) = loop {
+            let attempt = async {
+                let identity = identity::establish(shard, setup, addresses, peer, &node_state, &mut controller).await?;
+                Ok((identity, recovery::recover(shard, setup, &node_state, controller.image(), progress).await?))
+            };
+            match attempt.await {
+                Ok(outcome) => break outcome,
+                Err(error) => repair.catch_up(&mut controller, error).await?,
+            }
+        };
         if identity.is_new_member {
             recovered.shards.iter_mut().for_each(|shard| shard.sets.clear());
         }
         recovery::name_cluster(&self.shard, &mut controller).await?;
-        (self.controller, self.node_state) = (Some(controller), Some((node_state, identity)));
+        (self.controller, self.node_state) = (Some(controller), Some((node_state, identity, damaged)));
         Ok(recovered)
     }
 
@@ -261,9 +271,9 @@ impl Lifecycle {
 
     async fn commit_start(&mut self, incarnation: Incarnation) -> Result<Arc<MetadataImage>, StartError> {
         let controller = self.controller.as_mut().expect("the start is committed on the shard that recovered");
-        let node_state = self.node_state.take().expect("a start is committed once");
-        recovery::commit_start(controller, node_state, &self.setup, incarnation).await?;
-        recovery::retire(&self.shard, &self.setup, incarnation, controller.image()).await;
+        let (node_state, identity, damaged) = self.node_state.take().expect("a start is committed once");
+        recovery::commit_start(controller, (node_state, identity), &self.setup, incarnation).await?;
+        recovery::retire(&self.shard, &self.setup, incarnation, controller.image(), damaged).await;
         Ok(Arc::new(controller.image().clone()))
     }
 
@@ -303,6 +313,9 @@ impl Lifecycle {
         let peer = ShardListener::take_peer(&mut listeners).map(|socket| self.shard.adopt_listener(socket));
         if let Some(peer) = peer.or(self.peer.take()) {
             let member = self.member.insert(Member::new(&state, &self.setup, &self.failed));
+            if self.controller.is_some() {
+                self.tasks.push(self.shard.spawn(set_aside::clear(Rc::clone(&state), self.setup.data_dir.clone())));
+            }
             cluster::start(member, peer, self.controller.take().zip(Some(controller)));
             self.spawn_vital(&state, "leaders of groups", groups::follow_leaders(Rc::clone(&groups)));
         } else if let Some(metadata) = self.controller.take() {

@@ -8,17 +8,19 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ouzel_broker_core::{Command, MetadataImage};
-use ouzel_protocol::{ClusterId, Incarnation, PartitionId};
+use ouzel_protocol::mutation::Mutation;
+use ouzel_protocol::{ClusterId, Incarnation, PartitionId, SetId};
 use ouzel_runtime::Shard;
 use ouzel_storage::{
-    AssignedIds, CommittedStart, LossPolicy, NodeStateFile, PartitionConfig, RecoveredShard, RecoveryProgress,
-    RecoveryResult, recover_watched,
+    AssignedIds, CommittedStart, NodeStateFile, PartitionConfig, RecoveredShard, RecoveryProgress, RecoveryResult,
+    recover_watched,
 };
 
 use crate::data_dir::{incarnation_of, journals_dir, partitions_dir};
 use crate::error::{MetadataMismatch, StartError};
 use crate::node::identity::Identity;
-use crate::node::{clean_mark, identity};
+use crate::node::set_aside::SetAside;
+use crate::node::{clean_mark, damage, identity};
 use crate::setup::ShardSetup;
 use crate::shard::controller::Controller;
 use crate::shard::controller_messages::ProposeError;
@@ -97,6 +99,9 @@ pub(crate) struct NodeRecovery {
     pub(crate) is_space_short: bool,
 }
 
+/// The damaged journals of a member of a cluster, and their new names once the start is committed.
+pub(crate) type DamagedJournals = (Vec<PathBuf>, SetAside);
+
 /// Recovers every partition of this node.
 pub(crate) async fn recover(
     shard: &Shard,
@@ -104,7 +109,7 @@ pub(crate) async fn recover(
     node_state: &NodeStateFile,
     image: &MetadataImage,
     progress: &RecoveryProgress,
-) -> Result<NodeRecovery, StartError> {
+) -> Result<(NodeRecovery, DamagedJournals), StartError> {
     let committed = committed_start(shard, setup, node_state, image).await?;
     match &committed {
         None => check_space(shard, setup).await?,
@@ -112,16 +117,14 @@ pub(crate) async fn recover(
     }
     let live = live_partitions(setup, image);
     let assigned = AssignedIds { next: image.next_partition_id() };
-    let losses = if setup.accept_loss { LossPolicy::Accept } else { LossPolicy::Refuse };
+    let losses = damage::policy(setup, image);
     let store = &setup.store;
     let mut recovered =
         recover_watched(shard, &setup.data_dir, store, committed, &live, assigned, losses, progress).await?;
-    // The metadata log has a partition before any record of it is stored.
-    if let Some((&partition, _)) = recovered.partitions.range(assigned.next..).next() {
-        let mismatch = MetadataMismatch::UnknownPartition { partition };
-        return Err(StartError::MetadataMismatch { path: setup.data_dir.clone(), mismatch });
-    }
-    give_up_lost_records(image, &mut recovered);
+    check_metadata(image, &recovered)
+        .map_err(|mismatch| StartError::MetadataMismatch { path: setup.data_dir.clone(), mismatch })?;
+    let has_given_up = damage::give_up_lost_records(setup, image, &mut recovered)?;
+    committed.iter().for_each(|last| damage::doubt_replicas(setup.node, image, *last, &mut recovered));
     let report = &recovered.report;
     let after = match &committed {
         None => PreviousShutdown::Nothing,
@@ -146,6 +149,11 @@ pub(crate) async fn recover(
         elapsed: report.elapsed,
     };
     let incarnation = next_incarnation(shard, setup, image).await?;
+    let set_aside = if has_given_up { SetAside::kept(incarnation) } else { SetAside::until_copied(incarnation) };
+    let moved = set_aside.take(&shard.fs(), &report.orphans).await;
+    moved.map_err(|source| StartError::DataDir { path: setup.data_dir.clone(), source })?;
+    let journals = report.damaged.values().filter(|_| !image.members().is_empty());
+    let damaged = (journals.map(|journal| journal.directory.clone()).collect(), set_aside);
     // The start is proposed twice: here to place the partitions, and again when it is committed. The partitions do not
     // change in between.
     let command = start_command(setup, incarnation);
@@ -153,37 +161,20 @@ pub(crate) async fn recover(
     started.apply(&started.propose(command)?)?;
     let free_bytes = shard.fs().free_bytes(&setup.data_dir).await.unwrap_or(0);
     let is_space_short = free_bytes < u64::from(setup.shards) * setup.store.journal_bytes_max;
-    Ok(NodeRecovery { summary, incarnation, shards: by_shard(setup, &started, recovered), is_space_short })
+    Ok((NodeRecovery { summary, incarnation, shards: by_shard(setup, &started, recovered), is_space_short }, damaged))
 }
 
-/// Logs every lost range. A partition without other replicas skips the lost offsets, so that no new record gets one
-/// (rule J10). A replica stays short, because it can only fetch the records behind its end.
-fn give_up_lost_records(image: &MetadataImage, recovered: &mut RecoveryResult) {
-    let losses: BTreeMap<_, _> = recovered.report.lost.iter().map(|lost| (lost.partition, lost)).collect();
-    for (topic, index, partition) in image.partitions() {
-        let id = partition.partition_id;
-        let Some((lost, state)) = losses.get(&id).zip(recovered.partitions.get_mut(&id)) else { continue };
-        let consequence = if image.replicas(partition).len() == 1 {
-            state.skip_to(lost.end);
-            "no new record gets their offsets"
-        } else {
-            "only other replicas can have them"
-        };
-        let topic = topic.name.as_str();
-        let partition = index.0;
-        let from = lost.from.0;
-        let end = lost.end.0;
-        if from < end {
-            tracing::error!(topic, partition, from, end, "acknowledged records are discarded: {consequence}");
+/// Checks that the metadata log has all changes that the journals rely on (rule G18).
+fn check_metadata(image: &MetadataImage, recovered: &RecoveryResult) -> Result<(), MetadataMismatch> {
+    // The metadata log has a partition before any record of it is stored.
+    if let Some((&partition, _)) = recovered.partitions.range(image.next_partition_id()..).next() {
+        return Err(MetadataMismatch::UnknownPartition { partition });
+    }
+    match recovered.sets.get(&SetId::METADATA).and_then(|stored| stored.state.as_ref()) {
+        Some(state) if image.version() < state.metadata_version && !Mutation::OldMetadataLogTrusted.is_active() => {
+            Err(MetadataMismatch::Older { expected: state.metadata_version, got: image.version() })
         }
-        if !lost.is_end_known {
-            tracing::error!(
-                topic,
-                partition,
-                from = end,
-                "records may be lost: if the damaged commits had any from this offset on, their offsets are used again"
-            );
-        }
+        _ => Ok(()),
     }
 }
 
@@ -277,7 +268,16 @@ async fn commit(controller: &mut Controller, command: Command) -> Result<(), Sta
 
 /// Removes the files of earlier starts. Runs before the broker serves, so that no new partition is mistaken for an old
 /// one. A failure costs only disk space.
-pub(crate) async fn retire(shard: &Shard, setup: &ShardSetup, incarnation: Incarnation, image: &MetadataImage) {
+pub(crate) async fn retire(
+    shard: &Shard,
+    setup: &ShardSetup,
+    incarnation: Incarnation,
+    image: &MetadataImage,
+    (journals, set_aside): DamagedJournals,
+) {
+    if let Err(error) = set_aside.take(&shard.fs(), &journals).await {
+        return tracing::warn!(%error, "damaged journals were not set aside; the next start removes them");
+    }
     let live = live_partitions(setup, image);
     if let Err(error) = ouzel_storage::retire_old(shard, &setup.data_dir, incarnation, &live).await {
         tracing::warn!(%error, "files of earlier starts were not removed; the next start tries again");

@@ -152,7 +152,9 @@ impl SimulatedShard {
             let status = leaders.statuses.get(&id);
             let is_whole = leaders.leader(id).is_some() && status?.in_sync.len() == self.image().plan(set).voters.len();
             let replica = self.0.replica(id);
-            let is_damaged = replica.as_ref().is_some_and(|replica| replica.role() == Role::Damaged);
+            let is_damaged = replica
+                .as_ref()
+                .is_some_and(|replica| replica.role() == Role::Damaged || replica.state().is_in_doubt());
             (!is_whole || is_damaged).then(|| format!("set {} (damaged: {is_damaged}) has {status:?}", id.0))
         });
         of_sets.or_else(|| (!leaders.is_started).then(|| "the cluster does not know a start".to_owned()))

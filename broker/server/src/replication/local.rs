@@ -36,6 +36,8 @@ pub(crate) struct LocalReplica {
     role: Cell<Role>,
     /// As of the last tick.
     is_braking: Cell<bool>,
+    /// Whether the replica was in doubt at the last tick, and whether it had found a majority in doubt.
+    doubt: Cell<(bool, bool)>,
     /// The last time at which this replica may have refused a batch for a reason that passes, in milliseconds.
     refused_ms: Cell<u64>,
     /// The last announcement, and its time in milliseconds.
@@ -77,6 +79,7 @@ impl LocalReplica {
             proposals: RefCell::default(),
             role: Cell::new(Role::Following),
             is_braking: Cell::new(false),
+            doubt: Cell::default(),
             refused_ms: Cell::new(0),
             announced: RefCell::default(),
             outbox: Cell::default(),
@@ -117,9 +120,6 @@ impl LocalReplica {
             }
             replica.step(now_ms, message);
         });
-        if self.role() == Role::Damaged {
-            self.event(Replica::condemn);
-        }
     }
 
     /// Returns whether a replica with a full disk handles a message. It takes records only from a leader that takes no
@@ -142,6 +142,7 @@ impl LocalReplica {
         if let Some(error) = self.store.poisoned() {
             return self.fail(&error);
         }
+        self.log_doubt();
         if self.is_leader_delayed() {
             return;
         }
@@ -161,6 +162,23 @@ impl LocalReplica {
         let is_braking = self.state().is_braking();
         if !self.is_braking.replace(is_braking) && is_braking {
             tracing::info!(set = self.config.set.0, "slowing producers until a replica has caught up");
+        }
+    }
+
+    fn log_doubt(&self) {
+        let set = self.config.set.0;
+        let is_in_doubt = self.state().is_in_doubt();
+        let is_of_majority = self.state().has_found_majority_in_doubt();
+        let (was_in_doubt, was_of_majority) = self.doubt.replace((is_in_doubt, is_of_majority));
+        if is_of_majority && !was_of_majority {
+            tracing::error!(set, "most replicas of a set may have lost writes: records that only they had are gone");
+        }
+        match (was_in_doubt, is_in_doubt) {
+            (false, true) => {
+                tracing::warn!(set, "a replica may have lost writes: it catches up once all others have responded");
+            }
+            (true, false) => tracing::info!(set, "a replica has caught up after lost writes"),
+            _ => {}
         }
     }
 
@@ -237,10 +255,7 @@ impl LocalReplica {
                 tracing::info!(set, term, "leading a replica set");
                 self.announce();
             }
-            Role::Damaged => tracing::error!(
-                set,
-                "a replica is out of service: if its data directory has lost writes, start the node with --accept-loss, so that it joins as a new member"
-            ),
+            Role::Damaged => tracing::error!(set, "a replica is out of service: check the disk, and restart the node"),
             Role::Following | Role::Elected => {}
         }
     }

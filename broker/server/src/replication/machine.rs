@@ -4,9 +4,9 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
-use ouzel_protocol::NodeId;
 use ouzel_protocol::native::DecodeError;
 use ouzel_protocol::peer::{SetStatus, Snapshot};
+use ouzel_protocol::{MetadataVersion, NodeId};
 use ouzel_storage::StorageError;
 
 use crate::peers::link::Link;
@@ -27,6 +27,11 @@ pub(crate) trait Machine {
         snapshot: &'a Snapshot,
     ) -> LocalBoxFuture<'a, Result<(), ApplyError>>;
 
+    /// Returns the version of the metadata log, if that log is the state. It has all applied entries (rule G18).
+    fn metadata_version(&self) -> MetadataVersion {
+        MetadataVersion(0)
+    }
+
     /// Notes that this replica leads, has resigned, or has news of its followers.
     fn announce(&self, status: SetStatus);
 }
@@ -46,6 +51,15 @@ pub(crate) enum ApplyError {
     Malformed(#[from] DecodeError),
     #[error("{0}")]
     Metadata(#[from] ouzel_broker_core::MetadataError),
+    #[error("the next change of the metadata is for version {expected}, but this node has version {got}")]
+    MetadataBehind { expected: MetadataVersion, got: MetadataVersion },
     #[error("the leader did not send its records: {0}")]
     Leader(String),
+}
+
+impl ApplyError {
+    /// Returns whether the state lacks the effects of entries that count as applied.
+    pub(crate) fn is_state_behind(&self) -> bool {
+        matches!(self, Self::MetadataBehind { .. } | Self::Storage(StorageError::OffsetOutOfRange { .. }))
+    }
 }

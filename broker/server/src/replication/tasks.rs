@@ -38,7 +38,7 @@ pub(crate) fn start(
     let local = Rc::new(LocalReplica::new(shard, store, config, share, replica, &machine));
     let flushes = Rc::default();
     let tasks = [
-        shard.spawn(write(Rc::clone(&local), Rc::clone(&flushes))),
+        shard.spawn(write(Rc::clone(&local), Rc::clone(&machine), Rc::clone(&flushes))),
         shard.spawn(await_flushes(Rc::clone(&local), flushes)),
         shard.spawn(apply(Rc::clone(&local), machine)),
         shard.spawn(close_entries(Rc::clone(&local))),
@@ -46,7 +46,7 @@ pub(crate) fn start(
     (local, tasks)
 }
 
-async fn write(local: Rc<LocalReplica>, flushes: Rc<Flushes>) {
+async fn write(local: Rc<LocalReplica>, machine: Rc<dyn Machine>, flushes: Rc<Flushes>) {
     let next_bytes = || local.state().next_write().map(Write::bytes_max);
     loop {
         let Some(bytes) = next_bytes() else {
@@ -59,7 +59,10 @@ async fn write(local: Rc<LocalReplica>, flushes: Rc<Flushes>) {
             Ok(reservation) => reservation,
             Err(error) => return local.fail(&error),
         };
-        let (write, mark) = local.event(Replica::take_write).expect("only this task takes writes");
+        let (mut write, mark) = local.event(Replica::take_write).expect("only this task takes writes");
+        if let Write::State { state, .. } = &mut write {
+            state.metadata_version = machine.metadata_version();
+        }
         let ack = local.store.write_for_set(reservation, local.config.set, write, mark.is_some());
         if let Some(mark) = mark {
             flushes.queue.borrow_mut().push_back((ack, mark));
@@ -89,6 +92,10 @@ async fn apply(local: Rc<LocalReplica>, machine: Rc<dyn Machine>) {
             (Some((index, body)), _) => match machine.apply(index, body.bytes()).await {
                 Ok(()) => local.event(|replica| replica.note_applied(index)),
                 Err(ApplyError::Storage(StorageError::DiskFull { .. })) => local.shard.sleep(RETRY).await,
+                Err(error) if error.is_state_behind() => {
+                    tracing::error!(set = local.config.set.0, %error, "a replica lacks applied entries, and starts over");
+                    local.event(Replica::start_over);
+                }
                 Err(error) => local.fail(&error),
             },
             (None, Some(offer)) => {

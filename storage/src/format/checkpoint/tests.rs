@@ -120,7 +120,8 @@ fn version_2_is_read_without_times() {
 fn versions_3_and_5_have_replica_sets_behind_the_partitions() {
     let mut checkpoint = Checkpoint { partitions: Vec::new(), ..sample() };
     let members = Members { voters: vec![ReplicaId(9)], learners: Vec::new() };
-    let state = ReplicaState { term: 3, vote: None, commit: 5, applied: 4, applied_term: 2, members };
+    let state =
+        ReplicaState { term: 3, vote: None, commit: 5, applied: 4, applied_term: 2, members, ..Default::default() };
     let set = checkpoint.sets.entry(SetId(7)).or_default();
     set.apply(Write::State { state, is_snapshot: false }, 0);
     set.apply(
@@ -135,6 +136,8 @@ fn versions_3_and_5_have_replica_sets_behind_the_partitions() {
     reseal(&mut bytes);
     assert_eq!(Checkpoint::decode(&bytes).unwrap(), checkpoint);
     checkpoint.partitions = sample().partitions;
+    let state = ReplicaState { doubt: Some(Default::default()), ..Default::default() };
+    checkpoint.sets.entry(SetId(0)).or_default().apply(Write::State { state, is_snapshot: false }, 0);
     assert_eq!(Checkpoint::decode(&checkpoint.encode().unwrap()).unwrap(), checkpoint);
 }
 

@@ -26,16 +26,25 @@ pub(super) struct ReplayedSets {
     references: BTreeSet<(SetId, u64)>,
     /// An entry whose last fragment has not been read yet.
     open: Option<(EntryHeader, Vec<u8>)>,
+    /// The sets that have writes behind a gap; `None` before the first gap.
+    pub(super) continued: Option<BTreeSet<SetId>>,
 }
 
 impl ReplayedSets {
     pub(super) fn new(checkpointed: &StoredSets) -> Self {
-        Self { sets: checkpointed.clone(), checkpointed: checkpointed.clone(), references: BTreeSet::new(), open: None }
+        Self {
+            sets: checkpointed.clone(),
+            checkpointed: checkpointed.clone(),
+            references: BTreeSet::new(),
+            open: None,
+            continued: None,
+        }
     }
 
     /// Forgets an entry whose next fragment is lost.
     pub(super) fn note_gap(&mut self) {
         self.open = None;
+        self.continued.get_or_insert_default();
     }
 
     /// Applies row m. An entry that begins before the start of replay is applied, replaced or in the checkpoint.
@@ -45,6 +54,9 @@ impl ReplayedSets {
             tracing::debug!(set = header.partition.0, "replaying an entry of a replica set from fragments");
         }
         let (set, mut write) = decode_write(&header, payload.into_owned())?;
+        if let Some(continued) = &mut self.continued {
+            continued.insert(set);
+        }
         if let Write::Entry { index, entry } = &mut write {
             self.references.remove(&(set, *index));
             if header.kind == EntryKind::ReplicatedDirectWrite {
@@ -83,8 +95,7 @@ impl ReplayedSets {
     }
 
     /// Returns the sets with the bodies of all entries. Call it after the last write of replay, which may have torn and
-    /// then restored the blocks of an applied direct write. A set with a damaged direct write loses its state, and goes
-    /// out of service.
+    /// then restored the blocks of an applied direct write. A set with a damaged direct write is no longer sound.
     pub(super) async fn finish(
         mut self,
         fs: &Fs,
@@ -95,12 +106,13 @@ impl ReplayedSets {
             let Some(set) = self.sets.get_mut(&id) else { continue };
             let Some((_, entry)) = set.entries.get_mut(&index) else { continue };
             let read = read_body(fs, data_dir, entry.body.bytes()).await;
-            if let Some(body) = if losses == LossPolicy::Accept { read.ok().flatten() } else { read? } {
+            if let Some(body) = if losses == LossPolicy::Refuse { read? } else { read.ok().flatten() } {
                 tracing::debug!(set = id.0, index, "read an entry of a replica set from its segment");
                 entry.body = Payload::new(body);
             } else {
                 tracing::error!(set = id.0, index, "an entry of a replica set is damaged in its segment");
-                *set = Default::default();
+                // The term and the last entry stay, as evidence of the entries that the replica had.
+                set.state.iter_mut().for_each(|state| state.commit = u64::MAX);
             }
         }
         Ok(self.sets)

@@ -46,7 +46,8 @@ async fn apply(store: &Store, offset: u64, term: u64) {
 
 async fn write_state(store: &Store, applied: u64) -> Ack {
     let members = Members { voters: Vec::new(), learners: Vec::new() };
-    let state = ReplicaState { term: 1, vote: None, commit: applied, applied, applied_term: 1, members };
+    let state =
+        ReplicaState { term: 1, vote: None, commit: applied, applied, applied_term: 1, members, ..Default::default() };
     write(store, Write::State { state, is_snapshot: false }).await
 }
 
@@ -233,10 +234,10 @@ fn the_entry_of_a_new_leader_replaces_direct_writes_at_any_power_cut() {
 }
 
 #[test]
-fn a_damaged_direct_write_takes_its_set_out_of_service() {
+fn a_set_with_a_damaged_direct_write_is_not_sound() {
     let disk = SimDisk::new(1);
     with_store(&disk, 1, config(), leave_two_direct_writes);
     let segment = partition_dir(Path::new("/data"), ID).join("0000000000000000.segment");
     disk.corrupt(&segment, 1_500_000, 1).expect("the file has that byte");
-    assert!(recovered_set(&disk).into_log().is_none());
+    assert!(!recovered_set(&disk).is_sound());
 }

@@ -25,7 +25,7 @@ pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
 
 pub(super) fn state() -> ReplicaState {
     let members = Members { voters: vec![REPLICA], learners: vec![REPLICA.next()] };
-    ReplicaState { term: 3, vote: Some(REPLICA), commit: 5, applied: 4, applied_term: 2, members }
+    ReplicaState { term: 3, vote: Some(REPLICA), commit: 5, applied: 4, applied_term: 2, members, ..Default::default() }
 }
 
 pub(super) fn entry() -> LogEntry {

@@ -1,7 +1,7 @@
 //! Counts the events of a seed, to show which paths have run. The log lines of the nodes are events too. An error in
 //! the log ends the seed, unless a fault explains it.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Write};
 
@@ -14,8 +14,12 @@ pub(super) type Counts = BTreeMap<String, u64>;
 
 /// Parts of the errors that a full disk or a crash causes.
 const EXPLAINED: [&str; 3] = ["metadata log repaired from its copy", "disk full", "No space left"];
+/// Parts of the errors that damaged files cause.
+const EXPLAINED_BY_DAMAGE: [&str; 5] =
+    ["damaged journal", "the metadata log", "acknowledged records are", "records may be lost", "may have lost writes"];
 
 thread_local! {
+    static IS_DAMAGED: Cell<bool> = const { Cell::new(false) };
     static COUNTS: RefCell<Counts> = RefCell::default();
 }
 
@@ -32,6 +36,11 @@ pub(super) fn install(is_verbose: bool) -> anyhow::Result<()> {
 /// Returns the subscriber that counts and checks the log lines.
 pub(super) fn subscriber(is_verbose: bool) -> impl Subscriber {
     tracing_subscriber::registry().with(Log { is_verbose })
+}
+
+/// Notes that a file was damaged on purpose.
+pub(super) fn expect_damage() {
+    IS_DAMAGED.set(true);
 }
 
 pub(super) fn count(name: &str, count: u64) {
@@ -65,7 +74,8 @@ impl<S: Subscriber> Layer<S> for Log {
             println!("{:.4} {machine}/{core} {level} {message}{fields}", at.as_secs_f64());
         }
         count(&message, 1);
-        let is_explained = || EXPLAINED.iter().any(|part| message.contains(part) || fields.contains(part));
+        let mut explained = EXPLAINED.iter().chain(EXPLAINED_BY_DAMAGE.iter().filter(|_| IS_DAMAGED.get()));
+        let mut is_explained = || explained.any(|part| message.contains(part) || fields.contains(part));
         let is_error = level == Level::ERROR || (level == Level::WARN && message.contains("failed"));
         assert!(!is_error || is_explained(), "a node has logged an error: {message}{fields}");
     }

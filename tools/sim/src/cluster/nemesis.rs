@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
+use strum::VariantArray;
 
+use super::damaged_start::{self, Damage};
 use super::nodes::{Cluster, PEER_PORT};
 use super::progress::Casualty;
 
@@ -23,6 +26,8 @@ pub(super) enum Fault {
     DiskStall,
     FullDisk,
     EmptyDisk,
+    /// A file that a start needs is damaged while the node is down.
+    DamagedFile,
     OneWayCut,
     Isolation,
     Reset,
@@ -57,8 +62,8 @@ impl Fault {
 /// Begins a fault, if possible while a batch is on its way.
 pub(super) fn strike(cluster: &mut Cluster, rng: &mut SmallRng, fault: Fault) -> Casualty {
     let count = cluster.node_count();
-    if fault == Fault::EmptyDisk {
-        // Only a majority of the other nodes can replace a member.
+    if matches!(fault, Fault::EmptyDisk | Fault::DamagedFile) {
+        // Only a majority of the other nodes can replace or restore a member.
         if count < 3 {
             return Casualty::None;
         }
@@ -96,6 +101,7 @@ pub(super) fn strike(cluster: &mut Cluster, rng: &mut SmallRng, fault: Fault) ->
         Fault::DiskStall => cluster.world.stall_disk(machine, Duration::from_millis(rng.random_range(20..1_500))),
         Fault::FullDisk => cluster.world.disk(machine).fill_at_nth(rng.random_range(1..20)),
         Fault::EmptyDisk => replace_disk(cluster, rng, node),
+        Fault::DamagedFile => damage_file(cluster, rng, node),
         Fault::OneWayCut => cluster.world.cut_link(machine, peer),
         Fault::Isolation => {
             for peer in machines {
@@ -162,13 +168,26 @@ fn crash(cluster: &mut Cluster, rng: &mut SmallRng, node: usize, fault: Fault, e
 
 /// Gives a node an empty disk. Later faults begin once it has joined, and may hit it while it catches up.
 fn replace_disk(cluster: &mut Cluster, rng: &mut SmallRng, node: usize) {
-    for ledger in cluster.clients.ledgers.borrow().iter().filter(|ledger| ledger.borrow().replicas == 1) {
-        ledger.borrow_mut().is_void = true;
-    }
     cluster.count(node);
     cluster.world.replace_disk(cluster.machines[node]);
     if rng.random() {
         start_without_join(cluster, node);
+    }
+    start_with_loss(cluster, rng, node);
+}
+
+/// Damages a file of a node. Later faults begin once it runs, and may hit it while its replicas are in doubt.
+fn damage_file(cluster: &mut Cluster, rng: &mut SmallRng, node: usize) {
+    crash(cluster, rng, node, Fault::Kill, 30);
+    let damage = *Damage::VARIANTS.choose(rng).expect("there are kinds of damage");
+    damaged_start::inflict(cluster, rng, node, damage);
+    start_with_loss(cluster, rng, node);
+}
+
+/// Starts a node that may have lost its partitions without replicas.
+fn start_with_loss(cluster: &mut Cluster, rng: &mut SmallRng, node: usize) {
+    for ledger in cluster.clients.ledgers.borrow().iter().filter(|ledger| ledger.borrow().replicas == 1) {
+        ledger.borrow_mut().is_void = true;
     }
     cluster.accepts_loss = true;
     restart(cluster, rng, node);

@@ -1,6 +1,7 @@
 //! Scripted faults on three real nodes: the rules G that the broker keeps outside of a replica, and the bugs that
 //! random seeds have found. A script of a rule also runs with the mutation that breaks the rule, and must fail then.
 
+mod damaged_starts;
 mod links;
 mod tombstones;
 

@@ -1,6 +1,6 @@
 //! The faults of a schedule, and the changes of its members. Each fault ends by itself.
 
-use ouzel_broker_core::replica::{Replica, ReplicaConfig};
+use ouzel_broker_core::replica::{Loss, Replica, ReplicaConfig};
 use ouzel_protocol::peer::{RaftKind, RaftMessage};
 use ouzel_protocol::{NodeId, ReplicaId, SetId};
 
@@ -31,10 +31,12 @@ pub(super) enum Fault {
     Empty,
     /// A program that is no member sends a message with a high commit.
     Stranger,
+    /// A node comes back without the writes since its last start, and knows of the loss.
+    Forget,
 }
 
 impl Fault {
-    pub(super) const ALL: [Self; 12] = [
+    pub(super) const ALL: [Self; 13] = [
         Self::Kill,
         Self::PowerCut,
         Self::Blackout,
@@ -47,6 +49,7 @@ impl Fault {
         Self::Isolate,
         Self::Empty,
         Self::Stranger,
+        Self::Forget,
     ];
 }
 
@@ -83,7 +86,13 @@ pub(super) fn inject(world: &mut World, fault: Fault) {
             world.history.count("emptied directories");
         }
         Fault::Stranger if world.membership.set != SetId::METADATA => intrude(world, peer, node),
-        Fault::Blackout | Fault::Empty | Fault::Stranger => {}
+        Fault::Forget if can_forget(world, node) => {
+            restart(world, node, true);
+            let loss = world.dice.pick(&[Loss::LastWrites, Loss::Entries, Loss::Effects]);
+            world.nodes[node].lose(loss, &world.membership.replica_set().founders);
+            world.history.count("replicas in doubt");
+        }
+        Fault::Blackout | Fault::Empty | Fault::Stranger | Fault::Forget => {}
     }
 }
 
@@ -110,7 +119,17 @@ fn can_lose_a_disk(world: &mut World) -> bool {
     let replica = &world.process(leader).replica;
     let members = replica.members().clone();
     let lag = replica.last() - replica.committed() + replica.lag_entries();
-    members.voters.len() >= 3 && lag == 0 && world.membership.is_reached(&members)
+    members.voters.len() >= 3
+        && lag == 0
+        && world.membership.is_reached(&members)
+        && !world.nodes.iter().any(Node::is_in_doubt)
+}
+
+/// Returns whether a node would be the only one in doubt, among at least three voters that it knows.
+fn can_forget(world: &mut World, node: usize) -> bool {
+    let voters = world.process(node).replica.members().voters.len();
+    let is_alone = world.nodes.iter().enumerate().all(|(at, other)| at == node || !other.is_in_doubt());
+    voters >= 3 && is_alone && world.nodes[node].plan == world.membership.plan()
 }
 
 /// Gives a replica the next message of a peer, as a heartbeat of a stranger.

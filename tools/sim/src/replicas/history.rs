@@ -58,7 +58,7 @@ impl History {
         let role = process.replica.role();
         let term = process.replica.term();
         let applied = process.replica.applied();
-        assert!(role != Role::Damaged || node.is_rolled_back, "a replica with a sound disk is damaged");
+        assert!(role != Role::Damaged, "a replica is out of service");
         self.applied = self.applied.max(applied);
         if let Some((missing, _)) = self.bodies.range(process.written.content + 1..).next() {
             assert!(*missing > applied, "a replica has passed entry {missing} without its effect");

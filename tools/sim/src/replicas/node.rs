@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use ouzel_broker_core::replica::{Mark, Replica, ReplicaConfig, first_state};
+use ouzel_broker_core::replica::{Loss, Mark, Replica, ReplicaConfig, first_state, state_after_loss};
 use ouzel_protocol::ReplicaId;
 use ouzel_protocol::peer::{Members, Payload, Write};
 use ouzel_storage::StoredSet;
@@ -15,8 +15,8 @@ pub(super) struct Node {
     pub(super) process: Option<Process>,
     /// Number of crashes. The events of earlier incarnations are void.
     pub(super) incarnation: u32,
-    /// Set if the disk has lost durable writes.
-    pub(super) is_rolled_back: bool,
+    /// The disk as the last start found it.
+    pub(super) disk_at_start: Disk,
 }
 
 #[derive(Clone, Default)]
@@ -61,10 +61,11 @@ impl Disk {
 
 impl Node {
     pub(super) fn new(config: ReplicaConfig, plan: Members) -> Self {
-        Self { config, plan, disk: Disk::default(), process: None, incarnation: 0, is_rolled_back: false }
+        Self { config, plan, disk: Disk::default(), process: None, incarnation: 0, disk_at_start: Disk::default() }
     }
 
     pub(super) fn start(&mut self, now: u64, founders: &[ReplicaId]) {
+        self.disk_at_start = self.disk.clone();
         let (state, entries) = if self.disk.set == StoredSet::default() {
             (first_state(self.config.id, founders), Vec::new())
         } else {
@@ -84,6 +85,19 @@ impl Node {
             unfit_until: 0,
             disk_stalled_until: 0,
         });
+    }
+
+    /// Takes the writes since the last start from the disk, and then does as recovery does after this loss.
+    pub(super) fn lose(&mut self, loss: Loss, founders: &[ReplicaId]) {
+        let Disk { mut set, content } = self.disk_at_start.clone();
+        let state = set.state.take().unwrap_or_else(|| first_state(self.config.id, founders));
+        set.state = Some(state_after_loss(loss, state, set.last_entry()));
+        set.entries.retain(|_, _| loss == Loss::LastWrites);
+        self.disk = Disk { set, content: if loss == Loss::Effects { 0 } else { content } };
+    }
+
+    pub(super) fn is_in_doubt(&self) -> bool {
+        self.disk.set.state.as_ref().is_some_and(|state| state.doubt.is_some())
     }
 
     /// Makes the oldest `count` changes durable. Returns their marks.

@@ -1,8 +1,6 @@
 //! The course of one schedule: proposals under a drawn subset of the faults, the recovery, and a last trial of the
 //! healthy set.
 
-use ouzel_broker_core::replica::Role;
-
 use super::dice::{MS, SECOND};
 use super::faults::{self, Fault};
 use super::history::Counts;
@@ -79,6 +77,7 @@ fn is_whole(world: &mut World) -> bool {
     let has_caught_up = |node: &Node| {
         node.process.as_ref().is_some_and(|process| {
             process.is_idle()
+                && !process.replica.is_in_doubt()
                 && process.replica.applied() == leader.replica.last()
                 && process.written.content >= world.history.last_acknowledged()
                 && world.membership.is_reached(process.replica.members())
@@ -123,11 +122,10 @@ fn roll_back_a_follower(world: &mut World) {
     commit_everywhere(world);
     let node = (world.leader().expect("the set is whole") + 1) % world.nodes.len();
     world.crash(node, true);
-    (world.nodes[node].disk, world.nodes[node].is_rolled_back) = (images.swap_remove(node), true);
+    world.nodes[node].disk = images.swap_remove(node);
     world.at(world.now, node, Event::Start);
     world.run(0);
-    let is_noticed = |world: &mut World| world.process(node).replica.role() == Role::Damaged || is_whole(world);
-    await_state(world, RECOVERY_MAX, "notice of lost entries", is_noticed);
+    await_state(world, RECOVERY_MAX, "whole set", is_whole);
     commit(world, RECOVERY_MAX);
     world.history.count("old disk images");
 }

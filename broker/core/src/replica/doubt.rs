@@ -1,0 +1,221 @@
+//! A replica that may have lost writes is *in doubt* (rule G17). It may have forgotten a vote, a term, and entries that
+//! it had acknowledged. The other voters together know an upper bound for all of these:
+//!
+//! 1. The replica asks every other voter for its term and its last entry, and is silent until all have responded. A
+//!    majority is not enough, because the missing voter may be a candidate that counts on the forgotten vote.
+//! 2. It takes the highest term, as if it had voted in it. It then follows a leader, and votes as if its log ended with
+//!    the highest of the entries. It does not campaign.
+//! 3. The doubt ends when its own log reaches that entry. Until then the doubt is stored, so a restart repeats step 1.
+//!
+//! A leader that is asked forgets the entries that the replica has acknowledged. `docs/decisions/0031` has the reasons.
+
+use std::collections::BTreeMap;
+
+use ouzel_protocol::mutation::Mutation;
+use ouzel_protocol::peer::{LogPosition, Members, RaftKind, RaftMessage, ReplicaState};
+use ouzel_protocol::{NodeId, ReplicaId};
+use raft::Progress;
+use raft::eraftpb::Message;
+
+use super::{Replica, convert};
+
+/// Ticks between two inquiries.
+const INQUIRY_TICKS: usize = 4;
+/// The terms and the entries that a sole voter skips after a loss. Its learners cannot be that far ahead.
+const SKIPPED: LogPosition = LogPosition { term: 1 << 10, index: 1 << 32 };
+
+/// The part of its stored state that a replica may have lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Loss {
+    /// The last writes. The rest is a state that the replica once had.
+    LastWrites,
+    /// Any writes, but no effect of an applied entry. The entries must be dropped.
+    Entries,
+    /// Effects of applied entries too. The entries must be dropped, and only a snapshot brings the effects back.
+    Effects,
+}
+
+/// The progress of the inquiries of a replica in doubt.
+#[derive(Default)]
+pub(super) struct Inquiries {
+    /// The last response of each node.
+    responses: BTreeMap<NodeId, Response>,
+    /// Set once all other voters have responded.
+    is_complete: bool,
+    /// Set if a heartbeat has counted on entries that this replica may lack.
+    is_overrated: bool,
+    wait_ticks: usize,
+    has_found_majority: bool,
+}
+
+struct Response {
+    term: u64,
+    last: LogPosition,
+    is_in_doubt: bool,
+}
+
+/// Returns the state with which a replica starts after a loss. `state` and `last_entry` are the remains of its log.
+pub fn state_after_loss(loss: Loss, state: ReplicaState, last_entry: LogPosition) -> ReplicaState {
+    let applied = LogPosition { term: state.applied_term, index: state.applied };
+    let known = last_entry.max(applied).max(state.doubt.unwrap_or_default());
+    let state = ReplicaState { doubt: Some(known), ..state };
+    match loss {
+        Loss::LastWrites => state,
+        Loss::Entries => ReplicaState { commit: state.applied, ..state },
+        Loss::Effects => ReplicaState { commit: 0, applied: 0, applied_term: 0, members: Members::default(), ..state },
+    }
+}
+
+/// Returns the state with which the only voter of a set starts after a loss, without entries. No other replica can
+/// restore it, so it goes on from its state machine, and its learners get a snapshot of that.
+pub fn state_of_sole_voter_after_loss(id: ReplicaId, state: ReplicaState) -> ReplicaState {
+    let term = state.term + SKIPPED.term;
+    let applied = state.applied + SKIPPED.index;
+    let members = Members { voters: vec![id], learners: Vec::new() };
+    ReplicaState { term, vote: None, commit: applied, applied, applied_term: term, members, doubt: None, ..state }
+}
+
+impl Replica {
+    /// Returns whether this replica may have lost writes, and has not caught up since.
+    pub fn is_in_doubt(&self) -> bool {
+        self.node.store().state.doubt.is_some()
+    }
+
+    /// Returns whether this replica has found a majority of the voters in doubt. Entries that only they had are lost.
+    pub fn has_found_majority_in_doubt(&self) -> bool {
+        self.inquiries.has_found_majority
+    }
+
+    /// Drops the log, because the state machine lacks the effects of applied entries. A snapshot then restores them.
+    pub fn start_over(&mut self) {
+        if self.is_damaged || self.plan.voters == [self.config.id] {
+            return self.damage();
+        }
+        let state = state_after_loss(Loss::Effects, self.node.store().state.clone(), self.last_position());
+        self.writes.start_over(&state);
+        let mut blank = Self::new(self.config, state, Vec::new(), self.plan.clone()).expect("a blank state is sound");
+        blank.writes = std::mem::take(&mut self.writes);
+        blank.elections.is_retired = self.elections.is_retired;
+        *self = blank;
+    }
+
+    /// Begins a doubt, because a leader counts on entries that this replica lacks (rule G7).
+    pub(super) fn begin_doubt(&mut self) {
+        self.node.raft.become_follower(self.term(), raft::INVALID_ID);
+        self.inquiries = Inquiries::default();
+        self.node.mut_store().state.doubt = Some(self.last_position());
+        self.writes.push_vote(&self.node.store().state);
+    }
+
+    /// Ends the doubt if the log has caught up. Every entry must have its write.
+    pub(super) fn end_doubt_if_caught_up(&mut self) {
+        if self.inquiries.is_complete && self.is_in_doubt() && self.last_position() >= self.promised() {
+            self.node.mut_store().state.doubt = None;
+            self.writes.push_progress(&self.node.store().state);
+        }
+    }
+
+    /// Asks the other voters from time to time. Without a leader, it goes on after they have responded, because a
+    /// crash may have taken the highest of their entries.
+    pub(super) fn inquire(&mut self) {
+        let Inquiries { is_complete, is_overrated, wait_ticks, .. } = &mut self.inquiries;
+        *wait_ticks = wait_ticks.saturating_sub(1);
+        if *wait_ticks > 0 || (*is_complete && !*is_overrated && !self.elections.may_vote()) {
+            return;
+        }
+        (*wait_ticks, *is_overrated) = (INQUIRY_TICKS, false);
+        for voter in self.other_voters().collect::<Vec<_>>() {
+            self.send_position(RaftKind::Inquiry, voter);
+        }
+    }
+
+    pub(super) fn handle_inquiry(&mut self, from: ReplicaId) {
+        let next = self.last() + 1;
+        if let Some(leadership) = &mut self.leadership
+            && let Some(progress) = self.node.raft.mut_prs().get_mut(from.0)
+        {
+            *progress = Progress::new(next, super::IN_FLIGHT_COUNT_MAX);
+            leadership.forget(from.node());
+            self.everywhere = 0;
+        }
+        self.send_position(RaftKind::InquiryResponse, from);
+    }
+
+    pub(super) fn handle_inquiry_response(&mut self, message: &RaftMessage) {
+        let node = message.from.node();
+        if !self.is_in_doubt() || self.other_voters().all(|voter| voter.node() != node) {
+            return;
+        }
+        let last = LogPosition { term: message.log_term, index: message.index };
+        self.inquiries.responses.insert(node, Response { term: message.term, last, is_in_doubt: message.reject });
+        let responses = &self.inquiries.responses;
+        if self.inquiries.is_complete || self.other_voters().any(|voter| !responses.contains_key(&voter.node())) {
+            return;
+        }
+        let term = responses.values().map(|response| response.term).fold(self.term(), u64::max);
+        let sound = responses.values().filter(|response| !response.is_in_doubt).count();
+        self.inquiries.has_found_majority = sound <= self.plan.voters.len() / 2;
+        self.inquiries.is_complete = true;
+        let raft = &mut self.node.raft;
+        raft.become_follower(term, raft::INVALID_ID);
+        if raft.vote == raft::INVALID_ID {
+            raft.vote = raft.id;
+        }
+    }
+
+    /// Returns the message as far as a doubt allows this replica to handle it.
+    pub(super) fn allowed_by_doubt(&mut self, message: RaftMessage) -> Option<RaftMessage> {
+        if !self.is_in_doubt() {
+            return Some(message);
+        }
+        let is_vote = matches!(message.kind, RaftKind::PreVote | RaftKind::Vote);
+        if is_vote && Mutation::VoteInDoubt.is_active() {
+            return Some(message);
+        }
+        let position = LogPosition { term: message.log_term, index: message.index };
+        if !self.inquiries.is_complete || (is_vote && position < self.promised()) {
+            return None;
+        }
+        // A late acknowledgement from before the loss may have reached the leader, and the own entries may differ.
+        let has_commit = self.last_position().term == message.term && message.commit <= self.last();
+        if message.kind == RaftKind::Heartbeat && message.commit > self.committed() && !has_commit {
+            self.inquiries.is_overrated = true;
+            return Some(RaftMessage { commit: self.committed(), ..message });
+        }
+        Some(message)
+    }
+
+    /// Returns a position at or above every entry that this replica has acknowledged, and that may still count.
+    fn promised(&self) -> LogPosition {
+        self.inquiries.responses.values().map(|response| response.last).fold(self.known(), LogPosition::max)
+    }
+
+    /// Returns the highest entry that this replica has, or knows that it had.
+    fn known(&self) -> LogPosition {
+        self.last_position().max(self.node.store().state.doubt.unwrap_or_default())
+    }
+
+    fn last_position(&self) -> LogPosition {
+        LogPosition { term: self.node.raft.raft_log.last_term(), index: self.last() }
+    }
+
+    fn other_voters(&self) -> impl Iterator<Item = ReplicaId> {
+        self.plan.voters.iter().copied().filter(|voter| voter.node() != self.config.id.node())
+    }
+
+    /// Queues a message among those of the crate, so that it waits for the same flushes (rule G1).
+    fn send_position(&mut self, kind: RaftKind, to: ReplicaId) {
+        let LogPosition { term: log_term, index } = self.known();
+        let message = Message {
+            msg_type: convert::to_type(kind),
+            from: self.config.id.0,
+            to: to.0,
+            term: self.term(),
+            log_term,
+            index,
+            reject: self.is_in_doubt(),
+            ..Message::default()
+        };
+        self.node.raft.msgs.push(message);
+    }
+}

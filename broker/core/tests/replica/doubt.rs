@@ -1,0 +1,104 @@
+//! Tests of replicas that may have lost writes (rule G17).
+
+use ouzel_broker_core::replica::{Loss, Role};
+use ouzel_protocol::ReplicaId;
+use ouzel_protocol::mutation::Mutation;
+use ouzel_protocol::peer::RaftKind;
+
+use crate::set::{A, B, C, Set};
+
+const LOSSES: [Loss; 3] = [Loss::LastWrites, Loss::Entries, Loss::Effects];
+
+/// Rule G17. Only `A` and `C` have the entry, and `B` campaigns before `A` does.
+#[test]
+fn a_replica_in_doubt_elects_no_leader_that_lacks_an_entry_that_it_had_acknowledged() {
+    for loss in LOSSES {
+        Mutation::VoteInDoubt.assert_caught_by(|| {
+            let mut set = Set::of_three();
+            let old_disk = set.disk(C);
+            set.isolate(B);
+            let index = set.propose(A).unwrap();
+            assert_eq!(set[A].committed(), index);
+            set.isolate(A);
+            set.start(ReplicaId::first(C), old_disk.after(loss));
+            set.tick(60);
+            assert_eq!(set.leader(), None);
+
+            set.lose(|message| message.from.node() == A && message.kind != RaftKind::InquiryResponse);
+            set.tick(30);
+            set.restart(C);
+            set.tick(60);
+            assert_eq!(set.leader(), None);
+
+            set.heal();
+            set.tick(60);
+            assert_eq!(set.leader(), Some(A));
+            assert!(!set[C].is_in_doubt() && set[C].applied() > index);
+        });
+    }
+}
+
+/// `A` still believes that it leads, and `C` has forgotten its vote for `B`.
+#[test]
+fn a_replica_in_doubt_does_not_follow_a_leader_that_it_had_deposed() {
+    let mut set = Set::of_three();
+    let old_disk = set.disk(C);
+    set.isolate(A);
+    set.tell_of_end(A);
+    assert_eq!((set.leader(), set[A].role()), (Some(B), Role::Leading));
+    set.isolate(B);
+    set.start(ReplicaId::first(C), old_disk.after(Loss::LastWrites));
+    let index = set.propose(A).unwrap();
+    set.tick(8);
+    assert!(set[A].committed() < index);
+    set.heal();
+    set.tick(40);
+    assert!(set.leader().is_some() && !set[C].is_in_doubt());
+}
+
+#[test]
+fn a_replica_in_doubt_catches_up_without_an_election_and_is_not_in_sync_before() {
+    for loss in LOSSES {
+        let mut set = Set::of_three();
+        let old_disk = set.disk(C);
+        set.propose(A).unwrap();
+        set.tick(2);
+        let term = set[A].term();
+        set.lose(|message| message.to.node() == C);
+        set.start(ReplicaId::first(C), old_disk.after(loss));
+        set.tick(1);
+        assert_eq!(set[A].in_sync().count(), 2);
+        set.heal();
+        set.tick(10);
+        assert_eq!((set[A].in_sync().count(), set[A].term()), (3, term));
+        assert!(!set[C].is_in_doubt() && !set[C].has_found_majority_in_doubt());
+    }
+}
+
+#[test]
+fn two_replicas_in_doubt_elect_the_third_only_if_it_has_every_entry_that_they_know_of() {
+    for is_behind in [false, true] {
+        let mut set = Set::of_three();
+        set.lose(move |message| is_behind && message.to.node() == C);
+        set.propose(A).unwrap();
+        set.lose(|_| true);
+        for node in [A, B] {
+            set.start(ReplicaId::first(node), set.disk(node).after(Loss::Effects));
+        }
+        set.heal();
+        set.tick(60);
+        assert_eq!(set.leader(), (!is_behind).then_some(C));
+        assert!(set[A].has_found_majority_in_doubt());
+        assert_eq!((set[A].is_in_doubt(), set[B].is_in_doubt()), (is_behind, is_behind));
+    }
+}
+
+#[test]
+fn a_leader_that_starts_over_resigns_and_gets_a_snapshot() {
+    let mut set = Set::of_three();
+    let index = set.propose(A).unwrap();
+    set.start_over(A);
+    assert_eq!((set[A].role(), set[A].applied()), (Role::Following, 0));
+    set.tick(40);
+    assert!(set.leader().is_some() && !set[A].is_in_doubt() && set[A].applied() > index);
+}

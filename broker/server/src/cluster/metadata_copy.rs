@@ -1,0 +1,88 @@
+//! Gives the metadata to a member whose own metadata log is damaged, missing or too old. Such a node may not know any
+//! address, but all others dial its shard 0. It responds to their hellos with a request for their metadata.
+
+use std::io;
+use std::time::Duration;
+
+use ouzel_broker_core::MetadataImage;
+use ouzel_protocol::native::{FRAME_BYTES_MAX, Field, Reader};
+use ouzel_protocol::peer::{Call, Hello, Message, Payload, Request};
+use ouzel_protocol::{ClusterId, ErrorCode, MetadataVersion};
+use ouzel_runtime::{Listener, Shard, timeout_at};
+
+use crate::peers::link::{PeerResponse, opened};
+use crate::peers::wire::{HELLO_BYTES_MAX, Wire};
+
+/// Time between two log lines, and longest time for one connection. The node handles one connection at a time.
+const PATIENCE: Duration = Duration::from_secs(5);
+const HELLO_WAIT: Duration = Duration::from_secs(1);
+const RETRY: Duration = Duration::from_millis(100);
+
+/// Waits until a member of the cluster connects whose metadata has at least `version_min`, and returns that metadata.
+pub(crate) async fn receive(
+    shard: &Shard,
+    listener: &Listener,
+    cluster_id: ClusterId,
+    version_min: MetadataVersion,
+) -> MetadataImage {
+    let mut reason = "no other node has connected".to_owned();
+    let mut log_at = shard.now() + PATIENCE;
+    loop {
+        match timeout_at(shard, log_at, listener.accept()).await {
+            Ok(Ok((socket, _))) => {
+                let asking = ask(shard, Wire::new(socket), cluster_id, version_min);
+                match timeout_at(shard, shard.now() + PATIENCE, asking).await {
+                    Ok(Ok(Ok(image))) => return image,
+                    Ok(Ok(Err(refusal))) => reason = refusal,
+                    // Peers also connect only to see whether the port is open.
+                    Ok(Err(_)) | Err(_) => {}
+                }
+            }
+            Ok(Err(_)) => shard.sleep(RETRY).await,
+            Err(_) => {}
+        }
+        if shard.now() >= log_at {
+            log_at = shard.now() + PATIENCE;
+            tracing::warn!(
+                version_min = version_min.0,
+                reason,
+                "waiting for the metadata of another node: start the other nodes; if none has a sound metadata log, \
+                 restore the directory `metadata`"
+            );
+        }
+    }
+}
+
+/// Asks the node that has connected. Returns its metadata, or the reason why it has none to give.
+async fn ask(
+    shard: &Shard,
+    mut wire: Wire,
+    cluster_id: ClusterId,
+    version_min: MetadataVersion,
+) -> io::Result<Result<MetadataImage, String>> {
+    let hello = timeout_at(shard, shard.now() + HELLO_WAIT, wire.receive(HELLO_BYTES_MAX)).await;
+    let hello = hello.map_err(io::Error::other)??;
+    if !matches!(hello, Message::Hello(Hello { cluster_id: theirs, replica: Some(_), .. }) if theirs == cluster_id.0) {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    let mut request = Vec::new();
+    version_min.write(&mut request);
+    wire.send(Message::Request(Request { id: 0, call: Call::Metadata, body: Payload::new(request) })).await?;
+    let Message::Response(response) = wire.receive(FRAME_BYTES_MAX).await? else {
+        return Err(io::ErrorKind::InvalidData.into());
+    };
+    Ok(opened(response).map_err(|(_, reason)| reason).and_then(|snapshot| {
+        let image = MetadataImage::decode_snapshot(&snapshot).map_err(|error| error.to_string())?;
+        let fits = image.cluster_id() == Some(cluster_id) && image.version() >= version_min;
+        if fits { Ok(image) } else { Err("a node has sent other metadata than it was asked for".to_owned()) }
+    }))
+}
+
+/// Handles the request of a node that this one has dialed.
+pub(super) fn handle(image: &MetadataImage, request: &[u8]) -> PeerResponse {
+    let read = Reader::new("request for the metadata", request).read::<MetadataVersion>("version");
+    if image.version() < read.map_err(|error| (ErrorCode::InvalidRequest, error.to_string()))? {
+        return Err((ErrorCode::NotController, format!("another node has only version {}", image.version())));
+    }
+    Ok(image.encode_snapshot().into())
+}

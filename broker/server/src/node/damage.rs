@@ -1,0 +1,118 @@
+//! Decides what a start does about damaged journals, as pure functions. A partition without other replicas needs the
+//! operator's decision. A replica starts in doubt, and its set restores it (rule G17).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ouzel_broker_core::MetadataImage;
+use ouzel_broker_core::replica::{Loss, first_state, state_after_loss, state_of_sole_voter_after_loss};
+use ouzel_protocol::{NodeId, SetId};
+use ouzel_storage::{CommittedStart, LossPolicy, RecoveryResult, StoredSet};
+
+use crate::error::StartError;
+use crate::setup::ShardSetup;
+
+/// Topics that an error names.
+const NAMED_COUNT_MAX: usize = 10;
+
+/// Returns how recovery treats damage. In a cluster, [`give_up_lost_records`] decides afterwards.
+pub(super) fn policy(setup: &ShardSetup, image: &MetadataImage) -> LossPolicy {
+    match (image.members().is_empty(), setup.accept_loss) {
+        (false, _) => LossPolicy::SetAside,
+        (true, true) => LossPolicy::Accept,
+        (true, false) => LossPolicy::Refuse,
+    }
+}
+
+/// Logs every range that a partition without other replicas has lost, and lets it skip these offsets, so that no new
+/// record gets one (rule J10). A replica stays short, and copies the records behind its end. Returns whether the
+/// operator has given any records up.
+pub(super) fn give_up_lost_records(
+    setup: &ShardSetup,
+    image: &MetadataImage,
+    recovered: &mut RecoveryResult,
+) -> Result<bool, StartError> {
+    let losses: BTreeMap<_, _> = recovered.report.lost.iter().map(|lost| (lost.partition, lost)).collect();
+    let alone = image.partitions().filter(|(.., partition)| partition.set.is_none());
+    let alone: Vec<_> = alone
+        .filter_map(|(topic, index, partition)| {
+            Some((topic.name.as_str(), index.0, *losses.get(&partition.partition_id)?))
+        })
+        .collect();
+    if !alone.is_empty() && !setup.accept_loss {
+        let topics = in_words(alone.iter().map(|(topic, ..)| *topic).collect());
+        return Err(StartError::OnlyCopyDamaged { path: setup.data_dir.clone(), topics });
+    }
+    for &(topic, partition, lost) in &alone {
+        recovered.partitions.get_mut(&lost.partition).expect("a partition with a loss is recovered").skip_to(lost.end);
+        let from = lost.from.0;
+        let end = lost.end.0;
+        if from < end {
+            tracing::error!(
+                topic,
+                partition,
+                from,
+                end,
+                "acknowledged records are discarded: no new record gets their offsets"
+            );
+        }
+        if !lost.is_end_known {
+            tracing::error!(
+                topic,
+                partition,
+                from = end,
+                "records may be lost: if the damaged commits had any from this offset on, their offsets are used again"
+            );
+        }
+    }
+    Ok(!alone.is_empty())
+}
+
+fn in_words(topics: BTreeSet<&str>) -> String {
+    let named = topics.iter().copied().take(NAMED_COUNT_MAX).collect::<Vec<_>>().join(", ");
+    match topics.len().saturating_sub(NAMED_COUNT_MAX) {
+        0 => named,
+        more => format!("{named} and {more} more"),
+    }
+}
+
+/// Puts every replica of `node` in doubt that may have lost writes since the start `last`. The first checkpoints of
+/// this start store the doubts, before the evidence goes with the old journals.
+pub(super) fn doubt_replicas(
+    node: NodeId,
+    image: &MetadataImage,
+    last: CommittedStart,
+    recovered: &mut RecoveryResult,
+) {
+    let Some(id) = image.members().get(&node).map(|member| member.id) else { return };
+    let short = sets_with_lost_records(image, recovered);
+    let is_old_image = image.node(node).is_some_and(|known| known.incarnation > last.incarnation);
+    for (set_id, set) in image.sets().filter(|(_, set)| set.nodes.contains(&node)) {
+        let damage = recovered.report.damaged.get(&set.shard(last.shards).0);
+        let has_hole = short.contains(&set_id)
+            || damage.is_some_and(|damage| !damage.is_end_of(set_id))
+            || recovered.sets.get(&set_id).is_some_and(|stored| !stored.is_sound());
+        let loss = match has_hole {
+            false if damage.is_none() && !is_old_image => continue,
+            false => Loss::LastWrites,
+            // The metadata log has the effects of this set, and is checked apart from the journal.
+            true if set_id == SetId::METADATA => Loss::Entries,
+            true => Loss::Effects,
+        };
+        let stored = recovered.sets.entry(set_id).or_default();
+        let last_entry = stored.last_entry();
+        let state = stored.state.take().unwrap_or_else(|| first_state(id, &set.founders));
+        if image.plan(set).voters == [id] {
+            *stored = StoredSet { state: Some(state_of_sole_voter_after_loss(id, state)), ..StoredSet::default() };
+            continue;
+        }
+        stored.state = Some(state_after_loss(loss, state, last_entry));
+        stored.entries.retain(|_, _| loss == Loss::LastWrites);
+    }
+}
+
+fn sets_with_lost_records(image: &MetadataImage, recovered: &RecoveryResult) -> BTreeSet<SetId> {
+    let lost = recovered.report.lost.iter().filter(|lost| lost.from < lost.end);
+    let lost: BTreeSet<_> = lost.map(|lost| lost.partition).collect();
+    let short = image.partitions().filter(|(.., partition)| lost.contains(&partition.partition_id));
+    short.filter_map(|(.., partition)| partition.set).collect()
+}

@@ -1,0 +1,71 @@
+//! Replaces a metadata log that is damaged, missing or too old with the metadata of another node (rule G18). A node
+//! without peers is refused instead. Runs on shard 0 before the broker serves.
+
+use ouzel_protocol::MetadataVersion;
+use ouzel_runtime::{Listener, Shard};
+use ouzel_storage::format::node_state::NodeState;
+
+use crate::cluster::metadata_copy;
+use crate::data_dir::metadata_dir;
+use crate::error::{MetadataMismatch, StartError};
+use crate::node::set_aside::SetAside;
+use crate::setup::ShardSetup;
+use crate::shard::controller::{Controller, OpenError};
+
+/// A node that can get the metadata from its peers, if it has a listener for them and has started before.
+pub(super) struct MetadataRepair<'a> {
+    pub(super) shard: &'a Shard,
+    pub(super) setup: &'a ShardSetup,
+    pub(super) member: Option<(&'a Listener, NodeState)>,
+}
+
+impl MetadataRepair<'_> {
+    /// Opens the metadata log. A damaged one is set aside, but only when its replacement is here.
+    pub(super) async fn open(&self) -> Result<Controller, StartError> {
+        let Self { shard, setup, member } = *self;
+        let open = async || Controller::open(shard, &setup.data_dir, setup.settings.clone()).await;
+        let (error, (listener, state)) = match (open().await, member) {
+            (Err(error), Some(member)) if is_damage(&error) => (error, member),
+            (opened, _) => return Ok(opened?),
+        };
+        tracing::error!(%error, "the metadata log is damaged: copying the metadata from another node");
+        let image = metadata_copy::receive(shard, listener, state.cluster_id, state.metadata_version).await;
+        let path = metadata_dir(&setup.data_dir);
+        let fs = shard.fs();
+        let set_aside = SetAside::until_copied(state.incarnation);
+        set_aside
+            .take(&fs, std::slice::from_ref(&path))
+            .await
+            .map_err(|source| StartError::DataDir { path, source })?;
+        let mut controller = open().await?;
+        controller.install(image, &[]).await.map_err(StartError::MetadataLog)?;
+        Ok(controller)
+    }
+
+    /// Installs newer metadata if `error` says that the log is too old. Otherwise returns the error.
+    pub(super) async fn catch_up(&self, controller: &mut Controller, error: StartError) -> Result<(), StartError> {
+        let image = controller.image();
+        let is_alone = image.cluster_id().is_some() && image.members().len() <= 1 && self.setup.cluster.join.is_empty();
+        let (StartError::MetadataMismatch { mismatch, .. }, Some((listener, state)), false) =
+            (&error, self.member, is_alone)
+        else {
+            return Err(error);
+        };
+        let version_min = match *mismatch {
+            MetadataMismatch::OtherCluster { .. } => return Err(error),
+            MetadataMismatch::Missing => state.metadata_version,
+            MetadataMismatch::Older { expected, .. } => expected,
+            MetadataMismatch::UnknownPartition { .. } => MetadataVersion(image.version().0 + 1),
+        };
+        tracing::error!(%mismatch, "the metadata log has lost changes: copying the metadata from another node");
+        let image = metadata_copy::receive(self.shard, listener, state.cluster_id, version_min).await;
+        controller.install(image, &[]).await.map_err(StartError::MetadataLog)
+    }
+}
+
+fn is_damage(error: &OpenError) -> bool {
+    match error {
+        OpenError::Log(error) => error.is_damage(),
+        OpenError::Records(_) => true,
+    }
+}

@@ -1,0 +1,143 @@
+//! Damages the files of a node that is down. Each kind of damage leaves evidence: the last commit of a journal stays,
+//! because its loss looks like a torn write (rule J4).
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use ouzel_runtime::sim::SimDisk;
+use ouzel_runtime::{AlignedBuf, Fs, OpenMode};
+use ouzel_storage::format::BLOCK;
+use ouzel_storage::format::commit::parse_commit;
+use rand::RngExt;
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
+
+use super::events;
+use super::nodes::Cluster;
+
+const METADATA: &str = "/data/metadata";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::VariantArray)]
+pub(super) enum Damage {
+    ZeroedCommit,
+    ShortJournalFile,
+    MissingJournalFile,
+    ZeroedCheckpoints,
+    MissingJournal,
+    ZeroedMetadataLog,
+    MissingMetadataLog,
+}
+
+/// A change of a file or a directory.
+#[derive(Clone, Debug)]
+pub(super) enum Edit {
+    Write(PathBuf, usize, Vec<u8>),
+    Truncate(PathBuf, usize),
+    Remove(PathBuf),
+    RemoveDirectory(PathBuf),
+}
+
+/// Damages a file of the node's last start.
+pub(super) fn inflict(cluster: &mut Cluster, rng: &mut SmallRng, node: usize, damage: Damage) {
+    let disk = cluster.world.disk(cluster.machines[node]);
+    let mut journals = list(&disk, Path::new("/data/journals"), "");
+    journals.retain(|path| path.to_string_lossy().starts_with("/data/journals/0"));
+    let journal = journals.choose(rng).expect("the node has started").clone();
+    let journal_files = list(&disk, &journal, ".journal");
+    let file = journal_files.choose(rng).expect("a journal has a file").clone();
+    let zero = |path: PathBuf, bytes| Edit::Write(path, 0, vec![0; bytes]);
+    let edits = match damage {
+        Damage::ZeroedCommit => {
+            let commit = durable_commits(&disk, &journal_files).choose(rng).cloned();
+            commit.map(|(path, position)| Edit::Write(path, position, vec![0; BLOCK])).into_iter().collect()
+        }
+        Damage::ShortJournalFile => {
+            let written = read(&disk, &file).iter().rposition(|byte| *byte != 0).unwrap_or(0);
+            vec![Edit::Truncate(file, rng.random_range(0..=written))]
+        }
+        Damage::MissingJournalFile => vec![Edit::Remove(file)],
+        Damage::ZeroedCheckpoints => {
+            let slots = [".0", ".1"].into_iter().flat_map(|slot| list(&disk, &journal, slot));
+            slots.map(|path| zero(path.clone(), read(&disk, &path).len())).collect()
+        }
+        Damage::MissingJournal => vec![Edit::RemoveDirectory(journal)],
+        Damage::ZeroedMetadataLog => {
+            list(&disk, Path::new(METADATA), "").into_iter().map(|path| zero(path, BLOCK)).collect()
+        }
+        Damage::MissingMetadataLog => vec![Edit::RemoveDirectory(METADATA.into())],
+    };
+    tracing::info!(node, "damage: {damage:?}");
+    apply(cluster, node, edits);
+}
+
+/// Returns the edits that put the node's metadata log back to its present content.
+#[cfg(test)]
+pub(super) fn backup_of_metadata(cluster: &Cluster, node: usize) -> Vec<Edit> {
+    let disk = cluster.world.disk(cluster.machines[node]);
+    list(&disk, Path::new(METADATA), "")
+        .into_iter()
+        .map(|path| Edit::Write(path.clone(), 0, read(&disk, &path)))
+        .collect()
+}
+
+/// Makes the edits durably, on the node's machine.
+pub(super) fn apply(cluster: &mut Cluster, node: usize, edits: Vec<Edit>) {
+    events::expect_damage();
+    let machine = cluster.machines[node];
+    let mut ended = cluster.world.start(machine, 0, |shard| async move {
+        for edit in edits {
+            edit.make(&shard.fs()).await.expect("the file exists");
+        }
+    });
+    assert!(cluster.world.run_until(Duration::from_secs(20), || ended.try_recv().is_some()), "an edit does not end");
+    cluster.world.kill(machine);
+}
+
+impl Edit {
+    async fn make(&self, fs: &Fs) -> io::Result<()> {
+        let (Self::Write(path, ..) | Self::Truncate(path, _) | Self::Remove(path) | Self::RemoveDirectory(path)) = self;
+        match self {
+            Self::Write(_, position, bytes) => {
+                let mut buf = AlignedBuf::zeroed(bytes.len());
+                buf.copy_from_slice(bytes);
+                let file = fs.open(path, OpenMode::ReadWrite).await?;
+                file.write_at(buf, *position as u64).await.0?;
+                file.sync_all().await?;
+            }
+            Self::Truncate(_, bytes) => {
+                let file = fs.open(path, OpenMode::ReadWrite).await?;
+                file.truncate(*bytes as u64).await?;
+                file.sync_all().await?;
+            }
+            Self::Remove(_) => fs.remove_file(path).await?,
+            Self::RemoveDirectory(_) => fs.remove_dir_all(path).await?,
+        }
+        fs.sync_dir(path.parent().expect("the path is in the data directory")).await
+    }
+}
+
+/// Returns file and position of each commit that a later one proves to be durable.
+fn durable_commits(disk: &SimDisk, files: &[PathBuf]) -> Vec<(PathBuf, usize)> {
+    let mut commits = Vec::new();
+    for path in files {
+        let bytes = read(disk, path);
+        let found = |position| Some((path.clone(), position, parse_commit(&bytes[position..]).ok()?.header().fields));
+        commits.extend((0..bytes.len()).step_by(BLOCK).filter_map(found));
+    }
+    let durable = commits.iter().map(|(.., fields)| fields.durable_sequence).max().unwrap_or(0);
+    commits
+        .into_iter()
+        .filter(|(.., fields)| fields.sequence <= durable)
+        .map(|(path, position, _)| (path, position))
+        .collect()
+}
+
+fn list(disk: &SimDisk, directory: &Path, suffix: &str) -> Vec<PathBuf> {
+    let names = disk.read_dir(directory).expect("the directory exists").into_iter();
+    names.filter(|name| name.ends_with(suffix)).map(|name| directory.join(name)).collect()
+}
+
+fn read(disk: &SimDisk, path: &Path) -> Vec<u8> {
+    disk.read_file(path).expect("the file exists")
+}
