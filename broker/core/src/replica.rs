@@ -326,7 +326,7 @@ impl Replica {
             }
             _ => {}
         }
-        if !self.has_overtaken(kind, term, from) {
+        if !self.has_overtaken(&message) {
             // The only error is a response from a replica that is no member any more.
             let _ = self.node.step(convert::to_raft(message));
         }

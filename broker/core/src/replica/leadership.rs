@@ -21,6 +21,8 @@ const SLOW_LAG_MS_MAX: u64 = 4_000;
 const TRAIL_MS_MAX: u64 = 500;
 /// Time for which a follower counts as receiving, after entries were seen to wait for its link.
 const RECEIVING_MS: u64 = 1_000;
+/// Time in which entries that were just seen to wait leave their link, arrive and are flushed.
+const ARRIVAL_MS: u64 = 400;
 /// Ticks for which a response counts towards the leader's majority. The crate checks that majority every 500 ms. The
 /// lease ends much earlier, so this delay risks nothing, and a short pause of the followers causes no election.
 const ACTIVE_TICKS: usize = 2 * ELECTION_TICKS;
@@ -56,11 +58,22 @@ struct Follower {
     waiting_ms: Option<u64>,
     /// The last such time at which the follower took entries as they came.
     receiving_ms: Option<u64>,
+    probe: Probe,
     in_sync_since_ms: u64,
     /// Time of the last snapshot.
     offered_ms: u64,
     is_busy: bool,
     catch_up: CatchUp,
+}
+
+/// The first append after messages were lost. Only that one counts as progress, because a follower that drops entries
+/// gets probes for ever.
+#[derive(Default, PartialEq, Eq)]
+enum Probe {
+    #[default]
+    Unseen,
+    Waiting,
+    Left,
 }
 
 /// The time by which a follower is behind an index that rises.
@@ -91,6 +104,11 @@ impl Follower {
     fn is_in_sync(&self, now_ms: u64) -> bool {
         self.of_last.is_below(LAG_MS_MAX, now_ms)
             || (self.is_receiving(now_ms) && self.of_committed.is_below(SLOW_LAG_MS_MAX, now_ms))
+    }
+
+    /// Returns whether the heartbeat of this time may have overtaken entries or a snapshot.
+    fn is_overtaken(&self, stamp_ms: u64) -> bool {
+        self.waiting_ms.is_some_and(|at| stamp_ms < at + ARRIVAL_MS)
     }
 
     fn is_receiving(&self, now_ms: u64) -> bool {
@@ -150,9 +168,12 @@ impl Leadership {
         let Some(progress) = node.raft.prs().get(id.0) else { return };
         let follower = self.followers.entry(id).or_default();
         follower.waiting_ms = Some(now_ms);
-        // A follower that drops entries gets probes for ever. That is no progress.
-        if progress.state == ProgressState::Replicate {
-            follower.receiving_ms = Some(now_ms);
+        match progress.state {
+            ProgressState::Replicate => follower.receiving_ms = Some(now_ms),
+            ProgressState::Probe if follower.probe != Probe::Left => {
+                (follower.probe, follower.receiving_ms) = (Probe::Waiting, Some(now_ms));
+            }
+            ProgressState::Probe | ProgressState::Snapshot => {}
         }
     }
 
@@ -164,8 +185,8 @@ impl Leadership {
         })
     }
 
-    pub(super) fn is_waiting(&self, id: ReplicaId, now_ms: u64) -> bool {
-        self.followers.get(&id).is_some_and(|follower| follower.waiting_ms == Some(now_ms))
+    pub(super) fn is_overtaken(&self, id: ReplicaId, stamp_ms: u64) -> bool {
+        self.followers.get(&id).is_some_and(|follower| follower.is_overtaken(stamp_ms))
     }
 
     pub(super) fn is_receiving(&self, id: ReplicaId, now_ms: u64) -> bool {
@@ -223,6 +244,11 @@ impl Leadership {
         let Some(progress) = node.raft.prs().get(from.0) else { return };
         let follower = self.followers.entry(from).or_default();
         follower.active_ticks = ACTIVE_TICKS;
+        if progress.state == ProgressState::Replicate {
+            follower.probe = Probe::Unseen;
+        } else if follower.probe == Probe::Waiting && !follower.is_overtaken(stamp_ms) {
+            follower.probe = Probe::Left;
+        }
         follower.is_busy = is_copying;
         follower.catch_up.heard(progress.matched);
         follower.stamp_ms = follower.stamp_ms.max(stamp_ms.min(now_ms));
@@ -236,8 +262,8 @@ impl Leadership {
             return;
         }
         // The snapshot has left before this heartbeat, but the follower does not copy. So it was lost or has failed.
-        let left_ms = follower.offered_ms.max(follower.waiting_ms.unwrap_or(0));
-        if progress.state == ProgressState::Snapshot && !is_copying && stamp_ms > left_ms {
+        let is_later = stamp_ms > follower.offered_ms && !follower.is_overtaken(stamp_ms);
+        if progress.state == ProgressState::Snapshot && !is_copying && is_later {
             node.report_snapshot(from.0, SnapshotStatus::Failure);
         }
     }

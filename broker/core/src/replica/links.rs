@@ -1,7 +1,7 @@
 //! The part of a replica that deals with slow and broken links. Entries and snapshots travel apart from all other
 //! messages, so a heartbeat may overtake them.
 
-use ouzel_protocol::peer::RaftKind;
+use ouzel_protocol::peer::{RaftKind, RaftMessage};
 use ouzel_protocol::{NodeId, ReplicaId};
 use raft::StateRole;
 
@@ -41,9 +41,10 @@ impl Replica {
 
     /// Returns whether a message responds to a heartbeat that has overtaken entries or a snapshot. The crate would take
     /// those for lost, and send them again after each heartbeat.
-    pub(super) fn has_overtaken(&self, kind: RaftKind, term: u64, from: ReplicaId) -> bool {
-        let leadership = self.leadership.as_ref().filter(|leadership| leadership.term == term);
-        kind == RaftKind::HeartbeatResponse && leadership.is_some_and(|known| known.is_waiting(from, self.now_ms))
+    pub(super) fn has_overtaken(&self, message: &RaftMessage) -> bool {
+        let leadership = self.leadership.as_ref().filter(|leadership| leadership.term == message.term);
+        message.kind == RaftKind::HeartbeatResponse
+            && leadership.is_some_and(|leadership| leadership.is_overtaken(message.from, message.stamp_ms))
     }
 
     /// Returns the number of voters that are in sync, or that lack entries only because their link is slow. Producers

@@ -29,7 +29,7 @@ fn a_snapshot_is_offered_again_only_after_it_has_left_its_link() {
 
     set.slow.clear();
     set.heal();
-    set.tick(8);
+    set.tick(20);
     assert_eq!(set[C].applied(), set[A].applied());
 }
 
@@ -61,4 +61,22 @@ fn producers_wait_for_the_slower_follower_only_while_it_is_in_sync() {
     set.tick(70);
     assert!(!set[A].has_trailing_follower());
     assert_eq!(set[A].in_sync().count(), 2);
+}
+
+#[test]
+fn only_the_first_probe_after_a_lost_connection_counts_as_progress() {
+    let mut set = Set::of_three();
+    set.tick(2);
+    set.lose_connection(A, C);
+    set.lose(|message| is_bulk(message) && message.to.node() == C);
+    set.slow = vec![C];
+    set.propose(A).unwrap();
+    set.tick(100);
+    assert_eq!(set[A].keeping_up_count(), 3);
+
+    set.slow.clear();
+    set.tick(12);
+    set.slow = vec![C];
+    set.tick(25);
+    assert_eq!(set[A].keeping_up_count(), 2);
 }

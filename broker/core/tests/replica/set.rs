@@ -135,6 +135,11 @@ impl Set {
         self.settle();
     }
 
+    /// Tells a node that its messages to another one were lost.
+    pub(crate) fn lose_connection(&mut self, from: NodeId, to: NodeId) {
+        self.node(from).replica.unreachable(to);
+    }
+
     pub(crate) fn retire(&mut self, node: NodeId) {
         self.node(node).replica.retire();
         self.settle();

@@ -61,16 +61,17 @@ fn a_follower_skips_the_entries_whose_batches_it_has_copied() {
             let follower = (await_leader(cluster, &ledger, None) + 1) % NODE_COUNT;
             let id = partition(cluster, &ledger).partition_id;
             let load = Load::Steady { bytes: 100, every: Duration::from_millis(2) };
-            for (producer, ledger) in (0..3).zip(std::iter::repeat(ledger)) {
-                cluster.clients.spawn(async move |clients| clients.produce(&ledger, producer, load).await);
-            }
+            cluster.clients.spawn(async move |clients| clients.produce(&ledger, 0, load).await);
             cluster.world.run_for(Duration::from_millis(100));
 
             cluster.world.replace_disk(cluster.machines[follower]);
+            // The follower's requests take so long that further batches are committed meanwhile.
+            cluster.world.slow_down(cluster.machines[follower], 40_000);
             cluster.start(follower);
             let has_records = |shard: &SimulatedShard| shard.store().durable_end(id).is_ok_and(|end| end.0 > 0);
             let has_copied = |cluster: &Cluster| cluster.nodes.of(follower).shards().iter().any(has_records);
             cluster.expect(|cluster| (!has_copied(cluster)).then(|| "the follower copies nothing".to_owned()));
+            cluster.world.heal_links();
             cluster.expect(Cluster::flaw);
         })
     });
