@@ -4,7 +4,7 @@
 use std::fmt::{Display, Write};
 use std::net::SocketAddr;
 
-use ouzel_broker_core::{Command, MetadataImage};
+use ouzel_broker_core::{Command, ConfigOrigin, MetadataImage};
 use ouzel_protocol::ErrorCode;
 use ouzel_protocol::units::counted;
 
@@ -65,7 +65,11 @@ pub(crate) fn in_words(command: &Command, image: &MetadataImage) -> String {
         },
         Command::AlterTopic { name, partitions, configs } => {
             let partitions = partitions.map(|count| format!(", {}", counted(count, "partition"))).unwrap_or_default();
-            let settings = settings(configs.iter().map(|(key, value)| (key, value.as_ref())));
+            // AlterConfigs resets every setting first, and MirrorMaker resets those that have their defaults.
+            let before = image.topic_named(name).map(|topic| topic.config.describe()).unwrap_or_default();
+            let is_set = |key: &str| before.iter().any(|entry| entry.key == key && entry.origin == ConfigOrigin::Topic);
+            let effective = configs.iter().filter(|(key, value)| value.is_some() || is_set(key));
+            let settings = settings(effective.map(|(key, value)| (key, value.as_ref())));
             format!("alter topic {name}{partitions}{settings}")
         }
         Command::AlterCluster { configs } => {
