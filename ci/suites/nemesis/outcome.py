@@ -28,7 +28,8 @@ class Outcome:
         for stream, (kind, role) in itertools.product(streams, (("acked", "producer"), ("read", "consumer"))):
             times = [[began, *(event.at for event in events if began < event.at < ended), ended] for events in getattr(stream.ledger, kind)]
             pauses[f"{stream.name}, {role}"] = [(*pair, f"partition {index}") for index, found in enumerate(times) for pair in itertools.pairwise(found)]
-        return cls(checks, [found._replace(at=found.at and found.at - began) for found in history.violations(ended)], ended - began, acked,
+        violations = [found._replace(at=found.at and found.at - began) for found in history.violations(ended) if found.check in checks]
+        return cls(checks, violations, ended - began, acked,
                    [replace(fault, **{name: min(getattr(fault, name), ended) - began for name in ("began", "held", "ended", "healed")})
                     for fault in history.faults],
                    [call._replace(began=call.began - began, ended=call.ended - began) for call in history.statuses],
