@@ -33,7 +33,7 @@ from suites.results import Results, table
 JOB, OUTCOME = "job.pickle", "outcome.pickle"
 SCENARIOS = {"faults": "the faults above (default)",
              "slow-links": "links of 100 Mbit/s, and producers that offer twice that",
-             "silent-leader": "measures how long clients wait for a leader that is cut off; takes 10 minutes",
+             "silent-leader": "measures how long clients wait for a leader that is cut off; takes 7 minutes",
              "planted": "breaks each rule on purpose, and passes if the checks notice"}
 PROGRAMS = ["nft:nftables", "ip:iproute2", "tc:iproute2", "setpriv:util-linux", "faketime:faketime", "java:default-jdk-headless", "mvn:maven"]
 UNSHARE = ["unshare", "--net", "--mount"]

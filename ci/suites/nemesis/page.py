@@ -59,8 +59,9 @@ def section(name, outcome):
         shown = "".join(f"<li>{escape(text)}" for text in texts[:VIOLATIONS_SHOWN])
         result = f'<td class="failed">{len(texts)} violation(s)' if texts else '<td class="ok">ok'
         checks += f"<tr><td>{escape(check)}{result}<td>{escape(fact)}{shown and f'<ul>{shown}</ul>'}"
-    faults = [[*row, text] for row, text in zip(fault_rows(outcome), ["details", *(fault.text for fault in outcome.faults)])]
-    return f"<h2>{escape(name)}</h2>{Timeline(outcome).svg()}<table>{checks}</table>{html_table(outcome.figures or faults)}"
+    details = ["details", *(fault.text for fault in outcome.faults)]
+    rows = outcome.figures or [[*row, text] for row, text in zip(fault_rows(outcome), details)]
+    return f"<h2>{escape(name)}</h2>{Timeline(outcome).svg()}<table>{checks}</table>{html_table(rows)}"
 
 
 def html_table(rows):

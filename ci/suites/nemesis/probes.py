@@ -11,16 +11,15 @@ import threading
 import time
 
 from suites import keyed, wire
-from suites.nemesis.history import Call, Service
+from suites.nemesis.history import STALL_S_MAX, Call, Service
 
 TOPIC = "probe"
 GROUPS = [f"p-{number}" for number in range(4)]
 OFFSETS_TOPIC, OFFSETS_PARTITIONS = "__consumer_offsets", 50
 NO_TIMESTAMP = -1
+FETCH_BYTES = 4096
 TURN_S = 0.4
 RESPONSE_S_MAX = 3
-# Age at which a node's view of the leaders no longer counts.
-VIEW_S_MAX = 3
 
 
 class Probes:
@@ -83,12 +82,14 @@ class Probes:
                 written[place] = offset
                 self.acked.setdefault(place, []).append((offset, value))
                 self.history.appends[place].append(Call(began, time.monotonic(), node.id, offset + 1))
+        client.socket.sendall(b"".join(wire.fetch_request(topic, FETCH_BYTES, index, offset) for (topic, index), offset in written.items()))
         for place, offset in written.items():
-            error, _, records = client.fetch(*place, offset)
+            error, _, records = client.fetched()
+            name = "{}/{}".format(*place)
             if error == wire.OFFSET_OUT_OF_RANGE:
-                self.history.note("watermarks", f"node {node.id} has acknowledged offset {offset} of {place}, and calls it out of range", began)
+                self.history.note("watermarks", f"node {node.id} has acknowledged offset {offset} of {name}, and calls it out of range", began)
             if not error and value in records:
-                self.served(node, place, "{}/{}".format(*place))
+                self.served(node, place, name)
 
     def read_and_commit(self, node, client, group):
         began = time.monotonic()
@@ -107,7 +108,7 @@ class Probes:
     def served(self, node, place, name):
         """Notes a service, if a client can find it: another node must name this node as the leader too."""
         now = time.monotonic()
-        if any(other != node.id and now - at < VIEW_S_MAX and leaders.get(place) == node.id for other, (at, leaders) in list(self.views.items())):
+        if any(other != node.id and now - at < STALL_S_MAX and leaders.get(place) == node.id for other, (at, leaders) in list(self.views.items())):
             self.history.services[name].served.append(now)
 
     @contextlib.contextmanager

@@ -61,6 +61,7 @@ def play(cluster, installed, directory):
         for text in stream.ledger.failed:
             history.note("failed", f"{stream.name}: {text}")
     outcome = Outcome.of(history, CHECKS, began, ended, streams, sum(len(events) for stream in streams for events in stream.ledger.acked))
+    del outcome.pauses["probes"]
     outcome.figures = [["pause in s, median (least to most)", *pauses],
                        *([row, *(spread([outcome.longest_s(row, *period) for period in periods]) for periods in pauses.values())] for row in outcome.pauses)]
     return outcome
