@@ -9,6 +9,8 @@ from suites.results import until
 TURN_MS = 40
 # Time limit for a client to go on after a fault. Only a failed run reaches it.
 WITHIN_S = 30
+# Time limit for the start of a client. A JVM is slow to start beside several runs of ci/nemesis.
+STARTED_WITHIN_S = 120
 
 
 class Stream:
@@ -23,10 +25,11 @@ class Stream:
         settings in the dictionaries `producer` and `consumer`.
         """
         self.host.start()
-        self.call("stream", topic=self.name, partitions=self.partitions, turn_ms=self.turn_ms, ledger=self.path, timeout_ms=timeout_ms, **settings)
+        self.call("stream", STARTED_WITHIN_S, topic=self.name, partitions=self.partitions, turn_ms=self.turn_ms, ledger=self.path,
+                  timeout_ms=timeout_ms, **settings)
 
-    def call(self, verb, **arguments):
-        response = self.host.call(verb, WITHIN_S, **arguments)
+    def call(self, verb, within_s=WITHIN_S, **arguments):
+        response = self.host.call(verb, within_s, **arguments)
         if "ok" not in response:
             raise RuntimeError(f"{self.name}, {verb}: {response}")
         return response["ok"]

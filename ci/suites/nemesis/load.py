@@ -17,7 +17,8 @@ from suites.cluster.streams import Stream
 from suites.groups import SESSION_MS, stage
 from suites.groups import ledger as members
 
-LIBRDKAFKA, JAVA = CLIENTS = "confluent-kafka", "kafka-clients"
+# The JVM starts first, while nothing else needs the CPU.
+JAVA, LIBRDKAFKA = CLIENTS = "kafka-clients", "confluent-kafka"
 BULK, KEYS = "bulk", "keys"
 PARTITIONS = 3
 TURN_MS = 250

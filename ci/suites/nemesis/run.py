@@ -145,7 +145,7 @@ class Run:
                 self.note((rule, f"{stream.name}: {text}") for rule, texts in stream.faults(self.reader).items() for text in texts)
             except RuntimeError as error:
                 self.history.note("failed", str(error))
-        ends = {f"{load.LIBRDKAFKA}/{index}": len(acked) for index, acked in enumerate(self.streams[0].ledger.acked)}
+        ends = {f"{load.LIBRDKAFKA}/{index}": len(acked) for index, acked in enumerate(self.streams[load.CLIENTS.index(load.LIBRDKAFKA)].ledger.acked)}
         until([], lambda: self.groups.behind(ends), CLIENTS_WITHIN_S)
         self.note(("groups", text) for text in self.groups.faults(ends))
 

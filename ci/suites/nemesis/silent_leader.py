@@ -24,7 +24,7 @@ REFRESH = {load.LIBRDKAFKA: {"topic.metadata.refresh.interval.ms": 1000}, load.J
 TIMEOUT = {load.LIBRDKAFKA: {"socket.timeout.ms": 2000, "socket.connection.setup.timeout.ms": 2000},
            load.JAVA: {"request.timeout.ms": 2000, "socket.connection.setup.timeout.ms": 2000}}
 # The client, a title, and the settings of the producer and of the consumer.
-ROWS = [row for client in (load.JAVA, load.LIBRDKAFKA) for row in [
+ROWS = [row for client in load.CLIENTS for row in [
     (client, "defaults", {}, {}),
     (client, "not-idempotent", {"enable.idempotence": False}, {}),
     (client, "refresh", REFRESH[client], REFRESH[client]),
