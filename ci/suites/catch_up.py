@@ -17,7 +17,7 @@ from suites.results import Results, some, until
 
 TOPIC = "load"
 MIB = 1 << 20
-MESSAGE_TOO_LARGE = 10
+LEADER_NOT_AVAILABLE, MESSAGE_TOO_LARGE = 5, 10
 # Partitions in one request, and the shortest time between two requests to one node. The disk must hold the records.
 PARTITIONS_IN_REQUEST, REQUEST_S = 200, 0.01
 OUTAGE_S, STEADY_S = 3, 10
@@ -131,13 +131,14 @@ def unequal(cluster, results, _):
         cluster.wait_for_preferred_leaders()
         # The small node takes requests of 4.25 MiB. Only the journal of the middle one has room for such a batch.
         fitting, too_large = (wire.batch(os.urandom(mib * MIB), timestamp=int(time.time() * 1000)) for mib in (4, 5))
-        results.equal("errors for a batch that the small node cannot take", errors(cluster, too_large), {MESSAGE_TOO_LARGE})
+        refused = until({MESSAGE_TOO_LARGE}, lambda: errors(cluster, too_large))
+        results.equal("errors for a batch that the small node cannot take", refused, {MESSAGE_TOO_LARGE})
         results.equal("errors for the largest batch", until({0}, lambda: errors(cluster, fitting)), {0})
         small.kill()
         cluster.wait_for_successors(small)
         results.equal("errors while the small node is away", until({0}, lambda: errors(cluster, fitting)), {0})
         whole_s = cluster.start()
-        results.check(True, f"the small node is in sync after {whole_s:.1f} s, and has had {small.memory_bytes('VmHWM') // MIB} MiB")
+        print(f"the small node is in sync after {whole_s:.1f} s, and has had {small.memory_bytes('VmHWM') // MIB} MiB")
 
 
 def errors(cluster, records):
@@ -145,6 +146,8 @@ def errors(cluster, records):
     found = set()
     leaders = sorted((leader, partition) for partition, leader in cluster.nodes[0].leaders(TOPIC).items())
     for leader, led in itertools.groupby(leaders, lambda pair: pair[0]):
+        if leader < 0:
+            return {LEADER_NOT_AVAILABLE}
         with wire.Client(cluster.node(leader).bootstrap) as client:
             found.update(produce(client, [partition], records)[0][1] for _, partition in led)
     return found

@@ -29,6 +29,7 @@ mod topic_config;
 pub use cluster_settings::{ClusterKey, ClusterSettings};
 pub use endpoint::{Endpoint, ListenerProtocol};
 pub use error::MetadataError;
+pub use metadata::{BatchLimits, LargestBatch};
 pub use metadata::{Command, MetadataImage, NodeState, Partition, Placement, Record, ShardMove, Topic};
 pub use metadata::{DifferingSetting, Member, NodesDue, Registration, ReplicaSet, decode_entry, encode_entry};
 pub use state_kind::{StateKind, heap_bytes};

@@ -7,6 +7,7 @@
 //! topic. Never does I/O and never draws an id at random: topic ids are part of the command.
 
 mod apply;
+mod batch_limits;
 mod cluster;
 #[cfg(test)]
 mod cluster_tests;
@@ -33,11 +34,13 @@ use ouzel_protocol::{
 };
 use rpds::RedBlackTreeMapSync;
 
+use self::batch_limits::MemberLimits;
 use self::counts::Counts;
 use self::settings::Sources;
 use crate::limits;
 use crate::topic_config::{ConfigWarning, TopicConfig};
 
+pub use batch_limits::{BatchLimits, LargestBatch};
 pub use cluster::{Member, Registration, ReplicaSet};
 pub use command::Command;
 pub use entry::{decode_entry, encode_entry};
@@ -68,6 +71,7 @@ pub struct MetadataImage {
     /// Memory of all topics without their partitions.
     topic_bytes: usize,
     members: Arc<BTreeMap<NodeId, Member>>,
+    batch_limits: Arc<MemberLimits>,
     /// The replica sets by their ids.
     sets: Arc<Vec<ReplicaSet>>,
     /// Number of partitions by replica set.
@@ -145,6 +149,16 @@ impl MetadataImage {
     /// Returns the id of the cluster; `None` before its first start.
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.cluster_id
+    }
+
+    /// Returns the largest batch of the cluster; `None` for a single node, and until a member has reported its limits.
+    pub fn largest_batch(&self) -> Option<LargestBatch> {
+        self.batch_limits.largest
+    }
+
+    /// Returns the limits that a member has reported last.
+    pub fn batch_limits(&self, node: NodeId) -> Option<BatchLimits> {
+        self.batch_limits.of_nodes.get(&node).copied()
     }
 
     /// Returns the state of `node`; `None` if it has never started.

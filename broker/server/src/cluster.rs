@@ -1,6 +1,7 @@
 //! The part of a shard that exists only in a cluster. Starts the replicas and links that the metadata asks for, gives
 //! them their ticks, and hands their leaderships over at a stop.
 
+mod batch_limits;
 mod connect;
 mod copy;
 pub(crate) mod founding;
@@ -56,6 +57,7 @@ pub(crate) fn start(
         member.spawn(proposing::serve(Rc::clone(member), inbox));
         member.spawn(founding::offer_settings(Rc::clone(member)));
         member.spawn(join::announce_start(Rc::clone(member)));
+        member.spawn(batch_limits::report(Rc::clone(member)));
         member.spawn(relay::keep_detours(Rc::clone(member), |member| Message::Gossip(gossip::news(&member.state))));
         metadata_set::machine(&member.state, controller)
     });

@@ -1,6 +1,7 @@
 //! The largest request and the largest batch of a node, and the words for the operator if they are too low. Values
 //! only.
 
+use ouzel_broker_core::BatchLimits;
 use ouzel_protocol::kafka::limits::FRAME_BYTES_MAX;
 use ouzel_protocol::limits::BATCH_BYTES_MAX;
 
@@ -34,6 +35,12 @@ impl SizeLimits {
         }
     }
 
+    /// Returns the limits that the node reports to its cluster.
+    pub(crate) fn batch_limits(&self) -> BatchLimits {
+        let limit = |bytes: usize| bytes.min(BATCH_BYTES_MAX) as u32;
+        BatchLimits { of_memory: limit(self.request_bytes_max), of_journal: limit(self.journaled_bytes_max) }
+    }
+
     /// Returns the settings that raise the limits to their usual values; `None` if the limits have these values.
     #[must_use]
     pub fn remedy(&self) -> Option<String> {
@@ -48,6 +55,12 @@ impl SizeLimits {
             (false, false) => None,
         }
     }
+}
+
+/// Returns the memory in MiB with which a node of any number of shards takes a batch of this size.
+pub(crate) fn memory_mib_for(batch_bytes: usize) -> usize {
+    // The last MiB covers the rounding in each shard.
+    batch_bytes.div_ceil(ConnectionBudget::new(MIB).frame_bytes_max) + 1
 }
 
 impl std::fmt::Display for SizeLimits {

@@ -469,3 +469,39 @@ fn a_follower_with_a_small_journal_stores_the_large_batches_of_its_leader() {
     let records = nodes.native(nodes.leader(topic, 0)).read_all(topic, 0, 0);
     assert!(records == numbered(0, &[&value, &value]));
 }
+
+#[test]
+fn all_nodes_have_one_largest_batch_and_a_node_without_the_memory_for_it_cannot_join() {
+    const MIB: u64 = 1024 * 1024;
+    let mut nodes = Nodes::new([1, 1, 1]);
+    let topic = nodes.create("t", 3, &[("max.message.bytes", "67108864")]);
+    let restart = |nodes: &mut Nodes, node: usize, memory_mib: u64, journal_mib: u64| {
+        nodes.stop(node);
+        nodes.configs[node].memory_bytes_max = memory_mib * MIB;
+        nodes.configs[node].journal_bytes_max = journal_mib * MIB;
+        nodes.start(node);
+        nodes.settle();
+    };
+    let large = batch(&[&"x".repeat(5 * MIB as usize)]);
+    let expect_everywhere = |nodes: &Nodes, expected: ErrorCode| {
+        let mut unseen = vec![0, 1, 2];
+        until("each node has judged the batch as a leader", || {
+            unseen.retain(|node| {
+                let led = (0..3).find(|partition| nodes.leads(*node, topic, *partition));
+                led.is_none_or(|led| nodes.native(*node).produce(-1, &[(topic, led, &large)])[0].error != expected)
+            });
+            unseen.is_empty().then_some(())
+        });
+    };
+    restart(&mut nodes, 0, 64, 32);
+    restart(&mut nodes, 2, 16, 8);
+    expect_everywhere(&nodes, ErrorCode::MessageTooLarge);
+    restart(&mut nodes, 2, 64, 8);
+    expect_everywhere(&nodes, ErrorCode::None);
+
+    nodes.stop(2);
+    std::fs::remove_dir_all(&nodes.configs[2].data_dir).expect("the directory exists");
+    nodes.configs[2].memory_bytes_max = 16 * MIB;
+    let refusal = nodes.try_start(2).expect_err("the node cannot hold 8 MiB").to_string();
+    assert!(refusal.contains("set memory.bytes.max of that node to "), "{refusal}");
+}

@@ -81,8 +81,8 @@ choices! {
     Call {
         /// Has commands for the leader of the metadata. The response has their outcomes.
         1: Propose;
-        /// Has the id and the registration of a new member, and whether records may be lost. The response is a
-        /// snapshot of the metadata.
+        /// Has the id and the registration of a new member, whether records may be lost, and its limits for batches.
+        /// The response is a snapshot of the metadata.
         2: Join;
         /// Has a [`CopyRequest`](super::CopyRequest). The response is a [`CopyResponse`](super::CopyResponse).
         3: Copy;

@@ -26,6 +26,7 @@ impl MetadataImage {
             }
             Record::ClusterConfigured { settings } => *settings != self.settings.changed,
             Record::SettingsFounded { settings } => self.settings.founded.as_ref() != Some(settings),
+            Record::BatchLimitsSet { node, limits } => self.batch_limits(*node) != Some(*limits),
             Record::NodeRegistered { member } => self.members.get(&member.id.node()) != Some(member),
             _ => true,
         }
@@ -65,6 +66,10 @@ impl MetadataImage {
                 self.change_settings(|known| known.founded = Some(settings.clone()));
             }
             Record::NodeRegistered { member } => self.apply_register(member)?,
+            Record::BatchLimitsSet { node, .. } if !self.members.contains_key(node) => {
+                return Err(self.does_not_fit(format!("node {node} is no member")));
+            }
+            Record::BatchLimitsSet { node, limits } => Arc::make_mut(&mut self.batch_limits).set(*node, *limits),
             Record::SetsFounded { sets } => {
                 if !sets.iter().all(|set| self.is_sound(set)) {
                     return Err(self.does_not_fit("a replica set has nodes that are no members".to_owned()));

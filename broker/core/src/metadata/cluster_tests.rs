@@ -1,5 +1,6 @@
 //! The metadata of a cluster: members, the placement of replica sets, and their bytes.
 
+mod batch_limits;
 mod placement;
 mod settings;
 

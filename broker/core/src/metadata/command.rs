@@ -4,6 +4,7 @@
 use ouzel_protocol::native::{DecodeError, Field, Reader};
 use ouzel_protocol::{ClusterId, Incarnation, NodeId, ReplicaId, TopicId};
 
+use super::batch_limits::BatchLimits;
 use super::cluster::Registration;
 
 /// A request to change the metadata. The caller supplies newly drawn ids and facts about its host. In `configs`, `None`
@@ -40,6 +41,8 @@ pub enum Command {
     /// member in `replaces`, so that a late command cannot displace a newer member. Unless it `may_lose`
     /// records, it cannot replace a member that has the only replica of a partition.
     RegisterNode { node: NodeId, registration: Registration, replaces: Option<ReplicaId>, may_lose: bool },
+    /// Reports the largest batches that the settings of a member allow.
+    SetBatchLimits { node: NodeId, limits: BatchLimits },
 }
 
 impl Command {
@@ -101,5 +104,6 @@ encodings! {
     7 NameCluster: cluster_id;
     8 AllocateProducerIds: count;
     10 RegisterNode: node, registration, replaces, may_lose;
+    11 SetBatchLimits: node, limits;
     12 FoundSettings: node, configs;
 }

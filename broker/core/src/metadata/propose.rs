@@ -65,6 +65,8 @@ impl MetadataImage {
                 check_config_count(configs.len())?;
                 self.propose_settings(&configs)
             }
+            Command::SetBatchLimits { node, .. } if !self.members.contains_key(&node) => Err(MetadataError::NoNode),
+            Command::SetBatchLimits { node, limits } => Ok(Record::BatchLimitsSet { node, limits }),
             Command::FoundSettings { node, configs } => self.propose_founded(node, &configs),
             Command::NodeStarted { node, incarnation, shards } => self.propose_start(node, incarnation, shards),
             Command::NameCluster { cluster_id } => match self.cluster_id {

@@ -5,7 +5,7 @@
 //! | Field | Type | Meaning |
 //! |---|---|---|
 //! | version | u16 | 2; version 1 had no leader epochs: partitions started at 0 |
-//! | kind | u8 | 1 node started, 2 topic created, 3 topic deleted, 4 topic altered, 5 producer ids taken, 6 cluster named, 8 and 13 cluster configured, 9 node registered, 10 replica sets founded, 12 settings founded; 7 is an entry of several records |
+//! | kind | u8 | 1 node started, 2 topic created, 3 topic deleted, 4 topic altered, 5 producer ids taken, 6 cluster named, 8 and 13 cluster configured, 9 node registered, 10 replica sets founded, 11 batch limits set, 12 settings founded; 7 is an entry of several records |
 //! | node, incarnation, shards, moves | u32, u64, u16, u32 x (partition id u64, shard u16) | kind 1 |
 //! | topic id, name, replication factor, configs, leader epoch, partitions | u128, text, u16, configs, u32, placements | kind 2 |
 //! | topic id | u128 | kind 3 |
@@ -15,6 +15,7 @@
 //! | topic defaults, partitions of a new topic | configs, u32 with 0 for not set | kind 8, which is only read |
 //! | member | see `cluster.rs` | kind 9 |
 //! | replica sets | u32 x set, see `cluster.rs` | kind 10 |
+//! | node, largest batch of its memory and of its journal | u32, u32, u32 | kind 11 |
 //! | topic defaults, other settings | configs, configs | kinds 12 and 13 |
 //!
 //! text = u16 length and UTF-8. configs = u32 x (key text, value text), all overrides of the topic. placements = u32 x
@@ -26,6 +27,7 @@ use ouzel_protocol::{
     ClusterId, Incarnation, LeaderEpoch, NodeId, PartitionId, ProducerId, SetId, ShardIndex, TopicId,
 };
 
+use super::batch_limits::BatchLimits;
 use super::cluster::{Member, ReplicaSet};
 use crate::cluster_settings::{ClusterKey, ClusterSettings};
 use crate::error::{MetadataError, malformed};
@@ -46,6 +48,7 @@ pub(super) const SEVERAL: u8 = 7;
 const TOPIC_DEFAULTS_CONFIGURED: u8 = 8;
 const NODE_REGISTERED: u8 = 9;
 const SETS_FOUNDED: u8 = 10;
+const BATCH_LIMITS_SET: u8 = 11;
 const SETTINGS_FOUNDED: u8 = 12;
 const CLUSTER_CONFIGURED: u8 = 13;
 const REPLICATED: ShardIndex = ShardIndex(u16::MAX);
@@ -95,6 +98,8 @@ pub enum Record {
     NodeRegistered { member: Member },
     /// Replica sets were added. They get the next ids.
     SetsFounded { sets: Vec<ReplicaSet> },
+    /// The settings of a member allow other batches than before.
+    BatchLimitsSet { node: NodeId, limits: BatchLimits },
 }
 
 /// The id, shard and leader of a new partition.
@@ -128,6 +133,7 @@ impl Record {
             | Self::ClusterNamed { .. }
             | Self::NodeRegistered { .. }
             | Self::SetsFounded { .. }
+            | Self::BatchLimitsSet { .. }
             | Self::SettingsFounded { .. }
             | Self::ClusterConfigured { .. } => None,
         }
@@ -183,6 +189,10 @@ impl Record {
             Self::NodeRegistered { member } => {
                 NODE_REGISTERED.write(out);
                 member.write(out);
+            }
+            Self::BatchLimitsSet { node, limits } => {
+                BATCH_LIMITS_SET.write(out);
+                (*node, *limits).write(out);
             }
             Self::SetsFounded { sets } => {
                 SETS_FOUNDED.write(out);
@@ -255,6 +265,7 @@ impl Record {
             CLUSTER_CONFIGURED => Self::ClusterConfigured { settings: read_settings(&mut reader)? },
             SETTINGS_FOUNDED => Self::SettingsFounded { settings: read_settings(&mut reader)? },
             NODE_REGISTERED => Self::NodeRegistered { member: reader.read("member")? },
+            BATCH_LIMITS_SET => Self::BatchLimitsSet { node: reader.read("node")?, limits: reader.read("limits")? },
             SETS_FOUNDED => Self::SetsFounded { sets: reader.read("replica sets")? },
             kind => return Err(malformed(&reader, format!("unknown kind {kind}"))),
         };

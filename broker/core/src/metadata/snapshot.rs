@@ -4,6 +4,7 @@
 //!
 //! | Field | Type |
 //! |---|---|
+//! | 8, batch limits | u16, u32 x (node u32, two limits as in a record); only if a member has reported them |
 //! | version | u16: 7 with the settings of a founder, 6 with members only, otherwise 5 |
 //! | metadata version, next partition id, next producer id | u64, u64, u64; version 1 had no producer ids |
 //! | cluster id | u128, 0 while there is none; versions 1 and 2 had none |
@@ -25,6 +26,7 @@ use std::sync::Arc;
 use ouzel_protocol::native::{Field, Reader};
 use ouzel_protocol::{LeaderEpoch, NodeId, PartitionId};
 
+use super::batch_limits::BatchLimits;
 use super::cluster::Member;
 use super::record::{
     Placement, read_cluster_id, read_config, read_name, read_placement, read_settings, read_topic_defaults,
@@ -34,6 +36,8 @@ use super::{MetadataImage, NodeState, Partition, Topic};
 use crate::error::{MetadataError, malformed};
 use crate::limits;
 
+/// The version of the limits of batches. A snapshot of another version follows them.
+const VERSION_OF_LIMITS: u16 = 8;
 const VERSION: u16 = 7;
 const VERSION_WITHOUT_FOUNDER: u16 = 6;
 const VERSION_WITHOUT_MEMBERS: u16 = 5;
@@ -50,6 +54,10 @@ impl MetadataImage {
     pub fn encode_snapshot(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         let out = &mut bytes;
+        if !self.batch_limits.of_nodes.is_empty() {
+            VERSION_OF_LIMITS.write(out);
+            Vec::from_iter(self.batch_limits.of_nodes.clone()).write(out);
+        }
         let version = match self.settings.founded {
             Some(_) => VERSION,
             None if self.members.is_empty() => VERSION_WITHOUT_MEMBERS,
@@ -98,7 +106,10 @@ impl MetadataImage {
     /// [`MetadataError::Malformed`]: the bytes are damaged, or a newer version wrote them.
     pub fn decode_snapshot(bytes: &[u8]) -> Result<Self, MetadataError> {
         let mut reader = Reader::new("metadata snapshot", bytes);
-        let version: u16 = reader.read("version")?;
+        let (batch_limits, version) = match reader.read("version")? {
+            VERSION_OF_LIMITS => (reader.read("batch limits")?, reader.read("version")?),
+            version => (Vec::new(), version),
+        };
         if !(VERSION_WITHOUT_PRODUCERS..=VERSION).contains(&version) {
             return Err(malformed(&reader, format!("expected version {VERSION}, got {version}")));
         }
@@ -134,6 +145,7 @@ impl MetadataImage {
         if version > VERSION_WITHOUT_MEMBERS {
             read_members(&mut reader, &mut image)?;
         }
+        set_batch_limits(&reader, &mut image, batch_limits)?;
         if version <= VERSION_WITHOUT_FIRST_EPOCH {
             image.first_leader_epoch = first_epoch_by_starts(&image);
         }
@@ -164,6 +176,18 @@ impl MetadataImage {
 fn first_epoch_by_starts(image: &MetadataImage) -> LeaderEpoch {
     let starts = image.nodes().map(|(_, state)| state.incarnation.0).max().unwrap_or(0);
     u32::try_from(starts).map_or(limits::FIRST_LEADER_EPOCH_MAX, LeaderEpoch).min(limits::FIRST_LEADER_EPOCH_MAX)
+}
+
+fn set_batch_limits(
+    reader: &Reader<'_>,
+    image: &mut MetadataImage,
+    all: Vec<(NodeId, BatchLimits)>,
+) -> Result<(), MetadataError> {
+    if !all.is_sorted_by(|a, b| a.0 < b.0) || !all.iter().all(|(node, _)| image.members.contains_key(node)) {
+        return Err(malformed(reader, "the batch limits are out of order, or not those of members"));
+    }
+    all.into_iter().for_each(|(node, limits)| Arc::make_mut(&mut image.batch_limits).set(node, limits));
+    Ok(())
 }
 
 fn read_nodes(reader: &mut Reader<'_>, image: &mut MetadataImage) -> Result<(), MetadataError> {

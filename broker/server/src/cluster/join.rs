@@ -7,12 +7,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
-use ouzel_broker_core::{Command, MetadataError, MetadataImage, Registration};
+use ouzel_broker_core::{BatchLimits, Command, MetadataError, MetadataImage, Registration};
 use ouzel_protocol::native::{FRAME_BYTES_MAX, Field, Reader};
 use ouzel_protocol::peer::{Call, Hello, Message, Payload, Request};
 use ouzel_protocol::{ErrorCode, NodeId, ReplicaId, SetId, ShardIndex};
 use ouzel_runtime::{Listener, Shard, timeout_at};
 
+use super::batch_limits;
 use super::founding::greet_as_empty;
 use super::member::Member;
 use crate::addresses::Addresses;
@@ -56,6 +57,7 @@ pub(crate) struct Applicant<'a> {
     pub(crate) registration: &'a Registration,
     /// See [`Command::RegisterNode`].
     pub(crate) may_lose: bool,
+    pub(crate) limits: BatchLimits,
 }
 
 impl Applicant<'_> {
@@ -153,7 +155,7 @@ impl Applicant<'_> {
             _ => {}
         }
         let mut request = Vec::new();
-        ((self.node, self.registration.clone()), self.may_lose).write(&mut request);
+        ((self.node, self.registration.clone()), (self.may_lose, self.limits)).write(&mut request);
         wire.send(Message::Request(Request { id: 0, call: Call::Join, body: Payload::new(request) })).await?;
         match wire.receive(FRAME_BYTES_MAX).await? {
             Message::Response(response) => Ok(Reception::Decided(opened(response))),
@@ -174,11 +176,15 @@ pub(super) async fn admit(
 ) -> PeerResponse {
     let state = &member.state;
     let read = Reader::new("request to join", request).read("node");
-    let ((node, registration), may_lose) = read.map_err(|error| (ErrorCode::InvalidRequest, error.to_string()))?;
+    let ((node, registration), (may_lose, limits)) =
+        read.map_err(|error| (ErrorCode::InvalidRequest, error.to_string()))?;
     let flaw = loopback::flaw_of_join(node, &registration, greeted);
     if let Some(flaw) = flaw.or_else(|| loopback::flaw_of_node(state.node, &state.addresses))
         && loopback::is_another_host(caller)
     {
+        return Err((ErrorCode::PolicyViolation, flaw));
+    }
+    if let Some(flaw) = batch_limits::flaw(greeted, node, limits) {
         return Err((ErrorCode::PolicyViolation, flaw));
     }
     if state.topics.leaders().is_live(node) {

@@ -89,8 +89,9 @@ pub(crate) async fn establish(
     // A copy brings the partitions without replicas along.
     let may_lose = setup.accept_loss || file.state().is_some();
     let known = controller.image();
+    let limits = setup.size_limits.batch_limits();
     let applicant =
-        Applicant { node: setup.node, addresses, list: &list, known, registration: &registration, may_lose };
+        Applicant { node: setup.node, addresses, list: &list, known, registration: &registration, may_lose, limits };
     let Some(image) = applicant.join(shard, listener).await? else {
         founding::listen(shard, listener, known, founding::LISTENING_AFTER_LIST).await?;
         return Ok(Identity { registration, is_new_member: false, fingerprint });

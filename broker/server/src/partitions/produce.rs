@@ -350,9 +350,9 @@ fn check(
     if header.is_transactional() { Err(ErrorCode::InvalidRecord) } else { Ok(header) }
 }
 
-/// Returns the size of the largest batch that both the node and the topic accept.
+/// Returns the size of the largest batch that both the cluster and the topic accept.
 fn batch_bytes_max(state: &ShardState, topic: &Topic) -> usize {
-    state.size_limits.batch_bytes_max.min(topic.config.rules().message_bytes_max as usize)
+    state.batch_bytes_max().min(topic.config.rules().message_bytes_max as usize)
 }
 
 /// Returns a topic's rules for keys and timestamps. `now_ms` is the wall clock in milliseconds since 1970.

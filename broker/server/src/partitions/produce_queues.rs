@@ -9,7 +9,8 @@ use std::cell::RefCell;
 use std::ops::Deref;
 use std::rc::Rc;
 
-use ouzel_protocol::limits::DECOMPRESSED_BYTES_MAX;
+use ouzel_broker_core::LargestBatch;
+use ouzel_protocol::limits::{BATCH_BYTES_MAX, DECOMPRESSED_BYTES_MAX};
 use ouzel_protocol::records::InvalidRecord;
 use ouzel_protocol::{Durability, ErrorCode};
 use ouzel_runtime::Instant;
@@ -78,7 +79,7 @@ impl PartitionAppend {
         let name = &topic.name;
         let limit = topic.config.rules().message_bytes_max as usize;
         match error {
-            ErrorCode::MessageTooLarge if bytes > limit && bytes <= sizes.batch_bytes_max => format!(
+            ErrorCode::MessageTooLarge if bytes > limit && bytes <= state.batch_bytes_max() => format!(
                 "the batch has {bytes} bytes, and max.message.bytes of topic {name} is {limit}; send smaller batches, \
                  or raise that setting"
             ),
@@ -88,15 +89,19 @@ impl PartitionAppend {
                  smaller requests, or raise that setting",
                 sizes.request_bytes_max
             ),
-            ErrorCode::MessageTooLarge if bytes > sizes.batch_bytes_max => {
-                format!("the batch has {bytes} bytes, and on this broker {sizes}; send smaller batches")
-            }
+            ErrorCode::MessageTooLarge if bytes > state.batch_bytes_max() => match image.largest_batch() {
+                Some(LargestBatch { bytes: largest, node, setting }) if largest < BATCH_BYTES_MAX => format!(
+                    "the batch has {bytes} bytes, and this cluster takes {largest}; send smaller batches, or raise \
+                     {setting} of node {node}"
+                ),
+                _ => format!("the batch has {bytes} bytes, and on this broker {sizes}; send smaller batches"),
+            },
             ErrorCode::MessageTooLarge => format!(
                 "the batch has {bytes} bytes, and is too large for topic {name} after unpacking or recompression: this \
                  broker holds up to {} bytes of a batch unpacked, which follows from memory.bytes.max, and stores up \
                  to {}; send smaller batches",
                 state.inspectors.held_bytes_max().min(DECOMPRESSED_BYTES_MAX),
-                limit.min(sizes.batch_bytes_max)
+                limit.min(state.batch_bytes_max())
             ),
             ErrorCode::InvalidTopic => format!("topic {name} is internal, and only the broker writes to it"),
             _ => error.to_string(),

@@ -340,6 +340,7 @@ fn record_in_words(record: &Record) -> String {
         Record::NodeRegistered { member } => {
             format!("node {} registered with directory {}", member.id.node(), member.registration.directory_id)
         }
+        Record::BatchLimitsSet { node, limits } => format!("node {node} takes {limits}"),
         Record::SetsFounded { sets } => format!("{} replica sets founded", sets.len()),
         Record::ClusterNamed { cluster_id } => format!("the cluster id is {cluster_id}"),
         Record::ClusterConfigured { settings } => format!("settings of the cluster changed; all changes: {settings}"),

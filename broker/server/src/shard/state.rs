@@ -163,6 +163,11 @@ impl ShardState {
         if has_lease { Ok(partition) } else { Err(ErrorCode::NotLeader) }
     }
 
+    /// Returns the size of the largest batch of the cluster, or of this node if it is in none.
+    pub(crate) fn batch_bytes_max(&self) -> usize {
+        self.topics.largest_batch().map_or(self.size_limits.batch_bytes_max, |largest| largest.bytes)
+    }
+
     /// Returns the absolute path of the data directory.
     pub(crate) fn log_dir(&self) -> String {
         let path = self.store.data_dir();

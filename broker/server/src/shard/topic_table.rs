@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use ouzel_broker_core::{ClusterKey, MetadataImage, Partition, Topic, TopicConfig};
+use ouzel_broker_core::{ClusterKey, LargestBatch, MetadataImage, Partition, Topic, TopicConfig};
 use ouzel_protocol::{ErrorCode, Incarnation, MetadataVersion, NodeId, PartitionId, ShardIndex, TopicId};
 use ouzel_runtime::sync::Notify;
 use ouzel_storage::{PartitionConfig, Store};
@@ -97,6 +97,11 @@ impl TopicTable {
     /// Returns the value of a setting of the cluster.
     pub(crate) fn setting(&self, key: ClusterKey) -> u64 {
         self.image.borrow().setting(key)
+    }
+
+    /// Returns the largest batch of the cluster.
+    pub(crate) fn largest_batch(&self) -> Option<LargestBatch> {
+        self.image.borrow().largest_batch()
     }
 
     /// Returns the nodes of the cluster that this node does not reach.

@@ -170,6 +170,7 @@ fn describe(record: &Record) -> String {
         Record::NodeRegistered { member } => {
             format!("node {} registered: directory {}", member.id.node(), member.registration.directory_id)
         }
+        Record::BatchLimitsSet { node, limits } => format!("node {node} takes {limits}"),
         Record::SetsFounded { sets } => format!("{} replica sets founded", sets.len()),
         Record::NodeStarted { node, incarnation, shards, moves } => {
             format!(

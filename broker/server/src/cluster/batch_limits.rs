@@ -1,0 +1,46 @@
+//! Tells the cluster which batches this node can hold, and refuses a node that cannot hold those of the cluster. Lives
+//! on shard 0.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use ouzel_broker_core::{BatchLimits, Command, MetadataImage};
+use ouzel_protocol::NodeId;
+
+use super::member::Member;
+use crate::shard::metadata_changes::propose;
+use crate::size_limits::memory_mib_for;
+
+const RETRY: Duration = Duration::from_millis(100);
+
+/// Returns the reason why a node with these limits would refuse batches that a topic takes now.
+pub(super) fn flaw(image: &MetadataImage, node: NodeId, limits: BatchLimits) -> Option<String> {
+    let topics = image.topics().filter(|topic| !topic.is_internal());
+    let topic = topics.max_by_key(|topic| topic.config.rules().message_bytes_max)?;
+    let needed = image.largest_batch()?.bytes.min(topic.config.rules().message_bytes_max as usize);
+    let held = limits.of_memory;
+    ((held as usize) < needed).then(|| {
+        format!(
+            "node {node} has the memory for batches of {held} bytes, but topic {} takes {needed}; set memory.bytes.max \
+             of that node to {}MiB or more, or lower max.message.bytes of the topics",
+            topic.name,
+            memory_mib_for(needed)
+        )
+    })
+}
+
+/// Reports the limits of this start. A member is not refused, because the cluster needs its replicas.
+pub(super) async fn report(member: Rc<Member>) {
+    let state = &member.state;
+    let node = state.node;
+    let limits = state.size_limits.batch_limits();
+    state.topics.until(|| state.topics.leaders().is_started).await;
+    if let Some(flaw) = flaw(&state.topics.image(), node, limits) {
+        tracing::warn!("the cluster will refuse large batches: {flaw}");
+    }
+    while state.topics.image().batch_limits(node) != Some(limits)
+        && propose(state, Command::SetBatchLimits { node, limits }).await.is_err()
+    {
+        state.shard.sleep(RETRY).await;
+    }
+}
