@@ -5,3 +5,4 @@ mod capacity;
 mod compaction;
 mod damage;
 mod model;
+mod repair;

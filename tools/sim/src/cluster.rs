@@ -17,6 +17,7 @@ mod ledger;
 mod nemesis;
 mod nodes;
 mod progress;
+mod rot;
 mod round;
 #[cfg(test)]
 mod scripts;

@@ -228,5 +228,6 @@ async fn deliver(
 
 fn check_refusal(error: ErrorCode) {
     let is_passing = error.is_retriable() || error == ErrorCode::UnknownTopicId;
-    assert!(is_passing && error != ErrorCode::OutOfOrderSequence, "a client was refused with {error:?}");
+    let is_final = matches!(error, ErrorCode::OutOfOrderSequence | ErrorCode::CorruptMessage);
+    assert!(is_passing && !is_final, "a client was refused with {error:?}");
 }

@@ -14,6 +14,12 @@ pub(super) type Counts = BTreeMap<String, u64>;
 
 /// Parts of the errors that a full disk or a crash causes.
 const EXPLAINED: [&str; 3] = ["metadata log repaired from its copy", "disk full", "No space left"];
+/// The event of damage to a segment, and parts of the errors that it causes.
+pub(super) const ROT: &str = "segment damaged";
+const EXPLAINED_BY_ROT: [&str; 4] = ["damaged records", "damaged segment", "damaged side file", "corrupt segment"];
+/// The event of damage to all copies of a record, and a part of the errors that it causes.
+pub(super) const LOSS: &str = "all copies damaged";
+const EXPLAINED_BY_LOSS: &str = "a sound copy";
 /// Parts of the errors that damaged files cause.
 const EXPLAINED_BY_DAMAGE: [&str; 5] =
     ["damaged journal", "the metadata log", "acknowledged records are", "records may be lost", "may have lost writes"];
@@ -74,8 +80,13 @@ impl<S: Subscriber> Layer<S> for Log {
             println!("{:.4} {machine}/{core} {level} {message}{fields}", at.as_secs_f64());
         }
         count(&message, 1);
-        let mut explained = EXPLAINED.iter().chain(EXPLAINED_BY_DAMAGE.iter().filter(|_| IS_DAMAGED.get()));
-        let mut is_explained = || explained.any(|part| message.contains(part) || fields.contains(part));
+        let has = |part: &&str| message.contains(part) || fields.contains(part);
+        let is_explained = || {
+            EXPLAINED.iter().any(has)
+                || (IS_DAMAGED.get() && EXPLAINED_BY_DAMAGE.iter().any(has))
+                || (counted(ROT) > 0 && EXPLAINED_BY_ROT.iter().any(has))
+                || (counted(LOSS) > 0 && has(&EXPLAINED_BY_LOSS))
+        };
         let is_error = level == Level::ERROR || (level == Level::WARN && message.contains("failed"));
         assert!(!is_error || is_explained(), "a node has logged an error: {message}{fields}");
     }

@@ -10,6 +10,7 @@ use strum::VariantArray;
 use super::damaged_start::{self, Damage};
 use super::nodes::{Cluster, PEER_PORT};
 use super::progress::Casualty;
+use super::rot::{self, ROTTING_NODE};
 
 /// Time after its last response in which a leader relies on a follower.
 const LEASE: Duration = Duration::from_millis(400);
@@ -32,6 +33,8 @@ pub(super) enum Fault {
     Isolation,
     Reset,
     DamagedPacket,
+    /// A segment is damaged. Its node starts again, so that its memory has no copy, and may be isolated.
+    Rot,
     /// One link is cut in both directions.
     LinkCut,
     /// One shard of a node has no links.
@@ -54,6 +57,7 @@ impl Fault {
         match self {
             Self::OneWayCut | Self::LinkCut | Self::Reset | Self::DamagedPacket | Self::SlowInterface => Casualty::None,
             Self::Rejection => Casualty::Deceived(node),
+            Self::Rot => Casualty::Node(ROTTING_NODE),
             _ => Casualty::Node(node),
         }
     }
@@ -103,10 +107,13 @@ pub(super) fn strike(cluster: &mut Cluster, rng: &mut SmallRng, fault: Fault) ->
         Fault::EmptyDisk => replace_disk(cluster, rng, node),
         Fault::DamagedFile => damage_file(cluster, rng, node),
         Fault::OneWayCut => cluster.world.cut_link(machine, peer),
-        Fault::Isolation => {
-            for peer in machines {
-                cluster.world.cut_link(machine, peer);
-                cluster.world.cut_link(peer, machine);
+        Fault::Isolation => cut_off(cluster, node),
+        Fault::Rot => {
+            crash(cluster, rng, ROTTING_NODE, Fault::Kill, 30);
+            rot::strike(cluster, rng);
+            restart(cluster, rng, ROTTING_NODE);
+            if rng.random_ratio(1, 3) {
+                cut_off(cluster, ROTTING_NODE);
             }
         }
         Fault::Reset => cluster.world.reset_connections(machine, peer),
@@ -153,6 +160,15 @@ pub(super) fn restart(cluster: &mut Cluster, rng: &mut SmallRng, node: usize) {
             cluster.shards[node] = rng.random_range(1..=2);
         }
         cluster.start(node);
+    }
+}
+
+/// Cuts the links between a node and all nodes.
+fn cut_off(cluster: &mut Cluster, node: usize) {
+    let machine = cluster.machines[node];
+    for peer in cluster.machines.clone() {
+        cluster.world.cut_link(machine, peer);
+        cluster.world.cut_link(peer, machine);
     }
 }
 

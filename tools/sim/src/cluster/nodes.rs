@@ -13,15 +13,15 @@ use ouzel_runtime::sim::{MachineId, World};
 use ouzel_storage::{Store, StoreConfig};
 
 use super::clients::{Clients, SharedLedger};
-use super::events;
 use super::ledger::{Kind, Ledger, RecordId, ids_of};
+use super::{events, rot};
 
 /// The nodes of most scripts.
 #[cfg(test)]
 pub(super) const NODE_COUNT: usize = 3;
 pub(super) const PEER_PORT: u16 = 9292;
 /// Time in which a cluster without faults must do anything that is expected of it.
-const PATIENCE: Duration = Duration::from_secs(20);
+pub(super) const PATIENCE: Duration = Duration::from_secs(20);
 
 static DEFAULTS: LazyLock<BrokerConfig> = LazyLock::new(|| BrokerConfig::new("/data"));
 
@@ -213,6 +213,9 @@ impl Cluster {
     pub(super) fn finish(mut self) -> u64 {
         self.clients.is_ending.set(true);
         self.settle();
+        if events::counted(events::ROT) > 0 {
+            rot::await_repairs(&mut self);
+        }
         for ledger in self.clients.ledgers.take().iter().filter(|ledger| !ledger.borrow().is_void) {
             self.expect(|cluster| cluster.lag(&ledger.borrow()));
             let replicas = self.replicas(&ledger.borrow());

@@ -3,6 +3,7 @@
 
 mod damaged_starts;
 mod links;
+mod repair;
 mod tombstones;
 
 use std::rc::Rc;
