@@ -4,6 +4,8 @@
 mod compacted;
 #[path = "cluster/nodes.rs"]
 mod nodes;
+#[path = "cluster/repair.rs"]
+mod repair;
 #[path = "cluster/settings.rs"]
 mod settings;
 #[path = "cluster/starting.rs"]
