@@ -88,7 +88,7 @@ fn join(image: &mut MetadataImage, node: NodeId) {
 }
 
 fn run(image: &mut MetadataImage, command: Command) {
-    image.prerequisite(&command).iter().for_each(|record| image.apply(record).unwrap());
+    image.prerequisite(&command, &BTreeSet::new()).iter().for_each(|record| image.apply(record).unwrap());
     image.apply(&image.propose(command).unwrap()).unwrap();
 }
 
