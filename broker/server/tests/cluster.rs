@@ -10,6 +10,8 @@ mod repair;
 mod settings;
 #[path = "cluster/starting.rs"]
 mod starting;
+#[path = "cluster/strangers.rs"]
+mod strangers;
 mod support;
 
 use std::io::Write;

@@ -1,0 +1,49 @@
+//! Programs that speak the protocol of peers, but are no members (rule G26).
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+use ouzel_protocol::peer::{
+    Call, Hello, Message, PEER_HEADER_BYTES, Payload, PeerHeader, Request, decode_frame, encode_frame,
+};
+use ouzel_protocol::{NodeId, ReplicaId, ShardIndex};
+
+use crate::nodes::Nodes;
+use crate::support;
+
+#[test]
+fn a_program_that_is_no_member_gets_no_link() {
+    let nodes = Nodes::new([1; 3]);
+    nodes.settle();
+    let address = nodes.broker(0).addresses().peer().expect("a peer port");
+    let mut hello = Hello { cluster_id: 0, replica: None, shard: ShardIndex(0), features: 0 };
+    let mut asking = support::raw(address);
+    send(&mut asking, [Message::Hello(hello)]);
+    let Some(Message::Hello(theirs)) = receive(&mut asking) else { panic!("a node greets a node that may join") };
+    hello.cluster_id = theirs.cluster_id;
+
+    for id in [ReplicaId::first(NodeId(77)), ReplicaId::first(NodeId(1)).next()] {
+        let mut stream = support::raw(address);
+        let request = Request { id: 1, call: Call::Copy, body: Payload::default() };
+        let greeting = Message::Hello(Hello { replica: Some(id), ..hello });
+        send(&mut stream, [greeting, Message::Ping, Message::Request(request)]);
+        assert!(matches!(receive(&mut stream), Some(Message::Hello(_))));
+        assert_eq!(receive(&mut stream), None, "{id:?}");
+    }
+}
+
+fn send(stream: &mut TcpStream, messages: impl IntoIterator<Item = Message>) {
+    let mut bytes = Vec::new();
+    messages.into_iter().for_each(|mut message| encode_frame(&mut message, &mut bytes));
+    stream.write_all(&bytes).expect("the node reads");
+}
+
+/// Returns the next message, or `None` at the end of the connection.
+fn receive(stream: &mut TcpStream) -> Option<Message> {
+    let mut head = [0; PEER_HEADER_BYTES];
+    stream.read_exact(&mut head).ok()?;
+    let header = PeerHeader::parse(&head, usize::MAX).expect("a header");
+    let mut body = vec![0; header.body_bytes];
+    stream.read_exact(&mut body).expect("a whole frame");
+    Some(decode_frame(&header, &body.into()).expect("a message"))
+}
