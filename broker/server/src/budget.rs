@@ -34,7 +34,7 @@ pub(crate) struct ConnectionBudget {
     /// Chunks that the cache has dropped and unsent responses still hold. Beyond this limit, clients that take no
     /// responses are closed.
     pub(crate) held_bytes: usize,
-    /// Memory that the node lends to all shards together, for bodies beyond their largest grant (`body_pool.rs`).
+    /// Memory that the node lends to all shards together, for bodies beyond their largest grant (`node_pools.rs`).
     pub(crate) pool_bytes: usize,
     /// Memory that the node lends for large batches that are read from disk (`shard/large_reads.rs`). A batch that is
     /// even larger takes all of it.

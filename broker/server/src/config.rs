@@ -12,15 +12,16 @@ use ouzel_groups::GroupConfig;
 use ouzel_protocol::units::counted;
 use ouzel_protocol::{NodeId, ShardIndex};
 use ouzel_runtime::ExecutorKind;
+use ouzel_runtime::sync::RemoteLock;
 use ouzel_storage::{ExcessLines, StoreConfig};
 
 use crate::advertise::{AdvertisedAddress, ListenerConfig, ListenerPlan};
-use crate::body_pool::BodyPool;
 use crate::budget::ConnectionBudget;
 use crate::cluster_values;
 use crate::descriptors::DescriptorNeeds;
 use crate::host_size::HostSize;
 use crate::limits::{RECV_BUFFER_BYTES_MIN, SHARD_JOURNAL_BYTES_MIN, SHARD_MEMORY_BYTES_MIN};
+use crate::node_pools::NodePools;
 use crate::setup::{ClientLimits, ClusterConfig, ShardSetup, TopicDefaults};
 use crate::size_limits::SizeLimits;
 use crate::state_memory::StateMemory;
@@ -391,9 +392,8 @@ impl BrokerConfig {
             limits: self.clients,
             settings: self.cluster_settings().expect("the settings have passed the check"),
             connections: Arc::default(),
-            has_excess: Arc::default(),
-            body_pool: BodyPool::new(budget.pool_bytes, self.shards),
-            read_pool: BodyPool::new(budget.read_pool_bytes, self.shards),
+            work_excess: RemoteLock::default(),
+            pools: NodePools::new(&budget, self.shards),
             excess_lines: ExcessLines::default(),
             state_memory: Arc::new(StateMemory::new(self.memory_bytes_max)),
             descriptors: None,

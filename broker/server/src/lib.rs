@@ -26,7 +26,6 @@
 
 mod addresses;
 mod advertise;
-mod body_pool;
 mod budget;
 mod change_log;
 mod cluster;
@@ -50,6 +49,7 @@ mod log_limit;
 mod loopback;
 mod native;
 mod node;
+mod node_pools;
 mod partition_requests;
 mod partitions;
 mod peers;

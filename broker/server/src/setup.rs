@@ -3,17 +3,18 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use ouzel_broker_core::ClusterSettings;
 use ouzel_protocol::{NodeId, ShardIndex};
+use ouzel_runtime::sync::RemoteLock;
 use ouzel_storage::{ExcessLines, StoreConfig};
 
-use crate::body_pool::BodyPool;
 use crate::budget::ConnectionBudget;
 use crate::descriptors::DescriptorNeeds;
 use crate::limits;
+use crate::node_pools::NodePools;
 use crate::size_limits::SizeLimits;
 use crate::state_memory::StateMemory;
 use crate::work_budget::WorkBudget;
@@ -37,14 +38,11 @@ pub(crate) struct ShardSetup {
     pub(crate) settings: ClusterSettings,
     /// Connections of the whole node, over all shards.
     pub(crate) connections: Arc<AtomicUsize>,
-    /// The same pool for all shards of the node.
-    pub(crate) body_pool: Arc<BodyPool>,
-    /// The pool for large batches that are read from disk.
-    pub(crate) read_pool: Arc<BodyPool>,
+    pub(crate) pools: NodePools,
     /// The lines in which the stores of all shards take turns for large batches.
     pub(crate) excess_lines: ExcessLines,
-    /// Set while one request exceeds the work memory of its shard.
-    pub(crate) has_excess: Arc<AtomicBool>,
+    /// Held while one request exceeds the work memory of its shard.
+    pub(crate) work_excess: RemoteLock,
     pub(crate) state_memory: Arc<StateMemory>,
     /// `None` for a simulated node.
     pub(crate) descriptors: Option<DescriptorNeeds>,

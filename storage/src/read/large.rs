@@ -4,18 +4,14 @@
 //! There is no deadlock. A scan waits for its place before it takes a turn of the background queue, and the scan in the
 //! first place never waits for a client or a peer.
 
-use std::time::Duration;
-
 use ouzel_protocol::{Offset, PartitionId};
+use ouzel_runtime::sync::RemotePermit;
 
 use crate::core::Core;
 use crate::read::plan;
-use crate::state::excess::Place;
 
 /// A scan of up to this many bytes never waits for other shards.
 const SMALL_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// Pause between two checks of a place in the line.
-const CHECK_PAUSE: Duration = Duration::from_millis(5);
 
 /// See [`crate::Store::first_batch_bytes`].
 pub(crate) async fn first_batch_bytes(core: &Core, id: PartitionId, from: Offset) -> usize {
@@ -33,19 +29,16 @@ pub(crate) async fn first_batch_bytes(core: &Core, id: PartitionId, from: Offset
 }
 
 /// Does the same as [`scan_turn`] for the batch that holds an offset.
-pub(crate) async fn scan_turn_at(core: &Core, id: PartitionId, from: Offset) -> Option<Place> {
+pub(crate) async fn scan_turn_at(core: &Core, id: PartitionId, from: Offset) -> Option<RemotePermit> {
     scan_turn(core, first_batch_bytes(core, id, from).await).await
 }
 
 /// Waits until no other scan of the node holds a large batch, if a batch of `bytes` is large. The caller drops the
-/// batch before the place. Cancel-safe.
-pub(crate) async fn scan_turn(core: &Core, bytes: usize) -> Option<Place> {
+/// batch before the permit. Cancel-safe.
+pub(crate) async fn scan_turn(core: &Core, bytes: usize) -> Option<RemotePermit> {
     if bytes <= SMALL_BYTES_MAX.max(core.config.cache_bytes_max / 16) {
         return None;
     }
-    let place = core.excess.lines.borrow().scans.join();
-    while !place.is_first() {
-        core.shard.sleep(CHECK_PAUSE).await;
-    }
-    Some(place)
+    let scans = core.excess.lines.borrow().scans.clone();
+    Some(scans.lock().await)
 }

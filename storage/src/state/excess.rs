@@ -3,8 +3,8 @@
 //! batches never touch them.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use ouzel_runtime::sync::{RemoteLock, RemotePermit};
 
 /// How many checks a shard may leave its turn unused. The batch may wait for a client or a peer, and other shards must
 /// not wait for those.
@@ -14,53 +14,9 @@ const UNUSED_CHECKS_MAX: u32 = 100;
 #[derive(Clone, Debug, Default)]
 pub struct ExcessLines {
     /// Shards that want to append such a batch.
-    pub(crate) appends: Line,
+    pub(crate) appends: RemoteLock,
     /// Tasks that want to read such a batch, and keep none of its bytes.
-    pub(crate) scans: Line,
-}
-
-/// A first-come line. Its members poll their places.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Line(Arc<Mutex<Tickets>>);
-
-#[derive(Debug, Default)]
-struct Tickets {
-    next: u64,
-    in_line: VecDeque<u64>,
-}
-
-/// A place in a line. Dropping it leaves the line.
-#[derive(Debug)]
-pub(crate) struct Place {
-    line: Line,
-    ticket: u64,
-}
-
-impl Line {
-    pub(crate) fn join(&self) -> Place {
-        let mut tickets = self.tickets();
-        let ticket = tickets.next;
-        tickets.next += 1;
-        tickets.in_line.push_back(ticket);
-        Place { line: self.clone(), ticket }
-    }
-
-    fn tickets(&self) -> MutexGuard<'_, Tickets> {
-        // A panic of a shard ends the process.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Place {
-    pub(crate) fn is_first(&self) -> bool {
-        self.line.tickets().in_line.front() == Some(&self.ticket)
-    }
-}
-
-impl Drop for Place {
-    fn drop(&mut self) {
-        self.line.tickets().in_line.retain(|ticket| *ticket != self.ticket);
-    }
+    pub(crate) scans: RemoteLock,
 }
 
 /// One shard's part in the lines of its node.
@@ -68,7 +24,7 @@ impl Drop for Place {
 pub(crate) struct Excess {
     pub(crate) lines: RefCell<ExcessLines>,
     /// The place in the line for appends. All batches of the shard share it, so none waits for another one's turn.
-    place: RefCell<Option<Place>>,
+    place: RefCell<Option<RemotePermit>>,
     /// Set once a batch has got its permit in this turn.
     is_used: Cell<bool>,
     unused_checks: Cell<u32>,
@@ -78,7 +34,7 @@ impl Excess {
     /// Joins the line for appends if necessary. Returns true once in each turn of this shard.
     pub(crate) fn try_use_turn(&self) -> bool {
         let mut place = self.place.borrow_mut();
-        place.get_or_insert_with(|| self.lines.borrow().appends.join()).is_first() && !self.is_used.replace(true)
+        place.get_or_insert_with(|| self.lines.borrow().appends.enqueue()).is_granted() && !self.is_used.replace(true)
     }
 
     /// Returns whether this shard has a turn to append, or waits for one.
@@ -91,7 +47,7 @@ impl Excess {
         let is_over = if self.is_used.get() {
             !is_exceeded
         } else {
-            let is_first = self.place.borrow().as_ref().is_some_and(Place::is_first);
+            let is_first = self.place.borrow().as_ref().is_some_and(RemotePermit::is_granted);
             self.unused_checks.set(self.unused_checks.get() + u32::from(is_first));
             !is_wanted || self.unused_checks.get() > UNUSED_CHECKS_MAX
         };

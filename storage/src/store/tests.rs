@@ -342,17 +342,17 @@ async fn ends<T>(store: &Store, work: impl Future<Output = T>) -> bool {
 #[test]
 fn a_batch_that_exceeds_the_cache_waits_for_its_turn_and_leaves_memory_without_another_append() {
     with_small_cache(async |store, lines| {
-        let other_shard = lines.appends.join();
+        let other_shard = lines.appends.enqueue();
         assert!(ends(store, append(store, 1000)).await);
         let mut large = pin!(append(store, LARGE_BYTES));
         assert!(!ends(store, large.as_mut()).await);
         drop(other_shard);
         let ack = large.await;
-        let next_shard = lines.appends.join();
-        assert!(!next_shard.is_first());
+        let next_shard = lines.appends.enqueue();
+        assert!(!next_shard.is_granted());
         ack.await.expect("durable");
         store.0.shard.sleep(Duration::from_secs(5)).await;
-        assert!(store.0.cache.live_bytes() <= store.0.config.cache_bytes_max && next_shard.is_first());
+        assert!(store.0.cache.live_bytes() <= store.0.config.cache_bytes_max && next_shard.is_granted());
     });
 }
 
@@ -362,7 +362,7 @@ fn scans_of_a_large_batch_wait_for_their_turn() {
         append(store, LARGE_BYTES).await.await.expect("durable");
         store.0.shard.sleep(Duration::from_secs(5)).await;
         assert!(store.first_batch_bytes(ID, Offset(0)).await >= LARGE_BYTES);
-        let mut other_shard = Some(lines.scans.join());
+        let mut other_shard = Some(lines.scans.enqueue());
         for is_free in [false, true] {
             assert_eq!(ends(store, store.offset_for_timestamp(ID, 0)).await, is_free);
             assert_eq!(ends(store, store.header_at(ID, Offset(0))).await, is_free);

@@ -9,7 +9,7 @@ use std::cell::RefCell;
 
 use ouzel_protocol::records::{Inspection, Inspector, InvalidRecord, RecordRules};
 use ouzel_protocol::{BatchError, BatchHeader, Codec, CodecError};
-use ouzel_runtime::sync::{Permit, RemoteGuard, Semaphore};
+use ouzel_runtime::sync::{Permit, RemotePermit, Semaphore};
 use ouzel_runtime::{Instant, Shard};
 use ouzel_storage::Outsized;
 
@@ -65,7 +65,7 @@ impl InspectorPool {
     }
 
     /// Waits until this shard may unpack a whole batch to `bytes`. The caller must not wait while it has the result.
-    pub(crate) async fn admit(&self, bytes: usize) -> Option<RemoteGuard> {
+    pub(crate) async fn admit(&self, bytes: usize) -> Option<RemotePermit> {
         if bytes > self.outsized.free_bytes_max { Some(self.outsized.requests.lock().await) } else { None }
     }
 
@@ -143,7 +143,7 @@ struct Task<'s> {
     rules: RecordRules,
     invalid_count_max: usize,
     /// The lock of the node, if the batch is outsized. It is released after the memory is freed.
-    guard: Option<RemoteGuard>,
+    guard: Option<RemotePermit>,
 }
 
 impl<'s> Task<'s> {

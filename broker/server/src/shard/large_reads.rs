@@ -6,19 +6,19 @@
 
 use bytes::Bytes;
 use ouzel_protocol::{Offset, PartitionId};
+use ouzel_runtime::sync::RemotePermit;
 use ouzel_runtime::timeout_at;
 
-use crate::body_pool::Loan;
 use crate::limits::{LARGE_READ_BYTES_MIN, LARGE_READ_WAIT_MAX};
 use crate::shard::state::ShardState;
 
 /// The memory for the first batch of a read. A batch that is small or in memory needs no loan.
-pub(crate) struct ReadLoan(Option<Loan>);
+pub(crate) struct ReadLoan(Option<RemotePermit>);
 
 /// Bytes that keep their loan.
 struct LentBytes {
     bytes: Bytes,
-    _loan: Loan,
+    _loan: RemotePermit,
 }
 
 impl ReadLoan {

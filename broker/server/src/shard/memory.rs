@@ -10,19 +10,18 @@
 //! of a megabyte. A grant for a whole body may also use the parts for larger grants, down to half of each. A request
 //! that has arrived completely may use that half too.
 //!
-//! A body beyond the largest grant takes the whole last part, and borrows the rest from the node (`body_pool.rs`).
+//! A body beyond the largest grant takes the whole last part, and borrows the rest from the node (`node_pools.rs`).
 //!
 //! There is no deadlock. A body that holds a step waits only for parts of larger grants, and for the pool last. The
 //! holder of a whole grant waits only for its client, whose progress `watch.rs` checks.
 
 use std::cell::Cell;
-use std::sync::Arc;
 
-use ouzel_runtime::sync::{Notify, Permit, Semaphore};
+use ouzel_runtime::sync::{Notify, Permit, RemotePermit, Semaphore};
 
-use crate::body_pool::{BodyPool, Loan};
 use crate::budget::{BodyBudget, ConnectionBudget};
 use crate::limits::{BODY_GROWTH, SMALL_RECORDS_BYTES};
+use crate::node_pools::NodePools;
 
 /// The kinds of memory that requests wait for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,13 +41,13 @@ impl Shortage {
 /// Memory for a body or for a step of it: from the shard, from the node's pool, or from both.
 pub(crate) struct BodyGrant {
     own: Option<Permit>,
-    loan: Option<Loan>,
+    loan: Option<RemotePermit>,
 }
 
 impl BodyGrant {
     /// Returns the bytes that the body may have in total.
     pub(crate) fn count(&self) -> usize {
-        self.own.as_ref().map_or(0, Permit::count) + self.loan.as_ref().map_or(0, Loan::bytes)
+        self.own.as_ref().map_or(0, Permit::count) + self.loan.as_ref().map_or(0, RemotePermit::count)
     }
 }
 
@@ -63,8 +62,7 @@ pub(crate) struct ConnectionMemory {
     budget: ConnectionBudget,
     /// One semaphore for each of [`ConnectionBudget::bodies`].
     bodies: [Semaphore; 4],
-    pool: Arc<BodyPool>,
-    read_pool: Arc<BodyPool>,
+    pools: NodePools,
     records: Semaphore,
     small_records: Semaphore,
     new_reader_records: Semaphore,
@@ -77,12 +75,11 @@ pub(crate) struct ConnectionMemory {
 }
 
 impl ConnectionMemory {
-    pub(crate) fn new(budget: ConnectionBudget, pool: Arc<BodyPool>, read_pool: Arc<BodyPool>) -> Self {
+    pub(crate) fn new(budget: ConnectionBudget, pools: NodePools) -> Self {
         Self {
             budget,
             bodies: budget.bodies.map(|body| Semaphore::new(body.total_bytes)),
-            pool,
-            read_pool,
+            pools,
             records: Semaphore::new(budget.record_bytes),
             small_records: Semaphore::new(budget.small_record_bytes),
             new_reader_records: Semaphore::new(budget.new_reader_record_bytes),
@@ -104,7 +101,7 @@ impl ConnectionMemory {
         let own_bytes = bytes.min(self.budget.grant_bytes_max());
         let own = self.part_for(own_bytes).try_acquire(own_bytes);
         if own_bytes < bytes {
-            return Some(BodyGrant { own: Some(own?), loan: Some(self.pool.try_borrow(bytes - own_bytes)?) });
+            return Some(BodyGrant { own: Some(own?), loan: Some(self.pools.bodies.try_acquire(bytes - own_bytes)?) });
         }
         if own.is_some() || bytes < announced {
             return own.map(BodyGrant::from);
@@ -117,14 +114,14 @@ impl ConnectionMemory {
         let bytes = grant_bytes(&self.budget.bodies, arrived, announced);
         let own_bytes = bytes.min(self.budget.grant_bytes_max());
         let own = self.take(self.part_for(own_bytes), own_bytes).await;
-        let loan = if own_bytes < bytes { Some(self.pool.borrow(bytes - own_bytes).await) } else { None };
+        let loan = if own_bytes < bytes { Some(self.pools.bodies.acquire(bytes - own_bytes).await) } else { None };
         BodyGrant { own: Some(own), loan }
     }
 
     /// Grants memory for a batch that replaces one of a body. The body may hold all memory of this shard, so the pool
     /// is tried too. Never waits, because the holders of that memory may be doing the same.
     pub(crate) fn try_reserve_batch(&self, bytes: usize) -> Option<BodyGrant> {
-        let borrowed = || Some(BodyGrant { own: None, loan: Some(self.pool.try_borrow(bytes)?) });
+        let borrowed = || Some(BodyGrant { own: None, loan: Some(self.pools.bodies.try_acquire(bytes)?) });
         self.try_reserve_body(bytes, bytes).or_else(borrowed)
     }
 
@@ -169,8 +166,8 @@ impl ConnectionMemory {
     }
 
     /// Borrows the memory for a large batch from the node, and waits for it in line. Cancel-safe.
-    pub(crate) async fn borrow_for_read(&self, bytes: usize) -> Loan {
-        self.read_pool.borrow(bytes.min(self.budget.read_pool_bytes)).await
+    pub(crate) async fn borrow_for_read(&self, bytes: usize) -> RemotePermit {
+        self.pools.reads.acquire(bytes.min(self.budget.read_pool_bytes)).await
     }
 
     /// Returns the bytes that are free for fetch sessions.
@@ -209,12 +206,12 @@ impl ConnectionMemory {
     pub(crate) fn shortage(&self, held_bytes: usize) -> Shortage {
         // A body with a loan holds the whole last part.
         let [.., largest] = &self.bodies;
-        let is_loan_awaited = largest.available() == 0 && self.pool.is_awaited();
+        let is_loan_awaited = largest.available() == 0 && self.pools.bodies.is_awaited();
         // A response with a loan holds at least as much as the part for new readers.
         let held_record_bytes = self.budget.record_bytes - self.records.available();
         let may_hold_read =
             held_record_bytes >= self.budget.new_reader_record_bytes || self.new_reader_records.available() == 0;
-        let is_read_awaited = may_hold_read && self.read_pool.is_awaited();
+        let is_read_awaited = may_hold_read && self.pools.reads.is_awaited();
         Shortage {
             requests: is_loan_awaited || self.bodies.iter().any(|part| part.waiting() > 0),
             responses: self.records.waiting() + self.new_reader_records.waiting() > 0
@@ -237,8 +234,8 @@ impl ConnectionMemory {
         let of_records = used(self.budget.record_bytes, &self.records)
             + used(self.budget.small_record_bytes, &self.small_records)
             + used(self.budget.new_reader_record_bytes, &self.new_reader_records);
-        let of_responses = of_records + self.response_bytes.get() + self.read_pool.lent_bytes_per_shard();
-        let of_requests = of_bodies.sum::<usize>() + self.pool.lent_bytes_per_shard();
+        let of_responses = of_records + self.response_bytes.get();
+        let of_requests = of_bodies.sum::<usize>() + self.pools.lent_bytes_per_shard();
         of_requests + of_responses + used(self.budget.session_bytes, &self.sessions)
     }
 
@@ -275,7 +272,7 @@ mod tests {
     /// Returns the memory of a shard with 256 MiB, as with the defaults on two cores.
     fn memory() -> ConnectionMemory {
         let budget = ConnectionBudget::new(256 * MIB).among(2);
-        ConnectionMemory::new(budget, BodyPool::new(budget.pool_bytes, 2), BodyPool::new(budget.read_pool_bytes, 2))
+        ConnectionMemory::new(budget, NodePools::new(&budget, 2))
     }
 
     #[test]
@@ -335,8 +332,8 @@ mod tests {
     #[test]
     fn a_shard_that_holds_a_loan_has_a_shortage_while_another_one_waits() {
         let one = memory();
-        let other = ConnectionMemory::new(one.budget, Arc::clone(&one.pool), Arc::clone(&one.read_pool));
-        let idle = ConnectionMemory::new(one.budget, Arc::clone(&one.pool), Arc::clone(&one.read_pool));
+        let other = ConnectionMemory::new(one.budget, one.pools.clone());
+        let idle = ConnectionMemory::new(one.budget, one.pools.clone());
         let body = one.try_reserve_body(2 * MIB, 100 * MIB).expect("free");
         let batch = one.try_reserve_batch(20 * MIB).expect("the pool has more");
         assert_eq!((body.count(), idle.used_bytes()), (100 * MIB, 26 * MIB));
@@ -351,7 +348,7 @@ mod tests {
     #[test]
     fn a_large_read_waits_for_that_of_another_shard_which_then_has_a_shortage() {
         let one = memory();
-        let other = ConnectionMemory::new(one.budget, Arc::clone(&one.pool), Arc::clone(&one.read_pool));
+        let other = ConnectionMemory::new(one.budget, one.pools.clone());
         let _records = one.try_reserve_records(one.budget.record_bytes).expect("free");
         let loan = one.borrow_for_read(100 * MIB).now_or_never().expect("the largest batch takes the whole pool");
         assert_eq!(other.used_bytes(), 32 * MIB);

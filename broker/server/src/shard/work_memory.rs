@@ -12,11 +12,9 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use ouzel_runtime::Shard;
-use ouzel_runtime::sync::{Notify, Permit, Semaphore};
+use ouzel_runtime::sync::{Notify, Permit, RemoteLock, RemotePermit, Semaphore};
 
 use crate::limits::{WORK_CHECK_PAUSE, WORK_FREE_BYTES, WORK_SMALL_BYTES_MAX};
 use crate::work_budget::WorkBudget;
@@ -99,14 +97,13 @@ impl WorkGrant {
 /// The right of one request of a node to exceed the work memory of its shard, up to `bytes`.
 struct Excess {
     bytes: usize,
-    of_node: Arc<AtomicBool>,
+    _of_node: RemotePermit,
     is_here: Rc<Cell<bool>>,
 }
 
 impl Drop for Excess {
     fn drop(&mut self) {
         self.is_here.set(false);
-        self.of_node.store(false, Ordering::Release);
     }
 }
 
@@ -117,8 +114,8 @@ pub(crate) struct WorkMemory {
     small: Semaphore,
     large: Semaphore,
     turn: Semaphore,
-    /// Set while a request of any shard has the [`Excess`].
-    excess_of_node: Arc<AtomicBool>,
+    /// Held while a request of any shard has the [`Excess`].
+    excess_of_node: RemoteLock,
     is_excess_here: Rc<Cell<bool>>,
     /// Limits the tasks of native requests.
     pub(crate) tasks: Semaphore,
@@ -130,14 +127,14 @@ pub(crate) struct WorkMemory {
 }
 
 impl WorkMemory {
-    pub(crate) fn new(shard: &Shard, budget: WorkBudget, excess_of_node: &Arc<AtomicBool>) -> Self {
+    pub(crate) fn new(shard: &Shard, budget: WorkBudget, excess_of_node: &RemoteLock) -> Self {
         Self {
             shard: shard.clone(),
             budget,
             small: Semaphore::new(budget.small_bytes),
             large: Semaphore::new(budget.large_bytes),
             turn: Semaphore::new(1),
-            excess_of_node: Arc::clone(excess_of_node),
+            excess_of_node: excess_of_node.clone(),
             is_excess_here: Rc::default(),
             tasks: Semaphore::new(budget.task_count),
             changed: Notify::new(),
@@ -264,13 +261,11 @@ impl WorkMemory {
         let more = self.take(&self.large, wanted.min(self.budget.large_bytes) - grant.held(true)).await;
         grant.add(more, true);
         if needed > self.budget.large_bytes {
-            while self.excess_of_node.swap(true, Ordering::Acquire) {
-                self.shard.sleep(WORK_CHECK_PAUSE).await;
-            }
+            let of_node = self.excess_of_node.lock().await;
             self.is_excess_here.set(true);
             grant.excess = Some(Excess {
                 bytes: self.budget.request_bytes_max,
-                of_node: Arc::clone(&self.excess_of_node),
+                _of_node: of_node,
                 is_here: Rc::clone(&self.is_excess_here),
             });
         }

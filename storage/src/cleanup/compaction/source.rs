@@ -8,7 +8,7 @@ use bytes::Bytes;
 use ouzel_protocol::batch::{BATCH_HEADER_BYTES, parse_header};
 use ouzel_protocol::records::{DecodeLimits, DecodedBatch};
 use ouzel_protocol::{BatchError, BatchHeader};
-use ouzel_runtime::sync::RemoteGuard;
+use ouzel_runtime::sync::RemotePermit;
 
 use crate::core::Core;
 use crate::error::StorageError;
@@ -25,7 +25,7 @@ pub(super) struct StoredBatch {
     /// Position of the batch's first byte in the segment.
     position: u64,
     /// Set once the batch is known to be outsized. It is the last field, so the bytes are freed before it.
-    guard: OnceCell<RemoteGuard>,
+    guard: OnceCell<RemotePermit>,
 }
 
 /// Reads a segment whose records are all in its file.
@@ -106,7 +106,7 @@ impl BatchReader {
     }
 
     /// Puts the node's lock for outsized batches into `guard`, unless it is there. Fails if the store stops meanwhile.
-    async fn lock(&self, guard: &OnceCell<RemoteGuard>) -> Result<(), StorageError> {
+    async fn lock(&self, guard: &OnceCell<RemotePermit>) -> Result<(), StorageError> {
         if guard.get().is_none() {
             let taken = self.core.config.outsized.compaction.lock().await;
             guard.get_or_init(|| taken);
