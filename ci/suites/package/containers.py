@@ -173,8 +173,9 @@ def compose(host, file, nodes):
     for use in (client.begin, client.go_on):
         said = run("up", "--detach")
         containers = host.podman("ps", "--quiet").split()
-        assert len(containers) == nodes and all(map(host.has_ring, containers)), said
+        assert len(containers) == nodes, said
         host.settle([f"127.0.0.1:{9191 + 100 * node}" for node in range(nodes)])
+        assert all(map(host.has_ring, containers)), "a container runs without io_uring"
         host.podman("healthcheck", "run", containers[0])
         use()
         read_with_kcat(host, client)
