@@ -21,7 +21,7 @@ const SLOW_LAG_MS_MAX: u64 = 4_000;
 const TRAIL_MS_MAX: u64 = 500;
 /// Time for which a follower counts as receiving, after entries were seen to wait for its link.
 const RECEIVING_MS: u64 = 1_000;
-/// Time in which entries that were just seen to wait leave their link, arrive and are flushed.
+/// Time in which entries or a snapshot at the end of their wait for a link arrive, and are flushed.
 const ARRIVAL_MS: u64 = 400;
 /// Ticks for which a response counts towards the leader's majority. The crate checks that majority every 500 ms. The
 /// lease ends much earlier, so this delay risks nothing, and a short pause of the followers causes no election.
@@ -261,8 +261,8 @@ impl Leadership {
         if node.raft.msgs.iter().any(|message| message.to == from.0 && message.has_snapshot()) {
             return;
         }
-        // The snapshot has left before this heartbeat, but the follower does not copy. So it was lost or has failed.
-        let is_later = stamp_ms > follower.offered_ms && !follower.is_overtaken(stamp_ms);
+        // The snapshot has left long before this heartbeat, but the follower does not copy. So it was lost or has failed.
+        let is_later = stamp_ms >= follower.offered_ms + ARRIVAL_MS && !follower.is_overtaken(stamp_ms);
         if progress.state == ProgressState::Snapshot && !is_copying && is_later {
             node.report_snapshot(from.0, SnapshotStatus::Failure);
         }

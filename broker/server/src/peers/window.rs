@@ -96,6 +96,7 @@ mod tests {
     /// and the longest wait in the queue in milliseconds.
     fn saturate(shards: usize, bytes_per_ms: u64, round_trip_ms: u64) -> (f64, u64) {
         const END_MS: u64 = 10_000;
+        const PACKET_BYTES: usize = 9_000;
         let mut lanes: Vec<_> = (0..2 * shards).map(|_| (Window::new(0, shards), 0)).collect();
         let mut acks = VecDeque::new();
         let mut queue_end = 0_u64;
@@ -110,8 +111,10 @@ mod tests {
                 if window.is_open() {
                     let bytes = window.room();
                     window.note_sent(bytes, now);
-                    queue_end = queue_end.max(ms * bytes_per_ms) + bytes as u64;
-                    acks.push_back((queue_end / bytes_per_ms + round_trip_ms, lane, bytes as u64));
+                    for packet in (0..bytes).step_by(PACKET_BYTES).map(|at| (bytes - at).min(PACKET_BYTES) as u64) {
+                        queue_end = queue_end.max(ms * bytes_per_ms) + packet;
+                        acks.push_back((queue_end / bytes_per_ms + round_trip_ms, lane, packet));
+                    }
                     wait_ms_max = wait_ms_max.max(queue_end / bytes_per_ms - ms);
                 }
             }
