@@ -1,4 +1,4 @@
-"""Lets a node of three return while producers write, with the smallest memory and journal that a shard can have.
+"""Lets a node of three return while producers write, with the smallest memory, and so the smallest window, of a shard.
 
   busy     all of 10,000 partitions get records. The node must get in sync and stay so, and then lead its partitions
   unequal  one node has 64 shards, and another one has a single shard. The small node gets large batches in entries and
@@ -98,8 +98,8 @@ class Load:
 
 def busy(cluster, results, partitions):
     for node in cluster.nodes:
-        # The metadata of the partitions needs the memory of four such shards.
-        size(node, 4)
+        # The metadata of the partitions needs the memory of four such shards. The journal is the default one.
+        size(node, 4, journal_mib=64)
     with cluster:
         cluster.nodes[0].run("topic", "create", TOPIC, "--partitions", partitions)
         cluster.wait_until_whole()

@@ -140,6 +140,11 @@ impl SimulatedShard {
             .collect()
     }
 
+    /// Returns whether a leader on this shard brakes for a follower that catches up.
+    pub fn is_braking(&self) -> bool {
+        self.0.replicas.borrow().values().any(|replica| replica.state().is_braking())
+    }
+
     /// Returns the leader that this shard names to clients.
     pub fn leader(&self, set: SetId) -> Option<NodeId> {
         self.0.topics.leaders().leader(set)

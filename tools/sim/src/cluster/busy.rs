@@ -1,14 +1,15 @@
 //! A follower catches up while producers keep all partitions as busy as they can, with the smallest window (rule G24).
 //!
-//! The interfaces are the bottleneck, and the copy shares them with the entries for the other follower. So the rounds
-//! do not shrink unless the leader brakes. In the first attempt the follower freezes under the brake.
+//! With few partitions the interfaces are the bottleneck, and the copy shares them with the entries for the other
+//! follower. So a leader brakes, and the follower then freezes for a while. With many partitions the disks are the
+//! bottleneck, and the rounds may shrink by themselves.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ouzel_broker::BrokerConfig;
+use ouzel_broker::{BrokerConfig, SimulatedShard};
 
 use super::clients::SharedLedger;
 use super::connection::Connection;
@@ -16,18 +17,23 @@ use super::ledger::{Kind, Ledger};
 use super::nodes::{Cluster, ShardSize};
 use super::{admin, catch_up, events};
 
-/// 10 MB a second.
-const BYTE_NS: u64 = 100;
+/// 4 MB a second for each node. The clients are faster.
+const BYTE_NS: u64 = 250;
+/// Time in which the rounds must end. Three of them pass before a leader brakes, and each may take seconds.
+const CATCH_UP_MAX: Duration = Duration::from_secs(90);
 const REQUEST_BYTES: usize = 64 * 1024;
 /// Producers for each replica set. Each has its own partitions, and one request in flight.
 const PRODUCER_COUNT: usize = 2;
 /// Partitions in one request.
 const PARTITION_COUNT_MAX: usize = 64;
 const OUTAGE: Duration = Duration::from_secs(1);
-/// Longest time for which a producer may wait for a follower that is frozen.
-const WAIT_MAX: Duration = Duration::from_secs(1);
+/// Longest time for which a leader may brake for a follower that is frozen.
+const BRAKE_MAX: Duration = Duration::from_millis(600);
+/// Longest wait of a producer. In a set that is in sync already, it waits for the follower's link until that ends.
+const WAIT_MAX: Duration = Duration::from_secs(2);
 /// Time without a copy after which a follower counts as back on the log.
 const STEADY: Duration = Duration::from_secs(1);
+const FEW_PARTITIONS: u32 = 100;
 const FOLLOWER: usize = 2;
 const BRAKING: &str = "slowing producers until a replica has caught up";
 
@@ -36,32 +42,28 @@ type Progress = Rc<[Cell<u64>]>;
 
 /// Plays a seed, and returns the hash of its trace.
 pub(super) fn play(seed: u64, partitions: u32) -> u64 {
-    // The window follows from the store's sizes. The memory only admits the partitions.
-    let size = ShardSize { memory_bytes: 4 * BrokerConfig::MEMORY_BYTES_MIN, ..ShardSize::smallest() };
-    let mut cluster = Cluster::found_unequal(seed, vec![1; 3], vec![size; 3]);
+    // The metadata of 10,000 partitions needs the memory of four such shards. The window follows from the memory.
+    let shards = if partitions <= FEW_PARTITIONS { 1 } else { 4 };
+    let size = ShardSize::new(BrokerConfig::MEMORY_BYTES_MIN, 64 << 20);
+    let mut cluster = Cluster::found_unequal(seed, vec![shards; 3], vec![size; 3]);
     cluster.expect(Cluster::flaw);
     let nodes = Rc::clone(&cluster.nodes);
     cluster.clients.spawn(async move |clients| drop(admin::create(&clients, &nodes, Kind::Plain, partitions).await));
     cluster.settle();
-    cluster.world.set_byte_ns(BYTE_NS);
-    let machine = cluster.machines[FOLLOWER];
-    cluster.world.kill(machine);
+    cluster.machines.iter().for_each(|machine| cluster.world.slow_down(*machine, BYTE_NS));
+    cluster.world.kill(cluster.machines[FOLLOWER]);
     let progress = start_producers(&cluster);
     cluster.world.run_for(OUTAGE);
+    let idle = |cluster: &Cluster| cluster.clients.ledgers.borrow().iter().any(|ledger| ledger.borrow().floor.end == 0);
+    cluster.expect(|cluster| idle(cluster).then(|| "a partition is idle".to_owned()));
     cluster.start(FOLLOWER);
-    cluster.expect(|_| (events::counted(BRAKING) == 0).then(|| "no leader brakes".to_owned()));
-
-    cluster.world.freeze(machine);
-    for _ in 0..2 {
-        let before: Vec<_> = progress.iter().map(Cell::get).collect();
-        cluster.world.run_for(WAIT_MAX);
-        assert!(progress.iter().zip(before).all(|(now, before)| now.get() > before), "a producer is stalled");
+    if partitions <= FEW_PARTITIONS {
+        freeze_under_a_brake(&mut cluster, &progress);
     }
-    cluster.world.thaw(machine);
 
     let begun = cluster.world.now();
     let last_copy = Cell::new((0, begun));
-    cluster.expect(|cluster| {
+    cluster.expect_within(CATCH_UP_MAX, |cluster| {
         let now = cluster.world.now();
         let count = events::counted(catch_up::COPIED);
         last_copy.update(|last| if count == last.0 { last } else { (count, now) });
@@ -70,8 +72,19 @@ pub(super) fn play(seed: u64, partitions: u32) -> u64 {
             .or_else(|| (now < last_copy.get().1 + STEADY).then(|| format!("{count} rounds have not sufficed")))
     });
     events::count("milliseconds until the last copy", (last_copy.get().1 - begun).as_millis() as u64);
-    assert!(cluster.clients.ledgers.borrow().iter().all(|ledger| ledger.borrow().floor.end > 1), "a partition is idle");
     cluster.finish()
+}
+
+fn freeze_under_a_brake(cluster: &mut Cluster, progress: &Progress) {
+    cluster.expect(|_| (events::counted(BRAKING) == 0).then(|| "no leader brakes".to_owned()));
+    cluster.world.freeze(cluster.machines[FOLLOWER]);
+    let before: Vec<_> = progress.iter().map(Cell::get).collect();
+    cluster.world.run_for(BRAKE_MAX);
+    let is_braking = |node| cluster.nodes.of(node).shards().iter().any(SimulatedShard::is_braking);
+    assert!(!(0..FOLLOWER).any(is_braking), "a leader brakes for a follower that is silent");
+    cluster.world.run_for(WAIT_MAX - BRAKE_MAX);
+    assert!(progress.iter().zip(before).all(|(now, before)| now.get() > before), "a producer is stalled");
+    cluster.world.thaw(cluster.machines[FOLLOWER]);
 }
 
 fn start_producers(cluster: &Cluster) -> Progress {

@@ -165,11 +165,16 @@ impl Cluster {
 
     /// Runs until `flaw` finds nothing. Repeats failed starts meanwhile, as systemd would.
     pub(super) fn expect(&mut self, flaw: impl Fn(&Self) -> Option<String>) {
-        let deadline = self.world.now() + PATIENCE;
+        self.expect_within(PATIENCE, flaw);
+    }
+
+    /// Does the same as [`Self::expect`], with another limit.
+    pub(super) fn expect_within(&mut self, limit: Duration, flaw: impl Fn(&Self) -> Option<String>) {
+        let deadline = self.world.now() + limit;
         while let Some(flaw) = flaw(self) {
             if self.world.now() > deadline {
                 self.nodes.shards().iter().for_each(SimulatedShard::log);
-                panic!("after {PATIENCE:?} without faults: {flaw}");
+                panic!("after {limit:?} without faults: {flaw}");
             }
             for node in 0..self.node_count() {
                 if self.nodes.of(node).has_failed() {
