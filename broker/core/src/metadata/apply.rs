@@ -58,6 +58,9 @@ impl MetadataImage {
                 None => self.cluster_id = Some(*cluster_id),
                 Some(known) => return Err(self.does_not_fit(format!("the cluster already has the id {known}"))),
             },
+            Record::ClusterConfigured { settings } if !settings.numbers.keys().all(|key| self.is_changeable(*key)) => {
+                return Err(self.does_not_fit("a setting of the cluster changes before its founder's".to_owned()));
+            }
             Record::ClusterConfigured { settings } => self.change_settings(|known| known.changed = settings.clone()),
             Record::SettingsFounded { .. } if self.members.is_empty() => {
                 return Err(self.does_not_fit("a single node has no founder".to_owned()));

@@ -123,6 +123,8 @@ fn every_command_works_in_a_cluster_and_survives_its_encodings() {
 fn a_damaged_snapshot_of_a_cluster_never_yields_a_broken_image() {
     let mut image = cluster(3);
     run(&mut image, create(1, 2, 3));
+    let configs = vec![("num.partitions".to_owned(), "6".to_owned())];
+    run(&mut image, Command::FoundSettings { node: NodeId(0), configs });
     let bytes = image.encode_snapshot();
     for bit in 0..8 * bytes.len() {
         let mut damaged = bytes.clone();

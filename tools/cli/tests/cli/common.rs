@@ -138,7 +138,8 @@ impl Broker {
 
     /// Runs a command against this broker.
     pub(crate) fn run(&self, words: &[&str]) -> Output {
-        let port = if words[0] == "cluster" { ["--admin", &self.admin] } else { ["--bootstrap", &self.native] };
+        let asks_admin = words[0] == "cluster" && words.get(1) != Some(&"config");
+        let port = if asks_admin { ["--admin", &self.admin] } else { ["--bootstrap", &self.native] };
         run(&[words, &port].concat())
     }
 

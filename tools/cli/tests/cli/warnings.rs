@@ -47,6 +47,20 @@ fn a_start_logs_the_settings_of_the_node_and_of_topics_that_are_not_obeyed() {
 }
 
 #[test]
+fn a_value_that_the_cluster_hides_is_reported_while_the_node_runs_and_before_its_next_start() {
+    let directory = directory();
+    let own = ["--shards", "1", "--set", "num.partitions=2"];
+    let broker = Broker::start(directory.path(), &own);
+    let warning = "warning: num.partitions=2 of this node has no effect: the cluster has 6";
+    assert!(stderr_of(&broker.run(&["cluster", "config", "num.partitions=6"])).starts_with(warning));
+    assert_eq!(broker.json(&["cluster", "config"])["num.partitions"]["value"], "6");
+    assert_refused(&broker.run(&["cluster", "config", "group.max.size=5"]), &["cannot be set"]);
+    broker.stop();
+    let data_dir = directory.path().to_str().expect("text");
+    assert!(stderr_of(&run(&[&["config", "--data-dir", data_dir], &own[..]].concat())).contains(warning));
+}
+
+#[test]
 fn a_misspelled_variable_or_log_level_is_reported() {
     let output = ouzel(&["profile", "list"]).env("OUZEL_BOOTSTRAPS", "a:1").output().expect("the binary runs");
     assert!(stderr_of(&output).contains("OUZEL_BOOTSTRAPS has no effect, did you mean `OUZEL_BOOTSTRAP`?"));
