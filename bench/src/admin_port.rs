@@ -1,4 +1,4 @@
-//! Reads the admin port of a broker: GET requests over one connection that is kept open, and the status of the node.
+//! Reads the admin port of a broker: requests over one connection that is kept open, and the status of the node.
 //! This module limits the time and the size of a response. `ouzel top` and `ouzel cluster status` use it too. On tokio.
 
 use std::collections::BTreeMap;
@@ -6,10 +6,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Empty, Limited};
+use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{self, HeaderValue};
-use hyper::{Request, Response, StatusCode, body::Incoming};
+use hyper::{Method, Request, Response, StatusCode, body::Incoming};
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use tokio::net::TcpStream;
@@ -99,7 +99,7 @@ pub struct Http {
 
 #[derive(Debug)]
 struct Connection {
-    sender: SendRequest<Empty<Bytes>>,
+    sender: SendRequest<Full<Bytes>>,
     /// The `Host` header. It contains the address of the connection and not its name, because the admin server refuses
     /// names that it does not know.
     host: HeaderValue,
@@ -113,11 +113,22 @@ impl Http {
 
     /// Returns the response body for `path`. After an error, the next call opens a new connection.
     pub async fn get(&mut self, path: &str) -> Result<Bytes, HttpError> {
+        self.send(path, None).await
+    }
+
+    /// Posts JSON to `path`, and returns the response body.
+    pub async fn post(&mut self, path: &str, json: String) -> Result<Bytes, HttpError> {
+        // A request on a kept connection may be sent twice.
+        self.connection = None;
+        self.send(path, Some(json.into())).await
+    }
+
+    async fn send(&mut self, path: &str, json: Option<Bytes>) -> Result<Bytes, HttpError> {
         // After a timeout, the late response may still arrive and would be taken for the next one. So a connection is
         // kept only if its request succeeds.
         let mut kept = self.connection.take();
         let within = Duration::from_millis(RESPONSE_MS_MAX);
-        let response = tokio::time::timeout(within, self.respond(&mut kept, path)).await;
+        let response = tokio::time::timeout(within, self.respond(&mut kept, path, json)).await;
         let (status, body) = response.map_err(|_| HttpError::Late { address: self.address.clone() })??;
         self.connection = kept;
         if status == StatusCode::OK { Ok(body) } else { Err(self.refusal(path, status, &body)) }
@@ -132,16 +143,21 @@ impl Http {
         nodes.into_iter().next().ok_or_else(|| broken("the response lists no node".into()))
     }
 
-    async fn respond(&self, kept: &mut Option<Connection>, path: &str) -> Result<(StatusCode, Bytes), HttpError> {
+    async fn respond(
+        &self,
+        kept: &mut Option<Connection>,
+        path: &str,
+        json: Option<Bytes>,
+    ) -> Result<(StatusCode, Bytes), HttpError> {
         // The server closes a connection that is idle for some seconds. That is no error: the request is sent again on
         // a new one.
         if let Some(connection) = kept
-            && let Ok(response) = self.ask(connection, path).await
+            && let Ok(response) = self.ask(connection, path, json.clone()).await
         {
             return self.read(response).await;
         }
         let connection = kept.insert(self.connect().await?);
-        let response = self.ask(connection, path).await.map_err(|source| self.broken(source))?;
+        let response = self.ask(connection, path, json).await.map_err(|source| self.broken(source))?;
         self.read(response).await
     }
 
@@ -158,9 +174,20 @@ impl Http {
         Ok(Connection { sender, host })
     }
 
-    async fn ask(&self, connection: &mut Connection, path: &str) -> Result<Response<Incoming>, hyper::Error> {
+    async fn ask(
+        &self,
+        connection: &mut Connection,
+        path: &str,
+        json: Option<Bytes>,
+    ) -> Result<Response<Incoming>, hyper::Error> {
         connection.sender.ready().await?;
-        let mut request = Request::new(Empty::new());
+        let mut request = Request::new(Full::default());
+        if let Some(json) = json {
+            *request.method_mut() = Method::POST;
+            *request.body_mut() = Full::new(json);
+            request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+            request.headers_mut().insert("x-ouzel-console", HeaderValue::from_static("1"));
+        }
         *request.uri_mut() = path.parse().expect("our own paths are paths");
         request.headers_mut().insert(header::HOST, connection.host.clone());
         connection.sender.send_request(request).await

@@ -134,6 +134,12 @@ groups:
         annotations:
           summary: Shard {{ $labels.shard }} of {{ $labels.instance }} refuses connections
           description: Clients have reached connections.max, connections.per.source.max or their share of ulimit -n.
+      - alert: OuzelReplicasDiffer
+        expr: ouzel_differing_partitions > 0
+        labels: { severity: critical }
+        annotations:
+          summary: '{{ $value }} partitions on {{ $labels.instance }} differ from their other replicas'
+          description: Consumers may get wrong records. `ouzel cluster verify` names the offsets and the remedy.
       - alert: OuzelStateMemoryNearlyUsedUp
         expr: ouzel_state_memory_bytes / ouzel_state_memory_limit_bytes > 0.7
         for: 5m

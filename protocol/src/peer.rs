@@ -3,6 +3,7 @@
 
 mod compacted;
 mod copy;
+mod digests;
 mod frame;
 mod message;
 mod operations;
@@ -11,6 +12,7 @@ mod report;
 
 pub use compacted::{CompactedPartition, CompactedRequest, CompactedResponse};
 pub use copy::{CopyRequest, CopyResponse, ListRequest, LiveProducer};
+pub use digests::{Difference, Digest, DigestRequest, DigestResponse, Verdict};
 pub use frame::{PEER_HEADER_BYTES, PEER_VERSION, PeerHeader, decode_frame, encode_frame};
 pub use message::{
     Call, Extent, Gossip, Hello, LogEntry, LogPosition, LogStartsRequest, Manifest, Members, Message, Payload,

@@ -15,7 +15,7 @@ pub struct Outsized {
     pub free_bytes_max: usize,
     /// Held while an outsized batch is inspected, searched or compressed again for a request.
     pub requests: RemoteLock,
-    /// Held while compaction has an outsized batch in memory.
+    /// Held while compaction or a comparison of replicas has an outsized batch in memory.
     pub compaction: RemoteLock,
 }
 

@@ -3,6 +3,7 @@
 //! The tail is served from memory without a copy. Older records are read with O_DIRECT, without the page cache, and
 //! checked against the side file. If the last batch extends beyond the synced bytes, memory completes it.
 
+pub(crate) mod digests;
 pub(crate) mod epochs;
 pub(crate) mod fetch;
 pub(crate) mod large;

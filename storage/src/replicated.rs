@@ -9,8 +9,10 @@
 //! So a partition has only committed bytes, and nothing is ever cut from it (rule G4). In step 2, most of a large batch
 //! goes straight into the segment, behind its valid bytes (`journal/replicated_direct_writes.rs`).
 
+use std::ops::Range;
+
 use bytes::Bytes;
-use ouzel_protocol::peer::Write;
+use ouzel_protocol::peer::{DigestResponse, Write};
 use ouzel_protocol::producer::restamp;
 use ouzel_protocol::{
     BatchHeader, Durability, LeaderEpoch, Offset, PartitionId, ProducerId, ProducerStamp, SetId, parse_header,
@@ -24,6 +26,7 @@ use crate::error::StorageError;
 use crate::format::commit::EntryKind;
 use crate::format::sets::{BatchOrigin, StoredSets, encode_write};
 use crate::journal::replicated_direct_writes::ReplicatedDirectWrite;
+use crate::read::digests::digests;
 use crate::space::admission::Reservation;
 use crate::state::entry::QueuedEntry;
 use crate::state::partition::{Partition, Phase, Slices};
@@ -314,6 +317,25 @@ impl Store {
             let mut partition = handle.borrow_mut();
             partition.compaction_awaited = partition.compaction_awaited.max(to.min(partition.end_offset));
         }
+    }
+
+    /// Returns the digests of the first batches or records in `offsets`. Placeholder batches have none. Waits for a
+    /// turn among the background work. Cancel-safe.
+    ///
+    /// # Errors
+    /// The errors of [`Store::read`].
+    pub async fn digests(
+        &self,
+        id: PartitionId,
+        offsets: Range<Offset>,
+        is_by_record: bool,
+    ) -> Result<DigestResponse, StorageError> {
+        digests(&self.0, id, offsets, is_by_record).await
+    }
+
+    /// Returns the memory that one compaction may take for its keys, in bytes.
+    pub fn compaction_bytes_max(&self) -> usize {
+        self.0.config.compaction_bytes_max
     }
 
     /// Does the same as [`Store::expire`], but leaves the log start to the partition's leader. Returns the log start

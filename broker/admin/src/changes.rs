@@ -229,7 +229,7 @@ async fn reset_offsets(client: &Client, group: &str, reset: &Reset) -> Result<Ve
     Ok(moved.collect())
 }
 
-fn parse<T: DeserializeOwned>(body: &[u8], purpose: &str) -> Result<T, Refusal> {
+pub(super) fn parse<T: DeserializeOwned>(body: &[u8], purpose: &str) -> Result<T, Refusal> {
     serde_json::from_slice(body).map_err(|error| {
         Refusal::of(StatusCode::BAD_REQUEST, format!("the request to {purpose} is invalid"), error.to_string())
     })

@@ -29,6 +29,7 @@ mod schemas;
 mod server;
 mod shards;
 mod topics;
+mod verifications;
 
 use std::io;
 use std::net::TcpListener;

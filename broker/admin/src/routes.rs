@@ -12,7 +12,7 @@ use axum::routing::{get, post};
 use super::responses::Refusal;
 use super::{
     Admin, changes, cluster, configuration, connections, console, group_summaries, groups, guard, health, history,
-    metrics, records, topics,
+    metrics, records, topics, verifications,
 };
 
 /// The paths that supervisors request.
@@ -36,6 +36,8 @@ pub(super) fn router(admin: Arc<Admin>) -> Router {
         .route("/groups", get(groups::list))
         .route("/groups/{group}", get(groups::describe).delete(changes::delete_group))
         .route("/groups/{group}/reset", post(changes::reset_group))
+        .route("/verifications", post(verifications::begin))
+        .route("/verifications/{id}", get(verifications::report))
         .route("/connections", get(connections::list))
         .route("/configuration", get(configuration::list))
         .route_layer(from_fn_with_state(Arc::clone(&admin), guard::own_pages));

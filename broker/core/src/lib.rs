@@ -9,6 +9,7 @@
 //! | `metadata` | Checks commands, turns them into records and applies the records: topics, partitions, nodes. |
 //! | `replica` | Replicates the log of a replica set, elects its leader and changes its members. |
 //! | `health` | Judges a cluster by the reports of its nodes. |
+//! | `comparison` | Compares the replicas of a partition by their digests, and names those that differ. |
 //! | `topic_config` | Defines all topic settings and the rules that follow from them. |
 //! | `cluster_settings` | Defines the settings on which the nodes of a cluster agree. |
 //! | `endpoint` | Describes the addresses of a node. |
@@ -17,6 +18,7 @@
 #![forbid(unsafe_code)]
 
 mod cluster_settings;
+pub mod comparison;
 mod endpoint;
 mod error;
 pub mod health;

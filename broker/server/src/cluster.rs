@@ -2,6 +2,7 @@
 //! them their ticks, and hands their leaderships over at a stop.
 
 mod batch_limits;
+pub(crate) mod comparing;
 mod connect;
 mod copy;
 pub(crate) mod founding;

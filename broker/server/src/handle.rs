@@ -4,6 +4,7 @@
 pub(crate) mod reading;
 pub(crate) mod shard_handle;
 pub(crate) mod snapshots;
+pub(crate) mod verifications;
 pub(crate) mod view;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,6 +16,7 @@ pub use snapshots::{
     ConnectionSnapshot, ConnectionsSnapshot, GroupDetail, GroupSnapshot, GroupsSnapshot, KeptTopics, PartitionCommit,
     ShardSnapshot, TopicTotals, TopicsSnapshot,
 };
+pub use verifications::VerificationReport;
 pub use view::{SetSummary, View};
 
 pub use crate::change_log::Requester;

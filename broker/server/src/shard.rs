@@ -1,6 +1,7 @@
 //! The state that the tasks of one shard share, and the links between shards.
 
 pub(crate) mod calls;
+pub(crate) mod comparisons;
 mod config_warnings;
 pub(crate) mod controller;
 pub(crate) mod controller_messages;

@@ -13,6 +13,8 @@ mod starting;
 #[path = "cluster/strangers.rs"]
 mod strangers;
 mod support;
+#[path = "cluster/verify.rs"]
+mod verify;
 
 use std::io::Write;
 use std::net::TcpListener;

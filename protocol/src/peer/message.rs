@@ -93,6 +93,8 @@ choices! {
         5: Repair;
         /// Has a [`CompactedRequest`](super::CompactedRequest).
         6: Compacted;
+        /// Has a [`DigestRequest`](super::DigestRequest).
+        7: Digests;
         /// Has a node, and a call for that node. The response is that node's response.
         8: Relay;
         /// Has a [`ListRequest`](super::ListRequest). The response is a [`Manifest`].
@@ -101,6 +103,8 @@ choices! {
         11: Report;
         /// Has a [`LogStartsRequest`]. The response has [`operations`](super::operations()) with the higher log starts.
         12: LogStarts;
+        /// Has a [`Verdict`](super::Verdict). The response is empty.
+        13: Verdict;
     }
 }
 

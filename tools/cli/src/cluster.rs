@@ -5,6 +5,7 @@ mod child;
 pub(crate) mod replication;
 pub(crate) mod settings;
 pub(crate) mod trial;
+pub(crate) mod verify;
 
 use std::time::{Duration, Instant};
 

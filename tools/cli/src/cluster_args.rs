@@ -23,6 +23,10 @@ pub(crate) enum ClusterCommand {
     /// Run a small cluster on this host until Ctrl-C, to try replication and fail-over
     #[command(after_help = "Examples:\n  ouzel cluster try\n  ouzel cluster try --nodes 5 --data-dir ./five-nodes")]
     Try(TryArgs),
+    /// Compare the records of all replicas; exits with 0 only if all were compared and agree
+    #[command(after_help = "Examples:\n  ouzel cluster verify\n  ouzel cluster verify orders --admin 10.0.0.7:9191 \
+                            --json\n  ouzel cluster verify orders --repair")]
+    Verify(VerifyArgs),
 }
 
 /// The admin port that a command reads.
@@ -60,6 +64,19 @@ pub(crate) struct ClusterConfigArgs {
     pub(crate) changes: Vec<(String, String)>,
     #[command(flatten)]
     pub(crate) broker: BrokerArgs,
+}
+
+/// `ouzel cluster verify`.
+#[derive(Debug, Args)]
+pub(crate) struct VerifyArgs {
+    /// Topic to compare [default: all topics]
+    #[arg(value_name = "TOPIC")]
+    pub(crate) topic: Option<String>,
+    /// Replace the records that differ by those of a replica that agrees with the majority
+    #[arg(long)]
+    pub(crate) repair: bool,
+    #[command(flatten)]
+    pub(crate) port: AdminArgs,
 }
 
 /// `ouzel cluster try`.

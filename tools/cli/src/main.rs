@@ -98,6 +98,7 @@ fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Profile(command) => profile::run(command, cli.global.json),
         Command::Group(asking) => group::run(asking.command, &asking.broker, cli.global.json),
         Command::Cluster(ClusterCommand::Status(args)) => cluster::status(&args, cli.global.json),
+        Command::Cluster(ClusterCommand::Verify(args)) => cluster::verify::run(&args, cli.global.json),
         Command::Top(args) => top::run(&args, cli.global.json),
         Command::Bench(command) => bench::run(command, cli.global.json),
         Command::Inspect(args) => inspect::run(&args, cli.global.json),

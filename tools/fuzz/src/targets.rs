@@ -16,7 +16,7 @@ use std::sync::LazyLock;
 
 use ouzel_broker_core::Command;
 use ouzel_protocol::kafka::ApiKey;
-use ouzel_protocol::peer::{CopyRequest, ListRequest, Manifest, NodeReport};
+use ouzel_protocol::peer::{CompactedRequest, CopyRequest, DigestResponse, ListRequest, Manifest, NodeReport};
 use ouzel_protocol::{Codec, Magic};
 pub(crate) use store::{INCARNATION, SEGMENT};
 
@@ -72,6 +72,8 @@ const OTHERS: &[Target] = &[
     target("health-response", messages::health_response, PARSE),
     target("error-response", messages::error_response, PARSE),
     target("peer-frame", |bytes| both(peers::frame, bytes, &reseal::peer_frame(bytes)), PARSE),
+    target("peer-compacted-request", peers::body::<CompactedRequest>, PARSE),
+    target("peer-digests", peers::body::<DigestResponse>, PARSE),
     target("peer-operations", peers::operations, PARSE),
     target("peer-commands", peers::body::<Vec<Command>>, PARSE),
     target("peer-manifest", peers::body::<Manifest>, PARSE),

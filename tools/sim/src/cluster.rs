@@ -7,6 +7,7 @@ mod admin;
 mod busy;
 mod catch_up;
 mod clients;
+mod comparisons;
 mod connection;
 mod damaged_start;
 mod deadlines;

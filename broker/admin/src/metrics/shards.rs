@@ -42,6 +42,8 @@ static VALUES: &[(&Metric, Value)] = &[
     (&table::COMPACTIONS, |shard| shard.stats.compactions.to_string()),
     (&table::COMPACTED_BYTES, |shard| shard.stats.compacted_bytes.to_string()),
     (&table::COMPACTION_REMOVED, |shard| shard.stats.compaction_removed_bytes.to_string()),
+    (&table::COMPARED_BYTES, |shard| shard.compared_bytes.to_string()),
+    (&table::DIFFERING_PARTITIONS, |shard| shard.differing_partitions.to_string()),
     (&table::DIRTY_BYTES, |shard| shard.stats.dirty_bytes.to_string()),
     (&table::CACHE_BYTES, |shard| shard.stats.cache_bytes.to_string()),
     (&table::CACHE_HITS, |shard| shard.store.reads_memory.to_string()),

@@ -131,6 +131,8 @@ metrics! {
     SEGMENT_BYTES = Counter "ouzel_segment_written_bytes_total" ["shard"] "Bytes written into segment files.";
     SEGMENT_SYNCS = Counter "ouzel_segment_syncs_total" ["shard"] "fdatasyncs of segments and their side files.";
     DIRTY_BYTES = Gauge "ouzel_dirty_bytes" ["shard"] "Appended bytes that no segment holds yet.";
+    COMPARED_BYTES = Counter "ouzel_compared_bytes_total" ["shard"] "Stored bytes that were read to compare replicas.";
+    DIFFERING_PARTITIONS = Gauge "ouzel_differing_partitions" ["shard"] "Partitions whose replica here differs from the other replicas.";
     COMPACTIONS = Counter "ouzel_compactions_total" ["shard"] "Completed compactions of partitions.";
     COMPACTED_BYTES = Counter "ouzel_compacted_bytes_total" ["shard"] "Bytes of segments that compaction has rewritten.";
     COMPACTION_REMOVED = Counter "ouzel_compaction_removed_bytes_total" ["shard"] "Bytes that compaction has removed.";

@@ -16,7 +16,7 @@ use ouzel_runtime::{Listener, Socket, timeout_at};
 
 use super::member::{Member, Peer, REPLACED};
 use super::repair::others;
-use super::{copy, founding, gossip, join, log_starts, metadata_copy, proposing, relay, strangers, tombstones};
+use super::{comparing, copy, founding, gossip, join, log_starts, metadata_copy, proposing, relay, strangers, tombstones};
 use crate::health;
 use crate::peers::lane::Lane;
 use crate::peers::link::response;
@@ -265,6 +265,9 @@ fn handle(member: &Rc<Member>, peer: Peer, session: &Rc<Session>, message: Messa
                     Call::Report => health::node::handle(&member.state, body.bytes()).await.unwrap_or_else(malformed),
                     Call::LogStarts => log_starts::handle(&member.state.store, body.bytes()).unwrap_or_else(malformed),
                     Call::Relay => relay::handle(&member, body.bytes()).await.unwrap_or_else(malformed),
+                    Call::Digests | Call::Verdict => {
+                        comparing::replica::handle(&member.state, call, body.bytes()).await
+                    }
                     Call::Join => Err((ErrorCode::InvalidRequest, "a member cannot join".to_owned())),
                 };
                 session.send(response(id, responded));

@@ -18,8 +18,8 @@ use ouzel_runtime::{Instant, timeout_at};
 use crate::peers::link::PeerResponse;
 use crate::shard::state::ShardState;
 
-/// Partitions in one request.
-const PARTITION_COUNT_MAX: usize = 4096;
+/// Partitions in one request. Such a request is small enough for the control lane.
+const PARTITION_COUNT_MAX: usize = 2048;
 /// Longest wait for a response. The compaction of the shard waits meanwhile.
 const RESPONSE_WAIT: Duration = Duration::from_secs(2);
 /// Longest pause between two questions about tombstones that wait for another replica.

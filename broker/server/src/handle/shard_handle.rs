@@ -15,6 +15,7 @@ use crate::handle::reading::{self, ReadPart, ReadStart};
 use crate::handle::snapshots::{
     self, ConnectionsSnapshot, GroupDetail, GroupsSnapshot, KeptTopics, ShardParts, ShardSnapshot, TopicsSnapshot,
 };
+use crate::handle::verifications::VerificationReport;
 use crate::handle::view::View;
 use crate::health::shard::backlog;
 use crate::health::survey::{Reports, survey};
@@ -147,6 +148,23 @@ impl ShardHandle {
         self.send(Call::<ShardParts>::in_task(async move |here| {
             metadata_changes::change(&here.state, &requester, command).await
         }))
+    }
+
+    /// Begins to compare the replicas of one topic, or of all. With `repairs`, replicas that differ are rewritten. Only
+    /// shard 0 has links to all nodes.
+    pub fn verify(
+        &self,
+        topic: Option<String>,
+        repairs: bool,
+    ) -> PendingResponse<Result<VerificationReport, ErrorCode>> {
+        self.send(Call::<ShardParts>::in_turn(async move |here| {
+            here.verifications.begin(&here.state, topic.as_deref(), repairs)
+        }))
+    }
+
+    /// Requests the report of a verification that this shard has begun.
+    pub fn verification(&self, id: u64) -> PendingResponse<Option<VerificationReport>> {
+        self.send(Call::<ShardParts>::in_turn(async move |here| here.verifications.report(id)))
     }
 
     fn send<R: Send>(&self, (call, response): PreparedCall<ShardParts, R>) -> PendingResponse<R> {

@@ -30,6 +30,7 @@ use crate::connection::connections::Connections;
 use crate::groups;
 use crate::groups::Groups;
 use crate::groups::errors::CoordinatorError;
+use crate::handle::verifications::Verifications;
 use crate::limits;
 use crate::partition_requests::{PartitionRef, PartitionStatus};
 use crate::partitions::owner;
@@ -50,6 +51,7 @@ pub(crate) struct ShardParts {
     pub(crate) state: Rc<ShardState>,
     pub(crate) groups: Rc<Groups>,
     pub(crate) connections: Rc<Connections>,
+    pub(crate) verifications: Rc<Verifications>,
 }
 
 impl fmt::Debug for ShardParts {
@@ -79,6 +81,8 @@ pub struct ShardSnapshot {
     pub requests: MetricsSnapshot,
     pub requests_in_flight: u64,
     pub connection_bytes: u64,
+    pub compared_bytes: u64,
+    pub differing_partitions: usize,
     /// The memory of the whole node's state, by kind.
     pub state_memory: [StateUsage; StateKind::ALL.len()],
 }
@@ -248,6 +252,8 @@ pub(crate) async fn shard(here: Rc<ShardParts>) -> Box<ShardSnapshot> {
         store: state.store.measures(),
         requests: state.metrics.snapshot(),
         requests_in_flight: state.request_in_flight_count() as u64,
+        compared_bytes: state.comparisons.read_bytes.get(),
+        differing_partitions: state.comparisons.differing(&state.store).len(),
         connection_bytes: state.connection_bytes() as u64,
         state_memory: StateKind::ALL.map(|kind| state.state_memory.usage(kind)),
     })

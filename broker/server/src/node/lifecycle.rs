@@ -305,8 +305,12 @@ impl Lifecycle {
         self.spawn_vital(&state, "scrub", scrubbing::scrubber(Rc::clone(&state)));
         self.spawn_vital(&state, "group queue", calls::serve(Rc::clone(&groups), calls));
         self.spawn_vital(&state, "clock of groups", groups::clock(Rc::clone(&groups)));
-        let parts =
-            ShardParts { state: Rc::clone(&state), groups: Rc::clone(&groups), connections: Rc::clone(&connections) };
+        let parts = ShardParts {
+            state: Rc::clone(&state),
+            groups: Rc::clone(&groups),
+            connections: Rc::clone(&connections),
+            verifications: Rc::default(),
+        };
         self.spawn_vital(&state, "admin queue", calls::serve(Rc::new(parts), admin));
         self.spawn_vital(&state, "publish queue", serve_publish_queue(Rc::clone(&groups), publish));
         self.tasks.extend((0..state.links.len()).map(|link| self.shard.spawn(send_batches(Rc::clone(&state), link))));
@@ -317,6 +321,7 @@ impl Lifecycle {
                 self.tasks.push(self.shard.spawn(set_aside::clear(Rc::clone(&state), self.setup.data_dir.clone())));
             }
             cluster::start(member, peer, self.controller.take().zip(Some(controller)));
+            self.spawn_vital(&state, "comparison", cluster::comparing::background::comparer(Rc::clone(&state)));
             self.spawn_vital(&state, "leaders of groups", groups::follow_leaders(Rc::clone(&groups)));
         } else if let Some(metadata) = self.controller.take() {
             self.spawn_vital(&state, "controller", metadata.run(controller, Rc::clone(&state)));

@@ -13,6 +13,7 @@ use ouzel_runtime::sim::{MachineId, World};
 use ouzel_runtime::sync::{Event, oneshot};
 use ouzel_storage::{Store, StoreConfig};
 
+use crate::cluster::comparing::Replicas;
 use crate::config::BrokerConfig;
 use crate::error::StartError;
 use crate::health::shard::backlog;
@@ -206,6 +207,15 @@ impl SimulatedShard {
         let state = Rc::clone(&self.0);
         let requests = [(PartitionRef { topic_id, partition }, Some(to))];
         self.spawn(async move { owner::delete_records(&state, &requests).await.pop()?.ok() })
+    }
+
+    /// Compares the replicas of a partition. Returns the outcome as text, unless they agree.
+    pub fn compare(&self, topic_id: TopicId, partition: PartitionIndex) -> oneshot::Receiver<Option<String>> {
+        let replicas = Replicas::of(&self.0, PartitionRef { topic_id, partition });
+        self.spawn(async move {
+            let outcome = replicas?.compare(&Cell::new(0)).await;
+            (!outcome.is_agreed()).then(|| format!("{outcome:?}"))
+        })
     }
 
     /// Runs a task on the shard.

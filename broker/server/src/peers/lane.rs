@@ -21,7 +21,9 @@ impl Lane {
         let is_urgent = match message {
             Message::Raft(raft) if raft.kind == RaftKind::Append => raft.set == SetId::METADATA,
             Message::Raft(raft) => raft.kind != RaftKind::Snapshot,
-            Message::Request(request) => matches!(request.call, Call::Propose | Call::Relay | Call::Report),
+            Message::Request(request) => {
+                matches!(request.call, Call::Propose | Call::Compacted | Call::Relay | Call::Report)
+            }
             // Relayed messages keep their order, because their sender cannot see that one of them waits.
             _ => return Self::Control,
         };

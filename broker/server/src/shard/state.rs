@@ -26,6 +26,7 @@ use crate::replication::local::LocalReplica;
 use crate::replication::pool::ReplicaPools;
 use crate::setup::{ClientLimits, ShardSetup};
 use crate::shard::calls::Callee;
+use crate::shard::comparisons::Comparisons;
 use crate::shard::inspector_pool::InspectorPool;
 use crate::shard::memory::{ConnectionMemory, Shortage};
 use crate::shard::metrics::Metrics;
@@ -79,6 +80,7 @@ pub(crate) struct ShardState {
     /// Largest memory of the log's chunks.
     cache_bytes_max: usize,
     pub(crate) spare_bodies: SpareBodies,
+    pub(crate) comparisons: Comparisons,
     /// Limits the fetches of this shard's connections that hold memory while they read from disk, here or on other
     /// shards.
     pub(crate) disk_readers: Semaphore,
@@ -130,6 +132,7 @@ impl ShardState {
             state_memory: Arc::clone(&setup.state_memory),
             cache_bytes_max: setup.store.cache_bytes_max,
             spare_bodies: SpareBodies::default(),
+            comparisons: Comparisons::default(),
             disk_readers: Semaphore::new(limits::DISK_READER_COUNT_MAX),
             inspectors: InspectorPool::new(shard, &setup.store.outsized, setup.work_budget.request_bytes_max),
             describing: Semaphore::new(limits::DESCRIBING_COUNT_MAX),

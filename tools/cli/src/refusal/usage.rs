@@ -37,6 +37,7 @@ const HINTS: &[(&str, &str, &str)] = &[
     ("group", "--topics", "--topic for each topic"),
     ("cluster", "info health metadata", "`ouzel cluster status`"),
     ("cluster status", BROKER_FLAGS, "--admin HOST:PORT"),
+    ("cluster verify", BROKER_FLAGS, "--admin HOST:PORT"),
     ("top", BROKER_FLAGS, "--admin HOST:PORT"),
     ("serve", BROKER_FLAGS, "--join HOST:PORT to join a cluster"),
     ("serve", "--override", "--set KEY=VALUE"),

@@ -41,6 +41,7 @@ fn runs(Target { bootstrap, admin, data_dir }: &Target<'_>, scratch: &str) -> Ve
         of("group delete", &["billing"], &ask),
         of("topic delete", &["orders"], &ask),
         of("cluster status", &["--admin", admin, "--wait", "30"], &[]),
+        of("cluster verify", &["--admin", admin], &[]),
         of("top", &["--admin", admin, "--interval-ms", "100"], &[]),
         of("bench produce", &["--records", "100"], &ask),
         of("bench consume", &["--records", "100"], &ask),

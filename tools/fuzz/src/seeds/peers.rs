@@ -12,6 +12,14 @@ pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
     let mut body = Vec::new();
     match target {
         "peer-frame" => return Some(messages().into_iter().map(frame).collect()),
+        "peer-compacted-request" => {
+            let partitions = vec![CompactedPartition { partition: PartitionId(1), awaited: Offset(2) }];
+            CompactedRequest { partitions }.write(&mut body);
+        }
+        "peer-digests" => {
+            let digests = vec![Digest { offset: Offset(2), content: 7, key: Some(8), is_tombstone: true }];
+            DigestResponse { digests, ..DigestResponse::default() }.write(&mut body);
+        }
         "peer-operations" => body = two_operations(),
         "peer-commands" => super::metadata::cluster_commands().write(&mut body),
         "peer-manifest" => Manifest { version: MetadataVersion(4), token: 7, partitions }.write(&mut body),

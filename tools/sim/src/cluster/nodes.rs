@@ -14,7 +14,7 @@ use ouzel_storage::{Store, StoreConfig};
 
 use super::clients::{Clients, SharedLedger};
 use super::ledger::{Kind, Ledger, RecordId, ids_of};
-use super::{events, rot};
+use super::{comparisons, events, rot};
 
 /// The nodes of most scripts.
 #[cfg(test)]
@@ -232,6 +232,7 @@ impl Cluster {
                 ledger.borrow().check_live_keys(records);
             }
             ledger.borrow().check_total();
+            comparisons::check_agreement(&mut self, &ledger.borrow());
         }
         (0..self.node_count()).for_each(|node| self.count(node));
         events::count("simulated milliseconds", World::last_turn().0.as_millis() as u64);

@@ -14,7 +14,7 @@ use super::clients::Load;
 use super::ledger::Kind;
 use super::nemesis::{self, Fault};
 use super::nodes::{Cluster, ShardSize};
-use super::{admin, progress};
+use super::{admin, comparisons, progress};
 
 const KIB: usize = 1024;
 /// Most seeds have three nodes, because larger clusters take longer.
@@ -42,6 +42,7 @@ pub(super) fn play(seed: u64) -> u64 {
     let faults = if seed.is_multiple_of(20) { 20 } else { rng.random_range(1..=4) };
     for _ in 0..faults {
         let fault = *Fault::VARIANTS.choose(rng).expect("there are faults");
+        comparisons::begin_all(&cluster);
         nemesis::strike(&mut cluster, rng, fault);
         let ms_max = if rng.random_ratio(1, 3) { 50 } else { 1_200 };
         cluster.world.run_for(Duration::from_millis(rng.random_range(0..ms_max)));

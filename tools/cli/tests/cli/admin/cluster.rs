@@ -64,6 +64,8 @@ fn every_node_shows_its_copies_and_the_loss_of_another_node() {
     let states =
         |topics: Value| [0, 1].map(|row| format!("{} {}", topics[row]["replicas"], text(&topics[row]["health"])));
     until(|| states(listed()) == ["3 in sync", "1 one copy"]);
+    let verified = stdout_of(&run(&["cluster", "verify", "--admin", admins[2]]));
+    assert!(verified.starts_with("all replicas agree; partitions: 6 equal, 0 different"), "{verified}");
 
     send(first["nodes"][0]["pid"].clone(), Signal::KILL);
     let summary = "not well: 2 of 3 nodes are up; partitions: 6 under-replicated, 1 leaderless";
@@ -76,6 +78,9 @@ fn every_node_shows_its_copies_and_the_loss_of_another_node() {
     until(|| states(listed()) == ["3 under-replicated", "1 leaderless"]);
     assert_eq!(parsed(&get_at(admins[2], "/api/v1/topics"))["topics"][0]["health"], "under-replicated");
     assert!(has_metrics(admins[2], &["ouzel_cluster_well 0"]));
+    let unverified = run(&["cluster", "verify", "demo", "--json", "--admin", admins[1]]);
+    assert_eq!(unverified.status.code(), Some(1));
+    assert_eq!(parsed(&String::from_utf8_lossy(&unverified.stdout))["not_compared"], 6);
     let top = || stdout_of(&run(&["top", "--interval-ms", "100", "--admin", admins[1]]));
     until(|| top().contains(&format!("warning: {summary}")));
     until(|| has_metrics(admins[2], &["ouzel_cluster_nodes_down 1", "ouzel_cluster_under_replicated_partitions 6"]));

@@ -1,0 +1,191 @@
+//! Runs the comparison of one partition: asks all replicas for digests, and tells them the verdict.
+//! `broker/core/src/comparison.rs` decides. Runs on the partition's shard, or on shard 0 of any node.
+
+pub(crate) mod background;
+pub(super) mod replica;
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::future::{join_all, try_join_all};
+use ouzel_broker_core::comparison::{Comparison, Progress, Question};
+use ouzel_protocol::native::Field;
+use ouzel_protocol::peer::{Call, Difference, DigestRequest, DigestResponse, Verdict};
+use ouzel_protocol::{NodeId, SetId};
+use ouzel_runtime::timeout_at;
+
+use crate::partition_requests::PartitionRef;
+use crate::shard::state::ShardState;
+
+/// Time without progress after which a comparison gives up. A follower gets a commit, or mends damage, meanwhile.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// Pause before a question is repeated.
+const RETRY: Duration = Duration::from_millis(25);
+/// Longest wait for a response.
+const RESPONSE_WAIT: Duration = Duration::from_secs(15);
+/// The same in the background, where a request waits behind those of all other shards.
+const BACKGROUND_RESPONSE_WAIT: Duration = Duration::from_secs(300);
+/// A comparison takes this part of the memory that a compaction has for its keys.
+const KEY_MEMORY_DIVISOR: usize = 2;
+
+/// The reason why a comparison has not reached its end.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Obstacle {
+    #[error("node {0} is down, or cannot be reached")]
+    Unreachable(NodeId),
+    #[error("node {0} does not respond")]
+    Silent(NodeId),
+    #[error("node {0} lacks committed records and does not get them in time")]
+    Behind(NodeId),
+    #[error("node {0} cannot read its replica: {1}")]
+    Unreadable(NodeId, String),
+    #[error("keys are replaced faster than they can be compared")]
+    Outrun,
+}
+
+impl Obstacle {
+    /// Returns the node that is at fault.
+    pub(crate) fn node(&self) -> Option<NodeId> {
+        match self {
+            Self::Unreachable(node) | Self::Silent(node) | Self::Behind(node) | Self::Unreadable(node, _) => {
+                Some(*node)
+            }
+            Self::Outrun => None,
+        }
+    }
+}
+
+/// The result of a comparison.
+#[derive(Debug, Default)]
+pub(crate) struct Outcome {
+    pub(crate) differences: Vec<Difference>,
+    pub(crate) obstacle: Option<Obstacle>,
+}
+
+impl Outcome {
+    /// Returns whether all replicas were compared, and agree.
+    pub(crate) fn is_agreed(&self) -> bool {
+        self.differences.is_empty() && self.obstacle.is_none()
+    }
+}
+
+/// The replicas of one partition, as the shard that compares them sees them.
+pub(crate) struct Replicas {
+    state: Rc<ShardState>,
+    at: PartitionRef,
+    set: SetId,
+    pub(crate) nodes: Vec<NodeId>,
+    pub(crate) is_compacted: bool,
+    is_background: bool,
+}
+
+impl Replicas {
+    /// Returns the replicas of a partition; `None` if it is deleted or has only one.
+    pub(crate) fn of(state: &Rc<ShardState>, at: PartitionRef) -> Option<Self> {
+        let image = state.topics.image();
+        let topic = image.topic(at.topic_id)?;
+        let partition = topic.partition(at.partition)?;
+        Some(Self {
+            state: Rc::clone(state),
+            at,
+            set: partition.set?,
+            nodes: image.replicas(partition).to_vec(),
+            is_compacted: topic.is_internal() || topic.config.rules().compaction.is_some(),
+            is_background: false,
+        })
+    }
+
+    /// Compares the replicas, and tells those whose state changes. Adds the bytes that they read to `read_bytes`.
+    pub(crate) async fn compare(&self, read_bytes: &Cell<u64>) -> Outcome {
+        let memory_bytes = self.state.store.compaction_bytes_max() / KEY_MEMORY_DIVISOR;
+        let mut comparison = Comparison::new(self.nodes.clone(), self.is_compacted, memory_bytes);
+        let marked = self.run(&mut comparison, read_bytes).await;
+        let differences = comparison.differences();
+        let is_cleared = |node: &&NodeId| differences.iter().all(|difference| difference.node != **node);
+        let cleared = marked.iter().flatten().filter(is_cleared).map(|node| (*node, None));
+        let verdicts = differences.iter().map(|difference| (difference.node, Some(*difference))).chain(cleared);
+        let told = join_all(verdicts.map(|(node, difference)| self.tell(node, difference, false))).await;
+        Outcome { obstacle: marked.err().or_else(|| told.into_iter().find_map(Result::err)), differences }
+    }
+
+    /// Returns whether a replica is left that the others can copy from.
+    pub(crate) fn can_repair(&self, outcome: &Outcome) -> bool {
+        outcome.obstacle.is_none() && (1..self.nodes.len()).contains(&outcome.differences.len())
+    }
+
+    /// Makes the replicas that differ replace these offsets. They do that in the background.
+    pub(crate) async fn repair(&self, differences: &[Difference]) -> Result<(), Obstacle> {
+        try_join_all(differences.iter().map(|one| self.tell(one.node, Some(*one), true))).await.map(drop)
+    }
+
+    /// Runs a comparison to its end. Returns the nodes that an earlier one has marked.
+    async fn run(&self, comparison: &mut Comparison, read_bytes: &Cell<u64>) -> Result<Vec<NodeId>, Obstacle> {
+        let shard = &self.state.shard;
+        let mut stuck_since = None;
+        loop {
+            let obstacle = match self.ask(comparison.question()).await {
+                Ok(responses) => {
+                    let read = responses.iter().map(|response| response.read_bytes);
+                    read_bytes.set(read.fold(read_bytes.get(), u64::saturating_add));
+                    match comparison.step(&responses) {
+                        Progress::Moved => {
+                            stuck_since = None;
+                            continue;
+                        }
+                        Progress::Waits(node) => Obstacle::Behind(node),
+                        Progress::Outrun => return Err(Obstacle::Outrun),
+                        Progress::Done => {
+                            let marked = self.nodes.iter().zip(responses).filter(|(_, response)| response.is_marked);
+                            return Ok(marked.map(|(node, _)| *node).collect());
+                        }
+                    }
+                }
+                Err(obstacle @ Obstacle::Unreadable(..)) => obstacle,
+                Err(obstacle) => return Err(obstacle),
+            };
+            if shard.now() > *stuck_since.get_or_insert(shard.now()) + PATIENCE {
+                return Err(obstacle);
+            }
+            shard.sleep(RETRY).await;
+        }
+    }
+
+    async fn ask(&self, Question { offsets, is_by_record }: Question) -> Result<Vec<DigestResponse>, Obstacle> {
+        let PartitionRef { topic_id, partition } = self.at;
+        let is_background = self.is_background;
+        let request =
+            DigestRequest { topic_id, partition, from: offsets.start, end: offsets.end, is_by_record, is_background };
+        let ask = async |node: &NodeId| {
+            let body = self.call(*node, Call::Digests, &request).await?;
+            DigestResponse::decode(&body).map_err(|error| Obstacle::Unreadable(*node, error.to_string()))
+        };
+        // All calls end before the next question, so that a replica never has more than one.
+        join_all(self.nodes.iter().map(ask)).await.into_iter().collect()
+    }
+
+    async fn tell(&self, node: NodeId, difference: Option<Difference>, repairs: bool) -> Result<(), Obstacle> {
+        let PartitionRef { topic_id, partition } = self.at;
+        self.call(node, Call::Verdict, &Verdict { topic_id, partition, difference, repairs }).await.map(drop)
+    }
+
+    /// Sends a request to a replica, over the link of its set or else over that of the metadata.
+    async fn call(&self, node: NodeId, call: Call, request: &impl Field) -> Result<bytes::Bytes, Obstacle> {
+        let state = &self.state;
+        let mut body = Vec::new();
+        request.write(&mut body);
+        let link =
+            [self.set, SetId::METADATA].iter().find_map(|set| state.replica(*set)?.links.borrow().get(&node).cloned());
+        let responded = async {
+            let refused = |(_, reason)| Obstacle::Unreadable(node, reason);
+            if node == state.node {
+                return replica::handle(state, call, &body).await.map_err(refused);
+            }
+            let link = link.ok_or(Obstacle::Unreachable(node))?;
+            let response = link.call(call, body).await;
+            response.map_err(|error| if link.is_up() { refused(error) } else { Obstacle::Unreachable(node) })
+        };
+        let wait = if self.is_background { BACKGROUND_RESPONSE_WAIT } else { RESPONSE_WAIT };
+        timeout_at(&state.shard, state.shard.now() + wait, responded).await.map_err(|_| Obstacle::Silent(node))?
+    }
+}

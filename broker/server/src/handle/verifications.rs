@@ -1,0 +1,264 @@
+//! Verifications: comparisons of many partitions that an operator has asked for. Each is a task on shard 0, which ends
+//! when nobody asks for its report any more.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{join_all, select};
+use ouzel_broker_core::Topic;
+use ouzel_protocol::peer::Difference;
+use ouzel_protocol::{ErrorCode, NodeId};
+use ouzel_runtime::Instant;
+use ouzel_runtime::sync::Semaphore;
+use serde::Serialize;
+
+use crate::cluster::comparing::{Obstacle, Outcome, Replicas};
+use crate::partition_requests::PartitionRef;
+use crate::shard::state::ShardState;
+
+/// Verifications that run at once.
+const RUNNING_COUNT_MAX: usize = 4;
+/// Verifications whose reports are kept.
+const KEPT_COUNT_MAX: usize = 16;
+/// Partitions that all verifications compare at once.
+const PARTITION_COUNT_MAX: usize = 8;
+/// A compacted partition counts as this many, because its keys take memory.
+const COMPACTED_WEIGHT: usize = 4;
+/// Time without a request for the report after which a verification ends.
+const ABANDONED_AFTER: Duration = Duration::from_secs(10);
+/// Partitions in a row that a node may hold up. Its further partitions are not tried.
+const OBSTACLE_COUNT_MAX: u32 = 16;
+/// Partitions that a report names.
+const FINDING_COUNT_MAX: usize = 1_000;
+/// Comparisons after the order for a repair, and the pause before each.
+const REPAIR_WAIT: (u32, Duration) = (20, Duration::from_millis(500));
+
+/// The progress of a verification, and its result.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct VerificationReport {
+    id: u64,
+    is_done: bool,
+    /// Set if the verification is done, and has compared all replicas and found no difference.
+    is_agreed: bool,
+    partitions: u64,
+    agreeing: u64,
+    /// The part of `agreeing` that has differed before a repair.
+    repaired: u64,
+    differing: u64,
+    not_compared: u64,
+    /// Partitions without a second replica, or that were deleted meanwhile.
+    single_copy: u64,
+    read_bytes: u64,
+    findings: Vec<Finding>,
+    left_out: u64,
+}
+
+/// A partition that differs, has differed, or was not compared.
+#[derive(Clone, Debug, Serialize)]
+struct Finding {
+    topic: String,
+    partition: u32,
+    differences: Vec<NodeDifference>,
+    /// The reason why the comparison has not reached its end.
+    not_compared: Option<String>,
+    can_repair: bool,
+    is_repaired: bool,
+}
+
+#[derive(Clone, Debug, Serialize)]
+struct NodeDifference {
+    node: u32,
+    first_offset: u64,
+    last_offset: u64,
+    records: u64,
+}
+
+impl From<&Difference> for NodeDifference {
+    fn from(Difference { node, from, end, record_count }: &Difference) -> Self {
+        Self { node: node.0, first_offset: from.0, last_offset: end.0 - 1, records: *record_count }
+    }
+}
+
+/// The verifications of a node, the oldest first.
+pub(crate) struct Verifications {
+    all: RefCell<Vec<Rc<Verification>>>,
+    partitions: Semaphore,
+}
+
+struct Verification {
+    state: Rc<ShardState>,
+    repairs: bool,
+    report: RefCell<VerificationReport>,
+    read_bytes: Cell<u64>,
+    asked_at: Cell<Instant>,
+    /// The last obstacle of each node, and the number of partitions in a row that had one.
+    obstacles: RefCell<BTreeMap<NodeId, (Obstacle, u32)>>,
+}
+
+impl Default for Verifications {
+    fn default() -> Self {
+        Self { all: RefCell::default(), partitions: Semaphore::new(PARTITION_COUNT_MAX) }
+    }
+}
+
+impl Verifications {
+    /// Begins to compare the partitions of one topic, or of all.
+    pub(super) fn begin(
+        self: &Rc<Self>,
+        state: &Rc<ShardState>,
+        topic: Option<&str>,
+        repairs: bool,
+    ) -> Result<VerificationReport, ErrorCode> {
+        let image = state.topics.image();
+        let topics: Vec<Arc<Topic>> = match topic {
+            Some(name) => vec![Arc::clone(image.topic_named(name).ok_or(ErrorCode::UnknownTopicOrPartition)?)],
+            None => image.topics().cloned().collect(),
+        };
+        let mut all = self.all.borrow_mut();
+        if all.iter().filter(|other| !other.report.borrow().is_done).count() >= RUNNING_COUNT_MAX {
+            return Err(ErrorCode::Overloaded);
+        }
+        if let Some(oldest) = all.iter().position(|other| other.report.borrow().is_done && all.len() >= KEPT_COUNT_MAX)
+        {
+            all.remove(oldest);
+        }
+        let partitions = topics.iter().map(|topic| topic.partitions.len() as u64).sum();
+        let report =
+            VerificationReport { id: u64::from(state.shard.random() as u32), partitions, ..Default::default() };
+        let verification = Rc::new(Verification {
+            state: Rc::clone(state),
+            repairs,
+            report: RefCell::new(report.clone()),
+            read_bytes: Cell::new(0),
+            asked_at: Cell::new(state.shard.now()),
+            obstacles: RefCell::default(),
+        });
+        all.push(Rc::clone(&verification));
+        let verifications = Rc::clone(self);
+        state.shard.spawn(async move {
+            select(pin!(verification.run(&topics, &verifications.partitions)), pin!(verification.abandoned())).await;
+            verifications
+                .all
+                .borrow_mut()
+                .retain(|other| !Rc::ptr_eq(other, &verification) || other.report.borrow().is_done);
+        });
+        Ok(report)
+    }
+
+    /// Returns the report of a verification, and keeps that running.
+    pub(super) fn report(&self, id: u64) -> Option<VerificationReport> {
+        let all = self.all.borrow();
+        let verification = all.iter().find(|verification| verification.report.borrow().id == id)?;
+        verification.asked_at.set(verification.state.shard.now());
+        Some(VerificationReport { read_bytes: verification.read_bytes.get(), ..verification.report.borrow().clone() })
+    }
+}
+
+impl Verification {
+    async fn abandoned(&self) {
+        let state = &self.state;
+        while state.shard.now() < self.asked_at.get() + ABANDONED_AFTER && !state.stops_within(ABANDONED_AFTER).await {}
+    }
+
+    async fn run(&self, topics: &[Arc<Topic>], permits: &Semaphore) {
+        let all = topics.iter().flat_map(|topic| topic.indexed().map(move |(index, _)| (topic, index)));
+        let all = RefCell::new(all);
+        let next = || all.borrow_mut().next();
+        let work = async || {
+            while let Some((topic, partition)) = next() {
+                self.verify(topic, PartitionRef { topic_id: topic.topic_id, partition }, permits).await;
+                self.state.shard.yield_now().await;
+            }
+        };
+        join_all((0..PARTITION_COUNT_MAX).map(|_| work())).await;
+        let mut report = self.report.borrow_mut();
+        report.findings.sort_by(|one, other| (&one.topic, one.partition).cmp(&(&other.topic, other.partition)));
+        report.is_done = true;
+        report.is_agreed = report.agreeing + report.single_copy == report.partitions;
+    }
+
+    async fn verify(&self, topic: &Topic, at: PartitionRef, permits: &Semaphore) {
+        let Some(replicas) = Replicas::of(&self.state, at) else { return self.note_single_copy(topic, at) };
+        let _permit = permits.acquire(if replicas.is_compacted { COMPACTED_WEIGHT } else { 1 }).await;
+        let outcome = self.compare(&replicas).await;
+        if outcome.obstacle.is_some() && Replicas::of(&self.state, at).is_none() {
+            return self.note_single_copy(topic, at);
+        }
+        let can_repair = replicas.can_repair(&outcome);
+        let is_repaired = self.repairs && can_repair && self.repair(&replicas, &outcome.differences).await;
+        self.note(topic, at, outcome, can_repair, is_repaired);
+    }
+
+    /// Compares a partition, unless one of its nodes has held up too many others.
+    async fn compare(&self, replicas: &Replicas) -> Outcome {
+        let hopeless = replicas.nodes.iter().find_map(|node| {
+            let (obstacle, count) = self.obstacles.borrow().get(node).cloned()?;
+            (count >= OBSTACLE_COUNT_MAX).then_some(obstacle)
+        });
+        if hopeless.is_some() {
+            return Outcome { differences: Vec::new(), obstacle: hopeless };
+        }
+        let outcome = replicas.compare(&self.read_bytes).await;
+        let mut obstacles = self.obstacles.borrow_mut();
+        match outcome.obstacle.as_ref().and_then(|obstacle| Some((obstacle.node()?, obstacle))) {
+            Some((node, obstacle)) => obstacles.entry(node).or_insert((obstacle.clone(), 0)).1 += 1,
+            None => obstacles.retain(|node, _| !replicas.nodes.contains(node)),
+        }
+        outcome
+    }
+
+    /// Orders a repair. Returns whether the replicas agree soon afterwards.
+    async fn repair(&self, replicas: &Replicas, differences: &[Difference]) -> bool {
+        if replicas.repair(differences).await.is_err() {
+            return false;
+        }
+        let (count, pause) = REPAIR_WAIT;
+        for _ in 0..count {
+            self.state.shard.sleep(pause).await;
+            if replicas.compare(&self.read_bytes).await.is_agreed() {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Notes a partition with nothing to compare. Its only node must run all the same.
+    fn note_single_copy(&self, topic: &Topic, at: PartitionRef) {
+        let image = self.state.topics.image();
+        let node = image.partition(at.topic_id, at.partition).and_then(|partition| partition.leader);
+        match node.filter(|node| !self.state.topics.leaders().is_live(*node)).map(Obstacle::Unreachable) {
+            None => self.report.borrow_mut().single_copy += 1,
+            obstacle => self.note(topic, at, Outcome { differences: Vec::new(), obstacle }, false, false),
+        }
+    }
+
+    fn note(&self, topic: &Topic, at: PartitionRef, outcome: Outcome, can_repair: bool, is_repaired: bool) {
+        let report = &mut *self.report.borrow_mut();
+        match (outcome.differences.is_empty(), &outcome.obstacle) {
+            (true, None) => return report.agreeing += 1,
+            (true, Some(_)) => report.not_compared += 1,
+            (false, _) if is_repaired => {
+                report.agreeing += 1;
+                report.repaired += 1;
+            }
+            (false, _) => report.differing += 1,
+        }
+        // The partitions of a node that is down must not crowd out the differences.
+        let count_max = if outcome.differences.is_empty() { FINDING_COUNT_MAX / 2 } else { FINDING_COUNT_MAX };
+        if report.findings.len() >= count_max {
+            return report.left_out += 1;
+        }
+        report.findings.push(Finding {
+            topic: topic.name.clone(),
+            partition: at.partition.0,
+            differences: outcome.differences.iter().map(NodeDifference::from).collect(),
+            not_compared: outcome.obstacle.map(|obstacle| obstacle.to_string()),
+            can_repair,
+            is_repaired,
+        });
+    }
+}

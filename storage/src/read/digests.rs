@@ -1,0 +1,113 @@
+//! Reads committed records to make their digests, with which replicas are compared. Owner shard.
+
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+use ouzel_protocol::peer::{Digest, DigestResponse};
+use ouzel_protocol::{BatchHeader, DecodeLimits, DecodedBatch, Offset, PartitionId, batches};
+
+use crate::core::Core;
+use crate::error::StorageError;
+use crate::read::large::scan_turn_at;
+use crate::read::{execute, plan};
+
+/// Bytes that are read for one response, unless the first batch is larger.
+const READ_BYTES_MAX: usize = 256 * 1024;
+/// Digests in one response.
+const DIGEST_COUNT_MAX: usize = 4096;
+/// How long the work runs before it lets other tasks run.
+const SLICE: Duration = Duration::from_micros(100);
+
+/// See [`crate::Store::digests`].
+pub(crate) async fn digests(
+    core: &Rc<Core>,
+    id: PartitionId,
+    offsets: Range<Offset>,
+    is_by_record: bool,
+) -> Result<DigestResponse, StorageError> {
+    let offsets = {
+        let handle = core.partitions.find(id)?;
+        let partition = handle.borrow();
+        offsets.start.max(partition.log_start)..offsets.end.min(partition.high_watermark())
+    };
+    let mut response = DigestResponse { reached: offsets.start, ..DigestResponse::default() };
+    if !offsets.is_empty() {
+        match read(core, id, offsets, is_by_record, &mut response).await {
+            // Retention has deleted the records meanwhile.
+            Err(StorageError::OffsetOutOfRange { log_start, .. }) => response.reached = log_start,
+            read => read?,
+        }
+    }
+    let handle = core.partitions.find(id)?;
+    let partition = handle.borrow();
+    Ok(DigestResponse {
+        log_start: partition.log_start,
+        end: partition.high_watermark(),
+        compacted_to: partition.compacted_to,
+        active_from: partition.segments.back().map_or(Offset::ZERO, |segment| segment.base),
+        ..response
+    })
+}
+
+/// Adds the digests of one read to a response.
+async fn read(
+    core: &Rc<Core>,
+    id: PartitionId,
+    offsets: Range<Offset>,
+    is_by_record: bool,
+    response: &mut DigestResponse,
+) -> Result<(), StorageError> {
+    let _place = scan_turn_at(core, id, offsets.start).await;
+    let turn = core.background.turn().await;
+    let plan = plan(&core.partitions.find(id)?.borrow(), offsets.start, turn.bytes(READ_BYTES_MAX), true)?;
+    let mut parts = execute(core, plan).await?;
+    // Compaction may wait for a turn while it holds the lock of outsized batches.
+    drop(turn);
+    let bytes = if parts.len() == 1 { parts.remove(0) } else { parts.concat().into() };
+    response.read_bytes = bytes.len() as u64;
+    response.reached = offsets.end;
+    let mut slice_ends = core.shard.now() + SLICE;
+    for (header, batch) in batches(&bytes).flatten() {
+        let wanted = header.base_offset.max(offsets.start)..header.end_offset().min(offsets.end);
+        response.reached = wanted.end;
+        if wanted.is_empty() || header.is_placeholder() {
+            continue;
+        }
+        let room = DIGEST_COUNT_MAX + 1 - response.digests.len();
+        let records = if is_by_record { of_records(core, &header, batch, &wanted, room).await } else { None };
+        response.digests.extend(records.unwrap_or_else(|| vec![Digest::of_batch(wanted.start, &header, batch)]));
+        if let Some(surplus) = response.digests.get(DIGEST_COUNT_MAX) {
+            response.reached = surplus.offset;
+            response.digests.truncate(DIGEST_COUNT_MAX);
+            break;
+        }
+        if core.shard.now() >= slice_ends {
+            core.shard.yield_now().await;
+            slice_ends = core.shard.now() + SLICE;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the digests of up to `count_max` records of a batch; `None` if the records cannot be read. An outsized batch
+/// waits for the node's lock.
+async fn of_records(
+    core: &Core,
+    header: &BatchHeader,
+    batch: &[u8],
+    offsets: &Range<Offset>,
+    count_max: usize,
+) -> Option<Vec<Digest>> {
+    let digests = |limits: DecodeLimits| {
+        let decoded = DecodedBatch::decode(batch, &limits).ok()?;
+        let wanted = decoded.records().filter(|record| !record.as_ref().is_ok_and(|it| !offsets.contains(&it.offset)));
+        wanted.take(count_max).map(|record| Some(Digest::of_record(header, &record.ok()?))).collect::<Option<Vec<_>>>()
+    };
+    let small = digests(DecodeLimits { bytes_max: core.config.outsized.free_bytes_max, ..DecodeLimits::default() });
+    if small.is_some() {
+        return small;
+    }
+    let _guard = core.config.outsized.compaction.lock().await;
+    digests(DecodeLimits::default())
+}
