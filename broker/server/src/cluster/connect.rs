@@ -16,7 +16,9 @@ use ouzel_runtime::{Listener, Socket, timeout_at};
 
 use super::member::{Member, Peer, REPLACED};
 use super::repair::others;
-use super::{comparing, copy, founding, gossip, join, log_starts, metadata_copy, proposing, relay, strangers, tombstones};
+use super::{
+    comparing, copy, founding, gossip, join, log_starts, metadata_copy, proposing, relay, strangers, tombstones,
+};
 use crate::health;
 use crate::peers::lane::Lane;
 use crate::peers::link::response;
