@@ -12,6 +12,11 @@ def on_glommio(name, usual_s, words):
     return on_release(f"glommio-{name}", usual_s, words, OUZEL_EXECUTOR="glommio")
 
 
+MUTATIONS = [
+    simulator("sim-mutations-replicas", 60, "replicas --mutations --seeds 10000"),
+    simulator("sim-mutations-cluster", 100, "cluster --mutations"),
+    on_dev("mutations-storage", 450, "ci/power-cut --mutations"),
+]
 # The steps that a change is most likely to break come first.
 STEPS = [
     # The README's commands make the release build.
@@ -28,9 +33,7 @@ STEPS = [
     # ci/test has the first 500 seeds.
     simulator("sim-cluster", 65, "cluster --first 501 --seeds 500"),
     simulator("sim-busy", 60, "cluster --busy 10000 --seeds 1"),
-    simulator("mutations-replicas", 60, "replicas --mutations --seeds 10000"),
-    simulator("mutations-cluster", 100, "cluster --mutations"),
-    on_dev("mutations-storage", 450, "ci/power-cut --mutations"),
+    *MUTATIONS,
     Step("dependent", 120, "ci/dependent"),
     on_release("console", 65, "ci/console"),
     on_release("disk-faults", 40, "ci/power-cut --real-only --rounds 2 --faults"),

@@ -9,7 +9,7 @@ import os
 import random
 import shlex
 
-from suites import tier
+from suites import full, tier
 from suites.tier import Step, cargo_test, on_dev, on_release, simulator
 
 TURN_MINUTES = 20
@@ -60,5 +60,6 @@ def main():
     parser = tier.parser("ci/soak", __doc__)
     parser.add_argument("--minutes", type=int, default=60, help=f"usual time of the turns, each of which takes {TURN_MINUTES} (default: 60)")
     parser.add_argument("--data-dir", type=os.path.abspath, help="as in ci/crash")
+    parser.add_argument("--mutations", action="store_true", help="only break each rule in turn; passes if the simulators catch every fault")
     asked = parser.parse_args()
-    return tier.main(asked, steps(asked.minutes, asked.data_dir))
+    return tier.main(asked, [tier.BUILD_DEV, *full.MUTATIONS] if asked.mutations else steps(asked.minutes, asked.data_dir))
