@@ -27,6 +27,7 @@ use ouzel_client::{
     ProducerConfig, Record, StartAt, Subscription, TopicPartition,
 };
 use ouzel_protocol::kafka::*;
+use ouzel_protocol::native;
 use ouzel_protocol::{
     BatchBuilder, Codec, Dialect, ErrorCode, Offset, OffsetSpec, PartitionIndex, ShardIndex, TopicId, peer,
 };
@@ -489,12 +490,21 @@ fn all_nodes_have_one_largest_batch_and_a_node_without_the_memory_for_it_cannot_
         nodes.settle();
     };
     let large = batch(&[&"x".repeat(5 * MIB as usize)]);
+    let error_at = |nodes: &Nodes, node: usize, partition: u32| {
+        let mut connection = nodes.native(node);
+        connection.send_produce(-1, &[(topic, partition, &large)]);
+        match connection.receive() {
+            // The node with the smallest memory refuses the whole request.
+            (header, _) if header.error != ErrorCode::None => header.error,
+            (_, body) => native::ProduceResponse::decode(&body).expect("a produce response").partitions[0].error,
+        }
+    };
     let expect_everywhere = |nodes: &Nodes, expected: ErrorCode| {
         let mut unseen = vec![0, 1, 2];
         until("each node has judged the batch as a leader", || {
             unseen.retain(|node| {
                 let led = (0..3).find(|partition| nodes.leads(*node, topic, *partition));
-                led.is_none_or(|led| nodes.native(*node).produce(-1, &[(topic, led, &large)])[0].error != expected)
+                led.is_none_or(|led| error_at(nodes, *node, led) != expected)
             });
             unseen.is_empty().then_some(())
         });

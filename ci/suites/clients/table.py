@@ -10,7 +10,8 @@ CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
 
 
 def shown(cells):
-    clients = list(dict.fromkeys(client for client, _ in cells))
+    # The checks of the whole run have a row of their own, without a version.
+    clients = [client for client, column in cells if column == "version"]
     columns = ["version", *CODECS, "reads", *features.FEATURES]
     titles = {"none": "no codec", "reads": "reads the others"}
     rows = [["client", *(titles.get(column, column) for column in columns)]]

@@ -72,7 +72,9 @@ pub(super) fn read(directory: &Path) -> Result<Journal> {
         journal.file_bytes += std::fs::metadata(&path).map_or(0, |about| about.len());
         walk(&path, journal.checkpoint.as_ref(), &mut all, &mut broken)?;
     }
-    check_sizes(directory, &mut journal.findings)?;
+    for mark in list(directory)?.iter().filter_map(|name| SizeMark::parse(name)) {
+        check_size(&directory.join(mark.journal_name()), mark, &mut journal.findings);
+    }
     // Without a checkpoint, the journal of the most recent commit is the one in force.
     let id = journal.checkpoint.as_ref().map(|checkpoint| checkpoint.journal_id).or_else(|| {
         all.iter().max_by_key(|commit| commit.header.fields.written_at_ms).map(|commit| commit.header.fields.journal_id)
@@ -85,16 +87,21 @@ pub(super) fn read(directory: &Path) -> Result<Journal> {
     Ok(journal)
 }
 
-/// Finds the files that are shorter than their marks say.
-fn check_sizes(directory: &Path, findings: &mut Findings) -> Result<()> {
-    for mark in list(directory)?.iter().filter_map(|name| SizeMark::parse(name)) {
-        let path = directory.join(mark.journal_name());
-        let bytes = std::fs::metadata(&path).map_or(0, |about| about.len());
-        if bytes < mark.bytes {
-            findings.damage(&path, bytes, format!("the file is missing or was cut short: it had {} bytes", mark.bytes));
-        }
+/// Reports a journal file that is shorter than its mark says.
+fn check_size(path: &Path, mark: SizeMark, findings: &mut Findings) {
+    let bytes = std::fs::metadata(path).map_or(0, |about| about.len());
+    if bytes < mark.bytes {
+        findings.damage(path, bytes, format!("the file is missing or was cut short: it had {} bytes", mark.bytes));
     }
-    Ok(())
+}
+
+pub(super) fn inspect_size_mark(path: &Path, mark: SizeMark) -> Inspection {
+    let name = mark.journal_name();
+    let mut findings = Findings::default();
+    check_size(&path.with_file_name(&name), mark, &mut findings);
+    let title = format!("the journal file {name} must have {}", human_bytes(mark.bytes));
+    let json = json!({ "kind": "size mark", "file": name, "bytes": mark.bytes });
+    Inspection { sections: vec![Section::line(title)], json, findings }
 }
 
 /// Remains of a damaged commit.

@@ -17,6 +17,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 use ouzel_broker_core::MetadataImage;
+use ouzel_storage::format::size_mark::SizeMark;
 use serde_json::Value;
 
 use crate::args::InspectArgs;
@@ -38,6 +39,7 @@ enum Kind {
     PartitionDir,
     MetadataDir,
     JournalFile,
+    SizeMark(SizeMark),
     Checkpoint,
     Segment,
     Check,
@@ -105,6 +107,7 @@ fn inspect(kind: Kind, path: &Path, verify: bool) -> Result<Inspection> {
         Kind::JournalsDir => data_dir::inspect_journals(path, verify),
         Kind::JournalDir => journal::inspect_directory(path, verify),
         Kind::JournalFile => journal::inspect_file(path, verify),
+        Kind::SizeMark(mark) => Ok(journal::inspect_size_mark(path, mark)),
         Kind::Checkpoint => journal::inspect_checkpoint(path),
         Kind::PartitionDir => segment::inspect_directory(path, verify),
         Kind::Segment => segment::inspect_segment(path, verify),
@@ -139,6 +142,9 @@ fn kind_of(path: &Path) -> Result<Kind> {
     }
     if reserve::is_reserve(path) {
         return Ok(Kind::Reserve);
+    }
+    if let Some(mark) = SizeMark::parse(&name) {
+        return Ok(Kind::SizeMark(mark));
     }
     let kinds = [
         (".journal", Kind::JournalFile),

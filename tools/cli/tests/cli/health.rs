@@ -120,7 +120,7 @@ fn the_log_names_the_subject_and_the_client_of_each_change() {
     let log = node.stop();
     let changes: Vec<_> = log.lines().filter_map(|line| Some(line.split_once("administrative change: ")?.1)).collect();
     let expected = [
-        ("create topic orders, 2 partitions, replication factor 1, retention.ms=60000", "native client=\"ouzel"),
+        ("create topic orders, 2 partitions, retention.ms=60000", "native client=\"ouzel"),
         ("alter topic orders, retention.ms reset", "native client=\"ouzel"),
         ("alter topic orders, 3 partitions", "native client=\"ouzel"),
         ("set offsets of group billing in topic orders", "native client=\"ouzel"),

@@ -40,6 +40,7 @@ fn runs(Target { bootstrap, admin, data_dir }: &Target<'_>, scratch: &str) -> Ve
         of("group reset-offsets", &["billing", "--to-earliest"], &ask),
         of("group delete", &["billing"], &ask),
         of("topic delete", &["orders"], &ask),
+        of("cluster config", &[], &ask),
         of("cluster status", &["--admin", admin, "--wait", "30"], &[]),
         of("cluster verify", &["--admin", admin], &[]),
         of("top", &["--admin", admin, "--interval-ms", "100"], &[]),
