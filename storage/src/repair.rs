@@ -60,7 +60,8 @@ impl Store {
         self.0.damage.changed.notified().await;
     }
 
-    /// Looks for missing or short files of a replicated partition, and notes them as damage. Reads no file.
+    /// Looks for missing or short files of a replicated partition, and notes them as damage. Reads only the side
+    /// files of open segments, and rewrites those that are damaged.
     ///
     /// # Errors
     /// [`StorageError::UnknownPartition`], [`StorageError::Io`].

@@ -109,6 +109,8 @@ pub(crate) struct OpenSegment {
     is_name_synced: Cell<bool>,
     /// Set if data was written since the last sync.
     dirty: Cell<bool>,
+    /// Set if a side file is damaged. The next sync of any partition then covers this segment.
+    has_damaged_side: Cell<bool>,
     max_timestamp: Cell<i64>,
     /// See [`SegmentExtent::is_replicated`].
     is_replicated: bool,
@@ -266,6 +268,7 @@ impl OpenSegment {
 
     /// Writes the side file, and the index if that is worthwhile. Returns the files that must be synced.
     async fn write_sides(&self) -> Result<SideFiles, StorageError> {
+        self.has_damaged_side.set(false);
         let check = self.check.borrow().to_bytes();
         let index = self.index.borrow().to_bytes();
         let mut check_side = self.check_side.take().expect("one sync at a time");

@@ -69,6 +69,8 @@ pub(crate) async fn check_files(core: &Core, id: PartitionId) -> Result<(), Stor
         let size = |kind| sizes.get(&*format!("{}.{kind}", segment.file_stem())).copied().unwrap_or(0);
         if (size("segment") < bytes || size("check") == 0) && handle.borrow().phase == Phase::Open {
             core.suspect(segment, "a file is missing or too short");
+        } else {
+            core.segments.check_sides(segment, bytes).await?;
         }
     }
     Ok(())

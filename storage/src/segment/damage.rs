@@ -195,6 +195,11 @@ impl OpenSegment {
         if let Some(side) = self.check_side.borrow_mut().as_mut() {
             side.on_disk = 0;
         }
+        self.note_damaged_side();
+    }
+
+    pub(super) fn note_damaged_side(&self) {
+        self.has_damaged_side.set(true);
         self.dirty.set(true);
     }
 

@@ -245,12 +245,15 @@ impl SegmentFiles {
         Ok(opened)
     }
 
-    /// Returns the segments with unsynced writes of the wanted partitions, by partition and base.
+    /// Returns the segments with unsynced writes of the wanted partitions, and all that have a damaged side file, by
+    /// partition and base.
     pub(crate) fn dirty(&self, wanted: impl Fn(PartitionId) -> bool) -> Vec<Rc<OpenSegment>> {
         self.open
             .borrow()
             .values()
-            .filter(|(_, segment)| segment.dirty.get() && wanted(segment.id.partition))
+            .filter(|(_, segment)| {
+                segment.dirty.get() && (wanted(segment.id.partition) || segment.has_damaged_side.get())
+            })
             .map(|(_, segment)| segment.clone())
             .collect()
     }
@@ -344,6 +347,7 @@ impl SegmentFiles {
             is_name_synced: Cell::new(false),
             used: Cell::new(0),
             dirty: Cell::new(true),
+            has_damaged_side: Cell::new(false),
             max_timestamp: Cell::new(i64::MIN),
             is_replicated,
             missing: 0..0,

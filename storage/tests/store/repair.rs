@@ -240,6 +240,23 @@ fn a_running_store_survives_the_loss_of_its_directory_and_an_unreadable_block() 
 }
 
 #[test]
+fn a_check_of_the_files_mends_the_side_file_of_an_open_segment() {
+    let disk = sound_disk();
+    run(&disk, async |shard| {
+        let store = start(shard, 3).await;
+        scrub(&store).await;
+        disk.corrupt(&segments(&disk)[0].with_extension("check"), 20, 4).expect("the file exists");
+        store.check_files(ID).await.expect("checked");
+        store.close().await.expect("closed");
+    });
+    run(&disk, async |shard| {
+        let store = start(shard, 4).await;
+        scrub(&store).await;
+        assert_eq!(store.damaged_ranges(), []);
+    });
+}
+
+#[test]
 fn a_repair_without_a_copy_changes_nothing_and_lookups_wait_for_it() {
     let disk = sound_disk();
     run(&disk, async |shard| {

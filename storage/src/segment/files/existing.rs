@@ -3,14 +3,15 @@
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::path::Path;
+use std::rc::Rc;
 
 use ouzel_runtime::sync::Semaphore;
 use ouzel_runtime::{File, OpenMode};
 
-use super::{SegmentExtent, SegmentFiles};
+use super::{SegmentExtent, SegmentFiles, key_of};
 use crate::error::{IoContext, StorageError};
 use crate::format::check::{CheckMap, SegmentId};
-use crate::format::index::IndexMap;
+use crate::format::index::{IndexEnd, IndexMap};
 use crate::segment::side::{SideFile, create_file};
 use crate::segment::{OpenSegment, partition_dir, read_all, segment_path};
 
@@ -25,7 +26,7 @@ impl SegmentFiles {
         let data = self.open_data(id, &path, is_replicated).await?;
         let allocated = data.len().await.during("size segment", &path)?;
         let (check, check_side, is_check_damaged) = self.open_check(id, extent).await?;
-        let (index, index_side) = self.open_index(id, extent).await?;
+        let (index, index_side, is_index_damaged) = self.open_index(id, extent).await?;
         let flaw = if allocated < valid_bytes {
             Some("the file is missing or too short")
         } else {
@@ -43,14 +44,17 @@ impl SegmentFiles {
             growing: Semaphore::new(1),
             is_name_synced: Cell::new(false),
             used: Cell::new(valid_bytes),
-            dirty: Cell::new(false),
+            dirty: Cell::new(is_index_damaged),
+            has_damaged_side: Cell::new(is_index_damaged),
             max_timestamp: Cell::new(max_timestamp),
             is_replicated,
             missing: allocated..valid_bytes,
             flaw,
         };
         segment.complete_index(valid_bytes.min(allocated)).await?;
-        segment.max_timestamp.set(max_timestamp);
+        // Damaged bytes may look like batches with later timestamps, and the slots of an index never go back.
+        let indexed = segment.index.borrow().slots().last().map_or(i64::MIN, |slot| slot.max_timestamp_before);
+        segment.max_timestamp.set(max_timestamp.max(indexed));
         if is_check_damaged {
             segment.rewrite_check();
         }
@@ -114,11 +118,38 @@ impl SegmentFiles {
         Ok((check, side, problem.is_some()))
     }
 
-    async fn open_index(&self, id: SegmentId, extent: SegmentExtent) -> Result<(IndexMap, SideFile), StorageError> {
+    /// Reads the valid slots of an index. Returns whether there was damage.
+    async fn open_index(
+        &self,
+        id: SegmentId,
+        extent: SegmentExtent,
+    ) -> Result<(IndexMap, SideFile, bool), StorageError> {
         let (mut side, bytes) = self.read_side(id, "index", extent.is_replicated).await?;
-        let (index, _) = IndexMap::from_bytes(id, &bytes, extent.valid_bytes);
+        let (index, end) = IndexMap::from_bytes(id, &bytes, extent.valid_bytes);
         // The bytes that were read may not be durable, so even an undamaged file is rewritten.
         side.stale = bytes.len() as u64;
-        Ok((index, side))
+        Ok((index, side, end != IndexEnd::Clean))
+    }
+
+    /// Reads the side files of a segment again if it is open, because its readers use the copies in memory. The next
+    /// sync replaces a damaged file by that copy. `synced_bytes` of the segment must be durable.
+    pub(crate) async fn check_sides(&self, id: SegmentId, synced_bytes: u64) -> Result<(), StorageError> {
+        let Some(segment) = self.open.borrow().get(&key_of(id)).map(|(_, segment)| Rc::clone(segment)) else {
+            return Ok(());
+        };
+        let _turn = self.sync_turn().await;
+        let (_, check) = self.read_side(id, "check", true).await?;
+        let (_, index) = self.read_side(id, "index", true).await?;
+        // The check of the files reports a missing one, unless its segment was deleted meanwhile.
+        if !check.is_empty() && !matches!(CheckMap::salvage(id, &check, synced_bytes), Ok((_, None))) {
+            let path = segment.path.display();
+            tracing::error!(partition = id.partition.0, %path, "damaged side file: it is written again from memory");
+            segment.rewrite_check();
+        }
+        if IndexMap::from_bytes(id, &index, synced_bytes).1 != IndexEnd::Clean {
+            segment.index_side.borrow_mut().iter_mut().for_each(|side| side.stale = index.len() as u64);
+            segment.note_damaged_side();
+        }
+        Ok(())
     }
 }

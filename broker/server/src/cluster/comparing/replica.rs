@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ouzel_protocol::native::DecodeError;
 use ouzel_protocol::peer::{Call, Difference, DigestRequest, Verdict};
-use ouzel_protocol::{ErrorCode, PartitionId};
+use ouzel_protocol::{ErrorCode, Offset, PartitionId};
 
 use crate::error_map;
 use crate::limits;
@@ -55,6 +55,10 @@ async fn digests(state: Rc<ShardState>, id: PartitionId, request: DigestRequest)
     let DigestRequest { from, end, is_by_record, is_background, .. } = request;
     let comparisons = &state.comparisons;
     let permit = if is_background { Some(comparisons.background.acquire(1).await) } else { None };
+    // A comparison begins at offset 0. In the background, the scrub checks the files.
+    if from == Offset::ZERO && !is_background {
+        state.store.check_files(id).await.map_err(|error| (error_map::of_storage(&error), error.to_string()))?;
+    }
     let read = state.store.digests(id, from..end, is_by_record).await;
     let read_bytes = read.as_ref().map_or(limits::SCRUB_BYTES as u64, |response| response.read_bytes);
     if let Some(permit) = permit {
