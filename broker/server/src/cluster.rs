@@ -41,9 +41,6 @@ use member::Member;
 
 /// Longest wait for successors at a stop.
 const HANDOVER_WAIT: Duration = Duration::from_secs(1);
-/// Ticks without a leader of the metadata after which a node is not fit to lead: it would never see new topics.
-const UNINFORMED_TICKS_MAX: u64 = 2_000 / TICK_MS;
-
 /// Sets of a shard whose uncommitted entries the reserve for the full disk covers.
 const DRAINING_SETS: u64 = 3;
 
@@ -58,6 +55,7 @@ pub(crate) fn start(
         member.spawn(proposing::serve(Rc::clone(member), inbox));
         member.spawn(founding::offer_settings(Rc::clone(member)));
         member.spawn(join::announce_start(Rc::clone(member)));
+        member.spawn(gossip::watch_metadata(Rc::clone(member)));
         member.spawn(batch_limits::report(Rc::clone(member)));
         member.spawn(relay::keep_detours(Rc::clone(member), |member| Message::Gossip(gossip::news(&member.state))));
         metadata_set::machine(&member.state, controller)
@@ -74,12 +72,10 @@ pub(crate) fn start(
 async fn tick(member: Rc<Member>) {
     let state = &member.state;
     let mut counted_bytes = 0;
-    let mut uninformed_ticks = 0;
     while state.replica(SetId::METADATA).is_none_or(|metadata| metadata.role() != Role::Damaged) {
         state.shard.sleep(Duration::from_millis(TICK_MS)).await;
-        let is_informed = state.topics.leaders().leader(SetId::METADATA).is_some();
-        uninformed_ticks = if is_informed { 0 } else { uninformed_ticks + 1 };
-        state.replicas.borrow().values().for_each(|replica| replica.tick(uninformed_ticks < UNINFORMED_TICKS_MAX));
+        let is_informed = state.topics.leaders().is_informed;
+        state.replicas.borrow().values().for_each(|replica| replica.tick(is_informed));
         let used_bytes = state.replica_pools.used_bytes();
         if std::mem::replace(&mut counted_bytes, used_bytes) != used_bytes {
             state.memory_changed();

@@ -3,14 +3,20 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use ouzel_protocol::peer::{Gossip, Message};
-use ouzel_protocol::{MetadataVersion, NodeId, ShardIndex};
+use ouzel_protocol::{MetadataVersion, NodeId, SetId, ShardIndex};
 
 use super::member::Member;
 use crate::shard::queues::ShardLink;
 use crate::shard::state::ShardState;
+
+/// Time between two looks at the version of the metadata.
+const LOOK_PAUSE: Duration = Duration::from_millis(250);
+/// Looks without news after which a node is not fit to lead. Counts no time, because the process may have been frozen.
+const UNINFORMED_LOOKS_MAX: u32 = 8;
 
 /// Returns the news of this node. A node never says that another one leads.
 pub(super) fn news(state: &ShardState) -> Gossip {
@@ -28,6 +34,23 @@ pub(super) fn hear(member: &Member, from: NodeId, news: Gossip) {
     member.state.topics.hear(|leaders| leaders.merge(own));
 }
 
+/// Keeps [`Leaders::is_informed`](crate::shard::leaders::Leaders::is_informed) true to the facts. Runs on shard 0.
+pub(super) async fn watch_metadata(member: Rc<Member>) {
+    let state = &member.state;
+    let mut uninformed_looks = 0;
+    loop {
+        let version = state.published.get();
+        state.shard.sleep(LOOK_PAUSE).await;
+        let is_ahead = |node| member.versions.borrow().get(&node) > Some(&version);
+        let is_current = state.topics.leaders().leader(SetId::METADATA).is_some_and(|leader| !is_ahead(leader));
+        uninformed_looks = if is_current || state.published.get() > version { 0 } else { uninformed_looks + 1 };
+        let is_informed = uninformed_looks < UNINFORMED_LOOKS_MAX;
+        if is_informed != state.topics.leaders().is_informed {
+            state.topics.hear(|leaders| leaders.is_informed = is_informed);
+        }
+    }
+}
+
 pub(super) async fn spread(member: Rc<Member>) {
     let state = &member.state;
     let mut last_sent = None;
@@ -41,6 +64,7 @@ pub(super) async fn spread(member: Rc<Member>) {
                 there.topics.hear(|leaders| {
                     leaders.merge(known.statuses.values().cloned());
                     if there.index != ShardIndex(0) {
+                        leaders.is_informed = known.is_informed;
                         leaders.linked.clone_from(&known.linked);
                         leaders.relayed.clone_from(&known.relayed);
                         leaders.departed.clone_from(&known.departed);

@@ -15,6 +15,8 @@ pub struct Leaders {
     own: (NodeId, u16),
     /// Set once the metadata has this start of the node. Before, partitions without replicas have an old epoch.
     pub is_started: bool,
+    /// Unset if this node would not see new topics: it knows no leader of the metadata, or stays behind that leader.
+    pub(crate) is_informed: bool,
     /// The other nodes to which there is a link.
     pub(crate) linked: BTreeSet<NodeId>,
     /// The other nodes that are reached only through a third one.
@@ -31,7 +33,7 @@ impl Leaders {
         let relayed = Default::default();
         let departed = Default::default();
         let statuses = Default::default();
-        Self { own: (node, shards), is_started, linked, relayed, departed, statuses }
+        Self { own: (node, shards), is_started, is_informed: true, linked, relayed, departed, statuses }
     }
 
     /// Returns whether `node` is this node, or is reached from it.

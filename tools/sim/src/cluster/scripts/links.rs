@@ -161,6 +161,21 @@ fn a_node_without_news_of_the_metadata_hands_its_leaderships_over() {
     });
 }
 
+/// Nothing is written to some sets of the node, so their leaders cannot notice the disk.
+#[test]
+fn a_node_that_cannot_store_the_metadata_hands_its_idle_leaderships_over() {
+    play(|cluster| {
+        create_topic(cluster, Kind::Plain);
+        cluster.settle();
+        assert!(!cluster.led(2).is_empty());
+        cluster.world.stall_disk(cluster.machines[2], Duration::from_secs(10));
+        let nodes = Rc::new(cluster.nodes.only(0));
+        cluster.clients.spawn(async move |clients| drop(admin::create(&clients, &nodes, Kind::Newer, 3).await));
+        cluster.world.run_for(Duration::from_secs(4));
+        assert_eq!(cluster.led(2), []);
+    });
+}
+
 fn cut_from_metadata(cluster: &mut Cluster, nodes: &[usize], is_two_way: bool) -> Casualty {
     assert!(cluster.led(0).contains(&SetId::METADATA));
     for node in nodes {
