@@ -76,7 +76,7 @@ pub enum Role {
     Elected,
     /// It takes requests.
     Leading,
-    /// It cannot store or apply entries. It neither votes nor responds until the next start.
+    /// It cannot store or apply its leader's entries. It neither votes nor responds until the next start.
     Damaged,
 }
 
@@ -109,6 +109,7 @@ pub struct Replica {
     /// Ticks in which a committed entry has waited to be applied.
     stalled_ticks: u64,
     is_damaged: bool,
+    has_diverged: bool,
 }
 
 /// Returns the state of a replica that has never stored anything. A founder starts behind an imaginary first entry.
@@ -165,6 +166,7 @@ impl Replica {
             offer: None,
             stalled_ticks: 0,
             is_damaged: false,
+            has_diverged: false,
         })
     }
 
@@ -214,6 +216,18 @@ impl Replica {
     /// Returns whether this leader may make producers wait for a follower that catches up (rule G24).
     pub fn is_braking(&self) -> bool {
         self.leadership.as_ref().is_some_and(Leadership::is_braking)
+    }
+
+    /// Notes whether the disk of this replica is full.
+    pub fn set_disk_full(&mut self, is_full: bool) {
+        self.full_disks.is_own_full = is_full;
+    }
+
+    /// Returns whether this replica takes no new records: its disk is full, or it leads and lacks a majority with free
+    /// space.
+    pub fn is_full(&self) -> bool {
+        self.full_disks.is_own_full
+            || (self.leadership.is_some() && self.full_disks.block_majority(&self.members().voters, self.in_sync()))
     }
 
     /// Returns the memory of the entries that are not applied, and of the applied ones.
@@ -267,6 +281,12 @@ impl Replica {
         (self.is_damaged, self.leadership, self.offer) = (true, None, None);
     }
 
+    /// Returns whether this replica has ended because a leader had other entries in place of its committed ones. The
+    /// voters of that leader have lost writes without a trace, so this replica may have their last copy.
+    pub fn has_diverged(&self) -> bool {
+        self.has_diverged
+    }
+
     /// Lets [`TICK_MS`] pass. A replica that is not `fit` to take records leaves the leadership to others if it can.
     pub fn tick(&mut self, now_ms: u64, is_fit: bool) {
         self.stalled_ticks = if self.applied() < self.committed() { self.stalled_ticks + 1 } else { 0 };
@@ -310,6 +330,10 @@ impl Replica {
                 if term >= self.term() && message.commit > self.last() && !Mutation::LostWritesIgnored.is_active() =>
             {
                 return self.begin_doubt();
+            }
+            RaftKind::Append if term >= self.term() && self.is_contradicted_by(&message) => {
+                self.has_diverged = true;
+                return self.damage();
             }
             RaftKind::Snapshot => {
                 self.offer.get_or_insert(message);

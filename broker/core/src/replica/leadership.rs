@@ -106,6 +106,10 @@ impl Follower {
             || (self.is_receiving(now_ms) && self.of_committed.is_below(SLOW_LAG_MS_MAX, now_ms))
     }
 
+    fn is_awaited(&self, now_ms: u64) -> bool {
+        self.is_in_sync(now_ms) && self.is_heard(now_ms)
+    }
+
     /// Returns whether the heartbeat of this time may have overtaken entries or a snapshot.
     fn is_overtaken(&self, stamp_ms: u64) -> bool {
         self.waiting_ms.is_some_and(|at| stamp_ms < at + ARRIVAL_MS)
@@ -180,9 +184,13 @@ impl Leadership {
     pub(super) fn has_trailing_follower(&self, now_ms: u64) -> bool {
         self.followers.values().any(|follower| {
             follower.is_receiving(now_ms)
-                && follower.is_in_sync(now_ms)
+                && follower.is_awaited(now_ms)
                 && !follower.of_committed.is_below(TRAIL_MS_MAX, now_ms)
         })
+    }
+
+    pub(super) fn awaits(&self, node: NodeId, now_ms: u64) -> bool {
+        self.followers.iter().any(|(id, follower)| id.node() == node && follower.is_awaited(now_ms))
     }
 
     pub(super) fn is_overtaken(&self, id: ReplicaId, stamp_ms: u64) -> bool {
@@ -261,7 +269,7 @@ impl Leadership {
         if node.raft.msgs.iter().any(|message| message.to == from.0 && message.has_snapshot()) {
             return;
         }
-        // The snapshot has left long before this heartbeat, but the follower does not copy. So it was lost or has failed.
+        // The snapshot has left long before this heartbeat, and the follower does not copy. So it was lost, or failed.
         let is_later = stamp_ms >= follower.offered_ms + ARRIVAL_MS && !follower.is_overtaken(stamp_ms);
         if progress.state == ProgressState::Snapshot && !is_copying && is_later {
             node.report_snapshot(from.0, SnapshotStatus::Failure);

@@ -64,6 +64,11 @@ impl Replica {
         self.leadership.as_ref().is_some_and(|leadership| leadership.has_trailing_follower(self.now_ms))
     }
 
+    /// Returns whether producers may have to wait for the link to a node: its replica is in sync, and responds.
+    pub fn awaits(&self, node: NodeId) -> bool {
+        self.leadership.as_ref().is_some_and(|leadership| leadership.awaits(node, self.now_ms))
+    }
+
     fn is_receiving(&self, id: ReplicaId) -> bool {
         self.leadership.as_ref().is_some_and(|leadership| leadership.is_receiving(id, self.now_ms))
     }

@@ -1,5 +1,5 @@
-//! Screens messages before the crate `raft` sees them (rule G26). The crate trusts its peers, and panics on numbers that
-//! no replica would send.
+//! Screens messages before the crate `raft` sees them (rule G26). The crate trusts its peers, and panics on numbers
+//! that no replica would send.
 
 use std::collections::BTreeSet;
 
@@ -38,6 +38,13 @@ impl Replica {
         message.term <= term_max
     }
 
+    /// Returns whether an append names another term for an entry that is committed here. The crate does not compare
+    /// those.
+    pub(super) fn is_contradicted_by(&self, append: &RaftMessage) -> bool {
+        let differs = |(index, term)| self.node.raft.raft_log.term(index).is_ok_and(|own| own != 0 && own != term);
+        (append.index..=self.committed()).zip(terms(append)).any(differs)
+    }
+
     /// Returns whether `id` is on another node of this set. The leader of the metadata may be on a node that this
     /// replica has not heard of yet, so only the links decide there.
     fn is_partner(&self, id: ReplicaId) -> bool {
@@ -51,15 +58,19 @@ impl Replica {
 /// Returns whether the numbers of a message fit together. The crate takes term 0 for a local message, and for the term
 /// of an entry that does not exist.
 fn is_sound(message: &RaftMessage) -> bool {
-    let terms = || [message.log_term].into_iter().chain(message.entries.iter().map(|entry| entry.term));
     let is_bare = message.entries.is_empty() && message.snapshot.is_none();
     let has_sound_content = match (message.kind, &message.snapshot) {
-        (RaftKind::Append, None) => message.log_term > 0 && terms().chain([message.term]).is_sorted(),
+        (RaftKind::Append, None) => message.log_term > 0 && terms(message).chain([message.term]).is_sorted(),
         (RaftKind::Snapshot, Some(snapshot)) => message.entries.is_empty() && is_sound_snapshot(snapshot, message.term),
         (RaftKind::Snapshot, None) => false,
         _ => is_bare,
     };
     (1..NUMBER_END).contains(&message.term) && message.index < NUMBER_END && has_sound_content
+}
+
+/// Returns the terms of the entries of an append, from the one before its first.
+fn terms(append: &RaftMessage) -> impl Iterator<Item = u64> {
+    [append.log_term].into_iter().chain(append.entries.iter().map(|entry| entry.term))
 }
 
 fn is_sound_snapshot(snapshot: &Snapshot, term: u64) -> bool {

@@ -43,8 +43,7 @@ impl LocalReplica {
     pub(super) fn is_link_full(&self) -> bool {
         let state = self.state();
         let is_full = |(node, link): (&NodeId, &Rc<Link>)| {
-            link.waiting_bytes(self.config.set) >= self.config.pending_bytes_max
-                && state.in_sync().any(|id| id.node() == *node)
+            link.waiting_bytes(self.config.set) >= self.config.pending_bytes_max && state.awaits(*node)
         };
         state.has_trailing_follower() || self.links.borrow().iter().any(is_full)
     }

@@ -255,6 +255,11 @@ impl LocalReplica {
                 tracing::info!(set, term, "leading a replica set");
                 self.announce();
             }
+            Role::Damaged if self.state().has_diverged() => tracing::error!(
+                set,
+                "a replica is out of service: it has committed records that the other nodes have lost; save this data \
+                 directory if you need them, and start the node with an empty one"
+            ),
             Role::Damaged => tracing::error!(set, "a replica is out of service: check the disk, and restart the node"),
             Role::Following | Role::Elected => {}
         }

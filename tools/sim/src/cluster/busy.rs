@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use ouzel_broker::{BrokerConfig, SimulatedShard};
+use ouzel_protocol::SetId;
 
 use super::clients::SharedLedger;
 use super::connection::Connection;
@@ -29,7 +30,7 @@ const PARTITION_COUNT_MAX: usize = 64;
 const OUTAGE: Duration = Duration::from_secs(1);
 /// Longest time for which a leader may brake for a follower that is frozen.
 const BRAKE_MAX: Duration = Duration::from_millis(600);
-/// Longest wait of a producer. In a set that is in sync already, it waits for the follower's link until that ends.
+/// Longest wait of a producer. It is too short for the end of the follower's link and a request after that.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 /// Time without a copy after which a follower counts as back on the log.
 const STEADY: Duration = Duration::from_secs(1);
@@ -37,8 +38,8 @@ const FEW_PARTITIONS: u32 = 100;
 const FOLLOWER: usize = 2;
 const BRAKING: &str = "slowing producers until a replica has caught up";
 
-/// The requests that each producer has got acknowledged.
-type Progress = Rc<[Cell<u64>]>;
+/// The set of each producer, and its acknowledged requests.
+type Progress = Rc<[(SetId, Cell<u64>)]>;
 
 /// Plays a seed, and returns the hash of its trace.
 pub(super) fn play(seed: u64, partitions: u32) -> u64 {
@@ -78,12 +79,15 @@ pub(super) fn play(seed: u64, partitions: u32) -> u64 {
 fn freeze_under_a_brake(cluster: &mut Cluster, progress: &Progress) {
     cluster.expect(|_| (events::counted(BRAKING) == 0).then(|| "no leader brakes".to_owned()));
     cluster.world.freeze(cluster.machines[FOLLOWER]);
-    let before: Vec<_> = progress.iter().map(Cell::get).collect();
+    // The follower may lead sets that it has caught up with. Their producers stay with a silent node.
+    let led = cluster.led(FOLLOWER);
+    let counts = || progress.iter().filter(|(set, _)| !led.contains(set)).map(|(_, count)| count.get());
+    let before: Vec<_> = counts().collect();
     cluster.world.run_for(BRAKE_MAX);
     let is_braking = |node| cluster.nodes.of(node).shards().iter().any(SimulatedShard::is_braking);
     assert!(!(0..FOLLOWER).any(is_braking), "a leader brakes for a follower that is silent");
     cluster.world.run_for(WAIT_MAX - BRAKE_MAX);
-    assert!(progress.iter().zip(before).all(|(now, before)| now.get() > before), "a producer is stalled");
+    assert!(counts().zip(before).all(|(now, before)| now > before), "a producer is stalled");
     cluster.world.thaw(cluster.machines[FOLLOWER]);
 }
 
@@ -92,13 +96,15 @@ fn start_producers(cluster: &Cluster) -> Progress {
     let mut sets = BTreeMap::<_, Vec<SharedLedger>>::new();
     for ledger in cluster.clients.ledgers.borrow().iter() {
         let Ledger { topic_id, partition, .. } = *ledger.borrow();
-        sets.entry(image.partition(topic_id, partition).expect("the topic exists").set)
-            .or_default()
-            .push(Rc::clone(ledger));
+        let set = image.partition(topic_id, partition).and_then(|partition| partition.set);
+        sets.entry(set.expect("the topic has replicas")).or_default().push(Rc::clone(ledger));
     }
-    let shares: Vec<_> = sets.values().flat_map(|all| all.chunks(all.len().div_ceil(PRODUCER_COUNT))).collect();
-    let progress: Progress = shares.iter().map(|_| Cell::new(0)).collect();
-    for (index, ledgers) in shares.into_iter().map(<[_]>::to_vec).enumerate() {
+    let mut shares = Vec::new();
+    for (set, all) in sets {
+        shares.extend(all.chunks(all.len().div_ceil(PRODUCER_COUNT)).map(|share| (set, share.to_vec())));
+    }
+    let progress: Progress = shares.iter().map(|(set, _)| (*set, Cell::new(0))).collect();
+    for (index, (_, ledgers)) in shares.into_iter().enumerate() {
         let progress = Rc::clone(&progress);
         cluster.clients.spawn(async move |clients| {
             let mut connection = Connection::new(&clients.shard, clients.node_count);
@@ -106,7 +112,7 @@ fn start_producers(cluster: &Cluster) -> Progress {
             let bytes = REQUEST_BYTES / ledgers.len().min(PARTITION_COUNT_MAX);
             for some in ledgers.chunks(PARTITION_COUNT_MAX).cycle().take_while(|_| !clients.is_ending.get()) {
                 clients.produce_widely(&mut connection, some, bytes).await;
-                progress[index].update(|count| count + 1);
+                progress[index].1.update(|count| count + 1);
             }
         });
     }
