@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ouzel_broker_core::MetadataImage;
 use ouzel_broker_core::replica::{Loss, first_state, state_after_loss, state_of_sole_voter_after_loss};
-use ouzel_protocol::{NodeId, SetId};
+use ouzel_broker_core::{MetadataImage, ReplicaSet};
+use ouzel_protocol::{NodeId, ReplicaId, SetId};
 use ouzel_storage::{CommittedStart, LossPolicy, RecoveryResult, StoredSet};
 
 use crate::error::StartError;
@@ -91,8 +91,9 @@ pub(super) fn doubt_replicas(
         let has_hole = short.contains(&set_id)
             || damage.is_some_and(|damage| !damage.is_end_of(set_id))
             || recovered.sets.get(&set_id).is_some_and(|stored| !stored.is_sound());
+        let is_old_journal = is_outgrown(id, image, set, recovered.sets.get(&set_id));
         let loss = match has_hole {
-            false if damage.is_none() && !is_old_image => continue,
+            false if damage.is_none() && !is_old_image && !is_old_journal => continue,
             false => Loss::LastWrites,
             // The metadata log has the effects of this set, and is checked apart from the journal.
             true if set_id == SetId::METADATA => Loss::Entries,
@@ -108,6 +109,16 @@ pub(super) fn doubt_replicas(
         stored.state = Some(state_after_loss(loss, state, last_entry));
         stored.entries.retain(|_, _| loss == Loss::LastWrites);
     }
+}
+
+/// Returns whether a founder is the only voter by its journal, although the other voters have started. Zeroes may have
+/// replaced the end of that journal, and the founder would then lead without them.
+fn is_outgrown(id: ReplicaId, image: &MetadataImage, set: &ReplicaSet, stored: Option<&StoredSet>) -> bool {
+    let state = stored.and_then(|stored| stored.state.as_ref());
+    let planned = image.plan(set).voters;
+    *state.map_or(&set.founders, |state| &state.members.voters) == [id]
+        && planned.len() > 1
+        && planned.iter().all(|voter| image.node(voter.node()).is_some())
 }
 
 fn sets_with_lost_records(image: &MetadataImage, recovered: &RecoveryResult) -> BTreeSet<SetId> {

@@ -81,6 +81,15 @@ pub(super) fn backup_of_metadata(cluster: &Cluster, node: usize) -> Vec<Edit> {
         .collect()
 }
 
+/// Returns the edits that take all commits of a node's journals, and leave no evidence.
+#[cfg(test)]
+pub(super) fn zeroed_journals(cluster: &Cluster, node: usize) -> Vec<Edit> {
+    let disk = cluster.world.disk(cluster.machines[node]);
+    let journals = list(&disk, Path::new("/data/journals"), "");
+    let files = journals.iter().flat_map(|journal| list(&disk, journal, ".journal"));
+    files.map(|path| Edit::Write(path.clone(), 0, vec![0; read(&disk, &path).len()])).collect()
+}
+
 /// Makes the edits durably, on the node's machine.
 pub(super) fn apply(cluster: &mut Cluster, node: usize, edits: Vec<Edit>) {
     events::expect_damage();

@@ -33,6 +33,20 @@ fn a_node_heals_after_each_kind_of_damage_and_then_removes_the_files_that_it_has
     });
 }
 
+/// The founder's checkpoint is from the time when it was the only voter.
+#[test]
+fn a_founder_with_a_zeroed_journal_does_not_lead_alone() {
+    play(|cluster| {
+        cluster.machines.clone().into_iter().for_each(|machine| cluster.world.kill(machine));
+        let edits = damaged_start::zeroed_journals(cluster, 0);
+        damaged_start::apply(cluster, 0, edits);
+        cluster.start(0);
+        cluster.world.run_for(Duration::from_secs(4));
+        assert_eq!(cluster.led(0), []);
+        (1..3).for_each(|node| cluster.start(node));
+    });
+}
+
 /// Only the leader and the damaged node had the records.
 #[test]
 fn a_damaged_node_waits_for_the_last_copy_and_keeps_its_files_meanwhile() {
