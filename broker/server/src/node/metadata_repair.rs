@@ -3,6 +3,7 @@
 
 use ouzel_protocol::MetadataVersion;
 use ouzel_runtime::{Listener, Shard};
+use ouzel_storage::StorageError;
 use ouzel_storage::format::node_state::NodeState;
 
 use crate::cluster::metadata_copy;
@@ -37,9 +38,20 @@ impl MetadataRepair<'_> {
             .take(&fs, std::slice::from_ref(&path))
             .await
             .map_err(|source| StartError::DataDir { path, source })?;
-        let mut controller = open().await?;
-        controller.install(image, &[]).await.map_err(StartError::MetadataLog)?;
-        Ok(controller)
+        let replace = async || {
+            let mut controller = open().await?;
+            controller.install(image.clone(), &[]).await?;
+            Ok::<_, OpenError>(controller)
+        };
+        match replace().await {
+            // The other node has all that the damaged log had.
+            Err(OpenError::Log(error)) if error.is_disk_full() || matches!(error, StorageError::DiskFull { .. }) => {
+                let path = set_aside.path_of(&metadata_dir(&setup.data_dir));
+                fs.remove_dir_all(&path).await.map_err(|source| StartError::DataDir { path, source })?;
+                Ok(replace().await?)
+            }
+            replaced => Ok(replaced?),
+        }
     }
 
     /// Installs newer metadata if `error` says that the log is too old. Otherwise returns the error.

@@ -46,12 +46,16 @@ impl SetAside {
         Self(format!("{KEPT}-{:x}-", incarnation.0))
     }
 
+    /// Returns the new path of a directory.
+    pub(crate) fn path_of(&self, path: &Path) -> PathBuf {
+        path.with_file_name(format!("{}{}", self.0, path.file_name().unwrap_or_default().display()))
+    }
+
     /// Renames directories durably. Skips those that do not exist.
     pub(crate) async fn take(&self, fs: &Fs, paths: &[PathBuf]) -> io::Result<()> {
         let mut parents = BTreeSet::new();
         for path in paths {
-            let name = format!("{}{}", self.0, path.file_name().unwrap_or_default().display());
-            match fs.rename(path, &path.with_file_name(name)).await {
+            match fs.rename(path, &self.path_of(path)).await {
                 Ok(()) => parents.extend(path.parent()),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
