@@ -98,6 +98,12 @@ pub(super) struct HttpClient {
     user_agent: String,
 }
 
+impl HttpClient {
+    pub(super) fn requester(&self) -> Requester {
+        Requester::new(self.address, "http", &self.user_agent)
+    }
+}
+
 impl<S: Sync> FromRequestParts<S> for HttpClient {
     type Rejection = Infallible;
 
@@ -244,7 +250,7 @@ async fn propose(
     topic: &str,
     done: &str,
 ) -> Result<String, Refusal> {
-    let requester = Requester::new(client.address, "http", &client.user_agent);
+    let requester = client.requester();
     let response = admin.calls().one_slow(ShardIndex(0), |shard| shard.propose(requester, command)).await;
     let refusal = |code, message| failed(&format!("topic {topic}"), done, Failure { code, message });
     response.map_err(|why| refusal(None, why.to_string()))?.map_err(|(error, why)| refusal(Some(error), why))

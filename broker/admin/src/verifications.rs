@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::Admin;
-use super::changes::parse;
+use super::changes::{HttpClient, parse};
 use super::responses::{HandlerResult, PathParams, Refusal, json_of};
 
 /// A verification to begin.
@@ -24,10 +24,16 @@ struct NewVerification {
     repair: bool,
 }
 
-pub(super) async fn begin(State(admin): State<Arc<Admin>>, body: Bytes) -> HandlerResult {
+pub(super) async fn begin(State(admin): State<Arc<Admin>>, client: HttpClient, body: Bytes) -> HandlerResult {
     let NewVerification { topic, repair } = parse(&body, "compare replicas")?;
     match admin.calls().one_slow(ShardIndex(0), |shard| shard.verify(topic.clone(), repair)).await? {
-        Ok(report) => Ok(json_of(&json!(report))),
+        Ok(report) => {
+            if repair {
+                let topics = topic.map_or("all topics".to_owned(), |topic| format!("topic {topic}"));
+                client.requester().log(format_args!("replace the records that differ in {topics}"));
+            }
+            Ok(json_of(&json!(report)))
+        }
         Err(ErrorCode::UnknownTopicOrPartition) => Err(Refusal::no_topic(&topic.unwrap_or_default())),
         Err(_) => Err(Refusal::unavailable("too many verifications run on this node", "try again when one has ended")),
     }

@@ -25,7 +25,7 @@ impl Requester {
     }
 
     /// Logs a change that was made.
-    pub(crate) fn log(&self, change: impl Display) {
+    pub fn log(&self, change: impl Display) {
         self.write("administrative change", &change);
     }
 

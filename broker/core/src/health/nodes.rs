@@ -80,7 +80,10 @@ fn present(
     let lag = lag(survey, sets, node);
     let is_behind = lag.is_some();
     if let Some(lag) = lag {
-        findings.problem(format!("node {node} {lag}"), "it catches up by itself; see its log if that lasts");
+        findings.problem(
+            format!("node {node} {lag}"),
+            "it catches up in the sets that have a leader; see its log if that lasts",
+        );
     }
     warn(node, report, findings);
     match (is_faulty, is_behind) {

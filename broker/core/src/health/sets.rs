@@ -7,6 +7,9 @@ use ouzel_protocol::{NodeId, SetId};
 
 use super::{Findings, Survey, named};
 
+const LEADERLESS_ADVICE: &str = "start the nodes that are down; if all run, too many may have damaged disks: see \
+                                 their logs and docs/cluster-repair.md";
+
 /// All replica sets of a cluster.
 pub(super) struct Sets(BTreeMap<SetId, SetHealth>);
 
@@ -66,12 +69,10 @@ impl Sets {
     pub(super) fn judge(&self, findings: &mut Findings) {
         let leaderless = || self.0.iter().filter(|(_, set)| !set.has_leader).map(|(id, _)| *id);
         if leaderless().any(|id| id == SetId::METADATA) {
-            let advice = "topics cannot be created or changed until a majority of the nodes runs";
-            findings.problem("the metadata has no leader".to_owned(), advice);
+            findings.problem("the metadata has no leader, so topics cannot be changed".to_owned(), LEADERLESS_ADVICE);
         }
         if let Some(sets) = named(leaderless().filter(|id| *id != SetId::METADATA).map(|id| id.0)) {
-            let advice = "a set elects a leader as soon as a majority of its nodes runs";
-            findings.problem(format!("replica sets without a leader: {sets}"), advice);
+            findings.problem(format!("replica sets without a leader: {sets}"), LEADERLESS_ADVICE);
         }
     }
 }

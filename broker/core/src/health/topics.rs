@@ -23,11 +23,15 @@ pub(super) const STATES: [State; 4] = [
         count: |topic| topic.under_replicated,
         advice: "a replica is down, behind or unable to write; stop no further node",
     },
-    State { word: "leaderless", count: |topic| topic.leaderless, advice: "they can be neither written nor read" },
+    State {
+        word: "leaderless",
+        count: |topic| topic.leaderless,
+        advice: "they can be neither written nor read; mend the problems above",
+    },
     State {
         word: "damaged",
         count: |topic| topic.damaged,
-        advice: "a node repairs its copy if another node has a sound one; its log names the offsets",
+        advice: "a node repairs its copy if another node has a sound one; otherwise its log names the remedy",
     },
     State { word: "differing", count: |topic| topic.differing, advice: "`ouzel cluster verify` shows the difference" },
 ];

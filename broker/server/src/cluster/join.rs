@@ -111,7 +111,8 @@ impl Applicant<'_> {
                 Ok(Err(error)) => error.to_string(),
                 Err(_) => "no response".to_owned(),
             };
-            if shard.now() >= logged + PATIENCE {
+            // A founder waits only for the nodes that are not empty.
+            if shard.now() >= logged + PATIENCE && !(may_found && is_empty) {
                 logged = shard.now();
                 tracing::warn!(host, port, reason, "waiting to join the cluster: {}", self.hint(host));
             }

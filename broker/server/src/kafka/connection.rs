@@ -31,8 +31,8 @@ pub(crate) struct KafkaConnection {
     /// Memory for the topics of the next produce requests.
     pub(super) spare_topics: RefCell<Vec<Topics>>,
     pub(super) scratch: Rc<Scratch>,
-    /// The last group whose offsets this client has set without being its member.
-    pub(super) reset_group: RefCell<String>,
+    /// Checksums of the names of the last groups whose offsets this client has set without being their member.
+    pub(super) reset_groups: RefCell<Vec<u32>>,
 }
 
 impl KafkaConnection {
@@ -46,7 +46,7 @@ impl KafkaConnection {
             producing: Rc::default(),
             spare_topics: RefCell::default(),
             scratch: Rc::clone(scratch),
-            reset_group: RefCell::default(),
+            reset_groups: RefCell::default(),
         })
     }
 

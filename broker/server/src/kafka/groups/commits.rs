@@ -9,6 +9,7 @@ use ouzel_groups::{
     Caller, CommitPartition, CommitTopic, CommittedOffset, DeleteTopicOffsets, Generation, GroupCoordinator,
     GroupError, OffsetCommitRequest as CommitRequest, Response, TopicOutcomes,
 };
+use ouzel_protocol::crc::crc32c;
 use ouzel_protocol::kafka::{
     Array, KafkaError, OffsetCommitPartition, OffsetCommitPartitionResponse, OffsetCommitRequest, OffsetCommitResponse,
     OffsetCommitTopic, OffsetCommitTopicResponse, OffsetDeletePartitionResponse, OffsetDeleteRequest,
@@ -39,6 +40,8 @@ const WHOLE_ERROR_FROM: i16 = 2;
 const IDS_FROM: i16 = 10;
 /// Work memory of a fetched offset or topic that the request does not name, in bytes and without its text.
 const OFFSET_BYTES: usize = 320;
+/// Groups for which a connection remembers that its commits are logged.
+const RESET_GROUP_COUNT_MAX: usize = 64;
 
 fn topic_of<'i>(image: &'i MetadataImage, topics_by: TopicNaming, name: &str, topic_id: TopicId) -> Option<&'i Topic> {
     let topic = match topics_by {
@@ -58,7 +61,8 @@ fn unknown_topic(topics_by: TopicNaming) -> KafkaError {
 pub(super) async fn commit(connection: &KafkaConnection, request: &KafkaRequest, ticket: Ticket) -> HandlerResult {
     let body: OffsetCommitRequest<'_> = request.message()?;
     let refused = |frame: &Frame, error| commit_response(frame, |_, _| Some(error), &[]);
-    if !body.member_id.is_empty() || *connection.reset_group.borrow() == body.group_id {
+    let checksum = crc32c(body.group_id.as_bytes());
+    if !body.member_id.is_empty() || connection.reset_groups.borrow().contains(&checksum) {
         let work = |coordinator, frame| commit_here(coordinator, frame, |_| {});
         return at_group(connection, request, ticket, body.group_id, true, work, refused).await;
     }
@@ -77,7 +81,9 @@ pub(super) async fn commit(connection: &KafkaConnection, request: &KafkaRequest,
     let work = |coordinator, frame| commit_here(coordinator, frame, log);
     at_group(connection, request, ticket, body.group_id, true, work, refused).await?;
     if is_logged.now_or_never().is_some_and(|sent| sent.is_ok()) {
-        connection.reset_group.replace(body.group_id.to_owned());
+        let mut groups = connection.reset_groups.borrow_mut();
+        groups.insert(0, checksum);
+        groups.truncate(RESET_GROUP_COUNT_MAX);
     }
     Ok(())
 }
