@@ -122,12 +122,12 @@ class Probes:
             while not ending.is_set():
                 with contextlib.suppress(OSError, wire.Refused), keyed.Client(node.bootstrap, RESPONSE_S_MAX) as client:
                     client.create_topics([topic], len(self.cluster.nodes), replicas=3)
-                with contextlib.suppress(OSError):
-                    partitions = node.api(f"topics/{topic}", RESPONSE_S_MAX)["partitions"]
-                    creation.ended = time.monotonic()
-                    # The cluster has chosen these nodes during the fault, so their absence is no excuse.
-                    services.extend(self.add(topic, [[] for _ in partitions], creation.ended))
-                    return
+                with contextlib.suppress(OSError), wire.Client(node.bootstrap, RESPONSE_S_MAX) as client:
+                    if partitions := [index for name, index in client.leaders() if name == topic]:
+                        creation.ended = time.monotonic()
+                        # The cluster has chosen these nodes during the fault, so their absence is no excuse.
+                        services.extend(self.add(topic, [[] for _ in partitions], creation.ended))
+                        return
                 ending.wait(TURN_S)
         thread = threading.Thread(target=create, daemon=True)
         thread.start()
