@@ -12,7 +12,7 @@ use crate::format::check::SegmentId;
 use crate::read::large::scan_turn_at;
 use crate::read::{execute_planned, plan};
 use crate::segment::partition_dir;
-use crate::state::partition::{Phase, Segment};
+use crate::state::partition::{Phase, Segment, align_up};
 
 /// See [`crate::Store::scrub`].
 pub(crate) async fn scrub(
@@ -70,7 +70,7 @@ pub(crate) async fn check_files(core: &Core, id: PartitionId) -> Result<(), Stor
         if (size("segment") < bytes || size("check") == 0) && handle.borrow().phase == Phase::Open {
             core.suspect(segment, "a file is missing or too short");
         } else {
-            core.segments.check_sides(segment, bytes).await?;
+            core.segments.check_sides(segment, align_up(bytes)).await?;
         }
     }
     Ok(())

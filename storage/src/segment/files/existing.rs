@@ -132,7 +132,7 @@ impl SegmentFiles {
     }
 
     /// Reads the side files of a segment again if it is open, because its readers use the copies in memory. The next
-    /// sync replaces a damaged file by that copy. `synced_bytes` of the segment must be durable.
+    /// sync replaces a damaged file by that copy. `synced_bytes` are the whole blocks that are durable.
     pub(crate) async fn check_sides(&self, id: SegmentId, synced_bytes: u64) -> Result<(), StorageError> {
         let Some(segment) = self.open.borrow().get(&key_of(id)).map(|(_, segment)| Rc::clone(segment)) else {
             return Ok(());
