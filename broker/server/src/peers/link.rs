@@ -13,7 +13,7 @@ use ouzel_protocol::native::FRAME_BYTES_MAX;
 use ouzel_protocol::peer::{Call, Message, Payload, Relay, Request, Response};
 use ouzel_protocol::{ErrorCode, NodeId, SetId};
 use ouzel_runtime::sync::{Notify, oneshot};
-use ouzel_runtime::{Instant, Shard};
+use ouzel_runtime::{Instant, Shard, timeout_at};
 
 use crate::peers::lane::Lane;
 use crate::peers::session::Session;
@@ -21,6 +21,8 @@ use crate::peers::wire::Wire;
 
 /// Silence of a lane that is longer than the time between two heartbeats.
 const SILENCE: Duration = Duration::from_millis(150);
+/// Longest time between the two connections of a link.
+const OTHER_LANE_WAIT: Duration = Duration::from_secs(2);
 /// Bytes in the control lane at which it takes no more messages of other links.
 const RELAYED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
@@ -144,7 +146,7 @@ impl Link {
                 }
             }
         };
-        let reason = match select(pin!(receive_all), pin!(session.watch(shard, &is_heard))).await {
+        let reason = match select(pin!(receive_all), pin!(self.watch(shard, session, &is_heard))).await {
             Either::Left((error, _)) => error,
             Either::Right(_) => io::ErrorKind::TimedOut.into(),
         };
@@ -154,6 +156,15 @@ impl Link {
             self.ended.notify_all();
         }
         reason
+    }
+
+    /// Waits until the peer is silent, or the other lane has not come in time. Pings would keep a single lane for ever,
+    /// and neither side would dial.
+    async fn watch(&self, shard: &Shard, session: &Session, is_heard: &Cell<bool>) {
+        let mut silence = pin!(session.watch(shard, is_heard));
+        if timeout_at(shard, shard.now() + OTHER_LANE_WAIT, &mut silence).await.is_err() && self.is_up() {
+            silence.await;
+        }
     }
 
     /// Returns the connection that carries a message, if the link is up.

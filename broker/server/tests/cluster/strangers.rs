@@ -1,7 +1,7 @@
-//! Programs that speak the protocol of peers, but are no members (rule G26).
+//! Programs that speak the protocol of peers, but are no members (rule G26), or open half a link.
 
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 
 use ouzel_protocol::peer::{
     Call, Hello, Message, PEER_HEADER_BYTES, Payload, PeerHeader, Request, decode_frame, encode_frame,
@@ -16,12 +16,7 @@ fn a_program_that_is_no_member_gets_no_link() {
     let nodes = Nodes::new([1; 3]);
     nodes.settle();
     let address = nodes.broker(0).addresses().peer().expect("a peer port");
-    let mut hello = Hello { cluster_id: 0, replica: None, shard: ShardIndex(0), features: 0 };
-    let mut asking = support::raw(address);
-    send(&mut asking, [Message::Hello(hello)]);
-    let Some(Message::Hello(theirs)) = receive(&mut asking) else { panic!("a node greets a node that may join") };
-    hello.cluster_id = theirs.cluster_id;
-
+    let hello = hello_for(address);
     for id in [ReplicaId::first(NodeId(77)), ReplicaId::first(NodeId(1)).next()] {
         let mut stream = support::raw(address);
         let request = Request { id: 1, call: Call::Copy, body: Payload::default() };
@@ -32,10 +27,44 @@ fn a_program_that_is_no_member_gets_no_link() {
     }
 }
 
-fn send(stream: &mut TcpStream, messages: impl IntoIterator<Item = Message>) {
+/// A node does not dial while it has a lane.
+#[test]
+fn a_lane_ends_if_the_other_one_does_not_come() {
+    let mut nodes = Nodes::new([1; 3]);
+    nodes.settle();
+    nodes.stop(1);
+    let address = nodes.broker(0).addresses().peer().expect("a peer port");
+    let mut stream = support::raw(address);
+    let hello = Hello { replica: Some(ReplicaId::first(NodeId(1))), ..hello_for(address) };
+    send(&mut stream, [Message::Hello(hello), Message::Bulk]);
+    assert!(matches!(receive(&mut stream), Some(Message::Hello(_))));
+    let mut pings = 0;
+    while receive(&mut stream).is_some() {
+        pings += 1;
+        assert!(pings < 40, "the lane stays");
+        // The node may have closed the connection.
+        let _ = stream.write_all(&frames([Message::Ping]));
+    }
+    assert!(pings > 0, "the node took the lane");
+}
+
+/// Returns a hello without an id, for the cluster of the node at `address`.
+fn hello_for(address: SocketAddr) -> Hello {
+    let hello = Hello { cluster_id: 0, replica: None, shard: ShardIndex(0), features: 0 };
+    let mut asking = support::raw(address);
+    send(&mut asking, [Message::Hello(hello)]);
+    let Some(Message::Hello(theirs)) = receive(&mut asking) else { panic!("a node greets a node that may join") };
+    Hello { cluster_id: theirs.cluster_id, ..hello }
+}
+
+fn frames(messages: impl IntoIterator<Item = Message>) -> Vec<u8> {
     let mut bytes = Vec::new();
     messages.into_iter().for_each(|mut message| encode_frame(&mut message, &mut bytes));
-    stream.write_all(&bytes).expect("the node reads");
+    bytes
+}
+
+fn send(stream: &mut TcpStream, messages: impl IntoIterator<Item = Message>) {
+    stream.write_all(&frames(messages)).expect("the node reads");
 }
 
 /// Returns the next message, or `None` at the end of the connection.
