@@ -79,12 +79,30 @@ pub(crate) fn plan(
     bytes_max: usize,
     at_least_one: bool,
 ) -> Result<ReadPlan, StorageError> {
+    plan_with_cache_from(Offset::ZERO, partition, from, bytes_max, at_least_one)
+}
+
+/// Plans a read that checks the files. Takes only those batches from the cache that the files do not have whole.
+fn plan_check(partition: &Partition, from: Offset, bytes_max: usize) -> Result<ReadPlan, StorageError> {
+    let stored_end = partition.tail.end_offset_at(partition.synced, partition.end_offset);
+    plan_with_cache_from(stored_end, partition, from, bytes_max, true)
+}
+
+fn plan_with_cache_from(
+    cache_from: Offset,
+    partition: &Partition,
+    from: Offset,
+    bytes_max: usize,
+    at_least_one: bool,
+) -> Result<ReadPlan, StorageError> {
     check_range(partition, from)?;
     if from == partition.high_watermark() {
         return Ok(ReadPlan(PlanKind::Memory(Vec::new())));
     }
     let mut parts = Vec::new();
-    if partition.tail.cached_from(from, partition.visible(), bytes_max, at_least_one, &mut parts).is_some() {
+    if from >= cache_from
+        && partition.tail.cached_from(from, partition.visible(), bytes_max, at_least_one, &mut parts).is_some()
+    {
         return Ok(ReadPlan(PlanKind::Memory(parts)));
     }
     let at = partition.segments.iter().rposition(|segment| segment.base <= from).unwrap_or(0);
@@ -93,7 +111,7 @@ pub(crate) fn plan(
         && segment.end_offset <= from
     {
         // Compaction has removed the last records of the segment.
-        return plan(partition, next.base, bytes_max, at_least_one);
+        return plan_with_cache_from(cache_from, partition, next.base, bytes_max, at_least_one);
     }
     let segment_end = align_up(segment.end);
     let valid = partition.synced.clamp(segment.start, segment_end) - segment.start;

@@ -329,7 +329,7 @@ impl Store {
     }
 
     /// Reads up to `bytes_max` bytes of stored records from offset `from` on, or one batch, and checks them. Returns
-    /// the offset to continue at, or `None` if memory still has the records from there on. Skips damaged records and
+    /// the offset to continue at, or `None` if no segment has the records from there on yet. Skips damaged records and
     /// logs them once.
     ///
     /// # Errors

@@ -10,7 +10,7 @@ use ouzel_protocol::{BatchHeader, DecodeLimits, DecodedBatch, Offset, PartitionI
 use crate::core::Core;
 use crate::error::StorageError;
 use crate::read::large::scan_turn_at;
-use crate::read::{execute, plan};
+use crate::read::{execute, plan_check};
 
 /// Bytes that are read for one response, unless the first batch is larger.
 const READ_BYTES_MAX: usize = 256 * 1024;
@@ -60,7 +60,7 @@ async fn read(
 ) -> Result<(), StorageError> {
     let _place = scan_turn_at(core, id, offsets.start).await;
     let turn = core.background.turn().await;
-    let plan = plan(&core.partitions.find(id)?.borrow(), offsets.start, turn.bytes(READ_BYTES_MAX), true)?;
+    let plan = plan_check(&core.partitions.find(id)?.borrow(), offsets.start, turn.bytes(READ_BYTES_MAX))?;
     let mut parts = execute(core, plan).await?;
     // Compaction may wait for a turn while it holds the lock of outsized batches.
     drop(turn);

@@ -10,7 +10,7 @@ use crate::core::Core;
 use crate::error::{IoContext, StorageError};
 use crate::format::check::SegmentId;
 use crate::read::large::scan_turn_at;
-use crate::read::{execute_planned, plan};
+use crate::read::{execute_planned, plan_check};
 use crate::segment::partition_dir;
 use crate::state::partition::{Phase, Segment, align_up};
 
@@ -28,7 +28,7 @@ pub(crate) async fn scrub(
     let plan = {
         let handle = core.partitions.find(id)?;
         let partition = handle.borrow();
-        plan(&partition, from.clamp(partition.log_start, partition.high_watermark()), bytes_max, true)?
+        plan_check(&partition, from.clamp(partition.log_start, partition.high_watermark()), bytes_max)?
     };
     if !plan.needs_disk() {
         return Ok(None);

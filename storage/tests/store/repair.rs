@@ -257,6 +257,22 @@ fn a_check_of_the_files_mends_the_side_file_of_an_open_segment() {
 }
 
 #[test]
+fn the_scrub_reads_the_files_of_batches_that_the_cache_has_too() {
+    let disk = SimDisk::new(1);
+    run(&disk, async |shard| {
+        let store = start(shard, 1).await;
+        // The journal wraps, so the first segments are synced.
+        for round in 0..10 {
+            apply(shard, &store, round * 1_000..(round + 1) * 1_000).await;
+        }
+        assert!(!store.plan_read(ID, Offset(8), KIB, true).expect("the offset exists").needs_disk());
+        inflict(shard, &disk, Damage::Bit, &segments(&disk)[0]).await;
+        scrub(&store).await;
+        assert_eq!(store.damaged_ranges().len(), 1);
+    });
+}
+
+#[test]
 fn a_repair_without_a_copy_changes_nothing_and_lookups_wait_for_it() {
     let disk = sound_disk();
     run(&disk, async |shard| {
