@@ -41,7 +41,10 @@ impl Replica {
     /// Returns whether an append names another term for an entry that is committed here. The crate does not compare
     /// those.
     pub(super) fn is_contradicted_by(&self, append: &RaftMessage) -> bool {
-        let differs = |(index, term)| self.node.raft.raft_log.term(index).is_ok_and(|own| own != 0 && own != term);
+        let log = &self.node.raft.raft_log;
+        // The term of an entry that has left the memory is at most that of the last one.
+        let differs =
+            |(index, term)| term > log.last_term() || log.term(index).is_ok_and(|own| own != 0 && own != term);
         (append.index..=self.committed()).zip(terms(append)).any(differs)
     }
 
