@@ -20,7 +20,7 @@ STEPS = [
     Step("deps-self-test", 10, "ci/deps --self-test"),
     tier.BUILD_DEV,
     cargo_test("crates", 150, "--workspace"),
-    simulator("sim-replicas", 15, "replicas --seeds 1000 --mutations"),
+    simulator("sim-replicas", 30, "replicas --seeds 2000 --mutations"),
     simulator("sim-cluster", 130, "cluster --seeds 500"),
     on_dev("clients", 160, "ci/clients"),
     on_dev("clients-16-shards", 30, f"ci/clients --shards 16 {WIDE_PRODUCERS}"),
