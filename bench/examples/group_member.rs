@@ -202,11 +202,23 @@ async fn read(
     Ok(consumer.close().await?)
 }
 
+/// Connects, also if the suite has just killed the broker.
+async fn connect(bootstrap: &str, config: &ClientConfig) -> Result<Client> {
+    const ATTEMPT_COUNT_MAX: usize = 100;
+    for _ in 1..ATTEMPT_COUNT_MAX {
+        if let Ok(client) = Client::connect(bootstrap, config.clone()).await {
+            return Ok(client);
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    Ok(Client::connect(bootstrap, config.clone()).await?)
+}
+
 async fn play(bootstrap: String, settings: Settings, closing: oneshot::Receiver<()>) {
     let shared = Shared(Arc::new(Mutex::new(Ledger::new(&settings.name))));
     let played = async {
         let config = ClientConfig { name: settings.name.clone(), ..ClientConfig::default() };
-        let client = Client::connect(bootstrap, config).await?;
+        let client = connect(&bootstrap, &config).await?;
         let mut consumer = client.group_consumer(configuration(&settings))?;
         consumer.set_listener(shared.clone());
         read(consumer, &shared, Duration::from_millis(settings.commit_ms), closing).await
