@@ -72,13 +72,18 @@ pub(super) fn inflict(cluster: &mut Cluster, rng: &mut SmallRng, node: usize, da
 }
 
 /// Returns the edits that put the node's metadata log back to its present content.
-#[cfg(test)]
 pub(super) fn backup_of_metadata(cluster: &Cluster, node: usize) -> Vec<Edit> {
     let disk = cluster.world.disk(cluster.machines[node]);
     list(&disk, Path::new(METADATA), "")
         .into_iter()
         .map(|path| Edit::Write(path.clone(), 0, read(&disk, &path)))
         .collect()
+}
+
+/// Returns whether the node still has all files of these edits.
+pub(super) fn can_apply(cluster: &Cluster, node: usize, edits: &[Edit]) -> bool {
+    let disk = cluster.world.disk(cluster.machines[node]);
+    edits.iter().all(|edit| disk.read_file(edit.path()).is_ok())
 }
 
 /// Returns the edits that take all commits of a node's journals, and leave no evidence.
@@ -104,8 +109,13 @@ pub(super) fn apply(cluster: &mut Cluster, node: usize, edits: Vec<Edit>) {
 }
 
 impl Edit {
-    async fn make(&self, fs: &Fs) -> io::Result<()> {
+    fn path(&self) -> &Path {
         let (Self::Write(path, ..) | Self::Truncate(path, _) | Self::Remove(path) | Self::RemoveDirectory(path)) = self;
+        path
+    }
+
+    async fn make(&self, fs: &Fs) -> io::Result<()> {
+        let path = self.path();
         match self {
             Self::Write(_, position, bytes) => {
                 let mut buf = AlignedBuf::zeroed(bytes.len());

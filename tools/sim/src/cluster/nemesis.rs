@@ -1,12 +1,16 @@
 //! The faults. Several can last at the same time, and a cluster must survive all of them without a loss.
 
+use std::rc::Rc;
 use std::time::Duration;
 
+use ouzel_broker_core::Command;
+use ouzel_protocol::ErrorCode;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use strum::VariantArray;
 
+use super::admin;
 use super::damaged_start::{self, Damage};
 use super::nodes::{Cluster, PEER_PORT};
 use super::progress::Casualty;
@@ -137,6 +141,31 @@ pub(super) fn reject(cluster: &mut Cluster, node: usize) {
         cluster.world.reject(peer, machine);
     }
     cluster.clients.deceived_until.set(cluster.world.now() + LEASE);
+}
+
+/// Puts the metadata log of a node back to the time before a change. The cluster must be whole.
+pub(super) fn restore_old_metadata(cluster: &mut Cluster, rng: &mut SmallRng) {
+    let node = rng.random_range(0..cluster.node_count());
+    tracing::info!(node, "fault: OldMetadata");
+    let backup = damaged_start::backup_of_metadata(cluster, node);
+    let nodes = Rc::clone(&cluster.nodes);
+    let command = Command::AllocateProducerIds { count: 1 };
+    cluster.clients.spawn(async move |clients| admin::change(&clients, &nodes, command, ErrorCode::None).await);
+    cluster.world.run_for(Duration::from_millis(500));
+    crash(cluster, rng, node, Fault::Kill, 30);
+    if damaged_start::can_apply(cluster, node, &backup) {
+        damaged_start::apply(cluster, node, backup);
+    }
+    start_with_loss(cluster, rng, node);
+}
+
+/// Lets a node find damage while no other replica responds. The cluster must be whole.
+pub(super) fn rot_in_isolation(cluster: &mut Cluster, rng: &mut SmallRng) {
+    strike(cluster, rng, Fault::Rot);
+    cut_off(cluster, ROTTING_NODE);
+    cluster.expect(|cluster| cluster.nodes.of(ROTTING_NODE).shards().is_empty().then(|| "no start".to_owned()));
+    rot::scrub(cluster);
+    cluster.world.run_for(Duration::from_millis(500));
 }
 
 /// Ends all faults.

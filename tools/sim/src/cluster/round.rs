@@ -53,6 +53,13 @@ pub(super) fn play(seed: u64) -> u64 {
         cluster.world.run_for(Duration::from_millis(rng.random_range(0..400)));
     }
     nemesis::heal(&mut cluster, rng);
+    // These faults have several steps, which the others would rarely line up.
+    if seed % 8 == 3 && cluster.node_count() >= 3 {
+        cluster.expect(Cluster::flaw);
+        let strike = if rng.random() { nemesis::restore_old_metadata } else { nemesis::rot_in_isolation };
+        strike(&mut cluster, rng);
+        nemesis::heal(&mut cluster, rng);
+    }
     cluster.finish()
 }
 
