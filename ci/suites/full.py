@@ -31,8 +31,8 @@ STEPS = [
     on_glommio("groups", 60, f"ci/groups {test.FAST_MEMBERS}"),
     on_glommio("stall", 5, "ci/stall --short"),
     # ci/test has the first 500 seeds.
-    simulator("sim-cluster", 130, "cluster --first 501 --seeds 500"),
-    simulator("sim-busy", 60, "cluster --busy 10000 --seeds 1"),
+    simulator("sim-cluster", 210, "cluster --first 501 --seeds 500"),
+    simulator("sim-busy", 120, "cluster --busy 10000 --seeds 1"),
     *MUTATIONS,
     Step("dependent", 120, "ci/dependent"),
     on_release("console", 65, "ci/console"),

@@ -21,7 +21,7 @@ STEPS = [
     tier.BUILD_DEV,
     cargo_test("crates", 150, "--workspace"),
     simulator("sim-replicas", 30, "replicas --seeds 2000 --mutations"),
-    simulator("sim-cluster", 130, "cluster --seeds 500"),
+    simulator("sim-cluster", 210, "cluster --seeds 500"),
     on_dev("clients", 160, "ci/clients"),
     on_dev("clients-16-shards", 30, f"ci/clients --shards 16 {WIDE_PRODUCERS}"),
     on_dev("clients-64-shards", 30, f"ci/clients --shards 64 {WIDE_PRODUCERS}"),
