@@ -1,4 +1,9 @@
 //! The messages that wait for one connection. They leave in pieces of any size, and their payloads are not copied.
+//!
+//! Each replica set has a queue, and the queues get equal shares of the bytes. So the commit of a group does not wait
+//! behind the megabytes of a busy topic. This is self-clocked fair queueing (Golestani, 1994): a message leaves in the
+//! order of the position that its last byte has in its own queue, and an empty queue begins at the position of the last
+//! message that has left.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,15 +17,26 @@ use crate::peers::lane::payload_bytes;
 /// The bytes that a message counts for, without its payloads.
 const MESSAGE_BYTES: usize = 128;
 
+/// The name of a queue. One queue takes all messages that name no replica set.
+pub(super) type QueueId = Option<SetId>;
+
 #[derive(Default)]
 pub(super) struct Backlog {
-    messages: VecDeque<Message>,
-    /// The remaining payloads of the message that has begun to leave.
+    /// The messages, by their end in their queue.
+    messages: BTreeMap<(u64, QueueId), Message>,
+    queues: BTreeMap<QueueId, Queue>,
+    /// The key of the last message that has begun to leave.
+    leaving: (u64, QueueId),
+    /// The remaining payloads of that message.
     rest: VecDeque<Bytes>,
-    /// The replica set of that message.
-    rest_set: Option<SetId>,
     bytes: usize,
-    bytes_of_sets: BTreeMap<SetId, usize>,
+}
+
+#[derive(Default)]
+struct Queue {
+    bytes: usize,
+    /// The position behind its last message.
+    end: u64,
 }
 
 impl Backlog {
@@ -30,16 +46,17 @@ impl Backlog {
 
     /// Returns the bytes that the messages of one replica set have here.
     pub(super) fn bytes_of(&self, set: SetId) -> usize {
-        self.bytes_of_sets.get(&set).copied().unwrap_or(0)
+        self.queues.get(&Some(set)).map_or(0, |queue| queue.bytes)
     }
 
-    pub(super) fn push(&mut self, mut message: Message) {
+    /// Adds a message. Messages of one queue keep their order.
+    pub(super) fn push(&mut self, id: QueueId, mut message: Message) {
         let bytes = MESSAGE_BYTES + payload_bytes(&mut message);
+        let queue = self.queues.entry(id).or_default();
+        queue.end = queue.end.max(self.leaving.0) + bytes as u64;
+        queue.bytes += bytes;
         self.bytes += bytes;
-        if let Some(set) = set_of(&message) {
-            *self.bytes_of_sets.entry(set).or_default() += bytes;
-        }
-        self.messages.push_back(message);
+        self.messages.insert((queue.end, id), message);
     }
 
     /// Moves the next bytes to `outgoing`, until it has about `bytes_max`. Only payloads are cut.
@@ -52,10 +69,10 @@ impl Backlog {
                 }
                 self.count_off(piece.len());
                 outgoing.push(piece);
-            } else if let Some(mut message) = self.messages.pop_front() {
+            } else if let Some((key, mut message)) = self.messages.pop_first() {
                 outgoing.write(|out| encode_frame(&mut message, out));
                 self.rest.extend(message.payloads().map(|payload| payload.bytes().clone()));
-                self.rest_set = set_of(&message);
+                self.leaving = key;
                 self.count_off(MESSAGE_BYTES);
             } else {
                 return;
@@ -65,12 +82,36 @@ impl Backlog {
 
     fn count_off(&mut self, bytes: usize) {
         self.bytes -= bytes;
-        if let Some(of_set) = self.rest_set.and_then(|set| self.bytes_of_sets.get_mut(&set)) {
-            *of_set -= bytes;
-        }
+        self.queues.get_mut(&self.leaving.1).expect("a queue stays").bytes -= bytes;
     }
 }
 
-fn set_of(message: &Message) -> Option<SetId> {
-    if let Message::Raft(raft) = message { Some(raft.set) } else { None }
+#[cfg(test)]
+mod tests {
+    use ouzel_protocol::peer::{Call, Payload, Request};
+
+    use super::*;
+
+    const KIB: usize = 1024;
+
+    fn push(backlog: &mut Backlog, set: SetId, bytes: usize) {
+        let request = Request { id: 0, call: Call::Propose, body: Payload::new(vec![0; bytes]) };
+        backlog.push(Some(set), Message::Request(request));
+    }
+
+    #[test]
+    fn a_quiet_set_waits_for_one_message_of_the_busy_ones_which_share_the_rest() {
+        let [large, small, quiet] = [1, 2, 3].map(SetId);
+        let mut backlog = Backlog::default();
+        (0..10).for_each(|_| push(&mut backlog, large, 100 * KIB));
+        (0..100).for_each(|_| push(&mut backlog, small, 10 * KIB));
+        backlog.take(950 * KIB, &mut Outgoing::new());
+        assert!(backlog.bytes_of(large).abs_diff(backlog.bytes_of(small)) <= 110 * KIB);
+
+        push(&mut backlog, quiet, 100);
+        backlog.take(111 * KIB, &mut Outgoing::new());
+        assert_eq!(backlog.bytes_of(quiet), 0);
+        backlog.take(usize::MAX, &mut Outgoing::new());
+        assert_eq!([backlog.bytes(), backlog.bytes_of(large), backlog.bytes_of(small)], [0; 3]);
+    }
 }

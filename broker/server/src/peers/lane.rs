@@ -6,12 +6,14 @@ use ouzel_protocol::peer::{Call, Message, RaftKind};
 /// Most bytes of payloads in an entry or a request that takes the control lane.
 const CONTROL_BYTES_MAX: usize = 64 * 1024;
 
-/// One connection of a link. Messages keep their order within a lane. A response takes the lane of its request.
+/// One connection of a link. A response takes the lane of its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lane {
-    /// Carries the small messages that must not wait behind records: heartbeats, votes, responses and news.
+    /// Carries the small messages that must not wait behind records: heartbeats, votes, responses and news. They
+    /// keep their order.
     Control,
-    /// Carries entries, snapshots and copies.
+    /// Carries entries, snapshots and copies. Only the messages of one replica set keep their order, and so do those
+    /// without a set.
     Bulk,
 }
 

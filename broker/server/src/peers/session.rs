@@ -48,7 +48,11 @@ impl Session {
     }
 
     pub(crate) fn send(&self, message: Message) {
-        self.backlog.borrow_mut().push(message);
+        let queue = match &message {
+            Message::Raft(raft) if self.lane == Lane::Bulk => Some(raft.set),
+            _ => None,
+        };
+        self.backlog.borrow_mut().push(queue, message);
         self.has_spoken.set(true);
         self.filled.notify_one();
     }
