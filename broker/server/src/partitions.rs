@@ -5,6 +5,7 @@ pub(crate) mod epoch_ends;
 pub(crate) mod fetch;
 pub(crate) mod local_fetch;
 pub(crate) mod owner;
+pub(crate) mod owner_reads;
 pub(crate) mod owners;
 pub(crate) mod produce;
 pub(crate) mod produce_queues;

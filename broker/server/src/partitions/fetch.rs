@@ -16,7 +16,7 @@ use crate::connection::Connection;
 use crate::connection_error::ConnectionError;
 use crate::limits;
 use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
-use crate::partitions::owner;
+use crate::partitions::owner_reads;
 use crate::partitions::owners::{by_shard, routes};
 use crate::shard::hold::Hold;
 use crate::shard::state::ShardState;
@@ -194,11 +194,12 @@ async fn read_from(
     at_least_one: bool,
 ) -> Vec<ReadOutcome> {
     if shard == state.index {
-        return owner::read(state, hold, &requests, bytes_max, at_least_one).await;
+        return owner_reads::read(state, hold, &requests, bytes_max, at_least_one).await;
     }
     state.metrics.hopped();
     let count = requests.len();
-    let read = async move |owner: Rc<ShardState>| owner::read(&owner, hold, &requests, bytes_max, at_least_one).await;
+    let read =
+        async move |owner: Rc<ShardState>| owner_reads::read(&owner, hold, &requests, bytes_max, at_least_one).await;
     let response = state.link(shard).requests.call(state.topics.version(), read).await;
     response.unwrap_or_else(|_| vec![ReadOutcome::refused(ErrorCode::ShardUnavailable); count])
 }
@@ -225,12 +226,12 @@ async fn park<Read: AsRef<ReadRequest>>(
         let beyond: Vec<(PartitionRef, Offset)> =
             indices.iter().filter_map(|index| Some((requests.get(*index)?.as_ref().at, *marks.get(*index)?))).collect();
         if shard == state.index {
-            waiting.push(Box::pin(async move { owner::park(state, &beyond, deadline).await }));
+            waiting.push(Box::pin(async move { owner_reads::park(state, &beyond, deadline).await }));
         } else {
             waiting.push(Box::pin(async move {
                 let version = state.topics.version();
                 // If the other shard has ended, the fetch is woken too. The next read reports that error.
-                let park = async move |owner: Rc<ShardState>| owner::park(&owner, &beyond, deadline).await;
+                let park = async move |owner: Rc<ShardState>| owner_reads::park(&owner, &beyond, deadline).await;
                 let _ = state.link(shard).parked.call(version, park).await;
             }));
         }

@@ -13,7 +13,7 @@ use crate::connection::Connection;
 use crate::limits;
 use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::partitions::fetch::{FetchLimits, bytes_most, trim};
-use crate::partitions::owner;
+use crate::partitions::owner_reads;
 use crate::shard::state::ShardState;
 
 /// The results and records of a fetch for its response.
@@ -61,7 +61,7 @@ impl FetchResults {
             let left = bytes_max.saturating_sub(used).min(request.bytes_max);
             let first = self.pieces.len();
             let request = ReadRequest { bytes_max: left, ..request };
-            let read = owner::try_read(state, &request, used == 0, &mut self.pieces)?;
+            let read = owner_reads::try_read(state, &request, used == 0, &mut self.pieces)?;
             let ReadOutcome { error, high_watermark, log_start, .. } = read;
             let records_bytes = self.pieces.iter().skip(first).map(|piece| piece.len()).sum();
             used += records_bytes;

@@ -1,0 +1,213 @@
+//! The reads of a partition's owner: from memory, from the disk, and the wait of a long poll. Local connections call
+//! these functions, and other shards reach them through the queues. Lives on every shard, for the partitions it owns.
+
+use std::future::Future;
+use std::pin::Pin;
+
+use bytes::Bytes;
+use futures_util::future::select_all;
+use ouzel_protocol::batch::{BATCH_HEADER_BYTES, parse_header};
+use ouzel_protocol::{BatchHeader, ErrorCode, Offset, PartitionId};
+use ouzel_runtime::{Instant, SharedSlice};
+use ouzel_storage::StorageError;
+
+use crate::cluster::repair::others::{FailedRead, read_instead};
+use crate::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
+use crate::shard::hold::Hold;
+use crate::shard::large_reads::ReadLoan;
+use crate::shard::state::ShardState;
+use crate::{error_map, limits};
+
+/// Reads partitions in order until `bytes_max` is used up. With `at_least_one`, the first batch of all may be larger,
+/// so that a batch above every limit can still be read.
+pub(crate) async fn read(
+    state: &ShardState,
+    hold: Hold,
+    requests: &[ReadRequest],
+    mut bytes_max: usize,
+    mut at_least_one: bool,
+) -> Vec<ReadOutcome> {
+    let mut outcomes = Vec::with_capacity(requests.len());
+    let mut used = 0;
+    let mut deadline = None;
+    let mut prefetched = 0;
+    let large_read_deadline = state.shard.now() + limits::LARGE_READ_WAIT_MAX;
+    for request in requests {
+        let left = bytes_max.saturating_sub(used).min(request.bytes_max);
+        let outcome = match read_one(state, hold, request, left, at_least_one && used == 0).await {
+            Ok(outcome) => outcome,
+            Err(error) => ReadOutcome::refused(error),
+        };
+        used += outcome.bytes();
+        // After a long wait for the memory of one large batch, the fetch does not wait for that of the next one.
+        at_least_one &= !outcome.is_from_disk || state.shard.now() < large_read_deadline;
+        if outcome.is_from_disk
+            && state.shard.now() > *deadline.get_or_insert(state.shard.now() + limits::READ_TIME_MAX)
+        {
+            bytes_max = 0;
+        }
+        if outcome.is_from_disk && outcomes.len() >= prefetched {
+            let later = outcomes.len() + 1;
+            prefetched = later + prefetch(state, &requests[later..], bytes_max.saturating_sub(used));
+        }
+        outcomes.push(outcome);
+    }
+    outcomes
+}
+
+/// Begins the disk reads of the first partitions at once, as far as `bytes_max` is sure to reach. Returns their number.
+fn prefetch(state: &ShardState, requests: &[ReadRequest], mut bytes_max: usize) -> usize {
+    let mut count = 0;
+    for request in requests.iter().take(limits::PREFETCH_COUNT_MAX) {
+        let Some(left) = bytes_max.checked_sub(request.bytes_max) else { break };
+        if let Ok(partition) = state.readable(request.at) {
+            state.store.prefetch(partition.partition_id, request.offset, request.bytes_max);
+        }
+        (bytes_max, count) = (left, count + 1);
+    }
+    count
+}
+
+/// Appends the records of a partition to `pieces` if they are in memory. The returned outcome has no records. If the
+/// disk or a majority is needed, returns `None` and appends nothing.
+pub(crate) fn try_read(
+    state: &ShardState,
+    request: &ReadRequest,
+    at_least_one: bool,
+    pieces: &mut Vec<SharedSlice>,
+) -> Option<ReadOutcome> {
+    let id = state.readable(request.at).ok()?.partition_id;
+    let (id, outcome) = match outcome_without_records(state, id, request, request.bytes_max, at_least_one) {
+        Ok((_, outcome)) if request.offset > outcome.high_watermark => return None,
+        Ok((Some(id), outcome)) => (id, outcome),
+        Ok((None, outcome)) => return Some(outcome),
+        Err(error) => return Some(ReadOutcome::refused(error)),
+    };
+    match state.store.read_cached(id, request.offset, request.bytes_max, at_least_one, pieces) {
+        Ok(true) => Some(outcome),
+        Ok(false) => None,
+        Err(error) => Some(ReadOutcome { error: error_map::of_storage(&error), ..outcome }),
+    }
+}
+
+/// Returns the outcome without the records. The partition id is `None` if there is nothing to read.
+fn outcome_without_records(
+    state: &ShardState,
+    id: PartitionId,
+    request: &ReadRequest,
+    bytes_max: usize,
+    at_least_one: bool,
+) -> Result<(Option<PartitionId>, ReadOutcome), ErrorCode> {
+    let store = &state.store;
+    let code = |error: StorageError| error_map::of_storage(&error);
+    let high_watermark = store.durable_end(id).map_err(code)?;
+    let log_start = store.log_start(id).map_err(code)?;
+    let mut outcome =
+        ReadOutcome { error: ErrorCode::None, high_watermark, log_start, records: Vec::new(), is_from_disk: false };
+    if request.offset == high_watermark || (bytes_max == 0 && !at_least_one) {
+        let is_out_of_range = request.offset < log_start || request.offset > high_watermark;
+        outcome.error = if is_out_of_range { ErrorCode::OffsetOutOfRange } else { ErrorCode::None };
+        return Ok((None, outcome));
+    }
+    Ok((Some(id), outcome))
+}
+
+async fn read_one(
+    state: &ShardState,
+    hold: Hold,
+    request: &ReadRequest,
+    bytes_max: usize,
+    at_least_one: bool,
+) -> Result<ReadOutcome, ErrorCode> {
+    let id = hold.leased(state, request.at).await?.partition_id;
+    // A successor may have this offset, and the refusal would make the consumer reset its position (rule G22).
+    if state.store.durable_end(id).is_ok_and(|end| request.offset > end) {
+        hold.confirmed(state, request.at).await?;
+    }
+    let (id, mut outcome) = match outcome_without_records(state, id, request, bytes_max, at_least_one)? {
+        (Some(id), outcome) => (id, outcome),
+        (None, outcome) => return Ok(outcome),
+    };
+    let store = &state.store;
+    let code = |error: StorageError| error_map::of_storage(&error);
+    let mut from = request.offset;
+    let mut skipped_count = 0;
+    let read = loop {
+        // The plan keeps alive the memory and the files that it names. Appends and drops meanwhile do not change it.
+        let plan = match store.plan_read(id, from, bytes_max, at_least_one) {
+            Ok(plan) => plan,
+            Err(error) => return Ok(ReadOutcome { error: code(error), ..outcome }),
+        };
+        outcome.is_from_disk |= plan.needs_disk();
+        let read = if plan.needs_disk() && at_least_one {
+            drop(plan);
+            let Some(loan) = ReadLoan::take(state, id, from).await else { return Ok(outcome) };
+            store.fetch(id, from, bytes_max, true).await.map(|records| loan.attach(records))
+        } else if plan.needs_disk() {
+            store.fetch(id, from, bytes_max, false).await
+        } else {
+            store.read(plan).await
+        };
+        let read = match read {
+            Ok(records) => Ok(records),
+            Err(error) => {
+                let set = state.topics.owned(request.at)?.set;
+                read_instead(state, FailedRead { id, set, from, bytes_max, at_least_one }, error).await
+            }
+        };
+        // Some clients do not advance after a response that has batches but no records.
+        match read.as_deref().ok().and_then(end_of_placeholders) {
+            Some(end) if end < outcome.high_watermark && skipped_count < limits::SKIPPED_READ_COUNT_MAX => from = end,
+            _ => break read,
+        }
+        skipped_count += 1;
+    };
+    match read {
+        Ok(records) => outcome.records = records,
+        Err(error) => {
+            // The store logs damaged records itself, once for each place. A deletion may overtake a read.
+            if !matches!(
+                error,
+                StorageError::DamagedRecords { .. }
+                    | StorageError::AwaitsRepair { .. }
+                    | StorageError::OffsetOutOfRange { .. }
+                    | StorageError::UnknownPartition { .. }
+            ) {
+                let offset = request.offset.0;
+                tracing::error!(shard = state.index.0, partition = id.0, offset, %error, "a read failed");
+            }
+            outcome.error = code(error);
+        }
+    }
+    Ok(outcome)
+}
+
+/// Returns the offset after the last batch, if all batches are placeholders. A placeholder is a header alone.
+fn end_of_placeholders(pieces: &[Bytes]) -> Option<Offset> {
+    let mut bytes = pieces.iter().flatten().copied().peekable();
+    let mut end = None;
+    while bytes.peek().is_some() {
+        let header: [u8; BATCH_HEADER_BYTES] = std::array::from_fn(|_| bytes.next().unwrap_or(0));
+        end = Some(parse_header(&header).ok().filter(BatchHeader::is_placeholder)?.end_offset());
+    }
+    end
+}
+
+/// Waits until one of the partitions has visible records beyond its offset, is dropped or changes its owner, until the
+/// deadline, or until the broker stops.
+pub(crate) async fn park(state: &ShardState, partitions: &[(PartitionRef, Offset)], deadline: Instant) {
+    type WaitFuture<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
+    let mut waiting: Vec<WaitFuture<'_>> = Vec::with_capacity(partitions.len() + 3);
+    if !state.replicas.borrow().is_empty() {
+        waiting.push(Box::pin(state.topics.resigned.notified()));
+    }
+    waiting.push(Box::pin(state.stopping.wait()));
+    waiting.push(Box::pin(state.shard.sleep_until(deadline)));
+    for (at, beyond) in partitions {
+        match state.topics.owned(*at) {
+            Ok(partition) => waiting.push(Box::pin(state.store.wait_durable(partition.partition_id, *beyond))),
+            Err(_) => return,
+        }
+    }
+    select_all(waiting).await;
+}
