@@ -99,6 +99,11 @@ impl StorageError {
             _ => false,
         }
     }
+
+    /// Returns whether an operation found no space, or was refused because it would find none.
+    pub fn needs_space(&self) -> bool {
+        self.is_disk_full() || matches!(self, Self::DiskFull { .. })
+    }
 }
 
 /// Adds the failed operation and its file to an error of the file system.

@@ -30,7 +30,7 @@ pub(crate) async fn with_reserves_of_before<T>(
 ) -> Result<T, StorageError> {
     loop {
         match work().await {
-            Err(error) if error.is_disk_full() || matches!(error, StorageError::DiskFull { .. }) => {
+            Err(error) if error.needs_space() => {
                 if !give_way_at_start(shard, data_dir).await? {
                     return Err(error);
                 }

@@ -104,11 +104,16 @@ impl MetadataImage {
         Ok(Record::NodeRegistered { member: Member { id, registration } })
     }
 
+    /// Returns the names of the topics with a partition whose only replica is on `node`.
+    pub fn topics_only_on(&self, node: NodeId) -> BTreeSet<&str> {
+        let alone = self.partitions().filter(|(.., partition)| self.replicas(partition) == [node]);
+        alone.map(|(topic, ..)| topic.name.as_str()).collect()
+    }
+
     /// Fails if `node` has the only replica of a partition.
     fn check_replicated(&self, node: NodeId) -> Result<(), MetadataError> {
         const NAMED_COUNT_MAX: usize = 10;
-        let alone = self.partitions().filter(|(.., partition)| self.replicas(partition) == [node]);
-        let names: BTreeSet<&str> = alone.map(|(topic, ..)| topic.name.as_str()).collect();
+        let names = self.topics_only_on(node);
         if names.is_empty() {
             return Ok(());
         }

@@ -2,7 +2,7 @@
 //! directory. `ouzel_storage` owns the file. Runs on shard 0 before the broker serves.
 
 use ouzel_broker_core::{MetadataImage, Registration};
-use ouzel_protocol::{DirectoryId, Incarnation, NodeId};
+use ouzel_protocol::{DirectoryId, Incarnation};
 use ouzel_runtime::{Listener, Shard};
 use ouzel_storage::NodeStateFile;
 use ouzel_storage::format::node_state::{Fingerprint, NodeState};
@@ -97,21 +97,15 @@ pub(crate) async fn establish(
         return Ok(Identity { registration, is_new_member: false, fingerprint });
     };
     if file.state().is_none() && setup.accept_loss {
-        log_only_copies(setup.node, &image);
+        for topic in image.topics_only_on(setup.node) {
+            tracing::error!(
+                topic,
+                "this node had the only copy: if the data directory is new, offsets begin at 0 again, so reset the groups"
+            );
+        }
     }
     controller.install(image, &[]).await.map_err(StartError::MetadataLog)?;
     Ok(Identity { registration, is_new_member, fingerprint })
-}
-
-/// Names the topics whose records were given up with the old data directory of a node.
-fn log_only_copies(node: NodeId, image: &MetadataImage) {
-    for topic in image.topics() {
-        let count = topic.partitions.iter().filter(|partition| image.replicas(partition) == [node]).count();
-        if count > 0 {
-            tracing::error!(topic = %topic.name, partitions = count,
-                "records with one copy are given up: their offsets begin at 0 again, so reset their groups");
-        }
-    }
 }
 
 /// Writes the node state of this start, which puts the new journals in force.

@@ -3,7 +3,6 @@
 
 use ouzel_protocol::MetadataVersion;
 use ouzel_runtime::{Listener, Shard};
-use ouzel_storage::StorageError;
 use ouzel_storage::format::node_state::NodeState;
 
 use crate::cluster::metadata_copy;
@@ -45,7 +44,7 @@ impl MetadataRepair<'_> {
         };
         match replace().await {
             // The other node has all that the damaged log had.
-            Err(OpenError::Log(error)) if error.is_disk_full() || matches!(error, StorageError::DiskFull { .. }) => {
+            Err(OpenError::Log(error)) if error.needs_space() => {
                 let path = set_aside.path_of(&metadata_dir(&setup.data_dir));
                 fs.remove_dir_all(&path).await.map_err(|source| StartError::DataDir { path, source })?;
                 Ok(replace().await?)
