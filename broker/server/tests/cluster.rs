@@ -388,8 +388,10 @@ async fn an_empty_directory_replaces_the_only_replica_of_a_partition_only_if_the
     nodes.configs[node].data_dir.set_file_name("emptied");
     let refusal = nodes.try_start(node).expect_err("the start is refused").to_string();
     assert!(refusal.contains("these topics: single;") && refusal.contains("--accept-loss"), "{refusal}");
+    support::log::keep();
     nodes.configs[node].accept_loss = true;
     nodes.start(node);
+    assert_eq!(support::log::lines_with(r#"so reset the groups topic="single""#).len(), 1);
     assert_eq!(nodes.leader(topic, 0), node);
 }
 

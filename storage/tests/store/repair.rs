@@ -46,9 +46,13 @@ fn partition_config() -> PartitionConfig {
 
 /// Returns the batch at an offset as every replica stores it. Every second record has the same key.
 fn batch(offset: u64) -> Vec<u8> {
+    batch_with_time(offset, 1_000 + offset as i64)
+}
+
+fn batch_with_time(offset: u64, timestamp: i64) -> Vec<u8> {
     let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
     let key = if offset.is_multiple_of(2) { offset } else { u64::MAX };
-    builder.push(1_000 + offset as i64, Some(&key.to_le_bytes()), Some(&[offset as u8 | 1; KIB]), &[]);
+    builder.push(timestamp, Some(&key.to_le_bytes()), Some(&[offset as u8 | 1; KIB]), &[]);
     let mut batch = builder.build().expect("a small batch");
     let header = parse_header(&batch).expect("own batch");
     let header = BatchHeader { base_offset: Offset(offset), leader_epoch: LeaderEpoch(1), ..header }.to_bytes();
@@ -187,6 +191,31 @@ fn every_kind_of_damage_to_a_sealed_or_an_active_segment_is_repaired_for_good() 
             assert!(found.into_iter().eq(0..ALL_COUNT + 5), "{damage:?} in {segment:?}");
         }
     }
+}
+
+/// Such a file comes from the wrong partition of a backup. Its index is built anew, and must take further batches.
+#[test]
+fn an_active_segment_with_foreign_batches_from_a_later_time_ends_no_start() {
+    const COUNT: u64 = 70;
+    let disk = SimDisk::new(1);
+    run(&disk, async |shard| {
+        let store = start(shard, 1).await;
+        apply(shard, &store, 0..COUNT).await;
+        store.close().await.expect("closed");
+    });
+    run(&disk, async |shard| {
+        let segment = &segments(&disk)[0];
+        let bytes = disk.read_file(segment).expect("the file exists");
+        for (at, byte) in (0..COUNT).flat_map(|offset| batch_with_time(offset, 1_000_000)).enumerate() {
+            disk.corrupt(segment, at as u64, byte ^ bytes[at]).expect("the file exists");
+        }
+        for side in ["check", "index"] {
+            _ = shard.fs().remove_file(&segment.with_extension(side)).await;
+        }
+        let store = start(shard, 2).await;
+        apply(shard, &store, COUNT..2 * COUNT).await;
+        store.close().await.expect("closed");
+    });
 }
 
 #[test]

@@ -106,13 +106,17 @@ fn a_leader_that_starts_over_resigns_and_gets_a_snapshot() {
 /// The voters of the new leader have lost the entry without a trace.
 #[test]
 fn a_replica_does_not_follow_a_leader_that_contradicts_its_committed_entry() {
-    let mut set = Set::of_three();
-    let index = set.propose(A).unwrap();
-    let mut append = set.last_sent(RaftKind::Append, A, C).expect("the entry was sent");
-    set.tick(4);
-    assert_eq!((set[C].committed(), append.index + 1), (index, index));
-    (append.from, append.term) = (ReplicaId::first(B), append.term + 1);
-    append.entries[0].term = append.term;
-    set.deliver(append);
-    assert!(set[C].has_diverged() && set[C].role() == Role::Damaged);
+    // A later entry takes the contradicted one out of the memory.
+    for later_count in [0, 1] {
+        let mut set = Set::of_three();
+        let index = set.propose(A).unwrap();
+        let mut append = set.last_sent(RaftKind::Append, A, C).expect("the entry was sent");
+        (0..later_count).for_each(|_| _ = set.propose(A));
+        set.tick(4);
+        assert_eq!((set[C].committed(), append.index + 1), (index + later_count, index));
+        (append.from, append.term) = (ReplicaId::first(B), append.term + 1);
+        append.entries[0].term = append.term;
+        set.deliver(append);
+        assert!(set[C].has_diverged() && set[C].role() == Role::Damaged);
+    }
 }

@@ -8,13 +8,14 @@ use serde_json::{Value, json};
 
 use crate::nodes::{Nodes, until};
 use crate::support::http::{self, Metrics};
-use crate::support::{files, keyed};
+use crate::support::{files, keyed, log};
 
 /// The polynomial of CRC-32C. Added to any bytes, it changes no checksum over them.
 const POLYNOMIAL: [u8; 5] = [0xf1, 0x76, 0xec, 0x05, 0x01];
 
 #[test]
 fn a_silent_difference_is_found_in_the_background_and_on_demand_and_is_repaired() {
+    log::keep();
     let mut nodes = Nodes::new([1, 2, 1]);
     for (name, policy) in [("plain", "delete"), ("table", "compact")] {
         let topic = nodes.create(name, 2, &[("cleanup.policy", policy)]);
@@ -57,6 +58,7 @@ fn a_silent_difference_is_found_in_the_background_and_on_demand_and_is_repaired(
     }
     let report = verify(&nodes, 2, json!({ "repair": true }));
     assert_eq!((&report["is_agreed"], &report["repaired"]), (&json!(true), &json!(2)), "{report}");
+    assert_eq!(log::lines_with("as requested topic=plain partition=1 from=1 end=2").len(), 1);
     until("the marks are cleared", || (differing(&nodes, 1) == Some(0.0)).then_some(()));
     assert_eq!(http::own_page(admin(&nodes, 0), "POST", "/api/v1/verifications", r#"{"topic": "no"}"#).status, 404);
 }

@@ -33,6 +33,20 @@ fn a_node_heals_after_each_kind_of_damage_and_then_removes_the_files_that_it_has
     });
 }
 
+#[test]
+fn a_node_with_a_full_disk_replaces_its_damaged_metadata_log() {
+    play(|cluster| {
+        create_topic(cluster, Kind::Plain);
+        cluster.world.kill(cluster.machines[1]);
+        damaged_start::inflict(cluster, &mut SmallRng::seed_from_u64(1), 1, Damage::ZeroedMetadataLog);
+        let disk = cluster.world.disk(cluster.machines[1]);
+        disk.fill_at_nth(1);
+        cluster.start(1);
+        cluster.expect(|cluster| cluster.nodes.of(1).shards().is_empty().then(|| "node 1 waits".to_owned()));
+        disk.heal();
+    });
+}
+
 /// The founder's checkpoint is from the time when it was the only voter.
 #[test]
 fn a_founder_with_a_zeroed_journal_does_not_lead_alone() {
