@@ -14,7 +14,7 @@ pub(super) type Counts = BTreeMap<String, u64>;
 
 /// Parts of the errors that a full disk, an empty one or a crash causes.
 const EXPLAINED: [&str; 4] =
-    ["metadata log repaired from its copy", "disk full", "No space left", "records with one copy are given up"];
+    ["metadata log repaired from its copy", "disk full", "No space left", "this node had the only copy"];
 /// The event of damage to a segment, and parts of the errors that it causes.
 pub(super) const ROT: &str = "segment damaged";
 const EXPLAINED_BY_ROT: [&str; 4] = ["damaged records", "damaged segment", "damaged side file", "corrupt segment"];
