@@ -100,6 +100,10 @@ impl SegmentFiles {
         extent: SegmentExtent,
     ) -> Result<(CheckMap, SideFile, bool), StorageError> {
         let (mut side, bytes) = self.read_side(id, "check", extent.is_replicated).await?;
+        // A deletion may have removed the file meanwhile, and that is no damage.
+        if self.is_forgotten(id) {
+            return Err(StorageError::UnknownPartition { partition: id.partition });
+        }
         if side.file.is_none() {
             self.unsynced_directories.borrow_mut().insert(partition_dir(&self.data_dir, id.partition));
         }
