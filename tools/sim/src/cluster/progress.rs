@@ -144,6 +144,8 @@ impl Client {
             let ledger = Rc::clone(ledger);
             self.clients.spawn(async move |clients| {
                 let mut connection = Connection::to(&clients.shard, clients.node_count, node);
+                // A later power cut leaves the request without a response and without a reset.
+                connection.patience = PROGRESS_MAX;
                 let is_denied = if is_fetch {
                     let fetched = connection.fetch(&ledger, end, 0).await;
                     fetched.is_some_and(|result| result.error == ErrorCode::OffsetOutOfRange)
