@@ -16,6 +16,8 @@ use crate::peers::lane::payload_bytes;
 
 /// The bytes that a message counts for, without its payloads.
 const MESSAGE_BYTES: usize = 128;
+/// The shares of the queue without a set. It has the copies of a catch-up, which must be faster than the producers.
+const COPY_SHARE_COUNT: usize = 4;
 
 /// The name of a queue. One queue takes all messages that name no replica set.
 pub(super) type QueueId = Option<SetId>;
@@ -53,7 +55,7 @@ impl Backlog {
     pub(super) fn push(&mut self, id: QueueId, mut message: Message) {
         let bytes = MESSAGE_BYTES + payload_bytes(&mut message);
         let queue = self.queues.entry(id).or_default();
-        queue.end = queue.end.max(self.leaving.0) + bytes as u64;
+        queue.end = queue.end.max(self.leaving.0) + id.map_or(bytes / COPY_SHARE_COUNT, |_| bytes) as u64;
         queue.bytes += bytes;
         self.bytes += bytes;
         self.messages.insert((queue.end, id), message);
@@ -97,6 +99,17 @@ mod tests {
     fn push(backlog: &mut Backlog, set: SetId, bytes: usize) {
         let request = Request { id: 0, call: Call::Propose, body: Payload::new(vec![0; bytes]) };
         backlog.push(Some(set), Message::Request(request));
+    }
+
+    #[test]
+    fn copies_outrun_the_entries_of_a_busy_set() {
+        let mut backlog = Backlog::default();
+        for queue in [Some(SetId(1)), None].repeat(100) {
+            let request = Request { id: 0, call: Call::Copy, body: Payload::new(vec![0; 10 * KIB]) };
+            backlog.push(queue, Message::Request(request));
+        }
+        backlog.take(1_000 * KIB, &mut Outgoing::new());
+        assert!(backlog.bytes_of(SetId(1)) > 750 * KIB);
     }
 
     #[test]
