@@ -125,11 +125,13 @@ fn can_lose_a_disk(world: &mut World) -> bool {
         && !world.nodes.iter().any(Node::is_in_doubt)
 }
 
-/// Returns whether a node would be the only one in doubt, among at least three voters that it knows.
+/// Returns whether a node would be the only one in doubt, among at least three voters that it knows. None of them may
+/// have lost its disk: with two such losses of three, a set must wait for its operator (`docs/cluster-repair.md`).
 fn can_forget(world: &mut World, node: usize) -> bool {
-    let voters = world.process(node).replica.members().voters.len();
+    let voters = world.process(node).replica.members().voters.clone();
+    let have_disks = voters.iter().all(|voter| world.membership.id(voter.node().0 as usize) == *voter);
     let is_alone = world.nodes.iter().enumerate().all(|(at, other)| at == node || !other.is_in_doubt());
-    voters >= 3 && is_alone && world.nodes[node].plan == world.membership.plan()
+    voters.len() >= 3 && have_disks && is_alone && world.nodes[node].plan == world.membership.plan()
 }
 
 /// Gives a replica the next message of a peer, as a heartbeat of a stranger.
